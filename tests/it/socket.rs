@@ -14,8 +14,11 @@ pub(crate) fn connect(test: &TestCluster) -> UnixStream {
 /// Sends `METHOD PATH`. Returns the status and the body.
 pub(crate) fn request(test: &TestCluster, line: &str, body: impl AsRef<[u8]>) -> (u16, String) {
     let (mut stream, body) = (connect(test), body.as_ref());
-    let head =
-        format!("{} HTTP/1.0\r\nContent-Length: {}\r\n\r\n", line.replace('"', "%22"), body.len());
+    let head = format!(
+        "{} HTTP/1.0\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n",
+        line.replace('"', "%22"),
+        body.len()
+    );
     stream.write_all(&[head.as_bytes(), body].concat()).unwrap();
     let (status, mut body) = (status(&mut stream), Vec::new());
     stream.read_to_end(&mut body).unwrap();

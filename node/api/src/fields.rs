@@ -1,30 +1,96 @@
 //! Reads a JSON body field by field, so that nothing a client sends is dropped silently.
 //!
-//! Every field is taken out by name; any non-zero field left at the end is rejected with its path. Like Go's decoder,
-//! `null` is the same as absent, and names match without regard to case.
+//! Every field is taken out by name. A field that Docker knows is read or refused. Whatever is left at the end is
+//! ignored and reported. Like Go's decoder, `null` is the same as absent, and names match without regard to case.
 
 use crate::error::{ApiError, ApiResult};
+use crate::version::ApiVersion;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// Most warnings about one body, and most characters of an unknown field's path in one of them.
+const WARNINGS_MAX: usize = 32;
+const PATH_CHARS_MAX: usize = 200;
 
 /// The fields of one object that have not been read yet.
 #[derive(Debug)]
 pub(crate) struct Fields {
     map: Map<String, Value>,
     path: String,
+    dialect: Dialect,
+    warnings: Warnings,
+}
+
+/// Whose API a body belongs to.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Dialect {
+    /// Unknown fields are ignored: every client's newest field is unknown to some daemon.
+    Docker(ApiVersion),
+    /// `/shoal/v1`. Unknown fields are refused: a newer client asks for something that would not happen.
+    Shoal,
+}
+
+/// What a client should know about its body. Warnings that no answer takes go to the log.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Warnings(Arc<Mutex<Vec<String>>>);
+
+impl Warnings {
+    /// The warnings so far, for the answer.
+    pub(crate) fn take(&self) -> Vec<String> {
+        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+impl Drop for Warnings {
+    fn drop(&mut self) {
+        if let Some(Ok(warnings)) = Arc::get_mut(&mut self.0).map(Mutex::get_mut)
+            && !warnings.is_empty()
+        {
+            tracing::info!(?warnings, "parts of a request were ignored");
+        }
+    }
 }
 
 impl Fields {
-    /// The fields of a body; an absent body has none.
+    /// The fields of a body of the newest version; an absent body has none.
     pub(crate) fn of(value: Value) -> ApiResult<Self> {
-        Self::at(value, String::new())
+        let (dialect, warnings) = (Dialect::Docker(ApiVersion::default()), Warnings::default());
+        Self { map: Map::new(), path: String::new(), dialect, warnings }.at(value, String::new())
     }
 
-    fn at(value: Value, path: String) -> ApiResult<Self> {
-        match value {
-            Value::Object(map) => Ok(Self { map, path }),
-            Value::Null => Ok(Self { map: Map::new(), path }),
-            other => Err(wrong(&path, "an object", &other)),
+    /// The same body, read by the rules of `dialect`.
+    pub(crate) fn in_dialect(self, dialect: Dialect) -> Self {
+        Self { dialect, ..self }
+    }
+
+    fn at(&self, value: Value, path: String) -> ApiResult<Self> {
+        let map = match value {
+            Value::Object(map) => map,
+            Value::Null => Map::new(),
+            other => return Err(wrong(&path, "an object", &other)),
+        };
+        Ok(Self { map, path, dialect: self.dialect, warnings: self.warnings.clone() })
+    }
+
+    /// The version of the API that the client speaks.
+    pub(crate) fn version(&self) -> ApiVersion {
+        match self.dialect {
+            Dialect::Docker(version) => version,
+            Dialect::Shoal => ApiVersion::default(),
+        }
+    }
+
+    /// The warnings about the whole body. They grow while it is read.
+    pub(crate) fn warnings(&self) -> Warnings {
+        self.warnings.clone()
+    }
+
+    /// Adds a warning for the client.
+    pub(crate) fn warn(&self, text: impl Into<String>) {
+        let mut warnings = self.warnings.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if warnings.len() < WARNINGS_MAX {
+            warnings.push(text.into());
         }
     }
 
@@ -39,14 +105,13 @@ impl Fields {
     }
 
     fn take(&mut self, name: &str) -> Option<Value> {
-        let value = match self.map.remove(name) {
-            Some(value) => value,
-            None => {
-                let key = self.map.keys().find(|key| key.eq_ignore_ascii_case(name))?.clone();
-                self.map.remove(&key)?
-            }
-        };
-        (!value.is_null()).then_some(value)
+        if let Some(value) = self.map.remove(name).filter(|value| !value.is_null()) {
+            return Some(value);
+        }
+        let mut fields = self.map.iter();
+        let (key, _) =
+            fields.find(|(key, value)| key.eq_ignore_ascii_case(name) && !value.is_null())?;
+        self.map.remove(&key.clone())
     }
 
     /// Text; absent: empty.
@@ -115,6 +180,7 @@ impl Fields {
                 .enumerate()
                 .map(|(index, item)| match item {
                     Value::String(text) => Ok(text),
+                    Value::Null => Ok(String::new()),
                     other => {
                         let path = format!("{}[{index}]", self.path_of(name));
                         Err(wrong(&path, "a string", &other))
@@ -135,6 +201,7 @@ impl Fields {
                 .iter()
                 .map(|item| {
                     item.as_i64()
+                        .or(item.is_null().then_some(0))
                         .and_then(|number| T::try_from(i128::from(number)).ok())
                         .ok_or_else(|| wrong(&path, "a list of whole numbers in range", item))
                 })
@@ -176,7 +243,7 @@ impl Fields {
             Some(Value::Object(map)) => map
                 .into_iter()
                 .map(|(key, value)| {
-                    if is_zero(&value) {
+                    if value.is_object() || is_zero(&value) {
                         Ok(key)
                     } else {
                         Err(wrong(&format!("{path}.{key}"), "{}", &value))
@@ -190,13 +257,14 @@ impl Fields {
     /// An inner object, if it is there.
     pub(crate) fn object(&mut self, name: &str) -> ApiResult<Option<Fields>> {
         let path = self.path_of(name);
-        self.take(name).map(|value| Fields::at(value, path)).transpose()
+        self.take(name).map(|value| self.at(value, path)).transpose()
     }
 
     /// An inner object; absent: one without fields.
     pub(crate) fn object_or_empty(&mut self, name: &str) -> ApiResult<Fields> {
         let path = self.path_of(name);
-        Fields::at(self.take(name).unwrap_or(Value::Null), path)
+        let value = self.take(name).unwrap_or(Value::Null);
+        self.at(value, path)
     }
 
     /// A list of objects; absent: empty.
@@ -207,7 +275,7 @@ impl Fields {
             Some(Value::Array(items)) => items
                 .into_iter()
                 .enumerate()
-                .map(|(index, item)| Fields::at(item, format!("{path}[{index}]")))
+                .map(|(index, item)| self.at(item, format!("{path}[{index}]")))
                 .collect(),
             Some(other) => Err(wrong(&path, "a list", &other)),
         }
@@ -221,7 +289,7 @@ impl Fields {
             Some(Value::Object(map)) => map
                 .into_iter()
                 .map(|(key, value)| {
-                    let inner = Fields::at(value, format!("{path}.{key}"))?;
+                    let inner = self.at(value, format!("{path}.{key}"))?;
                     Ok((key, inner))
                 })
                 .collect(),
@@ -277,14 +345,25 @@ impl Fields {
         Ok(())
     }
 
-    /// Rejects any unread fields.
+    /// Rejects any unread field that is not zero.
+    pub(crate) fn refuse_rest(self, why: &str) -> ApiResult<()> {
+        self.unread().next().map_or(Ok(()), |name| Err(self.error(name, why)))
+    }
+
+    /// Ends the reading. What becomes of unread fields depends on the [`Dialect`].
     pub(crate) fn done(self) -> ApiResult<()> {
-        match self.map.iter().find(|(_, value)| !is_zero(value)) {
-            None => Ok(()),
-            Some((name, _)) => {
-                Err(ApiError::bad_request(format!("unknown field `{}`", self.path_of(name))))
+        for name in self.unread() {
+            let text = format!("unknown field `{:.PATH_CHARS_MAX$}`", self.path_of(name));
+            match self.dialect {
+                Dialect::Docker(_) => self.warn(format!("{text} was ignored")),
+                Dialect::Shoal => return Err(ApiError::bad_request(text)),
             }
         }
+        Ok(())
+    }
+
+    fn unread(&self) -> impl Iterator<Item = &String> {
+        self.map.iter().filter(|(_, value)| !is_zero(value)).map(|(name, _)| name)
     }
 }
 
@@ -323,13 +402,15 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_read_is_refused_with_its_path() {
+    fn what_is_not_read_is_reported_with_its_path() {
         let mut body = fields(json!({"A": {"B": {"C": 1}}, "Zero": {"x": [], "y": 0}}));
         let mut a = body.object("A").unwrap().unwrap();
         let b = a.object("B").unwrap().unwrap();
-        assert_eq!(b.done().unwrap_err().message(), "unknown field `A.B.C`");
-        a.done().unwrap();
-        body.done().unwrap();
+        let warnings = body.warnings();
+        [b, a, body].into_iter().try_for_each(Fields::done).unwrap();
+        assert_eq!(warnings.take(), ["unknown field `A.B.C` was ignored"]);
+        let ours = fields(json!({"A": 1})).in_dialect(Dialect::Shoal);
+        assert_eq!(ours.done().unwrap_err().message(), "unknown field `A`");
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //!
 //! Extensions to Docker's API use the prefix `/shoal/v1/` on the same socket. This crate makes no decisions about
 //! containers or the cluster: it parses a request into engine and model types, makes the call, and writes the response
-//! in Docker's format. It rejects unknown fields by name and never drops one silently.
+//! in Docker's format. A field that Docker knows is honoured or refused by name; any other is ignored and reported.
 
 // Docker's larger objects are written as one literal each.
 #![recursion_limit = "256"]
@@ -29,6 +29,7 @@ mod state;
 mod stream;
 mod time;
 mod upload;
+mod version;
 
 pub use error::ApiError;
 pub use handover::OpenStreams;
@@ -36,4 +37,4 @@ pub use keeper::streams_main;
 pub use metrics::{MetricsBindError, MetricsServer};
 pub use ops::{ClusterOps, ControlFrames, InitOptions, JoinOptions, LocalNode, LocalState};
 pub use server::{ApiOptions, ApiServer, BindError, SOCKET_MODE_DEFAULT};
-pub use state::{API_VERSION, API_VERSION_MIN};
+pub use version::{API_VERSION, API_VERSION_MIN};

@@ -1,7 +1,8 @@
 //! Request extractors for handlers: parameters, filters, a bounded JSON body.
 
 use crate::error::{ApiError, ApiResult};
-use crate::fields::Fields;
+use crate::fields::{Dialect, Fields};
+use crate::version::ApiVersion;
 use axum::extract::{FromRequest, FromRequestParts, Request};
 use http::StatusCode;
 use http::request::Parts;
@@ -19,21 +20,25 @@ pub(crate) type Filters = BTreeMap<String, Vec<String>>;
 
 /// The query of a request.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Params(Vec<(String, String)>);
+pub(crate) struct Params {
+    pairs: Vec<(String, String)>,
+    pub(crate) version: ApiVersion,
+}
 
 impl<S: Sync> FromRequestParts<S> for Params {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> ApiResult<Self> {
         let query = parts.uri.query().unwrap_or_default();
-        Ok(Self(form_urlencoded::parse(query.as_bytes()).into_owned().collect()))
+        let pairs = form_urlencoded::parse(query.as_bytes()).into_owned().collect();
+        Ok(Self { pairs, version: ApiVersion::of(&parts.extensions) })
     }
 }
 
 impl Params {
     /// A parameter that is there and not empty.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
-        self.0
+        self.pairs
             .iter()
             .find(|(key, _)| key == name)
             .map(|(_, value)| value.as_str())
@@ -42,7 +47,7 @@ impl Params {
 
     /// All values of a parameter that may be repeated.
     pub(crate) fn all(&self, name: &str) -> Vec<&str> {
-        let matches = self.0.iter().filter(|(key, _)| key == name);
+        let matches = self.pairs.iter().filter(|(key, _)| key == name);
         matches.map(|(_, value)| value.as_str()).collect()
     }
 
@@ -142,7 +147,12 @@ impl<S: Sync> FromRequest<S> for JsonBody {
     type Rejection = ApiError;
 
     async fn from_request(request: Request, _: &S) -> ApiResult<Self> {
-        let body = Limited::new(request.into_body(), BODY_BYTES_MAX);
+        let (head, body) = request.into_parts();
+        let dialect = match head.uri.path().starts_with("/shoal/") {
+            true => Dialect::Shoal,
+            false => Dialect::Docker(ApiVersion::of(&head.extensions)),
+        };
+        let body = Limited::new(body, BODY_BYTES_MAX);
         let bytes = match body.collect().await {
             Ok(body) => body.to_bytes(),
             Err(err) if err.downcast_ref::<LengthLimitError>().is_some() => {
@@ -157,13 +167,57 @@ impl<S: Sync> FromRequest<S> for JsonBody {
                 )));
             }
         };
-        if bytes.iter().all(u8::is_ascii_whitespace) {
-            return Fields::of(Value::Null).map(Self);
+        let mut value = Value::Null;
+        if !bytes.trim_ascii().is_empty() {
+            check_media_type(&head)?;
+            value = parse_json(&String::from_utf8_lossy(&bytes))?;
         }
-        let value = serde_json::from_slice(&bytes)
-            .map_err(|err| ApiError::bad_request(format!("invalid JSON: {err}")))?;
-        Fields::of(value).map(Self)
+        Ok(Self(Fields::of(value)?.in_dialect(dialect)))
     }
+}
+
+fn check_media_type(head: &Parts) -> ApiResult<()> {
+    let header = head.headers.get(http::header::CONTENT_TYPE);
+    let text = header.and_then(|header| header.to_str().ok()).unwrap_or_default();
+    let media_type = text.split(';').next().unwrap_or_default().trim();
+    if media_type.eq_ignore_ascii_case("application/json") {
+        return Ok(());
+    }
+    Err(ApiError::bad_request(format!(
+        "unsupported Content-Type header ({text}): must be 'application/json'"
+    )))
+}
+
+fn parse_json(text: &str) -> ApiResult<Value> {
+    let mut values = serde_json::Deserializer::from_str(text).into_iter();
+    let value = values.next().unwrap_or(Ok(Value::Null));
+    let value = value.map_err(|err| syntax_error(text, &err))?;
+    match values.next() {
+        None => Ok(value),
+        Some(_) => Err(ApiError::bad_request("unexpected content after JSON")),
+    }
+}
+
+/// Words a syntax error as Go's decoder does, and adds its place.
+fn syntax_error(text: &str, err: &serde_json::Error) -> ApiError {
+    const PLACES: [(&str, &str); 5] = [
+        ("key must be", "looking for beginning of object key string"),
+        ("expected value", "looking for beginning of value"),
+        ("expected `:`", "after object key"),
+        ("expected `,` or `}`", "after object key:value pair"),
+        ("expected `,` or `]`", "after array element"),
+    ];
+    let (message, line, column) = (err.to_string(), err.line(), err.column());
+    let rest = text.lines().nth(line.saturating_sub(1));
+    let found = rest.and_then(|rest| rest.get(column.saturating_sub(1)..)?.chars().next());
+    let reason = match (found, PLACES.iter().find(|(start, _)| message.starts_with(start))) {
+        _ if err.is_eof() => "unexpected EOF".to_owned(),
+        (Some(found), Some((_, place))) => {
+            format!("invalid character {found:?} {place} at line {line} column {column}")
+        }
+        _ => message,
+    };
+    ApiError::bad_request(format!("invalid JSON: {reason}"))
 }
 
 /// Whether labels satisfy Docker's label filters: each `key` or `key=value` must hold.
@@ -208,12 +262,14 @@ mod tests {
     #[test]
     fn both_forms_of_filters_are_read() {
         for text in [r#"{"name":["a","b"]}"#, r#"{"name":{"a":true,"b":true,"c":false}}"#] {
-            let params = Params(vec![("filters".into(), text.into())]);
+            let params =
+                Params { pairs: vec![("filters".into(), text.into())], ..Params::default() };
             let filters = params.filters(&["name"]).unwrap();
             assert_eq!(filters["name"], ["a", "b"]);
         }
         for text in ["[]", "x", r#"{"name":[1]}"#, r#"{"name":"a"}"#, r#"{"other":["a"]}"#] {
-            let params = Params(vec![("filters".into(), text.into())]);
+            let params =
+                Params { pairs: vec![("filters".into(), text.into())], ..Params::default() };
             assert!(params.filters(&["name"]).is_err(), "{text}");
         }
     }
@@ -222,7 +278,7 @@ mod tests {
     fn switches_are_read_as_docker_reads_them() {
         for (text, on) in [("1", true), ("true", true), ("0", false), ("False", false), ("", false)]
         {
-            let params = Params(vec![("all".into(), text.into())]);
+            let params = Params { pairs: vec![("all".into(), text.into())], ..Params::default() };
             assert_eq!(params.flag("all"), on, "{text}");
         }
     }

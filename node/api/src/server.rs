@@ -1,18 +1,18 @@
 //! The unix socket: binding, who may connect, the version prefix, the headers of every answer.
 
 use crate::connections::{self, Connection, Connections, IDLE_MAX};
-use crate::error::ApiError;
 use crate::handover::{OpenStreams, Parking, Socket, Unfinished};
 use crate::hangup;
 use crate::ops::ClusterOps;
 use crate::peer;
 use crate::routes;
-use crate::state::{API_MINOR, API_MINOR_MIN, API_VERSION, API_VERSION_MIN, Api};
+use crate::state::Api;
 use crate::upload::Rest;
+use crate::version::{API_VERSION, ApiVersion};
 use axum::Router;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
-use http::{HeaderName, HeaderValue, StatusCode, Uri};
+use http::{HeaderName, HeaderValue};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -285,12 +285,11 @@ async fn serve_connection(
 }
 
 async fn answer(mut router: Router, mut request: Request) -> Response {
-    match strip_version(request.uri()) {
-        Ok(Some(uri)) => {
-            *request.uri_mut() = uri;
+    match ApiVersion::strip(request.uri_mut()) {
+        Ok(version) => {
+            request.extensions_mut().insert(version);
             route(&mut router, request).await
         }
-        Ok(None) => route(&mut router, request).await,
         Err(err) => err.into_response(),
     }
 }
@@ -312,56 +311,5 @@ async fn route(router: &mut Router, request: Request) -> Response {
     match router.call(request).await {
         Ok(response) => response,
         Err(never) => match never {},
-    }
-}
-
-/// The URI without `/v1.xx`; `None` when it has no such prefix. Versions that are not spoken are refused.
-fn strip_version(uri: &Uri) -> Result<Option<Uri>, ApiError> {
-    let Some((version, rest)) =
-        uri.path().strip_prefix("/v").and_then(|path| path.find('/').map(|end| path.split_at(end)))
-    else {
-        return Ok(None);
-    };
-    let Some((Ok(major), Ok(minor))) =
-        version.split_once('.').map(|(major, minor)| (major.parse::<u32>(), minor.parse::<u32>()))
-    else {
-        return Ok(None);
-    };
-    if (major, minor) < (1, API_MINOR_MIN) {
-        return Err(ApiError::bad_request(format!(
-            "client version {version} is too old. Minimum supported API version is {API_VERSION_MIN}, please upgrade \
-             your client to a newer version"
-        )));
-    }
-    if (major, minor) > (1, API_MINOR) {
-        return Err(ApiError::bad_request(format!(
-            "client version {version} is too new. Maximum supported API version is {API_VERSION}"
-        )));
-    }
-    let rest = match uri.query() {
-        Some(query) => format!("{rest}?{query}"),
-        None => rest.to_owned(),
-    };
-    rest.parse().map(Some).map_err(|_| ApiError::new(StatusCode::BAD_REQUEST, "malformed path"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_version_prefix_is_stripped_and_checked() {
-        let strip = |text: &'static str| strip_version(&Uri::from_static(text));
-        assert_eq!(strip("/version").unwrap(), None);
-        assert_eq!(strip("/volumes/x").unwrap(), None);
-        assert_eq!(
-            strip("/v1.41/containers/json?all=1").unwrap().unwrap(),
-            "/containers/json?all=1"
-        );
-        for (uri, text) in
-            [("/v1.23/info", "too old"), ("/v1.52/info", "too new"), ("/v2.0/info", "too new")]
-        {
-            assert!(strip(uri).unwrap_err().message().contains(text), "{uri}");
-        }
     }
 }

@@ -5,16 +5,6 @@ use shoal_engine::EngineHandle;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-/// Newest version of Docker's API that is spoken.
-pub const API_VERSION: &str = "1.51";
-
-/// Oldest version of Docker's API that is spoken.
-pub const API_VERSION_MIN: &str = "1.24";
-
-pub(crate) const API_MINOR: u32 = 51;
-
-pub(crate) const API_MINOR_MIN: u32 = 24;
-
 /// State shared by all handlers.
 #[derive(Clone)]
 pub(crate) struct Api {

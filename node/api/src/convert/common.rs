@@ -75,7 +75,8 @@ fn mount(mut fields: Fields) -> ApiResult<Mount> {
 
 /// Options of another kind of mount must be empty.
 fn none_left(options: &mut [Option<Fields>]) -> ApiResult<()> {
-    options.iter_mut().filter_map(Option::take).try_for_each(Fields::done)
+    let mut given = options.iter_mut().filter_map(Option::take);
+    given.try_for_each(|options| options.refuse_rest("it belongs to another type of mount"))
 }
 
 fn bind_mount(source: String, options: Option<Fields>) -> ApiResult<MountKind> {

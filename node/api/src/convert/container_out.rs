@@ -3,6 +3,7 @@
 use super::common;
 use super::network_out::endpoint_id;
 use crate::time::{rfc3339, rfc3339_or_never, unix_seconds};
+use crate::version::ApiVersion;
 use serde_json::{Map, Value, json};
 use shoal_engine::info::{Endpoint, ExecInfo, Health, MountPoint, MountPointKind, PublishedPort};
 use shoal_engine::{
@@ -14,7 +15,7 @@ use shoal_model::network::AttachmentWish;
 use std::path::Path;
 
 /// Writes one row of `GET /containers/json`.
-pub(crate) fn summary(info: &ContainerInfo, now: Timestamp) -> Value {
+pub(crate) fn summary(info: &ContainerInfo, now: Timestamp, version: ApiVersion) -> Value {
     let mut command = info.path.clone();
     for arg in &info.args {
         command.push(' ');
@@ -35,9 +36,11 @@ pub(crate) fn summary(info: &ContainerInfo, now: Timestamp) -> Value {
         "NetworkSettings": { "Networks": networks(info) },
         "Mounts": info.mounts.iter().map(mount_point).collect::<Value>(),
     });
-    if let Some(health) = &info.state.health {
-        out["Health"] =
-            json!({ "Status": health.status.as_str(), "FailingStreak": health.failing_streak });
+    if version.since(52) {
+        let health = info.state.health.as_ref();
+        let (status, streak) =
+            health.map_or(("none", 0), |it| (it.status.as_str(), it.failing_streak));
+        out["Health"] = json!({ "Status": status, "FailingStreak": streak });
     }
     out
 }
@@ -67,7 +70,7 @@ fn ports(info: &ContainerInfo) -> Value {
 }
 
 /// Writes `GET /containers/{id}/json`.
-pub(crate) fn inspect(info: &ContainerInfo) -> Value {
+pub(crate) fn inspect(info: &ContainerInfo, version: ApiVersion) -> Value {
     json!({
         "Id": info.id.to_string(),
         "Created": rfc3339(info.created),
@@ -90,7 +93,7 @@ pub(crate) fn inspect(info: &ContainerInfo) -> Value {
         "HostConfig": host_config(&info.config.host, &info.network_mode),
         "GraphDriver": { "Name": "overlay2", "Data": { "UpperDir": info.upper_dir } },
         "Mounts": info.mounts.iter().map(mount_point).collect::<Value>(),
-        "Config": config(&info.config),
+        "Config": config(&info.config, version),
         "NetworkSettings": network_settings(info),
     })
 }
@@ -131,7 +134,7 @@ fn health_json(health: &Health) -> Value {
     json!({ "Status": health.status.as_str(), "FailingStreak": health.failing_streak, "Log": log })
 }
 
-fn config(config: &ContainerConfig) -> Value {
+fn config(config: &ContainerConfig, version: ApiVersion) -> Value {
     let set = |keys: Vec<String>| -> Value {
         if keys.is_empty() {
             Value::Null
@@ -155,9 +158,11 @@ fn config(config: &ContainerConfig) -> Value {
         "Volumes": set(config.volumes.iter().cloned().collect()),
         "WorkingDir": config.working_dir,
         "Entrypoint": config.entrypoint,
-        "OnBuild": null,
         "Labels": config.labels,
     });
+    if version.before(52) {
+        out["OnBuild"] = Value::Null;
+    }
     if !config.exposed_ports.is_empty() {
         out["ExposedPorts"] = set(config.exposed_ports.iter().map(ToString::to_string).collect());
     }

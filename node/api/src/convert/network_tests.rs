@@ -138,7 +138,6 @@ fn what_a_network_can_not_be_is_refused_by_name() {
             "field `IPAM.Config[0].AuxiliaryAddresses` is not supported: reserved addresses are not supported: \
              use an IPRange",
         ),
-        (with("Colour", json!("red")), "unknown field `Colour`"),
     ] {
         let err = network_in::network_spec(fields(&body)).unwrap_err();
         assert_eq!(err.message(), expected);
@@ -442,7 +441,7 @@ fn a_container_shows_its_places_in_networks() {
         mac: "02:00:00:00:00:01".into(),
         aliases: vec!["x".into()],
     }];
-    let written = container_out::inspect(&info);
+    let written = container_out::inspect(&info, crate::version::ApiVersion(51));
     let back = &written["NetworkSettings"]["Networks"]["back"];
     assert_eq!(back["NetworkID"], NetworkId::from_bits(9).to_string());
     assert_eq!(back["GlobalIPv6Address"], "fd00:5::9");

@@ -253,11 +253,6 @@ fn what_is_not_understood_is_refused_by_name() {
     };
     let container = ["TaskTemplate", "ContainerSpec"];
     for (body, expected) in [
-        (with(&["Colour"], json!("red")), "unknown field `Colour`"),
-        (
-            with(&[container[0], container[1], "Colour"], json!("red")),
-            "unknown field `TaskTemplate.ContainerSpec.Colour`",
-        ),
         (
             with(&[container[0], container[1], "Secrets"], json!([{"SecretID": "x"}])),
             "field `TaskTemplate.ContainerSpec.Secrets` is not supported: secrets and configs are not supported yet",
@@ -333,7 +328,6 @@ fn what_a_container_can_not_have_is_refused_by_name() {
     for (body, expected) in [
         (json!({}), "invalid `Image`: no image specified"),
         (json!({"Image": "a", "Tty": 1}), "invalid `Tty`: expected true or false, found a number"),
-        (json!({"Image": "a", "Hats": 1}), "unknown field `Hats`"),
         (
             json!({"Image": "a", "HostConfig": {"Links": ["b"]}}),
             "field `HostConfig.Links` is not supported: links are not supported yet",
@@ -413,11 +407,11 @@ pub(super) fn container() -> ContainerInfo {
 #[test]
 fn containers_are_written_in_dockers_types() {
     let info = container();
-    let row = container_out::summary(&info, Timestamp(63_000_000_000));
+    let row = container_out::summary(&info, Timestamp(63_000_000_000), Default::default());
     conforms::<docker::ContainerSummary>(&row);
     assert_eq!(row["Status"], "Up About a minute");
     assert_eq!(row["Ports"][0]["PublicPort"], 8080);
-    let mut whole = container_out::inspect(&info);
+    let mut whole = container_out::inspect(&info, crate::version::ApiVersion(51));
     assert_eq!(whole["NetworkSettings"]["Ports"]["80/tcp"][0]["HostPort"], "8080");
     assert_eq!(whole["State"]["FinishedAt"], "0001-01-01T00:00:00Z");
     assert_eq!(whole["Config"]["Cmd"], json!(["sh", "-c", "echo hi"]));

@@ -81,7 +81,7 @@ async fn list(State(api): State<Api>, params: Params) -> ApiResult {
     let now = crate::time::now();
     let mut out = Vec::new();
     for info in api.engine.list(filter).await? {
-        let mut row = container_out::summary(&info, now);
+        let mut row = container_out::summary(&info, now, params.version);
         if with_size {
             put_size(&api, &mut row, &info).await?;
         }
@@ -123,11 +123,13 @@ fn tree_bytes(root: PathBuf) -> u64 {
 }
 
 async fn create(State(api): State<Api>, params: Params, JsonBody(body): JsonBody) -> ApiResult {
+    let warnings = body.warnings();
     let config = container_in::container_config(body)?;
     check_platform(&api, params.platform()?).await?;
     let name = params.get("name").map(|name| name.trim_start_matches('/').to_owned());
     let created = api.engine.create(name, config).await?;
-    let answer = json!({ "Id": created.id.to_string(), "Warnings": created.warnings });
+    let warnings = [warnings.take(), created.warnings].concat();
+    let answer = json!({ "Id": created.id.to_string(), "Warnings": warnings });
     Ok((StatusCode::CREATED, Json(answer)).into_response())
 }
 
@@ -147,7 +149,7 @@ async fn check_platform(api: &Api, wanted: Option<Platform>) -> ApiResult<()> {
 
 async fn inspect(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
     let info = api.engine.inspect(&id).await?;
-    let mut out = container_out::inspect(&info);
+    let mut out = container_out::inspect(&info, params.version);
     if params.flag("size") {
         put_size(&api, &mut out, &info).await?;
     }

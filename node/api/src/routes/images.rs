@@ -379,7 +379,7 @@ async fn disk_usage(State(api): State<Api>) -> ApiResult {
         "Images": images.iter().map(rows).collect::<Value>(),
         "Containers": containers
             .iter()
-            .map(|info| crate::convert::container_out::summary(info, now))
+            .map(|info| crate::convert::container_out::summary(info, now, Default::default()))
             .collect::<Value>(),
         "Volumes": volumes
             .iter()

@@ -1,5 +1,6 @@
 //! The endpoints, one module per kind of object.
 
+mod absent;
 mod archive;
 mod container_io;
 mod containers;
@@ -20,11 +21,11 @@ mod volumes;
 use crate::error::ApiError;
 use crate::state::Api;
 use axum::Router;
-use axum::extract::Request;
 
 /// All endpoints, without the version prefix.
 pub(crate) fn router(api: Api) -> Router {
     Router::new()
+        .merge(absent::routes())
         .merge(archive::routes())
         .merge(container_io::routes())
         .merge(containers::routes())
@@ -39,9 +40,10 @@ pub(crate) fn router(api: Api) -> Router {
         .merge(tasks::routes())
         .merge(volumes::routes())
         .fallback(unknown)
+        .method_not_allowed_fallback(unknown)
         .with_state(api)
 }
 
-async fn unknown(request: Request) -> ApiError {
-    ApiError::not_found(format!("page not found: {} {}", request.method(), request.uri().path()))
+async fn unknown() -> ApiError {
+    ApiError::not_found("page not found")
 }

@@ -134,6 +134,7 @@ async fn request(socket: &Path, method: &str, path: &str, body: Bytes) -> (u16, 
         .method(method)
         .uri(path)
         .header("host", "x")
+        .header("content-type", "application/json")
         .body(Full::new(body))
         .unwrap();
     let response = sender.send_request(request).await.unwrap();
