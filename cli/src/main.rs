@@ -27,7 +27,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 fn main() -> ExitCode {
     match shim_bundle(std::env::args_os()) {
         Some(bundle) => shoal_runtime::shim_main(shoal_runtime::ShimArgs { bundle }),
-        None => parse_and_run(),
+        None => args::daemon::run_if_invoked().unwrap_or_else(parse_and_run),
     }
 }
 
@@ -78,7 +78,7 @@ fn parse_and_run() -> ExitCode {
         _ => {}
     }
     if let Command::Daemon(args) = cli.command {
-        return shoal_daemon::main(&(*args).into());
+        return shoal_daemon::main(&args.0);
     }
     client_main(cli)
 }

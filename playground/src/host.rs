@@ -341,9 +341,7 @@ impl Host {
     async fn wait_for_daemon(&self) -> Result<(), PlaygroundError> {
         let what = format!("a response from the daemon on host `{}`", self.name);
         let answered = wait_until(&what, DAEMON_START_MAX, || {
-            std::os::unix::net::UnixStream::connect(self.socket())
-                .map(drop)
-                .map_err(|err| err.to_string())
+            ping(&self.socket()).map_err(|err| err.to_string())
         });
         answered.await.map_err(|error| match error {
             PlaygroundError::TimedOut { what, seconds, last } => {
@@ -393,4 +391,13 @@ pub(crate) async fn wait_until<T>(
     mut condition: impl FnMut() -> Result<T, String>,
 ) -> Result<T, PlaygroundError> {
     wait_until_async(what, at_most, async || Ok(condition())).await
+}
+
+/// A daemon's socket accepts connections before the daemon is ready, so only an answer counts.
+fn ping(socket: &std::path::Path) -> std::io::Result<()> {
+    use std::io::{Read as _, Write as _};
+    let mut stream = std::os::unix::net::UnixStream::connect(socket)?;
+    stream.set_read_timeout(Some(Duration::from_millis(200)))?;
+    stream.write_all(b"GET /_ping HTTP/1.0\r\n\r\n")?;
+    stream.read_exact(&mut [0])
 }

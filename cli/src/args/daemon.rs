@@ -1,106 +1,104 @@
-//! `shoal daemon` and the processes that it starts.
+//! `shoal daemon`, `dockerd`, and the processes that they start. The daemon's flags come from its table of settings.
 
-use clap::{Args, ValueEnum};
-use shoal_daemon::DaemonOptions;
-use shoal_overlay_net::WireGuardChoice;
-use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
+use clap::builder::BoolishValueParser;
+use clap::parser::ValueSource;
+use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
+use shoal_daemon::{Invocation, Program, Setting, Shape};
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
 
-#[derive(Debug, Args)]
-pub(crate) struct DaemonArgs {
-    /// Root directory of persistent state
-    #[arg(long, default_value = "/var/lib/shoal")]
-    pub(crate) data_root: PathBuf,
-    /// Root directory of runtime state, which does not survive a reboot
-    #[arg(long, default_value = "/run/shoal")]
-    pub(crate) run_root: PathBuf,
-    /// Path of the API socket
-    #[arg(long, default_value = "/run/shoal/shoal.sock")]
-    pub(crate) socket: PathBuf,
-    /// Group allowed to use the socket (name or GID)
-    #[arg(long)]
-    pub(crate) group: Option<String>,
-    /// Address and port of the control channel (UDP); bulk transfers use the next port
-    #[arg(long, default_value = "0.0.0.0:2377")]
-    pub(crate) listen: SocketAddr,
-    /// Address advertised to other nodes (default: the address used for the default route)
-    #[arg(long)]
-    pub(crate) advertise_addr: Option<IpAddr>,
-    /// WireGuard implementation that encrypts traffic between nodes
-    #[arg(long, value_enum, default_value_t)]
-    pub(crate) wireguard: WireGuardArg,
-    /// UDP port for WireGuard (0 for any free port)
-    #[arg(long, default_value_t = 51820)]
-    pub(crate) wireguard_port: u16,
-    /// Host name shown in the cluster (default: this machine's host name)
-    #[arg(long)]
-    pub(crate) hostname: Option<String>,
-    /// Parent cgroup for all containers
-    #[arg(long, default_value = "/shoal")]
-    pub(crate) cgroup_parent: String,
-    /// Allow connections to a registry without TLS: HOST[:PORT]
-    #[arg(long = "insecure-registry")]
-    pub(crate) insecure_registries: Vec<String>,
-    /// Set an engine label, available to constraints as engine.labels.KEY: KEY=VALUE
-    #[arg(long = "label")]
-    pub(crate) labels: Vec<String>,
-    /// Default log driver option (e.g. max-size=10m)
-    #[arg(long = "log-opt")]
-    pub(crate) log_opts: Vec<String>,
-    /// Serve Prometheus metrics over plain HTTP at IP:PORT, path /metrics (default: only on the API
-    /// socket)
-    #[arg(long, value_name = "IP:PORT")]
-    pub(crate) metrics_addr: Option<SocketAddr>,
-    /// Log level: error, warn, info, debug, trace; also per module, as in `info,shoal_agent=debug`
-    #[arg(long, env = "SHOAL_LOG", default_value = "info")]
-    pub(crate) log: String,
-    /// Log as JSON
-    #[arg(long)]
-    pub(crate) log_json: bool,
+/// Runs the daemon if the command line asks for it. Not inlined, so that its stack is not part of every shim.
+#[inline(never)]
+pub(crate) fn run_if_invoked() -> Option<std::process::ExitCode> {
+    Some(match invoked(std::env::args_os().collect())? {
+        Ok(invocation) => shoal_daemon::main(&invocation),
+        Err(error) => crate::error::usage(&error),
+    })
 }
 
-impl From<DaemonArgs> for DaemonOptions {
-    fn from(args: DaemonArgs) -> Self {
-        Self {
-            data_root: args.data_root,
-            run_root: args.run_root,
-            socket: args.socket,
-            group: args.group,
-            listen: args.listen,
-            advertise_addr: args.advertise_addr,
-            wireguard: args.wireguard.into(),
-            wireguard_port: args.wireguard_port,
-            hostname: args.hostname,
-            cgroup_parent: args.cgroup_parent,
-            insecure_registries: args.insecure_registries,
-            labels: args.labels,
-            log_opts: args.log_opts,
-            metrics_addr: args.metrics_addr,
-            log: args.log,
-            log_json: args.log_json,
-        }
+/// The daemon's command line, if this is one. The client's global flags have no part in it.
+fn invoked(args: Vec<OsString>) -> Option<Result<Invocation, clap::Error>> {
+    let (program, rest) = match args.as_slice() {
+        // Helpers are started under other names.
+        [name, rest @ ..] if Path::new(name).ends_with("dockerd") => (Program::Dockerd, rest),
+        [_, command, rest @ ..] if command == "daemon" => (Program::Shoal, rest),
+        _ => return None,
+    };
+    let version = Arg::new("version").long("version").short('v').short_alias('V');
+    let command = Command::new(program.name())
+        .about("Run the daemon")
+        .no_binary_name(true)
+        .version(env!("CARGO_PKG_VERSION"))
+        .disable_version_flag(true)
+        .arg(version.action(ArgAction::Version).help("Print version"));
+    let matches = with_flags(command, program).try_get_matches_from(rest);
+    Some(matches.map(|matches| invocation(&matches, program)))
+}
+
+// Puts the daemon's flags into the client's help and completions.
+#[derive(Debug)]
+pub(crate) struct DaemonArgs(pub(crate) Invocation);
+
+impl Args for DaemonArgs {
+    fn augment_args(command: Command) -> Command {
+        with_flags(command, Program::Shoal)
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
     }
 }
 
-/// Where WireGuard runs.
-#[derive(Debug, Clone, Copy, Default, ValueEnum)]
-pub(crate) enum WireGuardArg {
-    /// Use kernel WireGuard if available, otherwise userspace
-    #[default]
-    Auto,
-    /// Use kernel WireGuard
-    Kernel,
-    /// Use userspace WireGuard
-    Userspace,
+impl FromArgMatches for DaemonArgs {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        Ok(Self(invocation(matches, Program::Shoal)))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        Self::from_arg_matches(matches).map(|args| *self = args)
+    }
 }
 
-impl From<WireGuardArg> for WireGuardChoice {
-    fn from(arg: WireGuardArg) -> Self {
-        match arg {
-            WireGuardArg::Auto => Self::Auto,
-            WireGuardArg::Kernel => Self::Kernel,
-            WireGuardArg::Userspace => Self::Userspace,
+fn flags() -> impl Iterator<Item = &'static Setting> {
+    shoal_daemon::settings().filter(|setting| !setting.flag.is_empty())
+}
+
+fn with_flags(command: Command, program: Program) -> Command {
+    let long = |name: &'static str| Arg::new(name).long(name);
+    let file = format!("Configuration file [default: {}]", program.config_file());
+    let flag = |setting: &Setting| {
+        let arg = long(setting.flag).short(setting.short).help(setting.help);
+        let arg = arg.hide(!setting.has_effect()).value_name("VALUE");
+        match setting.shape {
+            Shape::One => arg.allow_negative_numbers(true),
+            Shape::Many => arg.action(ArgAction::Append),
+            Shape::Switch => (arg.num_args(0..=1).require_equals(true).value_name("BOOL"))
+                .default_missing_value("true")
+                .hide_possible_values(true)
+                .value_parser(BoolishValueParser::new()),
         }
+    };
+    command
+        .args_override_self(true)
+        .arg(long("config-file").value_name("FILE").help(file))
+        .arg(long("validate").action(ArgAction::SetTrue).help("Check the configuration and exit"))
+        .args(flags().map(flag))
+}
+
+fn invocation(matches: &ArgMatches, program: Program) -> Invocation {
+    let typed = flags().filter(|s| matches.value_source(s.flag) == Some(ValueSource::CommandLine));
+    let values = |setting: &Setting| match setting.shape {
+        Shape::Switch => vec![matches.get_flag(setting.flag).to_string()],
+        Shape::One | Shape::Many => {
+            let raw = matches.get_raw(setting.flag).into_iter().flatten();
+            raw.map(|value| value.to_string_lossy().into_owned()).collect()
+        }
+    };
+    Invocation {
+        program,
+        config_file: matches.get_one::<String>("config-file").map(PathBuf::from),
+        validate: matches.get_flag("validate"),
+        flags: typed.map(|setting| (setting.flag, values(setting))).collect(),
     }
 }
 

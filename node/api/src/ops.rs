@@ -95,6 +95,9 @@ pub struct JoinOptions {
 /// The daemon as the API sees it. One implementation wires the real thing; tests stand in for a cluster with another.
 #[async_trait]
 pub trait ClusterOps: Send + Sync + 'static {
+    /// The configuration in force.
+    fn settings(&self) -> std::sync::Arc<crate::settings::DaemonSettings>;
+
     /// Where this node stands now. Called on many requests: it must be cheap.
     fn local(&self) -> LocalNode;
 

@@ -1,10 +1,10 @@
-//! The unix socket: binding, who may connect, the version prefix, the headers of every answer.
+//! The server: its connections, the version prefix, the headers of every answer.
 
 use crate::connections::{self, Connection, Connections, IDLE_MAX};
 use crate::handover::{OpenStreams, Parking, Socket, Unfinished};
 use crate::hangup;
+use crate::listener::Listener;
 use crate::ops::ClusterOps;
-use crate::peer;
 use crate::routes;
 use crate::state::Api;
 use crate::upload::Rest;
@@ -21,17 +21,12 @@ use nix::sys::resource::{Resource, getrlimit};
 use shoal_engine::EngineHandle;
 use std::convert::Infallible;
 use std::os::fd::AsFd as _;
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::{UnixListener, UnixStream};
+use tokio::net::UnixStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tower_service::Service;
-
-/// Default permission bits of the socket.
-pub const SOCKET_MODE_DEFAULT: u32 = 0o660;
 
 /// Most HTTP connections at a time. Attached clients have left HTTP and do not count.
 const CONNECTIONS_MAX: u64 = 4096;
@@ -41,13 +36,8 @@ const STOP_GRACE: Duration = Duration::from_secs(1);
 const DRAIN_MAX: Duration = Duration::from_secs(11);
 
 /// A server's settings and dependencies.
-#[derive(Clone)]
 pub struct ApiOptions {
-    pub socket: PathBuf,
-    /// Its permission bits; [`SOCKET_MODE_DEFAULT`].
-    pub mode: u32,
-    /// Name of the group that may use it; `None`: only root (and the user that runs the daemon).
-    pub group: Option<String>,
+    pub listeners: Vec<Listener>,
     pub engine: EngineHandle,
     pub cluster: Arc<dyn ClusterOps>,
     /// Version of Shoal.
@@ -56,87 +46,17 @@ pub struct ApiOptions {
     pub git_commit: String,
 }
 
-impl std::fmt::Debug for ApiOptions {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ApiOptions")
-            .field("socket", &self.socket)
-            .field("mode", &self.mode)
-            .field("group", &self.group)
-            .finish_non_exhaustive()
-    }
-}
-
-/// Why a socket could not be bound.
-#[derive(Debug, thiserror::Error)]
-pub enum BindError {
-    /// Another process is listening there.
-    #[error("another daemon is listening on `{0}`: stop it, or choose another --socket")]
-    InUse(PathBuf),
-    /// No such group.
-    #[error(
-        "the group `{0}` for the socket does not exist: create it with groupadd, or choose another --group"
-    )]
-    NoGroup(String),
-    /// The kernel refused.
-    #[error("failed to {action} `{path}`")]
-    Socket {
-        action: &'static str,
-        path: PathBuf,
-        #[source]
-        err: std::io::Error,
-    },
-}
-
-/// A bound server.
+/// A server whose sockets listen.
 pub struct ApiServer {
-    listener: UnixListener,
-    socket: PathBuf,
-    inode: u64,
-    gid: u32,
+    listeners: Vec<Listener>,
     api: Api,
 }
 
-impl std::fmt::Debug for ApiServer {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ApiServer").field("socket", &self.socket).finish_non_exhaustive()
-    }
-}
-
 impl ApiServer {
-    /// Binds the socket. It becomes visible under its name only with its final owner and permissions.
-    pub async fn bind(options: ApiOptions) -> Result<Self, BindError> {
-        let socket = options.socket;
-        let failed = |action: &'static str| {
-            let path = socket.clone();
-            move |err| BindError::Socket { action, path, err }
-        };
-        if UnixStream::connect(&socket).await.is_ok() {
-            return Err(BindError::InUse(socket));
-        }
-        if let Some(parent) = socket.parent() {
-            std::fs::create_dir_all(parent).map_err(failed("create the directory of"))?;
-        }
-        let gid = match &options.group {
-            None => None,
-            Some(name) => {
-                Some(peer::group_id(name).ok_or_else(|| BindError::NoGroup(name.clone()))?)
-            }
-        };
-        let mut temporary = socket.clone().into_os_string();
-        temporary.push(format!(".{}", std::process::id()));
-        let temporary = PathBuf::from(temporary);
-        if let Err(err) = std::fs::remove_file(&temporary)
-            && err.kind() != std::io::ErrorKind::NotFound
-        {
-            return Err(failed("remove the old")(err));
-        }
-        let listener = UnixListener::bind(&temporary).map_err(failed("bind"))?;
-        let inode = prepare(&temporary, &socket, options.mode, gid).map_err(failed("prepare"))?;
-        Ok(Self {
-            listener,
-            inode,
-            gid: gid.unwrap_or(0),
-            socket,
+    /// It answers once [`Self::serve`] runs.
+    pub fn new(options: ApiOptions) -> Self {
+        Self {
+            listeners: options.listeners,
             api: Api {
                 engine: options.engine,
                 cluster: options.cluster,
@@ -144,76 +64,42 @@ impl ApiServer {
                 git_commit: options.git_commit.into(),
                 stopping: CancellationToken::new(),
             },
-        })
+        }
     }
 
     /// Serves until `stop` is cancelled; then removes the socket and returns the streams that can carry on.
     pub async fn serve(self, stop: CancellationToken) -> OpenStreams {
         let open = OpenStreams::new(
             self.api.engine.clone(),
-            self.socket.clone(),
+            self.listeners.iter().find_map(|listener| listener.path.clone()).unwrap_or_default(),
             self.api.stopping.clone(),
         );
         let router = routes::router(self.api.clone());
         let connections = Connections::new(connections_max());
         let tracker = TaskTracker::new();
-        while let Some(stream) = stop.run_until_cancelled(accept(&self.listener)).await {
-            if let Err(reason) = peer::check(&stream, self.gid) {
-                tracing::warn!(%reason, "refused a connection to the API socket");
-                continue;
+        let (admitted, mut clients) = tokio::sync::mpsc::channel(1);
+        let admitting = self.listeners.iter().map(|listener| listener.admit(&admitted));
+        let admitting = futures_util::future::join_all(admitting);
+        let serving = async {
+            while let Some(stream) = clients.recv().await {
+                let (router, parking) = (router.clone(), Arc::clone(&open.parking));
+                tracker.spawn(serve_connection(stream, connections.admit(), router, parking));
             }
-            let (router, parking) = (router.clone(), Arc::clone(&open.parking));
-            tracker.spawn(serve_connection(stream, connections.admit(), router, parking));
-        }
+        };
+        stop.run_until_cancelled(futures_util::future::join(admitting, serving)).await;
         self.api.stopping.cancel();
         tracker.close();
         if tokio::time::timeout(DRAIN_MAX, tracker.wait()).await.is_err() {
             tracing::warn!(count = tracker.len(), "unfinished requests end with the daemon");
         }
-        let ours = std::fs::symlink_metadata(&self.socket).is_ok_and(|m| m.ino() == self.inode);
-        if ours && let Err(err) = std::fs::remove_file(&self.socket) {
-            tracing::warn!(%err, path = %self.socket.display(), "failed to remove the API socket");
-        }
         open
     }
-}
-
-/// Gives the new socket its owner and permissions, then its name in one rename. Returns its inode.
-fn prepare(
-    temporary: &Path,
-    socket: &Path,
-    mode: u32,
-    gid: Option<u32>,
-) -> Result<u64, std::io::Error> {
-    std::fs::set_permissions(temporary, std::fs::Permissions::from_mode(mode))?;
-    if gid.is_some() {
-        std::os::unix::fs::chown(temporary, None, gid)?;
-    }
-    let inode = std::fs::symlink_metadata(temporary)?.ino();
-    std::fs::rename(temporary, socket)?;
-    Ok(inode)
 }
 
 /// A connection takes two descriptors, and a third of all descriptors is kept for the rest of the daemon.
 fn connections_max() -> usize {
     let descriptors = getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(soft, _)| soft);
     CONNECTIONS_MAX.min(descriptors / 3) as usize
-}
-
-async fn accept(listener: &UnixListener) -> UnixStream {
-    let mut reported = false;
-    loop {
-        match listener.accept().await {
-            Ok((stream, _)) => return stream,
-            Err(err) => {
-                // Most likely the daemon is out of descriptors until a connection ends.
-                if !std::mem::replace(&mut reported, true) {
-                    tracing::warn!(%err, "failed to accept a connection to the API socket");
-                }
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
-        }
-    }
 }
 
 async fn serve_connection(

@@ -5,7 +5,7 @@ use crate::linux::{bulk_port, task_logs};
 use crate::{calls, metrics};
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
-use shoal_api::{ClusterOps, ControlFrames, InitOptions, JoinOptions, LocalNode};
+use shoal_api::{ClusterOps, ControlFrames, DaemonSettings, InitOptions, JoinOptions, LocalNode};
 use shoal_engine::EngineHandle;
 use shoal_model::control::{ControlRequest, LogLine, LogsRequest, WatchEvent, WatchRequest};
 use shoal_model::error::chain;
@@ -23,10 +23,15 @@ const NET_CHECK_MAX: Duration = Duration::from_secs(3);
 pub(crate) struct Daemon {
     pub(crate) lifecycle: Lifecycle,
     pub(crate) engine: EngineHandle,
+    pub(crate) settings: arc_swap::ArcSwap<DaemonSettings>,
 }
 
 #[async_trait]
 impl ClusterOps for Daemon {
+    fn settings(&self) -> std::sync::Arc<DaemonSettings> {
+        self.settings.load_full()
+    }
+
     fn local(&self) -> LocalNode {
         self.lifecycle.local()
     }

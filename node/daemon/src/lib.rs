@@ -10,6 +10,7 @@
 mod calls;
 mod clock;
 mod cluster_ops;
+mod config;
 mod lifecycle;
 mod linux;
 mod logging;
@@ -17,10 +18,13 @@ mod machine;
 mod metrics;
 mod options;
 mod process;
+mod roots;
+mod service;
 #[cfg(test)]
 mod tests;
 
+pub use config::{Invocation, Setting, Shape, settings};
 pub use lifecycle::{Lifecycle, join_token};
 pub use machine::{KnownManagers, Machine, Overlay, PortError, PortOptions, Ports};
-pub use options::{DaemonOptions, NodeOptions};
+pub use options::{NodeOptions, Program};
 pub use process::{main, netd_main, streams_main};

@@ -6,20 +6,27 @@ use std::fmt;
 use std::time::SystemTime;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Subscriber};
+use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent};
 use tracing_subscriber::registry::LookupSpan;
+use tracing_subscriber::{Registry, reload};
 
-pub(crate) fn start(log: &str, json: bool) -> Result<(), String> {
-    use tracing_subscriber::filter::Targets;
-    use tracing_subscriber::{layer::SubscriberExt, util::SubscriberInitExt};
-    let mut filter = log
-        .parse::<Targets>()
-        .map_err(|err| format!("invalid argument \"{}\" for --log: {err}", log))?;
+/// Changes what is logged.
+pub(crate) type Levels = reload::Handle<Targets, Registry>;
+
+pub(crate) fn filter(log: &str) -> Result<Targets, String> {
+    let filter = log.parse::<Targets>().map_err(|err| format!("invalid log levels: {err}"))?;
     // Openraft logs every retry, many times a second. The manager reports lost members and fatal errors itself.
     if !log.contains("openraft") && !filter.would_enable("openraft", &tracing::Level::DEBUG) {
-        filter = filter.with_target("openraft", tracing::level_filters::LevelFilter::OFF);
+        return Ok(filter.with_target("openraft", tracing::level_filters::LevelFilter::OFF));
     }
+    Ok(filter)
+}
+
+pub(crate) fn start(log: &str, json: bool) -> Result<Levels, String> {
+    use tracing_subscriber::{layer::SubscriberExt, util::SubscriberInitExt};
+    let (filter, levels) = reload::Layer::new(filter(log)?);
     let registry = tracing_subscriber::registry().with(filter);
     let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
     if json {
@@ -27,7 +34,7 @@ pub(crate) fn start(log: &str, json: bool) -> Result<(), String> {
     } else {
         registry.with(lines).init();
     }
-    Ok(())
+    Ok(levels)
 }
 
 struct JsonLines;

@@ -1,30 +1,172 @@
 //! The daemon's settings.
 
-use shoal_overlay_net::WireGuardChoice;
+use crate::roots::apart_from_docker;
+use shoal_api::{BindError, TlsFiles};
+use shoal_engine::image::RegistrySettings;
+use shoal_engine::{EngineOptions, OWN_PROGRAM};
+use shoal_overlay_net::{InstanceTag, WireGuardChoice};
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-/// The options of `shoal daemon`, whose `--help` describes them.
-#[derive(Debug, Clone)]
-pub struct DaemonOptions {
-    pub data_root: PathBuf,
-    pub run_root: PathBuf,
-    pub socket: PathBuf,
-    pub group: Option<String>,
-    pub listen: SocketAddr,
-    pub advertise_addr: Option<IpAddr>,
-    pub wireguard: WireGuardChoice,
-    pub wireguard_port: u16,
-    pub hostname: Option<String>,
-    pub cgroup_parent: String,
-    pub insecure_registries: Vec<String>,
+const DOCKER_SOCKET: &str = "/var/run/docker.sock";
+const TLS_PORT: u16 = 2376;
+
+/// The name that the daemon was called by. It chooses the defaults, and nothing else.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Program {
+    Shoal,
+    Dockerd,
+}
+
+impl Program {
+    /// As it is typed.
+    pub fn name(self) -> &'static str {
+        self.choose("shoal daemon", "dockerd")
+    }
+
+    /// The default configuration file.
+    pub fn config_file(self) -> &'static str {
+        self.choose("/etc/shoal/daemon.json", "/etc/docker/daemon.json")
+    }
+
+    fn choose(self, shoal: &'static str, dockerd: &'static str) -> &'static str {
+        if self == Self::Shoal { shoal } else { dockerd }
+    }
+}
+
+/// Where the API is served.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Host {
+    Unix(PathBuf),
+    /// `HOST:PORT`.
+    Tcp(String),
+    /// One descriptor of socket activation, or all.
+    Inherited(Option<i32>),
+}
+
+impl std::str::FromStr for Host {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        const EXPECTED: &str =
+            "invalid bind address: expected unix://PATH, tcp://HOST:PORT or fd://";
+        Ok(match text.split_once("://").unwrap_or(("tcp", text)) {
+            ("unix", "") => Self::Unix(DOCKER_SOCKET.into()),
+            ("unix", path) => Self::Unix(path.into()),
+            ("fd", "" | "*") => Self::Inherited(None),
+            ("fd", number) => Self::Inherited(Some(number.parse().map_err(|_| EXPECTED)?)),
+            ("tcp", address) if !address.contains('/') => {
+                let split = address.rsplit_once(':').filter(|_| !address.ends_with(']'));
+                let (host, port) = split.unwrap_or((address, ""));
+                let port =
+                    if port.is_empty() { TLS_PORT } else { port.parse().map_err(|_| EXPECTED)? };
+                Self::Tcp(format!("{}:{port}", if host.is_empty() { "127.0.0.1" } else { host }))
+            }
+            _ => return Err(EXPECTED),
+        })
+    }
+}
+
+/// What flags and file come to. The tables in `config` describe the fields.
+pub(crate) struct DaemonOptions {
+    pub(crate) program: Program,
+    pub(crate) engine: EngineOptions,
+    pub(crate) registries: RegistrySettings,
+    pub(crate) pidfile: Option<PathBuf>,
+    pub(crate) hosts: Vec<Host>,
+    pub(crate) group: Option<String>,
+    pub(crate) tls: bool,
+    pub(crate) tls_verify: Option<bool>,
+    pub(crate) tls_files: TlsFiles,
+    pub(crate) live_restore: bool,
+    /// Negative: without limit.
+    pub(crate) shutdown_timeout_s: i64,
+    pub(crate) listen: SocketAddr,
+    pub(crate) advertise_addr: Option<IpAddr>,
+    pub(crate) wireguard: WireGuardChoice,
+    pub(crate) wireguard_port: u16,
+    pub(crate) hostname: Option<String>,
     /// Each is `KEY[=VALUE]`.
-    pub labels: Vec<String>,
-    /// Each is `KEY[=VALUE]`.
-    pub log_opts: Vec<String>,
-    pub metrics_addr: Option<SocketAddr>,
-    pub log: String,
-    pub log_json: bool,
+    pub(crate) labels: Vec<String>,
+    pub(crate) metrics_addr: Option<SocketAddr>,
+    pub(crate) experimental: bool,
+    pub(crate) features: std::collections::BTreeMap<String, bool>,
+    pub(crate) debug: bool,
+    pub(crate) log: String,
+    pub(crate) log_json: bool,
+}
+
+impl DaemonOptions {
+    pub(crate) fn new(program: Program) -> Self {
+        let is_dockerd = program == Program::Dockerd;
+        let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
+        let certificates = variable("DOCKER_CERT_PATH").or_else(|| variable("DOCKER_CONFIG"));
+        let home = std::env::home_dir().unwrap_or_else(|| "/root".into());
+        let certificates = certificates.map_or_else(|| home.join(".docker"), PathBuf::from);
+        let data_root = program.choose("/var/lib/shoal", "/var/lib/docker");
+        let run_root = program.choose("/run/shoal", "/run/docker");
+        Self {
+            program,
+            engine: EngineOptions::new(data_root, run_root, OWN_PROGRAM),
+            registries: RegistrySettings::default(),
+            pidfile: is_dockerd.then(|| "/var/run/docker.pid".into()),
+            hosts: Vec::new(),
+            group: is_dockerd.then(|| "docker".into()),
+            tls: is_dockerd && variable("DOCKER_TLS_VERIFY").is_some(),
+            tls_verify: None,
+            tls_files: TlsFiles {
+                authority: certificates.join("ca.pem"),
+                certificate: certificates.join("cert.pem"),
+                key: certificates.join("key.pem"),
+            },
+            live_restore: !is_dockerd,
+            shutdown_timeout_s: 15,
+            listen: ([0; 4], 2377).into(),
+            advertise_addr: None,
+            wireguard: WireGuardChoice::Auto,
+            wireguard_port: 51820,
+            hostname: None,
+            labels: Vec::new(),
+            metrics_addr: None,
+            experimental: false,
+            features: [].into(),
+            debug: false,
+            log: variable("SHOAL_LOG").unwrap_or_else(|| "info".into()),
+            log_json: false,
+        }
+    }
+
+    /// Fills in and checks what depends on several settings.
+    pub(crate) fn complete(&mut self) -> Result<(), String> {
+        if self.hosts.is_empty() {
+            let socket = self.program.choose("/run/shoal/shoal.sock", DOCKER_SOCKET);
+            self.hosts.push(Host::Unix(socket.into()));
+        }
+        self.hosts.sort();
+        self.hosts.dedup();
+        if self.tls().is_none() && self.hosts.iter().any(|host| matches!(host, Host::Tcp(_))) {
+            return Err(format!("`hosts`: {}", BindError::NeedsTls));
+        }
+        if self.debug {
+            self.log.push_str(",shoal=debug");
+        }
+        let engine = &mut self.engine;
+        for root in [&mut engine.data_root, &mut engine.run_root] {
+            *root =
+                apart_from_docker(root).map_err(|err| format!("`{}`: {err}", root.display()))?;
+        }
+        if self.features.get("cdi") == Some(&false) {
+            engine.containers.cdi_spec_dirs = Some(Vec::new());
+        }
+        engine.instance = InstanceTag::derive(&engine.data_root.to_string_lossy());
+        engine.registries.send_replace(self.registries.clone());
+        Ok(())
+    }
+
+    /// The files, if clients are verified.
+    pub(crate) fn tls(&self) -> Option<&TlsFiles> {
+        self.tls_verify.unwrap_or(self.tls).then_some(&self.tls_files)
+    }
 }
 
 /// The settings of a [`crate::Lifecycle`].

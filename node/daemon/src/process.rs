@@ -4,16 +4,23 @@
 //! runtime for the bulk port, so that a transfer never delays a heartbeat.
 
 use crate::cluster_ops::Daemon;
+use crate::config::{Config, Invocation};
 use crate::lifecycle::{Lifecycle, NodeRecord};
 use crate::linux::{LinuxMachine, OverlaySettings};
-use crate::logging;
-use crate::options::{DaemonOptions, NodeOptions, pairs};
-use shoal_api::{ApiOptions, ApiServer, MetricsServer, SOCKET_MODE_DEFAULT};
-use shoal_engine::{EngineHandle, EngineOptions};
+use crate::logging::{self, Levels};
+use crate::options::{DaemonOptions, NodeOptions};
+use crate::roots;
+use crate::service::{self, PidFile};
+use arc_swap::ArcSwap;
+use shoal_api::{ApiOptions, ApiServer, DaemonSettings, MetricsServer};
+use shoal_engine::{EngineHandle, EngineOptions, Event, EventType};
 use shoal_model::error::chain;
+use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 /// Threads of the ordinary runtime, whatever the number of cores: the daemon waits more than it computes.
@@ -22,34 +29,40 @@ const WORKER_THREADS: usize = 2;
 /// Why the daemon did not start, as one text.
 type Failure = String;
 
-/// Runs `shoal daemon` until SIGTERM or SIGINT.
-pub fn main(options: &DaemonOptions) -> ExitCode {
-    if let Err(err) = logging::start(&options.log, options.log_json) {
-        eprintln!("shoal daemon: {err}");
-        return ExitCode::FAILURE;
+/// Runs the daemon until SIGTERM or SIGINT.
+pub fn main(invocation: &Invocation) -> ExitCode {
+    let ended = configure_and_run(invocation);
+    let ended = ended.inspect_err(|failure| eprintln!("{}: {failure}", invocation.program.name()));
+    ended.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+}
+
+fn configure_and_run(invocation: &Invocation) -> Result<(), Failure> {
+    let inherited = service::inherited_sockets();
+    let config = Config::load(invocation).map_err(|err| err.to_string())?;
+    let levels = logging::start(&config.options.log, config.options.log_json)?;
+    config.report();
+    if invocation.validate {
+        eprintln!("configuration OK");
+        return Ok(());
     }
     if !nix::unistd::geteuid().is_root() {
-        eprintln!(
-            "shoal daemon: must run as root: it creates namespaces, mounts and network links"
-        );
-        return ExitCode::FAILURE;
+        return Err("must run as root: it creates namespaces, mounts and network links".into());
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(WORKER_THREADS)
         .thread_name("shoal")
         .enable_all()
-        .build();
-    let outcome = match runtime {
-        Ok(runtime) => runtime.block_on(run(options)),
-        Err(err) => Err(format!("failed to start threads: {err}")),
-    };
-    match outcome {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => {
-            eprintln!("shoal daemon: {failure}");
-            ExitCode::FAILURE
-        }
-    }
+        .build()
+        .map_err(|err| format!("failed to start threads: {err}"))?;
+    let pidfile = config.options.pidfile.as_deref().map(|path| {
+        PidFile::create(path)
+            .map_err(|err| format!("failed to take the pid file `{}`: {err}", path.display()))
+    });
+    let _pidfile = pidfile.transpose()?;
+    let ended = runtime.block_on(run(invocation, &config, &levels, inherited));
+    // Whoever waits for the pid file to go must find the data root free.
+    drop(runtime);
+    ended
 }
 
 /// `shoal netd`. It has no threads but its own: this runs before any exists.
@@ -84,7 +97,7 @@ fn node_options(options: &DaemonOptions) -> Result<NodeOptions, Failure> {
             .into_owned(),
     };
     Ok(NodeOptions {
-        data_root: options.data_root.clone(),
+        data_root: options.engine.data_root.clone(),
         listen: options.listen,
         advertise: options.advertise_addr,
         hostname,
@@ -92,62 +105,76 @@ fn node_options(options: &DaemonOptions) -> Result<NodeOptions, Failure> {
     })
 }
 
-fn engine_options(options: &DaemonOptions, exe: &Path) -> EngineOptions {
-    let instance = shoal_overlay_net::InstanceTag::derive(&options.data_root.to_string_lossy());
+async fn start(options: &DaemonOptions) -> Result<Arc<Daemon>, Failure> {
+    let failed = |err| format!("failed to start the engine: {}", chain(&err));
+    let (data_root, boot) = (&options.engine.data_root, SystemTime::now().into());
     // An unreadable record is reported when the node returns to its cluster.
-    let overlay_expected = matches!(NodeRecord::load(&options.data_root), Ok(Some(_)));
-    EngineOptions {
-        overlay_expected,
-        cgroup_parent: options.cgroup_parent.clone(),
-        instance,
-        insecure_registries: options.insecure_registries.clone(),
-        log_options: pairs(&options.log_opts).collect(),
-        ..EngineOptions::new(&options.data_root, &options.run_root, exe)
+    let overlay_expected = matches!(NodeRecord::load(data_root), Ok(Some(_)));
+    let engine = EngineOptions { overlay_expected, ..options.engine.clone() };
+    let engine = EngineHandle::start(engine).await.map_err(failed)?;
+    if !options.live_restore {
+        engine.stop_leftovers(boot).await.map_err(failed)?;
     }
+    let overlay = OverlaySettings::new(options, options.engine.exe.clone());
+    let machine = LinuxMachine { engine: engine.clone(), overlay };
+    let lifecycle = Lifecycle::open(node_options(options)?, Arc::new(machine));
+    let settings = ArcSwap::new(shown(options, roots::engine_id(data_root)));
+    Ok(Arc::new(Daemon { lifecycle, engine, settings }))
 }
 
-async fn run(options: &DaemonOptions) -> Result<(), Failure> {
-    let stop = CancellationToken::new();
-    let signals = Signals::new().map_err(|err| format!("failed to handle signals: {err}"))?;
-    let exe = std::path::PathBuf::from(shoal_engine::OWN_PROGRAM);
-    let engine = EngineHandle::start(engine_options(options, &exe))
-        .await
-        .map_err(|err| format!("failed to start the engine: {}", chain(&err)))?;
-    let machine =
-        LinuxMachine { engine: engine.clone(), overlay: OverlaySettings::new(options, exe) };
-    let lifecycle = Lifecycle::open(node_options(options)?, Arc::new(machine));
-    let daemon = Arc::new(Daemon { lifecycle: lifecycle.clone(), engine: engine.clone() });
-    let server = ApiServer::bind(ApiOptions {
-        socket: options.socket.clone(),
-        mode: SOCKET_MODE_DEFAULT,
-        group: options.group.clone(),
+async fn run(
+    invocation: &Invocation,
+    first: &Config,
+    levels: &Levels,
+    inherited: Vec<OwnedFd>,
+) -> Result<(), Failure> {
+    let (options, stop) = (&first.options, CancellationToken::new());
+    let mut signals = Signals::new().map_err(|err| format!("failed to handle signals: {err}"))?;
+    // Before the engine, which restarts containers that have a socket mounted.
+    let listeners = service::listen(options, inherited)
+        .map_err(|err| format!("failed to serve the API: {err}"))?;
+    let daemon = start(options).await?;
+    let Daemon { lifecycle, engine, .. } = &*daemon;
+    let server = ApiServer::new(ApiOptions {
+        listeners,
         engine: engine.clone(),
         cluster: daemon.clone(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         git_commit: option_env!("SHOAL_GIT_COMMIT").unwrap_or("unknown").to_owned(),
-    })
-    .await
-    .map_err(|err| format!("failed to serve the API: {}", chain(&err)))?;
-    let measuring = match options.metrics_addr {
-        None => None,
-        Some(addr) => {
-            let server =
-                MetricsServer::bind(addr, daemon.clone()).await.map_err(|err| chain(&err))?;
-            tracing::info!(addr = %server.addr(), "serving metrics");
-            Some(tokio::spawn(server.serve(stop.clone())))
-        }
-    };
+    });
+    let mut measuring = None;
+    if let Some(addr) = options.metrics_addr {
+        let server = MetricsServer::bind(addr, daemon.clone()).await.map_err(|err| chain(&err))?;
+        tracing::info!(addr = %server.addr(), "serving metrics");
+        measuring = Some(tokio::spawn(server.serve(stop.clone())));
+    }
     // The API answers while the node finds its way back into its cluster.
     let resuming = tokio::spawn(lifecycle.resume());
-    tracing::info!(socket = %options.socket.display(), "serving the API");
+    tracing::info!(hosts = ?options.hosts, data_root = %options.engine.data_root.display(), "serving the API");
     let serving = tokio::spawn(server.serve(stop.clone()));
-    signals.wait().await;
-    tracing::info!("daemon is stopping; containers keep running");
+    let mut reloaded = None;
+    service::notify("READY=1");
+    while signals.asks_for_reload().await {
+        service::notify_reloading();
+        match reload(invocation, first, levels, &daemon).await {
+            Ok(config) => reloaded = Some(config),
+            Err(err) => tracing::error!(err, "failed to reload; the configuration is unchanged"),
+        }
+        service::notify("READY=1");
+    }
+    service::notify("STOPPING=1");
+    let last = &reloaded.as_ref().unwrap_or(first).options;
     resuming.abort();
     lifecycle.interrupt();
+    if last.live_restore {
+        tracing::info!("daemon is stopping; containers keep running");
+    } else {
+        stop_containers(&daemon, last).await;
+    }
     stop.cancel();
     match serving.await {
-        Ok(streams) => streams.hand_over(&options.run_root).await,
+        Ok(streams) if last.live_restore => streams.hand_over(&options.engine.run_root).await,
+        Ok(_) => {}
         Err(_) => tracing::warn!("the API server exited with an error"),
     }
     // The agent renews the lease of `stop` tasks, so it outlasts every wait for a client or a shim.
@@ -161,25 +188,76 @@ async fn run(options: &DaemonOptions) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The signals that stop the daemon.
+/// The API still serves, so attached clients get the last output and the exit code.
+async fn stop_containers(daemon: &Daemon, options: &DaemonOptions) {
+    tracing::info!(
+        "daemon is stopping with its containers; `live-restore` would keep them running"
+    );
+    // The agent would take the end of its tasks for failures.
+    daemon.lifecycle.shutdown().await;
+    let patience = options.shutdown_timeout_s.try_into().map_or(Duration::MAX, Duration::from_secs);
+    if let Err(err) = daemon.engine.stop_all(patience).await {
+        tracing::error!(err = chain(&err), "failed to stop the containers");
+    }
+}
+
+/// Applies all settings that can change, or none.
+async fn reload(
+    invocation: &Invocation,
+    first: &Config,
+    levels: &Levels,
+    daemon: &Daemon,
+) -> Result<Config, Failure> {
+    let mut config = Config::load(invocation).map_err(|err| err.to_string())?;
+    config.options.experimental = first.options.experimental;
+    let (options, name) = (&config.options, node_options(&first.options)?.hostname);
+    levels.reload(logging::filter(&options.log)?).map_err(|err| err.to_string())?;
+    first.options.engine.registries.send_replace(options.registries.clone());
+    let id = daemon.settings.load().id.clone();
+    daemon.settings.store(shown(options, id.clone()));
+    config.report();
+    for setting in config.awaiting_restart(first) {
+        tracing::warn!(setting, "a changed setting takes effect at the next start");
+    }
+    let attributes = config.reloadable();
+    tracing::info!(settings = ?attributes, "Reloaded configuration");
+    let event = Event::new(EventType::Daemon, "reload", id, SystemTime::now().into());
+    daemon.engine.announce(Event { attributes, ..event }.with("name", name)).await;
+    Ok(config)
+}
+
+fn shown(options: &DaemonOptions, id: String) -> Arc<DaemonSettings> {
+    Arc::new(DaemonSettings {
+        id,
+        debug: options.debug,
+        experimental: options.experimental,
+        live_restore: options.live_restore,
+        labels: options.labels.clone(),
+        registries: options.registries.clone(),
+    })
+}
+
 struct Signals {
-    terminate: tokio::signal::unix::Signal,
-    interrupt: tokio::signal::unix::Signal,
+    terminate: Signal,
+    interrupt: Signal,
+    hangup: Signal,
 }
 
 impl Signals {
     fn new() -> std::io::Result<Self> {
-        use tokio::signal::unix::{SignalKind, signal};
         Ok(Self {
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
+            hangup: signal(SignalKind::hangup())?,
         })
     }
 
-    async fn wait(mut self) {
+    /// Waits for a signal. Any other than SIGHUP stops the daemon.
+    async fn asks_for_reload(&mut self) -> bool {
         tokio::select! {
-            _ = self.terminate.recv() => {}
-            _ = self.interrupt.recv() => {}
+            _ = self.terminate.recv() => false,
+            _ = self.interrupt.recv() => false,
+            _ = self.hangup.recv() => true,
         }
     }
 }

@@ -66,6 +66,7 @@ impl Engine {
             overlay: Overlay::open(&options)?,
             supervisor: OnceLock::new(),
             containers_dir,
+            closing: false.into(),
             accounts: Mutex::new(BTreeMap::new()),
             options,
         });
@@ -151,7 +152,8 @@ const REGISTRY_CERTS_DIR: &str = "/etc/docker/certs.d";
 async fn open_images(options: &EngineOptions) -> Result<ImageStore> {
     let store = ImageStoreOptions {
         root: options.data_root.join("images"),
-        insecure_registries: options.insecure_registries.clone(),
+        registries: options.registries.clone(),
+        layers_at_once: options.layers_at_once,
         certs_dir: Some(REGISTRY_CERTS_DIR.into()),
         ..ImageStoreOptions::default()
     };

@@ -33,6 +33,8 @@ pub(crate) struct Env {
     pub(crate) events: Addr<EventBus>,
     pub(crate) supervisor: OnceLock<Addr<Supervisor>>,
     pub(crate) containers_dir: PathBuf,
+    /// The daemon is stopping all containers: none may start.
+    pub(crate) closing: std::sync::atomic::AtomicBool,
     pub(crate) accounts: Mutex<BTreeMap<String, Arc<Accounts>>>,
 }
 
@@ -40,6 +42,10 @@ impl Env {
     /// The supervisor; set once at the start.
     pub(crate) fn supervisor(&self) -> Result<&Addr<Supervisor>> {
         self.supervisor.get().ok_or(EngineError::ShuttingDown)
+    }
+
+    pub(crate) fn is_closing(&self) -> bool {
+        self.closing.load(std::sync::atomic::Ordering::SeqCst)
     }
 
     /// Notifies the listeners.

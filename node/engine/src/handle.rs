@@ -14,8 +14,7 @@ use crate::info::{ContainerInfo, ContainerStats, ContainerStatus, ExecInfo};
 use crate::options::EngineOptions;
 use crate::requests::{
     ArchivePutOptions, AttachOptions, ContainerUpdate, Created, ExecConfig, ListFilter, LogEntry,
-    LogOptions, PathStat, ProcessTable, Pruned, RemoveOptions, STOP_TIMEOUT_DEFAULT, WaitCondition,
-    WaitResult,
+    LogOptions, PathStat, ProcessTable, Pruned, RemoveOptions, WaitCondition, WaitResult,
 };
 use crate::stdio::{AttachStreams, Log, Output};
 use crate::supervisor::{All, Create, Entry, FindExec, FreeName, NoteExec, ReserveName, Resolve};
@@ -128,7 +127,7 @@ impl EngineHandle {
         // A negative grace of the container's means for ever.
         let grace = match (grace, info.config.stop_timeout_s) {
             (Some(grace), _) => Some(grace),
-            (None, None) => Some(STOP_TIMEOUT_DEFAULT),
+            (None, None) => Some(self.engine.env.options.stop_timeout),
             (None, Some(seconds)) => u64::try_from(seconds).ok().map(Duration::from_secs),
         };
         let mut ended = entry.ended.clone();

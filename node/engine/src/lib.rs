@@ -9,6 +9,7 @@ mod clock;
 pub mod config;
 mod container;
 mod copy;
+mod defaults;
 mod devices;
 mod disk;
 mod engine;
@@ -19,6 +20,7 @@ pub mod event;
 mod event_bus;
 mod exec_output;
 mod filters;
+mod halt;
 mod handle;
 mod handover;
 mod host;
@@ -31,12 +33,14 @@ mod merge;
 mod mounts;
 mod names;
 mod network;
+mod network_options;
 mod objects;
 mod oci;
 mod options;
 pub mod requests;
 mod rootfs;
 mod signal;
+mod size;
 mod status_text;
 mod stdio;
 mod supervisor;
@@ -49,6 +53,7 @@ pub use config::{
     ContainerConfig, ContainerPort, DeviceMapping, Fencing, HostConfig, LogConfig, NamespaceMode,
     NetworkMode, PortBinding, ResourceLimits, RestartPolicy, TerminalSize,
 };
+pub use defaults::ContainerDefaults;
 pub use error::{EngineError, ErrorKind};
 pub use event::{Event, EventType};
 pub use handle::EngineHandle;
@@ -56,13 +61,15 @@ pub use info::{ContainerInfo, ContainerState, ContainerStatus, EngineInfo};
 pub use kept_exec::{KeptExec, KeptExecs};
 pub use list::NamePatterns;
 pub use network::Attacher;
-pub use options::{BRIDGE_MTU_DEFAULT, EngineOptions};
+pub use network_options::{AddressPool, BRIDGE_MTU_DEFAULT, NetworkOptions};
+pub use options::EngineOptions;
 pub use requests::{
     ArchivePutOptions, AttachOptions, ContainerUpdate, Created, EventFilter, ExecConfig,
     ListFilter, LogEntry, LogOptions, OutputChunk, PathStat, ProcessTable, Pruned, RemoveOptions,
     STOP_TIMEOUT_DEFAULT, StdStream, VolumeCreate, WaitCondition, WaitResult,
 };
 pub use shoal_runtime::{EndWatch, parcel};
+pub use size::parse_size;
 pub use stdio::{AttachStreams, Input, Log, Output};
 
 /// The image store's own types: images, references, progress.

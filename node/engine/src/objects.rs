@@ -445,6 +445,11 @@ impl EngineHandle {
         })
     }
 
+    /// Publishes an event of the daemon.
+    pub async fn announce(&self, event: Event) {
+        self.engine.env.publish(event).await;
+    }
+
     /// Ends the actors. The containers live on.
     pub async fn shutdown(&self) {
         self.engine.stop().await;

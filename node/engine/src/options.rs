@@ -1,5 +1,7 @@
 //! Settings of an engine. Nothing global is assumed: several engines run on one machine.
 
+use crate::defaults::ContainerDefaults;
+use crate::network_options::NetworkOptions;
 use shoal_overlay_net::InstanceTag;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -17,26 +19,22 @@ pub struct EngineOptions {
     pub cgroup_parent: String,
     /// Short unique tag of this engine on this machine, part of the names of kernel objects.
     pub instance: InstanceTag,
-    /// `HOST[:PORT]` of registries that may be spoken to without TLS.
-    pub insecure_registries: Vec<String>,
+    pub registries: shoal_image::SharedRegistrySettings,
+    /// Layers that are pulled at a time, if not the store's default.
+    pub layers_at_once: Option<std::num::NonZeroU16>,
+    /// Grace of containers that have none of their own.
+    pub stop_timeout: std::time::Duration,
     /// Log driver of containers that name none: `json-file` or `none`.
     pub log_driver: String,
     /// Log options of containers that name none.
     pub log_options: BTreeMap<String, String>,
-    /// Subnets from which the default bridge takes the first free one; empty: Docker's 172.17.0.0/16 and following.
-    pub address_pools: Vec<String>,
-    /// Fixed subnet of the default bridge with the gateway's address: `10.1.0.1/24`.
-    pub bridge_address: Option<String>,
-    /// MTU of the default bridge.
-    pub bridge_mtu: u32,
+    pub network: NetworkOptions,
     /// Where the host's resolver settings are.
     pub resolv_conf: PathBuf,
     /// The node is part of a cluster, so networks across hosts will come: starts that need them wait.
     pub overlay_expected: bool,
+    pub containers: ContainerDefaults,
 }
-
-/// MTU of Ethernet.
-pub const BRIDGE_MTU_DEFAULT: u32 = 1500;
 
 impl EngineOptions {
     /// Defaults under the two roots.
@@ -51,14 +49,15 @@ impl EngineOptions {
             exe: exe.into(),
             cgroup_parent: "/shoal".to_owned(),
             instance: InstanceTag::derive("0"),
-            insecure_registries: Vec::new(),
+            registries: Default::default(),
+            layers_at_once: None,
+            stop_timeout: crate::requests::STOP_TIMEOUT_DEFAULT,
             log_driver: "json-file".to_owned(),
             log_options: BTreeMap::new(),
-            address_pools: Vec::new(),
-            bridge_address: None,
-            bridge_mtu: BRIDGE_MTU_DEFAULT,
+            network: NetworkOptions::default(),
             resolv_conf: PathBuf::from("/etc/resolv.conf"),
             overlay_expected: false,
+            containers: ContainerDefaults::default(),
         }
     }
 }

@@ -45,6 +45,9 @@ pub use layer::LayerError;
 pub use manifest::{IMAGE_LAYERS_MAX, ManifestError};
 pub use progress::{LayerState, PROGRESS_EVENTS_MAX, Progress, ProgressSink};
 pub use pull::PullError;
+pub use registry::settings::{
+    Mirror, Proxies, RegistrySettings, SharedRegistrySettings, mask_credentials,
+};
 pub use registry::{AuthHeaderError, RETRIES_MAX, RegistryAuth, RegistryError, RequestError};
 pub use remove::remove_tree;
 pub use shoal_model::digest::{Algorithm, Digest, DigestError};

@@ -99,9 +99,30 @@ impl ImageStore {
         auth: Option<RegistryAuth>,
         progress: ProgressSink,
     ) -> Result<Image, PullError> {
+        let options = &self.inner.options;
+        // A mirror may also fail half-way.
+        for mirror in crate::registry::mirrors(options, reference) {
+            let pulled = match Registry::connect_mirror(options, &mirror, reference).await {
+                Ok(source) => self.pull_from(source, reference, platform, progress.clone()).await,
+                Err(err) => Err(err.into()),
+            };
+            let Err(err) = &pulled else { return pulled };
+            tracing::warn!(%mirror, err = shoal_model::error::chain(err), "mirror could not serve the image");
+        }
+        let source =
+            Registry::connect_host(options, reference.registry(), reference, auth.as_ref()).await?;
+        self.pull_from(source, reference, platform, progress).await
+    }
+
+    async fn pull_from(
+        &self,
+        (registry, top): (Registry, Fetched),
+        reference: &Reference,
+        platform: &Platform,
+        progress: ProgressSink,
+    ) -> Result<Image, PullError> {
         let manifest_error = |err| PullError::Manifest { reference: reference.familiar(), err };
         let wanted = complete(platform);
-        let (registry, top) = Registry::connect(&self.inner.options, reference, auth).await?;
         let tag = reference.tag().unwrap_or_default();
         progress.status(tag, format!("Pulling from {}", reference.path()));
         let top_digest = top.digest.clone();

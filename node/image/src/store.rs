@@ -23,10 +23,9 @@ pub const LAYERS_AT_ONCE_MAX: usize = 3;
 pub struct ImageStoreOptions {
     /// Where everything is kept: `<data-root>/images`.
     pub root: PathBuf,
-    /// Registries (`host[:port]`) that may be reached over plain HTTP or without a valid certificate.
-    pub insecure_registries: Vec<String>,
-    /// Registries (`host[:port]`) that are tried before `docker.io`.
-    pub mirrors: Vec<String>,
+    pub registries: crate::registry::settings::SharedRegistrySettings,
+    /// Takes the place of [`LAYERS_AT_ONCE_MAX`].
+    pub layers_at_once: Option<std::num::NonZeroU16>,
     /// Extra certificate authorities as Docker keeps them: `<dir>/<host[:port]>/*.crt`.
     pub certs_dir: Option<PathBuf>,
     /// Limits for one layer.
@@ -186,6 +185,7 @@ impl ImageStore {
         if lock.try_lock().is_err() {
             return Err(OpenError::InUse { path: options.root });
         }
+        let layers_at_once = options.layers_at_once.map_or(LAYERS_AT_ONCE_MAX, |n| n.get().into());
         let content = Content::open(&options.root)?;
         let (index, rebuilt) = match Index::read(&content) {
             Err(IndexError::Damaged { reason, .. }) => (rebuild::rebuild(&content, &reason)?, true),
@@ -194,7 +194,7 @@ impl ImageStore {
         let inner = Inner {
             content,
             options,
-            permits: Arc::new(Semaphore::new(LAYERS_AT_ONCE_MAX)),
+            permits: Arc::new(Semaphore::new(layers_at_once)),
             writer: Mutex::new(()),
             configs: Mutex::new(HashMap::new()),
             index: Mutex::new(Arc::new(index)),

@@ -112,6 +112,7 @@ async fn info(State(api): State<Api>) -> ApiResult {
             Err(_) => swarm["Error"] = json!("the managers are not responding: is there a quorum?"),
         }
     }
+    api.cluster.settings().show(&mut out);
     Ok(Json(out).into_response())
 }
 

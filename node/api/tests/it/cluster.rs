@@ -276,6 +276,10 @@ impl FakeCluster {
 
 #[async_trait]
 impl ClusterOps for FakeCluster {
+    fn settings(&self) -> std::sync::Arc<shoal_api::DaemonSettings> {
+        Default::default()
+    }
+
     fn local(&self) -> LocalNode {
         if self.is_worker {
             return LocalNode { state: LocalState::Active, ..LocalNode::default() };

@@ -6,7 +6,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Bytes;
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
-use shoal_api::{ApiOptions, ApiServer, SOCKET_MODE_DEFAULT};
+use shoal_api::{ApiOptions, ApiServer, Listener};
 use shoal_engine::{EngineHandle, ListFilter, RemoveOptions};
 use std::path::{Path, PathBuf};
 use std::process::Output;
@@ -39,17 +39,13 @@ impl Server {
         let leavings = Leavings(options.clone());
         let engine = EngineHandle::start(options).await.unwrap();
         let cluster = Arc::new(cluster);
-        let server = ApiServer::bind(ApiOptions {
-            socket: root.join("shoal.sock"),
-            mode: SOCKET_MODE_DEFAULT,
-            group: None,
+        let server = ApiServer::new(ApiOptions {
+            listeners: vec![Listener::unix(&root.join("shoal.sock"), None).unwrap()],
             engine: engine.clone(),
             cluster: cluster.clone(),
             version: "0.1.0".to_owned(),
             git_commit: "abc".to_owned(),
-        })
-        .await
-        .unwrap();
+        });
         let stop = CancellationToken::new();
         let serving = tokio::spawn(server.serve(stop.clone()));
         Self { _leavings: leavings, directory, cluster, engine, stop, serving }

@@ -48,7 +48,7 @@ pub(super) fn choose(
 }
 
 /// `IP[:PORT]` or `INTERFACE[:PORT]`.
-fn parse(text: &str, default_port: u16) -> Result<SocketAddr, AddressError> {
+pub(crate) fn parse(text: &str, default_port: u16) -> Result<SocketAddr, AddressError> {
     if let Ok(address) = text.parse::<SocketAddr>() {
         return Ok(address);
     }

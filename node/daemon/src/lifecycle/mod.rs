@@ -17,6 +17,7 @@ mod role;
 mod state;
 mod transitions;
 
+pub(crate) use address::parse as parse_address;
 pub use certificate::join_token;
 pub(crate) use control_port::refuse;
 pub use handle::Lifecycle;

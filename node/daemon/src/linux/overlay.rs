@@ -49,9 +49,9 @@ pub(crate) struct OverlaySettings {
 impl OverlaySettings {
     pub(crate) fn new(options: &DaemonOptions, exe: PathBuf) -> Self {
         Self {
-            instance: InstanceTag::derive(&options.data_root.to_string_lossy()),
-            data_root: options.data_root.clone(),
-            run_root: options.run_root.clone(),
+            instance: InstanceTag::derive(&options.engine.data_root.to_string_lossy()),
+            data_root: options.engine.data_root.clone(),
+            run_root: options.engine.run_root.clone(),
             exe,
             wireguard: options.wireguard,
             wireguard_port: options.wireguard_port,

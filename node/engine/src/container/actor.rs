@@ -338,6 +338,7 @@ impl ContainerActor {
         }
         let again = !self.stopping
             && !self.removing
+            && !self.env.is_closing()
             && restart::wanted(self.record.restart_policy(), ended.code, self.state.restart_count);
         let (env, id) = (Arc::clone(&self.env), self.record.id);
         let (dir, state) = (self.dir.clone(), self.state.clone());
@@ -464,6 +465,9 @@ impl ContainerActor {
                 && cleanup.await.is_err()
             {
                 tracing::warn!(container_id = %input.record.id, "the teardown of the last run did not finish cleanly");
+            }
+            if input.env.is_closing() {
+                return Err(EngineError::ShuttingDown);
             }
             start::start(input).await
         });

@@ -103,8 +103,8 @@ impl Networks {
                 none_id: crate::clock::hex_id(),
             },
         };
-        if let Some(fixed) = &options.bridge_address {
-            let (subnet, gateway) = Subnet::parse(fixed)?;
+        if let Some(fixed) = options.network.bip {
+            let (subnet, gateway) = Subnet::parse(&fixed.to_string())?;
             record.bridge.subnet = subnet;
             record.bridge.gateway = gateway;
         }
@@ -117,7 +117,7 @@ impl Networks {
             network: record.bridge.subnet.network,
             prefix_len: record.bridge.subnet.prefix_len,
             gateway: record.bridge.gateway,
-            mtu: options.bridge_mtu,
+            mtu: options.network.mtu,
             internal: false,
             masquerade: true,
         };
@@ -346,10 +346,14 @@ fn bridge_of_containers(containers: &Path) -> Option<BridgeRecord> {
 }
 
 fn choose_bridge(options: &EngineOptions) -> Result<BridgeRecord> {
-    let pools = if options.address_pools.is_empty() {
+    let pools = if options.network.address_pools.is_empty() {
         ipam::default_pools()
     } else {
-        let parsed = options.address_pools.iter().map(|text| Ok(Subnet::parse(text)?.0));
+        let parsed = options
+            .network
+            .address_pools
+            .iter()
+            .map(|pool| Ok(Subnet::parse(&pool.base.to_string())?.0));
         parsed.collect::<Result<_>>()?
     };
     let used = host_subnets()?;

@@ -67,7 +67,7 @@ pub(crate) fn options(dir: &Path, bridge_address: &str) -> EngineOptions {
     options.instance = InstanceTag::derive(&dir.to_string_lossy());
     let name = dir.file_name().unwrap().to_string_lossy();
     options.cgroup_parent = format!("/shoal-test-{}", name.trim_start_matches('.'));
-    options.bridge_address = Some(bridge_address.to_owned());
+    options.network.bip = Some(bridge_address.parse().unwrap());
     options
 }
 

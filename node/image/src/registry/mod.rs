@@ -5,6 +5,7 @@ mod connector;
 mod session;
 #[cfg(test)]
 mod session_tests;
+pub(crate) mod settings;
 
 pub use auth::{AuthHeaderError, RegistryAuth};
 pub use session::RequestError;
@@ -21,6 +22,7 @@ use hyper::{StatusCode, header};
 use hyper_util::client::proxy::matcher::Matcher;
 use rustls::pki_types::{CertificateDer, pem::PemObject};
 use session::Session;
+use settings::Mirror;
 use shoal_model::digest::Digest;
 use shoal_model::error::chain;
 use shoal_model::reference::Reference;
@@ -100,8 +102,9 @@ pub enum RegistryError {
     )]
     TooLarge { registry: String, digest: Digest, size: u64 },
     /// The transfer broke again and again.
-    #[error("transfer from the registry `{registry}` broke off {RETRIES_MAX} times")]
+    #[error("transfer from the registry `{registry}` broke off {retries} times")]
     Broken {
+        retries: u32,
         registry: String,
         /// The last reason.
         #[source]
@@ -133,6 +136,7 @@ pub(crate) struct Registry {
     /// `host[:port]`.
     host: String,
     reference: Reference,
+    retries_max: u32,
 }
 
 /// A manifest or index as the registry has it.
@@ -149,22 +153,28 @@ impl Registry {
         reference: &Reference,
         auth: Option<RegistryAuth>,
     ) -> Result<(Self, Fetched), RegistryError> {
-        let mut hosts: Vec<&str> = Vec::new();
-        if reference.registry() == "docker.io" {
-            hosts.extend(options.mirrors.iter().map(String::as_str));
-        }
-        hosts.push(reference.registry());
-        let last = hosts.len() - 1;
-        for host in &hosts[..last] {
-            // Credentials are for the registry itself, not for its mirrors.
-            match Self::connect_host(options, host, reference, None).await {
+        for mirror in mirrors(options, reference) {
+            match Self::connect_mirror(options, &mirror, reference).await {
                 Ok(found) => return Ok(found),
                 Err(err) => {
-                    tracing::warn!(mirror = %host, err = %chain(&err), "mirror could not serve the image")
+                    tracing::warn!(%mirror, err = %chain(&err), "mirror could not serve the image")
                 }
             }
         }
-        Self::connect_host(options, hosts[last], reference, auth.as_ref()).await
+        Self::connect_host(options, reference.registry(), reference, auth.as_ref()).await
+    }
+
+    /// Credentials are for the registry itself, so a mirror gets none.
+    pub(crate) async fn connect_mirror(
+        options: &ImageStoreOptions,
+        mirror: &Mirror,
+        reference: &Reference,
+    ) -> Result<(Self, Fetched), RegistryError> {
+        let mut registry =
+            Self::open(options, &mirror.host, mirror.scheme.clone(), reference, None).await?;
+        registry.session.origin.push_str(&mirror.path);
+        let fetched = registry.manifest(reference.digest(), reference.tag()).await?;
+        Ok((registry, fetched))
     }
 
     /// Whether the registry of `reference` takes these credentials; the image itself need not exist.
@@ -175,8 +185,8 @@ impl Registry {
     ) -> Result<(), RegistryError> {
         let host = reference.registry();
         let mut failure = RegistryError::Stopped;
-        for protocol in protocols(options, host) {
-            let registry = Self::open(options, host, protocol, reference, Some(&auth))?;
+        for protocol in protocols(options, host).await {
+            let registry = Self::open(options, host, protocol, reference, Some(&auth)).await?;
             match registry.check().await {
                 Err(err @ RegistryError::Unreachable { .. }) => failure = err,
                 checked => return checked,
@@ -190,36 +200,38 @@ impl Registry {
         self.session.get("", &[]).await.map(drop).map_err(|err| self.explain(err))
     }
 
-    fn open(
+    async fn open(
         options: &ImageStoreOptions,
         host: &str,
         protocol: Scheme,
         reference: &Reference,
         auth: Option<&RegistryAuth>,
     ) -> Result<Self, RegistryError> {
-        let trust = match is_insecure(options, host) {
+        let trust = match is_insecure(options, host).await {
             true => Trust::Anyone,
             false => Trust::Authorities(certificates(options, host)?),
         };
+        let settings = options.registries.borrow().clone();
+        let retries_max = settings.retries_max.unwrap_or(RETRIES_MAX);
         let proxies =
-            if is_loopback(host) { Matcher::builder().build() } else { Matcher::from_env() };
+            if is_loopback(host) { Matcher::builder().build() } else { settings.proxies.matcher() };
         let server = if host == "docker.io" { "registry-1.docker.io" } else { host };
         let origin = format!("{protocol}://{server}");
         let session =
             Session::new(Connector::new(trust, proxies), origin, reference.path(), auth.cloned());
-        Ok(Self { session, host: host.to_owned(), reference: reference.clone() })
+        Ok(Self { session, host: host.to_owned(), reference: reference.clone(), retries_max })
     }
 
-    async fn connect_host(
+    pub(crate) async fn connect_host(
         options: &ImageStoreOptions,
         host: &str,
         reference: &Reference,
         auth: Option<&RegistryAuth>,
     ) -> Result<(Self, Fetched), RegistryError> {
-        let insecure = is_insecure(options, host);
+        let insecure = is_insecure(options, host).await;
         let mut first_error = None;
-        for protocol in protocols(options, host) {
-            let registry = Self::open(options, host, protocol, reference, auth)?;
+        for protocol in protocols(options, host).await {
+            let registry = Self::open(options, host, protocol, reference, auth).await?;
             match registry.manifest(reference.digest(), reference.tag()).await {
                 Ok(fetched) => return Ok((registry, fetched)),
                 Err(err @ RegistryError::Unreachable { .. }) => {
@@ -337,11 +349,15 @@ impl Registry {
                 (attempt, reset_at) = (0, offset + RETRY_RESET_BYTES);
             }
             attempt += 1;
-            if attempt > RETRIES_MAX {
+            if attempt > self.retries_max {
                 let err = failure.unwrap_or_else(|| io::ErrorKind::UnexpectedEof.into());
                 let told = sender.send(Err(io::Error::new(err.kind(), "transfer broke off"))).await;
                 drop(told);
-                return Err(RegistryError::Broken { registry: self.host.clone(), err });
+                return Err(RegistryError::Broken {
+                    registry: self.host.clone(),
+                    retries: self.retries_max,
+                    err,
+                });
             }
             on_retry(attempt);
             tokio::time::sleep(delay(attempt)).await;
@@ -416,14 +432,23 @@ async fn pump(
     Ok(None)
 }
 
-fn is_insecure(options: &ImageStoreOptions, host: &str) -> bool {
-    options.insecure_registries.iter().any(|r| r == host) || is_loopback(host)
+async fn is_insecure(options: &ImageStoreOptions, host: &str) -> bool {
+    let settings = options.registries.borrow().clone();
+    is_loopback(host) || settings.is_insecure(host).await
+}
+
+/// The mirrors that may have the image.
+pub(crate) fn mirrors(options: &ImageStoreOptions, reference: &Reference) -> Vec<Mirror> {
+    match reference.registry() {
+        "docker.io" => options.registries.borrow().mirrors.clone(),
+        _ => Vec::new(),
+    }
 }
 
 /// How a registry may be spoken to, in the order in which it is tried.
-fn protocols(options: &ImageStoreOptions, host: &str) -> Vec<Scheme> {
+async fn protocols(options: &ImageStoreOptions, host: &str) -> Vec<Scheme> {
     let mut protocols = vec![Scheme::HTTPS];
-    if is_insecure(options, host) {
+    if is_insecure(options, host).await {
         protocols.push(Scheme::HTTP);
     }
     protocols

@@ -70,8 +70,8 @@ struct FailedGet {
 pub(super) struct Session {
     client: Client<Connector, Empty<Bytes>>,
     proxies: Arc<Matcher>,
-    /// `scheme://host[:port]`.
-    origin: String,
+    /// `scheme://host[:port]`, and the path of a mirror.
+    pub(super) origin: String,
     repository: String,
     auth: Option<RegistryAuth>,
     /// The `Authorization` header that answered the last challenge.

@@ -1,0 +1,55 @@
+//! Reads `daemon.json` into keys with their values and lines. It knows nothing of their meaning.
+
+use serde_json::{Map, Value};
+
+/// Its members are settings of their own.
+const GROUP: &str = "proxies";
+
+pub(super) struct Entry {
+    pub(super) key: String,
+    pub(super) value: Value,
+    pub(super) line: usize,
+}
+
+/// A file without content has no entries. The error has the line.
+pub(super) fn entries(text: &str) -> Result<Vec<Entry>, serde_json::Error> {
+    let text = text.trim_start_matches('\u{feff}');
+    if text.trim().is_empty() {
+        return Ok(Vec::new());
+    }
+    let entry = |key: String, value, depth| Entry { line: line_of(text, &key, depth), key, value };
+    let mut all = Vec::new();
+    for (key, value) in serde_json::from_str::<Map<String, Value>>(text)? {
+        match value {
+            Value::Object(inner) if key == GROUP => {
+                all.extend(inner.into_iter().map(|(key, value)| entry(key, value, 2)));
+            }
+            Value::Null => {}
+            value => all.push(entry(key, value, 1)),
+        }
+    }
+    Ok(all)
+}
+
+/// The line of the last `key` that is `depth` objects deep in valid JSON.
+fn line_of(text: &str, key: &str, depth: usize) -> usize {
+    let (mut level, mut line, mut found) = (0, 1, 1);
+    let mut string = String::new();
+    let mut chars = text.chars();
+    while let Some(c) = chars.next() {
+        match c {
+            '\n' => line += 1,
+            '{' => level += 1,
+            '}' => level -= 1,
+            ':' if level == depth && string == key => found = line,
+            '"' => {
+                string.clear();
+                while let Some(c) = chars.next().filter(|c| *c != '"') {
+                    string.extend(if c == '\\' { chars.next() } else { Some(c) });
+                }
+            }
+            _ => {}
+        }
+    }
+    found
+}

@@ -1,0 +1,48 @@
+//! Docker's settings for parts that Shoal does not have.
+//!
+//! One is refused if going without it would take away a protection or change what runs. The others are logged.
+
+use super::setting::{Setting, many, map, one, switch};
+
+const NO_CONTAINERD: &str = "there is no containerd";
+const OWN_INIT: &str = "the init process is built in";
+const OWN_RAFT: &str = "Raft has its own timing";
+
+pub(super) const TABLE: &[Setting] = &[
+    one("containerd").needless(NO_CONTAINERD),
+    one("containerd-namespace").needless(NO_CONTAINERD),
+    one("containerd-plugins-namespace").needless(NO_CONTAINERD),
+    one("").key("containerd-plugin-namespace").needless(NO_CONTAINERD),
+    one("storage-driver").short('s').needless("layers are always kept for overlayfs"),
+    many("exec-opt", "exec-opts").needless("cgroups are always managed through cgroupfs"),
+    map("", "builder").needless("there is no BuildKit"),
+    map("add-runtime", "runtimes").needless("a container that asks for another runtime is refused"),
+    one("userland-proxy-path").needless("there is no separate proxy program"),
+    one("firewall-backend").needless("rules always go into nftables tables of our own"),
+    switch("ip-forward-no-drop").needless("the host's forwarding policy is never changed"),
+    one("init-path").needless(OWN_INIT),
+    one("").key("default-init").needless(OWN_INIT),
+    switch("raw-logs").needless("the log always has full timestamps and no colours"),
+    one("max-concurrent-uploads").needless("the number of uploads is fixed"),
+    one("network-control-plane-mtu").needless("the path's MTU is discovered"),
+    one("network-diagnostic-port").needless("`shoal net check` diagnoses networks"),
+    one("").key("swarm-raft-heartbeat-tick").needless(OWN_RAFT),
+    one("").key("swarm-raft-election-tick").needless(OWN_RAFT),
+    one("").key("min-api-version").needless("all supported versions are always served"),
+    one("oom-score-adjust").needless("the service manager sets it: OOMScoreAdjust"),
+    many("allow-nondistributable-artifacts", "allow-nondistributable-artifacts")
+        .needless("all layers are treated alike"),
+    many("authorization-plugin", "authorization-plugins")
+        .refused("there are no plugins, so every client would have full access"),
+    switch("selinux-enabled").refused("containers get no SELinux labels"),
+    switch("rootless").refused("the daemon must run as root"),
+    switch("cri-containerd").refused(NO_CONTAINERD),
+    one("api-cors-header").refused("put a reverse proxy in front of the API"),
+    many("node-generic-resource", "node-generic-resources").refused("use labels and constraints"),
+    map("nri-opts", "nri-opts").only(&["enable=false"], "there are no NRI plugins"),
+    one("default-runtime").only(
+        &["runc", "io.containerd.runc.v2", "crun", "shoal"],
+        "the only runtime is the built-in one, also called runc",
+    ),
+    switch("restart").short('r').only(&["true"], "restart policies always apply"),
+];

@@ -1,0 +1,151 @@
+//! The settings of the process, the API, registries, logs and the cluster.
+
+use super::setting::{
+    Outcome, Setting, either, many, map, one, pair, parse, push, set, some, switch,
+};
+use crate::options::{DaemonOptions, Host};
+use shoal_overlay_net::WireGuardChoice;
+use std::net::ToSocketAddrs as _;
+use std::num::{NonZeroU16, NonZeroU32};
+use std::time::Duration;
+
+pub(super) const TABLE: &[Setting] = &[
+    one("data-root").does("Directory of persistent state", |o, v| set(&mut o.engine.data_root, v)),
+    one("exec-root").does("Directory of state that a reboot may take", run_root),
+    one("run-root").does("The same as --exec-root", run_root),
+    one("pidfile").short('p').does("File for the process id", |o, v| some(&mut o.pidfile, v)),
+    many("host", "hosts")
+        .short('H')
+        .does("Serve the API at unix://PATH, tcp://HOST:PORT or fd://", |o, v| {
+            push(&mut o.hosts, v)
+        }),
+    one("socket").does("The same as -H unix://PATH", |o, v| {
+        parse(v).map(|path| o.hosts.push(Host::Unix(path)))
+    }),
+    one("group").short('G').does("Group that may use unix sockets", |o, v| some(&mut o.group, v)),
+    switch("tlsverify")
+        .does("Demand client certificates on TCP", |o, v| some(&mut o.tls_verify, v)),
+    switch("tls").does("The same as --tlsverify", |o, v| set(&mut o.tls, v)),
+    one("tlscacert")
+        .does("Authority of client certificates", |o, v| set(&mut o.tls_files.authority, v)),
+    one("tlscert").does("The server's certificate", |o, v| set(&mut o.tls_files.certificate, v)),
+    one("tlskey").does("The server's key", |o, v| set(&mut o.tls_files.key, v)),
+    one("metrics-addr").does("Serve Prometheus metrics over plain HTTP at IP:PORT", metrics_addr),
+    switch("live-restore")
+        .reloads()
+        .does("Keep containers running while the daemon is down", |o, v| {
+            set(&mut o.live_restore, v)
+        }),
+    one("shutdown-timeout")
+        .reloads()
+        .does("Seconds to wait for containers without live restore", |o, v| {
+            set(&mut o.shutdown_timeout_s, v)
+        }),
+    one("default-stop-timeout")
+        .does("Seconds between a container's stop signal and SIGKILL", |o, v| {
+            parse(v).map(|seconds| o.engine.stop_timeout = Duration::from_secs(seconds))
+        }),
+    many("label", "labels").reloads().does("Engine label: KEY=VALUE", label),
+    switch("experimental")
+        .does("Let clients show their experimental commands", |o, v| set(&mut o.experimental, v)),
+    switch("debug").short('D').reloads().does("Log details", |o, v| set(&mut o.debug, v)),
+    one("log-level").short('l').reloads().does("error, warn, info, debug or trace", log_level),
+    one("log")
+        .reloads()
+        .does("Log levels by module, as in `info,shoal_agent=debug` [env: SHOAL_LOG]", |o, v| {
+            crate::logging::filter(v).and_then(|_| set(&mut o.log, v))
+        }),
+    one("log-format").does("Format of the daemon's log: text or json", |o, v| {
+        either(&mut o.log_json, ["text", "json"], v)
+    }),
+    switch("log-json").does("The same as --log-format json", |o, v| set(&mut o.log_json, v)),
+    one("log-driver")
+        .does("Default log driver of containers", |o, v| set(&mut o.engine.log_driver, v)),
+    map("log-opt", "log-opts").does("Option of the default log driver: KEY=VALUE", |o, v| {
+        pair(v).map(|(key, value)| o.engine.log_options.extend([(key.into(), value.into())]))
+    }),
+    many("registry-mirror", "registry-mirrors")
+        .reloads()
+        .does("URL of a registry to try before docker.io", |o, v| {
+            push(&mut o.registries.mirrors, v)
+        }),
+    many("insecure-registry", "insecure-registries")
+        .reloads()
+        .does("Registry that needs no TLS: HOST[:PORT] or a subnet", |o, v| {
+            Ok(o.registries.add_insecure(v)?)
+        }),
+    one("http-proxy")
+        .reloads()
+        .does("Overrides HTTP_PROXY", |o, v| set(&mut o.registries.proxies.http, v)),
+    one("https-proxy")
+        .reloads()
+        .does("Overrides HTTPS_PROXY", |o, v| set(&mut o.registries.proxies.https, v)),
+    one("no-proxy")
+        .reloads()
+        .does("Overrides NO_PROXY", |o, v| set(&mut o.registries.proxies.except, v)),
+    one("max-download-attempts").reloads().does("Attempts to download a layer", |o, v| {
+        parse(v).map(|count| o.registries.retries_max = NonZeroU32::new(count).map(|n| n.get() - 1))
+    }),
+    one("max-concurrent-downloads").does("Layers downloaded at a time", |o, v| {
+        parse(v).map(|count| o.engine.layers_at_once = NonZeroU16::new(count))
+    }),
+    one("listen")
+        .does("UDP address of the cluster's control port; bulk data uses the next port", |o, v| {
+            set(&mut o.listen, v)
+        }),
+    one("advertise-addr").does("Address or interface that other nodes use", advertise),
+    one("swarm-default-advertise-addr").does("The same as --advertise-addr", advertise),
+    one("wireguard").does("WireGuard implementation: auto, kernel or userspace", wireguard),
+    one("wireguard-port")
+        .does("UDP port of WireGuard; 0 for any", |o, v| set(&mut o.wireguard_port, v)),
+    one("hostname").does("Name of this node in its cluster", |o, v| some(&mut o.hostname, v)),
+];
+
+fn run_root(options: &mut DaemonOptions, text: &str) -> Outcome {
+    set(&mut options.engine.run_root, text)
+}
+
+fn metrics_addr(options: &mut DaemonOptions, text: &str) -> Outcome {
+    let any = if text.starts_with(':') { "0.0.0.0" } else { "" };
+    let mut found = format!("{any}{text}").to_socket_addrs().map_err(|err| err.to_string())?;
+    options.metrics_addr = found.next();
+    Ok(())
+}
+
+fn label(options: &mut DaemonOptions, text: &str) -> Outcome {
+    let key = text.split('=').next();
+    match options.labels.iter().find(|old| old.split('=').next() == key) {
+        Some(old) if old == text => Ok(()),
+        Some(old) => Err(format!("conflict labels for {text} and {old}")),
+        None => push(&mut options.labels, text),
+    }
+}
+
+fn log_level(options: &mut DaemonOptions, text: &str) -> Outcome {
+    options.log = match text.to_lowercase().as_str() {
+        "panic" | "fatal" | "error" => "error".to_owned(),
+        "warn" | "warning" => "warn".to_owned(),
+        level @ ("info" | "debug" | "trace") => format!("info,shoal={level}"),
+        _ => return Err("invalid logging level: expected error, warn, info, debug or trace".into()),
+    };
+    Ok(())
+}
+
+fn advertise(options: &mut DaemonOptions, text: &str) -> Outcome {
+    let address = crate::lifecycle::parse_address(text, 0).map_err(|err| err.to_string())?;
+    if address.port() != 0 {
+        return Err("the port is set with --listen".into());
+    }
+    options.advertise_addr = Some(address.ip());
+    Ok(())
+}
+
+fn wireguard(options: &mut DaemonOptions, text: &str) -> Outcome {
+    options.wireguard = match text {
+        "auto" => WireGuardChoice::Auto,
+        "kernel" => WireGuardChoice::Kernel,
+        "userspace" => WireGuardChoice::Userspace,
+        _ => return Err("expected auto, kernel or userspace".into()),
+    };
+    Ok(())
+}

@@ -1,0 +1,188 @@
+//! Flags and `daemon.json`, with Docker's names and meanings. One table describes both.
+//!
+//! Loading changes nothing on the machine, so it also serves `--validate` and a reload.
+
+mod containers;
+mod file;
+mod foreign;
+mod general;
+mod network;
+mod setting;
+#[cfg(test)]
+mod tests;
+
+pub use setting::{Setting, Shape};
+
+use crate::options::{DaemonOptions, Program};
+use setting::{Effect, Outcome};
+use shoal_engine::image::mask_credentials;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+/// Every setting.
+pub fn settings() -> impl Iterator<Item = &'static Setting> {
+    [general::TABLE, network::TABLE, containers::TABLE, foreign::TABLE].into_iter().flatten()
+}
+
+/// The daemon's command line.
+#[derive(Debug, Clone)]
+pub struct Invocation {
+    pub program: Program,
+    /// It must exist, unlike the default one.
+    pub config_file: Option<PathBuf>,
+    /// Only check the configuration.
+    pub validate: bool,
+    /// By [`Setting::flag`]. A switch is `true` or `false`.
+    pub flags: BTreeMap<&'static str, Vec<String>>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ConfigError {
+    #[error("invalid argument for --{flag}: {reason}")]
+    Flag { flag: &'static str, reason: String },
+    #[error("unable to configure the Docker daemon with file {path}: {reason}")]
+    File { path: PathBuf, reason: String },
+    #[error("invalid configuration: {0}")]
+    Combination(String),
+}
+
+/// Flags and file together.
+pub(crate) struct Config {
+    pub(crate) options: DaemonOptions,
+    /// By key.
+    given: BTreeMap<&'static str, Vec<String>>,
+}
+
+impl Config {
+    pub(crate) fn load(invocation: &Invocation) -> Result<Self, ConfigError> {
+        let named = invocation.config_file.clone();
+        let path = named.clone().unwrap_or_else(|| invocation.program.config_file().into());
+        let text = match std::fs::read_to_string(&path) {
+            Ok(text) => text,
+            Err(err) if err.kind() == std::io::ErrorKind::NotFound && named.is_none() => {
+                String::new()
+            }
+            Err(_) if path.as_os_str().is_empty() => String::new(),
+            Err(err) => return Err(ConfigError::File { path, reason: err.to_string() }),
+        };
+        let mut config = Self { options: DaemonOptions::new(invocation.program), given: [].into() };
+        for setting in settings() {
+            if let Some(values) = invocation.flags.get(setting.flag) {
+                let taken = config.take(setting, values.clone());
+                taken.map_err(|reason| ConfigError::Flag { flag: setting.flag, reason })?;
+            }
+        }
+        config.take_file(&text).map_err(|reason| ConfigError::File { path, reason })?;
+        config.options.complete().map_err(ConfigError::Combination)?;
+        Ok(config)
+    }
+
+    fn take_file(&mut self, text: &str) -> Outcome {
+        let (mut conflicts, mut lines) = (Vec::new(), Vec::new());
+        for file::Entry { key, value, line } in
+            file::entries(text).map_err(|err| err.to_string())?
+        {
+            let setting = settings().find(|setting| setting.key == key);
+            let setting = setting.ok_or_else(|| format!("line {line}: {}", unknown(&key)))?;
+            let placed = |reason: &str| format!("line {line}: `{key}`: {reason}");
+            let values = (setting.spell)(&value).map_err(placed)?;
+            if let Some(flag) = self.given.get(setting.key) {
+                let (flag, file) = (shown(setting, flag), shown(setting, &values));
+                conflicts.push(format!("{key}: (from flag: {flag}, from file: {file})"));
+                lines.push(line.to_string());
+                continue;
+            }
+            self.take(setting, values).map_err(|reason| placed(&reason))?;
+        }
+        if conflicts.is_empty() {
+            return Ok(());
+        }
+        lines.dedup();
+        Err(format!(
+            "line {}: the following directives are specified both as a flag and in the configuration file: {}",
+            lines.join(", "),
+            conflicts.join(", ")
+        ))
+    }
+
+    fn take(&mut self, setting: &Setting, values: Vec<String>) -> Outcome {
+        // An empty single value asks for the default.
+        for value in values.iter().filter(|value| !value.is_empty() || setting.shape == Shape::Many)
+        {
+            let outcome = match setting.effect {
+                Effect::Apply(apply) => apply(&mut self.options, value),
+                Effect::Refuse(harmless) if !harmless.contains(&value.as_str()) => {
+                    Err(format!("not supported: {}", setting.help))
+                }
+                Effect::Refuse(_) | Effect::None => Ok(()),
+            };
+            outcome.map_err(|reason| format!("\"{}\": {reason}", mask_credentials(value)))?;
+        }
+        self.given.insert(setting.key, values);
+        Ok(())
+    }
+
+    /// Logs the settings that make no difference here, and those that override the environment.
+    pub(crate) fn report(&self) {
+        for setting in settings().filter(|setting| matches!(setting.effect, Effect::None)) {
+            if self.given.contains_key(setting.key) {
+                tracing::info!(
+                    setting = setting.key,
+                    reason = setting.help,
+                    "a setting has no effect"
+                );
+            }
+        }
+        for feature in self.options.features.keys().filter(|name| *name != "cdi") {
+            tracing::info!(feature, "a feature has no effect");
+        }
+        for (name, value) in self.options.registries.proxies.variables() {
+            for name in [name.to_owned(), name.to_lowercase()] {
+                let differs = |old: String| !old.is_empty() && !value.is_empty() && old != value;
+                if std::env::var(&name).is_ok_and(differs) {
+                    tracing::warn!(
+                        name,
+                        "overriding existing proxy variable with value from configuration"
+                    );
+                }
+            }
+        }
+    }
+
+    /// The keys that differ from those at the start, and that a reload does not apply.
+    pub(crate) fn awaiting_restart(&self, first: &Self) -> Vec<&'static str> {
+        let fixed = settings().filter(|setting| setting.has_effect() && !setting.reloads);
+        let keys = fixed.map(|setting| setting.key);
+        keys.filter(|key| self.given.get(key) != first.given.get(key)).collect()
+    }
+
+    /// The settings that a reload applies, without credentials.
+    pub(crate) fn reloadable(&self) -> BTreeMap<String, String> {
+        let mut all = BTreeMap::new();
+        for setting in settings().filter(|setting| setting.reloads) {
+            let values = self.given.get(setting.key).map_or(&[][..], Vec::as_slice);
+            if !values.is_empty() || setting.shape == Shape::Many {
+                all.insert(setting.key.to_owned(), shown(setting, values));
+            }
+        }
+        all.insert("debug".into(), self.options.debug.to_string());
+        all.insert("live-restore".into(), self.options.live_restore.to_string());
+        all.insert("shutdown-timeout".into(), self.options.shutdown_timeout_s.to_string());
+        all
+    }
+}
+
+fn shown(setting: &Setting, values: &[String]) -> String {
+    match setting.shape {
+        Shape::Many => serde_json::Value::from(values).to_string(),
+        Shape::One | Shape::Switch => mask_credentials(&values.concat()),
+    }
+}
+
+fn unknown(key: &str) -> String {
+    let spelling = key.to_lowercase().replace('_', "-");
+    let meant = settings().find(|setting| [setting.flag, setting.key].contains(&spelling.as_str()));
+    let hint =
+        meant.map(|setting| format!("; did you mean `{}`?", setting.key)).unwrap_or_default();
+    format!("the following directives don't match any configuration option: {key}{hint}")
+}

@@ -1,0 +1,1 @@
+//! What flags and files come to.

@@ -1,0 +1,37 @@
+//! The daemon's directories. Docker's own are never written to, except for one subdirectory.
+
+use shoal_atomic_file::Durability;
+use std::path::{Path, PathBuf};
+
+const BESIDE_DOCKER: &str = "shoal";
+const DOCKER_DEFAULTS: [&str; 3] = ["/var/lib/docker", "/var/run/docker", "/run/docker"];
+/// Only Docker makes these in its data or exec root. The last is ours, from a time when one of the others was there.
+const DOCKER_MARKS: [&str; 6] =
+    ["overlay2", "image", "buildkit", "network/files", "libnetwork", "shoal/engine-id"];
+
+/// The directory to use for the configured one. Both engines have `containers` and `volumes`, and each would take
+/// the other's for damaged.
+pub(crate) fn apart_from_docker(root: &Path) -> std::io::Result<PathBuf> {
+    let root = if root.is_absolute() { root.to_owned() } else { std::path::absolute(root)? };
+    let has = |name: &str| root.join(name).exists();
+    let is_default = DOCKER_DEFAULTS.iter().any(|default| root == Path::new(default));
+    let is_dockers = !has("images/lock") && (is_default || DOCKER_MARKS.into_iter().any(has));
+    Ok(if is_dockers { root.join(BESIDE_DOCKER) } else { root })
+}
+
+/// The id in `/info`: a random UUID, made at the first start.
+pub(crate) fn engine_id(data_root: &Path) -> String {
+    let path = data_root.join("engine-id");
+    let known = std::fs::read_to_string(&path).unwrap_or_default();
+    if !known.trim().is_empty() {
+        return known.trim().to_owned();
+    }
+    let hex = format!("{:032x}", rand::random::<u128>());
+    let id =
+        format!("{}-{}-4{}-8{}-{}", &hex[..8], &hex[8..12], &hex[13..16], &hex[17..20], &hex[20..]);
+    // The daemon must start on a full disk.
+    if let Err(err) = shoal_atomic_file::replace(&path, id.as_bytes(), 0o600, Durability::Synced) {
+        tracing::warn!(%err, path = %path.display(), "failed to keep the engine's id");
+    }
+    id
+}

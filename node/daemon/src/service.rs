@@ -1,0 +1,125 @@
+//! What a service manager expects of a daemon: a pid file, inherited sockets, and notices of its state.
+
+use crate::options::{DaemonOptions, Host, Program};
+use shoal_api::{BindError, Listener};
+use shoal_model::error::chain;
+use std::fs::{File, TryLockError};
+use std::io::{self, Write as _};
+use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd};
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::path::{Path, PathBuf};
+
+/// sd_listen_fds(3).
+const INHERITED_FIRST: i32 = 3;
+
+/// Holds this process's id until it is dropped.
+pub(crate) struct PidFile {
+    path: PathBuf,
+    _locked: File,
+}
+
+impl PidFile {
+    pub(crate) fn create(path: &Path) -> io::Result<Self> {
+        path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
+        let mut file = File::options().read(true).append(true).create(true).open(path)?;
+        if !file.metadata()?.is_file() {
+            return Err(io::Error::other("it is not a regular file"));
+        }
+        let (old, own) = (io::read_to_string(&file)?, std::process::id().to_string());
+        let old = old.trim();
+        // Docker takes no lock. After a reboot the number may be any other program's.
+        let name = std::fs::read_to_string(format!("/proc/{old}/comm")).unwrap_or_default();
+        let alive = old != own && Path::new(&format!("/proc/{old}/exe")).exists();
+        if (alive && name.trim() == "dockerd")
+            || matches!(file.try_lock(), Err(TryLockError::WouldBlock))
+        {
+            let text = format!(
+                "process with PID {old} is still running: stop it, or choose another --pidfile"
+            );
+            return Err(io::Error::other(text));
+        }
+        file.set_len(0)?;
+        file.write_all(own.as_bytes())?;
+        Ok(Self { path: path.to_owned(), _locked: file })
+    }
+}
+
+impl Drop for PidFile {
+    fn drop(&mut self) {
+        if let Err(err) = std::fs::remove_file(&self.path) {
+            tracing::warn!(%err, path = %self.path.display(), "failed to remove the pid file");
+        }
+    }
+}
+
+/// The sockets of socket activation. Must be called once, before anything else is opened.
+pub(crate) fn inherited_sockets() -> Vec<OwnedFd> {
+    let number = |name| std::env::var(name).ok()?.parse::<u32>().ok();
+    let count = number("LISTEN_FDS").filter(|_| number("LISTEN_PID") == Some(std::process::id()));
+    let adopt = |fd| {
+        // SAFETY: fcntl touches no memory. If it succeeds the descriptor is open, and nothing here owns it yet.
+        unsafe {
+            (libc::fcntl(fd, libc::F_SETFD, libc::FD_CLOEXEC) == 0)
+                .then(|| OwnedFd::from_raw_fd(fd))
+        }
+    };
+    (INHERITED_FIRST..).take(count.unwrap_or(0) as usize).map_while(adopt).collect()
+}
+
+/// Opens every socket of the API.
+pub(crate) fn listen(
+    options: &DaemonOptions,
+    mut inherited: Vec<OwnedFd>,
+) -> Result<Vec<Listener>, String> {
+    let mut all = Vec::new();
+    for host in &options.hosts {
+        match host {
+            Host::Unix(path) => all.push(unix(options, path)),
+            Host::Tcp(address) => all.push(Listener::tcp(address, options.tls())),
+            Host::Inherited(number) => {
+                let before = all.len();
+                let chosen =
+                    inherited.extract_if(.., |fd| number.is_none_or(|n| n == fd.as_raw_fd()));
+                all.extend(chosen.map(|fd| Listener::adopt(fd, options.tls())));
+                if all.len() == before {
+                    return Err("no sockets found via socket activation: make sure the service was started by systemd".into());
+                }
+            }
+        }
+    }
+    all.into_iter().map(|listener| listener.map_err(|err| chain(&err))).collect()
+}
+
+fn unix(options: &DaemonOptions, path: &Path) -> Result<Listener, BindError> {
+    match Listener::unix(path, options.group.as_deref()) {
+        Err(BindError::NoGroup(name))
+            if options.program == Program::Dockerd && name == "docker" =>
+        {
+            tracing::info!("there is no group `docker`, so only root may use the socket");
+            Listener::unix(path, None)
+        }
+        bound => bound,
+    }
+}
+
+/// sd_notify(3). Does nothing without a service manager.
+pub(crate) fn notify(state: &str) {
+    let Ok(socket) = std::env::var("NOTIFY_SOCKET") else {
+        return;
+    };
+    let address = match socket.strip_prefix('@') {
+        Some(name) => SocketAddr::from_abstract_name(name),
+        None => SocketAddr::from_pathname(&socket),
+    };
+    let send = |address| UnixDatagram::unbound()?.send_to_addr(state.as_bytes(), &address);
+    if let Err(err) = address.and_then(send) {
+        tracing::warn!(%err, socket, "failed to notify the service manager");
+    }
+}
+
+/// `Type=notify-reload` wants the time with this notice.
+pub(crate) fn notify_reloading() {
+    let now = nix::time::ClockId::CLOCK_MONOTONIC.now().map(std::time::Duration::from);
+    notify(&format!("RELOADING=1\nMONOTONIC_USEC={}", now.unwrap_or_default().as_micros()));
+}

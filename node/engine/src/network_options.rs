@@ -1,0 +1,97 @@
+//! The daemon's network settings. Each has the meaning of dockerd's flag of the same name.
+
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+/// MTU of Ethernet.
+pub const BRIDGE_MTU_DEFAULT: u32 = 1500;
+
+/// A block of addresses that is cut into subnets for new networks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct AddressPool {
+    pub base: IpNet,
+    /// Prefix length of each subnet.
+    pub size: u8,
+}
+
+/// Settings of the local networks. The engine checks them against each other when it starts.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NetworkOptions {
+    /// An existing bridge to use as the default one, or `none` for no default bridge.
+    pub bridge: Option<String>,
+    /// The default bridge's own address, with its prefix.
+    pub bip: Option<Ipv4Net>,
+    pub bip6: Option<Ipv6Net>,
+    /// The part of the default bridge's subnet that containers get.
+    pub fixed_cidr: Option<Ipv4Net>,
+    pub fixed_cidr_v6: Option<Ipv6Net>,
+    /// The default bridge has IPv6.
+    pub ipv6: bool,
+    /// The router of containers on the default bridge, if it is not the bridge itself.
+    pub default_gateway: Option<Ipv4Addr>,
+    pub default_gateway_v6: Option<Ipv6Addr>,
+    /// Empty: Docker's, from 172.17.0.0/16 on.
+    pub address_pools: Vec<AddressPool>,
+    /// Options of new networks, by driver.
+    pub default_network_opts: BTreeMap<String, BTreeMap<String, String>>,
+    /// Of the default bridge.
+    pub mtu: u32,
+    pub dns: Vec<IpAddr>,
+    pub dns_search: Vec<String>,
+    pub dns_options: Vec<String>,
+    /// What `host-gateway` stands for. Empty: the default bridge's addresses.
+    pub host_gateway_ips: Vec<IpAddr>,
+    /// Containers on the default bridge reach each other without a link.
+    pub icc: bool,
+    /// Where the default bridge publishes ports that name no address.
+    pub ip: IpAddr,
+    /// Turn the host's forwarding on.
+    pub ip_forward: bool,
+    /// Masquerade what leaves the default bridge.
+    pub ip_masq: bool,
+    /// Filter and masquerade IPv4.
+    pub iptables: bool,
+    /// Filter and masquerade IPv6.
+    pub ip6tables: bool,
+    /// Other machines may reach published ports at the containers' own addresses.
+    pub allow_direct_routing: bool,
+    /// Packets with this mark, under this mask, may enter every bridge.
+    pub bridge_accept_fwmark: Option<(u32, u32)>,
+    /// The host's IPv6 addresses also serve ports of containers that have only IPv4.
+    pub userland_proxy: bool,
+    /// Put a marked accept into other programs' chains that drop forwarded packets.
+    pub manage_firewall: bool,
+}
+
+impl Default for NetworkOptions {
+    fn default() -> Self {
+        Self {
+            bridge: None,
+            bip: None,
+            bip6: None,
+            fixed_cidr: None,
+            fixed_cidr_v6: None,
+            ipv6: false,
+            default_gateway: None,
+            default_gateway_v6: None,
+            address_pools: Vec::new(),
+            default_network_opts: BTreeMap::new(),
+            mtu: BRIDGE_MTU_DEFAULT,
+            dns: Vec::new(),
+            dns_search: Vec::new(),
+            dns_options: Vec::new(),
+            host_gateway_ips: Vec::new(),
+            icc: true,
+            ip: Ipv4Addr::UNSPECIFIED.into(),
+            ip_forward: true,
+            ip_masq: true,
+            iptables: true,
+            ip6tables: true,
+            allow_direct_routing: false,
+            bridge_accept_fwmark: None,
+            userland_proxy: true,
+            manage_firewall: false,
+        }
+    }
+}

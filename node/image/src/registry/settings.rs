@@ -1,0 +1,142 @@
+//! The daemon's settings for registries: mirrors, insecure registries and proxies. They can change while it runs.
+
+use hyper::Uri;
+use hyper::http::uri::{Authority, Scheme};
+use hyper_util::client::proxy::matcher::Matcher;
+use ipnet::IpNet;
+use std::str::FromStr;
+use tokio::sync::watch;
+
+/// The present [`RegistrySettings`]. Clones share them.
+pub type SharedRegistrySettings = watch::Sender<RegistrySettings>;
+
+/// How registries are reached.
+#[derive(Debug, Clone, Default)]
+pub struct RegistrySettings {
+    /// `host[:port]` of registries that need neither TLS nor a valid certificate.
+    pub insecure_hosts: Vec<String>,
+    /// The same for every registry with an address in one of these.
+    pub insecure_subnets: Vec<IpNet>,
+    /// Tried in this order before `docker.io`.
+    pub mirrors: Vec<Mirror>,
+    pub proxies: Proxies,
+    /// How often a broken transfer is taken up again, if not [`crate::RETRIES_MAX`] times.
+    pub retries_max: Option<u32>,
+}
+
+impl RegistrySettings {
+    /// Declares `HOST[:PORT]` or a subnet insecure.
+    ///
+    /// # Errors
+    /// What was expected instead.
+    pub fn add_insecure(&mut self, text: &str) -> Result<(), &'static str> {
+        if let Ok(subnet) = text.parse::<IpNet>() {
+            self.insecure_subnets.push(subnet.trunc());
+            return Ok(());
+        }
+        let host = ["http://", "https://"].iter().find_map(|scheme| text.strip_prefix(scheme));
+        let host = host.unwrap_or(text).trim_end_matches('/');
+        let valid = |name: Authority| name.host() == host || name.port_u16().is_some();
+        if host.contains('@') || !host.parse().is_ok_and(valid) {
+            return Err("expected HOST[:PORT] or a subnet such as 10.0.0.0/8");
+        }
+        self.insecure_hosts.push(host.to_owned());
+        Ok(())
+    }
+
+    pub(super) async fn is_insecure(&self, host: &str) -> bool {
+        if self.insecure_hosts.iter().any(|insecure| insecure == host) {
+            return true;
+        }
+        let (false, Ok(host)) = (self.insecure_subnets.is_empty(), host.parse::<Authority>())
+        else {
+            return false;
+        };
+        let found = tokio::net::lookup_host((host.host().trim_matches(['[', ']']), 0)).await;
+        let mut addresses = found.into_iter().flatten();
+        addresses.any(|addr| self.insecure_subnets.iter().any(|net| net.contains(&addr.ip())))
+    }
+}
+
+/// A registry that holds copies of the images of `docker.io`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Mirror {
+    pub(super) scheme: Scheme,
+    pub(super) host: String,
+    /// What precedes `/v2/`.
+    pub(super) path: String,
+}
+
+impl FromStr for Mirror {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        const EXPECTED: &str =
+            "invalid mirror: expected http(s)://HOST[:PORT][/PATH], without credentials or a query";
+        let url: Uri = text.parse().map_err(|_| EXPECTED)?;
+        let scheme = url.scheme().filter(|scheme| matches!(scheme.as_str(), "http" | "https"));
+        match (scheme, url.authority()) {
+            (Some(scheme), Some(host)) if !text.contains(['@', '?', '#']) => Ok(Self {
+                scheme: scheme.clone(),
+                host: host.to_string(),
+                path: url.path().trim_end_matches('/').to_owned(),
+            }),
+            _ => Err(EXPECTED),
+        }
+    }
+}
+
+impl std::fmt::Display for Mirror {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}://{}{}/", self.scheme, self.host, self.path)
+    }
+}
+
+/// Values that take the place of `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`, unless they are empty.
+#[derive(Clone, Default)]
+pub struct Proxies {
+    pub http: String,
+    pub https: String,
+    pub except: String,
+}
+
+impl Proxies {
+    /// Each value with the name of its environment variable.
+    pub fn variables(&self) -> [(&'static str, &str); 3] {
+        [("HTTP_PROXY", &self.http), ("HTTPS_PROXY", &self.https), ("NO_PROXY", &self.except)]
+    }
+
+    /// The three values in force, without credentials.
+    pub fn shown(&self) -> [String; 3] {
+        self.effective().map(|url| mask_credentials(&url))
+    }
+
+    fn effective(&self) -> [String; 3] {
+        self.variables().map(|(name, own)| if own.is_empty() { variable(name) } else { own.into() })
+    }
+
+    pub(super) fn matcher(&self) -> Matcher {
+        let [http, https, except] = self.effective();
+        Matcher::builder().all(variable("ALL_PROXY")).http(http).https(https).no(except).build()
+    }
+}
+
+impl std::fmt::Debug for Proxies {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.shown().fmt(f)
+    }
+}
+
+fn variable(name: &str) -> String {
+    let set = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+    set(name).or_else(|| set(&name.to_lowercase())).unwrap_or_default()
+}
+
+/// Hides the user and password in a URL.
+pub fn mask_credentials(url: &str) -> String {
+    let Some((head, host)) = url.rsplit_once('@') else {
+        return url.to_owned();
+    };
+    let scheme = head.find("://").map_or("", |at| &head[..at + 3]);
+    format!("{scheme}xxxxx:xxxxx@{host}")
+}
