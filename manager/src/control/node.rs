@@ -45,30 +45,32 @@ impl Handler for UpdateNode {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         let Self { id, version, spec } = self;
         let Call { context, state, repeated, .. } = call;
-        let stored = state.node(id).ok_or_else(|| Failure::not_found("node", id))?;
-        if repeated && stored.spec == *spec {
-            return Ok(());
-        }
-        if stored.meta.version != version {
-            return Err(Failure::out_of_date("node", &stored.display_name()));
-        }
-        validate::node(&spec)?;
-        let demoted = stored.spec.role == NodeRole::Manager && spec.role == NodeRole::Worker;
-        let loss = |members: &[Member]| quorum::loss(members, id, |id| state.node_name(id));
-        if demoted && let Some(reason) = loss(&context.consensus.members()) {
-            let name = stored.display_name();
-            return Err(Failure::precondition(format!("can't demote node `{name}`: {reason}")));
-        }
-        if demoted && wanted_managers(state) == 1 {
-            return Err(Failure::precondition(format!(
-                "can't demote node `{}`: no other node has the manager role; promote one first",
-                stored.display_name()
-            )));
-        }
-        let mut node = Node::clone(stored);
-        node.spec = *spec;
-        context.propose(vec![StoreAction::Update(Object::Node(Box::new(node)))]).await?;
-        Ok(())
+        let decide = |state: &State| {
+            let stored = state.node(id).ok_or_else(|| Failure::not_found("node", id))?;
+            if repeated && stored.spec == *spec {
+                return Ok((Vec::new(), ()));
+            }
+            if !context.store.same_spec(ObjectKey::Node(id), version, stored.meta.version) {
+                return Err(Failure::out_of_date("node", &stored.display_name()));
+            }
+            validate::node(&spec)?;
+            let demoted = stored.spec.role == NodeRole::Manager && spec.role == NodeRole::Worker;
+            let loss = |members: &[Member]| quorum::loss(members, id, |id| state.node_name(id));
+            if demoted && let Some(reason) = loss(&context.consensus.members()) {
+                let name = stored.display_name();
+                return Err(Failure::precondition(format!("can't demote node `{name}`: {reason}")));
+            }
+            if demoted && wanted_managers(state) == 1 {
+                return Err(Failure::precondition(format!(
+                    "can't demote node `{}`: no other node has the manager role; promote one first",
+                    stored.display_name()
+                )));
+            }
+            let mut node = Node::clone(stored);
+            node.spec.clone_from(&spec);
+            Ok((vec![StoreAction::Update(Object::Node(Box::new(node)))], ()))
+        };
+        context.propose_decided(state, decide).await
     }
 }
 

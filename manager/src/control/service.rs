@@ -6,7 +6,7 @@ use super::validate;
 use crate::allocator;
 use crate::store::State;
 use shoal_model::cluster::LEASE_MARGIN_MS;
-use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, Object, StoreAction};
+use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, Object, ObjectKey, StoreAction};
 use shoal_model::control::ServiceView;
 use shoal_model::control::request::{
     CreateService, GetService, ListServices, RemoveService, UpdateService,
@@ -59,7 +59,8 @@ impl Handler for UpdateService {
         context
             .propose_decided(state, |state| {
                 let stored = live_service(state, id)?;
-                let is_current = stored.meta.version == version;
+                let is_current =
+                    context.store.same_spec(ObjectKey::Service(id), version, stored.meta.version);
                 let has_effect = match rollback {
                     false => *spec == stored.spec,
                     true => !is_current && stored.previous_spec.as_ref() == Some(&spec),

@@ -1,10 +1,11 @@
 //! The newest state, shared: views for readers, a bounded queue of changes for watchers.
 
 use super::change::Change;
+use super::spec_versions::SpecVersions;
 use super::state::State;
 use arc_swap::ArcSwap;
 use shoal_model::Version;
-use shoal_model::command::{Command, Outcome};
+use shoal_model::command::{Command, ObjectKey, Outcome};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::broadcast;
 
@@ -40,6 +41,8 @@ struct Shared {
     newest: ArcSwap<State>,
     /// Held while an entry is applied: there is one writer at a time.
     writer: Mutex<()>,
+    /// Never older than `newest`.
+    specs: Mutex<SpecVersions>,
     watchers: broadcast::Sender<WatchItem>,
 }
 
@@ -56,6 +59,7 @@ impl Store {
             shared: Arc::new(Shared {
                 newest: ArcSwap::from_pointee(State::new()),
                 writer: Mutex::new(()),
+                specs: Mutex::default(),
                 watchers: broadcast::channel(WATCH_BATCHES_MAX).0,
             }),
         }
@@ -64,6 +68,11 @@ impl Store {
     /// The newest applied state.
     pub fn view(&self) -> Arc<State> {
         self.shared.newest.load_full()
+    }
+
+    /// Whether a node or service that has the version `stored` had the same spec at the version that a user has `read`.
+    pub fn same_spec(&self, key: ObjectKey, read: Version, stored: Version) -> bool {
+        self.specs().same_spec(key, read, stored)
     }
 
     /// Follows changes from now on. Take a [`Store::view`] after this call: together they miss nothing.
@@ -95,6 +104,7 @@ impl Store {
     /// Replaces everything with the content of a snapshot; watchers resync.
     pub fn install(&self, state: State) {
         let _writer = self.lock();
+        *self.specs() = SpecVersions::default();
         self.shared.newest.store(Arc::new(state));
         self.publish(WatchItem::Resync);
     }
@@ -102,6 +112,10 @@ impl Store {
     fn publish(&self, item: WatchItem) {
         // Having no watchers is not an error.
         drop(self.shared.watchers.send(item));
+    }
+
+    fn specs(&self) -> MutexGuard<'_, SpecVersions> {
+        self.shared.specs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn lock(&self) -> MutexGuard<'_, ()> {
@@ -139,6 +153,9 @@ impl Batch<'_> {
 
     /// Shows the new state to readers, and the changes to watchers.
     pub fn publish(self) {
+        let mut specs = self.store.specs();
+        self.changed.iter().flat_map(|batch| &batch.changes).for_each(|change| specs.note(change));
+        drop(specs);
         self.store.shared.newest.store(Arc::new(self.state));
         for batch in self.changed {
             self.store.publish(WatchItem::Changes(Arc::new(batch)));

@@ -19,6 +19,7 @@ mod networks;
 mod nodes;
 mod rules;
 pub mod snapshot;
+mod spec_versions;
 mod state;
 mod table;
 mod tasks;

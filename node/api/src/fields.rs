@@ -36,6 +36,11 @@ pub(crate) enum Dialect {
 pub(crate) struct Warnings(Arc<Mutex<Vec<String>>>);
 
 impl Warnings {
+    /// Like [`Self::take`], for answers that have `null` instead of an empty list.
+    pub(crate) fn take_or_null(&self) -> Option<Vec<String>> {
+        Some(self.take()).filter(|warnings| !warnings.is_empty())
+    }
+
     /// The warnings so far, for the answer.
     pub(crate) fn take(&self) -> Vec<String> {
         std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))

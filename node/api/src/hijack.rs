@@ -4,24 +4,29 @@ use crate::error::{ApiError, ApiResult};
 use crate::feed::{Feed, Slot};
 use crate::state::Api;
 use crate::stream::{frame, output_type};
+use crate::websocket::{self, Closure, WebSocket};
 use axum::body::Body;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
+use base64::Engine as _;
 use bytes::Bytes;
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use http::header::{CONNECTION, CONTENT_TYPE, UPGRADE};
 use http::{HeaderValue, StatusCode};
 use hyper::upgrade::OnUpgrade;
 use nix::sys::socket::{Shutdown, shutdown};
 use serde::{Deserialize, Serialize};
 use shoal_engine::{AttachStreams, Input};
-use std::os::fd::AsRawFd as _;
+use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 
 /// Bytes read from a client at a time.
 const INPUT_CHUNK_BYTES: usize = 32 * 1024;
+/// A web socket is not read while this much waits for its client: every ping adds an answer.
+const UNSENT_BYTES_MAX: usize = 1 << 20;
 /// Docker's default keys to detach: ctrl-p, ctrl-q.
 const DETACH_KEYS_DEFAULT: &[u8] = &[16, 17];
 
@@ -36,6 +41,8 @@ const LINGER_MAX: Duration = Duration::from_secs(10);
 pub(crate) struct Client {
     upgrade: Option<OnUpgrade>,
     body: Body,
+    /// The answer to a web socket's key.
+    accept: Option<HeaderValue>,
 }
 
 impl Client {
@@ -43,30 +50,49 @@ impl Client {
     pub(crate) fn of(mut request: Request) -> Self {
         let asked = request.headers().contains_key(UPGRADE);
         let upgrade = asked.then(|| hyper::upgrade::on(&mut request));
-        Self { upgrade, body: request.into_body() }
+        Self { upgrade, body: request.into_body(), accept: None }
+    }
+
+    /// A client that speaks in the frames of a web socket.
+    pub(crate) fn of_websocket(request: Request) -> ApiResult<Self> {
+        let accept = websocket::accept(request.headers())?.parse().ok();
+        Ok(Self { accept, ..Self::of(request) })
     }
 
     /// As [`Self::of`] for a request whose body has been read.
     pub(crate) fn with_upgrade(upgrade: Option<OnUpgrade>) -> Self {
-        Self { upgrade, body: Body::empty() }
+        Self { upgrade, body: Body::empty(), accept: None }
     }
 
     /// Joins the client and the container, and answers. Without an upgrade the answer's body is the output, and the
     /// request's body the input.
-    pub(crate) fn join(self, api: &Api, streams: AttachStreams, keys: DetachKeys) -> Response {
+    pub(crate) fn join(
+        self,
+        api: &Api,
+        streams: AttachStreams,
+        keys: DetachKeys,
+        on_detach: BoxFuture<'static, ()>,
+    ) -> Response {
         let media_type = output_type(streams.tty);
         let Some(upgrade) = self.upgrade else {
             return plain(api, self.body, streams);
         };
-        let keys = if streams.tty { keys } else { DetachKeys::none() };
-        let session = Box::new(Session { streams, keys, unsent: Bytes::new() });
+        let (websocket, on_detach) =
+            (self.accept.is_some().then(WebSocket::default), Some(on_detach));
+        let session =
+            Box::new(Session { streams, keys, unsent: Bytes::new(), websocket, on_detach });
         let mut response = StatusCode::SWITCHING_PROTOCOLS.into_response();
         // The connection runs the session.
         response.extensions_mut().insert(Slot::new((upgrade, session)));
         let headers = response.headers_mut();
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
         headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
-        headers.insert(UPGRADE, HeaderValue::from_static("tcp"));
+        if let Some(accept) = self.accept {
+            headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
+            headers.insert(http::header::SEC_WEBSOCKET_ACCEPT, accept);
+        } else {
+            headers.insert(UPGRADE, HeaderValue::from_static("tcp"));
+            headers.insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
+        }
         response
     }
 }
@@ -100,20 +126,78 @@ pub(crate) struct Session {
     keys: DetachKeys,
     /// The rest of the current frame.
     unsent: Bytes,
+    websocket: Option<WebSocket>,
+    /// Tells the engine. `shoal streams` has none.
+    #[serde(skip)]
+    on_detach: Option<BoxFuture<'static, ()>>,
 }
 
 impl Session {
     /// Takes input that arrived together with the request.
     pub(crate) fn typed(&mut self, bytes: &[u8]) {
+        let data = self.websocket.as_mut().map(|websocket| websocket.receive(bytes));
         if let Some(stdin) = &mut self.streams.stdin {
-            stdin.push(&self.keys.filter(bytes));
+            stdin.push(&self.keys.filter(data.as_deref().unwrap_or(bytes)));
         }
     }
 
     /// Moves bytes until the container's output ends, the client leaves, or it types the detach keys. Safe to cancel.
     pub(crate) async fn pump(&mut self, socket: &mut UnixStream) -> std::io::Result<()> {
+        match self.websocket {
+            Some(_) => self.pump_frames(socket).await?,
+            None => self.pump_bytes(socket).await?,
+        }
+        if let Some(on_detach) = self.on_detach.take_if(|_| self.keys.are_typed()) {
+            on_detach.await;
+        }
+        Ok(())
+    }
+
+    async fn pump_frames(&mut self, socket: &mut UnixStream) -> std::io::Result<()> {
         let (mut reader, mut writer) = socket.split();
-        let Self { streams: AttachStreams { stdin, output, tty }, keys, unsent } = self;
+        let mut buffer = vec![0; INPUT_CHUNK_BYTES];
+        while let Some(websocket) = &mut self.websocket {
+            let AttachStreams { stdin, output, .. } = &mut self.streams;
+            let is_over = websocket.closed || self.keys.are_typed();
+            if is_over && stdin.is_none() {
+                websocket.close(Closure::Normal);
+                return writer.write_all_buf(&mut websocket.unsent).await;
+            }
+            let input = async {
+                if let Some(input) = stdin {
+                    if is_over && !self.keys.are_typed() {
+                        input.end();
+                    }
+                    if input.flush().await.is_err() || is_over {
+                        *stdin = None;
+                    }
+                }
+                if is_over { 0 } else { reader.read(&mut buffer).await.unwrap_or(0) }
+            };
+            let queued = websocket.unsent.len();
+            tokio::select! {
+                sent = writer.write_all_buf(&mut websocket.unsent), if queued > 0 => sent?,
+                len = input, if queued < UNSENT_BYTES_MAX => match len {
+                    0 => websocket.close(Closure::Normal),
+                    len => self.typed(&buffer[..len]),
+                },
+                // Output is read to the last, or a program could wait for it while its input waits for the program.
+                chunk = output.next(), if queued == 0 => match chunk {
+                    Some(chunk) => websocket.send(&chunk.map_err(std::io::Error::other)?.bytes),
+                    None => {
+                        *stdin = None;
+                        websocket.close(Closure::Normal);
+                    }
+                },
+            }
+        }
+        Ok(())
+    }
+
+    async fn pump_bytes(&mut self, socket: &mut UnixStream) -> std::io::Result<()> {
+        let (mut reader, mut writer) = socket.split();
+        let Self { streams: AttachStreams { stdin, output, tty }, keys, unsent, .. } = self;
+        let is_exec = output.is_of_exec();
         let detached = async {
             if let Some(stdin) = stdin {
                 feed(&mut reader, stdin, keys).await;
@@ -122,8 +206,14 @@ impl Session {
             if !keys.are_typed() {
                 // A client may read nothing until it has sent everything, even if the program takes no more.
                 discard(&mut reader).await;
-                std::future::pending().await
+                if is_exec {
+                    // Its program would lose its terminal or its pipes.
+                    return std::future::pending().await;
+                }
+                // A silent container would keep the session of a client that is gone.
+                crate::hangup::gone(reader.as_ref().as_fd().try_clone_to_owned()?.into())?.await?;
             }
+            Ok(())
         };
         let output = async {
             headers_read(writer.as_ref()).await;
@@ -136,7 +226,7 @@ impl Session {
         };
         tokio::select! {
             result = output => result,
-            () = detached => Ok(()),
+            result = detached => result,
         }
     }
 }
@@ -199,6 +289,17 @@ pub(crate) struct DetachKeys {
 impl DetachKeys {
     fn none() -> Self {
         Self { keys: Vec::new(), typed: 0 }
+    }
+
+    /// Only a terminal has keys.
+    pub(crate) fn if_terminal(self, tty: bool) -> Self {
+        if tty { self } else { Self::none() }
+    }
+
+    /// The keys that a client has chosen, as Go writes bytes.
+    pub(crate) fn base64(text: &str) -> String {
+        let keys: Vec<u8> = text.split(',').filter_map(parse_key).collect();
+        base64::engine::general_purpose::STANDARD.encode(keys)
     }
 
     /// Reads `ctrl-p,ctrl-q`; absent: these two.

@@ -8,7 +8,10 @@ pub(crate) struct Json<T = serde_json::Value>(pub(crate) T);
 impl<T: serde::Serialize> IntoResponse for Json<T> {
     fn into_response(self) -> Response {
         match serde_json::to_vec(&self.0) {
-            Ok(body) => ([(CONTENT_TYPE, "application/json")], body).into_response(),
+            Ok(mut body) => {
+                body.push(b'\n');
+                ([(CONTENT_TYPE, "application/json")], body).into_response()
+            }
             Err(err) => (StatusCode::INTERNAL_SERVER_ERROR, err.to_string()).into_response(),
         }
     }

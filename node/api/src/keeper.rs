@@ -108,29 +108,14 @@ impl Job {
 }
 
 async fn converse(socket: StdSocket, mut session: Box<Session>, daemon: PathBuf) -> io::Result<()> {
-    let gone = hangup::gone(Arc::new(socket.as_fd().try_clone_to_owned()?))?;
     let mut socket = UnixStream::from_std(socket)?;
     let needs_daemon = session.streams.output.is_of_exec();
-    tokio::select! {
-        result = session.pump(&mut socket) => result?,
-        // Otherwise a silent container would keep this process for as long as it runs.
-        _ = gone, if !needs_daemon => return pass_on_input(&mut socket, &mut session).await,
-    }
+    session.pump(&mut socket).await?;
     drop(session);
     if needs_daemon {
         ask(&daemon, PING).await;
     }
     hijack::close(socket).await
-}
-
-/// Delivers what a client sent before it hung up.
-async fn pass_on_input(socket: &mut UnixStream, session: &mut Session) -> io::Result<()> {
-    while session.streams.stdin.is_some() {
-        if let Ok(result) = tokio::time::timeout(RETRY_PAUSE, session.pump(socket)).await {
-            return result;
-        }
-    }
-    Ok(())
 }
 
 async fn respond(socket: StdSocket, response: OpenResponse, daemon: &Path) -> io::Result<()> {
@@ -154,7 +139,7 @@ async fn respond(socket: StdSocket, response: OpenResponse, daemon: &Path) -> io
     socket.write_all(if chunked { LAST_CHUNK } else { b"" }).await
 }
 
-/// Only a daemon knows about restarts and removal. Only the shim is sure to know the code, because the next daemon may
+/// Only a daemon knows about removal. Only the shim is sure to know the code, because the next daemon may
 /// remove the container before it can be asked.
 async fn finish_wait(wait: Wait, daemon: &Path) -> Bytes {
     let code = match wait.end {
@@ -162,12 +147,12 @@ async fn finish_wait(wait: Wait, daemon: &Path) -> Bytes {
         None => None,
     };
     let condition = match (wait.condition, code) {
-        (WaitCondition::NextExit, Some(code)) => {
+        (WaitCondition::NextExit | WaitCondition::NotRunning, Some(code)) => {
             ask(daemon, PING).await;
             return wait_line(code, "");
         }
         (WaitCondition::NextExit, None) => "next-exit",
-        (WaitCondition::NotRunning, _) => "not-running",
+        (WaitCondition::NotRunning, None) => "not-running",
         (WaitCondition::Removed, _) => "removed",
     };
     let request = format!("POST /containers/{}/wait?condition={condition}", wait.container);

@@ -23,6 +23,7 @@ mod listener;
 mod metrics;
 mod ops;
 mod peer;
+mod ps;
 mod request;
 mod routes;
 mod server;
@@ -32,6 +33,7 @@ mod stream;
 mod time;
 mod upload;
 mod version;
+mod websocket;
 
 pub use error::ApiError;
 pub use handover::OpenStreams;

@@ -176,6 +176,22 @@ impl<S: Sync> FromRequest<S> for JsonBody {
     }
 }
 
+/// Clients put a container's name into paths as they have read it: with a slash before it.
+pub(crate) fn drop_slash_of_name(uri: &mut http::Uri) {
+    let rest = uri.path_and_query().and_then(|path| path.as_str().strip_prefix("/containers//"));
+    if let Some(Ok(plain)) = rest.map(|rest| format!("/containers/{rest}").parse()) {
+        *uri = plain;
+    }
+}
+
+/// The length of the body that the headers announce; `None` if it comes in chunks.
+pub(crate) fn body_len(headers: &http::HeaderMap) -> Option<u64> {
+    match headers.get(http::header::CONTENT_LENGTH) {
+        Some(len) => len.to_str().ok()?.parse().ok(),
+        None => (!headers.contains_key(http::header::TRANSFER_ENCODING)).then_some(0),
+    }
+}
+
 fn check_media_type(head: &Parts) -> ApiResult<()> {
     let header = head.headers.get(http::header::CONTENT_TYPE);
     let text = header.and_then(|header| header.to_str().ok()).unwrap_or_default();
@@ -243,6 +259,9 @@ pub(crate) fn until(filters: &Filters) -> ApiResult<Option<Timestamp>> {
     let Some(text) = filters.get("until").and_then(|values| values.first()) else {
         return Ok(None);
     };
+    if filters.get("until").is_some_and(|values| values.len() > 1) {
+        return Err(ApiError::bad_request("more than one until filter specified"));
+    }
     // Here `0` is 1970. Reading it as "not set" would prune everything.
     Ok(Some(crate::time::parse_time("until", text, crate::time::now())?.unwrap_or_default()))
 }

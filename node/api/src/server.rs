@@ -174,7 +174,8 @@ async fn answer(mut router: Router, mut request: Request) -> Response {
     match ApiVersion::strip(request.uri_mut()) {
         Ok(version) => {
             request.extensions_mut().insert(version);
-            route(&mut router, request).await
+            crate::request::drop_slash_of_name(request.uri_mut());
+            crate::stream::typed_for(version, route(&mut router, request).await)
         }
         Err(err) => err.into_response(),
     }

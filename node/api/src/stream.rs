@@ -2,9 +2,11 @@
 
 use crate::error::{ApiError, ApiResult};
 use crate::state::Api;
+use crate::version::ApiVersion;
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use bytes::{BufMut, Bytes, BytesMut};
+use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt};
 use http::header::CONTENT_TYPE;
 use serde_json::Value;
@@ -15,12 +17,54 @@ use std::convert::Infallible;
 pub(crate) const RAW_STREAM: &str = "application/vnd.docker.raw-stream";
 /// Media type of standard output and standard error in frames.
 pub(crate) const MULTIPLEXED_STREAM: &str = "application/vnd.docker.multiplexed-stream";
+pub(crate) const JSON: &str = "application/json";
+/// The forms of a stream of JSON values that a client may ask for.
+const JSON_STREAMS: [&str; 3] = ["application/jsonl", "application/x-ndjson", JSON_SEQUENCE];
+/// RFC 7464: each value follows a record separator.
+const JSON_SEQUENCE: &str = "application/json-seq";
 /// Bytes of a frame's head: stream, three zeros, length.
 const FRAME_HEAD_LEN: usize = 8;
 
 /// The media type of a container's output.
 pub(crate) const fn output_type(tty: bool) -> &'static str {
     if tty { RAW_STREAM } else { MULTIPLEXED_STREAM }
+}
+
+/// Before 1.42, all output has the media type of a terminal's.
+pub(crate) fn typed_for(version: ApiVersion, mut response: Response) -> Response {
+    if version.before(42)
+        && let Some(media_type) = response.headers_mut().get_mut(CONTENT_TYPE)
+        && *media_type == MULTIPLEXED_STREAM
+    {
+        *media_type = http::HeaderValue::from_static(RAW_STREAM);
+    }
+    response
+}
+
+/// The form of a stream of JSON values that the client prefers.
+pub(crate) fn json_stream_type(headers: &http::HeaderMap, version: ApiVersion) -> &'static str {
+    let lists = headers.get_all(http::header::ACCEPT).iter().filter_map(|list| list.to_str().ok());
+    let mut best = (0.0, if version.since(52) { JSON_STREAMS[0] } else { JSON });
+    for wish in lists.flat_map(|list| list.split(',')) {
+        let mut parts = wish.split(';').map(str::trim);
+        let known = parts.next().and_then(|name| JSON_STREAMS.into_iter().find(|it| *it == name));
+        let weight = parts.find_map(|part| part.strip_prefix("q=")?.parse().ok()).unwrap_or(1.0);
+        if let Some(known) = known.filter(|_| weight > best.0) {
+            best = (weight, known);
+        }
+    }
+    best.1
+}
+
+/// Like [`json_lines`], for events and statistics, whose lines end without a carriage return.
+pub(crate) fn json_records(
+    api: &Api,
+    media_type: &'static str,
+    items: BoxStream<'static, ApiResult<Value>>,
+) -> Response {
+    let start = if media_type == JSON_SEQUENCE { "\x1e" } else { "" };
+    let values = items.map(|item| item.unwrap_or_else(|err| error_object(&err)));
+    streaming(api, media_type, values.map(move |value| format!("{start}{value}\n").into()))
 }
 
 /// Puts parts of one chunk into one frame, or, for a terminal, just together.

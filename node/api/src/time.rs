@@ -52,7 +52,8 @@ fn parse_date(text: &str, offset_s: i64) -> Option<Timestamp> {
     Some(Timestamp(at.0.saturating_sub(Timestamp::from_seconds(offset_s).0)))
 }
 
-fn local_offset_s() -> i64 {
+/// Seconds that local time is ahead of UTC.
+pub(crate) fn local_offset_s() -> i64 {
     // SAFETY: all zeros is a valid `tm`, and both pointers are valid during the call.
     unsafe {
         let mut local: libc::tm = std::mem::zeroed();

@@ -313,7 +313,7 @@ pub struct ContainerConfig {
     pub env: Vec<String>,
     /// Command; `None`: the image's, unless the entrypoint is given.
     pub cmd: Option<Vec<String>>,
-    /// Entrypoint; `None`: the image's. `Some([""])` removes it.
+    /// Entrypoint; `None`: the image's. An empty one removes it; `[""]` removes the image's command too.
     pub entrypoint: Option<Vec<String>>,
     /// Working directory; empty: the image's.
     pub working_dir: String,
@@ -324,6 +324,10 @@ pub struct ContainerConfig {
     pub exposed_ports: BTreeSet<ContainerPort>,
     /// Health check; `None`: the image's.
     pub healthcheck: Option<Healthcheck>,
+    /// Runs a health check of the form `CMD-SHELL`; empty: `/bin/sh -c`.
+    pub shell: Vec<String>,
+    /// Build instructions for an image that is committed from it.
+    pub on_build: Vec<String>,
     /// Signal that asks it to stop; empty: the image's or SIGTERM.
     pub stop_signal: String,
     /// Seconds between the stop signal and SIGKILL; `None`: 10; -1: for ever.

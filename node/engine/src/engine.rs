@@ -67,6 +67,7 @@ impl Engine {
             supervisor: OnceLock::new(),
             containers_dir,
             closing: false.into(),
+            base_layer: crate::base_layer::ensure(&options.data_root),
             accounts: Mutex::new(BTreeMap::new()),
             options,
         });

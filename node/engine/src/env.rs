@@ -35,6 +35,7 @@ pub(crate) struct Env {
     pub(crate) containers_dir: PathBuf,
     /// The daemon is stopping all containers: none may start.
     pub(crate) closing: std::sync::atomic::AtomicBool,
+    pub(crate) base_layer: Option<PathBuf>,
     pub(crate) accounts: Mutex<BTreeMap<String, Arc<Accounts>>>,
 }
 
@@ -69,6 +70,12 @@ impl Env {
                 message: format!("failed to unpack image {}: {}", image.id, chain(&err)),
             }
         })
+    }
+
+    /// The read-only layers of a container's root: the image's `lower` ones, and [`crate::base_layer`] below them.
+    pub(crate) fn root_layers(&self, mut lower: Vec<PathBuf>) -> Vec<PathBuf> {
+        lower.extend(self.base_layer.clone());
+        lower
     }
 
     /// The account files of a container. The image's are cached; if the container has written below /etc, they are

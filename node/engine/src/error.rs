@@ -68,6 +68,9 @@ pub enum EngineError {
         field: String,
         reason: String,
     },
+    /// The container's account files lack a user or a group.
+    #[error("unable to find {what} {name}: no matching entries in {file} file")]
+    NoAccount { what: &'static str, name: String, file: &'static str },
     /// A valid request for something that this engine does not do.
     #[error("{field} is not supported: {reason}")]
     Unsupported {
@@ -168,6 +171,7 @@ impl EngineError {
                 ErrorKind::InvalidArgument
             }
             Self::Unsupported { .. } => ErrorKind::NotImplemented,
+            Self::NoAccount { .. } => ErrorKind::InvalidArgument,
             Self::NotModified { .. } => ErrorKind::NotModified,
             Self::Start { exit_code, .. } => {
                 // Docker answers 400 when the image's command is at fault, 500 when the machine is.

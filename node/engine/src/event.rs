@@ -1,7 +1,8 @@
 //! Events, in Docker's terms.
 
-use shoal_model::Timestamp;
+use crate::config::ContainerConfig;
 use shoal_model::reference::split_tag;
+use shoal_model::{ContainerId, Timestamp};
 use std::collections::BTreeMap;
 
 /// Kind of object that an event is about.
@@ -58,6 +59,25 @@ impl Event {
         }
     }
 
+    /// An event of this moment, with Docker's attributes of a container.
+    pub(crate) fn of_container(
+        id: ContainerId,
+        name: &str,
+        config: &ContainerConfig,
+        action: &str,
+    ) -> Self {
+        let event = Self::new(EventType::Container, action, id.to_string(), crate::clock::now());
+        Self { attributes: config.labels.clone(), ..event }
+            .with("image", &config.image)
+            .with("name", name)
+    }
+
+    /// Bytes of its texts.
+    pub(crate) fn text_bytes(&self) -> usize {
+        let attributes = self.attributes.iter().map(|(key, value)| key.len() + value.len());
+        self.action.len() + attributes.sum::<usize>()
+    }
+
     /// Adds an attribute.
     #[must_use]
     pub fn with(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
@@ -71,38 +91,27 @@ impl Event {
     }
 
     fn matches_one(&self, key: &str, values: &[String]) -> bool {
-        let is = |value: &String, name: &str| {
-            self.actor_id == *value
-                || (value.len() >= shoal_model::ContainerId::SHORT_LEN
-                    && self.actor_id.starts_with(value.as_str()))
-                || self.attributes.get(name) == Some(value)
-        };
-        let about = |kind: EventType, name: &str| {
-            self.kind == kind && values.iter().any(|value| is(value, name))
-        };
+        let name = self.attributes.get("name").map_or("", String::as_str);
+        // As in Docker, the beginning of an id or a name is enough.
+        let names_it = |value: &String| self.actor_id.starts_with(value) || name.starts_with(value);
         match key {
             "type" => values.iter().any(|value| value == self.kind.as_str()),
             "event" => values.iter().any(|value| {
                 self.action == *value
                     || self.action.split_once(':').is_some_and(|(head, _)| head == value)
             }),
-            "container" => about(EventType::Container, "name"),
-            "image" => {
-                about(EventType::Image, "name") || {
-                    self.kind == EventType::Container
-                        && self.attributes.get("image").is_some_and(|image| {
-                            let (untagged, _) = split_tag(image);
-                            values.iter().any(|value| value == image || value == untagged)
-                        })
-                }
+            "container" | "volume" | "network" | "daemon" => {
+                self.kind.as_str() == key && values.iter().any(names_it)
             }
-            "volume" => about(EventType::Volume, "name"),
-            "network" => about(EventType::Network, "name"),
+            "image" => {
+                let key = if self.kind == EventType::Image { "name" } else { "image" };
+                let mut images = self.attributes.get(key).into_iter().chain([&self.actor_id]);
+                images.any(|image| values.iter().any(|it| it == image || it == split_tag(image).0))
+            }
             "label" => values.iter().all(|value| match value.split_once('=') {
                 Some((name, wanted)) => self.attributes.get(name).is_some_and(|v| v == wanted),
                 None => self.attributes.contains_key(value),
             }),
-            "daemon" => self.kind == EventType::Daemon,
             "scope" => values.iter().any(|value| value == "local"),
             _ => false,
         }

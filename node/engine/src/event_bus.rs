@@ -13,6 +13,8 @@ use tokio::sync::broadcast;
 
 /// Events that can be replayed with `since`.
 const REPLAY_EVENTS_MAX: usize = 1024;
+/// Bytes of their texts. Every event of a container repeats its labels, which may be long.
+const REPLAY_BYTES_MAX: usize = 16 << 20;
 /// Events that a listener may lag behind.
 const LISTENER_EVENTS_MAX: usize = 1024;
 
@@ -20,6 +22,7 @@ const LISTENER_EVENTS_MAX: usize = 1024;
 #[derive(Debug)]
 pub(crate) struct EventBus {
     past: VecDeque<Arc<Event>>,
+    past_bytes: usize,
     sender: broadcast::Sender<Arc<Event>>,
     _guard: AbortOnPanic,
 }
@@ -28,6 +31,7 @@ impl EventBus {
     pub(crate) fn new() -> Self {
         Self {
             past: VecDeque::with_capacity(REPLAY_EVENTS_MAX),
+            past_bytes: 0,
             sender: broadcast::Sender::new(LISTENER_EVENTS_MAX),
             _guard: AbortOnPanic::default(),
         }
@@ -51,8 +55,11 @@ impl Handler<Publish> for EventBus {
 
     fn handle(&mut self, message: Publish, _: &mut Self::Context) {
         let event = Arc::new(message.0);
-        if self.past.len() == REPLAY_EVENTS_MAX {
-            self.past.pop_front();
+        self.past_bytes += event.text_bytes();
+        while (self.past.len() == REPLAY_EVENTS_MAX || self.past_bytes > REPLAY_BYTES_MAX)
+            && let Some(oldest) = self.past.pop_front()
+        {
+            self.past_bytes -= oldest.text_bytes();
         }
         self.past.push_back(Arc::clone(&event));
         // With no listeners, the event can be dropped.
@@ -77,10 +84,26 @@ impl Handler<Listen> for EventBus {
     }
 }
 
-/// Publishes; an engine that is stopping has no listeners to disappoint.
-pub(crate) async fn publish(bus: &Addr<EventBus>, event: Event) {
-    if bus.send(Publish(event)).await.is_err() {
-        tracing::debug!("an event came after the bus had stopped");
+/// How many streams of events are open.
+pub(crate) struct CountListeners;
+message!(CountListeners => usize);
+
+impl Handler<CountListeners> for EventBus {
+    type Result = usize;
+
+    fn handle(&mut self, _: CountListeners, _: &mut Self::Context) -> usize {
+        self.sender.receiver_count()
+    }
+}
+
+/// Queues the event at once, so events keep the order of the calls. The future ends when the bus has it.
+pub(crate) fn publish(bus: &Addr<EventBus>, event: Event) -> impl Future<Output = ()> + use<> {
+    // Each address has one place in the mailbox, even in a full one.
+    let sent = bus.clone().send(Publish(event));
+    async move {
+        if sent.await.is_err() {
+            tracing::debug!("an event came after the bus had stopped");
+        }
     }
 }
 

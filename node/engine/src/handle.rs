@@ -9,12 +9,12 @@ use crate::container::lifecycle::{
 use crate::container::{archive, logs};
 use crate::engine::Engine;
 use crate::error::{EngineError, Result, chain};
-use crate::host;
-use crate::info::{ContainerInfo, ContainerStats, ContainerStatus, ExecInfo};
+use crate::event::{Event, EventType};
+use crate::info::{ContainerInfo, ContainerStatus, ExecInfo};
 use crate::options::EngineOptions;
 use crate::requests::{
     ArchivePutOptions, AttachOptions, ContainerUpdate, Created, ExecConfig, ListFilter, LogEntry,
-    LogOptions, PathStat, ProcessTable, Pruned, RemoveOptions, WaitCondition, WaitResult,
+    LogOptions, PathStat, Pruned, RemoveOptions, WaitCondition, WaitResult,
 };
 use crate::stdio::{AttachStreams, Log, Output};
 use crate::supervisor::{All, Create, Entry, FindExec, FreeName, NoteExec, ReserveName, Resolve};
@@ -27,7 +27,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncRead;
-use tokio::sync::watch;
 
 /// How long a killed container may take to exit before the caller gets an error.
 const KILL_TIMEOUT: Duration = Duration::from_secs(20);
@@ -89,7 +88,7 @@ impl EngineHandle {
     /// # Errors
     /// [`EngineError::Start`] carries the exit code that `docker run` ends with; nothing of the attempt is left.
     pub async fn start_container(&self, name: &str) -> Result<()> {
-        self.controllable(name, "start").await?.address.send(Start).await?
+        self.controllable(name, "start").await?.ask(Start).await
     }
 
     /// Asks it to stop and kills it after the grace. `None`: the container's own grace and signal.
@@ -103,14 +102,13 @@ impl EngineHandle {
         signal: Option<&str>,
     ) -> Result<()> {
         let entry = self.entry(name).await?;
-        let status = entry.info().state.status;
-        if !status.is_running() && status != ContainerStatus::Restarting {
+        if !entry.info().state.status.is_active() {
             return Err(EngineError::NotModified {
                 name: entry.info().name.clone(),
                 state: "stopped",
             });
         }
-        self.stop_entry(&entry, grace, signal).await
+        self.stop_entry(&entry, grace, signal, Purpose::Stop).await
     }
 
     async fn stop_entry(
@@ -118,6 +116,7 @@ impl EngineHandle {
         entry: &Entry,
         grace: Option<Duration>,
         by: Option<&str>,
+        purpose: Purpose,
     ) -> Result<()> {
         let info = entry.info();
         let number = match by {
@@ -130,34 +129,21 @@ impl EngineHandle {
             (None, None) => Some(self.engine.env.options.stop_timeout),
             (None, Some(seconds)) => u64::try_from(seconds).ok().map(Duration::from_secs),
         };
-        let mut ended = entry.ended.clone();
-        signal_or_gone(entry, number).await?;
-        let gone = match grace {
-            Some(grace) => tokio::time::timeout(grace, finished(&mut ended)).await.is_ok(),
-            None => {
-                finished(&mut ended).await;
-                true
-            }
-        };
-        if !gone {
+        signal_or_gone(entry, Signal { number, purpose }).await?;
+        if tokio::time::timeout(grace.unwrap_or(Duration::MAX), end_of_run(entry)).await.is_err() {
             kill_and_wait(entry).await?;
         }
-        settled(entry).await;
-        self.tell(&info, "stop").await;
+        self.engine.env.publish(info.event("stop")).await;
         Ok(())
     }
 
-    async fn tell(&self, info: &ContainerInfo, action: &str) {
-        let event = crate::event::Event::new(
-            crate::event::EventType::Container,
-            action,
-            info.id.to_string(),
-            crate::clock::now(),
-        );
-        let mut event = event.with("image", &info.config.image).with("name", &info.name);
-        for (key, value) in &info.config.labels {
-            event = event.with(key, value);
-        }
+    /// Reports that a client has typed the keys that detach it from a container, or from one of its execs.
+    pub async fn note_detach(&self, name: &str, exec_id: Option<&str>) {
+        let Ok(entry) = self.entry(name).await else { return };
+        let event = match exec_id {
+            Some(id) => entry.info().event("exec_detach").with("execID", id),
+            None => entry.info().event("detach"),
+        };
         self.engine.env.publish(event).await;
     }
 
@@ -169,14 +155,12 @@ impl EngineHandle {
         let number = if signal.is_empty() { libc::SIGKILL } else { signal::parse(signal)? };
         let message = Signal { number, purpose: Purpose::Kill };
         let entry = self.entry(name).await?;
-        let mut ended = entry.ended.clone();
-        entry.address.send(message).await??;
-        if number == libc::SIGKILL {
-            // As in Docker, the container has ended when the answer comes.
-            if tokio::time::timeout(KILL_TIMEOUT, finished(&mut ended)).await.is_err() {
-                return Err(did_not_end(&entry));
-            }
-            settled(&entry).await;
+        entry.ask(message).await?;
+        // As in Docker, the container has ended when the answer comes.
+        if number == libc::SIGKILL
+            && tokio::time::timeout(KILL_TIMEOUT, end_of_run(&entry)).await.is_err()
+        {
+            return Err(did_not_end(&entry));
         }
         Ok(())
     }
@@ -192,12 +176,15 @@ impl EngineHandle {
         signal: Option<&str>,
     ) -> Result<()> {
         let entry = self.controllable(name, "restart").await?;
-        let status = entry.info().state.status;
-        if status.is_running() || status == ContainerStatus::Restarting {
-            self.stop_entry(&entry, grace, signal).await?;
+        if entry.info().state.status.is_active() {
+            self.stop_entry(&entry, grace, signal, Purpose::Restart).await?;
         }
-        entry.address.send(Start).await??;
-        self.tell(&entry.info(), "restart").await;
+        match entry.ask(Start).await {
+            // Another client may have started it meanwhile.
+            Ok(()) | Err(EngineError::NotModified { .. }) => {}
+            Err(err) => return Err(err),
+        }
+        self.engine.env.publish(entry.info().event("restart")).await;
         Ok(())
     }
 
@@ -206,7 +193,7 @@ impl EngineHandle {
     /// # Errors
     /// When it does not run or is frozen.
     pub async fn pause(&self, name: &str) -> Result<()> {
-        self.controllable(name, "pause").await?.address.send(Freeze(true)).await?
+        self.controllable(name, "pause").await?.ask(Freeze(true)).await
     }
 
     /// Thaws it.
@@ -214,7 +201,7 @@ impl EngineHandle {
     /// # Errors
     /// When it is not frozen.
     pub async fn unpause(&self, name: &str) -> Result<()> {
-        self.controllable(name, "unpause").await?.address.send(Freeze(false)).await?
+        self.controllable(name, "unpause").await?.ask(Freeze(false)).await
     }
 
     /// Gives it another name.
@@ -252,21 +239,18 @@ impl EngineHandle {
         let mut snapshots = self.entry(name).await?.snapshots;
         let before = snapshots.borrow_and_update().exits;
         Ok(async move {
-            let holds = |snapshot: &Snapshot| match condition {
+            let holds = |now: &Snapshot| match condition {
+                _ if now.gone => true,
                 WaitCondition::NotRunning => {
-                    let status = snapshot.info.state.status;
-                    snapshot.gone || !(status.is_running() || status == ContainerStatus::Restarting)
+                    now.exits > before || !now.info.state.status.is_active()
                 }
-                WaitCondition::NextExit => snapshot.gone || snapshot.exits > before,
-                WaitCondition::Removed => snapshot.gone,
-            };
-            let last = match snapshots.wait_for(holds).await {
-                Ok(snapshot) => Some(Arc::clone(&snapshot.info)),
-                Err(_) => None,
+                WaitCondition::NextExit => now.exits > before,
+                WaitCondition::Removed => now.info.state.status == ContainerStatus::Dead,
             };
             // Without a sender the actor has ended: the last snapshot is the last word.
-            let info = last.unwrap_or_else(|| Arc::clone(&snapshots.borrow().info));
-            WaitResult { exit_code: info.state.exit_code, error: info.state.error.clone() }
+            drop(snapshots.wait_for(holds).await);
+            let last = snapshots.borrow();
+            WaitResult { exit_code: last.last_exit_code, error: last.info.state.error.clone() }
         })
     }
 
@@ -276,10 +260,8 @@ impl EngineHandle {
     /// When it runs and `force` is not given.
     pub async fn remove(&self, name: &str, options: RemoveOptions) -> Result<()> {
         let entry = self.entry(name).await?;
-        let status = entry.info().state.status;
-        if options.force && (status.is_running() || status == ContainerStatus::Restarting) {
+        if options.force && entry.info().state.status.is_active() {
             kill_and_wait(&entry).await?;
-            settled(&entry).await;
         }
         let volumes = options.volumes;
         match entry.address.send(Remove { volumes }).await {
@@ -311,6 +293,14 @@ impl EngineHandle {
     /// # Errors
     /// A bad filter.
     pub async fn list(&self, filter: ListFilter) -> Result<Vec<ContainerInfo>> {
+        Ok(self.list_shared(filter).await?.into_iter().map(Arc::unwrap_or_clone).collect())
+    }
+
+    /// Like [`Self::list`], without copies. A container has the same pointer until it changes.
+    ///
+    /// # Errors
+    /// A bad filter.
+    pub async fn list_shared(&self, filter: ListFilter) -> Result<Vec<Arc<ContainerInfo>>> {
         let entries = self.engine.supervisor.send(All).await?;
         let infos = entries.iter().map(Entry::info).collect();
         list::select(infos, &filter, &self.engine.env.images)
@@ -345,7 +335,7 @@ impl EngineHandle {
     /// When it is paused.
     pub async fn attach(&self, name: &str, options: AttachOptions) -> Result<AttachStreams> {
         let entry = self.controllable(name, "attach to").await?;
-        let past = if options.logs {
+        let past = if options.logs && (options.stdout || options.stderr) {
             let wanted = LogOptions {
                 stdout: options.stdout,
                 stderr: options.stderr,
@@ -357,7 +347,7 @@ impl EngineHandle {
         };
         let tty = entry.info().config.tty;
         let mut live = if options.stream {
-            entry.address.send(Attach(options)).await??
+            entry.ask(Attach(options)).await?
         } else {
             AttachStreams { stdin: None, output: Output::default(), tty }
         };
@@ -365,16 +355,22 @@ impl EngineHandle {
         Ok(live)
     }
 
-    /// Sets the size of its terminal.
+    /// Sets the size of its terminal, if it has one.
     ///
     /// # Errors
-    /// When it does not run or has none.
+    /// When the container does not run.
     pub async fn resize(&self, name: &str, size: TerminalSize) -> Result<()> {
         let entry = self.controllable(name, "resize").await?;
-        let shim = entry.address.send(GetShim("cannot resize")).await??;
-        shim.resize(size.width, size.height)
-            .await
-            .map_err(|err| EngineError::conflict(format!("cannot resize: {}", chain(&err))))
+        let shim = entry.ask(GetShim("cannot resize")).await?;
+        let info = entry.info();
+        if info.config.tty {
+            let resized = shim.resize(size.width, size.height).await;
+            resized
+                .map_err(|err| EngineError::conflict(format!("cannot resize: {}", chain(&err))))?;
+        }
+        let event = info.event("resize").with("height", size.height.to_string());
+        self.engine.env.publish(event.with("width", size.width.to_string())).await;
+        Ok(())
     }
 
     /// Prepares an additional process.
@@ -383,7 +379,7 @@ impl EngineHandle {
     /// When the container does not run.
     pub async fn exec_create(&self, name: &str, config: ExecConfig) -> Result<String> {
         let entry = self.controllable(name, "exec in").await?;
-        let id = entry.address.send(CreateExec(config)).await??;
+        let id = entry.ask(CreateExec(config)).await?;
         let note = NoteExec { exec: id.clone(), container: entry.id };
         self.engine.supervisor.send(note).await?;
         Ok(id)
@@ -399,7 +395,7 @@ impl EngineHandle {
     /// [`EngineError::Start`] when the program can't be run.
     pub async fn exec_start(&self, exec_id: &str, detach: bool) -> Result<AttachStreams> {
         let id = exec_id.to_owned();
-        self.exec_entry(exec_id).await?.address.send(StartExec { id, detach }).await?
+        self.exec_entry(exec_id).await?.ask(StartExec { id, detach }).await
     }
 
     /// The state of an exec.
@@ -408,63 +404,16 @@ impl EngineHandle {
     /// An unknown exec instance.
     pub async fn exec_inspect(&self, exec_id: &str) -> Result<ExecInfo> {
         let id = exec_id.to_owned();
-        self.exec_entry(exec_id).await?.address.send(InspectExec(id)).await?
+        self.exec_entry(exec_id).await?.ask(InspectExec(id)).await
     }
 
-    /// Sets the size of its terminal.
+    /// Sets the size of its terminal, if it has one.
     ///
     /// # Errors
-    /// When it does not run or has none.
+    /// When the container does not run.
     pub async fn exec_resize(&self, exec_id: &str, size: TerminalSize) -> Result<()> {
         let id = exec_id.to_owned();
-        self.exec_entry(exec_id).await?.address.send(ResizeExec { id, size }).await?
-    }
-
-    /// Its processes.
-    ///
-    /// # Errors
-    /// When it does not run.
-    pub async fn top(&self, name: &str) -> Result<ProcessTable> {
-        let entry = self.entry(name).await?;
-        if !entry.info().state.status.is_running() {
-            return Err(EngineError::conflict(format!("container {} is not running", entry.id)));
-        }
-        let (options, id) = (self.engine.env.options.clone(), entry.id);
-        let rows =
-            crate::disk::blocking("process list", move || Ok(host::processes(&options, &id)))
-                .await?;
-        let titles = ["UID", "PID", "PPID", "C", "STIME", "TTY", "TIME", "CMD"];
-        Ok(ProcessTable { titles: titles.map(str::to_owned).to_vec(), rows })
-    }
-
-    /// One sample of its use of resources.
-    ///
-    /// # Errors
-    /// When it does not run.
-    pub async fn stats(&self, name: &str) -> Result<ContainerStats> {
-        let entry = self.controllable(name, "read statistics of").await?;
-        let shim = entry.address.send(GetShim("cannot read statistics")).await??;
-        let stats = shim.stats().await.map_err(|err| {
-            EngineError::conflict(format!("cannot read statistics: {}", chain(&err)))
-        })?;
-        Ok(ContainerStats {
-            read: crate::clock::now(),
-            cpu_total_ns: stats.cpu.usage_ns,
-            cpu_user_ns: stats.cpu.user_ns,
-            cpu_system_ns: stats.cpu.system_ns,
-            host_cpu_total_ns: host::cpu_total_ns(),
-            online_cpus: u32::try_from(self.engine.facts.cpus).unwrap_or(u32::MAX),
-            throttled_periods: stats.cpu.throttled_periods,
-            throttled_ns: stats.cpu.throttled_ns,
-            memory_usage_bytes: stats.memory.usage_bytes,
-            memory_inactive_file_bytes: stats.memory.inactive_file_bytes,
-            memory_limit_bytes: stats.memory.limit_bytes.unwrap_or(self.engine.facts.memory_bytes),
-            pids: stats.pids.current,
-            pids_limit: stats.pids.limit.unwrap_or(0),
-            block_read_bytes: stats.block_io.iter().map(|device| device.read_bytes).sum(),
-            block_write_bytes: stats.block_io.iter().map(|device| device.write_bytes).sum(),
-            networks: host::interfaces(shim.pid()),
-        })
+        self.exec_entry(exec_id).await?.ask(ResizeExec { id, size }).await
     }
 
     /// Changes limits or restart policy; warnings come back.
@@ -545,7 +494,7 @@ impl EngineHandle {
             if !ended || until.is_some_and(|until| info.created > until) {
                 continue;
             }
-            let size = crate::volume::disk_usage(&info.upper_dir);
+            let size = crate::tree_size::tree_bytes(info.upper_dir).await?;
             match self.remove(&info.id.to_string(), RemoveOptions::default()).await {
                 Ok(()) => {
                     pruned.removed.push(info.id.to_string());
@@ -556,28 +505,23 @@ impl EngineHandle {
                 Err(err) => return Err(err),
             }
         }
+        let event = Event::new(EventType::Container, "prune", "", crate::clock::now());
+        self.engine.env.publish(event.with("reclaimed", pruned.reclaimed_bytes.to_string())).await;
         Ok(pruned)
     }
 }
 
 /// Sends a stop signal; a container that has just ended is fine.
-async fn signal_or_gone(entry: &Entry, number: i32) -> Result<()> {
-    let message = Signal { number, purpose: Purpose::Stop };
-    match entry.address.send(message).await {
-        Ok(Err(EngineError::Conflict { .. })) => Ok(()),
-        Ok(answer) => answer,
-        Err(_) if entry.snapshots.borrow().gone => Ok(()),
-        Err(err) => Err(err.into()),
+async fn signal_or_gone(entry: &Entry, signal: Signal) -> Result<()> {
+    match entry.ask(signal).await {
+        Err(EngineError::Conflict { .. } | EngineError::NoSuch { .. }) => Ok(()),
+        answer => answer,
     }
 }
 
 async fn kill_and_wait(entry: &Entry) -> Result<()> {
-    let mut ended = entry.ended.clone();
-    signal_or_gone(entry, libc::SIGKILL).await?;
-    match tokio::time::timeout(KILL_TIMEOUT, finished(&mut ended)).await {
-        Ok(()) => Ok(()),
-        Err(_) => Err(did_not_end(entry)),
-    }
+    signal_or_gone(entry, Signal { number: libc::SIGKILL, purpose: Purpose::Stop }).await?;
+    tokio::time::timeout(KILL_TIMEOUT, end_of_run(entry)).await.map_err(|_| did_not_end(entry))
 }
 
 fn did_not_end(entry: &Entry) -> EngineError {
@@ -588,18 +532,12 @@ fn did_not_end(entry: &Entry) -> EngineError {
     ))
 }
 
-/// Waits for the end of the present run.
-async fn finished(ended: &mut watch::Receiver<bool>) {
-    // An error means that the actor is gone, and the run with it.
-    drop(ended.wait_for(|ended| *ended).await);
-}
-
-/// Waits until the end of a run is visible: everything that it held is given back.
-async fn settled(entry: &Entry) {
+/// Waits until the present run has ended and given back all that it held. A later run does not count.
+async fn end_of_run(entry: &Entry) {
     let mut snapshots = entry.snapshots.clone();
-    drop(
-        snapshots
-            .wait_for(|snapshot| snapshot.gone || !snapshot.info.state.status.is_running())
-            .await,
-    );
+    let before = snapshots.borrow().exits;
+    let is_over =
+        |now: &Snapshot| now.gone || now.exits > before || !now.info.state.status.is_running();
+    // An error means that the actor is gone, and the run with it.
+    drop(snapshots.wait_for(is_over).await);
 }

@@ -2,7 +2,6 @@
 
 use crate::error::{EngineError, Result};
 use crate::info::InterfaceStats;
-use crate::options::EngineOptions;
 use std::fs;
 use std::path::Path;
 
@@ -81,8 +80,8 @@ pub(crate) fn forwards_ipv4() -> bool {
     read("/proc/sys/net/ipv4/ip_forward").trim() == "1"
 }
 
-/// Nanoseconds of CPU time of all CPUs since boot.
-pub(crate) fn cpu_total_ns() -> u64 {
+/// Nanoseconds of CPU time of all CPUs since boot, and their number.
+pub(crate) fn cpu_time() -> (u64, u32) {
     const NANOS_PER_TICK: u64 = 10_000_000;
     let stat = read("/proc/stat");
     // user nice system idle iowait irq softirq steal; user already includes guest time.
@@ -93,7 +92,8 @@ pub(crate) fn cpu_total_ns() -> u64 {
         .flat_map(|line| line.split_whitespace().skip(1).take(8))
         .filter_map(|word| word.parse::<u64>().ok())
         .sum();
-    ticks.saturating_mul(NANOS_PER_TICK)
+    let cpus = stat.lines().skip(1).filter(|line| line.starts_with("cpu")).count();
+    (ticks.saturating_mul(NANOS_PER_TICK), u32::try_from(cpus).unwrap_or(u32::MAX))
 }
 
 /// Counters of the interfaces that a process sees, without the loopback.
@@ -120,74 +120,4 @@ pub(crate) fn interfaces(pid: u32) -> Vec<(String, InterfaceStats)> {
             })
         })
         .collect()
-}
-
-/// The processes of a container: those whose cgroup is the container's.
-pub(crate) fn processes(
-    options: &EngineOptions,
-    id: &shoal_model::ContainerId,
-) -> Vec<Vec<String>> {
-    let mark = format!("{}/{id}", options.cgroup_parent.trim_end_matches('/'));
-    let Ok(entries) = fs::read_dir("/proc") else {
-        return Vec::new();
-    };
-    let mut pids: Vec<u32> = entries
-        .flatten()
-        .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
-        .filter(|pid| {
-            read(&format!("/proc/{pid}/cgroup"))
-                .lines()
-                .any(|line| line.splitn(3, ':').nth(2).is_some_and(|path| in_group(path, &mark)))
-        })
-        .collect();
-    pids.sort_unstable();
-    pids.into_iter().filter_map(process_row).collect()
-}
-
-/// The path may have a prefix: the daemon's own place in the hierarchy.
-fn in_group(path: &str, mark: &str) -> bool {
-    path.split_once(mark).is_some_and(|(_, rest)| rest.is_empty() || rest.starts_with('/'))
-}
-
-/// `UID PID PPID C STIME TTY TIME CMD`, as `ps -ef` has them.
-fn process_row(pid: u32) -> Option<Vec<String>> {
-    const TICKS_PER_SECOND: u64 = 100;
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    let (head, tail) = stat.rsplit_once(')')?;
-    let comm = head.split_once('(')?.1;
-    let fields: Vec<&str> = tail.split_whitespace().collect();
-    let number =
-        |place: usize| fields.get(place).and_then(|word| word.parse::<u64>().ok()).unwrap_or(0);
-    let uid = read(&format!("/proc/{pid}/status"))
-        .lines()
-        .find_map(|line| line.strip_prefix("Uid:")?.split_whitespace().next().map(str::to_owned))?;
-    let line = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
-    let words: Vec<_> = line
-        .split(|byte| *byte == 0)
-        .filter(|word| !word.is_empty())
-        .map(|word| String::from_utf8_lossy(word).into_owned())
-        .collect();
-    let command = if words.is_empty() { format!("[{comm}]") } else { words.join(" ") };
-    let seconds = (number(11) + number(12)) / TICKS_PER_SECOND;
-    let tty = if number(4) == 0 { "?".to_owned() } else { format!("pts/{}", number(4) & 0xff) };
-    let started = start_time(number(19) / TICKS_PER_SECOND);
-    Some(vec![
-        uid,
-        pid.to_string(),
-        number(1).to_string(),
-        "0".to_owned(),
-        started,
-        tty,
-        format!("{:02}:{:02}:{:02}", seconds / 3600, seconds / 60 % 60, seconds % 60),
-        command,
-    ])
-}
-
-fn start_time(after_boot_s: u64) -> String {
-    let boot = read("/proc/stat")
-        .lines()
-        .find_map(|line| line.strip_prefix("btime ")?.parse::<u64>().ok())
-        .unwrap_or(0);
-    let time = i64::try_from(boot + after_boot_s).ok().map(shoal_model::Timestamp::from_seconds);
-    time.map_or_else(String::new, |time| time.format("%H:%M"))
 }

@@ -1,6 +1,7 @@
 //! Information about containers, volumes, networks and the engine itself.
 
 use crate::config::{ContainerConfig, ContainerPort, NetworkMode};
+use crate::event::Event;
 use serde::{Deserialize, Serialize};
 use shoal_model::{ContainerId, Labels, Timestamp};
 use std::collections::BTreeMap;
@@ -36,6 +37,11 @@ impl ContainerStatus {
             Self::Exited => "exited",
             Self::Dead => "dead",
         }
+    }
+
+    /// Has a process, or waits for its restart. Docker calls both "running".
+    pub const fn is_active(self) -> bool {
+        self.is_running() || matches!(self, Self::Restarting)
     }
 
     /// Has a process.
@@ -238,10 +244,17 @@ pub struct ContainerInfo {
     pub hosts_path: PathBuf,
     /// File behind /etc/resolv.conf.
     pub resolv_conf_path: PathBuf,
-    /// Exec instances that run.
+    /// Exec instances that have not ended.
     pub exec_ids: Vec<ExecId>,
     /// Directory with the container's own writes.
     pub upper_dir: PathBuf,
+}
+
+impl ContainerInfo {
+    /// An event about it, of this moment.
+    pub(crate) fn event(&self, action: &str) -> Event {
+        Event::of_container(self.id, &self.name, &self.config, action)
+    }
 }
 
 /// An exec instance: 256 random bits as 64 hexadecimal digits.
@@ -315,11 +328,20 @@ pub struct ContainerStats {
     pub host_cpu_total_ns: u64,
     /// CPUs of the host.
     pub online_cpus: u32,
+    /// Nanoseconds on each CPU; only cgroup v1 has them.
+    pub per_cpu_ns: Vec<u64>,
+    /// Periods of the CPU quota that have passed.
+    pub periods: u64,
     pub throttled_periods: u64,
     /// Nanoseconds throttled.
     pub throttled_ns: u64,
     /// Bytes in use.
     pub memory_usage_bytes: u64,
+    pub memory_peak_bytes: u64,
+    /// How often the limit was hit.
+    pub memory_failures: u64,
+    /// The kernel's `memory.stat`. Its keys depend on the version of cgroups.
+    pub memory_counters: BTreeMap<String, u64>,
     /// Bytes of inactive file cache, which Docker's CLI subtracts.
     pub memory_inactive_file_bytes: u64,
     /// Limit in bytes; the host's memory without one.
@@ -328,10 +350,7 @@ pub struct ContainerStats {
     pub pids: u64,
     /// Limit; zero: none.
     pub pids_limit: u64,
-    /// Bytes read from block devices.
-    pub block_read_bytes: u64,
-    /// Bytes written to block devices.
-    pub block_write_bytes: u64,
+    pub block_devices: Vec<shoal_runtime::BlockIoStats>,
     /// Per interface: name and counters.
     pub networks: Vec<(String, InterfaceStats)>,
 }
@@ -362,6 +381,7 @@ pub struct EngineInfo {
     /// Containers that have ended or were never started.
     pub containers_stopped: usize,
     pub images: usize,
+    pub event_listeners: usize,
     pub kernel_version: String,
     /// `Debian GNU/Linux 12 (bookworm)`.
     pub operating_system: String,

@@ -5,6 +5,7 @@
 //! and outlive it.
 
 mod actors;
+mod base_layer;
 mod clock;
 pub mod config;
 mod container;
@@ -35,8 +36,10 @@ mod names;
 mod network;
 mod network_options;
 mod objects;
+mod observe;
 mod oci;
 mod options;
+mod processes;
 pub mod requests;
 mod rootfs;
 mod signal;
@@ -44,6 +47,7 @@ mod size;
 mod status_text;
 mod stdio;
 mod supervisor;
+mod tree_size;
 mod trouble;
 mod user;
 mod volume;
@@ -59,18 +63,20 @@ pub use event::{Event, EventType};
 pub use handle::EngineHandle;
 pub use info::{ContainerInfo, ContainerState, ContainerStatus, EngineInfo};
 pub use kept_exec::{KeptExec, KeptExecs};
-pub use list::NamePatterns;
+pub use list::{LIST_FILTER_KEYS, NamePatterns};
 pub use network::Attacher;
 pub use network_options::{AddressPool, BRIDGE_MTU_DEFAULT, NetworkOptions};
 pub use options::EngineOptions;
+pub use processes::Process;
 pub use requests::{
     ArchivePutOptions, AttachOptions, ContainerUpdate, Created, EventFilter, ExecConfig,
-    ListFilter, LogEntry, LogOptions, OutputChunk, PathStat, ProcessTable, Pruned, RemoveOptions,
+    ListFilter, LogEntry, LogOptions, OutputChunk, PathStat, Pruned, RemoveOptions,
     STOP_TIMEOUT_DEFAULT, StdStream, VolumeCreate, WaitCondition, WaitResult,
 };
 pub use shoal_runtime::{EndWatch, parcel};
 pub use size::parse_size;
 pub use stdio::{AttachStreams, Input, Log, Output};
+pub use tree_size::tree_bytes;
 
 /// The image store's own types: images, references, progress.
 pub use shoal_image as image;

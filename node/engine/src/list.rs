@@ -1,14 +1,15 @@
 //! Which containers a list shows: Docker's filters.
 
 use crate::error::{EngineError, Result};
-use crate::info::{ContainerInfo, ContainerStatus};
+use crate::info::ContainerInfo;
 use crate::requests::ListFilter;
 use regex::{Regex, RegexBuilder};
 use shoal_image::ImageStore;
 use shoal_model::{Labels, Timestamp};
 use std::sync::Arc;
 
-const KEYS: [&str; 16] = [
+/// The filters of a list.
+pub const LIST_FILTER_KEYS: &[&str] = &[
     "id",
     "name",
     "label",
@@ -32,9 +33,10 @@ pub(crate) fn select(
     mut all: Vec<Arc<ContainerInfo>>,
     filter: &ListFilter,
     images: &ImageStore,
-) -> Result<Vec<ContainerInfo>> {
-    if let Some(key) = filter.filters.keys().find(|key| !KEYS.contains(&key.as_str())) {
-        return Err(EngineError::invalid("filter", format!("'{key}'")));
+) -> Result<Vec<Arc<ContainerInfo>>> {
+    crate::filters::check_keys(&filter.filters, LIST_FILTER_KEYS)?;
+    for (key, values) in &filter.filters {
+        values.iter().try_for_each(|value| check_value(key, value))?;
     }
     all.sort_by_key(|info| std::cmp::Reverse((info.created, info.id)));
     let bounds = Bounds::find(&all, filter)?;
@@ -44,21 +46,13 @@ pub(crate) fn select(
         || filter.limit > 0
         || ["status", "exited"].iter().any(|key| filter.filters.contains_key(*key));
     let limit = if filter.limit == 0 { usize::MAX } else { filter.limit };
-    let mut selected = Vec::new();
-    for info in all {
-        let visible = every
-            || matches!(
-                info.state.status,
-                ContainerStatus::Running | ContainerStatus::Paused | ContainerStatus::Restarting
-            );
-        if visible && bounds.contain(&info) && matches_all(&info, filter, &known)? {
-            selected.push((*info).clone());
-        }
-        if selected.len() == limit {
-            break;
-        }
-    }
-    Ok(selected)
+    let matches = |info: &Arc<ContainerInfo>| {
+        let mut filters = filter.filters.iter().filter(|(_, values)| !values.is_empty());
+        (every || info.state.status.is_active())
+            && bounds.contain(info)
+            && filters.all(|(key, values)| matches_key(info, key, values, &known))
+    };
+    Ok(all.into_iter().filter(matches).take(limit).collect())
 }
 
 /// Values computed once for a whole list.
@@ -81,10 +75,8 @@ impl Bounds {
                 return Ok(None);
             };
             all.iter()
-                .find(|info| {
-                    info.name == name.trim_start_matches('/')
-                        || info.id.to_string().starts_with(name.as_str())
-                })
+                .find(|info| info.name == name.trim_start_matches('/'))
+                .or_else(|| all.iter().find(|info| info.id.to_string().starts_with(name.as_str())))
                 .map(|info| Some(info.created))
                 .ok_or_else(|| EngineError::no_container(name))
         };
@@ -103,39 +95,18 @@ fn ancestors(filter: &ListFilter, images: &ImageStore) -> Vec<String> {
     names.filter_map(|name| images.resolve(name).ok()).map(|image| image.id.to_string()).collect()
 }
 
-fn matches_all(info: &ContainerInfo, filter: &ListFilter, known: &Known) -> Result<bool> {
-    for (key, values) in &filter.filters {
-        if !values.is_empty() && !matches_key(info, key, values, known)? {
-            return Ok(false);
-        }
-    }
-    Ok(true)
-}
-
-fn matches_key(info: &ContainerInfo, key: &str, values: &[String], known: &Known) -> Result<bool> {
-    let id = info.id.to_string();
+fn matches_key(info: &ContainerInfo, key: &str, values: &[String], known: &Known) -> bool {
     let any = |test: &dyn Fn(&String) -> bool| values.iter().any(test);
-    Ok(match key {
-        "id" => any(&|value| id.starts_with(value.as_str())),
+    match key {
+        "id" => any(&|value| info.id.to_string().starts_with(value.as_str())),
         "name" => known.names.match_container(&info.name),
         "label" => labels_match(&info.config.labels, values),
         "label!" => !labels_match(&info.config.labels, values),
-        "status" => {
-            check_status(values)?;
-            any(&|value| value == info.state.status.as_str())
-        }
+        "status" => any(&|value| value == info.state.status.as_str()),
         "exited" => {
-            let codes: Vec<i32> = values
-                .iter()
-                .map(|value| {
-                    value
-                        .parse()
-                        .map_err(|_| EngineError::invalid("filter", format!("exited={value}")))
-                })
-                .collect::<Result<_>>()?;
             info.state.finished_at.is_some()
                 && !info.state.status.is_running()
-                && codes.contains(&info.state.exit_code)
+                && any(&|value| value.parse() == Ok(info.state.exit_code))
         }
         "ancestor" => {
             known.ancestors.contains(&info.image_id) || values.contains(&info.config.image)
@@ -173,19 +144,24 @@ fn matches_key(info: &ContainerInfo, key: &str, values: &[String], known: &Known
         }
         // `before` and `since` are the bounds. `isolation` excludes nothing on Linux, as in Docker.
         _ => true,
-    })
+    }
 }
 
-fn check_status(values: &[String]) -> Result<()> {
-    const WORDS: [&str; 7] =
-        ["created", "running", "paused", "restarting", "removing", "exited", "dead"];
-    match values.iter().find(|value| !WORDS.contains(&value.as_str())) {
-        None => Ok(()),
-        Some(value) => Err(EngineError::invalid(
-            "filter",
-            format!("'status={value}'; valid values are {}", WORDS.join(", ")),
-        )),
+fn check_value(key: &str, value: &str) -> Result<()> {
+    let valid = match key {
+        "status" => "created, running, paused, restarting, removing, exited, dead",
+        "health" => "starting, healthy, unhealthy, none",
+        "is-task" => "true, 1, false, 0",
+        "exited" if value.parse::<i32>().is_err() => "whole numbers",
+        _ => return Ok(()),
+    };
+    if valid.split(", ").any(|word| word == value) {
+        return Ok(());
     }
+    Err(EngineError::invalid(
+        format!("filter '{key}={value}'"),
+        format!("valid values are {valid}"),
+    ))
 }
 
 /// Bytes that a compiled pattern may take: 1 MiB.

@@ -4,6 +4,7 @@ use crate::config::{ContainerConfig, ContainerPort};
 use crate::error::{EngineError, Result};
 use shoal_image::Image;
 use shoal_model::spec::Healthcheck;
+use std::path::{Path, PathBuf};
 
 /// The program and its arguments.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,7 +27,7 @@ pub(crate) fn merge(config: &mut ContainerConfig, image: &Image) -> Result<()> {
             config.labels.entry(key.clone()).or_insert_with(|| value.clone());
         }
         if config.entrypoint.as_ref().is_none_or(Vec::is_empty) {
-            if config.cmd.as_ref().is_none_or(Vec::is_empty) && config.entrypoint.is_none() {
+            if config.cmd.as_ref().is_none_or(Vec::is_empty) {
                 config.cmd = from.cmd().clone();
             }
             if config.entrypoint.is_none() {
@@ -38,8 +39,11 @@ pub(crate) fn merge(config: &mut ContainerConfig, image: &Image) -> Result<()> {
     config.exposed_ports.extend(config.host.port_bindings.keys().copied());
     merge_health(config, image);
     if config.entrypoint.as_ref().is_some_and(|words| words.len() == 1 && words[0].is_empty()) {
-        config.entrypoint = None;
+        // Not `None`: a container that is made from this one's settings would get the image's again.
+        config.entrypoint = Some(Vec::new());
     }
+    let dir: PathBuf = Path::new(&config.working_dir).components().collect();
+    config.working_dir = dir.to_string_lossy().into_owned();
     Ok(())
 }
 
@@ -72,8 +76,6 @@ fn merge_env(own: &mut Vec<String>, from: &[String]) {
         .cloned()
         .collect();
     own.extend(missing);
-    // A key without a value takes the variable away.
-    own.retain(|entry| entry.contains('='));
 }
 
 fn merge_health(config: &mut ContainerConfig, image: &Image) {
@@ -118,10 +120,10 @@ mod tests {
     }
 
     #[test]
-    fn the_users_variables_win_and_bare_keys_remove() {
+    fn the_users_variables_win_and_bare_keys_stay() {
         let mut own = strings(&["A=1", "B"]);
         merge_env(&mut own, &strings(&["A=9", "B=2", "C=3"]));
-        assert_eq!(own, ["A=1", "C=3"]);
+        assert_eq!(own, ["A=1", "B", "C=3"]);
     }
 
     #[test]

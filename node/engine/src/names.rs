@@ -3,8 +3,8 @@
 use crate::error::{EngineError, Result};
 use rand::RngExt as _;
 
-/// Maximum length of a name.
-const NAME_CHARS_MAX: usize = 253;
+/// Maximum length of a name. It must fit into the path of a request.
+const NAME_CHARS_MAX: usize = 4096;
 
 const ADJECTIVES: [&str; 48] = [
     "agile", "amber", "azure", "bold", "brave", "bright", "brisk", "calm", "clever", "coral",
@@ -26,13 +26,14 @@ const NOUNS: [&str; 48] = [
 /// Checks a name that a user gave; a leading slash is taken off.
 pub(crate) fn check(name: &str) -> Result<&str> {
     let bare = name.strip_prefix('/').unwrap_or(name);
+    if bare.len() > NAME_CHARS_MAX {
+        let reason = format!("it is longer than {NAME_CHARS_MAX} characters");
+        return Err(EngineError::invalid("container name", reason));
+    }
     let first = |c: char| c.is_ascii_alphanumeric();
     let rest = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-');
     let mut chars = bare.chars();
-    let good = chars.next().is_some_and(first)
-        && bare.len() >= 2
-        && bare.len() <= NAME_CHARS_MAX
-        && chars.all(rest);
+    let good = chars.next().is_some_and(first) && bare.len() >= 2 && chars.all(rest);
     if good { Ok(bare) } else { Err(EngineError::BadName { name: name.to_owned() }) }
 }
 

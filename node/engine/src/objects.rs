@@ -424,6 +424,7 @@ impl EngineHandle {
             containers_paused: paused,
             containers_stopped: stopped,
             images: self.image_list().len(),
+            event_listeners: self.engine.env.events.send(event_bus::CountListeners).await?,
             kernel_version: facts.kernel_version.clone(),
             operating_system: facts.operating_system.clone(),
             os_version: facts.os_version.clone(),

@@ -197,6 +197,7 @@ fn environment(config: &ContainerConfig, home: &str, tty: bool, hostname: &str) 
 
 fn set_variable(env: &mut Vec<String>, entry: &str) {
     let (key, value) = match entry.split_once('=') {
+        Some(("HOME", "")) => return,
         Some((key, _)) => (key, true),
         // Every process gets a `HOME`. Without one the runtime would open the container's `/etc/passwd`, which may block.
         None if entry == "HOME" => return,

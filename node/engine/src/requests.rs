@@ -140,14 +140,6 @@ pub struct ExecConfig {
     pub detach_keys: String,
 }
 
-/// The processes of a container.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct ProcessTable {
-    pub titles: Vec<String>,
-    /// One row per process.
-    pub rows: Vec<Vec<String>>,
-}
-
 /// A change of a container's settings; `None` leaves a field as it is.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ContainerUpdate {

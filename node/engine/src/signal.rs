@@ -4,7 +4,9 @@ use crate::error::{EngineError, Result};
 use shoal_model::container::Signal;
 
 pub(crate) fn parse(text: &str) -> Result<i32> {
-    text.parse().map(Signal::number).map_err(|err| EngineError::invalid("signal", err.to_string()))
+    text.parse()
+        .map(Signal::number)
+        .map_err(|err| EngineError::invalid("signal", format!("{}: {err}", text.escape_debug())))
 }
 
 #[cfg(test)]

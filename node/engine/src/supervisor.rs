@@ -10,7 +10,8 @@ use crate::info::{ContainerInfo, ExecId};
 use crate::names;
 use crate::requests::Created;
 use actix::{
-    Actor, ActorFutureExt as _, Addr, Context, Handler, ResponseActFuture, WrapFuture as _,
+    Actor, ActorFutureExt as _, Addr, AsyncContext as _, Context, Handler, ResponseActFuture,
+    WrapFuture as _,
 };
 use shoal_model::ContainerId;
 use std::collections::{BTreeMap, VecDeque};
@@ -36,6 +37,20 @@ impl Entry {
     /// The container's current state.
     pub(crate) fn info(&self) -> Arc<ContainerInfo> {
         Arc::clone(&self.snapshots.borrow().info)
+    }
+
+    /// Sends a request to its actor, which ends when the container is removed.
+    pub(crate) async fn ask<T: Send + 'static, M>(&self, message: M) -> Result<T>
+    where
+        M: actix::Message<Result = Result<T>> + Send + 'static,
+        ContainerActor: Handler<M>,
+    {
+        match self.address.send(message).await {
+            Err(_) if self.snapshots.borrow().gone => {
+                Err(EngineError::no_container(self.id.to_string()))
+            }
+            answer => answer?,
+        }
     }
 }
 
@@ -160,11 +175,15 @@ impl Handler<Create> for Supervisor {
         let (env, config, reserved) = (Arc::clone(&self.env), message.config, name.clone());
         let work =
             self.env.runtime.spawn(async move { create::create(&env, id, name, config).await });
-        Box::pin(work.into_actor(self).map(move |made, actor, _| {
+        Box::pin(work.into_actor(self).map(move |made, actor, ctx| {
             let made = made.unwrap_or(Err(EngineError::WorkLost { what: "container creation" }));
             match made {
                 Ok(Made { parts, warnings }) => {
-                    actor.register(parts);
+                    // Only now: a listener may ask for the container at once.
+                    let event = actor.register(parts).info().event("create");
+                    ctx.spawn(
+                        crate::event_bus::publish(&actor.env.events, event).into_actor(actor),
+                    );
                     Ok(Created { id, warnings })
                 }
                 Err(err) => {
@@ -240,7 +259,7 @@ impl Handler<ReserveName> for Supervisor {
         if self.names.get(&name) == Some(&message.id) {
             return Err(EngineError::invalid(
                 "new name",
-                "renaming a container with the same name as its current name",
+                "Renaming a container with the same name as its current name",
             ));
         }
         self.reserve(Some(&name), message.id)

@@ -68,10 +68,11 @@ impl Accounts {
             (Some(line), _) => (line.uid, line.gid, line.name, line.home),
             (None, Some(uid)) => (uid, 0, "", ""),
             (None, None) => {
-                return Err(EngineError::invalid(
-                    "user",
-                    format!("unable to find user {user}: no matching entries in passwd file"),
-                ));
+                return Err(EngineError::NoAccount {
+                    what: "user",
+                    name: user.to_owned(),
+                    file: "passwd",
+                });
             }
         };
         let mut groups = Vec::new();
@@ -101,11 +102,10 @@ impl Accounts {
             .parse()
             .ok()
             .or_else(|| self.group_lines().find(|line| line.name == group).map(|line| line.gid))
-            .ok_or_else(|| {
-                EngineError::invalid(
-                    "group",
-                    format!("unable to find group {group}: no matching entries in group file"),
-                )
+            .ok_or_else(|| EngineError::NoAccount {
+                what: "group",
+                name: group.to_owned(),
+                file: "group",
             })
     }
 }

@@ -286,6 +286,14 @@ impl Bundle {
         Ok(Some(record))
     }
 
+    /// The directories of a running container's control groups.
+    ///
+    /// # Errors
+    /// The shim's record can't be read.
+    pub fn read_cgroups(&self) -> Result<Vec<PathBuf>, BundleError> {
+        Ok(self.read_state()?.map(|state| state.cgroups).unwrap_or_default())
+    }
+
     pub(crate) fn write_state(&self, state: &StateRecord) -> Result<(), BundleError> {
         write_json(&self.state_path(), state)
     }

@@ -32,5 +32,5 @@ pub use client::{
 pub use failure::{Failure, Stage};
 pub use shim::{ShimArgs, shim_main};
 pub use spec::default_spec;
-pub use stats::Stats;
+pub use stats::{BlockIoStats, Stats};
 pub use stream_fd::StreamFd;

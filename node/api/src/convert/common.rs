@@ -183,13 +183,18 @@ pub(crate) fn healthcheck(fields: &mut Fields, name: &str) -> ApiResult<Option<H
         let reason = format!("`{first}`: the first word must be NONE, CMD or CMD-SHELL");
         return Err(inner.error("Test", reason));
     }
+    let mut amount = |name: &str| {
+        let bound = if name == "Retries" { "negative" } else { "less than 1ms" };
+        u64::try_from(inner.int::<i128>(name)?)
+            .map_err(|_| inner.error(name, format!("{name} in Healthcheck cannot be {bound}")))
+    };
     let check = Healthcheck {
         test,
-        interval_ns: inner.int("Interval")?,
-        timeout_ns: inner.int("Timeout")?,
-        retries: inner.int("Retries")?,
-        start_period_ns: inner.int("StartPeriod")?,
-        start_interval_ns: inner.int("StartInterval")?,
+        interval_ns: amount("Interval")?,
+        timeout_ns: amount("Timeout")?,
+        retries: amount("Retries")?,
+        start_period_ns: amount("StartPeriod")?,
+        start_interval_ns: amount("StartInterval")?,
     };
     inner.done()?;
     Ok(Some(check))

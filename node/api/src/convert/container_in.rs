@@ -30,7 +30,9 @@ pub(crate) fn container_config(mut body: Fields) -> ApiResult<ContainerConfig> {
         stdin_once: body.bool("StdinOnce")?,
         env: body.strings("Env")?,
         cmd: not_empty(body.command("Cmd")?),
-        entrypoint: not_empty(body.command("Entrypoint")?),
+        entrypoint: body.command("Entrypoint")?,
+        shell: body.command("Shell")?.unwrap_or_default(),
+        on_build: body.strings("OnBuild")?,
         working_dir: body.string("WorkingDir")?,
         labels: body.labels("Labels")?,
         volumes: body.set("Volumes")?.into_iter().collect(),
@@ -49,15 +51,14 @@ pub(crate) fn container_config(mut body: Fields) -> ApiResult<ContainerConfig> {
         fencing: None,
     };
     if config.image.is_empty() {
-        return Err(body.error("Image", "no image specified"));
+        return Err(body.error(
+            "Image",
+            "config cannot be empty in order to create a container: no image specified",
+        ));
     }
-    body.refuse(&[
-        ("ArgsEscaped", "it only applies to Windows"),
-        ("OnBuild", "it only applies to images"),
-        ("Shell", "it only applies to images"),
-        ("MacAddress", "fixed hardware addresses are not supported yet"),
-        ("Platform", "use the query parameter `platform`"),
-    ])?;
+    body.refuse(&[("MacAddress", "fixed hardware addresses are not supported yet")])?;
+    // It only applies to Windows, but builders set it in images for Linux too.
+    body.ignore(&["ArgsEscaped"]);
     body.done()?;
     Ok(config)
 }
@@ -125,7 +126,7 @@ pub(crate) fn exec_config(mut body: Fields) -> ApiResult<ExecConfig> {
         Some(&config.detach_keys).filter(|keys| !keys.is_empty()).map(String::as_str),
     )?;
     if config.cmd.is_empty() {
-        return Err(body.error("Cmd", "no exec command specified"));
+        return Err(body.error("Cmd", "No exec command specified"));
     }
     // `Detach` is repeated at the start.
     body.ignore(&["Detach", "Container"]);

@@ -18,8 +18,8 @@ use std::path::Path;
 pub(crate) fn summary(info: &ContainerInfo, now: Timestamp, version: ApiVersion) -> Value {
     let mut command = info.path.clone();
     for arg in &info.args {
-        command.push(' ');
-        command.push_str(arg);
+        let quote = if arg.contains(' ') { "'" } else { "" };
+        command.extend([" ", quote, arg, quote]);
     }
     let mut out = json!({
         "Id": info.id.to_string(),
@@ -91,9 +91,16 @@ pub(crate) fn inspect(info: &ContainerInfo, version: ApiVersion) -> Value {
         "AppArmorProfile": "",
         "ExecIDs": if info.exec_ids.is_empty() { Value::Null } else { json!(info.exec_ids) },
         "HostConfig": host_config(&info.config.host, &info.network_mode),
-        "GraphDriver": { "Name": "overlay2", "Data": { "UpperDir": info.upper_dir } },
+        "GraphDriver": {
+            "Name": "overlay2",
+            "Data": {
+                "ID": info.id.to_string(),
+                "UpperDir": info.upper_dir,
+                "WorkDir": info.upper_dir.with_file_name("work"),
+            },
+        },
         "Mounts": info.mounts.iter().map(mount_point).collect::<Value>(),
-        "Config": config(&info.config, version),
+        "Config": config(info, version),
         "NetworkSettings": network_settings(info),
     })
 }
@@ -101,7 +108,7 @@ pub(crate) fn inspect(info: &ContainerInfo, version: ApiVersion) -> Value {
 fn state(state: &ContainerState) -> Value {
     let mut out = json!({
         "Status": state.status.as_str(),
-        "Running": state.status.is_running(),
+        "Running": state.status.is_active(),
         "Paused": state.status == ContainerStatus::Paused,
         "Restarting": state.status == ContainerStatus::Restarting,
         "OOMKilled": state.oom_killed,
@@ -134,7 +141,19 @@ fn health_json(health: &Health) -> Value {
     json!({ "Status": health.status.as_str(), "FailingStreak": health.failing_streak, "Log": log })
 }
 
-fn config(config: &ContainerConfig, version: ApiVersion) -> Value {
+/// A container that shares its host name shows none, because `create` would refuse one.
+fn hostname(info: &ContainerInfo) -> String {
+    let is_shared = info.config.host.uts_mode == shoal_engine::NamespaceMode::Host
+        || matches!(info.network_mode, NetworkMode::Container(_));
+    match info.config.hostname.as_str() {
+        _ if is_shared => String::new(),
+        "" => info.id.short(),
+        given => given.to_owned(),
+    }
+}
+
+fn config(info: &ContainerInfo, version: ApiVersion) -> Value {
+    let config: &ContainerConfig = &info.config;
     let set = |keys: Vec<String>| -> Value {
         if keys.is_empty() {
             Value::Null
@@ -143,7 +162,7 @@ fn config(config: &ContainerConfig, version: ApiVersion) -> Value {
         }
     };
     let mut out = json!({
-        "Hostname": config.hostname,
+        "Hostname": hostname(info),
         "Domainname": config.domainname,
         "User": config.user,
         "AttachStdin": config.attach_stdin,
@@ -152,7 +171,7 @@ fn config(config: &ContainerConfig, version: ApiVersion) -> Value {
         "Tty": config.tty,
         "OpenStdin": config.open_stdin,
         "StdinOnce": config.stdin_once,
-        "Env": config.env,
+        "Env": null_if_empty(&config.env),
         "Cmd": config.cmd,
         "Image": config.image,
         "Volumes": set(config.volumes.iter().cloned().collect()),
@@ -160,8 +179,14 @@ fn config(config: &ContainerConfig, version: ApiVersion) -> Value {
         "Entrypoint": config.entrypoint,
         "Labels": config.labels,
     });
-    if version.before(52) {
-        out["OnBuild"] = Value::Null;
+    if version.before(52) || !config.on_build.is_empty() {
+        out["OnBuild"] = null_if_empty(&config.on_build);
+    }
+    if !config.shell.is_empty() {
+        out["Shell"] = json!(config.shell);
+    }
+    if config.network_disabled {
+        out["NetworkDisabled"] = json!(true);
     }
     if !config.exposed_ports.is_empty() {
         out["ExposedPorts"] = set(config.exposed_ports.iter().map(ToString::to_string).collect());
@@ -461,9 +486,9 @@ pub(crate) fn exec(info: &ExecInfo) -> Value {
         "OpenStdin": info.config.attach_stdin,
         "OpenStderr": info.config.attach_stderr,
         "OpenStdout": info.config.attach_stdout,
-        "CanRemove": !info.running && info.exit_code.is_some(),
+        "CanRemove": false,
         "ContainerID": info.container_id.to_string(),
-        "DetachKeys": "",
+        "DetachKeys": crate::hijack::DetachKeys::base64(&info.config.detach_keys),
         "Pid": info.pid,
     })
 }

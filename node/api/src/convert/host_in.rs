@@ -95,20 +95,26 @@ fn namespace(fields: &mut Fields, name: &str) -> ApiResult<NamespaceMode> {
 }
 
 pub(crate) fn restart_policy(name: &str, fields: &mut Fields) -> ApiResult<RestartPolicy> {
-    let retries_max = fields.int("MaximumRetryCount")?;
+    let retries_max: i32 = fields.int("MaximumRetryCount")?;
+    let invalid =
+        |field: &str, why: &str| fields.error(field, format!("invalid restart policy: {why}"));
+    let retries_max = u32::try_from(retries_max)
+        .map_err(|_| invalid("MaximumRetryCount", "maximum retry count cannot be negative"))?;
     let policy = match name {
         "" | "no" => RestartPolicy::No,
         "always" => RestartPolicy::Always,
         "unless-stopped" => RestartPolicy::UnlessStopped,
         "on-failure" => return Ok(RestartPolicy::OnFailure { retries_max }),
         other => {
-            let reason =
-                format!("`{other}`: expected one of no, always, unless-stopped, on-failure");
-            return Err(fields.error("Name", reason));
+            let reason = format!(
+                "unknown policy '{other}'; use one of no, always, unless-stopped, on-failure"
+            );
+            return Err(invalid("Name", &reason));
         }
     };
-    if retries_max != 0 {
-        return Err(fields.error("MaximumRetryCount", "can only be used with `on-failure`"));
+    if retries_max != 0 && !name.is_empty() {
+        let why = "maximum retry count can only be used with 'on-failure'";
+        return Err(invalid("MaximumRetryCount", why));
     }
     Ok(policy)
 }

@@ -1,10 +1,11 @@
-//! Writes node-local objects: volumes, networks, statistics, events, facts.
+//! Writes node-local objects: volumes, networks, events, facts.
 
 use super::network_out::endpoint_id;
 use crate::ops::LocalNode;
 use crate::time::rfc3339;
+use crate::version::{ApiVersion, SERVER_VERSION};
 use serde_json::{Map, Value, json};
-use shoal_engine::info::{ContainerStats, InterfaceStats, NetworkInfo, VolumeInfo};
+use shoal_engine::info::{NetworkInfo, VolumeInfo};
 use shoal_engine::{EngineInfo, Event};
 use shoal_model::Timestamp;
 
@@ -71,8 +72,14 @@ pub(crate) fn network(info: &NetworkInfo) -> Value {
     })
 }
 
-/// Writes an event as one object; the caller adds the line end.
-pub(crate) fn event(event: &Event) -> Value {
+/// Writes an event as one object, unless the client's version does not know its kind.
+pub(crate) fn event(event: &Event, version: ApiVersion) -> Option<Value> {
+    if version.before(46)
+        && event.kind == shoal_engine::EventType::Image
+        && event.action == "create"
+    {
+        return None;
+    }
     let mut out = json!({
         "Type": event.kind.as_str(),
         "Action": event.action,
@@ -83,6 +90,7 @@ pub(crate) fn event(event: &Event) -> Value {
     });
     // The fields of API versions before 1.22, which old clients still read for these two kinds.
     match event.kind {
+        _ if version.since(52) => {}
         shoal_engine::EventType::Container => {
             out["status"] = json!(event.action);
             out["id"] = json!(event.actor_id);
@@ -96,90 +104,24 @@ pub(crate) fn event(event: &Event) -> Value {
         | shoal_engine::EventType::Network
         | shoal_engine::EventType::Daemon => {}
     }
-    out
+    Some(out)
 }
 
-/// Writes one sample with the one before it, which the client takes rates from.
-pub(crate) fn stats(
-    id: &str,
-    name: &str,
-    sample: &ContainerStats,
-    before: Option<&ContainerStats>,
-) -> Value {
-    let networks: Map<String, Value> = sample
-        .networks
-        .iter()
-        .map(|(name, counters)| (name.clone(), interface(counters)))
-        .collect();
-    let block = |op: &str, value: u64| json!({"major": 0, "minor": 0, "op": op, "value": value});
-    let zero = ContainerStats::default();
-    let mut out = json!({
-        "id": id,
-        "name": format!("/{name}"),
-        "read": rfc3339(sample.read),
-        "preread": crate::time::rfc3339_or_never(before.map(|b| b.read)),
-        "num_procs": 0,
-        "pids_stats": { "current": sample.pids, "limit": sample.pids_limit },
-        "cpu_stats": cpu(sample),
-        "precpu_stats": cpu(before.unwrap_or(&zero)),
-        "memory_stats": {
-            "usage": sample.memory_usage_bytes,
-            "limit": sample.memory_limit_bytes,
-            // Version 1 of cgroups has the first name, version 2 the second; clients subtract whichever is there.
-            "stats": {
-                "total_inactive_file": sample.memory_inactive_file_bytes,
-                "inactive_file": sample.memory_inactive_file_bytes,
-            },
-        },
-        "blkio_stats": {
-            "io_service_bytes_recursive": [
-                block("read", sample.block_read_bytes),
-                block("write", sample.block_write_bytes),
-            ],
-            "io_serviced_recursive": null,
-            "io_queue_recursive": null,
-            "io_service_time_recursive": null,
-            "io_wait_time_recursive": null,
-            "io_merged_recursive": null,
-            "io_time_recursive": null,
-            "sectors_recursive": null,
-        },
-        "storage_stats": {},
-    });
-    if !networks.is_empty() {
-        out["networks"] = networks.into();
+/// Adds the fields of `GET /info` that only some versions have.
+pub(crate) fn put_info_of_version(out: &mut Value, version: ApiVersion) {
+    if version.since(49) {
+        out["FirewallBackend"] = json!({ "Driver": "nftables" });
+    } else {
+        for name in ["ContainerdCommit", "RuncCommit", "InitCommit"] {
+            out[name]["Expected"] = out[name]["ID"].clone();
+        }
     }
-    out
-}
-
-fn cpu(sample: &ContainerStats) -> Value {
-    json!({
-        "cpu_usage": {
-            "total_usage": sample.cpu_total_ns,
-            "usage_in_kernelmode": sample.cpu_system_ns,
-            "usage_in_usermode": sample.cpu_user_ns,
-        },
-        "system_cpu_usage": sample.host_cpu_total_ns,
-        "online_cpus": sample.online_cpus,
-        "throttling_data": {
-            "periods": 0,
-            "throttled_periods": sample.throttled_periods,
-            "throttled_time": sample.throttled_ns,
-        },
-    })
-}
-
-fn interface(counters: &InterfaceStats) -> Value {
-    json!({
-        "rx_bytes": counters.rx_bytes,
-        "rx_packets": counters.rx_packets,
-        "rx_errors": counters.rx_errors,
-        "rx_dropped": counters.rx_dropped,
-        "tx_bytes": counters.tx_bytes,
-        "tx_packets": counters.tx_packets,
-        "tx_errors": counters.tx_errors,
-        "tx_dropped": counters.tx_dropped,
-    })
+    if version.before(50) {
+        // Obsolete, and always false in Docker. Clients before 1.42 would print a warning for that.
+        for name in ["BridgeNfIptables", "BridgeNfIp6tables"] {
+            out[name] = version.before(42).into();
+        }
+    }
 }
 
 /// Writes `GET /info` but for the cluster's counts, which the caller adds when this node is a manager.
@@ -207,12 +149,8 @@ pub(crate) fn info(info: &EngineInfo, local: &LocalNode, version: &str, now: Tim
         "CPUSet": true,
         "PidsLimit": info.pids_limit,
         "IPv4Forwarding": info.ipv4_forwarding,
-        "BridgeNfIptables": true,
-        "BridgeNfIp6tables": true,
         "Debug": false,
-        "NFd": 0,
-        "NGoroutines": 0,
-        "NEventsListener": 0,
+        "NEventsListener": info.event_listeners,
         "OomKillDisable": info.cgroup_version == 1,
         "SystemTime": rfc3339(now),
         "LoggingDriver": info.log_driver,
@@ -239,9 +177,14 @@ pub(crate) fn info(info: &EngineInfo, local: &LocalNode, version: &str, now: Tim
         "Name": info.hostname,
         "Labels": local.engine_labels,
         "ExperimentalBuild": false,
-        "ServerVersion": version,
-        "Runtimes": { "shoal": { "path": "shoal shim" } },
-        "DefaultRuntime": "shoal",
+        "ServerVersion": SERVER_VERSION,
+        "ShoalVersion": version,
+        "Runtimes": {
+            "io.containerd.runc.v2": { "path": "shoal shim" },
+            "runc": { "path": "shoal shim" },
+            "shoal": { "path": "shoal shim" },
+        },
+        "DefaultRuntime": "runc",
         "Swarm": swarm(local),
         "LiveRestoreEnabled": true,
         "Isolation": "",

@@ -12,6 +12,7 @@ pub(crate) mod network_out;
 pub(crate) mod node;
 pub(crate) mod service_in;
 pub(crate) mod service_out;
+pub(crate) mod stats_out;
 pub(crate) mod task_out;
 
 #[cfg(test)]

@@ -316,6 +316,7 @@ fn privileges(mut fields: Fields) -> ApiResult<bool> {
         if !matches!(mode.as_str(), "" | "default") {
             return Err(seccomp.error("Mode", "only `default` is supported so far"));
         }
+        seccomp.refuse(&[("Profile", "tasks use the default profile")])?;
         seccomp.done()?;
     }
     if let Some(mut apparmor) = fields.object("AppArmor")? {
@@ -344,6 +345,13 @@ fn dns(mut fields: Fields) -> ApiResult<DnsConfig> {
 }
 
 fn resources(mut fields: Fields) -> ApiResult<ResourceRequirements> {
+    // Zero is a wish here: no swap.
+    if fields.opt_int::<i64>("SwapBytes")?.is_some() {
+        return Err(fields.error("SwapBytes", "not supported for services yet"));
+    }
+    if fields.opt_int::<i64>("MemorySwappiness")?.is_some_and(|percent| percent != -1) {
+        return Err(fields.error("MemorySwappiness", "not supported for services yet"));
+    }
     let mut limits = fields.object_or_empty("Limits")?;
     let mut reservations = fields.object_or_empty("Reservations")?;
     let amount = |inner: &mut Fields| -> ApiResult<Resources> {

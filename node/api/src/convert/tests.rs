@@ -326,7 +326,10 @@ fn a_container_is_read_as_docker_means_it() {
 #[test]
 fn what_a_container_can_not_have_is_refused_by_name() {
     for (body, expected) in [
-        (json!({}), "invalid `Image`: no image specified"),
+        (
+            json!({}),
+            "invalid `Image`: config cannot be empty in order to create a container: no image specified",
+        ),
         (json!({"Image": "a", "Tty": 1}), "invalid `Tty`: expected true or false, found a number"),
         (
             json!({"Image": "a", "HostConfig": {"Links": ["b"]}}),
@@ -334,7 +337,8 @@ fn what_a_container_can_not_have_is_refused_by_name() {
         ),
         (
             json!({"Image": "a", "HostConfig": {"RestartPolicy": {"Name": "maybe"}}}),
-            "invalid `HostConfig.RestartPolicy.Name`: `maybe`: expected one of no, always, unless-stopped, on-failure",
+            "invalid `HostConfig.RestartPolicy.Name`: invalid restart policy: unknown policy 'maybe'; use one of no, \
+             always, unless-stopped, on-failure",
         ),
         (
             json!({"Image": "a", "HostConfig": {"PortBindings": {"80/tcp": [{"HostPort": "x"}]}}}),

@@ -1,36 +1,30 @@
 //! Container input and output.
 
 use crate::convert::common::console_size;
-use crate::convert::{container_in, container_out, local_out};
+use crate::convert::{container_in, container_out};
 use crate::error::{ApiError, ApiResult};
 use crate::feed::Feed;
 use crate::hijack::{Client, DetachKeys};
 use crate::json::Json;
 use crate::request::{JsonBody, Params};
 use crate::state::Api;
-use crate::stream::{json_lines, output_type};
+use crate::stream::output_type;
 use axum::Router;
 use axum::extract::{FromRequest, Path, Request, State};
 use axum::response::IntoResponse;
 use axum::routing::{get, post};
-use futures_util::stream;
+use futures_util::FutureExt as _;
 use http::StatusCode;
 use serde_json::json;
-use shoal_engine::info::ContainerStats;
 use shoal_engine::{
     AttachOptions, AttachStreams, EngineError, LogOptions, Output, OutputChunk, StdStream,
 };
-use std::time::Duration;
-
-/// Time between two samples of statistics.
-const STATS_PERIOD: Duration = Duration::from_secs(1);
 
 pub(super) fn routes() -> Router<Api> {
     Router::new()
         .route("/containers/{id}/attach", post(attach))
+        .route("/containers/{id}/attach/ws", get(attach))
         .route("/containers/{id}/logs", get(logs))
-        .route("/containers/{id}/stats", get(stats))
-        .route("/containers/{id}/top", get(top))
         .route("/containers/{id}/exec", post(exec_create))
         .route("/exec/{id}/start", post(exec_start))
         .route("/exec/{id}/json", get(exec_inspect))
@@ -44,15 +38,20 @@ async fn attach(
     request: Request,
 ) -> ApiResult {
     let keys = DetachKeys::parse(params.get("detachKeys"))?;
+    let is_websocket = request.method() != http::Method::POST;
+    let client = if is_websocket { Client::of_websocket(request)? } else { Client::of(request) };
+    let wants = |name| params.flag(name) || (is_websocket && params.version.before(42));
     let options = AttachOptions {
-        stdin: params.flag("stdin"),
-        stdout: params.flag("stdout"),
-        stderr: params.flag("stderr"),
+        stdin: wants("stdin"),
+        stdout: wants("stdout"),
+        stderr: wants("stderr"),
         logs: params.flag("logs"),
         stream: params.flag("stream"),
     };
     let streams = api.engine.attach(&id, options).await?;
-    Ok(Client::of(request).join(&api, streams, keys))
+    let (engine, keys) = (api.engine.clone(), keys.if_terminal(streams.tty));
+    let on_detach = async move { engine.note_detach(&id, None).await };
+    Ok(client.join(&api, streams, keys, on_detach.boxed()))
 }
 
 /// Reads which part of a log is wanted.
@@ -80,47 +79,6 @@ async fn logs(State(api): State<Api>, Path(id): Path<String>, params: Params) ->
     Ok(Feed::Log { log, tty, timestamps, details }.respond(output_type(tty)))
 }
 
-async fn stats(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
-    let info = api.engine.inspect(&id).await?;
-    let (id, name) = (info.id.to_string(), info.name.clone());
-    let first = api.engine.stats(&id).await?;
-    if params.flag_or("stream", true) {
-        let engine = api.engine.clone();
-        let start = (engine, id, name, None::<ContainerStats>);
-        let samples = stream::unfold(Some(start), move |state| async move {
-            let (engine, id, name, before) = state?;
-            if before.is_some() {
-                tokio::time::sleep(STATS_PERIOD).await;
-            }
-            match engine.stats(&id).await {
-                Ok(sample) => {
-                    let line = local_out::stats(&id, &name, &sample, before.as_ref());
-                    Some((Ok(line), Some((engine, id, name, Some(sample)))))
-                }
-                Err(err) => Some((Err(err.into()), None)),
-            }
-        });
-        return Ok(json_lines(&api, samples));
-    }
-    if params.flag("one-shot") {
-        return Ok(Json(local_out::stats(&id, &name, &first, None)).into_response());
-    }
-    tokio::time::sleep(STATS_PERIOD).await;
-    let second = api.engine.stats(&id).await?;
-    Ok(Json(local_out::stats(&id, &name, &second, Some(&first))).into_response())
-}
-
-async fn top(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
-    if let Some(args) = params.get("ps_args")
-        && args != "-ef"
-    {
-        let reason = format!("`{args}`: only `-ef` is supported");
-        return Err(ApiError::field("ps_args", reason));
-    }
-    let table = api.engine.top(&id).await?;
-    Ok(Json(json!({ "Titles": table.titles, "Processes": table.rows })).into_response())
-}
-
 async fn exec_create(
     State(api): State<Api>,
     Path(id): Path<String>,
@@ -142,32 +100,25 @@ async fn exec_start(
         .then(|| hyper::upgrade::on(&mut request));
     let JsonBody(mut body) = JsonBody::from_request(request, &()).await?;
     let detach = body.bool("Detach")?;
-    // The terminal was chosen when the exec was made; clients repeat it here.
-    body.bool("Tty")?;
+    // The terminal was chosen when the exec was made. This only says whether the client expects frames.
+    let raw = body.bool("Tty")?;
     let size = console_size(&mut body)?;
     body.done()?;
-    let keys = api.engine.exec_inspect(&id).await?.config.detach_keys.clone();
-    let keys = DetachKeys::parse(Some(keys.as_str()).filter(|keys| !keys.is_empty()))?;
+    let exec = api.engine.exec_inspect(&id).await?;
+    let keys = Some(exec.config.detach_keys.as_str()).filter(|keys| !keys.is_empty());
+    let keys = DetachKeys::parse(keys)?.if_terminal(exec.config.tty);
+    if let Some(size) = size {
+        api.engine.exec_resize(&id, size).await?;
+    }
     let streams = match api.engine.exec_start(&id, detach).await {
-        Ok(streams) => streams,
-        Err(err @ EngineError::Start { .. }) if !detach => {
-            let tty = api.engine.exec_inspect(&id).await?.config.tty;
-            let streams = failure_streams(&err, tty);
-            return Ok(Client::with_upgrade(upgrade).join(&api, streams, DetachKeys::parse(None)?));
-        }
+        Ok(_) if detach => return Ok(StatusCode::OK.into_response()),
+        Ok(streams) => AttachStreams { tty: raw, ..streams },
+        Err(err @ EngineError::Start { .. }) if !detach => failure_streams(&err, raw),
         Err(err) => return Err(err.into()),
     };
-    if detach {
-        return Ok(StatusCode::OK.into_response());
-    }
-    if let Some(size) = size
-        && streams.tty
-        && let Err(err) = api.engine.exec_resize(&id, size).await
-    {
-        // A program that has ended already needs no size; its output and its code are still wanted.
-        tracing::debug!(%err, exec_id = %id, "failed to resize a terminal");
-    }
-    Ok(Client::with_upgrade(upgrade).join(&api, streams, keys))
+    let (engine, container) = (api.engine.clone(), exec.container_id);
+    let on_detach = async move { engine.note_detach(&container.to_string(), Some(&id)).await };
+    Ok(Client::with_upgrade(upgrade).join(&api, streams, keys, on_detach.boxed()))
 }
 
 /// A program that can't be executed: clients read why as its output and then, with [`exec_inspect`], code 126 or 127.

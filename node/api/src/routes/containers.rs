@@ -4,43 +4,23 @@ use crate::convert::{container_in, container_out};
 use crate::error::{ApiError, ApiResult};
 use crate::feed::{Feed, Wait};
 use crate::json::Json;
-use crate::request::{Filters, JsonBody, Params};
+use crate::request::{Filters, JsonBody, Params, body_len};
 use crate::state::Api;
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post};
 use futures_util::FutureExt;
-use http::StatusCode;
-use serde_json::{Value, json};
-use shoal_engine::info::ContainerInfo;
-use shoal_engine::{ListFilter, RemoveOptions, TerminalSize, WaitCondition};
+use http::{HeaderMap, StatusCode};
+use serde_json::json;
+use shoal_engine::{RemoveOptions, TerminalSize, WaitCondition};
 use shoal_model::platform::oci_architecture;
 use shoal_model::spec::Platform;
-use std::path::PathBuf;
+use std::num::IntErrorKind;
 use std::time::Duration;
-
-const LIST_FILTERS: &[&str] = &[
-    "ancestor",
-    "before",
-    "expose",
-    "exited",
-    "health",
-    "id",
-    "is-task",
-    "isolation",
-    "label",
-    "name",
-    "network",
-    "publish",
-    "since",
-    "status",
-    "volume",
-];
 
 pub(super) fn routes() -> Router<Api> {
     Router::new()
-        .route("/containers/json", get(list))
         .route("/containers/create", post(create))
         .route("/containers/prune", post(prune))
         .route("/containers/{id}", delete(remove))
@@ -69,94 +49,67 @@ async fn no_export() -> ApiError {
     )
 }
 
-async fn list(State(api): State<Api>, params: Params) -> ApiResult {
-    let filter = ListFilter {
-        all: params.flag("all"),
-        limit: params
-            .number::<i64>("limit")?
-            .map_or(0, |limit| usize::try_from(limit).unwrap_or(0)),
-        filters: params.filters(LIST_FILTERS)?,
-    };
-    let with_size = params.flag("size");
-    let now = crate::time::now();
-    let mut out = Vec::new();
-    for info in api.engine.list(filter).await? {
-        let mut row = container_out::summary(&info, now, params.version);
-        if with_size {
-            put_size(&api, &mut row, &info).await?;
-        }
-        out.push(row);
+async fn create(
+    State(api): State<Api>,
+    params: Params,
+    headers: HeaderMap,
+    JsonBody(body): JsonBody,
+) -> ApiResult {
+    if body_len(&headers) == Some(0) {
+        return Err(ApiError::bad_request("invalid JSON: EOF: the request has no body"));
     }
-    Ok(Json(out).into_response())
-}
-
-/// Adds the size of the container's own writes, and the total including its image.
-async fn put_size(api: &Api, out: &mut Value, info: &ContainerInfo) -> ApiResult<()> {
-    let upper_dir = info.upper_dir.clone();
-    let size = tokio::task::spawn_blocking(move || tree_bytes(upper_dir)).await.map_err(|err| {
-        ApiError::internal(format!("failed to compute the size of a container: {err}"))
-    })?;
-    out["SizeRw"] = json!(size);
-    // An image may be gone whose container is still there.
-    let image = api.engine.image_inspect(&info.image_id);
-    out["SizeRootFs"] = json!(size + image.map_or(0, |image| image.size));
-    Ok(())
-}
-
-/// Bytes of all files below a directory. Files that vanish during the scan are not counted.
-fn tree_bytes(root: PathBuf) -> u64 {
-    let mut total = 0;
-    let mut directories = vec![root];
-    while let Some(directory) = directories.pop() {
-        let Ok(entries) = std::fs::read_dir(&directory) else {
-            continue;
-        };
-        for entry in entries.flatten() {
-            match entry.metadata() {
-                Ok(metadata) if metadata.is_dir() => directories.push(entry.path()),
-                Ok(metadata) => total += metadata.len(),
-                Err(_) => {}
-            }
-        }
-    }
-    total
-}
-
-async fn create(State(api): State<Api>, params: Params, JsonBody(body): JsonBody) -> ApiResult {
     let warnings = body.warnings();
     let config = container_in::container_config(body)?;
-    check_platform(&api, params.platform()?).await?;
+    let mut warnings = warnings.take();
+    warnings.extend(check_platform(&api, &config.image, params.platform()?)?);
     let name = params.get("name").map(|name| name.trim_start_matches('/').to_owned());
     let created = api.engine.create(name, config).await?;
-    let warnings = [warnings.take(), created.warnings].concat();
+    warnings.extend(created.warnings);
     let answer = json!({ "Id": created.id.to_string(), "Warnings": warnings });
     Ok((StatusCode::CREATED, Json(answer)).into_response())
 }
 
-/// Images of other platforms can't run here.
-async fn check_platform(api: &Api, wanted: Option<Platform>) -> ApiResult<()> {
-    let Some(wanted) = wanted else {
-        return Ok(());
-    };
-    let info = api.engine.info().await?;
-    let native = format!("linux/{}", oci_architecture(&info.architecture));
-    let wanted = format!("{}/{}", wanted.os, wanted.architecture);
-    if wanted == native {
-        return Ok(());
+/// An image of another platform than the wanted one is "not found", so that the client pulls. If none is wanted, a
+/// foreign image gets a warning: the kernel may have an emulator for it.
+fn check_platform(api: &Api, name: &str, wanted: Option<Platform>) -> ApiResult<Option<String>> {
+    let image = api.engine.image_inspect(name)?.config;
+    let found = format!("{}/{}", image.os(), oci_architecture(&image.architecture().to_string()));
+    let is_wanted = wanted.is_some();
+    let Platform { os, architecture } = wanted.unwrap_or_else(Platform::of_this_binary);
+    match format!("{os}/{architecture}") {
+        platform if platform == found => Ok(None),
+        platform if is_wanted => Err(ApiError::not_found(format!(
+            "image with reference {name} was found but does not match the specified platform: wanted {platform}, \
+             actual: {found}"
+        ))),
+        platform => Ok(Some(format!(
+            "The requested image's platform ({found}) does not match the detected host platform ({platform}) and no \
+             specific platform was requested"
+        ))),
     }
-    Err(ApiError::field("platform", format!("`{wanted}`: this node is {native}")))
 }
 
 async fn inspect(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
     let info = api.engine.inspect(&id).await?;
     let mut out = container_out::inspect(&info, params.version);
     if params.flag("size") {
-        put_size(&api, &mut out, &info).await?;
+        super::usage::put_size(&api, &mut out, &info).await?;
     }
     Ok(Json(out).into_response())
 }
 
-async fn start(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
+async fn start(
+    State(api): State<Api>,
+    Path(id): Path<String>,
+    params: Params,
+    headers: HeaderMap,
+) -> ApiResult {
+    // Some clients send `{}` or `null`. Anything longer is a `HostConfig`, which would be lost.
+    if body_len(&headers) > Some(7) {
+        return Err(ApiError::bad_request(
+            "starting container with non-empty request body was deprecated since API v1.22 and removed in v1.24",
+        ));
+    }
     for name in ["checkpoint", "checkpoint-dir"] {
         if params.get(name).is_some() {
             return Err(ApiError::not_implemented("checkpoints are not supported"));
@@ -232,10 +185,16 @@ async fn remove(State(api): State<Api>, Path(id): Path<String>, params: Params) 
 
 /// Reads `h` and `w`.
 pub(super) fn terminal_size(params: &Params) -> ApiResult<TerminalSize> {
-    match (params.number("w")?, params.number("h")?) {
-        (Some(width), Some(height)) => Ok(TerminalSize { width, height }),
-        _ => Err(ApiError::bad_request("the size needs both `h` and `w`")),
-    }
+    let read = |name: &str, what: &str| {
+        let text = params.text(name);
+        let reason = match text.parse::<i64>().map(u32::try_from).map_err(|err| *err.kind()) {
+            Ok(Ok(count)) => return Ok(u16::try_from(count).unwrap_or(u16::MAX)),
+            Err(IntErrorKind::Empty | IntErrorKind::InvalidDigit) => "invalid syntax",
+            Ok(Err(_)) | Err(_) => "value out of range",
+        };
+        Err(ApiError::bad_request(format!("invalid resize {what} {text:?}: {reason}")))
+    };
+    Ok(TerminalSize { height: read("h", "height")?, width: read("w", "width")? })
 }
 
 async fn resize(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
@@ -261,7 +220,7 @@ async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
     }
     let pruned = api.engine.prune_containers(filters).await?;
     let answer = json!({
-        "ContainersDeleted": pruned.removed,
+        "ContainersDeleted": Some(pruned.removed).filter(|ids| !ids.is_empty()),
         "SpaceReclaimed": pruned.reclaimed_bytes,
     });
     let response: Response = Json(answer).into_response();

@@ -38,7 +38,6 @@ pub(super) fn routes() -> Router<Api> {
         .route("/build", post(no_build))
         .route("/build/prune", post(prune_builds))
         .route("/commit", post(no_commit))
-        .route("/system/df", get(disk_usage))
 }
 
 async fn no_search() -> ApiError {
@@ -360,38 +359,6 @@ async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
         "SpaceReclaimed": reclaimed,
     });
     Ok(Json(answer).into_response())
-}
-
-async fn disk_usage(State(api): State<Api>) -> ApiResult {
-    let images = api.engine.image_list();
-    let everything = ListFilter { all: true, ..ListFilter::default() };
-    let containers = api.engine.list(everything).await?;
-    let volumes = api.engine.volume_list(Filters::new()).await?;
-    let layers: u64 = images.iter().map(|image| image.size).sum();
-    let now = crate::time::now();
-    let rows = |image: &Image| {
-        let id = image.id.to_string();
-        let users = containers.iter().filter(|container| container.image_id == id).count();
-        image_out::summary(image, users)
-    };
-    Ok(Json(json!({
-        "LayersSize": layers,
-        "Images": images.iter().map(rows).collect::<Value>(),
-        "Containers": containers
-            .iter()
-            .map(|info| crate::convert::container_out::summary(info, now, Default::default()))
-            .collect::<Value>(),
-        "Volumes": volumes
-            .iter()
-            .map(|volume| {
-                let mut out = crate::convert::local_out::volume(volume);
-                out["UsageData"] = json!({ "Size": -1, "RefCount": volume.used_by.len() });
-                out
-            })
-            .collect::<Value>(),
-        "BuildCache": [],
-    }))
-    .into_response())
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 mod absent;
 mod archive;
 mod container_io;
+mod container_list;
 mod containers;
 mod follow;
 mod images;
@@ -10,15 +11,17 @@ mod log_lines;
 mod logs;
 mod networks;
 mod nodes;
+mod observe;
 mod service_events;
 mod services;
 mod shoal;
 mod swarm;
 mod system;
 mod tasks;
+mod usage;
 mod volumes;
 
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::state::Api;
 use axum::Router;
 
@@ -28,22 +31,29 @@ pub(crate) fn router(api: Api) -> Router {
         .merge(absent::routes())
         .merge(archive::routes())
         .merge(container_io::routes())
+        .merge(container_list::routes())
         .merge(containers::routes())
         .merge(images::routes())
         .merge(logs::routes())
         .merge(networks::routes())
         .merge(nodes::routes())
+        .merge(observe::routes())
         .merge(services::routes())
         .merge(shoal::routes())
         .merge(swarm::routes())
         .merge(system::routes())
         .merge(tasks::routes())
+        .merge(usage::routes())
         .merge(volumes::routes())
         .fallback(unknown)
         .method_not_allowed_fallback(unknown)
         .with_state(api)
 }
 
-async fn unknown() -> ApiError {
-    ApiError::not_found("page not found")
+async fn unknown(method: http::Method) -> ApiResult<()> {
+    if method == http::Method::OPTIONS {
+        Ok(())
+    } else {
+        Err(ApiError::not_found("page not found"))
+    }
 }

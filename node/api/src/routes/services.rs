@@ -62,6 +62,7 @@ fn matches(view: &ServiceView, filters: &Filters) -> bool {
 async fn create(State(api): State<Api>, headers: HeaderMap, JsonBody(body): JsonBody) -> ApiResult {
     let registry_auth = registry_auth(&headers)?;
     cluster::require_manager(&api)?;
+    let warnings = body.warnings();
     let mut spec = Box::new(read_spec(&api, body).await?);
     spec.registry_auth = registry_auth;
     let id = ServiceId::from_bits(rand::random());
@@ -69,7 +70,7 @@ async fn create(State(api): State<Api>, headers: HeaderMap, JsonBody(body): Json
         spec.name = format!("service-{}", &id.to_string()[..GENERATED_NAME_DIGITS]);
     }
     let id = ask(&api, CreateService { id, spec }).await?;
-    let answer = json!({ "ID": id.to_string(), "Warnings": null });
+    let answer = json!({ "ID": id.to_string(), "Warnings": warnings.take_or_null() });
     Ok((StatusCode::CREATED, Json(answer)).into_response())
 }
 
@@ -136,6 +137,7 @@ async fn update(
         }
     };
     cluster::require_manager(&api)?;
+    let warnings = body.warnings();
     let mut spec = Box::new(read_spec(&api, body).await?);
     let stored = cluster::service(&api, &id).await?.service;
     let id = stored.id;
@@ -147,7 +149,7 @@ async fn update(
     spec.registry_auth = registry_auth.or_else(|| kept.and_then(|kept| kept.registry_auth.clone()));
     let request = UpdateService { id, version, spec, rollback };
     ask(&api, request).await?;
-    Ok(Json(json!({ "Warnings": null })).into_response())
+    Ok(Json(json!({ "Warnings": warnings.take_or_null() })).into_response())
 }
 
 async fn remove(State(api): State<Api>, Path(id): Path<String>) -> ApiResult {

@@ -7,8 +7,8 @@ use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::request::{JsonBody, Params};
 use crate::state::Api;
-use crate::stream::json_lines;
-use crate::version::{API_VERSION, API_VERSION_MIN};
+use crate::stream::{json_records, json_stream_type};
+use crate::version::{API_VERSION, API_VERSION_MIN, ApiVersion, SERVER_VERSION};
 use axum::Router;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
@@ -68,7 +68,7 @@ async fn version(State(api): State<Api>) -> ApiResult {
         "Platform": { "Name": "Shoal" },
         "Components": [{
             "Name": "Engine",
-            "Version": &*api.version,
+            "Version": SERVER_VERSION,
             "Details": {
                 "ApiVersion": API_VERSION,
                 "MinAPIVersion": API_VERSION_MIN,
@@ -76,11 +76,18 @@ async fn version(State(api): State<Api>) -> ApiResult {
                 "GitCommit": &*api.git_commit,
                 "KernelVersion": info.kernel_version,
                 "Os": "linux",
+                "GoVersion": "",
+                "BuildTime": "",
                 "Experimental": "false",
                 "FeatureLevel": FEATURE_LEVEL.to_string(),
             },
+        }, {
+            "Name": "Shoal",
+            "Version": &*api.version,
+            "Details": { "GitCommit": &*api.git_commit },
         }],
-        "Version": &*api.version,
+        "ShoalVersion": &*api.version,
+        "Version": SERVER_VERSION,
         "ApiVersion": API_VERSION,
         "MinAPIVersion": API_VERSION_MIN,
         "GitCommit": &*api.git_commit,
@@ -96,11 +103,14 @@ async fn version(State(api): State<Api>) -> ApiResult {
 /// Longest time that an overview waits for the managers.
 const OVERVIEW_TIMEOUT: Duration = Duration::from_secs(2);
 
-async fn info(State(api): State<Api>) -> ApiResult {
+async fn info(State(api): State<Api>, version: ApiVersion) -> ApiResult {
     let engine = api.engine.info().await?;
     let local = api.cluster.local();
     let now = crate::time::now();
     let mut out = local_out::info(&engine, &local, &api.version, now);
+    out["NFd"] = std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count).into();
+    out["NGoroutines"] = tokio::runtime::Handle::current().metrics().num_alive_tasks().into();
+    local_out::put_info_of_version(&mut out, version);
     if local.control_available {
         let swarm = &mut out["Swarm"];
         match tokio::time::timeout(OVERVIEW_TIMEOUT, overview(&api)).await {
@@ -136,19 +146,26 @@ fn add_nodes(info: &mut serde_json::Value, views: &[NodeView]) {
     }
 }
 
-async fn events(State(api): State<Api>, params: Params) -> ApiResult {
+async fn events(State(api): State<Api>, params: Params, headers: http::HeaderMap) -> ApiResult {
     let filter = EventFilter {
         since: params.time("since")?,
         until: params.time("until")?,
         filters: params.filters(&EVENT_FILTER_KEYS)?,
     };
+    if filter.until.is_some() && filter.since > filter.until {
+        let (since, until) = (params.text("since"), params.text("until"));
+        let text = format!("`since` time ({since}) cannot be after `until` time ({until})");
+        return Err(ApiError::bad_request(text));
+    }
     let services = service_events::follow(&api, &filter).await?;
     let events = api.engine.events(filter).await?;
-    let lines = events.map(|event| match event {
-        Ok(event) => Ok(local_out::event(&event)),
-        Err(err) => Err(err.into()),
+    let version = params.version;
+    let lines = events.filter_map(move |event| {
+        let line = event.map(|event| local_out::event(&event, version)).map_err(ApiError::from);
+        std::future::ready(line.transpose())
     });
-    Ok(json_lines(&api, stream::select(lines, services)))
+    let media_type = json_stream_type(&headers, version);
+    Ok(json_records(&api, media_type, stream::select(lines, services).boxed()))
 }
 
 /// Asks the registry that the body names whether it takes the body's credentials.

@@ -186,7 +186,7 @@ async fn execs_that_are_over_at_once_have_a_code() {
     }
     let nobody = ["exec", "-u", "nouser", "box", "true"];
     let output = server.docker(client, &nobody).await;
-    assert_eq!(output.status.code(), Some(126), "{output:?}");
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(said.contains("unable to find user nouser"), "{said}");
     server.docker_ok(client, &["rm", "-f", "box"]).await;
@@ -225,6 +225,7 @@ async fn followers_that_hang_up_are_let_go() {
         let line = format!("timeout 0.5 {client} logs -f quiet || true");
         assert_eq!(server.docker_shell(&line).await, "ready\n");
     }
+    server.docker_shell(&format!("timeout -s KILL 0.5 {client} attach quiet || true")).await;
     let start = std::time::Instant::now();
     while descriptors() > before {
         let seen = descriptors();

@@ -213,7 +213,7 @@ async fn docker_clients_read_the_daemon() {
             client,
             &["version", "--format", "{{.Server.Version}} {{.Server.APIVersion}}"],
         );
-        assert_eq!(version.await, "0.1.0 1.57");
+        assert_eq!(version.await, "29.0.0+shoal 1.57");
         let info = server
             .docker_ok(client, &["info", "--format", "{{.Swarm.LocalNodeState}} {{.OSType}}"]);
         assert_eq!(info.await, "inactive linux");

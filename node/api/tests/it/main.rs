@@ -8,6 +8,7 @@
 
 mod cluster;
 mod containers;
+mod dialect;
 mod docker_cli;
 mod harness;
 mod refusals;
@@ -20,5 +21,5 @@ fn main() -> ExitCode {
     if let Some(code) = shared::as_shim() {
         return code;
     }
-    shared::run_all(&[containers::TESTS, docker_cli::TESTS, refusals::TESTS])
+    shared::run_all(&[containers::TESTS, dialect::TESTS, docker_cli::TESTS, refusals::TESTS])
 }

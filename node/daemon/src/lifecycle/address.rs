@@ -1,7 +1,9 @@
 //! Addresses that users write, and the one that others reach this machine at.
 
 use crate::options::NodeOptions;
+use nix::net::if_::InterfaceFlags;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs, UdpSocket};
+use std::path::Path;
 
 /// Port of the control channel when none is given.
 pub(super) const CONTROL_PORT: u16 = 2377;
@@ -14,10 +16,10 @@ pub(crate) enum AddressError {
     #[error("network interface `{name}` has no IPv4 address")]
     NoAddress { name: String },
     #[error(
-        "this machine has no default route, so its address can't be detected: set \
+        "could not choose an IP address to advertise: this machine has no default route and {found}: set \
          --advertise-addr"
     )]
-    NoDefaultRoute,
+    NoDefaultRoute { found: String },
     #[error("failed to look up `{text}`")]
     LookUp {
         text: String,
@@ -28,7 +30,7 @@ pub(crate) enum AddressError {
     Interfaces(#[source] nix::errno::Errno),
 }
 
-/// Listen and advertise addresses: the request's, else the daemon's, else the default route's.
+/// Listen and advertise addresses: the request's, else the daemon's, else the default route's, else the only one.
 pub(super) fn choose(
     options: &NodeOptions,
     listen: &str,
@@ -41,7 +43,9 @@ pub(super) fn choose(
     let advertise = match (advertise, options.advertise) {
         ("", Some(ip)) => SocketAddr::new(ip, listen.port()),
         ("", None) if !listen.ip().is_unspecified() => listen,
-        ("", None) => SocketAddr::new(default_route()?, listen.port()),
+        ("", None) => {
+            SocketAddr::new(default_route().map_or_else(only_address, Ok)?, listen.port())
+        }
         (text, _) => parse(text, listen.port())?,
     };
     Ok((listen, advertise))
@@ -99,11 +103,34 @@ pub(crate) async fn look_up(
 }
 
 /// The address of this machine on the default route: that of a socket that is connected outwards. Nothing is sent.
-fn default_route() -> Result<IpAddr, AddressError> {
+fn default_route() -> Option<IpAddr> {
     const ANYWHERE: (Ipv4Addr, u16) = (Ipv4Addr::new(192, 0, 2, 1), 9);
     let found = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))
         .and_then(|socket| socket.connect(ANYWHERE).and_then(|()| socket.local_addr()));
-    found.map(|address| address.ip()).map_err(|_| AddressError::NoDefaultRoute)
+    found.map(|address| address.ip()).ok()
+}
+
+/// The machine's one IPv4 address. Those of bridges count only if there is no other: they mostly serve containers.
+fn only_address() -> Result<IpAddr, AddressError> {
+    let interfaces = nix::ifaddrs::getifaddrs().map_err(AddressError::Interfaces)?;
+    let found = interfaces.filter_map(|interface| {
+        let ip = interface.address?.as_sockaddr_in()?.ip();
+        let usable = interface.flags.contains(InterfaceFlags::IFF_RUNNING);
+        (usable && !ip.is_loopback() && !ip.is_link_local())
+            .then_some((interface.interface_name, ip))
+    });
+    let is_bridge = |name: &str| Path::new("/sys/class/net").join(name).join("bridge").exists();
+    let (bridges, others): (Vec<_>, Vec<_>) = found.partition(|(name, _)| is_bridge(name));
+    match if others.is_empty() { &bridges[..] } else { &others[..] } {
+        [(_, ip)] => Ok(IpAddr::V4(*ip)),
+        [] => Err(AddressError::NoDefaultRoute { found: "no address".to_owned() }),
+        several => {
+            let named: Vec<_> =
+                several.iter().map(|(name, ip)| format!("{ip} on {name}")).collect();
+            let found = format!("multiple addresses ({})", named.join(", "));
+            Err(AddressError::NoDefaultRoute { found })
+        }
+    }
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use crate::actors::{AbortOnPanic, MAILBOX_CAPACITY, message};
 use crate::disk::{Durability, blocking};
 use crate::env::Env;
 use crate::error::{EngineError, Result, chain};
-use crate::event::{Event, EventType};
+use crate::event::Event;
 use crate::info::{
     ContainerInfo, ContainerState, ContainerStatus, Health, HealthProbe, HealthStatus,
     NetworkSettings,
@@ -35,6 +35,8 @@ pub(crate) struct Snapshot {
     pub(crate) info: Arc<ContainerInfo>,
     /// Runs that have ended since the engine started.
     pub(crate) exits: u64,
+    /// How the last of them ended. The next run may have begun before a waiting client looks.
+    pub(crate) last_exit_code: i32,
     /// It was removed.
     pub(crate) gone: bool,
     pub(crate) has_execs: bool,
@@ -69,6 +71,8 @@ pub(crate) struct ContainerActor {
     pub(crate) backoff: Backoff,
     /// The user wants it stopped: no restart.
     pub(crate) stopping: bool,
+    /// The user restarts it: the end of this run does not remove it.
+    pub(crate) restarting: bool,
     /// The rest of the last run's teardown.
     pub(crate) cleanup: Option<tokio::task::JoinHandle<()>>,
     pub(crate) lease: Option<ImageLease>,
@@ -114,12 +118,14 @@ impl ContainerActor {
             restart_timer: None,
             backoff: Backoff::default(),
             stopping: false,
+            restarting: false,
             cleanup: None,
             lease,
             exits: 0,
             publisher: watch::Sender::new(Snapshot {
                 info: Arc::new(placeholder()),
                 exits: 0,
+                last_exit_code: 0,
                 gone: false,
                 has_execs: false,
                 layer_lock: Arc::default(),
@@ -134,15 +140,32 @@ impl ContainerActor {
 
     /// Makes the present state visible.
     pub(crate) fn publish(&mut self) {
+        self.publisher.send_replace(self.snapshot());
+    }
+
+    /// Publishes state and events in one step: whoever learns of one finds the other.
+    fn publish_with(&self, events: Vec<Event>, ctx: &mut Context<Self>) {
+        let snapshot = self.snapshot();
+        self.publisher.send_modify(|shown| {
+            *shown = snapshot;
+            events.into_iter().for_each(|event| self.tell(event, ctx));
+        });
+    }
+
+    fn snapshot(&self) -> Snapshot {
         let layer_lock = Arc::clone(&self.publisher.borrow().layer_lock);
-        let snapshot = Snapshot {
+        let last_exit_code = match self.run {
+            Some(_) => self.publisher.borrow().last_exit_code,
+            None => self.state.exit_code,
+        };
+        Snapshot {
+            last_exit_code,
             info: Arc::new(self.info()),
             exits: self.exits,
             gone: false,
             has_execs: self.execs.ids().next().is_some(),
             layer_lock,
-        };
-        self.publisher.send_replace(snapshot);
+        }
     }
 
     /// The container is no more.
@@ -233,7 +256,7 @@ impl ContainerActor {
             hostname_path: self.dir.hostname(),
             hosts_path: self.dir.hosts(),
             resolv_conf_path: self.dir.resolv_conf(),
-            exec_ids: self.execs.running(),
+            exec_ids: self.execs.unfinished(),
             upper_dir: self.dir.upper(),
         }
     }
@@ -245,8 +268,7 @@ impl ContainerActor {
 
     /// Publishes an event before this actor does anything else, so events stay in order.
     pub(crate) fn tell(&self, event: Event, ctx: &mut Context<Self>) {
-        let env = Arc::clone(&self.env);
-        ctx.wait(async move { env.publish(event).await }.into_actor(self));
+        ctx.wait(crate::event_bus::publish(&self.env.events, event).into_actor(self));
     }
 
     /// A run has begun: watch for its end, probe its health.
@@ -303,7 +325,7 @@ impl ContainerActor {
             let prober = health::Prober {
                 shim: run.shim.clone(),
                 actor: ctx.address(),
-                config: Arc::clone(&actor.record.config),
+                config: Arc::new(super::exec::with_hostname(&actor.record)),
                 identity,
                 run: run.number,
                 started,
@@ -329,6 +351,9 @@ impl ContainerActor {
         self.ended.send_replace(true);
         let lease = std::mem::take(&mut self.state.lease);
         let ran = self.state.started_at.map_or_else(Default::default, |at| ended.at.since(at));
+        if let Some(health) = &mut self.health {
+            health.status = HealthStatus::Unhealthy;
+        }
         self.state.phase = Phase::Exited;
         self.state.exit_code = ended.code;
         self.state.oom_killed = ended.oom_killed;
@@ -342,7 +367,8 @@ impl ContainerActor {
             && restart::wanted(self.record.restart_policy(), ended.code, self.state.restart_count);
         let (env, id) = (Arc::clone(&self.env), self.record.id);
         let (dir, state) = (self.dir.clone(), self.state.clone());
-        let auto_remove = self.record.config.host.auto_remove && !again;
+        let stays = std::mem::take(&mut self.restarting) || again;
+        let auto_remove = self.record.config.host.auto_remove && !stays;
         let events = self.end_events(&ended);
         let work = self.env.runtime.spawn(async move {
             let cleanup = start::teardown(&env, id, Some(run.shim), lease).await;
@@ -352,9 +378,6 @@ impl ContainerActor {
                 if let Err(err) = written {
                     tracing::error!(container_id = %id, err = chain(&err), "failed to record a container's exit");
                 }
-            }
-            for event in events {
-                env.publish(event).await;
             }
             cleanup
         });
@@ -366,7 +389,7 @@ impl ContainerActor {
                 actor.restart_timer =
                     Some(ctx.run_later(pause, |actor, ctx| actor.restart_by_policy(ctx)));
             }
-            actor.publish();
+            actor.publish_with(events, ctx);
             if auto_remove {
                 actor.remove_self(ctx);
             }
@@ -506,12 +529,7 @@ impl Actor for ContainerActor {
 
 /// An event about a container.
 pub(crate) fn container_event(record: &ContainerRecord, action: &str) -> Event {
-    let id = record.id.to_string();
-    let mut event = Event::new(EventType::Container, action, id, crate::clock::now());
-    for (key, value) in &record.config.labels {
-        event = event.with(key, value);
-    }
-    event.with("image", &record.config.image).with("name", &record.name)
+    Event::of_container(record.id, &record.name, &record.config, action)
 }
 
 /// A probe has ended. The answer is the status now; nothing when the run is over.
@@ -531,10 +549,9 @@ impl Handler<ProbeDone> for ContainerActor {
         let health = self.health.as_mut()?;
         let changed = health::record(health, &check, message.probe, since_start);
         let status = health.status;
-        if let Some(status) = changed {
-            self.tell(self.event(&format!("health_status: {}", status.as_str())), ctx);
-        }
-        self.publish();
+        let event =
+            changed.map(|status| self.event(&format!("health_status: {}", status.as_str())));
+        self.publish_with(event.into_iter().collect(), ctx);
         Some(status)
     }
 }

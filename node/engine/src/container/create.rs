@@ -1,6 +1,6 @@
 //! Making a container: everything that is wrong with a request is found here, and nothing half-made stays.
 
-use super::actor::{ContainerParts, container_event};
+use super::actor::ContainerParts;
 use super::record::{ContainerDir, ContainerRecord, StateRecord};
 use super::start;
 use crate::config::{ContainerConfig, HostConfig, NamespaceMode, NetworkMode, RestartPolicy};
@@ -75,7 +75,6 @@ pub(crate) async fn create(
     match made {
         Ok((dir, record)) => {
             let warnings = warnings(&record.config);
-            env.publish(container_event(&record, "create")).await;
             Ok(Made {
                 parts: ContainerParts {
                     env: Arc::clone(env),
@@ -212,6 +211,9 @@ fn check(env: &Env, config: &ContainerConfig) -> Result<()> {
     check_conflicts(config)
 }
 
+/// The kernel's limit.
+const HOSTNAME_BYTES_MAX: usize = 64;
+
 /// Docker's shortest time in a health check. Zero means the default.
 const HEALTH_TIME_MIN_NS: u64 = 1_000_000;
 
@@ -220,14 +222,14 @@ fn check_health(config: &ContainerConfig) -> Result<()> {
         return Ok(());
     };
     for (field, ns) in [
-        ("interval", check.interval_ns),
-        ("timeout", check.timeout_ns),
-        ("start period", check.start_period_ns),
-        ("start interval", check.start_interval_ns),
+        ("Interval", check.interval_ns),
+        ("Timeout", check.timeout_ns),
+        ("StartPeriod", check.start_period_ns),
+        ("StartInterval", check.start_interval_ns),
     ] {
         if (1..HEALTH_TIME_MIN_NS).contains(&ns) {
-            let field = format!("health check {field}");
-            return Err(EngineError::invalid(field, "it cannot be less than 1ms"));
+            let reason = format!("{field} in Healthcheck cannot be less than 1ms");
+            return Err(EngineError::invalid("health check", reason));
         }
     }
     Ok(())
@@ -262,10 +264,16 @@ fn check_conflicts(config: &ContainerConfig) -> Result<()> {
     for key in host.sysctls.keys() {
         check_sysctl(key, host)?;
     }
-    for name in config.env.iter().map(|entry| entry.split('=').next().unwrap_or("")) {
-        if name.is_empty() {
-            return Err(EngineError::invalid("environment variable", "its name is empty"));
-        }
+    if let Some(entry) = config.env.iter().find(|entry| entry.is_empty() || entry.starts_with('='))
+    {
+        return Err(EngineError::invalid(
+            "environment variable",
+            format!("{entry}: its name is empty"),
+        ));
+    }
+    if config.hostname.len() > HOSTNAME_BYTES_MAX {
+        let reason = format!("it is too long (maximum {HOSTNAME_BYTES_MAX} bytes)");
+        return Err(EngineError::invalid("hostname", reason));
     }
     Ok(())
 }

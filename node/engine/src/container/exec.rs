@@ -3,7 +3,7 @@
 use super::actor::ContainerActor;
 use super::record::{ContainerDir, ContainerRecord};
 use crate::actors::message;
-use crate::config::TerminalSize;
+use crate::config::{ContainerConfig, TerminalSize};
 use crate::env::Env;
 use crate::error::{EngineError, Result, chain};
 use crate::exec_output::{self, ExecPipe, Exited};
@@ -14,7 +14,8 @@ use crate::rootfs::Layers;
 use crate::stdio::{AttachStreams, ExecOutput, Input, Output};
 use crate::user::Identity;
 use actix::{
-    ActorFutureExt as _, Addr, AsyncContext as _, Context, Handler, ResponseFuture, WrapFuture as _,
+    ActorFutureExt as _, Addr, AsyncContext as _, Context, Handler, ResponseActFuture,
+    ResponseFuture, WrapFuture as _,
 };
 use shoal_runtime::{ExecHandle, ExecSpec, ExecStdio, ShimError, StreamFd};
 use std::collections::BTreeMap;
@@ -99,11 +100,11 @@ impl Execs {
         self.known.keys()
     }
 
-    /// Those that run.
-    pub(crate) fn running(&self) -> Vec<ExecId> {
-        let running =
-            |exec: &Exec| !matches!(exec.phase, ExecPhase::Created | ExecPhase::Ended { .. });
-        self.known.iter().filter(|(_, exec)| running(exec)).map(|(id, _)| id.clone()).collect()
+    /// Those that have not ended.
+    pub(crate) fn unfinished(&self) -> Vec<ExecId> {
+        let open =
+            self.known.iter().filter(|(_, exec)| !matches!(exec.phase, ExecPhase::Ended { .. }));
+        open.map(|(id, _)| id.clone()).collect()
     }
 
     fn get(&mut self, id: &str) -> Result<&mut Exec> {
@@ -151,33 +152,40 @@ pub(crate) async fn identity(
     accounts.resolve(user, &record.config.host.group_add)
 }
 
+/// The settings that an additional process inherits.
+pub(crate) fn with_hostname(record: &ContainerRecord) -> ContainerConfig {
+    ContainerConfig { hostname: super::start::hostname(record), ..(*record.config).clone() }
+}
+
 /// Prepares an exec.
 pub(crate) struct CreateExec(pub(crate) ExecConfig);
 message!(CreateExec => Result<ExecId>);
 
 impl Handler<CreateExec> for ContainerActor {
-    type Result = Result<ExecId>;
+    type Result = ResponseActFuture<Self, Result<ExecId>>;
 
-    fn handle(&mut self, message: CreateExec, ctx: &mut Self::Context) -> Self::Result {
-        if message.0.cmd.is_empty() {
-            return Err(EngineError::invalid("Cmd", "no exec command specified"));
-        }
-        if self.status() == ContainerStatus::Paused {
-            return Err(EngineError::conflict(format!(
-                "container {} is paused, unpause the container before exec",
-                self.record.name
-            )));
-        }
-        if self.run.is_none() {
-            return Err(EngineError::conflict(format!(
-                "container {} is not running",
-                self.record.id
-            )));
-        }
-        let line = message.0.cmd.join(" ");
-        let id = self.execs.insert(message.0)?;
-        self.tell(self.event(&format!("exec_create: {line}")).with("execID", &id), ctx);
-        Ok(id)
+    fn handle(&mut self, message: CreateExec, _: &mut Self::Context) -> Self::Result {
+        let (config, shim) = (message.0, self.shim_for_exec());
+        let (env, record, dir) =
+            (Arc::clone(&self.env), Arc::clone(&self.record), self.dir.clone());
+        let checked = async move {
+            if config.cmd.is_empty() {
+                return Err(EngineError::invalid("Cmd", "No exec command specified"));
+            }
+            shim?;
+            if !config.user.is_empty() {
+                identity(&env, &record, &dir, &config.user).await?;
+            }
+            Ok(config)
+        };
+        Box::pin(checked.into_actor(self).map(|config, actor, ctx| {
+            let config = config?;
+            let event = actor.event(&format!("exec_create: {}", config.cmd.join(" ")));
+            let id = actor.execs.insert(config)?;
+            actor.publish();
+            actor.tell(event.with("execID", &id), ctx);
+            Ok(id)
+        }))
     }
 }
 
@@ -193,7 +201,7 @@ impl Handler<StartExec> for ContainerActor {
 
     fn handle(&mut self, message: StartExec, ctx: &mut Self::Context) -> Self::Result {
         let StartExec { id, detach } = message;
-        let shim = self.shim("cannot exec");
+        let shim = self.shim_for_exec();
         let (config, shim) = match (self.execs.get(&id), shim) {
             (Err(err), _) | (Ok(_), Err(err)) => return Box::pin(std::future::ready(Err(err))),
             (Ok(exec), Ok(shim)) => match exec.phase {
@@ -245,9 +253,12 @@ async fn begin(
     detach: bool,
 ) -> Result<ExecHandle> {
     let identity = identity(env, record, dir, &config.user).await?;
-    let mut container = (*record.config).clone();
-    container.hostname = super::start::hostname(record);
-    let process = crate::oci::exec_process(&container, config, &identity)?;
+    let mut process = crate::oci::exec_process(&with_hostname(record), config, &identity)?;
+    if let Some(size) = config.console_size {
+        let console =
+            oci_spec::runtime::BoxBuilder::default().height(size.height).width(size.width);
+        process.set_console_size(console.build().ok());
+    }
     let spec = ExecSpec {
         process,
         stdin: config.attach_stdin && !detach,
@@ -273,12 +284,7 @@ async fn follow(
 ) -> Result<AttachStreams> {
     let stdio = handle.stdio.take();
     let terminal = match &stdio {
-        Some(ExecStdio::Terminal(master)) => {
-            if let Some(size) = config.console_size {
-                master.resize(size.width, size.height).map_err(pty_error)?;
-            }
-            Some(master.try_clone().map_err(pty_error)?)
-        }
+        Some(ExecStdio::Terminal(master)) => Some(master.try_clone().map_err(pty_error)?),
         Some(ExecStdio::Pipes { .. }) | None => None,
     };
     let (pid, handle) = (handle.pid(), Arc::new(Mutex::new(Some(handle))));
@@ -332,8 +338,25 @@ fn streams(
 }
 
 impl ContainerActor {
+    fn shim_for_exec(&self) -> Result<shoal_runtime::ShimHandle> {
+        let id = self.record.id;
+        Err(EngineError::conflict(match (self.status(), &self.run) {
+            (ContainerStatus::Paused, _) => {
+                format!(
+                    "Container {} is paused, unpause the container before exec",
+                    self.record.name
+                )
+            }
+            (ContainerStatus::Restarting, _) => {
+                format!("Container {id} is restarting, wait until the container is running")
+            }
+            (_, None) => format!("container {id} is not running"),
+            (_, Some(run)) => return Ok(run.shim.clone()),
+        }))
+    }
+
     pub(crate) fn follow_kept_execs(&self, ctx: &mut Context<Self>) {
-        for id in self.execs.running() {
+        for id in self.execs.unfinished() {
             let dir = ExecDir::of(self.dir.path());
             let ended = async move { ExecEnded { code: dir.wait(&id).await, id } };
             ctx.spawn(ended.into_actor(self).map(|ended, actor, ctx| actor.handle(ended, ctx)));
@@ -382,6 +405,12 @@ impl Handler<ExecStarted> for ContainerActor {
     fn handle(&mut self, message: ExecStarted, _: &mut Self::Context) {
         let ExecStarted { id, pid, process } = message;
         if let Ok(exec) = self.execs.get(&id) {
+            // A client may have sent another size during the start.
+            if let (Some(master), Some(size)) = (&process.terminal, exec.config.console_size)
+                && let Err(err) = master.resize(size.width, size.height)
+            {
+                tracing::debug!(%err, exec_id = id, "failed to resize a terminal");
+            }
             exec.phase = ExecPhase::Running { pid, process };
         }
         self.publish();
@@ -456,19 +485,24 @@ impl Handler<ResizeExec> for ContainerActor {
 
     fn handle(&mut self, message: ResizeExec, _: &mut Self::Context) -> Self::Result {
         let ResizeExec { id, size } = message;
-        let result = match self.execs.get(&id).map(|exec| (&exec.phase, exec.config.tty)) {
-            Ok((ExecPhase::Running { process: Process { terminal: Some(master), .. }, .. }, _)) => {
+        let exec = match self.shim_for_exec().and(self.execs.get(&id)) {
+            Ok(exec) => exec,
+            Err(err) => return Box::pin(std::future::ready(Err(err))),
+        };
+        let result = match &exec.phase {
+            ExecPhase::Created | ExecPhase::Starting => {
+                Arc::make_mut(&mut exec.config).console_size = Some(size);
+                Ok(())
+            }
+            ExecPhase::Running { process: Process { terminal: Some(master), .. }, .. } => {
                 master.resize(size.width, size.height).map_err(pty_error)
             }
-            Ok((ExecPhase::Kept { .. }, true)) => {
+            ExecPhase::Kept { .. } if exec.config.tty => {
                 let dir = ExecDir::of(self.dir.path());
                 return Box::pin(async move { dir.resize(&id, size).await.map_err(pty_error) });
             }
-            Ok((ExecPhase::Running { .. } | ExecPhase::Kept { .. }, _)) => {
-                Err(EngineError::conflict(format!("exec {id} has no terminal")))
-            }
-            Ok(_) => Err(EngineError::conflict(format!("exec {id} is not running"))),
-            Err(err) => Err(err),
+            // Clients send sizes without knowing whether there is a terminal, or still is.
+            ExecPhase::Running { .. } | ExecPhase::Kept { .. } | ExecPhase::Ended { .. } => Ok(()),
         };
         Box::pin(std::future::ready(result))
     }

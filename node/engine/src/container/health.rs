@@ -29,8 +29,9 @@ pub(crate) fn command(config: &ContainerConfig) -> Option<Vec<String>> {
     match test.first().map(String::as_str)? {
         "NONE" => None,
         "CMD-SHELL" => {
-            let line = test.get(1)?.clone();
-            Some(vec!["/bin/sh".to_owned(), "-c".to_owned(), line])
+            let default = ["/bin/sh".to_owned(), "-c".to_owned()];
+            let shell = if config.shell.is_empty() { &default[..] } else { &config.shell };
+            (test.len() > 1).then(|| [shell, &test[1..]].concat())
         }
         "CMD" => (test.len() > 1).then(|| test[1..].to_vec()),
         _ => Some(test.clone()),
@@ -115,7 +116,8 @@ pub(crate) async fn probe_loop(prober: Prober) {
     }
 }
 
-/// `None` if the shim is at fault. That says nothing about the program, and an unhealthy task would be replaced.
+/// `None` if the shim is at fault or the container is paused. That says nothing about the program,
+/// and an unhealthy task would be replaced.
 async fn run_probe(prober: &Prober, check: &Healthcheck) -> Option<HealthProbe> {
     let start = crate::clock::now();
     let limit = or(check.timeout_ns, TIMEOUT_DEFAULT);
@@ -124,7 +126,7 @@ async fn run_probe(prober: &Prober, check: &Healthcheck) -> Option<HealthProbe> 
         Ok(result) => result,
         Err(reason) => {
             let troubled = trouble.has_changed().unwrap_or(false) || trouble.borrow().is_some();
-            if troubled || prober.shim.is_running().await.is_err() {
+            if troubled || prober.shim.is_paused().await.unwrap_or(true) {
                 return None;
             }
             (PROBE_FAILED, reason)
@@ -156,7 +158,9 @@ async fn probe_process(prober: &Prober, limit: Duration) -> Result<(i32, String)
         Ok(Err(err)) => Err(crate::error::chain(&err)),
         Err(_) => {
             handle.kill(libc::SIGKILL).await.map_err(|err| crate::error::chain(&err))?;
-            Err(format!("Health check exceeded timeout ({limit:?})"))
+            let (colon, output) =
+                (if output.is_empty() { "" } else { ": " }, String::from_utf8_lossy(&output));
+            Err(format!("Health check exceeded timeout ({limit:?}){colon}{output}"))
         }
     }
 }
@@ -166,17 +170,16 @@ async fn read_both(stdio: Option<ExecStdio>, exited: &Exited, output: &mut Vec<u
     let Some(ExecStdio::Pipes { stdout, stderr, .. }) = stdio else {
         return;
     };
-    let read = |pipe| async {
-        let (mut pipe, mut kept) = (ExecPipe::new(pipe), Vec::new());
-        while let Some(chunk) = pipe.next(exited).await {
-            kept.extend(chunk.iter().take(PROBE_OUTPUT_BYTES_MAX - kept.len()));
-        }
-        kept
-    };
-    let (mut first, second) = tokio::join!(read(stdout), read(stderr));
-    first.extend(second);
-    first.truncate(PROBE_OUTPUT_BYTES_MAX);
-    *output = first;
+    let (mut stdout, mut stderr) = (ExecPipe::new(stdout), ExecPipe::new(stderr));
+    loop {
+        let chunk = tokio::select! {
+            biased;
+            Some(chunk) = stdout.next(exited) => chunk,
+            Some(chunk) = stderr.next(exited) => chunk,
+            else => return,
+        };
+        output.extend(chunk.iter().take(PROBE_OUTPUT_BYTES_MAX - output.len()));
+    }
 }
 
 #[cfg(test)]

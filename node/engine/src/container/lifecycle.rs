@@ -91,6 +91,7 @@ impl Handler<Start> for ContainerActor {
         self.stopping = false;
         self.state.stopped_by_user = false;
         self.state.restart_count = 0;
+        self.backoff = Default::default();
         let work = self.begin_start();
         AtomicResponse::new(Box::pin(work.into_actor(self).then(|started, actor, ctx| {
             let (answer, saving) = match started {
@@ -129,8 +130,10 @@ impl Handler<Start> for ContainerActor {
 pub(crate) enum Purpose {
     /// `kill`: a restart follows unless the signal is one that stops.
     Kill,
-    /// `stop`, `restart`, forced removal: no restart by policy.
+    /// `stop` and forced removal: no restart by policy.
     Stop,
+    /// `restart`: like a stop, but a container with `--rm` stays.
+    Restart,
 }
 
 /// Sends a signal.
@@ -148,16 +151,18 @@ impl Handler<Signal> for ContainerActor {
         if number != libc::SIGKILL
             && let Some(reason) = self.trouble()
         {
-            let action = if purpose == Purpose::Stop { "stop" } else { "signal" };
+            let action = if purpose == Purpose::Kill { "signal" } else { "stop" };
             let err = EngineError::Runtime { action, id: self.record.id, reason };
             return Box::pin(std::future::ready(Err(err)));
         }
-        let stops = number == libc::SIGKILL || number == stop_signal(&self.record.config);
-        if purpose == Purpose::Stop || stops {
+        let stops = purpose != Purpose::Kill
+            || number == libc::SIGKILL
+            || number == stop_signal(&self.record.config);
+        if stops {
             self.stopping = true;
             self.state.stopped_by_user = true;
         }
-        let waited_for_restart = purpose == Purpose::Stop && self.cancel_restart(ctx);
+        let waited_for_restart = stops && self.cancel_restart(ctx);
         let shim = match self.shim("cannot kill container") {
             Ok(shim) => shim,
             Err(_) if waited_for_restart => {
@@ -166,14 +171,13 @@ impl Handler<Signal> for ContainerActor {
             }
             Err(err) => return Box::pin(std::future::ready(Err(err))),
         };
+        self.restarting |= purpose == Purpose::Restart;
         let was_paused = self.state.phase == Phase::Paused;
         let id = self.record.id;
         // Before the signal: an engine that finds the container ended must know that the user wanted that.
         let noted = (self.stopping && self.record.restart_policy() != RestartPolicy::No)
             .then(|| self.save_first(ctx));
-        if purpose == Purpose::Kill {
-            self.tell(self.event("kill").with("signal", number.to_string()), ctx);
-        }
+        self.tell(self.event("kill").with("signal", number.to_string()), ctx);
         let work = self.env.runtime.spawn(async move {
             // Only logged: a full disk must not keep a container from being stopped.
             if let Some(noted) = noted
@@ -215,14 +219,12 @@ impl Handler<Freeze> for ContainerActor {
         let freeze = message.0;
         let name = &self.record.name;
         let shim = match (self.shim("cannot pause"), self.state.phase, freeze) {
-            (Err(err), _, _) => Err(err),
+            (Err(err), _, true) => Err(err),
             (Ok(_), Phase::Paused, true) => {
                 Err(EngineError::conflict(format!("container {name} is already paused")))
             }
             (Ok(shim), Phase::Paused, false) => Ok(shim),
-            (Ok(_), _, false) => {
-                Err(EngineError::conflict(format!("container {name} is not paused")))
-            }
+            (_, _, false) => Err(EngineError::conflict(format!("Container {name} is not paused"))),
             (Ok(shim), _, true) => Ok(shim),
         };
         let shim = match shim {
@@ -409,14 +411,17 @@ impl Handler<Attach> for ContainerActor {
     fn handle(&mut self, message: Attach, ctx: &mut Self::Context) -> Self::Result {
         let options = message.0;
         let tty = self.record.config.tty;
-        self.tell(self.event("attach"), ctx);
-        if self.state.phase == Phase::Paused {
-            let err = EngineError::conflict(format!(
-                "container {} is paused, unpause the container before attach",
-                self.record.id
-            ));
+        let obstacle = match self.status() {
+            ContainerStatus::Paused => Some("paused, unpause the container before attach"),
+            ContainerStatus::Restarting => Some("restarting, wait until the container is running"),
+            _ => None,
+        };
+        if let Some(obstacle) = obstacle {
+            let err = EngineError::conflict(format!("container {} is {obstacle}", self.record.id));
             return Box::pin(std::future::ready(Err(err)));
         }
+        self.tell(self.event("attach"), ctx);
+        self.attachers.retain(streams::PendingAttach::is_awaited);
         match &self.run {
             Some(run) => {
                 let shim = run.shim.clone();
@@ -476,7 +481,7 @@ message!(Remove => Result<()>);
 impl Handler<Remove> for ContainerActor {
     type Result = Atomic<Result<()>>;
 
-    fn handle(&mut self, message: Remove, ctx: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, message: Remove, _: &mut Self::Context) -> Self::Result {
         if self.removing {
             return now(
                 self,
@@ -486,7 +491,7 @@ impl Handler<Remove> for ContainerActor {
                 ))),
             );
         }
-        if self.run.is_some() {
+        if self.run.is_some() || self.restart_timer.is_some() {
             let status = self.status();
             let advice =
                 if status == ContainerStatus::Paused { "unpause and then stop" } else { "stop" };
@@ -498,7 +503,6 @@ impl Handler<Remove> for ContainerActor {
                 ))),
             );
         }
-        self.cancel_restart(ctx);
         self.removing = true;
         self.publish();
         let work = removal(self, message.volumes);

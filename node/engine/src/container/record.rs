@@ -167,6 +167,7 @@ impl ContainerDir {
         ] {
             disk::create_dir_all(&path, mode)?;
         }
+        crate::base_layer::name_writable_layer(&self.0, record.id)?;
         disk::write_record(&self.record_path(), record, record.durability())
     }
 

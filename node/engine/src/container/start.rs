@@ -115,7 +115,7 @@ async fn steps(input: &StartInput, made: &mut Vec<Made>) -> Result<Started> {
     let mut network = network?;
     let joined = joined_namespaces(env, config).await?;
     let spec = spec(input, &prepared, &network, joined)?;
-    write_bundle(input, prepared.lower, &network, spec).await?;
+    write_bundle(input, env.root_layers(prepared.lower), &network, spec).await?;
 
     // The shim enters the namespace by its path: links and ports can be made beside it.
     let options = SpawnOptions::new(&env.options.exe, dir.bundle());

@@ -24,6 +24,13 @@ impl PendingAttach {
         self.deliver(connect(shim, self.options).await);
     }
 
+    /// Whether its client is still there.
+    pub(crate) fn is_awaited(&self) -> bool {
+        self.replies
+            .lock()
+            .is_ok_and(|slot| slot.as_ref().is_some_and(|(_, output)| !output.is_closed()))
+    }
+
     fn deliver(&self, connected: Connected) {
         if let Some((input, output)) = self.replies.lock().ok().and_then(|mut slot| slot.take()) {
             // The client may have left, or have no input.

@@ -1,0 +1,153 @@
+//! The command line of `ps` in its three styles: `-ef`, `aux` and `--sort`. Pure.
+
+use super::columns::Column;
+
+/// Longest command line. It bounds the number of columns.
+const ARGS_BYTES_MAX: usize = 1024;
+
+/// The formats that options stand for. The first whose options are all given is used.
+const FORMATS: [(&[&str], &str); 10] = [
+    (&["u"], "user,pid,%cpu,%mem,vsz,rss,tname,stat,start_time,bsdtime,args"),
+    (&["j"], "ppid,pid,pgid,sid,tname,tpgid,stat,uid,bsdtime,args"),
+    (&["l"], "f,uid,pid,ppid,priority,ni,vsz,rss,wchan,stat,tname,bsdtime,args"),
+    (&["-l", "-f"], "f,s,user=UID,pid,ppid,c,opri,ni,addr,sz,wchan,stime,tname,time,cmd"),
+    (&["-l"], "f,s,uid,pid,ppid,c,opri,ni,addr,sz,wchan,tname,time,ucmd"),
+    (&["-j", "-f"], "user=UID,pid,ppid,pgid,sid,c,stime,tname,time,cmd"),
+    (&["-j"], "pid,pgid,sid,tname,time,ucmd"),
+    (&["-F"], "user=UID,pid,ppid,c,sz,rss,psr,stime,tname,time,cmd"),
+    (&["-f"], "user=UID,pid,ppid,c,stime,tname,time,cmd"),
+    (&[BSD], "pid,tname,stat,bsdtime,args"),
+];
+const FORMAT_DEFAULT: &str = "pid,tname,time,ucmd";
+/// Stands for any option without a dash.
+const BSD: &str = "bsd";
+
+/// Options that select every process.
+const EVERY: [&str; 4] = ["-e", "-A", "a", "x"];
+/// Options without a value. Lines are never cut, so `w` changes nothing.
+const SWITCHES: &str = "-e -A -a -f -F -l -j -w -H -L -T a x u j l w f c H --forest";
+
+/// What a table shows.
+#[derive(Default)]
+pub(crate) struct Options {
+    /// Threads instead of processes.
+    pub(crate) threads: bool,
+    pub(super) tree: bool,
+    /// With their titles.
+    pub(super) columns: Vec<(Column, String)>,
+    /// A process is shown if any of these columns has its value, or if there are none.
+    pub(super) selection: Vec<(Column, String)>,
+    /// `true`: descending.
+    pub(super) order: Vec<(Column, bool)>,
+}
+
+impl Options {
+    pub(crate) fn parse(args: &str) -> Result<Self, String> {
+        if args.len() > ARGS_BYTES_MAX {
+            return Err(format!("longer than {ARGS_BYTES_MAX} bytes"));
+        }
+        let mut options = Self::default();
+        let switches = options.read(args)?;
+        let has = |name: &str| switches.iter().any(|given| given == name);
+        options.threads = has("-L") || has("-T") || has("H");
+        options.tree = has("f") || has("-H") || has("--forest");
+        if EVERY.into_iter().any(has) {
+            options.selection.clear();
+        }
+        if options.columns.is_empty() {
+            options.add_columns(&standard_format(&has))?;
+        }
+        if !options.columns.iter().any(|(column, _)| column.title == "PID") {
+            return Err("Couldn't find PID field in ps output: add `-o pid`".to_owned());
+        }
+        Ok(options)
+    }
+
+    pub(crate) fn titles(&self) -> Vec<String> {
+        self.columns.iter().map(|(_, title)| title.clone()).collect()
+    }
+
+    /// Takes the options that have a value, and returns the others.
+    fn read(&mut self, args: &str) -> Result<Vec<String>, String> {
+        let is_switch = |name: &str| SWITCHES.split(' ').any(|known| known == name);
+        let (mut words, mut switches) = (args.split_whitespace(), Vec::new());
+        while let Some(word) = words.next() {
+            if word.starts_with("--") {
+                match word.split_once('=') {
+                    Some((name, value)) => self.set(name, Some(value))?,
+                    None if is_switch(word) => switches.push(word.to_owned()),
+                    None => self.set(word, words.next())?,
+                }
+                continue;
+            }
+            let letters = word.trim_start_matches('-');
+            // There is no `-x`: like procps, read `-aux` as `aux`.
+            let mut leading = letters.chars().take_while(|letter| "aefjluwx".contains(*letter));
+            let is_bsd = letters == word || leading.any(|letter| letter == 'x');
+            switches.extend(is_bsd.then(|| BSD.to_owned()));
+            for (place, letter) in letters.char_indices() {
+                let name = format!("{}{letter}", if is_bsd { "" } else { "-" });
+                if !is_switch(&name) {
+                    let rest = Some(&letters[place + letter.len_utf8()..]);
+                    self.set(&name, rest.filter(|rest| !rest.is_empty()).or_else(|| words.next()))?;
+                    break;
+                }
+                switches.push(name);
+            }
+        }
+        Ok(switches)
+    }
+
+    fn set(&mut self, name: &str, value: Option<&str>) -> Result<(), String> {
+        let value = value.ok_or_else(|| format!("option `{name}` needs a value"));
+        let selects_by: &[&str] = match name {
+            "-o" | "o" | "--format" => return self.add_columns(value?),
+            "-O" | "O" => return self.add_columns(&format!("pid,{},s,tname,time,args", value?)),
+            "k" | "--sort" => {
+                for key in value?.split(',') {
+                    let column = Column::named(key.trim_start_matches(['+', '-']))?;
+                    self.order.push((column, key.starts_with('-')));
+                }
+                return Ok(());
+            }
+            "-p" | "p" | "-q" | "q" | "--pid" => &["pid"],
+            "--ppid" => &["ppid"],
+            "-s" | "--sid" => &["sid"],
+            "-C" => &["comm"],
+            "-t" | "--tty" => &["tty"],
+            "-u" | "U" | "--user" => &["uid", "user"],
+            "-U" | "--User" => &["ruid", "ruser"],
+            "--group" => &["gid", "group"],
+            "-G" | "--Group" => &["rgid", "rgroup"],
+            _ => return Err(format!("unsupported option `{name}`: choose columns with `-o`")),
+        };
+        for wanted in value?.split(',') {
+            for keyword in selects_by {
+                self.selection.push((Column::named(keyword)?, wanted.to_owned()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads `KEYWORD[:WIDTH][=TITLE],…`. The client chooses the widths.
+    fn add_columns(&mut self, format: &str) -> Result<(), String> {
+        for item in format.split(',').filter(|item| !item.is_empty()) {
+            let column = Column::named(item.split([':', '=']).next().unwrap_or(item))?;
+            let title = item.split_once('=').map_or(column.title, |(_, title)| title);
+            self.columns.push((column, title.to_owned()));
+        }
+        Ok(())
+    }
+}
+
+fn standard_format(has: &dyn Fn(&str) -> bool) -> String {
+    let found = FORMATS.iter().find(|(names, _)| names.iter().all(|name| has(name)));
+    let format = format!(",{}", found.map_or(FORMAT_DEFAULT, |(_, format)| format));
+    let format = if has("c") { format.replace("args", "comm") } else { format };
+    match (has("-L"), has("-T")) {
+        (true, _) if format.contains(",c,") => format.replace(",c,", ",lwp,c,nlwp,"),
+        (true, _) => format.replace(",pid,", ",pid,lwp,"),
+        (false, true) => format.replace(",pid,", ",pid,spid,"),
+        (false, false) => format,
+    }
+}

@@ -1,0 +1,74 @@
+//! What runs in a container and what it uses: `top` and `stats`.
+
+use crate::convert::stats_out;
+use crate::error::{ApiError, ApiResult};
+use crate::json::Json;
+use crate::ps;
+use crate::request::Params;
+use crate::state::Api;
+use crate::stream::{JSON, json_records};
+use axum::Router;
+use axum::extract::{Path, State};
+use axum::response::IntoResponse;
+use axum::routing::get;
+use futures_util::{StreamExt as _, stream};
+use serde_json::json;
+use shoal_engine::ErrorKind;
+use shoal_engine::info::ContainerStats;
+use std::time::Duration;
+
+/// Time between two samples of statistics.
+const STATS_PERIOD: Duration = Duration::from_secs(1);
+
+pub(super) fn routes() -> Router<Api> {
+    Router::new()
+        .route("/containers/{id}/stats", get(stats))
+        .route("/containers/{id}/top", get(top))
+}
+
+async fn stats(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
+    let info = api.engine.inspect(&id).await?;
+    let id = info.id.to_string();
+    let first = sample(&api, &id).await?;
+    let mut line = stats_out::stats(&info, first.as_ref(), None);
+    if !params.flag_or("stream", true) {
+        if first.is_some() && !params.flag("one-shot") {
+            tokio::time::sleep(STATS_PERIOD).await;
+            line = stats_out::stats(&info, sample(&api, &id).await?.as_ref(), first.as_ref());
+        }
+        return Ok(Json(line).into_response());
+    }
+    // The stream goes on through stops and starts, until the container is removed.
+    let later = stream::try_unfold((api.clone(), id, first), |(api, id, before)| async move {
+        tokio::time::sleep(STATS_PERIOD).await;
+        let Ok(info) = api.engine.inspect(&id).await else { return Ok(None) };
+        let now = sample(&api, &id).await?;
+        Ok(Some((stats_out::stats(&info, now.as_ref(), before.as_ref()), (api, id, now))))
+    });
+    Ok(json_records(&api, JSON, stream::iter([Ok(line)]).chain(later).boxed()))
+}
+
+/// `None` if the container does not run.
+async fn sample(api: &Api, id: &str) -> ApiResult<Option<ContainerStats>> {
+    match api.engine.stats(id).await {
+        Ok(sample) => Ok(Some(sample)),
+        Err(err) if matches!(err.kind(), ErrorKind::Conflict | ErrorKind::NotFound) => Ok(None),
+        Err(err) => Err(err.into()),
+    }
+}
+
+async fn top(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
+    let options = ps::Options::parse(params.get("ps_args").unwrap_or("-ef"));
+    let options = options.map_err(|reason| ApiError::field("ps_args", reason))?;
+    let processes = api.engine.top(&id, options.threads).await?;
+    let host = ps::Host {
+        now: crate::time::now(),
+        zone_offset_s: crate::time::local_offset_s(),
+        memory_bytes: api.engine.info().await?.memory_bytes,
+        // Without these files, accounts are shown by number.
+        passwd: std::fs::read_to_string("/etc/passwd").unwrap_or_default(),
+        group: std::fs::read_to_string("/etc/group").unwrap_or_default(),
+    };
+    let rows = ps::rows(&options, processes, &host);
+    Ok(Json(json!({ "Titles": options.titles(), "Processes": rows })).into_response())
+}

@@ -1,0 +1,56 @@
+//! Files that programs expect of Docker: in every container, and in the data root.
+//!
+//! Those of a container come from one layer that all containers share, so they cost nothing at `create` and a start
+//! need not make its mount points. The layer lies below the image: it never changes a directory's owner or mode, and
+//! no path of an image is resolved to make it.
+
+use crate::error::{EngineError, Result, chain};
+use shoal_model::ContainerId;
+use std::fs::{self, Permissions};
+use std::io;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::path::{Path, PathBuf};
+
+/// Makes whatever is missing, and returns the layer. An engine on a full disk starts without it.
+pub(crate) fn ensure(data_root: &Path) -> Option<PathBuf> {
+    let layer = data_root.join("base-layer");
+    match fill(&layer).and_then(|()| link_layer_database(data_root)) {
+        Ok(()) => Some(layer),
+        Err(err) => {
+            let (path, err) = (layer.display(), chain(&err));
+            tracing::warn!(%path, err, "containers get no /.dockerenv until the next start");
+            None
+        }
+    }
+}
+
+fn fill(layer: &Path) -> io::Result<()> {
+    for name in ["", "dev", "etc", "proc", "sys"] {
+        or_exists(fs::create_dir(layer.join(name)))?;
+        fs::set_permissions(layer.join(name), Permissions::from_mode(0o755))?;
+    }
+    for name in [".dockerenv", "etc/hostname", "etc/hosts", "etc/resolv.conf"] {
+        or_exists(fs::File::create_new(layer.join(name)).map(drop))?;
+        fs::set_permissions(layer.join(name), Permissions::from_mode(0o755))?;
+    }
+    or_exists(symlink("/proc/mounts", layer.join("etc/mtab")))
+}
+
+/// cAdvisor skips a container unless `image/overlay2/layerdb/mounts/ID/mount-id` names its directory in `overlay2`.
+fn link_layer_database(data_root: &Path) -> io::Result<()> {
+    let database = data_root.join("image/overlay2/layerdb");
+    fs::create_dir_all(&database)?;
+    or_exists(symlink("../../../containers", database.join("mounts")))?;
+    or_exists(symlink("containers", data_root.join("overlay2")))
+}
+
+/// Adds the names that Docker's layer database has to the directory of a new container.
+pub(crate) fn name_writable_layer(dir: &Path, id: ContainerId) -> Result<()> {
+    fs::write(dir.join("mount-id"), id.to_string())
+        .and_then(|()| symlink("upper", dir.join("diff")))
+        .map_err(EngineError::disk("write", dir))
+}
+
+fn or_exists(made: io::Result<()>) -> io::Result<()> {
+    made.or_else(|err| if err.kind() == io::ErrorKind::AlreadyExists { Ok(()) } else { Err(err) })
+}

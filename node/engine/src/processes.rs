@@ -1,0 +1,123 @@
+//! The processes of a container, as the host's /proc shows them. Nothing inside the container is read.
+
+use shoal_model::Timestamp;
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// Most bytes of a file in /proc that are read. `ps` cuts command lines there too.
+const FILE_BYTES_MAX: u64 = 128 << 10;
+/// The kernel reports times in hundredths of a second.
+const TICK_MS: u64 = 10;
+
+/// One process or thread. Ids are the host's.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Process {
+    pub pid: i64,
+    pub thread: i64,
+    pub parent: i64,
+    pub group: i64,
+    pub session: i64,
+    /// Device number; zero without a terminal.
+    pub terminal: i64,
+    /// The process group that reads the terminal.
+    pub foreground: i64,
+    pub real_uid: i64,
+    pub uid: i64,
+    pub real_gid: i64,
+    pub gid: i64,
+    /// The kernel's letter: `R`, `S`, `Z`…
+    pub state: String,
+    pub flags: i64,
+    pub priority: i64,
+    pub nice: i64,
+    pub threads: i64,
+    pub processor: i64,
+    pub minor_faults: i64,
+    pub major_faults: i64,
+    pub virtual_kib: i64,
+    pub resident_kib: i64,
+    pub cpu_time: Duration,
+    pub started: Timestamp,
+    /// The kernel function that it sleeps in, or `0`.
+    pub waits_in: String,
+    /// Its program's name. The container chooses this and the command line.
+    pub name: String,
+    /// Empty for a zombie.
+    pub command_line: String,
+}
+
+/// The processes in a control group and below it, by id; or all their threads. Blocks.
+pub(crate) fn list(cgroup: &Path, threads: bool) -> Vec<Process> {
+    let uptime = read(Path::new("/proc/uptime"));
+    let uptime_s: f64 = uptime.split(' ').next().and_then(|it| it.parse().ok()).unwrap_or(0.0);
+    let boot = Timestamp(crate::clock::now().0 - (uptime_s * 1e9) as i64);
+    let (mut groups, mut pids) = (vec![cgroup.to_owned()], BTreeSet::new());
+    while let Some(group) = groups.pop() {
+        let members = fs::read_to_string(group.join("cgroup.procs")).unwrap_or_default();
+        pids.extend(members.lines().filter_map(|line| line.parse::<u32>().ok()));
+        groups.extend(subdirectories(&group));
+    }
+    let dirs = pids.iter().map(|pid| PathBuf::from(format!("/proc/{pid}")));
+    let dirs =
+        dirs.flat_map(|dir| if threads { subdirectories(&dir.join("task")) } else { vec![dir] });
+    dirs.filter_map(|dir| describe(&dir, boot)).collect()
+}
+
+fn subdirectories(dir: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    let dirs = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+    dirs.map(|entry| entry.path()).collect()
+}
+
+/// `None` if the process has ended meanwhile.
+fn describe(dir: &Path, boot: Timestamp) -> Option<Process> {
+    let (stat, status) = (read(&dir.join("stat")), read(&dir.join("status")));
+    let (head, tail) = stat.rsplit_once(')')?;
+    let words: Vec<&str> = tail.split_whitespace().collect();
+    // Fields are numbered as in proc_pid_stat(5).
+    let field = |number: usize| words.get(number - 3)?.parse::<i64>().ok();
+    let ticks = |count: i64| Duration::from_millis(count.unsigned_abs() * TICK_MS);
+    let value = |key: &str, place: usize| {
+        let line = status.lines().find_map(|line| line.strip_prefix(key))?;
+        line.split_whitespace().nth(place)?.parse::<i64>().ok()
+    };
+    Some(Process {
+        pid: value("Tgid:", 0)?,
+        thread: value("Pid:", 0)?,
+        parent: field(4)?,
+        group: field(5)?,
+        session: field(6)?,
+        terminal: field(7)?,
+        foreground: field(8)?,
+        real_uid: value("Uid:", 0)?,
+        uid: value("Uid:", 1)?,
+        real_gid: value("Gid:", 0)?,
+        gid: value("Gid:", 1)?,
+        state: (*words.first()?).to_owned(),
+        flags: field(9)?,
+        priority: field(18)?,
+        nice: field(19)?,
+        threads: field(20)?,
+        processor: field(39)?,
+        minor_faults: field(10)?,
+        major_faults: field(12)?,
+        virtual_kib: value("VmSize:", 0).unwrap_or(0),
+        resident_kib: value("VmRSS:", 0).unwrap_or(0),
+        cpu_time: ticks(field(14)? + field(15)?),
+        started: boot.plus(ticks(field(22)?)),
+        waits_in: read(&dir.join("wchan")),
+        name: head.split_once('(')?.1.to_owned(),
+        command_line: read(&dir.join("cmdline")).trim_end_matches('\0').replace('\0', " "),
+    })
+}
+
+/// Empty if the file is gone. A name that is not UTF-8 must not hide its process.
+fn read(path: &Path) -> String {
+    let mut bytes = Vec::new();
+    let read =
+        fs::File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
+    read.map(|_| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()
+}
