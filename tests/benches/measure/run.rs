@@ -15,15 +15,23 @@ const WARM_UP: usize = 3;
 /// Containers that are started together, and how many at a time.
 const MANY: usize = 100;
 const AT_A_TIME: usize = 8;
+/// Batches of [`MANY`] that run in the end.
+const BATCHES: usize = 3;
+/// Lines of [`LINE_BYTES`] that one container prints as fast as it can.
+const LINES: usize = 1_000_000;
+const LINE_BYTES: usize = 100;
+/// The user-defined network.
+const NETWORK: &str = "bench";
 /// Time without work before memory at rest is looked at.
 const REST: Duration = Duration::from_secs(5);
+/// Pause before a timed command, so that no engine pays for the cleanup after the one before it.
+const SETTLE: Duration = Duration::from_millis(50);
 
-/// An engine's command line up to and without the subcommand, and its name of the image.
+/// An engine's command line up to and without the subcommand.
 #[derive(Debug, Clone)]
 struct Engine {
     name: &'static str,
     argv: Vec<String>,
-    image: &'static str,
 }
 
 impl Engine {
@@ -56,96 +64,122 @@ fn engines(hosts: &Hosts) -> Result<Vec<Engine>> {
     let mut argv = vec![shoal.get_program().to_string_lossy().into_owned()];
     argv.extend(shoal.get_args().map(|word| word.to_string_lossy().into_owned()));
     argv.pop();
-    let mut engines = vec![Engine { name: "shoal", argv, image: IMAGE }];
+    let mut engines = vec![Engine { name: "shoal", argv }];
     if let Ok(socket) = std::env::var("SHOAL_BENCH_DOCKER") {
         let argv = ["docker", "--host", &format!("unix://{socket}")].map(str::to_owned);
-        engines.push(Engine { name: "docker", argv: argv.to_vec(), image: "busybox" });
+        engines.push(Engine { name: "docker", argv: argv.to_vec() });
     }
     if let Ok(line) = std::env::var("SHOAL_BENCH_PODMAN") {
         let argv = line.split_whitespace().map(str::to_owned).collect();
-        engines.push(Engine { name: "podman", argv, image: "busybox" });
+        engines.push(Engine { name: "podman", argv });
     }
     Ok(engines)
 }
 
 async fn series(hosts: &Hosts, times: usize) -> Result<()> {
     hosts.join().await?;
-    tokio::time::sleep(REST).await;
-    daemons(hosts, "at rest, just joined")?;
+    memory(hosts, 0).await?;
     let engines = engines(hosts)?;
     println!("min / median / max");
-    for network in ["bridge", "none", "host"] {
-        one_by_one(&engines, network, times).await?;
+    for engine in &engines {
+        engine.run(&["network", "create", NETWORK]).await?;
     }
-    many(hosts, &engines).await?;
-    tokio::time::sleep(REST).await;
-    daemons(hosts, "at rest, after that")
+    for network in ["bridge", NETWORK, "none", "host"] {
+        in_turn(&engines, &["run", "--rm", "--network", network, IMAGE, "true"], times).await?;
+    }
+    for engine in &engines {
+        engine.run(&["network", "rm", NETWORK]).await?;
+        logs(engine).await?;
+        engine.run(&sleeper(&["--name", "sleeper"])).await?;
+    }
+    in_turn(&engines, &["exec", "sleeper", "true"], times).await?;
+    for engine in &engines {
+        engine.run(&["rm", "-f", "sleeper"]).await?;
+        many(hosts, engine, times).await?;
+    }
+    memory(hosts, 0).await
 }
 
-/// `run --rm IMAGE true`, the engines in turn.
-async fn one_by_one(engines: &[Engine], network: &str, times: usize) -> Result<()> {
+/// Without the stop signal, podman's `rm -f` waits ten seconds for each.
+fn sleeper<'a>(options: &[&'a str]) -> Vec<&'a str> {
+    [&["run", "-d", "--stop-signal", "KILL"], options, &[IMAGE, "sleep", "1000"]].concat()
+}
+
+/// Times one command, the engines in turn.
+async fn in_turn(engines: &[Engine], args: &[&str], times: usize) -> Result<()> {
     let mut series: Vec<_> = engines.iter().map(|_| Series::default()).collect();
     for number in 0..times + WARM_UP {
         for (engine, series) in engines.iter().zip(&mut series) {
-            let args = ["run", "--rm", "--network", network, engine.image, "true"];
-            let (_, took) = engine.run(&args).await?;
+            tokio::time::sleep(SETTLE).await;
+            let (_, took) = engine.run(args).await?;
             if number >= WARM_UP {
                 series.push(took);
             }
         }
     }
-    for (engine, took) in engines.iter().zip(&series) {
-        let name = engine.name;
-        let ratio = if name == "shoal" { String::new() } else { series[0].ratio(took) };
-        println!("run --rm --network {network}, {name}: {took}{ratio}");
+    for (number, (engine, took)) in engines.iter().zip(&series).enumerate() {
+        let ratio = if number == 0 { String::new() } else { series[0].ratio(took) };
+        println!("{}, {}: {took}{ratio}", args.join(" "), engine.name);
     }
     Ok(())
 }
 
-/// `run -d` of many.
-async fn many(hosts: &Hosts, engines: &[Engine]) -> Result<()> {
-    for engine in engines {
-        let (first, _) = engine.run(&["run", "-d", engine.image, "sleep", "1000"]).await?;
-        if engine.name == "shoal" {
-            tokio::time::sleep(REST).await;
-            shims(hosts, "1 container")?;
-        }
-        let mut ids = vec![first.trim().to_owned()];
+/// From `run -d` until the container has ended, and then reading its log back.
+async fn logs(engine: &Engine) -> Result<()> {
+    let script = format!("yes {} | head -n {LINES}", "x".repeat(LINE_BYTES - 1));
+    let options =
+        ["run", "-d", "--name=printer", "--log-driver=json-file", "--log-opt=max-size=1g"];
+    let (_, started) = engine.run(&[&options[..], &[IMAGE, "sh", "-c", &script]].concat()).await?;
+    let (_, waited) = engine.run(&["wait", "printer"]).await?;
+    let (text, read) = engine.run(&["logs", "printer"]).await?;
+    engine.run(&["rm", "printer"]).await?;
+    let bytes = LINES * LINE_BYTES;
+    let [written, read] =
+        [started + waited, read].map(|took| bytes as f64 / 1e6 / took.as_secs_f64());
+    let (name, kept) = (engine.name, text.len());
+    println!(
+        "log, {name}: written {written:.0} MB/s, read {read:.0} MB/s; {kept} of {bytes} bytes"
+    );
+    Ok(())
+}
+
+/// Starts many containers, and times commands beside them.
+async fn many(hosts: &Hosts, engine: &Engine, times: usize) -> Result<()> {
+    let (name, mut ids) = (engine.name, Vec::new());
+    for _ in 0..BATCHES {
         let start = Instant::now();
-        let starts = (0..MANY)
-            .map(|_| async { engine.run(&["run", "-d", engine.image, "sleep", "1000"]).await });
+        let starts = (0..MANY).map(|_| async { engine.run(&sleeper(&[])).await });
         let mut starts = futures_util::stream::iter(starts).buffer_unordered(AT_A_TIME);
-        let mut each = Series::default();
         while let Some(outcome) = starts.next().await {
-            let (id, took) = outcome?;
-            ids.push(id.trim().to_owned());
-            each.push(took);
+            ids.push(outcome?.0.trim().to_owned());
         }
-        let took = start.elapsed();
-        let rate = MANY as f64 / took.as_secs_f64();
-        let name = engine.name;
-        println!(
-            "{MANY} x run -d, {AT_A_TIME} at a time, {name}: {took:.2?}, {rate:.1}/s; each {each}"
-        );
+        let rate = MANY as f64 / start.elapsed().as_secs_f64();
+        println!("run -d, {AT_A_TIME} at a time, up to {}, {name}: {rate:.1}/s", ids.len());
         if name == "shoal" {
-            tokio::time::sleep(REST).await;
-            shims(hosts, "101 containers")?;
-            daemons(hosts, "101 containers on worker1")?;
+            memory(hosts, ids.len()).await?;
         }
-        let start = Instant::now();
-        let args: Vec<_> = ["rm", "-f"].into_iter().chain(ids.iter().map(String::as_str)).collect();
-        engine.run(&args).await?;
-        println!("rm -f of {}, {name}: {:.2?}", ids.len(), start.elapsed());
     }
+    let alone = std::slice::from_ref(engine);
+    in_turn(alone, &["ps"], times).await?;
+    in_turn(alone, &["container", "inspect", &ids[0][..12]], times).await?;
+    // The filter protects the stopped containers of a rival's owner.
+    in_turn(alone, &["container", "prune", "-f", "--filter", "label=shoal-bench"], times).await?;
+    let (_, took) = engine.run(&["stats", "--no-stream"]).await?;
+    println!("stats --no-stream, {name}: {took:.2?}");
+    let args: Vec<_> = ["rm", "-f"].into_iter().chain(ids.iter().map(String::as_str)).collect();
+    let (_, took) = engine.run(&args).await?;
+    println!("rm -f of {}, {name}: {took:.2?}", ids.len());
     Ok(())
 }
 
-fn daemons(hosts: &Hosts, when: &str) -> Result<()> {
+async fn memory(hosts: &Hosts, containers: usize) -> Result<()> {
+    tokio::time::sleep(REST).await;
+    let when = format!("{containers} containers on worker1");
     for name in ["manager1", "worker1"] {
         let pid = hosts.host(name)?.daemon_pid.context("the daemon has no process")?;
         println!("daemon of {name}, {when}: {}", Memory::of(pid)?);
     }
-    Ok(())
+    if containers == 0 { Ok(()) } else { shims(hosts, &when) }
 }
 
 /// The shims of worker1: the processes with a bundle below its folder.
