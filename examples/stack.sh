@@ -4,7 +4,7 @@
 # The front end is published on port 8088 of every machine and shows the client's real address.
 set -eu
 image="${IMAGE:-example/busybox}"
-shoal network inspect stack >/dev/null 2>&1 || shoal network create stack
+shoal network inspect stack >/dev/null 2>&1 || shoal network create -d overlay stack
 
 shoal svc create \
     --name counter \

@@ -1,5 +1,8 @@
-//! The connection to the daemon: HTTP on its unix socket, for Docker's API and for our own prefix.
+//! The connection to the daemon: HTTP, for Docker's API and for our own prefix.
 
+use crate::args::GlobalFlags;
+use crate::connection::dial::Dialer;
+use crate::connection::{self, config};
 use crate::error::{CliError, Result};
 use base64::Engine as _;
 use bollard_stubs::models::AuthConfig;
@@ -17,16 +20,12 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use shoal_model::error::chain;
 use std::io;
-use std::time::Duration;
-use tokio::net::UnixStream;
+use std::sync::Arc;
 use tokio_util::codec::{FramedRead, LinesCodec};
 use tokio_util::io::StreamReader;
 
-/// Longest wait for a response to begin; a stream may then last for any time.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
-
 /// The version of the Engine API that this client speaks.
-pub(crate) const API_VERSION: &str = "1.51";
+const API_VERSION: &str = "1.51";
 
 /// A body in pieces, as they arrive.
 pub(crate) type Chunks = BoxStream<'static, io::Result<Bytes>>;
@@ -34,17 +33,22 @@ pub(crate) type Chunks = BoxStream<'static, io::Result<Bytes>>;
 /// The address of one daemon. Each request has a connection of its own.
 #[derive(Clone)]
 pub(crate) struct Client {
-    socket: String,
+    pub(crate) dialer: Arc<Dialer>,
+    pub(crate) context: String,
+    pub(crate) api_version: String,
+    debug: bool,
 }
 
 impl Client {
-    /// `host` is `unix://PATH`.
-    pub(crate) fn new(host: &str) -> Result<Self> {
-        let Some(socket) = host.strip_prefix("unix://") else {
-            let text = format!("`{host}` is not a valid daemon address: expected unix://PATH");
-            return Err(CliError::Usage(text));
-        };
-        Ok(Self { socket: socket.to_owned() })
+    pub(crate) fn new(flags: &GlobalFlags) -> Result<Self> {
+        let context = connection::current_context(flags);
+        Ok(Self {
+            dialer: Arc::new(Dialer::new(&connection::endpoint(flags, &context)?)?),
+            context,
+            api_version: config::variable("DOCKER_API_VERSION")
+                .unwrap_or_else(|| API_VERSION.to_owned()),
+            debug: flags.debug || flags.log_level.as_deref() == Some("debug"),
+        })
     }
 
     /// A request to Docker's API. The segments of `path` are escaped.
@@ -65,18 +69,18 @@ impl Client {
         self.call(method, format!("/shoal/v1{path}"))
     }
 
-    fn docker(&self, method: Method, path: &[&str]) -> Call {
+    pub(crate) fn docker(&self, method: Method, path: &[&str]) -> Call {
         if path.contains(&"") {
             let target = Err(CliError::EmptyName);
             return Call { target, ..self.call(method, String::new()) };
         }
         let path: Vec<_> = path.iter().map(|segment| escaped(segment)).collect();
-        self.call(method, format!("/v{API_VERSION}/{}", path.join("/")))
+        self.call(method, format!("/v{}/{}", self.api_version, path.join("/")))
     }
 
     fn call(&self, method: Method, path: String) -> Call {
         Call {
-            socket: self.socket.clone(),
+            client: self.clone(),
             head: Request::builder().method(method).header(header::HOST, "shoal"),
             target: Ok(path),
             body: Ok(UnsyncBoxBody::default()),
@@ -87,16 +91,29 @@ impl Client {
 /// A request being put together. A part that can't be encoded is reported when the request is sent.
 #[must_use]
 pub(crate) struct Call {
-    socket: String,
+    client: Client,
     head: hyper::http::request::Builder,
     target: Result<String>,
     body: Result<UnsyncBoxBody<Bytes, io::Error>>,
 }
 
 impl Call {
+    /// Adds to the query.
     pub(crate) fn query(self, query: &impl Serialize) -> Self {
-        let query = serde_json::to_value(query).and_then(query_string).map_err(unencodable);
-        Self { target: self.target.and_then(|path| Ok(format!("{path}?{}", query?))), ..self }
+        self.encoded_query(serde_json::to_value(query).and_then(query_string).map_err(unencodable))
+    }
+
+    /// Adds a parameter once for each value.
+    pub(crate) fn repeated(self, name: &str, values: &[String]) -> Self {
+        values.iter().fold(self, |call, value| call.query(&[(name, value.as_str())]))
+    }
+
+    fn encoded_query(self, query: Result<String>) -> Self {
+        let target = self.target.and_then(|path| {
+            let separator = if path.contains('?') { '&' } else { '?' };
+            Ok(format!("{path}{separator}{}", query?))
+        });
+        Self { target, ..self }
     }
 
     /// A JSON body.
@@ -139,6 +156,12 @@ impl Call {
         Ok(lines.map(|line| decode(line.map_err(protocol)?.as_bytes())).boxed())
     }
 
+    /// Sends the request and returns one header of its response.
+    pub(crate) async fn header(self, name: &str) -> Result<header::HeaderValue> {
+        let value = self.response().await?.headers_mut().remove(name);
+        value.ok_or_else(|| CliError::Protocol(format!("the header `{name}` is missing")))
+    }
+
     pub(crate) async fn chunks(self) -> Result<Chunks> {
         Ok(self.response().await?.into_data_stream().map_err(io::Error::other).boxed())
     }
@@ -158,19 +181,18 @@ impl Call {
     fn response(self) -> BoxFuture<'static, Result<Response<Incoming>>> {
         Box::pin(async move {
             let request = self.head.uri(self.target?).body(self.body?).map_err(unencodable)?;
-            let stream =
-                UnixStream::connect(&self.socket).await.map_err(|err| CliError::Connect {
-                    socket: format!("unix://{}", self.socket),
-                    cause: err.to_string(),
-                })?;
+            if self.client.debug {
+                eprintln!("{} {} at {}", request.method(), request.uri(), self.client.dialer.host);
+            }
+            let stream = self.client.dialer.connect().await?;
             let (mut sender, connection) =
                 hyper::client::conn::http1::handshake(TokioIo::new(stream))
                     .await
                     .map_err(protocol)?;
             // Ends with the response or with the peer; its error reaches the request that is under way.
             tokio::spawn(connection.with_upgrades());
-            let response = tokio::time::timeout(RESPONSE_TIMEOUT, sender.send_request(request));
-            let response = response.await.map_err(protocol)?.map_err(protocol)?;
+            // No deadline: `stop -t -1` or a large `cp` is answered when it is done.
+            let response = sender.send_request(request).await.map_err(protocol)?;
             match response.status() {
                 status if status >= StatusCode::BAD_REQUEST => Err(refused(status, response).await),
                 _ => Ok(response),
@@ -208,6 +230,7 @@ async fn refused(status: StatusCode, response: Response<Incoming>) -> CliError {
 fn query_string(query: Value) -> serde_json::Result<String> {
     let pairs: Vec<(String, Value)> = match query {
         Value::Object(fields) => fields.into_iter().collect(),
+        Value::Null => Vec::new(),
         pairs => serde_json::from_value(pairs)?,
     };
     let given = pairs.into_iter().filter_map(|(name, value)| match value {

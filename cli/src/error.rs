@@ -21,6 +21,9 @@ pub(crate) enum CliError {
     /// The user's words.
     #[error("{0}")]
     Usage(String),
+    /// The words are right, but what they ask for can't be done.
+    #[error("{0}")]
+    Refused(String),
     #[error("invalid name or ID: the value is empty")]
     EmptyName,
     /// A file or a stream of the client.
@@ -53,6 +56,22 @@ impl CliError {
         move |err| Self::Io { action, err }
     }
 
+    pub(crate) fn file(verb: &str, path: &std::path::Path) -> impl FnOnce(std::io::Error) -> Self {
+        move |err| Self::Io { action: format!("{verb} `{}`", path.display()), err }
+    }
+
+    pub(crate) fn refused(text: &str) -> Self {
+        Self::Refused(text.to_owned())
+    }
+
+    /// Prints the message and returns the exit code.
+    pub(crate) fn report(&self) -> ExitCode {
+        if let Some(text) = self.text() {
+            eprintln!("shoal: {text}");
+        }
+        self.exit_code()
+    }
+
     /// As `docker`: 1 for an error, 125 for an error of the daemon in `run`, the container's own code otherwise.
     pub(crate) fn exit_code(&self) -> ExitCode {
         ExitCode::from(match self {
@@ -60,6 +79,7 @@ impl CliError {
             Self::Usage(_) => 125,
             Self::Daemon { .. }
             | Self::Connect { .. }
+            | Self::Refused(_)
             | Self::EmptyName
             | Self::Io { .. }
             | Self::Protocol(_)

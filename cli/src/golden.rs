@@ -25,7 +25,7 @@ fn check(name: &str, found: &str) {
 
 /// The output of a command line that does not run, the same on every terminal and in every environment.
 fn printed(words: &[&str]) -> String {
-    let command = Cli::command().term_width(100).mut_arg("host", |arg| arg.hide(true));
+    let command = Cli::command().term_width(100);
     let words = ["shoal"].into_iter().chain(words.iter().copied());
     let refused = command.try_get_matches_from(words).unwrap_err();
     let text = refused.render().to_string();

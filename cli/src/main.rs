@@ -2,19 +2,24 @@
 //!
 //! The client is thin: it parses, makes a request, renders the answer. It decides nothing about the cluster.
 
+mod archive;
 mod args;
 mod client;
 mod commands;
+mod connection;
 mod error;
 #[cfg(test)]
 mod golden;
+mod invocation;
+mod json;
+mod local_time;
 mod render;
 mod spec;
 mod terminal;
 
 use args::playground::PlaygroundCommand;
 use args::{Cli, Command};
-use clap::{CommandFactory, Parser};
+use clap::CommandFactory;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -41,9 +46,9 @@ fn shim_bundle(mut args: impl Iterator<Item = OsString>) -> Option<PathBuf> {
 /// Apart from `main`, so that its stack is not part of every shim.
 #[inline(never)]
 fn parse_and_run() -> ExitCode {
-    let cli = match Cli::try_parse() {
+    let cli = match invocation::parse() {
         Ok(cli) => cli,
-        Err(error) => return error::usage(&error),
+        Err(code) => return code,
     };
     // These run before any thread exists: they change namespaces and fork.
     match &cli.command {
@@ -71,7 +76,12 @@ fn parse_and_run() -> ExitCode {
         Command::Completion { shell } => {
             let mut command = Cli::command();
             let mut script = Vec::new();
-            clap_complete::generate(*shell, &mut command, "shoal", &mut script);
+            clap_complete::generate(
+                *shell,
+                &mut command,
+                connection::config::program_name(),
+                &mut script,
+            );
             let printed = commands::print(&String::from_utf8_lossy(&script));
             return printed.map_or_else(|err| err.exit_code(), |()| ExitCode::SUCCESS);
         }
@@ -101,13 +111,5 @@ fn client_main(cli: Cli) -> ExitCode {
     };
     // An abandoned read of standard input must not keep the process alive.
     runtime.shutdown_background();
-    match outcome {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            if let Some(text) = error.text() {
-                eprintln!("shoal: {text}");
-            }
-            error.exit_code()
-        }
-    }
+    outcome.map_or_else(|error| error.report(), |()| ExitCode::SUCCESS)
 }

@@ -52,9 +52,9 @@ async fn reaches(what: &str, space: &Space, place: SocketAddr, client: IpAddr) {
 
 async fn set_up(test: &TestCluster) {
     for line in [
-        "network create --attachable --ipv6 one",
-        "network create --attachable --subnet 10.78.0.0/24 two",
-        "network create closed",
+        "network create -d overlay --attachable --ipv6 one",
+        "network create -d overlay --attachable --subnet 10.78.0.0/24 two",
+        "network create -d overlay closed",
     ] {
         test.shoal("manager1", line).await;
     }
@@ -168,7 +168,7 @@ async fn vip4(test: &TestCluster, service: &str) -> Ipv4Addr {
 fn root_docker_connects_and_disconnects_and_the_way_out_and_ports_follow() {
     with_cluster(1, 0, async |test| {
         set_up(test).await;
-        test.shoal("manager1", "network create --attachable --internal inner").await;
+        test.shoal("manager1", "network create -d overlay --attachable --internal inner").await;
         let docker = async |line: &str| {
             let words: Vec<&str> = line.split_whitespace().collect();
             test.docker("manager1", &words).await
@@ -212,7 +212,7 @@ fn root_docker_connects_and_disconnects_and_the_way_out_and_ports_follow() {
 #[test]
 fn root_container_waits_for_its_cluster_after_a_reboot() {
     with_cluster(1, 1, async |test| {
-        test.shoal("manager1", "network create --attachable open").await;
+        test.shoal("manager1", "network create -d overlay --attachable open").await;
         for name in ["box", "gone"] {
             let line = format!(
                 "run -d --restart always --network open --name {name} busybox sleep 100000"

@@ -63,7 +63,7 @@ async fn right_everywhere(test: &TestCluster, askers: &[Asker<'_>], limit: Durat
 fn names_survive_a_cut_of(length: Duration) {
     netcheck::with_cluster(1, 3, async |test| {
         flow::import(test).await;
-        test.shoal("manager1", "network create --attachable backend").await;
+        test.shoal("manager1", "network create -d overlay --attachable backend").await;
         flow::serve(test, "web", TASKS, &["--network", "backend"]).await;
         let askers = askers(test).await;
         right_everywhere(test, &askers, Duration::from_secs(10), "names are right at first").await;

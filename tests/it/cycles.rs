@@ -36,7 +36,7 @@ fn cycles_leave_nothing_behind(count: usize) {
 /// Makes a network, a service with a published port on every node and a container; uses them; removes them.
 async fn cycle(test: &TestCluster) {
     let first = test.cluster().host("manager1").unwrap();
-    test.shoal("manager1", "network create --attachable cycle").await;
+    test.shoal("manager1", "network create -d overlay --attachable cycle").await;
     let publish = format!("{0}:{0}", flow::PORT);
     let words = ["--network", "cycle", "--publish", &publish, "--stop-signal", "SIGKILL"];
     flow::serve(test, "cycle", 2, &words).await;

@@ -52,7 +52,7 @@ impl Stage {
     ) -> Self {
         test.cluster_mut().add_host("client", CLIENT_NUMBER).await.unwrap();
         flow::import(test).await;
-        test.shoal("manager1", "network create backend").await;
+        test.shoal("manager1", "network create -d overlay backend").await;
         let publish = format!("{PORT}:{PORT}");
         let both = ["--network", "backend", "--publish", &publish];
         flow::serve(test, "echo", replicas, &[&both, words].concat()).await;
@@ -216,7 +216,7 @@ fn root_connections_are_spread_evenly_or_stick_to_a_task() {
     netcheck::with_cluster(1, 2, async |test| {
         test.cluster_mut().add_host("client", CLIENT_NUMBER).await.unwrap();
         flow::import(test).await;
-        test.shoal("manager1", "network create backend").await;
+        test.shoal("manager1", "network create -d overlay backend").await;
         let (even, sticky) = (format!("{PORT}:{PORT}"), format!("9001:{PORT}"));
         let replicas = REPLICAS as usize;
         let spread = ["--network", "backend", "--replicas-max-per-node", "1"];
@@ -339,7 +339,7 @@ fn root_no_connection_loses_its_first_packet_while_other_services_change() {
         let words = ["connect", &other.to_string(), &PORT.to_string(), "0", "2"];
         running.push(Flow::start(client, None, &words).await);
         for _ in 0..ROUNDS {
-            test.shoal("manager1", "network create passing").await;
+            test.shoal("manager1", "network create -d overlay passing").await;
             let words = ["--network", "passing", "--network", "backend", "--publish", "9100:9000"];
             flow::serve(test, "passing", 2, &words).await;
             test.shoal("manager1", "svc scale passing=4").await;

@@ -40,7 +40,7 @@ async fn set_up(test: &mut TestCluster) {
     cluster.add_host("client", CLIENT_NUMBER).await.unwrap();
     add_ipv6(test).await;
     for (name, flag) in [("a", ""), ("b", ""), ("c", "--internal")] {
-        let line = format!("network create --ipv6 {flag} {name}");
+        let line = format!("network create -d overlay --ipv6 {flag} {name}");
         test.shoal("manager1", &line).await;
         let mut words = vec!["--mode", "global", "--network", name];
         if name == "b" {

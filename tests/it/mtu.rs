@@ -127,9 +127,9 @@ fn root_large_packets_get_through_or_their_sender_hears_of_the_path() {
         cluster.add_host("client", CLIENT_NUMBER).await.unwrap();
         add_ipv6(test).await;
         for line in [
-            "network create --ipv6 plain",
-            "network create --ipv6 --opt mtu=1300 small",
-            "network create --ipv6 --opt mtu=9000 large",
+            "network create -d overlay --ipv6 plain",
+            "network create -d overlay --ipv6 --opt mtu=1300 small",
+            "network create -d overlay --ipv6 --opt mtu=9000 large",
         ] {
             test.shoal("manager1", line).await;
         }
@@ -178,7 +178,7 @@ fn root_senders_hear_of_a_narrow_way_between_hosts() {
         host.kill_daemon().await.unwrap();
         test.cluster_mut().restart_daemon("manager1").await.unwrap();
         eventually("the manager is back", async || {
-            let made = test.try_shoal("manager1", "network create --ipv6 plain").await;
+            let made = test.try_shoal("manager1", "network create -d overlay --ipv6 plain").await;
             made.map_err(|error| error.to_string())
         })
         .await;
@@ -207,7 +207,7 @@ fn root_clients_of_published_ports_are_told_of_the_tunnels_mtu() {
         let cluster = test.cluster_mut();
         cluster.add_host("client", CLIENT_NUMBER).await.unwrap();
         add_ipv6(test).await;
-        test.shoal("manager1", "network create --ipv6 plain").await;
+        test.shoal("manager1", "network create -d overlay --ipv6 plain").await;
         let words = [
             "--network",
             "plain",

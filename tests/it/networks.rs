@@ -299,7 +299,7 @@ fn root_published_port_answers_on_every_node_and_shows_the_clients_address() {
 #[test]
 fn root_networks_are_apart_and_internal_ones_have_no_way_out() {
     with_cluster(1, 1, async |test| {
-        for line in ["network create front", "network create --internal back"] {
+        for line in ["network create -d overlay front", "network create --internal back"] {
             test.shoal("manager1", line).await;
         }
         let on = |node: &str| format!("node.hostname=={node}");
@@ -353,9 +353,10 @@ fn root_networks_are_apart_and_internal_ones_have_no_way_out() {
 #[test]
 fn root_containers_are_attached_by_name_with_address_and_aliases() {
     with_cluster(1, 1, async |test| {
-        for line in
-            ["network create --attachable --subnet 10.77.0.0/24 open", "network create closed"]
-        {
+        for line in [
+            "network create -d overlay --attachable --subnet 10.77.0.0/24 open",
+            "network create closed",
+        ] {
             test.shoal("manager1", line).await;
         }
         create_who(
@@ -427,7 +428,7 @@ fn root_containers_are_attached_by_name_with_address_and_aliases() {
 #[test]
 fn root_names_and_new_connections_live_on_without_daemons() {
     with_cluster(1, 2, async |test| {
-        test.shoal("manager1", "network create backend").await;
+        test.shoal("manager1", "network create -d overlay backend").await;
         let on_worker1 = ["--network", "backend", "--constraint", "node.hostname==worker1"];
         create_who(test, "web", 1, &on_worker1).await;
         create_idle(test, "source", "backend").await;
@@ -474,7 +475,7 @@ async fn run_inside(test: &TestCluster, node: &str, container: &str, words: &[&s
 #[test]
 fn root_lost_host_leaves_names_and_ports_within_seconds() {
     with_cluster(3, 2, async |test| {
-        test.shoal("manager1", "network create backend").await;
+        test.shoal("manager1", "network create -d overlay backend").await;
         create_who(
             test,
             "web",
@@ -527,7 +528,7 @@ fn root_mesh_is_checked_and_its_keys_are_changed_on_demand() {
         })
         .await;
         assert!(empty.starts_with("NODE "), "{empty}");
-        test.shoal("manager1", "network create backend").await;
+        test.shoal("manager1", "network create -d overlay backend").await;
         create_idle(test, "client", "backend").await;
         let good = async || {
             let table = test.try_shoal("manager1", "net check").await;

@@ -20,9 +20,9 @@ fn root_dual_stack_service_answers_by_both_families_inside_and_outside() {
         let cluster = test.cluster_mut();
         cluster.add_host("client", CLIENT_NUMBER).await.unwrap();
         add_ipv6(test).await;
-        test.shoal("manager1", "network create --ipv6 dual").await;
+        test.shoal("manager1", "network create -d overlay --ipv6 dual").await;
         // Its ports answer by IPv6 all the same.
-        test.shoal("manager1", "network create four").await;
+        test.shoal("manager1", "network create -d overlay four").await;
         let words = ["--network", "four", "--publish", "81:8080"];
         create_who(test, "plain", 1, &[&words[..], &ON_WORKER].concat()).await;
         let words = ["--network", "dual", "--publish", "80:8080"];
@@ -69,9 +69,9 @@ fn root_container_in_several_networks_speaks_in_each_with_its_own_address() {
         cluster.add_host("client", CLIENT_NUMBER).await.unwrap();
         add_ipv6(test).await;
         for line in [
-            "network create --internal --ipv6 inner",
-            "network create --ipv6 front",
-            "network create back",
+            "network create -d overlay --internal --ipv6 inner",
+            "network create -d overlay --ipv6 front",
+            "network create -d overlay back",
         ] {
             test.shoal("manager1", line).await;
         }

@@ -245,7 +245,7 @@ async fn create(test: &TestCluster) -> (Place, Vec<Ipv4Addr>) {
     for host in &test.cluster().state.hosts {
         host.shoal(["import", &archive.display().to_string(), IMAGE]).await.unwrap();
     }
-    test.shoal("manager1", "network create --attachable backend").await;
+    test.shoal("manager1", "network create -d overlay --attachable backend").await;
     let line = format!(
         "svc create -d --name redis --replicas {MEMBERS} --network backend --endpoint-mode dnsrr {IMAGE} \
          /usr/bin/redis-server --cluster-enabled yes --cluster-node-timeout 2000 --appendonly no \

@@ -1,6 +1,6 @@
 //! Commands on nodes, membership and volumes.
 
-use crate::args::output::{FormatArgs, ListArgs};
+use crate::args::output::{FormatArgs, ListArgs, PruneArgs};
 use clap::{Args, Subcommand, ValueEnum};
 
 #[derive(Debug, Subcommand)]
@@ -165,6 +165,9 @@ pub(crate) enum VolumeCommand {
         /// Set a label
         #[arg(long = "label")]
         labels: Vec<String>,
+        /// The older way to give the name
+        #[arg(long = "name", hide = true, conflicts_with = "name")]
+        named: Option<String>,
         /// Volume name (default: a random name)
         name: Option<String>,
     },
@@ -184,6 +187,14 @@ pub(crate) enum VolumeCommand {
         /// Volume names
         #[arg(required = true, value_name = "VOLUME")]
         volumes: Vec<String>,
+    },
+    /// Remove unused volumes of this machine
+    Prune {
+        /// Remove named volumes too
+        #[arg(short, long)]
+        all: bool,
+        #[command(flatten)]
+        args: PruneArgs,
     },
     /// Remove volumes
     #[command(visible_alias = "remove")]

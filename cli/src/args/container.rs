@@ -1,6 +1,8 @@
 //! Commands on containers.
 
+use crate::args::network::EndpointFlags;
 use crate::args::output::{FormatArgs, ListArgs};
+use crate::args::resources::{DeviceFlags, LimitFlags};
 use clap::{ArgAction, Args, ValueEnum};
 
 // Health check flags of containers and services.
@@ -59,6 +61,9 @@ pub(crate) struct ContainerFlags {
     /// Set a label
     #[arg(short, long = "label")]
     pub(crate) labels: Vec<String>,
+    /// Read labels from a file
+    #[arg(long)]
+    pub(crate) label_file: Vec<String>,
     /// Publish a port: [[IP:]HOSTPORT:]PORT[/PROTOCOL]
     #[arg(short, long = "publish")]
     pub(crate) ports: Vec<String>,
@@ -77,16 +82,21 @@ pub(crate) struct ContainerFlags {
     /// Mount all volumes of another container: CONTAINER[:ro]
     #[arg(long)]
     pub(crate) volumes_from: Vec<String>,
+    /// Driver of the container's new volumes
+    #[arg(long)]
+    pub(crate) volume_driver: Option<String>,
     /// Mount a tmpfs directory: PATH[:OPTIONS]
     #[arg(long)]
     pub(crate) tmpfs: Vec<String>,
-    /// Connect to a network: bridge, host, none, container:NAME, or cluster networks as NETWORK or
-    /// name=NETWORK[,alias=NAME][,ip=ADDRESS]
+    /// Connect to a network: bridge, host, none, container:NAME, NETWORK, or name=NETWORK with any of
+    /// alias, ip, ip6, mac-address, link-local-ip, driver-opt, gw-priority
     #[arg(long = "network", visible_alias = "net", value_name = "NETWORK")]
     pub(crate) networks: Vec<String>,
-    /// IPv4 address on the first network
+    #[command(flatten)]
+    pub(crate) endpoint: EndpointFlags,
+    /// MAC address on the first network
     #[arg(long)]
-    pub(crate) ip: Option<String>,
+    pub(crate) mac_address: Option<String>,
     /// Add an alias on the first network
     #[arg(long = "network-alias", visible_alias = "net-alias")]
     pub(crate) network_aliases: Vec<String>,
@@ -99,6 +109,18 @@ pub(crate) struct ContainerFlags {
     /// PID namespace to use: host, container:NAME
     #[arg(long)]
     pub(crate) pid: Option<String>,
+    /// IPC namespace to use: private, shareable, host, none, container:NAME
+    #[arg(long)]
+    pub(crate) ipc: Option<String>,
+    /// UTS namespace to use: host
+    #[arg(long)]
+    pub(crate) uts: Option<String>,
+    /// Cgroup namespace to use: host, private
+    #[arg(long)]
+    pub(crate) cgroupns: Option<String>,
+    /// Container NIS domain name
+    #[arg(long)]
+    pub(crate) domainname: Option<String>,
     /// User namespace to use: host
     #[arg(long)]
     pub(crate) userns: Option<String>,
@@ -112,7 +134,7 @@ pub(crate) struct ContainerFlags {
     #[arg(long)]
     pub(crate) dns_search: Vec<String>,
     /// Set a DNS option
-    #[arg(long)]
+    #[arg(long, alias = "dns-opt")]
     pub(crate) dns_option: Vec<String>,
     /// User to run as: NAME|UID[:GROUP|GID]
     #[arg(short, long)]
@@ -133,9 +155,8 @@ pub(crate) struct ContainerFlags {
     #[arg(long)]
     pub(crate) read_only: bool,
     /// Run an init inside the container that reaps processes
-    #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true,
-          default_value_t = false, default_missing_value = "true")]
-    pub(crate) init: bool,
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) init: Option<bool>,
     /// Give the container all of the daemon's capabilities and access to all devices
     #[arg(long)]
     pub(crate) privileged: bool,
@@ -145,39 +166,44 @@ pub(crate) struct ContainerFlags {
     /// Drop a Linux capability
     #[arg(long)]
     pub(crate) cap_drop: Vec<String>,
-    /// Security option: no-new-privileges, seccomp=unconfined
+    /// Security option: no-new-privileges, seccomp=FILE|unconfined, apparmor=PROFILE,
+    /// systempaths=unconfined
     #[arg(long)]
     pub(crate) security_opt: Vec<String>,
-    /// Memory limit
-    #[arg(short, long)]
-    pub(crate) memory: Option<String>,
-    /// Limit on memory plus swap (-1 for unlimited swap)
+    #[command(flatten)]
+    pub(crate) limits: LimitFlags,
+    /// Tendency to swap (0 to 100)
     #[arg(long, allow_hyphen_values = true)]
-    pub(crate) memory_swap: Option<String>,
-    /// Soft memory limit, applied when the host runs low
+    pub(crate) memory_swappiness: Option<i64>,
+    /// Disable the OOM killer
     #[arg(long)]
-    pub(crate) memory_reservation: Option<String>,
-    /// Number of CPUs
+    pub(crate) oom_kill_disable: bool,
+    /// Parent control group
     #[arg(long)]
-    pub(crate) cpus: Option<String>,
-    /// CPU shares (relative weight)
+    pub(crate) cgroup_parent: Option<String>,
+    /// Option of the writable layer: size=SIZE
     #[arg(long)]
-    pub(crate) cpu_shares: Option<i64>,
-    /// CPUs in which to allow execution (0-3, 0,1)
+    pub(crate) storage_opt: Vec<String>,
+    /// Runtime to use
     #[arg(long)]
-    pub(crate) cpuset_cpus: Option<String>,
-    /// Maximum number of processes (-1 for unlimited)
-    #[arg(long, allow_hyphen_values = true)]
-    pub(crate) pids_limit: Option<i64>,
+    pub(crate) runtime: Option<String>,
+    /// Isolation technology: default
+    #[arg(long)]
+    pub(crate) isolation: Option<String>,
+    /// Add an annotation for the runtime: KEY=VALUE
+    #[arg(long)]
+    pub(crate) annotation: Vec<String>,
+    /// Mount the daemon's socket, and copy your registry credentials into the container
+    #[arg(long)]
+    pub(crate) use_api_socket: bool,
     /// Set a ulimit: NAME=SOFT[:HARD]
     #[arg(long = "ulimit")]
     pub(crate) ulimits: Vec<String>,
     /// Set a kernel parameter: KEY=VALUE
     #[arg(long = "sysctl")]
     pub(crate) sysctls: Vec<String>,
-    /// Add a host device to the container: PATH[:PATH[:rwm]]
-    #[arg(long = "device")]
-    pub(crate) devices: Vec<String>,
+    #[command(flatten)]
+    pub(crate) devices: DeviceFlags,
     /// Size of /dev/shm
     #[arg(long)]
     pub(crate) shm_size: Option<String>,
@@ -188,11 +214,11 @@ pub(crate) struct ContainerFlags {
     #[arg(long)]
     pub(crate) stop_signal: Option<String>,
     /// Seconds to wait after the stop signal before killing the container
-    #[arg(long)]
+    #[arg(long, allow_hyphen_values = true)]
     pub(crate) stop_timeout: Option<i64>,
     #[command(flatten)]
     pub(crate) health: HealthFlags,
-    /// Log driver: json-file or none
+    /// Log driver
     #[arg(long)]
     pub(crate) log_driver: Option<String>,
     /// Log driver option
@@ -205,7 +231,7 @@ pub(crate) struct ContainerFlags {
     #[arg(short, long)]
     pub(crate) quiet: bool,
     /// Platform of the image; must match this node (e.g. linux/amd64)
-    #[arg(long)]
+    #[arg(long, env = "DOCKER_DEFAULT_PLATFORM", hide_env = true)]
     pub(crate) platform: Option<String>,
     /// Image, command and arguments; everything after the image is passed to the container
     #[arg(required = true, trailing_var_arg = true, value_name = "IMAGE")]
@@ -316,12 +342,15 @@ pub(crate) struct LogFlags {
     #[arg(long)]
     pub(crate) since: Option<String>,
     /// Number of lines to show from the end of the logs
-    #[arg(short = 'n', long, default_value = "all")]
+    #[arg(short = 'n', long, default_value = "all", allow_hyphen_values = true)]
     pub(crate) tail: String,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct LogsArgs {
+    /// Show the extra attributes of each line
+    #[arg(long)]
+    pub(crate) details: bool,
     #[command(flatten)]
     pub(crate) logs: LogFlags,
     /// Show logs before a timestamp (2026-01-02T13:23:37Z) or relative time (42m)
@@ -392,6 +421,9 @@ pub(crate) struct KillArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct RmArgs {
+    /// Remove the link of this name, not the container
+    #[arg(short, long)]
+    pub(crate) link: bool,
     /// Force the removal of running containers
     #[arg(short, long)]
     pub(crate) force: bool,
@@ -407,10 +439,87 @@ pub(crate) struct RmArgs {
 pub(crate) struct InspectArgs {
     #[command(flatten)]
     pub(crate) format: FormatArgs,
-    /// Object type: container, image, volume, node, service, task
-    #[arg(long = "type")]
-    pub(crate) kind: Option<String>,
+    /// Display the file sizes of containers
+    #[arg(short, long)]
+    pub(crate) size: bool,
     /// Names or IDs
     #[arg(required = true, value_name = "NAME")]
     pub(crate) names: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct AttachArgs {
+    /// Key sequence for detaching (e.g. ctrl-p,ctrl-q)
+    #[arg(long)]
+    pub(crate) detach_keys: Option<String>,
+    /// Do not attach standard input
+    #[arg(long)]
+    pub(crate) no_stdin: bool,
+    /// Forward received signals to the container
+    #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true,
+          default_value_t = true, default_missing_value = "true")]
+    pub(crate) sig_proxy: bool,
+    /// Name or ID
+    pub(crate) container: String,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct UpdateArgs {
+    #[command(flatten)]
+    pub(crate) limits: LimitFlags,
+    /// Restart policy: no, on-failure[:N], always, unless-stopped
+    #[arg(long)]
+    pub(crate) restart: Option<String>,
+    /// Names or IDs
+    #[arg(required = true, value_name = "CONTAINER")]
+    pub(crate) names: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct CpArgs {
+    /// Keep the owners of files
+    #[arg(short, long)]
+    pub(crate) archive: bool,
+    /// Follow the source if it is a symbolic link
+    #[arg(short = 'L', long)]
+    pub(crate) follow_link: bool,
+    /// Do not report success
+    #[arg(short, long)]
+    pub(crate) quiet: bool,
+    /// CONTAINER:PATH, a local path, or `-` for an archive on standard input
+    pub(crate) source: String,
+    /// CONTAINER:PATH, a local path, or `-` for an archive on standard output
+    pub(crate) destination: String,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct StatsArgs {
+    /// Show all containers, including stopped ones
+    #[arg(short, long)]
+    pub(crate) all: bool,
+    /// Show the running containers of all nodes
+    #[arg(long, conflicts_with_all = ["all", "names"])]
+    pub(crate) cluster: bool,
+    /// Print one table and exit
+    #[arg(long)]
+    pub(crate) no_stream: bool,
+    /// Format output using a Go template, `table TEMPLATE` or `json`
+    #[arg(long)]
+    pub(crate) format: Option<String>,
+    /// Do not truncate output
+    #[arg(long)]
+    pub(crate) no_trunc: bool,
+    /// Names or IDs
+    #[arg(value_name = "CONTAINER")]
+    pub(crate) names: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct TopArgs {
+    /// Print the cluster's tables once and exit
+    #[arg(long)]
+    pub(crate) no_stream: bool,
+    /// Name or ID, then options of ps(1); without it, the nodes and services of the cluster
+    #[arg(trailing_var_arg = true, value_name = "CONTAINER")]
+    pub(crate) words: Vec<String>,
 }

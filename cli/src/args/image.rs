@@ -1,7 +1,7 @@
 //! Commands on images.
 
-use crate::args::output::ListArgs;
-use clap::Args;
+use crate::args::output::{FormatArgs, ListArgs};
+use clap::{ArgAction, Args};
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]
@@ -27,12 +27,15 @@ pub(crate) struct LogoutArgs {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct PullArgs {
+pub(crate) struct TransferArgs {
+    /// All tags of the repository
+    #[arg(short, long)]
+    pub(crate) all_tags: bool,
     /// Suppress progress output
     #[arg(short, long)]
     pub(crate) quiet: bool,
-    /// Platform to pull from a multi-platform image (e.g. linux/arm64)
-    #[arg(long)]
+    /// Platform of a multi-platform image (e.g. linux/arm64)
+    #[arg(long, env = "DOCKER_DEFAULT_PLATFORM", hide_env = true)]
     pub(crate) platform: Option<String>,
     /// NAME[:TAG|@DIGEST]
     pub(crate) image: String,
@@ -54,6 +57,12 @@ pub(crate) struct ImagesArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct RmiArgs {
+    /// Only this platform (e.g. linux/arm64)
+    #[arg(long, value_delimiter = ',')]
+    pub(crate) platform: Vec<String>,
+    /// Keep untagged parents
+    #[arg(long)]
+    pub(crate) no_prune: bool,
     /// Remove images even if stopped containers use them
     #[arg(short, long)]
     pub(crate) force: bool,
@@ -72,6 +81,9 @@ pub(crate) struct TagArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct LoadArgs {
+    /// Only this platform (e.g. linux/arm64)
+    #[arg(long, value_delimiter = ',')]
+    pub(crate) platform: Vec<String>,
     /// Read from an archive or an OCI layout directory instead of standard input
     #[arg(short, long)]
     pub(crate) input: Option<PathBuf>,
@@ -82,14 +94,106 @@ pub(crate) struct LoadArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct ImportArgs {
+    /// Platform of the image (e.g. linux/arm64)
+    #[arg(long)]
+    pub(crate) platform: Option<String>,
     /// Apply a Dockerfile instruction to the image (e.g. 'CMD ["/bin/sh"]')
     #[arg(short, long = "change")]
     pub(crate) changes: Vec<String>,
     /// Set the message in the image's history
     #[arg(short, long, default_value = "")]
     pub(crate) message: String,
-    /// Archive to import (`-` for standard input)
+    /// Archive to import: a file, a URL, or `-` for standard input
     pub(crate) file: PathBuf,
+    /// NAME[:TAG]
+    pub(crate) reference: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct SaveArgs {
+    /// Write to a file instead of standard output
+    #[arg(short, long)]
+    pub(crate) output: Option<PathBuf>,
+    /// Only this platform (e.g. linux/arm64)
+    #[arg(long, value_delimiter = ',')]
+    pub(crate) platform: Vec<String>,
+    /// Names or IDs
+    #[arg(required = true, value_name = "IMAGE")]
+    pub(crate) images: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct InspectArgs {
+    #[command(flatten)]
+    pub(crate) format: FormatArgs,
+    /// Only this platform (e.g. linux/arm64)
+    #[arg(long, value_delimiter = ',')]
+    pub(crate) platform: Vec<String>,
+    /// Names or IDs
+    #[arg(required = true, value_name = "IMAGE")]
+    pub(crate) images: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct HistoryArgs {
+    /// Format output using a Go template, `table TEMPLATE` or `json`
+    #[arg(long)]
+    pub(crate) format: Option<String>,
+    /// Do not truncate output
+    #[arg(long)]
+    pub(crate) no_trunc: bool,
+    /// Only this platform (e.g. linux/arm64)
+    #[arg(long, value_delimiter = ',')]
+    pub(crate) platform: Vec<String>,
+    /// Round sizes and times
+    #[arg(short = 'H', long, action = ArgAction::Set, num_args = 0..=1, require_equals = true,
+          default_value_t = true, default_missing_value = "true")]
+    pub(crate) human: bool,
+    /// Only display IDs
+    #[arg(short, long)]
+    pub(crate) quiet: bool,
+    /// Name or ID
+    pub(crate) image: String,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct SearchArgs {
+    /// Format output using a Go template, `table TEMPLATE` or `json`
+    #[arg(long)]
+    pub(crate) format: Option<String>,
+    /// Do not truncate output
+    #[arg(long)]
+    pub(crate) no_trunc: bool,
+    /// Filter output: KEY=VALUE
+    #[arg(short, long = "filter")]
+    pub(crate) filters: Vec<String>,
+    /// Maximum number of results
+    #[arg(long)]
+    pub(crate) limit: Option<i64>,
+    /// What to look for, after REGISTRY/ unless it is Docker Hub
+    pub(crate) term: String,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct CommitArgs {
+    /// Author of the image
+    #[arg(short, long)]
+    pub(crate) author: Option<String>,
+    /// Apply a Dockerfile instruction to the image
+    #[arg(short, long = "change")]
+    pub(crate) changes: Vec<String>,
+    /// Set the message in the image's history
+    #[arg(short, long)]
+    pub(crate) message: Option<String>,
+    /// Do not pause the container meanwhile
+    #[arg(long)]
+    pub(crate) no_pause: bool,
+    /// The older form of --no-pause
+    #[arg(short, long, hide = true, action = ArgAction::Set, num_args = 0..=1, require_equals = true,
+          default_value_t = true, default_missing_value = "true")]
+    pub(crate) pause: bool,
+    /// Name or ID
+    pub(crate) container: String,
     /// NAME[:TAG]
     pub(crate) reference: Option<String>,
 }

@@ -10,29 +10,30 @@
 pub(crate) mod cluster;
 pub(crate) mod container;
 pub(crate) mod daemon;
+pub(crate) mod groups;
 pub(crate) mod image;
 pub(crate) mod network;
 mod output;
 pub(crate) mod playground;
+pub(crate) mod resources;
 pub(crate) mod service;
+pub(crate) mod system;
 
-pub(crate) use output::{FormatArgs, ListArgs};
+pub(crate) use output::{FormatArgs, ListArgs, PruneArgs};
+pub(crate) use system::GlobalFlags;
 
 use clap::{Parser, Subcommand};
 
 /// Turn Linux machines into a cluster that runs containers.
 #[derive(Debug, Parser)]
-#[command(name = "shoal", version, propagate_version = true, arg_required_else_help = true)]
+#[command(name = "shoal", version, disable_version_flag = true)]
+#[command(arg_required_else_help = true, args_override_self = true)]
 pub(crate) struct Cli {
-    /// Daemon socket to connect to: unix://PATH
-    #[arg(
-        short = 'H',
-        long,
-        global = true,
-        env = "SHOAL_HOST",
-        default_value = "unix:///run/shoal/shoal.sock"
-    )]
-    pub(crate) host: String,
+    #[command(flatten)]
+    pub(crate) flags: GlobalFlags,
+    /// Print version
+    #[arg(short, long, short_alias = 'V', action = clap::ArgAction::Version)]
+    pub(crate) version: Option<bool>,
     #[command(subcommand)]
     pub(crate) command: Command,
 }
@@ -46,14 +47,23 @@ pub(crate) enum Command {
     /// Manage nodes
     #[command(subcommand)]
     Node(cluster::NodeCommand),
-    /// Create a new cluster with this machine as its first manager
-    Init(cluster::InitArgs),
-    /// Join this machine to a cluster
-    Join(cluster::JoinArgs),
-    /// Show or rotate join tokens
-    JoinToken(cluster::JoinTokenArgs),
-    /// Leave the cluster
-    Leave(cluster::LeaveArgs),
+    #[command(flatten)]
+    Membership(groups::SwarmCommand),
+    /// Manage this machine's membership, by Docker's name for it
+    #[command(subcommand)]
+    Swarm(groups::SwarmCommand),
+    /// Manage containers
+    #[command(subcommand)]
+    Container(groups::ContainerCommand),
+    /// Manage images
+    #[command(subcommand)]
+    Image(groups::ImageCommand),
+    /// Manage the engine of this machine
+    #[command(subcommand)]
+    System(system::SystemCommand),
+    /// Manage named connections to daemons
+    #[command(subcommand)]
+    Context(system::ContextCommand),
     /// Manage volumes
     #[command(subcommand)]
     Volume(cluster::VolumeCommand),
@@ -63,54 +73,32 @@ pub(crate) enum Command {
     /// Manage the encrypted mesh between nodes
     #[command(subcommand)]
     Net(network::NetCommand),
-    /// Create and run a container
-    #[command(
-        disable_help_flag = true,
-        override_usage = "shoal run [OPTIONS] <IMAGE> [COMMAND]..."
-    )]
-    Run(Box<container::RunArgs>),
-    /// Create a container
-    #[command(
-        disable_help_flag = true,
-        override_usage = "shoal create [OPTIONS] <IMAGE> [COMMAND]..."
-    )]
-    Create(Box<container::CreateArgs>),
-    /// Start stopped containers
-    Start(container::StartArgs),
     /// List containers
     Ps(container::PsArgs),
-    /// Fetch the logs of a container
-    Logs(container::LogsArgs),
-    /// Run a command in a running container
-    Exec(container::ExecArgs),
-    /// Stop running containers
-    Stop(container::StopArgs),
-    /// Restart containers
-    Restart(container::StopArgs),
-    /// Send a signal to running containers
-    Kill(container::KillArgs),
-    /// Wait until containers stop and print their exit codes
-    Wait(container::Names),
-    /// Remove containers
-    Rm(container::RmArgs),
-    /// Show containers, images, volumes, nodes, services or tasks as JSON
-    Inspect(container::InspectArgs),
+    #[command(flatten)]
+    OnContainer(groups::ContainerAction),
+    /// Show objects of any kind as JSON
+    Inspect {
+        /// Object type: container, image, network, volume, service, task, node
+        #[arg(long = "type")]
+        kind: Option<String>,
+        #[command(flatten)]
+        args: container::InspectArgs,
+    },
     /// Log in to a registry
     Login(image::LoginArgs),
     /// Log out from a registry
     Logout(image::LogoutArgs),
-    /// Download an image from a registry
-    Pull(image::PullArgs),
     /// List images
     Images(image::ImagesArgs),
     /// Remove images
     Rmi(image::RmiArgs),
-    /// Create a tag that refers to an image
-    Tag(image::TagArgs),
-    /// Load images from a docker-archive or OCI archive
-    Load(image::LoadArgs),
-    /// Create an image from a root file system archive
-    Import(image::ImportArgs),
+    #[command(flatten)]
+    OnImage(groups::ImageAction),
+    /// Search a registry for images
+    Search(image::SearchArgs),
+    /// Follow the daemon's events
+    Events(system::EventsArgs),
     /// Show the client and daemon versions
     Version(FormatArgs),
     /// Display system-wide information

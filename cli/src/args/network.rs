@@ -1,12 +1,12 @@
 //! `shoal network …` and `shoal net …`
 
-use crate::args::output::{FormatArgs, ListArgs};
+use crate::args::output::{FormatArgs, ListArgs, PruneArgs};
 use clap::{Args, Subcommand};
 
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
 pub(crate) enum NetworkCommand {
-    /// Create a cluster-wide network
+    /// Create a network
     Create(Box<CreateArgs>),
     /// List networks
     #[command(visible_alias = "list")]
@@ -32,9 +32,9 @@ pub(crate) enum NetworkCommand {
         #[arg(required = true, value_name = "NETWORK")]
         networks: Vec<String>,
     },
-    /// Connect a container, running or not, to an attachable cluster network
-    Connect(ConnectArgs),
-    /// Disconnect a container from a cluster network
+    /// Connect a container, running or not, to a network
+    Connect(Box<ConnectArgs>),
+    /// Disconnect a container from a network
     Disconnect {
         /// Disconnect even if no manager is reachable
         #[arg(short, long)]
@@ -47,24 +47,22 @@ pub(crate) enum NetworkCommand {
         container: String,
     },
     /// Remove all unused networks
-    Prune {
-        /// Do not prompt for confirmation
-        #[arg(short, long)]
-        force: bool,
-        /// Only remove matching networks: label=KEY[=VALUE], until=TIME
-        #[arg(long = "filter")]
-        filters: Vec<String>,
-    },
+    Prune(PruneArgs),
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct ConnectArgs {
     /// Add a network-scoped alias for the container
-    #[arg(long = "alias", value_name = "NAME")]
+    #[arg(long = "alias", value_delimiter = ',', value_name = "NAME")]
     pub(crate) aliases: Vec<String>,
-    /// IPv4 address (default: any free one); the IPv6 address is derived from it
-    #[arg(long, value_name = "ADDRESS")]
-    pub(crate) ip: Option<String>,
+    #[command(flatten)]
+    pub(crate) endpoint: EndpointFlags,
+    /// Set a driver option of the interface: KEY=VALUE
+    #[arg(long, value_delimiter = ',')]
+    pub(crate) driver_opt: Vec<String>,
+    /// The network with the highest priority has the default route
+    #[arg(long, allow_hyphen_values = true)]
+    pub(crate) gw_priority: Option<i64>,
     /// Name or ID
     #[arg(value_name = "NETWORK")]
     pub(crate) network: String,
@@ -73,10 +71,10 @@ pub(crate) struct ConnectArgs {
     pub(crate) container: String,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(crate) struct CreateArgs {
-    /// Network driver; only overlay is supported
-    #[arg(short, long, default_value = "overlay")]
+    /// Network driver: bridge, macvlan, ipvlan, or overlay for a network across the cluster
+    #[arg(short, long, default_value = "bridge")]
     pub(crate) driver: String,
     /// Allow standalone containers to attach (`run --network`)
     #[arg(long)]
@@ -84,18 +82,42 @@ pub(crate) struct CreateArgs {
     /// Block outbound access from the network
     #[arg(long)]
     pub(crate) internal: bool,
+    /// Enable IPv4 (default: true)
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) ipv4: Option<bool>,
     /// Enable IPv6
-    #[arg(short = '6', long)]
-    pub(crate) ipv6: bool,
-    /// Subnet in CIDR format, e.g. 10.5.0.0/24 (default: from the cluster's address pools)
-    #[arg(long = "subnet", value_name = "SUBNET")]
+    #[arg(short = '6', long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) ipv6: Option<bool>,
+    /// Subnet in CIDR format, e.g. 10.5.0.0/24 (default: from the address pools)
+    #[arg(long = "subnet", value_delimiter = ',', value_name = "SUBNET")]
     pub(crate) subnets: Vec<String>,
     /// Gateway of a subnet (default: its first address)
-    #[arg(long = "gateway", value_name = "ADDRESS")]
+    #[arg(long = "gateway", value_delimiter = ',', value_name = "ADDRESS")]
     pub(crate) gateways: Vec<String>,
     /// Allocate addresses from a sub-range of a subnet (e.g. 10.5.0.128/25)
-    #[arg(long = "ip-range", value_name = "RANGE")]
+    #[arg(long = "ip-range", value_delimiter = ',', value_name = "RANGE")]
     pub(crate) ip_ranges: Vec<String>,
+    /// Keep an address from containers: NAME=ADDRESS
+    #[arg(long)]
+    pub(crate) aux_address: Vec<String>,
+    /// Address management driver
+    #[arg(long, default_value = "default")]
+    pub(crate) ipam_driver: String,
+    /// Set an option of the address management driver
+    #[arg(long)]
+    pub(crate) ipam_opt: Vec<String>,
+    /// Scope of the network: local or swarm
+    #[arg(long)]
+    pub(crate) scope: Option<String>,
+    /// Create the network of the routing mesh
+    #[arg(long)]
+    pub(crate) ingress: bool,
+    /// Create only a configuration for other networks
+    #[arg(long)]
+    pub(crate) config_only: bool,
+    /// Take the configuration from this network
+    #[arg(long)]
+    pub(crate) config_from: Option<String>,
     /// Set a label
     #[arg(long = "label")]
     pub(crate) labels: Vec<String>,
@@ -121,4 +143,21 @@ pub(crate) enum NetCommand {
         /// Name or ID
         node: Option<String>,
     },
+}
+
+// A container in one network: the first of `run`, or that of `network connect`.
+#[derive(Debug, Default, Args)]
+pub(crate) struct EndpointFlags {
+    /// IPv4 address (default: any free one)
+    #[arg(long, value_name = "ADDRESS")]
+    pub(crate) ip: Option<String>,
+    /// IPv6 address
+    #[arg(long, value_name = "ADDRESS")]
+    pub(crate) ip6: Option<String>,
+    /// Add a link-local address
+    #[arg(long, value_delimiter = ',', value_name = "ADDRESS")]
+    pub(crate) link_local_ip: Vec<String>,
+    /// Link to another container: NAME[:ALIAS]
+    #[arg(long)]
+    pub(crate) link: Vec<String>,
 }

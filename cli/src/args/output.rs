@@ -26,3 +26,13 @@ pub(crate) struct ListArgs {
     #[arg(long)]
     pub(crate) no_trunc: bool,
 }
+
+#[derive(Debug, Args)]
+pub(crate) struct PruneArgs {
+    /// Do not prompt for confirmation
+    #[arg(short, long)]
+    pub(crate) force: bool,
+    /// Only remove what matches: label=KEY[=VALUE], label!=KEY[=VALUE], until=TIME
+    #[arg(long = "filter")]
+    pub(crate) filters: Vec<String>,
+}

@@ -1,52 +1,71 @@
 //! Runs the command that was parsed.
 
+use crate::args::groups::{
+    ContainerAction, ContainerCommand, ImageAction, ImageCommand, SwarmCommand,
+};
+use crate::args::system::SystemCommand;
 use crate::args::{Cli, Command};
 use crate::client::Client;
+use crate::commands::prune::{Unused, prune};
 use crate::commands::{
-    container, image, net, network, node, playground, registry, run, service, swarm, system,
-    until_interrupted, volume,
+    container, context, copy, image, inspect, logs, net, network, node, playground, registry, run,
+    service, stats, swarm, system, until_interrupted, volume,
 };
+use crate::connection::config;
 use crate::error::{CliError, Result};
+use serde_json::{Value, json};
 
 /// Runs a client command.
-pub(crate) async fn dispatch(cli: Cli) -> Result<()> {
-    if let Command::Playground(command) = cli.command {
-        return playground::dispatch(command).await;
-    }
-    let client = Client::new(&cli.host)?;
-    match cli.command {
-        Command::Service(command) => service::dispatch(&client, command).await,
-        Command::Node(command) => node::dispatch(&client, command).await,
-        Command::Init(args) => swarm::init(&client, args).await,
-        Command::Join(args) => swarm::join(&client, args).await,
-        Command::JoinToken(args) => swarm::join_token(&client, args).await,
-        Command::Leave(args) => swarm::leave(&client, args).await,
-        Command::Volume(command) => volume::dispatch(&client, command).await,
-        Command::Network(command) => network::dispatch(&client, command).await,
-        Command::Net(command) => net::dispatch(&client, command).await,
-        Command::Run(args) => run::run(&client, *args).await,
-        Command::Create(args) => run::create(&client, *args).await,
-        Command::Start(args) => run::start(&client, args).await,
-        Command::Ps(args) => container::ps(&client, args).await,
-        Command::Logs(args) => until_interrupted(container::logs(&client, args)).await,
-        Command::Exec(args) => run::exec(&client, args).await,
-        Command::Stop(args) => container::stop(&client, args).await,
-        Command::Restart(args) => container::restart(&client, args).await,
-        Command::Kill(args) => container::kill(&client, args).await,
-        Command::Wait(args) => container::wait(&client, args).await,
-        Command::Rm(args) => container::rm(&client, args).await,
-        Command::Inspect(args) => container::inspect(&client, args).await,
-        Command::Login(args) => registry::login(&client, args).await,
+pub(crate) async fn dispatch(Cli { flags, command, .. }: Cli) -> Result<()> {
+    config::choose_dir(flags.config.as_deref());
+    // These need no daemon: a broken context must not keep the user from mending it.
+    match command {
+        Command::Playground(command) => playground::dispatch(command).await,
+        Command::Context(command) => context::dispatch(&flags, command).await,
         Command::Logout(args) => registry::logout(args),
-        Command::Pull(args) => image::pull(&client, args).await,
-        Command::Images(args) => image::images(&client, args).await,
-        Command::Rmi(args) => image::rmi(&client, args).await,
-        Command::Tag(args) => image::tag(&client, args).await,
-        Command::Load(args) => image::load(&client, args).await,
-        Command::Import(args) => image::import(&client, args).await,
-        Command::Version(args) => system::version(&client, args).await,
-        Command::Info(args) => system::info(&client, args).await,
+        command => on_daemon(&Client::new(&flags)?, command).await,
+    }
+}
+
+async fn on_daemon(client: &Client, command: Command) -> Result<()> {
+    match command {
+        Command::Service(command) => service::dispatch(client, command).await,
+        Command::Node(command) => node::dispatch(client, command).await,
+        Command::Swarm(command) | Command::Membership(command) => match command {
+            SwarmCommand::Init(args) => swarm::init(client, args).await,
+            SwarmCommand::Join(args) => swarm::join(client, args).await,
+            SwarmCommand::JoinToken(args) => swarm::join_token(client, args).await,
+            SwarmCommand::Leave(args) => swarm::leave(client, args).await,
+        },
+        Command::Volume(command) => volume::dispatch(client, command).await,
+        Command::Network(command) => network::dispatch(client, command).await,
+        Command::Net(command) => net::dispatch(client, command).await,
+        Command::OnContainer(action) | Command::Container(ContainerCommand::Action(action)) => {
+            on_container(client, action).await
+        }
+        Command::Ps(args) | Command::Container(ContainerCommand::Ls(args)) => {
+            container::ps(client, args).await
+        }
+        Command::Container(ContainerCommand::Inspect(args)) => {
+            inspect::any(client, args, Some("container")).await
+        }
+        Command::Container(ContainerCommand::Prune(args)) => {
+            prune(client, &[Unused::Containers], args).await
+        }
+        Command::Inspect { kind, args } => inspect::any(client, args, kind.as_deref()).await,
+        Command::OnImage(action) => on_image(client, ImageCommand::Action(action)).await,
+        Command::Images(args) => on_image(client, ImageCommand::Ls(args)).await,
+        Command::Rmi(args) => on_image(client, ImageCommand::Rm(args)).await,
+        Command::Image(command) => on_image(client, command).await,
+        Command::Search(args) => image::search(client, args).await,
+        Command::Login(args) => registry::login(client, args).await,
+        Command::Version(args) => system::version(client, args).await,
+        Command::Info(args) => system::dispatch(client, SystemCommand::Info(args)).await,
+        Command::Events(args) => system::dispatch(client, SystemCommand::Events(args)).await,
+        Command::System(command) => system::dispatch(client, command).await,
         Command::Completion { .. }
+        | Command::Context(_)
+        | Command::Logout(_)
         | Command::Daemon(_)
         | Command::Playground(_)
         | Command::Shim(_)
@@ -54,5 +73,58 @@ pub(crate) async fn dispatch(cli: Cli) -> Result<()> {
         | Command::Streams { .. } => {
             Err(CliError::Usage("this command does not talk to a daemon".to_owned()))
         }
+    }
+}
+
+async fn on_container(client: &Client, action: ContainerAction) -> Result<()> {
+    use ContainerAction as Action;
+    let each = |names, verb, query| container::post_each(client, names, verb, query);
+    match action {
+        Action::Run(args) => run::run(client, *args).await,
+        Action::Create(args) => run::create(client, *args).await,
+        Action::Start(args) => run::start(client, args).await,
+        Action::Attach(args) => run::attach(client, args).await,
+        Action::Exec(args) => run::exec(client, args).await,
+        Action::Logs(args) => until_interrupted(logs::logs(client, args)).await,
+        Action::Stop(args) => {
+            each(args.names, "stop", json!({"signal": args.signal, "t": args.time})).await
+        }
+        Action::Restart(args) => {
+            each(args.names, "restart", json!({"signal": args.signal, "t": args.time})).await
+        }
+        Action::Kill(args) => each(args.names, "kill", json!({"signal": args.signal})).await,
+        Action::Pause(args) => each(args.names, "pause", Value::Null).await,
+        Action::Unpause(args) => each(args.names, "unpause", Value::Null).await,
+        Action::Wait(args) => container::wait(client, args).await,
+        Action::Rm(args) => container::rm(client, args).await,
+        Action::Rename { container, name } => container::rename(client, &container, &name).await,
+        Action::Update(args) => container::update(client, &args).await,
+        Action::Port { container, port } => container::port(client, &container, port).await,
+        Action::Diff { container } => container::diff(client, &container).await,
+        Action::Cp(args) => copy::cp(client, args).await,
+        Action::Export { output, container } => container::export(client, &container, output).await,
+        Action::Commit(args) => image::commit(client, args).await,
+        Action::Stats(args) => until_interrupted(stats::stats(client, args)).await,
+        Action::Top(args) => until_interrupted(stats::top(client, args)).await,
+    }
+}
+
+async fn on_image(client: &Client, command: ImageCommand) -> Result<()> {
+    match command {
+        ImageCommand::Ls(args) => image::images(client, args).await,
+        ImageCommand::Rm(args) => image::rmi(client, args).await,
+        ImageCommand::Inspect(args) => image::inspect(client, args).await,
+        ImageCommand::Prune { all, args } => {
+            prune(client, &[Unused::Images { tagged: all }], args).await
+        }
+        ImageCommand::Action(action) => match action {
+            ImageAction::Pull(args) => image::pull(client, args).await,
+            ImageAction::Push(args) => image::push(client, args).await,
+            ImageAction::Tag(args) => image::tag(client, args).await,
+            ImageAction::History(args) => image::history(client, args).await,
+            ImageAction::Load(args) => image::load(client, args).await,
+            ImageAction::Save(args) => image::save(client, args).await,
+            ImageAction::Import(args) => image::import(client, args).await,
+        },
     }
 }

@@ -1,276 +1,248 @@
 //! Commands on images.
 
-use crate::args::image::{ImagesArgs, ImportArgs, LoadArgs, PullArgs, RmiArgs, TagArgs};
-use crate::client::Client;
-use crate::commands::{filters, for_each, print, short_id};
-use crate::error::{CliError, Result};
-use crate::render::human;
-use crate::render::list::{self, Column, ListStyle, Row};
-use bollard_stubs::models::{BuildInfo, CreateImageInfo, ImageDeleteResponseItem, ImageSummary};
-use bollard_stubs::query_parameters::{
-    CreateImageOptions, ImportImageOptions, ListImagesOptions, RemoveImageOptions, TagImageOptions,
+use crate::archive::{self, pack};
+use crate::args::image::{
+    CommitArgs, HistoryArgs, ImagesArgs, ImportArgs, InspectArgs, LoadArgs, RmiArgs, SaveArgs,
+    SearchArgs, TagArgs, TransferArgs,
 };
-use futures_util::{Stream, StreamExt};
-use hyper::body::Bytes;
-use serde_json::json;
-use shoal_model::Timestamp;
+use crate::client::{Call, Client, protocol};
+use crate::commands::progress::Progress;
+use crate::commands::registry::credentials;
+use crate::commands::{filters, for_each, inspect_each, print, style};
+use crate::error::{CliError, Result};
+use crate::json::{items, number, text};
+use crate::render::images;
+use crate::render::list::{self, Column, ListStyle};
+use serde_json::{Value, json};
 use shoal_model::reference::{Reference, split_tag};
-use std::collections::HashMap;
+use shoal_model::spec::Platform;
 use std::io::IsTerminal;
-use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
-use tokio_util::io::ReaderStream;
 
-/// Bytes of one piece of an archive on its way to the daemon.
-const PIECE_BYTES: usize = 256 << 10;
-
-const COLUMNS: &[Column] = &[
-    ("REPOSITORY", "Repository"),
-    ("TAG", "Tag"),
-    ("IMAGE ID", "ID"),
-    ("CREATED", "CreatedSince"),
-    ("SIZE", "Size"),
+const SEARCH_COLUMNS: &[Column] = &[
+    ("NAME", "Name"),
+    ("DESCRIPTION", "Description"),
+    ("STARS", "StarCount"),
+    ("OFFICIAL", "IsOfficial"),
 ];
-const DIGEST_COLUMN: Column = ("DIGEST", "Digest");
-const HEADERS: &[Column] = &[("CREATED AT", "CreatedAt"), DIGEST_COLUMN];
 
-pub(crate) async fn pull(client: &Client, args: PullArgs) -> Result<()> {
-    pull_reference(client, &args.image, args.platform.as_deref(), args.quiet).await?;
-    let full = Reference::parse(&args.image).map_or(args.image, |name| name.to_string());
-    print(&format!("{full}\n"))
+pub(crate) async fn pull(client: &Client, args: TransferArgs) -> Result<()> {
+    let progress = begin_transfer(&args)?;
+    pull_reference(client, &args.image, args.platform.as_deref(), args.all_tags, progress).await?;
+    print_full_name(&args)
 }
 
-/// Lets the daemon download an image, with its progress on standard error.
-pub(crate) async fn pull_reference(
+/// Lets the daemon download an image.
+pub(super) async fn pull_reference(
     client: &Client,
     image: &str,
     platform: Option<&str>,
-    quiet: bool,
+    all_tags: bool,
+    progress: Progress,
 ) -> Result<()> {
-    let bare = Reference::parse_name(image)
-        .is_ok_and(|name| name.tag().is_none() && name.digest().is_none());
-    let options = CreateImageOptions {
-        from_image: Some(image.to_owned()),
-        // Without a tag the API means every tag.
-        tag: bare.then(|| "latest".to_owned()),
-        platform: platform.unwrap_or_default().to_owned(),
-        ..CreateImageOptions::default()
-    };
-    let auth = super::registry::credentials(image)?;
-    let progress =
-        client.post(&["images", "create"]).query(&options).registry_auth(auth).json_lines().await?;
-    show_progress(progress, quiet).await
+    // Without a tag the API means every tag.
+    let tag = (is_bare(image) && !all_tags).then_some("latest");
+    let query = json!({"fromImage": image, "tag": tag, "platform": platform});
+    progress
+        .follow(client.post(&["images", "create"]).query(&query).registry_auth(credentials(image)?))
+        .await
 }
 
-/// Shows a line per layer: written over on a terminal, only milestones otherwise.
-async fn show_progress(
-    progress: impl Stream<Item = Result<CreateImageInfo>>,
-    quiet: bool,
-) -> Result<()> {
-    let mut progress = std::pin::pin!(progress);
-    let live = std::io::stderr().is_terminal();
-    let mut lines: Vec<String> = Vec::new();
-    while let Some(info) = progress.next().await {
-        let info = info?;
-        if let Some(message) = info.error_detail.and_then(|detail| detail.message) {
-            return Err(CliError::Daemon { status: 500, message });
-        }
-        let Some(status) = info.status.filter(|_| !quiet) else {
-            continue;
-        };
-        let detail = info.progress_detail.unwrap_or_default();
-        match (info.id, detail.current.filter(|current| *current > 0)) {
-            (None, _) => eprintln!("{status}"),
-            (Some(id), None) => {
-                lines.retain(|line| *line != id);
-                eprintln!("{id}: {status}");
-                lines.push(id);
-            }
-            (Some(id), Some(current)) if live => {
-                let total = detail.total.unwrap_or(0);
-                eprint!("\r\x1b[K{id}: {status} {}/{}\r", human::size(current), human::size(total));
-            }
-            (Some(_), Some(_)) => {}
-        }
-    }
-    Ok(())
+pub(crate) async fn push(client: &Client, args: TransferArgs) -> Result<()> {
+    let progress = begin_transfer(&args)?;
+    let (repository, tag) = split_tag(&args.image);
+    let call = client
+        .post(&["images", repository, "push"])
+        .query(&json!({"tag": tag.or((!args.all_tags).then_some("latest"))}))
+        .repeated("platform", &platforms(args.platform.as_slice()))
+        .registry_auth(Some(credentials(&args.image)?.unwrap_or_default()));
+    progress.follow(call).await?;
+    if args.quiet { print_full_name(&args) } else { Ok(()) }
 }
 
-pub(crate) async fn images(client: &Client, args: ImagesArgs) -> Result<()> {
-    let mut wanted = filters(&args.list.filters)?.unwrap_or_default();
-    if let Some(repository) = &args.repository {
-        wanted.entry("reference".to_owned()).or_default().push(repository.clone());
+fn begin_transfer(args: &TransferArgs) -> Result<Progress> {
+    match (is_bare(&args.image), args.all_tags) {
+        (false, true) => return Err(CliError::refused("tag can't be used with --all-tags/-a")),
+        (true, false) if !args.quiet => print("Using default tag: latest\n")?,
+        _ => {}
     }
-    let options = ListImagesOptions {
-        all: args.all,
-        filters: (!wanted.is_empty()).then_some(wanted),
-        digests: args.digests,
-        ..ListImagesOptions::default()
+    Ok(if args.quiet { Progress::Hidden } else { Progress::Stdout })
+}
+
+fn print_full_name(args: &TransferArgs) -> Result<()> {
+    let full = if args.all_tags {
+        Reference::parse_name(&args.image)
+    } else {
+        Reference::parse(&args.image)
     };
-    let mut images =
-        client.get(&["images", "json"]).query(&options).json::<Vec<ImageSummary>>().await?;
-    images.sort_by_key(|image| std::cmp::Reverse(image.created));
+    print(&(full.map_or(args.image.clone(), |name| name.to_string()) + "\n"))
+}
+
+fn is_bare(image: &str) -> bool {
+    Reference::parse_name(image).is_ok_and(|name| name.tag().is_none() && name.digest().is_none())
+}
+
+/// `OS/ARCHITECTURE/VARIANT` as the JSON that newer parts of the API want.
+fn platforms(texts: &[String]) -> Vec<String> {
+    let own = Platform::of_this_binary().architecture;
+    let platform = |text: &String| match text.splitn(3, '/').collect::<Vec<_>>()[..] {
+        [os, architecture, variant] => {
+            json!({"os": os, "architecture": architecture, "variant": variant})
+        }
+        [os, architecture] => json!({"os": os, "architecture": architecture}),
+        ["linux"] => json!({"os": "linux", "architecture": own}),
+        _ => json!({"os": "linux", "architecture": text}),
+    };
+    texts.iter().map(|text| platform(text).to_string()).collect()
+}
+
+pub(crate) async fn images(client: &Client, mut args: ImagesArgs) -> Result<()> {
+    args.list.filters.extend(args.repository.map(|name| format!("reference={name}")));
+    let query = json!({"all": args.all, "filters": filters(&args.list.filters)?});
+    let mut found: Vec<Value> = client.get(&["images", "json"]).query(&query).json().await?;
+    found.sort_by_key(|image| std::cmp::Reverse(number(&image["Created"])));
     let now = SystemTime::now().into();
-    let rows: Vec<Row> = images
-        .iter()
-        .flat_map(|image| rows_of(image, now, args.list.no_trunc))
-        .filter_map(|row| row.as_object().cloned())
-        .collect();
-    let mut columns = COLUMNS.to_vec();
+    let rows =
+        list::rows(found.iter().flat_map(|image| images::rows(image, now, args.list.no_trunc)));
+    let mut columns = images::COLUMNS.to_vec();
     if args.digests {
-        columns.insert(2, DIGEST_COLUMN);
+        columns.insert(2, ("DIGEST", "Digest"));
     }
-    let quiet = args.list.quiet.then_some("ID");
-    let style = ListStyle { format: args.list.format.as_deref(), quiet };
-    print(&list::render(&rows, &columns, HEADERS, &style)?)
+    print(&list::render(&rows, &columns, &[], &style(&args.list, "imagesFormat", "ID"))?)
 }
 
-/// One row for each name of an image; one without a name if it has none.
-fn rows_of(image: &ImageSummary, now: Timestamp, no_trunc: bool) -> Vec<serde_json::Value> {
-    let created = Timestamp::from_seconds(image.created);
-    let digests: HashMap<&str, &str> =
-        image.repo_digests.iter().filter_map(|text| text.split_once('@')).collect();
-    let names: Vec<(String, String)> = match image.repo_tags.as_slice() {
-        [] => {
-            let repository = digests.keys().next().copied().unwrap_or("<none>");
-            vec![(repository.to_owned(), "<none>".to_owned())]
-        }
-        tags => tags
-            .iter()
-            .map(|tag| {
-                let (repository, tag) = split_tag(tag);
-                (repository.to_owned(), tag.unwrap_or("<none>").to_owned())
-            })
-            .collect(),
-    };
-    let row = |(repository, tag): (String, String)| {
-        let digest = digests.get(repository.as_str()).copied().unwrap_or("<none>");
-        json!({
-            "Digest": digest,
-            "Repository": repository,
-            "Tag": tag,
-            "ID": if no_trunc { image.id.clone() } else { short_id(&image.id) },
-            "CreatedSince": format!("{} ago", human::since(created, now)),
-            "CreatedAt": human::absolute(created),
-            "Size": human::size(image.size),
-        })
-    };
-    names.into_iter().map(row).collect()
+pub(crate) async fn inspect(client: &Client, args: InspectArgs) -> Result<()> {
+    let platforms = platforms(&args.platform);
+    inspect_each(&args.images, &args.format, async |name| {
+        client.get(&["images", name, "json"]).repeated("platform", &platforms).json().await
+    })
+    .await
+}
+
+pub(crate) async fn history(client: &Client, args: HistoryArgs) -> Result<()> {
+    let call = client.get(&["images", &args.image, "history"]);
+    let steps: Value = call.repeated("platform", &platforms(&args.platform)).json().await?;
+    let now = args.human.then(|| SystemTime::now().into());
+    let rows =
+        list::rows(items(&steps).iter().map(|step| images::history_row(step, now, args.no_trunc)));
+    let created = (if args.human { "CREATED" } else { "CREATED AT" }, "CreatedSince");
+    let columns = [
+        ("IMAGE", "ID"),
+        created,
+        ("CREATED BY", "CreatedBy"),
+        ("SIZE", "Size"),
+        ("COMMENT", "Comment"),
+    ];
+    let style = ListStyle { format: args.format.as_deref(), quiet: args.quiet.then_some("ID") };
+    print(&list::render(&rows, &columns, &[], &style)?)
+}
+
+pub(crate) async fn search(client: &Client, args: SearchArgs) -> Result<()> {
+    let query = json!({"term": args.term, "limit": args.limit, "filters": filters(&args.filters)?});
+    // A term need not be a name, and one that is none must not get the credentials of Docker Hub.
+    let name =
+        args.term.split_once('/').map_or("any".to_owned(), |(first, _)| format!("{first}/any"));
+    let auth = if is_bare(&name) { credentials(&name)? } else { None };
+    let found: Value =
+        client.get(&["images", "search"]).query(&query).registry_auth(auth).json().await?;
+    let format = args.format.as_deref();
+    let json = format.is_some_and(|format| format.contains("json"));
+    let rows =
+        list::rows(items(&found).iter().map(|one| images::search_row(one, json, args.no_trunc)));
+    print(&list::render(
+        &rows,
+        SEARCH_COLUMNS,
+        &[("AUTOMATED", "IsAutomated")],
+        &ListStyle { format, quiet: None },
+    )?)
 }
 
 pub(crate) async fn rmi(client: &Client, args: RmiArgs) -> Result<()> {
+    let query = json!({"force": args.force, "noprune": args.no_prune});
     for_each(&args.images, async |name| {
-        let options = RemoveImageOptions { force: args.force, ..RemoveImageOptions::default() };
-        let removed = client
-            .delete(&["images", name])
-            .query(&options)
-            .json::<Vec<ImageDeleteResponseItem>>()
-            .await?;
-        for item in removed {
-            if let Some(untagged) = item.untagged {
-                print(&format!("Untagged: {untagged}\n"))?;
+        let call = client.delete(&["images", name]).query(&query);
+        match call.repeated("platforms", &platforms(&args.platform)).json::<Value>().await {
+            Err(CliError::Daemon { status: 404, message }) if args.force => {
+                eprintln!("{message}");
+                Ok(())
             }
-            if let Some(deleted) = item.deleted {
-                print(&format!("Deleted: {deleted}\n"))?;
-            }
+            removed => items(&removed?)
+                .iter()
+                .try_for_each(|gone| print(&images::removal(gone, ["Untagged", "Deleted"]))),
         }
-        Ok(())
     })
     .await
 }
 
 pub(crate) async fn tag(client: &Client, args: TagArgs) -> Result<()> {
-    let (repository, tag) = repository_and_tag(&args.target);
-    let options = TagImageOptions { repo: Some(repository), tag: Some(tag) };
-    client.post(&["images", &args.source, "tag"]).query(&options).send().await
+    client.post(&["images", &args.source, "tag"]).query(&new_name(Some(&args.target))).send().await
 }
 
-fn repository_and_tag(name: &str) -> (String, String) {
-    let (repository, tag) = split_tag(name);
-    (repository.to_owned(), tag.unwrap_or("latest").to_owned())
+/// The query that names an image.
+fn new_name(name: Option<&str>) -> Value {
+    name.map(split_tag)
+        .map_or(Value::Null, |(repo, tag)| json!({"repo": repo, "tag": tag.unwrap_or("latest")}))
 }
 
-/// An archive in pieces.
-async fn pieces(
-    path: Option<&Path>,
-) -> Result<impl Stream<Item = std::io::Result<Bytes>> + Send + 'static + use<>> {
-    let reader: Box<dyn tokio::io::AsyncRead + Send + Unpin> = match path {
-        None => Box::new(tokio::io::stdin()),
-        Some(path) if path.is_dir() => Box::new(packed(path.to_owned())?),
-        Some(path) => {
-            let opened = tokio::fs::File::open(path).await;
-            Box::new(opened.map_err(CliError::io(format!("open `{}`", path.display())))?)
-        }
-    };
-    Ok(ReaderStream::with_capacity(reader, PIECE_BYTES))
-}
-
-/// A directory as an archive, which is packed while it is read.
-fn packed(dir: PathBuf) -> Result<tokio::fs::File> {
-    let (reader, writer) = std::io::pipe().map_err(CliError::io("create a pipe"))?;
-    tokio::task::spawn_blocking(move || {
-        let mut builder = tar::Builder::new(writer);
-        let packed = builder.append_dir_all("", &dir);
-        // A daemon that stops reading gives the reason in its response.
-        if let Err(err) = packed.and_then(|()| builder.finish())
-            && err.kind() != std::io::ErrorKind::BrokenPipe
-        {
-            eprintln!("failed to pack `{}`: {err}", dir.display());
-        }
+pub(crate) async fn commit(client: &Client, args: CommitArgs) -> Result<()> {
+    let query = json!({
+        "container": args.container,
+        "author": args.author,
+        "comment": args.message,
+        "pause": args.pause && !args.no_pause,
     });
-    Ok(std::fs::File::from(OwnedFd::from(reader)).into())
+    let call = client.post(&["commit"]).query(&query).query(&new_name(args.reference.as_deref()));
+    let made: Value = call.repeated("changes", &args.changes).json().await?;
+    print(&format!("{}\n", text(&made["Id"])))
+}
+
+pub(crate) async fn save(client: &Client, args: SaveArgs) -> Result<()> {
+    let call = client.get(&["images", "get"]).repeated("names", &args.images);
+    archive::download(call.repeated("platform", &platforms(&args.platform)), args.output.as_deref())
+        .await
 }
 
 pub(crate) async fn load(client: &Client, args: LoadArgs) -> Result<()> {
     if args.input.is_none() && std::io::stdin().is_terminal() {
-        let text = "requested load from stdin, but stdin is empty";
-        return Err(CliError::Usage(text.to_owned()));
+        return Err(CliError::refused("requested load from stdin, but stdin is empty"));
     }
-    let options = ImportImageOptions { quiet: args.quiet, ..ImportImageOptions::default() };
-    let body = pieces(args.input.as_deref()).await?.boxed();
-    let call = client.post(&["images", "load"]).query(&options).archive(body);
-    let mut answers = call.json_lines::<BuildInfo>().await?;
-    while let Some(answer) = answers.next().await {
-        let answer = answer?;
-        if let Some(message) = answer.error_detail.and_then(|detail| detail.message) {
-            return Err(CliError::Daemon { status: 500, message });
-        }
-        if let Some(text) = answer.stream {
-            print(&text)?;
-        }
-    }
-    Ok(())
+    let quiet = args.quiet || !std::io::stdout().is_terminal();
+    let call = client.post(&["images", "load"]).query(&json!({"quiet": quiet}));
+    upload(call.repeated("platform", &platforms(&args.platform)), args.input.as_deref()).await
 }
 
 pub(crate) async fn import(client: &Client, args: ImportArgs) -> Result<()> {
-    let (repo, tag) = match &args.reference {
-        Some(reference) => {
-            let (repository, tag) = repository_and_tag(reference);
-            (Some(repository), Some(tag))
+    let url = args
+        .file
+        .to_str()
+        .filter(|text| text.starts_with("http://") || text.starts_with("https://"));
+    let query =
+        json!({"fromSrc": url.unwrap_or("-"), "message": args.message, "platform": args.platform});
+    let call = client
+        .post(&["images", "create"])
+        .query(&query)
+        .query(&new_name(args.reference.as_deref()))
+        .repeated("changes", &args.changes);
+    match url {
+        Some(_) => Progress::Stdout.follow(call).await,
+        None => upload(call, (args.file.as_os_str() != "-").then_some(&args.file)).await,
+    }
+}
+
+/// Sends an archive, a directory, or standard input.
+async fn upload(call: Call, path: Option<&Path>) -> Result<()> {
+    let send = |chunks| Progress::Stdout.follow(call.archive(chunks));
+    match path {
+        None => send(pack::pieces(Box::new(tokio::io::stdin()))).await,
+        Some(dir) if dir.is_dir() => {
+            let (chunks, packing) = pack::pack(dir.join("."), PathBuf::new())?;
+            send(chunks).await?;
+            packing.await.map_err(protocol)?
         }
-        None => (None, None),
-    };
-    let options = CreateImageOptions {
-        from_src: Some("-".to_owned()),
-        repo,
-        tag,
-        message: Some(args.message.clone()),
-        changes: args.changes.clone(),
-        ..CreateImageOptions::default()
-    };
-    let path = (args.file.as_os_str() != "-").then_some(args.file.as_path());
-    let body = pieces(path).await?.boxed();
-    let call = client.post(&["images", "create"]).query(&options).archive(body);
-    let mut answers = call.json_lines::<CreateImageInfo>().await?;
-    while let Some(answer) = answers.next().await {
-        let answer = answer?;
-        if let Some(message) = answer.error_detail.and_then(|detail| detail.message) {
-            return Err(CliError::Daemon { status: 500, message });
-        }
-        if let Some(status) = answer.status.filter(|status| status.starts_with("sha256:")) {
-            print(&format!("{status}\n"))?;
+        Some(path) => {
+            let file = tokio::fs::File::open(path).await.map_err(CliError::file("open", path))?;
+            send(pack::pieces(Box::new(file))).await
         }
     }
-    Ok(())
 }

@@ -2,31 +2,45 @@
 
 mod change;
 pub(crate) mod container;
+mod context;
 pub(crate) mod converge;
+mod copy;
+mod create;
 mod dispatch;
 pub(crate) mod image;
+mod inspect;
+mod logs;
 pub(crate) mod net;
 pub(crate) mod network;
 pub(crate) mod node;
 mod pin;
 pub(crate) mod playground;
+mod progress;
+mod prune;
 pub(crate) mod registry;
 pub(crate) mod run;
 pub(crate) mod service;
+mod stats;
 pub(crate) mod swarm;
 pub(crate) mod system;
 pub(crate) mod tasks;
 pub(crate) mod volume;
 
+pub(crate) use crate::render::human::short_id;
 pub(crate) use dispatch::dispatch;
 
-use crate::args::FormatArgs;
+use crate::args::{FormatArgs, ListArgs};
+use crate::connection::config;
 use crate::error::{CliError, INTERRUPTED, Result};
+use crate::render::list::ListStyle;
 use crate::render::template::Format;
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::HashMap;
 use std::io::Write;
+
+/// Requests that one command has under way.
+const CALLS_AT_ONCE_MAX: usize = 32;
 
 /// Ends a following command when the user interrupts it.
 pub(crate) async fn until_interrupted<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
@@ -83,6 +97,23 @@ pub(crate) fn print_objects<T: Serialize>(objects: &[T], format: &FormatArgs) ->
     }
 }
 
+/// Shows the objects that are found, and then reports the others.
+async fn inspect_each(
+    names: &[String],
+    format: &FormatArgs,
+    find: impl AsyncFn(&str) -> Result<Value>,
+) -> Result<()> {
+    let mut found = Vec::new();
+    let outcome = for_each(names, async |name| find(name).await.map(|one| found.push(one))).await;
+    print_objects(&found, format).and(outcome)
+}
+
+/// The style of a list whose default format is the user's `setting`, and whose rows have their names in `id`.
+fn style<'a>(args: &'a ListArgs, setting: &str, id: &'static str) -> ListStyle<'a> {
+    let usual = || config::setting(setting).as_str().filter(|_| !args.quiet);
+    ListStyle { format: args.format.as_deref().or_else(usual), quiet: args.quiet.then_some(id) }
+}
+
 /// Docker indents by four blanks, serde_json by two.
 fn indented_by_four(text: &str) -> String {
     text.lines().fold(String::new(), |out, line| {
@@ -103,10 +134,4 @@ where
         }
     }
     if errors.is_empty() { Ok(()) } else { Err(CliError::Several(errors.join("\n"))) }
-}
-
-/// The first twelve characters of an id, without its algorithm.
-pub(crate) fn short_id(id: &str) -> String {
-    let bare = id.strip_prefix("sha256:").unwrap_or(id);
-    bare.chars().take(12).collect()
 }

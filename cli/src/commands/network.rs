@@ -3,18 +3,15 @@
 use crate::args::ListArgs;
 use crate::args::network::{CreateArgs, NetworkCommand};
 use crate::client::Client;
-use crate::commands::{filters, for_each, print, print_objects, short_id};
+use crate::commands::prune::{Unused, prune};
+use crate::commands::{filters, for_each, inspect_each, print, short_id, style};
 use crate::error::{CliError, Result};
-use crate::render::list::{self, Column, ListStyle, Row};
+use crate::render::human;
+use crate::render::list::{self, Column};
 use crate::spec;
-use bollard_stubs::models::{
-    Network, NetworkCreateResponse, NetworkDisconnectRequest, NetworkInspect, NetworkPruneResponse,
-};
-use bollard_stubs::query_parameters::{
-    InspectNetworkOptions, ListNetworksOptions, PruneNetworksOptions,
-};
+use bollard_stubs::models::{Network, NetworkCreateResponse, NetworkDisconnectRequest};
+use bollard_stubs::query_parameters::ListNetworksOptions;
 use serde_json::json;
-use std::io::Write as _;
 
 const COLUMNS: &[Column] =
     &[("NETWORK ID", "ID"), ("NAME", "Name"), ("DRIVER", "Driver"), ("SCOPE", "Scope")];
@@ -24,18 +21,11 @@ pub(crate) async fn dispatch(client: &Client, command: NetworkCommand) -> Result
         NetworkCommand::Create(args) => create(client, &args).await,
         NetworkCommand::Ls(args) => ls(client, args).await,
         NetworkCommand::Inspect { format, verbose, networks } => {
-            let mut found = Vec::new();
-            for name in &networks {
-                let options = InspectNetworkOptions { verbose, scope: None };
-                found.push(
-                    client
-                        .get(&["networks", name])
-                        .query(&options)
-                        .json::<NetworkInspect>()
-                        .await?,
-                );
-            }
-            print_objects(&found, &format)
+            let query = json!({"verbose": verbose});
+            inspect_each(&networks, &format, async |name| {
+                client.get(&["networks", name]).query(&query).json().await
+            })
+            .await
         }
         NetworkCommand::Rm { force, networks } => {
             for_each(&networks, async |name| {
@@ -57,7 +47,7 @@ pub(crate) async fn dispatch(client: &Client, command: NetworkCommand) -> Result
             let request = NetworkDisconnectRequest { container, force: Some(force) };
             Ok(client.post(&["networks", &network, "disconnect"]).body(&request).send().await?)
         }
-        NetworkCommand::Prune { force, filters } => prune(client, force, &filters).await,
+        NetworkCommand::Prune(args) => prune(client, &[Unused::Networks], args).await,
     }
 }
 
@@ -74,24 +64,17 @@ async fn create(client: &Client, args: &CreateArgs) -> Result<()> {
 async fn ls(client: &Client, args: ListArgs) -> Result<()> {
     let options = ListNetworksOptions { filters: filters(&args.filters)? };
     let mut networks = client.get(&["networks"]).query(&options).json::<Vec<Network>>().await?;
-    networks.sort_by(|a, b| a.name.cmp(&b.name));
+    networks.sort_by_key(|network| network.name.as_deref().map(human::natural_order));
     print(&listed(&networks, &args)?)
 }
 
 fn listed(networks: &[Network], args: &ListArgs) -> Result<String> {
-    let rows: Vec<Row> = networks
-        .iter()
-        .filter_map(|network| row(network, args.no_trunc).as_object().cloned())
-        .collect();
-    let style = ListStyle { format: args.format.as_deref(), quiet: args.quiet.then_some("ID") };
-    list::render(&rows, COLUMNS, &[], &style)
+    let rows = list::rows(networks.iter().map(|network| row(network, args.no_trunc)));
+    list::render(&rows, COLUMNS, &[], &style(args, "networksFormat", "ID"))
 }
 
 fn row(network: &Network, no_trunc: bool) -> serde_json::Value {
     let id = network.id.clone().unwrap_or_default();
-    let mut labels: Vec<_> =
-        network.labels.iter().flatten().map(|(key, value)| format!("{key}={value}")).collect();
-    labels.sort();
     json!({
         "ID": if no_trunc { id } else { short_id(&id) },
         "Name": network.name,
@@ -100,35 +83,9 @@ fn row(network: &Network, no_trunc: bool) -> serde_json::Value {
         "IPv4": network.enable_ipv4.unwrap_or(false).to_string(),
         "IPv6": network.enable_ipv6.unwrap_or(false).to_string(),
         "Internal": network.internal.unwrap_or(false).to_string(),
-        "Labels": labels.join(","),
-        "CreatedAt": network.created.as_ref().map(ToString::to_string),
+        "Labels": network.labels,
+        "CreatedAt": network.created.as_deref().and_then(human::parse).map(crate::local_time::absolute),
     })
-}
-
-async fn prune(client: &Client, force: bool, texts: &[String]) -> Result<()> {
-    let options = PruneNetworksOptions { filters: filters(texts)? };
-    if !force && !confirmed()? {
-        return Ok(());
-    }
-    let pruned =
-        client.post(&["networks", "prune"]).query(&options).json::<NetworkPruneResponse>().await?;
-    let names = pruned.networks_deleted.unwrap_or_default();
-    if names.is_empty() {
-        return Ok(());
-    }
-    print(&format!("Deleted Networks:\n{}\n", names.join("\n")))
-}
-
-/// Asks on standard error; everything but a yes is a no.
-fn confirmed() -> Result<bool> {
-    eprint!(
-        "WARNING! This will remove all networks not used by at least one service or \
-         container.\nAre you sure you want to continue? [y/N] "
-    );
-    std::io::stderr().flush().map_err(CliError::io("write to standard error"))?;
-    let mut answer = String::new();
-    std::io::stdin().read_line(&mut answer).map_err(CliError::io("read from standard input"))?;
-    Ok(matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
 }
 
 #[cfg(test)]

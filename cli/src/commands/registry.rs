@@ -3,15 +3,14 @@
 use crate::args::image::{LoginArgs, LogoutArgs};
 use crate::client::Client;
 use crate::commands::print;
+use crate::connection::config::ConfigFile;
 use crate::error::{CliError, Result};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bollard_stubs::models::AuthConfig;
 use serde_json::{Map, Value, json};
-use shoal_atomic_file::Durability;
 use shoal_model::reference::{Reference, registry_of_server};
 use std::io::{IsTerminal, Read, Write};
-use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 /// The key for Docker's own registry in the file.
@@ -19,39 +18,7 @@ const DOCKER_HUB: &str = "https://index.docker.io/v1/";
 /// A helper's reply for an unknown registry.
 const HELPER_KNOWS_NOTHING: &str = "credentials not found";
 
-/// The file of the user's settings. Its other content is preserved.
-struct ConfigFile {
-    path: PathBuf,
-    content: Map<String, Value>,
-}
-
 impl ConfigFile {
-    fn load() -> Result<Self> {
-        let dir = match std::env::var_os("DOCKER_CONFIG") {
-            Some(dir) => PathBuf::from(dir),
-            None => PathBuf::from(std::env::var_os("HOME").unwrap_or_default()).join(".docker"),
-        };
-        let path = dir.join("config.json");
-        let failed = || CliError::io(format!("read `{}`", path.display()));
-        let content = match std::fs::read(&path) {
-            Ok(bytes) => serde_json::from_slice(&bytes).map_err(|err| failed()(err.into()))?,
-            Err(err) if err.kind() == std::io::ErrorKind::NotFound => Map::new(),
-            Err(err) => return Err(failed()(err)),
-        };
-        Ok(Self { path, content })
-    }
-
-    /// Replaces the file; only its owner can read it.
-    fn save(&self) -> Result<()> {
-        let write = || {
-            let dir = self.path.parent().unwrap_or(&self.path);
-            std::fs::create_dir_all(dir)?;
-            let text = serde_json::to_string_pretty(&self.content)? + "\n";
-            shoal_atomic_file::replace(&self.path, text.as_bytes(), 0o600, Durability::Synced)
-        };
-        write().map_err(CliError::io(format!("write `{}`", self.path.display())))
-    }
-
     fn auths(&mut self) -> Result<&mut Map<String, Value>> {
         let auths = self.content.entry("auths").or_insert_with(|| json!({}));
         let path = self.path.display();
@@ -141,6 +108,19 @@ fn server_name(given: Option<&str>) -> String {
 /// The user's credentials for the registry of an image, if there are any.
 pub(crate) fn credentials(image: &str) -> Result<Option<AuthConfig>> {
     ConfigFile::load()?.find(&server_of(image))
+}
+
+/// All credentials as settings that need no helper, if there are any.
+pub(crate) fn exported() -> Result<Option<Value>> {
+    let file = ConfigFile::load()?;
+    let maps = ["auths", "credHelpers"].into_iter().filter_map(|key| file.content.get(key));
+    let mut auths = Map::new();
+    for (server, _) in maps.flat_map(crate::json::fields) {
+        let Some(found) = file.find(server)? else { continue };
+        let pair = [found.username, found.password].map(Option::unwrap_or_default).join(":");
+        auths.insert(server.clone(), json!({"auth": STANDARD.encode(pair)}));
+    }
+    Ok((!auths.is_empty()).then(|| json!({"auths": auths})))
 }
 
 fn read_line(prompt: &str) -> Result<String> {

@@ -1,15 +1,15 @@
-//! `run`, `create`, `exec`: containers with our terminal connected to them.
+//! `run`, `create`, `start`, `attach`, `exec`: containers with our terminal connected to them.
 
-use crate::args::container::{
-    ContainerFlags, CreateArgs, ExecArgs, PullPolicy, RunArgs, StartArgs,
-};
+use crate::args::container::{AttachArgs, CreateArgs, ExecArgs, RunArgs, StartArgs};
 use crate::client::Client;
-use crate::commands::{container, for_each, image, print};
+use crate::commands::create::create_container;
+use crate::commands::{container, for_each, logs, print};
+use crate::connection::config;
 use crate::error::{CliError, Result};
 use crate::spec::container::Attach;
-use crate::spec::{self, parse};
+use crate::spec::parse;
 use crate::terminal::{self, RawMode};
-use bollard_stubs::models::{ContainerCreateResponse, ExecConfig, IdResponse};
+use bollard_stubs::models::{ExecConfig, IdResponse};
 use bollard_stubs::query_parameters::{
     AttachContainerOptions, KillContainerOptions, RemoveContainerOptions,
 };
@@ -31,48 +31,6 @@ const EXIT_AFTER_OUTPUT_MAX: Duration = Duration::from_millis(300);
 
 /// Most output read at once: the capacity of a pipe.
 const READ_BYTES: usize = 64 << 10;
-
-async fn create_container(
-    client: &Client,
-    flags: &ContainerFlags,
-    attach: Attach,
-) -> Result<String> {
-    if let Some(path) = &flags.cidfile
-        && path.exists()
-    {
-        return Err(CliError::Usage(format!(
-            "container ID file found, make sure the other container isn't running or delete {}",
-            path.display()
-        )));
-    }
-    let platform = flags.platform.as_deref();
-    if flags.pull == PullPolicy::Always {
-        image::pull_reference(client, flags.image(), platform, true).await?;
-    }
-    let options = [("name", flags.name.as_deref()), ("platform", platform)];
-    let body = spec::container::body(flags, attach)?;
-    let create = || client.post(&["containers", "create"]).query(&options).body(&body).json();
-    let created: ContainerCreateResponse = match create().await {
-        Err(CliError::Daemon { status: 404, message })
-            if flags.pull == PullPolicy::Missing && message.contains("No such image") =>
-        {
-            if !flags.quiet {
-                eprintln!("Unable to find image '{}' locally", flags.image());
-            }
-            image::pull_reference(client, flags.image(), platform, flags.quiet).await?;
-            create().await?
-        }
-        other => other?,
-    };
-    for warning in &created.warnings {
-        eprintln!("WARNING: {warning}");
-    }
-    if let Some(path) = &flags.cidfile {
-        let written = std::fs::write(path, &created.id);
-        written.map_err(CliError::io(format!("write `{}`", path.display())))?;
-    }
-    Ok(created.id)
-}
 
 pub(crate) async fn create(client: &Client, args: CreateArgs) -> Result<()> {
     let attach = Attach::of(&args.container);
@@ -111,9 +69,7 @@ fn start_failure_code(error: &CliError) -> u8 {
 
 async fn run_container(client: &Client, args: &RunArgs) -> Result<()> {
     let flags = &args.container;
-    if flags.tty && flags.interactive && !args.detach && !std::io::stdin().is_terminal() {
-        return Err(CliError::Usage("the input device is not a TTY".to_owned()));
-    }
+    require_terminal(flags.tty && flags.interactive && !args.detach)?;
     if args.detach && !flags.attach.is_empty() {
         let text = "conflicting options: cannot specify both --attach and --detach";
         return Err(CliError::Usage(text.to_owned()));
@@ -129,9 +85,24 @@ async fn run_container(client: &Client, args: &RunArgs) -> Result<()> {
         detach_keys: args.detach_keys.clone(),
         sig_proxy: args.sig_proxy,
         remove: flags.rm,
+        start: true,
     };
     let id = create_container(client, flags, session.attach).await?;
-    ended(attached(client, &id, &session).await?)
+    if !session.attach.stdout && !session.attach.stderr {
+        print(&format!("{id}\n"))?;
+    }
+    ended(attached(client, &id, &session).await?.unwrap_or(0))
+}
+
+fn require_terminal(needed: bool) -> Result<()> {
+    if needed && !std::io::stdin().is_terminal() {
+        return Err(CliError::refused("the input device is not a TTY"));
+    }
+    Ok(())
+}
+
+fn detach_keys(given: Option<&str>) -> Option<String> {
+    given.or(config::setting("detachKeys").as_str()).map(str::to_owned)
 }
 
 /// A container's exit code is ours.
@@ -152,22 +123,30 @@ pub(crate) async fn start(client: &Client, args: StartArgs) -> Result<()> {
     }
     let [name] = args.names.as_slice() else {
         let text = "you cannot start and attach multiple containers at once";
-        return Err(CliError::Usage(text.to_owned()));
+        return Err(CliError::refused(text));
     };
     let info = container::details(client, name).await?;
-    let session = Session {
-        attach: Attach {
-            stdin: args.interactive && info["Config"]["OpenStdin"] == true,
-            stdout: true,
-            stderr: true,
-        },
-        tty: info["Config"]["Tty"] == true,
-        detach_keys: args.detach_keys,
-        sig_proxy: true,
-        remove: info["HostConfig"]["AutoRemove"] == true,
-    };
+    let session =
+        Session { start: true, ..Session::of(&info, args.interactive, args.detach_keys)? };
     let id = info["Id"].as_str().unwrap_or(name);
-    ended(attached(client, id, &session).await?)
+    ended(attached(client, id, &session).await?.unwrap_or(0))
+}
+
+pub(crate) async fn attach(client: &Client, args: AttachArgs) -> Result<()> {
+    let info = container::details(client, &args.container).await?;
+    let refuse = |what| Err(CliError::Refused(format!("cannot attach to a {what}")));
+    match info["State"]["Status"].as_str() {
+        Some("running") => {}
+        Some("paused") => return refuse("paused container, unpause it first"),
+        Some("restarting") => return refuse("restarting container, wait until it is running"),
+        _ => return refuse("stopped container, start it first"),
+    }
+    let session = Session {
+        sig_proxy: args.sig_proxy,
+        ..Session::of(&info, !args.no_stdin, args.detach_keys)?
+    };
+    let id = info["Id"].as_str().unwrap_or(&args.container);
+    ended(attached(client, id, &session).await?.ok_or(CliError::refused("read escape sequence"))?)
 }
 
 /// How we are connected to a container.
@@ -178,6 +157,25 @@ struct Session {
     sig_proxy: bool,
     /// It is removed at its end.
     remove: bool,
+    /// It is ours to start.
+    start: bool,
+}
+
+impl Session {
+    /// With a container that exists.
+    fn of(info: &Value, stdin: bool, detach_keys: Option<String>) -> Result<Self> {
+        let (stdin, tty) =
+            (stdin && info["Config"]["OpenStdin"] == true, info["Config"]["Tty"] == true);
+        require_terminal(stdin && tty)?;
+        Ok(Self {
+            attach: Attach { stdin, stdout: true, stderr: true },
+            tty,
+            detach_keys,
+            sig_proxy: true,
+            remove: info["HostConfig"]["AutoRemove"] == true,
+            start: false,
+        })
+    }
 }
 
 /// Starts a container; a `--rm` one that does not start leaves nothing.
@@ -191,10 +189,11 @@ async fn start_one(client: &Client, id: &str, remove: bool) -> Result<()> {
     started
 }
 
-async fn attached(client: &Client, id: &str, session: &Session) -> Result<i64> {
+/// The container's exit code, unless we leave before its end.
+async fn attached(client: &Client, id: &str, session: &Session) -> Result<Option<i64>> {
     let attach = session.attach;
     let options = AttachContainerOptions {
-        detach_keys: session.detach_keys.clone(),
+        detach_keys: detach_keys(session.detach_keys.as_deref()),
         logs: false,
         stream: true,
         stdin: attach.stdin,
@@ -204,13 +203,25 @@ async fn attached(client: &Client, id: &str, session: &Session) -> Result<i64> {
     // Attached before the start, so that the first line is not lost; waited for before the start, so that a
     // container that ends at once is not missed.
     let streams = client.post(&["containers", id, "attach"]).query(&options).upgrade().await?;
-    let condition = if session.remove { "removed" } else { "next-exit" };
+    let condition = match session {
+        Session { remove: true, .. } => "removed",
+        Session { start: true, .. } => "next-exit",
+        _ => "not-running",
+    };
     let waiting = tokio::spawn(container::exit_code(client, id, condition).await?);
     // Only a terminal that is typed at can be raw; else Ctrl-C stays a signal, which is passed on. Caught before the
     // start: a signal may arrive as soon as the program prints its first output.
     let typed_at = session.tty && attach.stdin;
     let caught = (session.sig_proxy && !typed_at).then(catch_signals).transpose()?;
-    start_one(client, id, session.remove).await?;
+    if session.start {
+        start_one(client, id, session.remove).await?;
+    } else if container::details(client, id)
+        .await
+        .is_ok_and(|info| info["State"]["Running"] == false)
+    {
+        // It ended before we were attached, so the stream would wait for its next start.
+        return exit_or_detach(client, id, waiting, false).await;
+    }
     let raw = typed_at.then(RawMode::enter).transpose()?;
     let resizing =
         session.tty.then(|| tokio::spawn(resize_loop(client.clone(), "containers", id.to_owned())));
@@ -221,32 +232,34 @@ async fn attached(client: &Client, id: &str, session: &Session) -> Result<i64> {
         task.abort();
     }
     copied?;
+    if !attach.stdout && !attach.stderr {
+        return Ok(None);
+    }
     let detachable = raw.is_some();
     drop(raw);
     exit_or_detach(client, id, waiting, detachable).await
 }
 
-/// After the output has ended: the container's exit code, or 0 if it runs on because the user typed the detach keys.
+/// After the output has ended: the container's exit code, unless it runs on because the user typed the detach keys.
 async fn exit_or_detach(
     client: &Client,
     id: &str,
     mut waiting: tokio::task::JoinHandle<Result<i64>>,
     detachable: bool,
-) -> Result<i64> {
+) -> Result<Option<i64>> {
     if detachable {
         // The end of the last process closes the output a moment before the exit is known.
         if let Ok(ended) = tokio::time::timeout(EXIT_AFTER_OUTPUT_MAX, &mut waiting).await {
-            return ended.map_err(|err| CliError::Protocol(err.to_string()))?;
+            return ended.map_err(|err| CliError::Protocol(err.to_string()))?.map(Some);
         }
         let inspected = container::details(client, id).await;
         let running = inspected.is_ok_and(|info| info["State"]["Running"] == true);
         if running {
             waiting.abort();
-            eprintln!("read escape sequence");
-            return Ok(0);
+            return Ok(None);
         }
     }
-    waiting.await.map_err(|err| CliError::Protocol(err.to_string()))?
+    waiting.await.map_err(|err| CliError::Protocol(err.to_string()))?.map(Some)
 }
 
 /// Copies between our terminal and the container until the container's output ends.
@@ -262,7 +275,7 @@ async fn copy(streams: TokioIo<Upgraded>, tty: bool, interactive: bool) -> Resul
         })
     });
     let output = ReaderStream::with_capacity(output, READ_BYTES).boxed();
-    let result = container::print_all(output, tty).await;
+    let result = logs::print_all(output, tty).await;
     if let Some(feeding) = feeding {
         feeding.abort();
     }
@@ -286,15 +299,18 @@ async fn resize_loop(client: Client, collection: &'static str, id: String) {
 }
 
 /// Signals that are forwarded to the container, with the daemon's names for them.
-type Caught = [(Signal, &'static str); 3];
+type Caught = [(Signal, &'static str); 6];
 
-/// From here on SIGINT, SIGTERM and SIGHUP don't end us, but wait to be passed on.
+/// From here on these signals don't end us, but wait to be passed on.
 fn catch_signals() -> Result<Caught> {
     let catch = |kind| signal(kind).map_err(CliError::io("catch signals".to_owned()));
     Ok([
         (catch(SignalKind::interrupt())?, "SIGINT"),
         (catch(SignalKind::terminate())?, "SIGTERM"),
         (catch(SignalKind::hangup())?, "SIGHUP"),
+        (catch(SignalKind::quit())?, "SIGQUIT"),
+        (catch(SignalKind::user_defined1())?, "SIGUSR1"),
+        (catch(SignalKind::user_defined2())?, "SIGUSR2"),
     ])
 }
 
@@ -313,18 +329,18 @@ async fn forward_signals(client: Client, id: String, caught: Caught) {
 }
 
 pub(crate) async fn exec(client: &Client, args: ExecArgs) -> Result<()> {
-    if args.tty && args.interactive && !std::io::stdin().is_terminal() {
-        return Err(CliError::Usage("the input device is not a TTY".to_owned()));
-    }
+    require_terminal(args.tty && args.interactive && !args.detach)?;
     let attach = !args.detach;
     let config = ExecConfig {
-        console_size: None,
+        console_size: terminal::size()
+            .filter(|_| args.tty)
+            .map(|(height, width)| vec![height.into(), width.into()]),
         attach_stdin: Some(args.interactive && attach),
         attach_stdout: Some(attach),
         attach_stderr: Some(attach),
         tty: Some(args.tty),
         env: Some(parse::environment(&args.env, &args.env_file)?),
-        detach_keys: args.detach_keys.clone(),
+        detach_keys: detach_keys(args.detach_keys.as_deref()),
         cmd: Some(args.command.clone()),
         privileged: Some(args.privileged),
         user: args.user.clone(),

@@ -9,7 +9,7 @@ use crate::commands::change::{Attempt, until_current, version_of};
 use crate::commands::converge::Goal;
 use crate::commands::pin::Pin;
 use crate::commands::{
-    container, converge, filters, for_each, print, print_objects, registry, short_id, tasks,
+    converge, filters, for_each, logs, print, print_objects, registry, short_id, tasks,
     until_interrupted,
 };
 use crate::error::{CliError, Result};
@@ -376,20 +376,20 @@ async fn logs(client: &Client, args: LogsArgs) -> Result<()> {
     let names = || tasks::task_labels(client, &service, args.no_trunc, !args.no_resolve);
     let mut labels = if args.raw { None } else { Some(names().await?) };
     // The task that wrote a line travels in the line's details.
-    let query = container::log_query(&args.logs, None, labels.is_some())?;
+    let query = logs::log_query(&args.logs, None, labels.is_some())?;
     let chunks = client.get(&[object, &args.service, "logs"]).query(&query).chunks().await?;
-    let mut lines = container::demultiplexed(chunks);
+    let mut lines = logs::demultiplexed(chunks);
     while let Some(line) = lines.next().await {
         let line = line?;
         if let Some(labels) = &mut labels
-            && let Some(task) = container::task_of(&line)
+            && let Some(task) = logs::task_of(&line)
             && !labels.contains_key(&task)
         {
             // It came after the last look. A service that has gone meanwhile leaves the bare id.
             labels.extend(names().await.unwrap_or_default());
             labels.entry(task.clone()).or_insert(task);
         }
-        container::print_service_line(line, labels.as_ref())?;
+        logs::print_service_line(line, labels.as_ref())?;
     }
     Ok(())
 }

@@ -1,18 +1,86 @@
-//! `version` and `info`.
+//! `version`, and `shoal system …`
 
 use crate::args::FormatArgs;
+use crate::args::system::{EventsArgs, SystemCommand};
 use crate::client::Client;
-use crate::commands::print;
-use crate::error::Result;
-use crate::render::human;
+use crate::commands::prune::{Unused, prune};
+use crate::commands::{filters, print, until_interrupted};
+use crate::error::{CliError, Result};
+use crate::json::{self, fields, items, number, shown, text};
+use crate::local_time;
 use crate::render::template::Format;
+use crate::render::{disk_usage, human};
+use crate::spec::parse;
+use futures_util::StreamExt;
 use serde_json::{Value, json};
+use shoal_model::Timestamp;
 use shoal_model::spec::Platform;
+use std::time::SystemTime;
+use tokio::io::AsyncWriteExt;
+
+pub(crate) async fn dispatch(client: &Client, command: SystemCommand) -> Result<()> {
+    match command {
+        SystemCommand::Info(args) => info(client, args).await,
+        SystemCommand::Events(args) => until_interrupted(events(client, args)).await,
+        SystemCommand::DialStdio => dial_stdio(client).await,
+        SystemCommand::Df { format, verbose } => {
+            let usage: Value = client.get(&["system", "df"]).json().await?;
+            print(&match verbose {
+                true => disk_usage::details(&usage, format.as_deref(), SystemTime::now().into())?,
+                false => disk_usage::summary(&usage, format.as_deref())?,
+            })
+        }
+        SystemCommand::Prune { all, volumes, args } => {
+            let mut kinds = vec![Unused::Containers, Unused::Networks];
+            kinds.extend(volumes.then_some(Unused::Volumes { named: false }));
+            kinds.push(Unused::Images { tagged: all });
+            prune(client, &kinds, args).await
+        }
+    }
+}
+
+async fn events(client: &Client, args: EventsArgs) -> Result<()> {
+    let format = args.format.as_deref().map(Format::parse).transpose()?;
+    let query = json!({
+        "since": parse::time("--since", args.since.as_deref())?,
+        "until": parse::time("--until", args.until.as_deref())?,
+        "filters": filters(&args.filters)?,
+    });
+    let mut events = client.get(&["events"]).query(&query).json_lines::<Value>().await?;
+    while let Some(event) = events.next().await.transpose()? {
+        let line = match &format {
+            Some(format) => format.render_lenient(&event)?,
+            None => event_line(&event),
+        };
+        print(&(line + "\n"))?;
+    }
+    Ok(())
+}
+
+fn event_line(event: &Value) -> String {
+    let time = local_time::rfc3339(Timestamp(number(&event["timeNano"])), true);
+    let what = [&event["Type"], &event["Action"], &event["Actor"]["ID"]].map(text).join(" ");
+    match json::pairs(&event["Actor"]["Attributes"], ", ").as_str() {
+        "" => format!("{time} {what}"),
+        attributes => format!("{time} {what} ({attributes})"),
+    }
+}
+
+/// Lasts until the daemon closes: the end of the input is only passed on.
+async fn dial_stdio(client: &Client) -> Result<()> {
+    let (mut from_daemon, mut to_daemon) = tokio::io::split(client.dialer.connect().await?);
+    let feeding = tokio::spawn(async move {
+        let fed = tokio::io::copy(&mut tokio::io::stdin(), &mut to_daemon).await;
+        to_daemon.shutdown().await.and(fed)
+    });
+    let copied = tokio::io::copy(&mut from_daemon, &mut tokio::io::stdout()).await;
+    feeding.abort();
+    copied.map(drop).map_err(CliError::io("copy the daemon's output"))
+}
 
 fn show(value: &Value, format: Option<&str>, text: impl FnOnce() -> String) -> Result<()> {
     match format {
         None => print(&text()),
-        Some("json") => print(&format!("{value}\n")),
         Some(template) => print(&(Format::parse(template)?.render(value)? + "\n")),
     }
 }
@@ -20,7 +88,8 @@ fn show(value: &Value, format: Option<&str>, text: impl FnOnce() -> String) -> R
 pub(crate) async fn version(client: &Client, args: FormatArgs) -> Result<()> {
     let own = json!({
         "Version": env!("CARGO_PKG_VERSION"),
-        "ApiVersion": crate::client::API_VERSION,
+        "ApiVersion": client.api_version,
+        "Context": client.context,
         "Os": std::env::consts::OS,
         "Arch": Platform::of_this_binary().architecture,
     });
@@ -46,6 +115,7 @@ fn version_lines(value: &Value) -> String {
         ("API version", field("ApiVersion")),
         ("Minimum API", field("MinAPIVersion")),
         ("OS/Arch", format!("{}/{}", field("Os"), field("Arch"))),
+        ("Context", field("Context")),
         ("Kernel", field("KernelVersion")),
     ];
     for (name, value) in lines.iter().filter(|(_, value)| !value.is_empty()) {
@@ -55,7 +125,7 @@ fn version_lines(value: &Value) -> String {
     text
 }
 
-pub(crate) async fn info(client: &Client, args: FormatArgs) -> Result<()> {
+async fn info(client: &Client, args: FormatArgs) -> Result<()> {
     // As the daemon writes it: a template may ask for a field that is empty.
     let info: Value = client.get(&["info"]).json().await?;
     show(&info, args.format.as_deref(), || info_text(&info))?;
@@ -67,17 +137,10 @@ pub(crate) async fn info(client: &Client, args: FormatArgs) -> Result<()> {
 }
 
 fn info_text(info: &Value) -> String {
-    let field = |name: &str| match info.get(name) {
-        Some(Value::String(text)) => text.clone(),
-        Some(Value::Null) | None => String::new(),
-        Some(other) => other.to_string(),
-    };
-    let swarm = info.get("Swarm").cloned().unwrap_or_default();
-    let swarm_field = |name: &str| match swarm.get(name) {
-        Some(Value::String(text)) => text.clone(),
-        Some(Value::Null) | None => String::new(),
-        Some(other) => other.to_string(),
-    };
+    let field = |name: &str| shown(&info[name]);
+    let swarm_field = |name: &str| shown(&info["Swarm"][name]);
+    let words = |list: &Value| items(list).iter().map(text).collect::<Vec<_>>().join(" ");
+    let runtimes: Vec<_> = fields(&info["Runtimes"]).map(|(name, _)| name.as_str()).collect();
     let memory = info.get("MemTotal").and_then(Value::as_i64).unwrap_or(0);
     let lines = [
         ("Containers", field("Containers")),
@@ -88,6 +151,7 @@ fn info_text(info: &Value) -> String {
         ("Server Version", field("ServerVersion")),
         ("Storage Driver", field("Driver")),
         ("Logging Driver", field("LoggingDriver")),
+        ("Cgroup Driver", field("CgroupDriver")),
         ("Cgroup Version", field("CgroupVersion")),
         ("Swarm", swarm_field("LocalNodeState")),
         (" Error", swarm_field("Error")),
@@ -97,13 +161,21 @@ fn info_text(info: &Value) -> String {
         (" Nodes", swarm_field("Nodes")),
         (" Feature Level", swarm_field("FeatureLevel")),
         (" Node Address", swarm_field("NodeAddr")),
+        ("Runtimes", runtimes.join(" ")),
+        ("Default Runtime", field("DefaultRuntime")),
+        ("Security Options", words(&info["SecurityOptions"])),
         ("Kernel Version", field("KernelVersion")),
         ("Operating System", field("OperatingSystem")),
+        ("OSType", field("OSType")),
         ("Architecture", field("Architecture")),
         ("CPUs", field("NCPU")),
         ("Total Memory", human::binary_size(memory)),
         ("Name", field("Name")),
-        ("Data Root", field("DockerRootDir")),
+        ("ID", field("ID")),
+        ("Docker Root Dir", field("DockerRootDir")),
+        ("Labels", words(&info["Labels"])),
+        ("Registry Mirrors", words(&info["RegistryConfig"]["Mirrors"])),
+        ("Live Restore Enabled", field("LiveRestoreEnabled")),
     ];
     lines
         .iter()

@@ -3,11 +3,14 @@
 use crate::args::ListArgs;
 use crate::args::cluster::VolumeCommand;
 use crate::client::{Client, escaped};
-use crate::commands::{filters, for_each, print, print_objects, tasks};
+use crate::commands::prune::{Unused, prune};
+use crate::commands::{filters, for_each, inspect_each, print, style, tasks};
 use crate::error::{CliError, Result};
-use crate::render::list::{self, Column, ListStyle, Row};
+use crate::json::items;
+use crate::render::list::{self, Column, Row};
+use crate::render::{disk_usage, human};
 use crate::spec::parse;
-use bollard_stubs::models::{Volume, VolumeCreateRequest, VolumeListResponse};
+use bollard_stubs::models::{Volume, VolumeCreateRequest};
 use bollard_stubs::query_parameters::{ListVolumesOptions, RemoveVolumeOptions};
 use hyper::Method;
 use serde_json::{Value, json};
@@ -23,9 +26,9 @@ const CLUSTER_COLUMNS: &[Column] = &[
 
 pub(crate) async fn dispatch(client: &Client, command: VolumeCommand) -> Result<()> {
     match command {
-        VolumeCommand::Create { driver, opts, labels, name } => {
+        VolumeCommand::Create { driver, opts, labels, named, name } => {
             let request = VolumeCreateRequest {
-                name,
+                name: name.or(named),
                 driver: Some(driver),
                 driver_opts: (!opts.is_empty()).then(|| parse::pairs(&opts)),
                 labels: (!labels.is_empty()).then(|| parse::pairs(&labels)),
@@ -38,11 +41,13 @@ pub(crate) async fn dispatch(client: &Client, command: VolumeCommand) -> Result<
         VolumeCommand::Ls { list, cluster: true } => ls_cluster(client, list).await,
         VolumeCommand::Ls { list, cluster: false } => ls(client, list).await,
         VolumeCommand::Inspect { format, volumes } => {
-            let mut found = Vec::new();
-            for name in &volumes {
-                found.push(client.get(&["volumes", name]).json::<serde_json::Value>().await?);
-            }
-            print_objects(&found, &format)
+            inspect_each(&volumes, &format, async |name| {
+                client.get(&["volumes", name]).json().await
+            })
+            .await
+        }
+        VolumeCommand::Prune { all, args } => {
+            prune(client, &[Unused::Volumes { named: all }], args).await
         }
         VolumeCommand::Rm { cluster: true, volumes, .. } => rm_cluster(client, &volumes).await,
         VolumeCommand::Rm { force, volumes, .. } => {
@@ -58,39 +63,14 @@ pub(crate) async fn dispatch(client: &Client, command: VolumeCommand) -> Result<
 
 async fn ls(client: &Client, args: ListArgs) -> Result<()> {
     let options = ListVolumesOptions { filters: filters(&args.filters)? };
-    let mut volumes = client
-        .get(&["volumes"])
-        .query(&options)
-        .json::<VolumeListResponse>()
-        .await?
-        .volumes
-        .unwrap_or_default();
-    volumes.sort_by(|a, b| a.name.cmp(&b.name));
-    let rows: Vec<Row> = volumes
-        .iter()
-        .filter_map(|volume| {
-            let row = json!({
-                "Driver": volume.driver,
-                "Name": volume.name,
-                "Mountpoint": volume.mountpoint,
-                "Scope": "local",
-                "Labels": joined(&volume.labels),
-            });
-            row.as_object().cloned()
-        })
-        .collect();
+    let found: Value = client.get(&["volumes"]).query(&options).json().await?;
+    let mut rows = list::rows(items(&found["Volumes"]).iter().map(disk_usage::volume_row));
+    rows.sort_by_key(|row| row["Name"].as_str().map(human::natural_order));
     show(&rows, COLUMNS, &args)
 }
 
-fn joined(labels: &std::collections::HashMap<String, String>) -> String {
-    let mut labels: Vec<_> = labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
-    labels.sort();
-    labels.join(",")
-}
-
 fn show(rows: &[Row], columns: &[Column], args: &ListArgs) -> Result<()> {
-    let style = ListStyle { format: args.format.as_deref(), quiet: args.quiet.then_some("Name") };
-    print(&list::render(rows, columns, &[], &style)?)
+    print(&list::render(rows, columns, &[], &style(args, "volumesFormat", "Name"))?)
 }
 
 fn text(volume: &Value, field: &str) -> String {

@@ -2,28 +2,30 @@
 
 use shoal_model::Timestamp;
 
+const DECIMAL_UNITS: [&str; 6] = ["B", "kB", "MB", "GB", "TB", "PB"];
+
 /// `4.26MB`: decimal units, three significant digits, as docker's tables.
 pub(crate) fn size(bytes: i64) -> String {
-    const UNITS: [&str; 6] = ["B", "kB", "MB", "GB", "TB", "PB"];
-    let mut value = bytes as f64;
-    let mut unit = 0;
-    while value.abs() >= 1000.0 && unit + 1 < UNITS.len() {
-        value /= 1000.0;
-        unit += 1;
-    }
-    format!("{}{}", significant(value, 3), UNITS[unit])
+    scaled(bytes, 1000.0, DECIMAL_UNITS, 3)
+}
+
+/// `4.261MB`, as `docker system df`. The API gives -1 for a size that it does not know.
+pub(crate) fn precise_size(bytes: i64) -> String {
+    if bytes < 0 { "N/A".to_owned() } else { scaled(bytes, 1000.0, DECIMAL_UNITS, 4) }
 }
 
 /// `1.944GiB`: binary units, four significant digits, as `docker info`.
 pub(crate) fn binary_size(bytes: i64) -> String {
-    const UNITS: [&str; 6] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
-    let mut value = bytes as f64;
-    let mut unit = 0;
-    while value.abs() >= 1024.0 && unit + 1 < UNITS.len() {
-        value /= 1024.0;
+    scaled(bytes, 1024.0, ["B", "KiB", "MiB", "GiB", "TiB", "PiB"], 4)
+}
+
+fn scaled(bytes: i64, step: f64, units: [&str; 6], digits: usize) -> String {
+    let (mut value, mut unit) = (bytes as f64, 0);
+    while value.abs() >= step && unit + 1 < units.len() {
+        value /= step;
         unit += 1;
     }
-    format!("{}{}", significant(value, 4), UNITS[unit])
+    format!("{}{}", significant(value, digits), units[unit])
 }
 
 /// Like Go's `%.Ng`: at most `digits` significant digits, no trailing zeros.
@@ -64,9 +66,22 @@ pub(crate) fn parse(text: &str) -> Option<Timestamp> {
     Timestamp::from_rfc3339(text)
 }
 
-/// `2026-11-21 01:23:45 +0000 UTC`
-pub(crate) fn absolute(time: Timestamp) -> String {
-    time.format("%Y-%m-%d %H:%M:%S +0000 UTC")
+/// The first twelve characters of an id, without its algorithm.
+pub(crate) fn short_id(id: &str) -> String {
+    let bare = id.strip_prefix("sha256:").unwrap_or(id);
+    bare.chars().take(12).collect()
+}
+
+/// A key by which `v2` comes before `v10`.
+pub(crate) fn natural_order(name: &str) -> Vec<u8> {
+    let runs = name.as_bytes().chunk_by(|a, b| a.is_ascii_digit() && b.is_ascii_digit());
+    runs.fold(Vec::new(), |mut key, run| {
+        if run[0].is_ascii_digit() {
+            key.extend([b'0', u8::try_from(run.len()).unwrap_or(u8::MAX)]);
+        }
+        key.extend(run);
+        key
+    })
 }
 
 /// Shortens to `length` characters with `…` at the end.

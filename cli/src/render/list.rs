@@ -1,7 +1,8 @@
 //! Lists: a table by default, a template or JSON with `--format`, bare ids with `--quiet`.
 
-use super::template::Format;
+use super::template::{Format, LABEL_MAP};
 use crate::error::Result;
+use crate::json;
 use serde_json::{Map, Value};
 
 /// A row: fields under the names that templates use.
@@ -9,6 +10,9 @@ pub(crate) type Row = Map<String, Value>;
 
 /// A column of the default table: header and field.
 pub(crate) type Column = (&'static str, &'static str);
+
+/// The narrowest column with its padding, as docker's.
+const COLUMN_WIDTH_MIN: usize = 10;
 
 /// How a list is shown.
 #[derive(Debug, Default)]
@@ -19,7 +23,23 @@ pub(crate) struct ListStyle<'a> {
     pub(crate) quiet: Option<&'static str>,
 }
 
-/// Renders `rows`. `headers` names all fields, for `table TEMPLATE`; `columns` are those of the default table.
+/// Makes rows of objects. A map of `Labels` becomes text, and stays at hand for `.Label`.
+pub(crate) fn rows(objects: impl Iterator<Item = Value>) -> Vec<Row> {
+    objects.filter_map(row).collect()
+}
+
+fn row(object: Value) -> Option<Row> {
+    let Value::Object(mut row) = object else { return None };
+    if let Some(labels) = row.get_mut("Labels") {
+        let joined = json::pairs(labels, ",").into();
+        let map = std::mem::replace(labels, joined);
+        row.insert(LABEL_MAP.to_owned(), map);
+    }
+    Some(row)
+}
+
+/// Renders `rows`. `columns` are those of the default table. `headers` names further fields for `table TEMPLATE`, if
+/// capitals do not make their headers.
 pub(crate) fn render(
     rows: &[Row],
     columns: &[Column],
@@ -30,21 +50,16 @@ pub(crate) fn render(
         return Ok(rows.iter().fold(String::new(), |out, row| out + &text(row, field) + "\n"));
     }
     match style.format {
-        None | Some("table") => Ok(table(rows, columns)),
-        Some("json") => lines(rows, "{{json .}}"),
-        Some(format) => match format.strip_prefix("table ") {
-            Some(template) => table_of_template(rows, template, columns, headers),
+        None | Some("" | "table") => Ok(table(rows, columns)),
+        Some(format) => match format.strip_prefix("table") {
+            Some(template) => table_of_template(rows, template.trim_matches(' '), columns, headers),
             None => lines(rows, format),
         },
     }
 }
 
 fn text(row: &Row, field: &str) -> String {
-    match row.get(field) {
-        Some(Value::String(text)) => text.clone(),
-        Some(Value::Null) | None => String::new(),
-        Some(other) => other.to_string(),
-    }
+    row.get(field).map(json::shown).unwrap_or_default()
 }
 
 fn lines(rows: &[Row], template: &str) -> Result<String> {
@@ -54,10 +69,10 @@ fn lines(rows: &[Row], template: &str) -> Result<String> {
     })
 }
 
-fn table(rows: &[Row], columns: &[Column]) -> String {
+pub(crate) fn table(rows: &[Row], columns: &[Column]) -> String {
     let head = columns.iter().map(|(header, _)| (*header).to_owned()).collect();
     let body = rows.iter().map(|row| columns.iter().map(|(_, field)| text(row, field)).collect());
-    aligned(std::iter::once(head).chain(body).collect())
+    aligned(std::iter::once(head).chain(body).collect(), COLUMN_WIDTH_MIN)
 }
 
 /// The header of each field stands where its value will be, so the template is rendered once with the headers.
@@ -69,24 +84,25 @@ fn table_of_template(
 ) -> Result<String> {
     let named = columns.iter().chain(headers);
     let named = named.map(|(header, field)| ((*field).to_owned(), Value::from(*header)));
-    let fields = rows.iter().flat_map(Row::keys);
-    let head: Row = fields
-        .map(|field| (field.clone(), Value::from(field.to_uppercase())))
-        .chain(named)
-        .collect();
-    let format = Format::parse(template)?;
-    let cells = std::iter::once(&head)
-        .chain(rows)
-        .map(|row| {
-            let line = format.render(&Value::Object(row.clone()))?;
-            Ok(line.split('\t').map(str::to_owned).collect())
-        })
-        .collect::<Result<Vec<Vec<String>>>>()?;
-    Ok(aligned(cells))
+    let (titles, format) = (Format::for_headers(template)?, Format::parse(template)?);
+    let head = titles.fields().iter().map(|field| (field.clone(), header_of(field).into()));
+    let mut lines = vec![titles.render(&Value::Object(head.chain(named).collect()))?];
+    for row in rows {
+        lines.push(format.render(&Value::Object(row.clone()))?);
+    }
+    let cells = lines.iter().map(|line| line.split('\t').map(str::to_owned).collect());
+    Ok(aligned(cells.collect(), COLUMN_WIDTH_MIN))
+}
+
+/// `CreatedAt` has the header `CREATED AT`.
+fn header_of(field: &str) -> String {
+    let words =
+        field.as_bytes().chunk_by(|a, b| !(a.is_ascii_lowercase() && b.is_ascii_uppercase()));
+    words.map(String::from_utf8_lossy).collect::<Vec<_>>().join(" ").to_uppercase()
 }
 
 /// Columns padded to their widest cell and three spaces; the last one is not padded.
-fn aligned(cells: Vec<Vec<String>>) -> String {
+pub(crate) fn aligned(cells: Vec<Vec<String>>, width_min: usize) -> String {
     let columns = cells.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| {
         cells.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count()).max()
@@ -96,7 +112,8 @@ fn aligned(cells: Vec<Vec<String>>) -> String {
     for row in &cells {
         for (column, cell) in row.iter().enumerate() {
             let last = column + 1 == row.len();
-            let pad = if last { 0 } else { widths[column] + 3 - cell.chars().count() };
+            let pad =
+                if last { 0 } else { width_min.max(widths[column] + 3) - cell.chars().count() };
             out.push_str(cell);
             out.push_str(&" ".repeat(pad));
         }
@@ -125,7 +142,7 @@ mod tests {
 
     #[test]
     fn lists_have_dockers_shapes() {
-        check(None, None, "ID    NAME\nabc   web\nde    database\n");
+        check(None, None, "ID        NAME\nabc       web\nde        database\n");
         check(None, Some("ID"), "abc\nde\n");
         check(Some("{{.Name}}"), None, "web\ndatabase\n");
         check(

@@ -1,5 +1,9 @@
 //! From values to text: tables, templates, sizes and times. Pure, so that golden tests can pin it.
 
+pub(crate) mod containers;
+pub(crate) mod disk_usage;
 pub(crate) mod human;
+pub(crate) mod images;
 pub(crate) mod list;
 pub(crate) mod template;
+pub(crate) mod usage;

@@ -6,15 +6,33 @@ use serde_json::Value as Json;
 
 const NO_VALUE: &str = "<no value>";
 
+/// The field of a row in which `.Label "key"` looks. `json` leaves it out.
+pub(crate) const LABEL_MAP: &str = "LabelMap_";
+/// Maps whose keys are the user's, not names of fields.
+const USER_MAPS: [&str; 5] = ["Labels", LABEL_MAP, "Attributes", "Networks", "Options"];
+
 /// A parsed template.
 pub(crate) struct Format {
     template: Template,
+    fields: Vec<String>,
 }
 
 impl Format {
+    /// `text` is a template, or `json`.
     pub(crate) fn parse(text: &str) -> Result<Self> {
+        let text = rewritten(if text == "json" { "{{json .}}" } else { text });
+        let names = text
+            .split('.')
+            .skip(1)
+            .filter_map(|rest| rest.split(|c: char| !c.is_alphanumeric() && c != '_').next());
+        let fields: Vec<_> =
+            names.filter(|name| name.starts_with(char::is_uppercase)).map(str::to_owned).collect();
+        let named = fields.clone();
         let template = Template::new("format")
-            .func("json", json)
+            .func("json", move |args| {
+                Ok(from_template(argument(args, 0)?, &named).to_string().into())
+            })
+            .func("label", index)
             .func("upper", |args| text_function(args, str::to_uppercase))
             .func("lower", |args| text_function(args, str::to_lowercase))
             .func("title", |args| text_function(args, title))
@@ -24,19 +42,43 @@ impl Format {
             .func("join", join)
             .func("split", split)
             .func("table", |_| Ok(Value::from("")))
-            .parse(&unescaped(text));
-        Ok(Self { template: template.map_err(|err| CliError::Template(err.to_string()))? })
+            .parse(&text);
+        Ok(Self { template: template.map_err(|err| CliError::Template(err.to_string()))?, fields })
+    }
+
+    /// For the first line of a table: functions leave a header as it is, and that of a label is the end of its key.
+    pub(crate) fn for_headers(text: &str) -> Result<Self> {
+        let Self { mut template, fields } = Self::parse(text)?;
+        for name in ["json", "upper", "lower", "title", "truncate", "join", "split"] {
+            template = template.func(name, |args| argument(args, 0).cloned());
+        }
+        let template = template.func("label", |args| {
+            let key = text_of(argument(args, 1)?);
+            Ok(key.rsplit('.').next().unwrap_or_default().replace(['-', '_'], " ").into())
+        });
+        Ok(Self { template, fields })
+    }
+
+    /// The fields that the template names.
+    pub(crate) fn fields(&self) -> &[String] {
+        &self.fields
+    }
+
+    /// For values that differ in their fields, as events do: a missing one is no error.
+    pub(crate) fn render_lenient(&self, value: &Json) -> Result<String> {
+        let filled =
+            self.template.execute_to_string(&to_template(value, &Value::Nil, &self.fields));
+        filled.map_err(|err| CliError::Template(err.to_string()))
     }
 
     /// Fills the template with `value`. A missing field may be tested with `if`, but printing it is an error.
     pub(crate) fn render(&self, value: &Json) -> Result<String> {
         let failed = |err: TemplateError| CliError::Template(err.to_string());
-        let text =
-            self.template.execute_to_string(&to_template(value, &Value::Nil)).map_err(failed)?;
+        let text = self.render_lenient(value)?;
         if text.contains(NO_VALUE) {
             // A null field prints the same as a missing one. With the nulls filled in, only missing fields remain.
-            let empty = to_template(&serde_json::json!({}), &Value::Nil);
-            let filled = to_template(value, &empty);
+            let empty = to_template(&serde_json::json!({}), &Value::Nil, &[]);
+            let filled = to_template(value, &empty, &self.fields);
             if self.template.execute_to_string(&filled).is_ok_and(|text| text.contains(NO_VALUE)) {
                 let strict = self.template.clone().missing_key(MissingKey::Error);
                 strict.execute_to_string(&filled).map_err(failed)?;
@@ -46,12 +88,19 @@ impl Format {
     }
 }
 
-/// Docker's CLI reads `\t` and `\n` in a format as the characters.
-fn unescaped(text: &str) -> String {
-    text.replace("\\t", "\t").replace("\\n", "\n")
+/// Outside of actions `\t` and `\n` become the characters. Inside, the method `.Label` becomes a function.
+fn rewritten(text: &str) -> String {
+    text.split_inclusive("}}").fold(String::new(), |out, piece| {
+        let (plain, action) = piece.split_at(piece.find("{{").unwrap_or(piece.len()));
+        let call = format!("label $.{LABEL_MAP} ");
+        out + &plain.replace("\\t", "\t").replace("\\n", "\n")
+            + &action.replace("$.Label ", &call).replace(".Label ", &call)
+    })
 }
 
-fn to_template(value: &Json, null: &Value) -> Value {
+/// Docker's templates see Go's names, which differ from those in JSON by case: `ID` for `Id`, `NanoCPUs` for
+/// `NanoCpus`. So a field also gets the spelling that is `named` in the template.
+fn to_template(value: &Json, null: &Value, named: &[String]) -> Value {
     match value {
         Json::Null => null.clone(),
         Json::Bool(value) => Value::Bool(*value),
@@ -61,23 +110,45 @@ fn to_template(value: &Json, null: &Value) -> Value {
             .unwrap_or(Value::Nil),
         Json::String(text) => Value::from(text.as_str()),
         Json::Array(values) => {
-            Value::List(values.iter().map(|value| to_template(value, null)).collect())
+            Value::List(values.iter().map(|value| to_template(value, null, named)).collect())
         }
         Json::Object(fields) => {
-            let fields =
-                fields.iter().map(|(name, value)| (name.as_str().into(), to_template(value, null)));
-            Value::Map(std::sync::Arc::new(fields.collect()))
+            let mut map = std::collections::BTreeMap::new();
+            for (name, value) in fields {
+                let value = match value {
+                    Json::Object(own) if USER_MAPS.contains(&name.as_str()) => {
+                        let own = own.iter().map(|(key, value)| {
+                            (key.as_str().into(), to_template(value, null, named))
+                        });
+                        Value::Map(std::sync::Arc::new(own.collect()))
+                    }
+                    _ => to_template(value, null, named),
+                };
+                for alias in named.iter().filter(|alias| alias.eq_ignore_ascii_case(name)) {
+                    map.entry(alias.as_str().into()).or_insert_with(|| value.clone());
+                }
+                map.insert(name.as_str().into(), value);
+            }
+            Value::Map(std::sync::Arc::new(map))
         }
     }
 }
 
-fn from_template(value: &Value) -> Json {
+/// Leaves out the spellings that [`to_template`] has added.
+fn from_template(value: &Value, named: &[String]) -> Json {
     match value {
         Value::Bool(value) => Json::Bool(*value),
         Value::String(text) => Json::from(&**text),
-        Value::List(values) => values.iter().map(from_template).collect(),
+        Value::List(values) => values.iter().map(|value| from_template(value, named)).collect(),
         Value::Map(fields) => {
-            fields.iter().map(|(name, value)| (&**name, from_template(value))).collect()
+            let is_named = |name: &str| named.iter().any(|known| known == name);
+            let is_added = |name: &str| {
+                name == LABEL_MAP
+                    || is_named(name)
+                        && fields.keys().any(|own| own.eq_ignore_ascii_case(name) && !is_named(own))
+            };
+            let own = fields.iter().filter(|(name, _)| !is_added(name));
+            own.map(|(name, value)| (&**name, from_template(value, named))).collect()
         }
         Value::Int(number) => Json::from(*number),
         Value::Uint(number) => Json::from(*number),
@@ -88,10 +159,6 @@ fn from_template(value: &Value) -> Json {
 
 fn argument(args: &[Value], at: usize) -> gotmpl::Result<&Value> {
     args.get(at).ok_or_else(|| TemplateError::Exec(format!("argument {} is missing", at + 1)))
-}
-
-fn json(args: &[Value]) -> gotmpl::Result<Value> {
-    Ok(Value::from(from_template(argument(args, 0)?).to_string()))
 }
 
 fn text_of(value: &Value) -> String {
@@ -208,6 +275,13 @@ mod tests {
         assert!(render("{{.Null.Nope}}").is_err());
         assert_eq!(render(r#"{{join .Null ","}}{{index .Null "a"}}"#).unwrap(), "");
         check(r#"{{index .Labels "a"}}<{{index .Labels "z"}}>{{index .Args 1}}"#, "1<>y");
+    }
+
+    #[test]
+    fn fields_have_their_names_in_go_too() {
+        let format = Format::parse(r#"{{.ID}} {{.Labels}} {{json .}}{{"\n"}}"#).unwrap();
+        let shown = format.render(&json!({"Id": 1, "Labels": {"id": 2}})).unwrap();
+        assert_eq!(shown, "1 map[id:2] {\"Id\":1,\"Labels\":{\"id\":2}}\n");
     }
 
     #[test]

@@ -1,12 +1,12 @@
 //! From the flags of `run` and `create` to a container's settings.
 
-use super::{network, parse, service};
-use crate::args::container::{ContainerFlags, StandardStream};
+use super::{mount, network, parse, resources, service};
+use crate::args::container::{ContainerFlags, StandardStream, UpdateArgs};
 use crate::error::{CliError, Result};
 use crate::terminal;
 use bollard_stubs::models::{
-    ContainerCreateBody, DeviceMapping, HostConfig, HostConfigLogConfig, NetworkingConfig,
-    PortBinding, RestartPolicy, RestartPolicyNameEnum,
+    ContainerCreateBody, HostConfig, HostConfigLogConfig, NetworkingConfig, PortBinding,
+    RestartPolicy, RestartPolicyNameEnum,
 };
 use std::collections::HashMap;
 
@@ -24,7 +24,7 @@ impl Attach {
         let named = |stream| flags.attach.contains(&stream);
         let all = flags.attach.is_empty();
         Self {
-            stdin: flags.interactive && all || named(StandardStream::Stdin),
+            stdin: flags.interactive || named(StandardStream::Stdin),
             stdout: all || named(StandardStream::Stdout),
             stderr: all || named(StandardStream::Stderr),
         }
@@ -49,12 +49,20 @@ pub(crate) fn body(flags: &ContainerFlags, attach: Attach) -> Result<ContainerCr
         exposed.extend(numbers.iter().map(|port| format!("{port}/{protocol}")));
     }
     let (binds, anonymous) = volumes(&flags.volumes)?;
-    let networks =
-        network::of_container(&flags.networks, flags.ip.as_deref(), &flags.network_aliases)?;
+    let networks = network::of_container(
+        &flags.networks,
+        &flags.endpoint,
+        &flags.network_aliases,
+        flags.mac_address.as_deref(),
+    )?;
+    // A bare name that has no value here unsets the image's variable.
+    let mut env = parse::environment(&[], &flags.env_file)?;
+    env.extend(flags.env.iter().map(|text| parse::variable(text).unwrap_or_else(|| text.clone())));
     let mut healthcheck = None;
     service::health(&mut healthcheck, &flags.health)?;
     Ok(ContainerCreateBody {
         hostname: flags.hostname.clone(),
+        domainname: flags.domainname.clone(),
         user: flags.user.clone(),
         attach_stdin: Some(attach.stdin),
         attach_stdout: Some(attach.stdout),
@@ -63,14 +71,14 @@ pub(crate) fn body(flags: &ContainerFlags, attach: Attach) -> Result<ContainerCr
         tty: Some(flags.tty),
         open_stdin: Some(flags.interactive),
         stdin_once: Some(flags.interactive && attach.stdin),
-        env: some_unless_empty(parse::environment(&flags.env, &flags.env_file)?),
+        env: some_unless_empty(env),
         cmd: some_unless_empty(flags.command().to_vec()),
         healthcheck,
         image: Some(flags.image().to_owned()),
         volumes: some_unless_empty(anonymous),
         working_dir: flags.workdir.clone(),
         entrypoint: flags.entrypoint.clone().map(|entrypoint| vec![entrypoint]),
-        labels: (!flags.labels.is_empty()).then(|| parse::pairs(&flags.labels)),
+        labels: parse::map(&parse::with_files(&flags.labels, &flags.label_file)?),
         stop_signal: flags.stop_signal.clone(),
         stop_timeout: flags.stop_timeout,
         host_config: Some(HostConfig {
@@ -79,6 +87,9 @@ pub(crate) fn body(flags: &ContainerFlags, attach: Attach) -> Result<ContainerCr
             port_bindings: (!bindings.is_empty()).then_some(bindings),
             publish_all_ports: flags.publish_all.then_some(true),
             volumes_from: some_unless_empty(flags.volumes_from.clone()),
+            links: parse::list(&flags.endpoint.link),
+            ipc_mode: flags.ipc.clone(),
+            uts_mode: flags.uts.clone(),
             pid_mode: flags.pid.clone(),
             userns_mode: flags.userns.clone(),
             console_size: terminal::size()
@@ -94,12 +105,14 @@ pub(crate) fn body(flags: &ContainerFlags, attach: Attach) -> Result<ContainerCr
 }
 
 fn host_config(flags: &ContainerFlags) -> Result<HostConfig> {
-    let bytes = |flag, text: &Option<String>| match text.as_deref() {
-        Some("-1") => Ok(Some(-1)),
-        Some(text) => parse::bytes(flag, text).map(Some),
-        None => Ok(None),
-    };
-    let list = |list: &Vec<String>| some_unless_empty(list.clone());
+    // The API has no such option: the client empties the two lists.
+    let (unmasked, security): (Vec<_>, Vec<_>) =
+        flags.security_opt.iter().cloned().partition(|option| option == "systempaths=unconfined");
+    let system_paths = (!unmasked.is_empty()).then(Vec::new);
+    let cgroupns =
+        flags.cgroupns.as_deref().map(|mode| parse::value("--cgroupns", mode, "host or private"));
+    let isolation =
+        flags.isolation.as_deref().map(|kind| parse::value("--isolation", kind, "default"));
     let log_config = HostConfigLogConfig {
         typ: flags.log_driver.clone(),
         config: (!flags.log_opts.is_empty()).then(|| parse::pairs(&flags.log_opts)),
@@ -108,37 +121,70 @@ fn host_config(flags: &ContainerFlags) -> Result<HostConfig> {
         auto_remove: flags.rm.then_some(true),
         restart_policy: Some(restart_policy(&flags.restart)?),
         readonly_rootfs: flags.read_only.then_some(true),
-        init: flags.init.then_some(true),
+        init: flags.init,
         privileged: flags.privileged.then_some(true),
-        cap_add: list(&flags.cap_add),
-        cap_drop: list(&flags.cap_drop),
-        security_opt: list(&flags.security_opt),
-        memory: bytes("--memory", &flags.memory)?,
-        memory_swap: bytes("--memory-swap", &flags.memory_swap)?,
-        memory_reservation: bytes("--memory-reservation", &flags.memory_reservation)?,
-        nano_cpus: flags.cpus.as_deref().map(|n| parse::nano_cpus("--cpus", n)).transpose()?,
-        cpu_shares: flags.cpu_shares,
-        cpuset_cpus: flags.cpuset_cpus.clone(),
-        pids_limit: flags.pids_limit,
-        ulimits: some_unless_empty(
-            flags.ulimits.iter().map(|limit| parse::ulimit(limit)).collect::<Result<_>>()?,
-        ),
-        sysctls: (!flags.sysctls.is_empty()).then(|| parse::pairs(&flags.sysctls)),
-        devices: some_unless_empty(flags.devices.iter().map(|text| device(text)).collect()),
-        shm_size: bytes("--shm-size", &flags.shm_size)?,
+        cap_add: parse::list(&flags.cap_add),
+        cap_drop: parse::list(&flags.cap_drop),
+        security_opt: parse::each(&security, security_option)?,
+        masked_paths: system_paths.clone(),
+        readonly_paths: system_paths,
+        memory_swappiness: flags.memory_swappiness,
+        oom_kill_disable: flags.oom_kill_disable.then_some(true),
+        cgroup_parent: flags.cgroup_parent.clone(),
+        cgroupns_mode: cgroupns.transpose()?,
+        isolation: isolation.transpose()?,
+        runtime: flags.runtime.clone(),
+        annotations: parse::map(&flags.annotation),
+        storage_opt: parse::map(&flags.storage_opt),
+        volume_driver: flags.volume_driver.clone(),
+        container_id_file: flags.cidfile.as_ref().map(|path| path.display().to_string()),
+        ulimits: parse::each(&flags.ulimits, parse::ulimit)?,
+        sysctls: parse::map(&flags.sysctls),
+        shm_size: resources::bytes("--shm-size", flags.shm_size.as_deref())?,
         oom_score_adj: flags.oom_score_adj,
-        dns: list(&flags.dns),
-        dns_search: list(&flags.dns_search),
-        dns_options: list(&flags.dns_option),
-        extra_hosts: list(&flags.hosts),
-        group_add: list(&flags.group_add),
-        mounts: some_unless_empty(
-            flags.mounts.iter().map(|mount| parse::mount(mount)).collect::<Result<_>>()?,
-        ),
+        dns: parse::list(&flags.dns),
+        dns_search: parse::list(&flags.dns_search),
+        dns_options: parse::list(&flags.dns_option),
+        extra_hosts: parse::each(&flags.hosts, extra_host)?,
+        group_add: parse::list(&flags.group_add),
+        mounts: parse::each(&flags.mounts, mount::mount)?,
         tmpfs: (!flags.tmpfs.is_empty()).then(|| tmpfs(&flags.tmpfs)),
         log_config: (log_config != HostConfigLogConfig::default()).then_some(log_config),
-        ..HostConfig::default()
+        ..resources::with_devices(resources::limits(&flags.limits)?, &flags.devices)?
     })
+}
+
+/// The body of the update request, whose fields are some of `HostConfig`.
+pub(crate) fn update(args: &UpdateArgs) -> Result<HostConfig> {
+    let restart_policy = args.restart.as_deref().map(restart_policy).transpose()?;
+    let body = HostConfig { restart_policy, ..resources::limits(&args.limits)? };
+    if body == HostConfig::default() {
+        return Err(CliError::refused(
+            "you must provide one or more flags when using this command",
+        ));
+    }
+    Ok(body)
+}
+
+/// A seccomp profile is a file of the client, so its content is sent.
+fn security_option(text: &str) -> Result<String> {
+    match text.split_once(['=', ':']) {
+        Some(("seccomp", file)) if !matches!(file, "unconfined" | "builtin") => {
+            let read = std::fs::read(file).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
+            let profile: serde_json::Value =
+                read.map_err(CliError::file("read the seccomp profile", file.as_ref()))?;
+            Ok(format!("seccomp={profile}"))
+        }
+        _ => Ok(text.to_owned()),
+    }
+}
+
+/// `HOST:IP` or `HOST=IP`; the API knows only the first, without brackets.
+fn extra_host(text: &str) -> Result<String> {
+    let (host, ip) = text
+        .split_once(['=', ':'])
+        .ok_or_else(|| parse::invalid("--add-host", text, "expected HOST:IP"))?;
+    Ok(format!("{host}:{}", ip.trim_matches(['[', ']'])))
 }
 
 fn tmpfs(texts: &[String]) -> HashMap<String, String> {
@@ -147,23 +193,6 @@ fn tmpfs(texts: &[String]) -> HashMap<String, String> {
         (path.to_owned(), options.to_owned())
     };
     texts.iter().map(split).collect()
-}
-
-fn device(text: &str) -> DeviceMapping {
-    let mut parts = text.split(':');
-    let on_host = parts.next().unwrap_or_default().to_owned();
-    let second = parts.next();
-    let is_mode =
-        |part: &&str| !part.starts_with('/') && part.bytes().all(|byte| b"rwm".contains(&byte));
-    let (inside, mode) = match (second, parts.next()) {
-        (Some(mode), None) if is_mode(&mode) => (None, Some(mode)),
-        (inside, mode) => (inside, mode),
-    };
-    DeviceMapping {
-        path_in_container: Some(inside.map_or_else(|| on_host.clone(), str::to_owned)),
-        path_on_host: Some(on_host),
-        cgroup_permissions: Some(mode.unwrap_or("rwm").to_owned()),
-    }
 }
 
 fn restart_policy(text: &str) -> Result<RestartPolicy> {
@@ -193,6 +222,7 @@ fn ports(texts: &[String]) -> Result<(Vec<String>, Bindings)> {
     let mut exposed = Vec::new();
     let mut bindings = Bindings::new();
     for text in texts {
+        let text = &short_port(text)?;
         let error = || usage(format!("invalid published port \"{text}\""));
         let (numbers, protocol) = protocol_of(text).ok_or_else(error)?;
         let (rest, inside) = match numbers.rsplit_once(':') {
@@ -206,8 +236,10 @@ fn ports(texts: &[String]) -> Result<(Vec<String>, Bindings)> {
         };
         let inside = range(inside).ok_or_else(error)?;
         let outside = match outside {
-            "" => vec![None; inside.len()],
-            outside => range(outside).ok_or_else(error)?.into_iter().map(Some).collect(),
+            "" | "0" => vec![outside.to_owned(); inside.len()],
+            // The daemon takes a free port of the range.
+            _ if inside.len() == 1 && range(outside).is_some() => vec![outside.to_owned()],
+            _ => range(outside).ok_or_else(error)?.iter().map(u16::to_string).collect(),
         };
         if inside.len() != outside.len() {
             return Err(usage(format!("invalid ranges in published port \"{text}\"")));
@@ -215,19 +247,34 @@ fn ports(texts: &[String]) -> Result<(Vec<String>, Bindings)> {
         for (inside, outside) in inside.into_iter().zip(outside) {
             let key = format!("{inside}/{protocol}");
             exposed.push(key.clone());
-            bindings.entry(key).or_default().get_or_insert_default().push(PortBinding {
-                host_ip: Some(address.to_owned()),
-                host_port: Some(outside.map(|port| port.to_string()).unwrap_or_default()),
-            });
+            bindings
+                .entry(key)
+                .or_default()
+                .get_or_insert_default()
+                .push(PortBinding { host_ip: Some(address.to_owned()), host_port: Some(outside) });
         }
     }
     Ok((exposed, bindings))
 }
 
+/// Rewrites `published=8080,target=80,protocol=udp`.
+fn short_port(text: &str) -> Result<String> {
+    if !text.contains('=') {
+        return Ok(text.to_owned());
+    }
+    let mut fields = parse::pairs(&parse::fields(text));
+    let mut take = |key, default: &str| fields.remove(key).unwrap_or_else(|| default.to_owned());
+    let short =
+        format!("{}:{}/{}", take("published", ""), take("target", ""), take("protocol", "tcp"));
+    let error = || parse::invalid("--publish", text, "expected published, target and protocol");
+    fields.is_empty().then_some(short).ok_or_else(error)
+}
+
 /// `NUMBERS[/PROTOCOL]`.
 fn protocol_of(text: &str) -> Option<(&str, &str)> {
     let parts = text.split_once('/').unwrap_or((text, "tcp"));
-    ["tcp", "udp"].contains(&parts.1).then_some(parts)
+    let known = ["tcp", "udp", "sctp"].into_iter().find(|name| name.eq_ignore_ascii_case(parts.1));
+    Some((parts.0, known?))
 }
 
 fn range(text: &str) -> Option<Vec<u16>> {
@@ -246,13 +293,7 @@ fn volumes(texts: &[String]) -> Result<(Vec<String>, Vec<String>)> {
             None => {
                 return Err(usage(format!("invalid volume \"{text}\": the path must be absolute")));
             }
-            // A relative source is a path only when it says so, as in docker.
-            Some((source, rest)) if source.starts_with('.') || source.starts_with('~') => {
-                let path = std::path::absolute(source)
-                    .map_err(CliError::io(format!("resolve the path `{source}`")))?;
-                binds.push(format!("{}:{rest}", path.display()));
-            }
-            Some(_) => binds.push(text.clone()),
+            Some((source, rest)) => binds.push(format!("{}:{rest}", mount::source(source)?)),
         }
     }
     Ok((binds, anonymous))
@@ -261,6 +302,7 @@ fn volumes(texts: &[String]) -> Result<(Vec<String>, Vec<String>)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::args::groups::ContainerAction;
     use clap::Parser as _;
 
     #[test]
@@ -270,7 +312,7 @@ mod tests {
         assert_eq!(exposed, ["80/tcp", "80/tcp", "53/udp", "90/tcp", "91/tcp"]);
         let dns = bindings["53/udp"].as_ref().unwrap();
         assert_eq!(dns[0].host_ip.as_deref(), Some("127.0.0.1"));
-        for wrong in ["", "x", "80/sctp", "1-2:3", "70000"] {
+        for wrong in ["", "x", "80/icmp", "1-2:3-5", "70000"] {
             assert!(ports(&[wrong.to_owned()]).is_err(), "{wrong}");
         }
     }
@@ -280,7 +322,9 @@ mod tests {
         let line = "shoal run -P --expose 90-91/udp -h web --init=false --sig-proxy=false -a STDERR --volumes-from db:ro \
                     --pid host busybox -h";
         let cli = crate::args::Cli::try_parse_from(line.split_whitespace()).unwrap();
-        let crate::args::Command::Run(args) = cli.command else { panic!() };
+        let crate::args::Command::OnContainer(ContainerAction::Run(args)) = cli.command else {
+            panic!()
+        };
         let attach = Attach::of(&args.container);
         assert!(attach.stderr && !attach.stdout && !attach.stdin && !args.sig_proxy);
         let body = body(&args.container, attach).unwrap();
@@ -288,14 +332,14 @@ mod tests {
         assert_eq!(body.hostname.as_deref(), Some("web"));
         assert_eq!(body.cmd.unwrap(), ["-h"]);
         let host = body.host_config.unwrap();
-        assert_eq!((host.publish_all_ports, host.init), (Some(true), None));
+        assert_eq!((host.publish_all_ports, host.init), (Some(true), Some(false)));
         assert_eq!(host.volumes_from.unwrap(), ["db:ro"]);
         assert_eq!(host.pid_mode.as_deref(), Some("host"));
     }
 
     #[test]
     fn devices_and_restart_policies() {
-        let mapping = device("/dev/fuse:rw");
+        let mapping = resources::device("/dev/fuse:rw");
         assert_eq!(mapping.cgroup_permissions.as_deref(), Some("rw"));
         assert_eq!(mapping.path_in_container.as_deref(), Some("/dev/fuse"));
         assert_eq!(restart_policy("on-failure:3").unwrap().maximum_retry_count, Some(3));

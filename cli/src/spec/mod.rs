@@ -2,6 +2,8 @@
 
 pub(crate) mod container;
 pub(crate) mod endpoint;
+pub(crate) mod mount;
 pub(crate) mod network;
 pub(crate) mod parse;
+pub(crate) mod resources;
 pub(crate) mod service;

@@ -1,10 +1,10 @@
 //! Converts the flags of `network create`, and the network options of services and containers, to the API's objects.
 
 use super::parse;
-use crate::args::network::{ConnectArgs, CreateArgs};
+use crate::args::network::{ConnectArgs, CreateArgs, EndpointFlags};
 use crate::error::{CliError, Result};
 use bollard_stubs::models::{
-    EndpointIpamConfig, EndpointSettings, Ipam, IpamConfig, NetworkAttachmentConfig,
+    ConfigReference, EndpointSettings, Ipam, IpamConfig, NetworkAttachmentConfig,
     NetworkConnectRequest, NetworkCreateRequest,
 };
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -12,17 +12,25 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 /// The body of the request that makes a network.
 pub(crate) fn create(args: &CreateArgs) -> Result<NetworkCreateRequest> {
     let config = ipam(args)?;
-    let ipam = Ipam { driver: Some("default".to_owned()), config: Some(config), options: None };
+    let ipam = Ipam {
+        driver: Some(args.ipam_driver.clone()),
+        config: Some(config),
+        options: parse::map(&args.ipam_opt),
+    };
     Ok(NetworkCreateRequest {
         name: args.name.clone(),
         driver: Some(args.driver.clone()),
         attachable: Some(args.attachable),
         internal: Some(args.internal),
-        enable_ipv6: Some(args.ipv6),
+        enable_ipv4: args.ipv4,
+        enable_ipv6: args.ipv6,
         ipam: Some(ipam),
-        labels: (!args.labels.is_empty()).then(|| parse::pairs(&args.labels)),
-        options: (!args.opts.is_empty()).then(|| parse::pairs(&args.opts)),
-        ..NetworkCreateRequest::default()
+        labels: parse::map(&args.labels),
+        options: parse::map(&args.opts),
+        scope: args.scope.clone(),
+        ingress: args.ingress.then_some(true),
+        config_only: args.config_only.then_some(true),
+        config_from: args.config_from.clone().map(|name| ConfigReference { network: Some(name) }),
     })
 }
 
@@ -78,6 +86,11 @@ fn ipam(args: &CreateArgs) -> Result<Vec<IpamConfig>> {
         let config = subnet_of(&mut found, "--ip-range", text, (range.bits, range.first))?;
         config.ip_range = Some(text.clone());
     }
+    for (name, text) in parse::pairs(&args.aux_address) {
+        let address = parse::value("--aux-address", &text, "NAME=ADDRESS")?;
+        let config = subnet_of(&mut found, "--aux-address", &text, number(address))?;
+        config.auxiliary_addresses.get_or_insert_default().insert(name, text);
+    }
     Ok(found.into_iter().map(|(_, config)| config).collect())
 }
 
@@ -96,58 +109,73 @@ fn subnet_of<'a>(
 
 /// `NETWORK`, or `name=NETWORK,alias=NAME,…`: a network of a service.
 pub(crate) fn attachment(flag: &str, text: &str) -> Result<NetworkAttachmentConfig> {
-    let wish = wish(flag, text)?;
-    if wish.ip.is_some() {
-        let reason = "a service has no fixed addresses: leave `ip` out";
+    let (name, mut settings) = wish(flag, text)?;
+    let aliases = settings.aliases.take();
+    if settings != EndpointSettings::default() {
+        let reason =
+            "a service has no fixed addresses or interface options: give only `name` and `alias`";
         return Err(parse::invalid(flag, text, reason));
     }
-    Ok(NetworkAttachmentConfig {
-        target: Some(wish.name),
-        aliases: (!wish.aliases.is_empty()).then_some(wish.aliases),
-        driver_opts: None,
-    })
+    Ok(NetworkAttachmentConfig { target: Some(name), aliases, driver_opts: None })
 }
 
 /// A network as `run` and services name it.
-#[derive(Debug, PartialEq, Eq)]
-struct Wish {
-    name: String,
-    aliases: Vec<String>,
-    ip: Option<String>,
-}
-
-fn wish(flag: &str, text: &str) -> Result<Wish> {
-    let mut wish = Wish { name: String::new(), aliases: Vec::new(), ip: None };
+fn wish(flag: &str, text: &str) -> Result<(String, EndpointSettings)> {
+    let (mut name, mut settings) = (None, EndpointSettings::default());
     if text.is_empty() {
         return Err(parse::invalid(flag, text, "no network specified"));
     }
     if !text.contains('=') {
-        text.clone_into(&mut wish.name);
-        return Ok(wish);
+        return Ok((text.to_owned(), settings));
     }
-    for field in text.split(',') {
-        let (key, value) = field.split_once('=').unwrap_or((field, ""));
-        match key {
-            "name" => value.clone_into(&mut wish.name),
-            "alias" => wish.aliases.push(value.to_owned()),
-            "ip" => wish.ip = Some(address(flag, value)?),
-            other => {
-                return Err(parse::invalid(flag, text, &format!("unknown field `{other}`")));
-            }
+    for field in parse::fields(text) {
+        match field.split_once('=').unwrap_or((&field, "")) {
+            ("name", value) => name = Some(value.to_owned()),
+            (key, value) => set(&mut settings, flag, key, value)?,
         }
     }
-    if wish.name.is_empty() {
-        return Err(parse::invalid(flag, text, "name is required"));
-    }
-    Ok(wish)
+    Ok((name.ok_or_else(|| parse::invalid(flag, text, "name is required"))?, settings))
 }
 
-fn address(flag: &str, text: &str) -> Result<String> {
-    let parsed: std::result::Result<Ipv4Addr, _> = text.parse();
-    match parsed {
-        Ok(address) => Ok(address.to_string()),
-        Err(_) => Err(parse::invalid(flag, text, "expected an IPv4 address")),
+fn set(settings: &mut EndpointSettings, flag: &str, key: &str, value: &str) -> Result<()> {
+    let (own, ipam) = (value.to_owned(), &mut settings.ipam_config);
+    match key {
+        "alias" => settings.aliases.get_or_insert_default().push(own),
+        "ip" => {
+            parse::value::<Ipv4Addr>(flag, value, "an IPv4 address")?;
+            ipam.get_or_insert_default().ipv4_address = Some(own);
+        }
+        "ip6" => {
+            parse::value::<Ipv6Addr>(flag, value, "an IPv6 address")?;
+            ipam.get_or_insert_default().ipv6_address = Some(own);
+        }
+        "link-local-ip" => {
+            ipam.get_or_insert_default().link_local_ips.get_or_insert_default().push(own)
+        }
+        "mac-address" => settings.mac_address = Some(own),
+        "driver-opt" => settings.driver_opts.get_or_insert_default().extend(parse::pairs(&[own])),
+        "gw-priority" => settings.gw_priority = Some(parse::value(flag, value, "a number")?),
+        _ => return Err(parse::invalid(flag, value, &format!("unknown field `{key}`"))),
     }
+    Ok(())
+}
+
+/// Applies the flags that are also fields of `--network`.
+fn set_flags(
+    settings: &mut EndpointSettings,
+    flags: &EndpointFlags,
+    aliases: &[String],
+) -> Result<()> {
+    let given = [
+        ("alias", aliases),
+        ("ip", flags.ip.as_slice()),
+        ("ip6", flags.ip6.as_slice()),
+        ("link-local-ip", &flags.link_local_ip),
+    ];
+    for (key, values) in given {
+        values.iter().try_for_each(|value| set(settings, &format!("--{key}"), key, value))?;
+    }
+    Ok(())
 }
 
 /// The networks of a container: the mode, which is the first, and the settings in each that a user has made.
@@ -156,62 +184,44 @@ pub(crate) struct ContainerNetworks {
     pub(crate) endpoints: Vec<(String, EndpointSettings)>,
 }
 
-/// Reads `--network`, `--ip` and `--network-alias` of a container.
+/// Reads `--network` of a container, and the flags that apply to its first network.
 pub(crate) fn of_container(
     networks: &[String],
-    ip: Option<&str>,
+    flags: &EndpointFlags,
     aliases: &[String],
+    mac_address: Option<&str>,
 ) -> Result<ContainerNetworks> {
-    let mut wishes =
-        networks.iter().map(|text| wish("--network", text)).collect::<Result<Vec<_>>>()?;
-    if wishes.is_empty() {
-        wishes.push(wish("--network", "bridge")?);
-    }
-    let several = wishes.len() > 1;
-    let first = &mut wishes[0];
-    first.aliases.extend_from_slice(aliases);
-    if let Some(ip) = ip {
-        first.ip = Some(address("--ip", ip)?);
-    }
-    let mode = first.name.clone();
+    let mut endpoints = parse::each(networks, |text| wish("--network", text))?
+        .unwrap_or_else(|| vec![("bridge".to_owned(), EndpointSettings::default())]);
     let is_own = |name: &str| {
         matches!(name, "bridge" | "default" | "host" | "none") || name.starts_with("container:")
     };
-    if several && let Some(own) = wishes.iter().find(|wish| is_own(&wish.name)) {
+    let (mode, first) = &mut endpoints[0];
+    let mode = mode.clone();
+    set_flags(first, flags, aliases)?;
+    first.mac_address = mac_address.map(str::to_owned).or(first.mac_address.take());
+    first.links = parse::list(&flags.link).filter(|_| !is_own(&mode));
+    if endpoints.len() > 1
+        && let Some((own, _)) = endpoints.iter().find(|(name, _)| is_own(name))
+    {
         return Err(CliError::Usage(format!(
-            "conflicting options: cannot attach both user-defined and non-user-defined network-modes (`{}`)",
-            own.name
+            "conflicting options: cannot attach both user-defined and non-user-defined network-modes (`{own}`)"
         )));
     }
-    let endpoints = wishes
-        .into_iter()
-        .filter(|wish| !is_own(&wish.name) || !wish.aliases.is_empty() || wish.ip.is_some())
-        .map(|wish| {
-            let settings = settings(wish.aliases, wish.ip);
-            (wish.name, settings)
-        })
-        .collect();
+    endpoints.retain(|(name, settings)| !is_own(name) || *settings != EndpointSettings::default());
     Ok(ContainerNetworks { mode, endpoints })
-}
-
-fn settings(aliases: Vec<String>, ip: Option<String>) -> EndpointSettings {
-    EndpointSettings {
-        aliases: (!aliases.is_empty()).then_some(aliases),
-        ipam_config: ip.map(|ip| EndpointIpamConfig {
-            ipv4_address: Some(ip),
-            ..EndpointIpamConfig::default()
-        }),
-        ..EndpointSettings::default()
-    }
 }
 
 /// The body of the request that brings a container into a network.
 pub(crate) fn connection(args: &ConnectArgs) -> Result<NetworkConnectRequest> {
-    let ip = args.ip.as_deref().map(|text| address("--ip", text));
-    Ok(NetworkConnectRequest {
-        container: args.container.clone(),
-        endpoint_config: Some(settings(args.aliases.clone(), ip.transpose()?)),
-    })
+    let mut settings = EndpointSettings {
+        links: parse::list(&args.endpoint.link),
+        driver_opts: parse::map(&args.driver_opt),
+        gw_priority: args.gw_priority,
+        ..EndpointSettings::default()
+    };
+    set_flags(&mut settings, &args.endpoint, &args.aliases)?;
+    Ok(NetworkConnectRequest { container: args.container.clone(), endpoint_config: Some(settings) })
 }
 
 #[cfg(test)]
@@ -221,16 +231,10 @@ mod tests {
     fn args(subnets: &[&str], gateways: &[&str], ip_ranges: &[&str]) -> CreateArgs {
         let own = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
         CreateArgs {
-            driver: "overlay".to_owned(),
-            attachable: false,
-            internal: false,
-            ipv6: false,
             subnets: own(subnets),
             gateways: own(gateways),
             ip_ranges: own(ip_ranges),
-            labels: Vec::new(),
-            opts: Vec::new(),
-            name: "n".to_owned(),
+            ..CreateArgs::default()
         }
     }
 
@@ -270,7 +274,8 @@ mod tests {
         for (wrong, expected) in [
             ("", "no network specified"),
             ("alias=db", "name is required"),
-            ("name=a,driver-opt=x", "unknown field `driver-opt`"),
+            ("name=a,driver-opt=x", "give only `name` and `alias`"),
+            ("name=a,colour=x", "unknown field `colour`"),
             ("name=a,ip=10.0.0.1", "no fixed addresses"),
         ] {
             let error = attachment("--network", wrong).unwrap_err().to_string();
@@ -282,6 +287,10 @@ mod tests {
     fn a_container_has_a_mode_and_settings_in_the_networks_of_users() {
         let own =
             |texts: &[&str]| -> Vec<String> { texts.iter().map(|t| (*t).to_owned()).collect() };
+        let of_container = |networks: &[String], ip: Option<&str>, aliases: &[String]| {
+            let flags = EndpointFlags { ip: ip.map(str::to_owned), ..EndpointFlags::default() };
+            of_container(networks, &flags, aliases, None)
+        };
         let none = of_container(&[], None, &[]).unwrap();
         assert_eq!((none.mode.as_str(), none.endpoints.len()), ("bridge", 0));
         let host = of_container(&own(&["host"]), None, &[]).unwrap();

@@ -1,10 +1,9 @@
-//! Words of flags: sizes, durations, key=value pairs, mounts, ports.
+//! Words of flags: sizes, durations, key=value pairs, ports.
 
 use crate::error::{CliError, Result};
 use bollard_stubs::models::{
-    EndpointPortConfig, EndpointPortConfigProtocolEnum, EndpointPortConfigPublishModeEnum, Mount,
-    MountBindOptions, MountBindOptionsPropagationEnum, MountTmpfsOptions, MountType,
-    MountVolumeOptions, MountVolumeOptionsDriverConfig, ResourcesUlimits,
+    EndpointPortConfig, EndpointPortConfigProtocolEnum, EndpointPortConfigPublishModeEnum,
+    ResourcesUlimits,
 };
 use std::collections::HashMap;
 
@@ -68,23 +67,29 @@ pub(crate) fn pairs(texts: &[String]) -> HashMap<String, String> {
     texts.iter().map(split).collect()
 }
 
-/// `KEY=value`, or `KEY` for the value in our own environment; files have a variable per line.
-pub(crate) fn environment(variables: &[String], files: &[String]) -> Result<Vec<String>> {
+/// The lines of `files` without comments, then the values that were `given`.
+pub(crate) fn with_files(given: &[String], files: &[String]) -> Result<Vec<String>> {
     let mut all = Vec::new();
     for file in files {
-        let text = std::fs::read_to_string(file)
-            .map_err(CliError::io(format!("read the environment file `{file}`")))?;
-        let lines = text.lines().map(str::trim_start);
+        let text = std::fs::read_to_string(file).map_err(CliError::file("read", file.as_ref()))?;
+        let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim_start);
         all.extend(lines.filter(|l| !l.is_empty() && !l.starts_with('#')).map(str::to_owned));
     }
-    all.extend(variables.iter().cloned());
-    Ok(all
-        .into_iter()
-        .filter_map(|variable| match variable.contains('=') {
-            true => Some(variable),
-            false => std::env::var(&variable).ok().map(|value| format!("{variable}={value}")),
-        })
-        .collect())
+    all.extend_from_slice(given);
+    Ok(all)
+}
+
+/// `KEY=value`, or `KEY` for the value in our own environment; files have a variable per line.
+pub(crate) fn environment(variables: &[String], files: &[String]) -> Result<Vec<String>> {
+    Ok(with_files(variables, files)?.iter().filter_map(|text| variable(text)).collect())
+}
+
+/// Nothing for a bare `KEY` that our own environment lacks.
+pub(crate) fn variable(text: &str) -> Option<String> {
+    match text.contains('=') {
+        true => Some(text.to_owned()),
+        false => std::env::var(text).ok().map(|value| format!("{text}={value}")),
+    }
 }
 
 /// `nofile=1024:2048`
@@ -99,71 +104,61 @@ pub(crate) fn ulimit(text: &str) -> Result<ResourcesUlimits> {
     })
 }
 
-fn is_true(flag: &str, value: &str) -> Result<bool> {
-    match value {
-        "" | "true" | "1" => Ok(true),
-        "false" | "0" => Ok(false),
-        other => Err(invalid(flag, other, "expected true or false")),
+/// True or false, as Go spells them.
+pub(crate) fn boolean(text: &str) -> Option<bool> {
+    match text.to_ascii_lowercase().as_str() {
+        "true" | "t" | "1" => Some(true),
+        "false" | "f" | "0" => Some(false),
+        _ => None,
     }
 }
 
-/// `type=volume,source=data,target=/data,readonly`
-pub(crate) fn mount(text: &str) -> Result<Mount> {
-    const FLAG: &str = "--mount";
-    let mut mount = Mount { typ: Some(MountType::VOLUME), ..Mount::default() };
-    let mut volume = MountVolumeOptions::default();
-    let mut driver = MountVolumeOptionsDriverConfig::default();
-    let mut tmpfs = MountTmpfsOptions::default();
-    let mut bind = MountBindOptions::default();
-    for field in text.split(',') {
-        let (key, value) = field.split_once('=').unwrap_or((field, ""));
-        match key.to_ascii_lowercase().as_str() {
-            "type" => {
-                mount.typ = Some(match value {
-                    "bind" => MountType::BIND,
-                    "volume" => MountType::VOLUME,
-                    "tmpfs" => MountType::TMPFS,
-                    other => {
-                        return Err(invalid(FLAG, other, "the type must be bind, volume or tmpfs"));
-                    }
-                });
-            }
-            "source" | "src" => mount.source = Some(value.to_owned()),
-            "target" | "dst" | "destination" => mount.target = Some(value.to_owned()),
-            "readonly" | "ro" => mount.read_only = Some(is_true(FLAG, value)?),
-            "volume-nocopy" => volume.no_copy = Some(is_true(FLAG, value)?),
-            "volume-driver" => driver.name = Some(value.to_owned()),
-            "volume-opt" => {
-                driver.options.get_or_insert_default().extend(pairs(&[value.to_owned()]));
-            }
-            "volume-label" => {
-                volume.labels.get_or_insert_default().extend(pairs(&[value.to_owned()]));
-            }
-            "tmpfs-size" => tmpfs.size_bytes = Some(bytes(FLAG, value)?),
-            "tmpfs-mode" => {
-                let mode = i64::from_str_radix(value, 8);
-                tmpfs.mode =
-                    Some(mode.map_err(|_| invalid(FLAG, value, "the mode must be octal"))?);
-            }
-            "bind-propagation" => {
-                let known: std::result::Result<MountBindOptionsPropagationEnum, _> = value.parse();
-                bind.propagation =
-                    Some(known.map_err(|_| invalid(FLAG, value, "unknown propagation"))?);
-            }
-            other => return Err(invalid(FLAG, text, &format!("unknown field `{other}`"))),
-        }
-    }
-    if mount.target.as_deref().unwrap_or_default().is_empty() {
-        return Err(invalid(FLAG, text, "target is required"));
-    }
-    if driver != MountVolumeOptionsDriverConfig::default() {
-        volume.driver_config = Some(driver);
-    }
-    let some = |is_default: bool| !is_default;
-    mount.volume_options = some(volume == MountVolumeOptions::default()).then_some(volume);
-    mount.tmpfs_options = some(tmpfs == MountTmpfsOptions::default()).then_some(tmpfs);
-    mount.bind_options = some(bind == MountBindOptions::default()).then_some(bind);
-    Ok(mount)
+/// A switch in a list of fields; its bare name turns it on.
+pub(crate) fn is_true(flag: &str, value: &str) -> Result<bool> {
+    boolean(value)
+        .or(value.is_empty().then_some(true))
+        .ok_or_else(|| invalid(flag, value, "expected true or false"))
+}
+
+/// A number, an address, or one of the API's words.
+pub(crate) fn value<T: std::str::FromStr>(flag: &str, text: &str, expected: &str) -> Result<T> {
+    text.parse().map_err(|_| invalid(flag, text, &format!("expected {expected}")))
+}
+
+/// The fields of a line of CSV: one in double quotes may hold commas.
+pub(crate) fn fields(text: &str) -> Vec<String> {
+    let mut quoted = false;
+    let fields = text.split(|letter| {
+        quoted ^= letter == '"';
+        letter == ',' && !quoted
+    });
+    let unquoted =
+        |field: &str| Some(field.strip_prefix('"')?.strip_suffix('"')?.replace("\"\"", "\""));
+    fields.map(|field| unquoted(field).unwrap_or_else(|| field.to_owned())).collect()
+}
+
+/// The values of a repeated flag, unless there are none.
+pub(crate) fn list(texts: &[String]) -> Option<Vec<String>> {
+    (!texts.is_empty()).then(|| texts.to_vec())
+}
+
+/// As [`list`], for `key=value`.
+pub(crate) fn map(texts: &[String]) -> Option<HashMap<String, String>> {
+    (!texts.is_empty()).then(|| pairs(texts))
+}
+
+/// As [`list`], with each value read by `one`.
+pub(crate) fn each<T>(texts: &[String], one: impl Fn(&str) -> Result<T>) -> Result<Option<Vec<T>>> {
+    (!texts.is_empty()).then(|| texts.iter().map(|text| one(text)).collect()).transpose()
+}
+
+/// `--since` and `--until` as the API wants them: seconds since 1970, to the nanosecond.
+pub(crate) fn time(flag: &str, text: Option<&str>) -> Result<Option<String>> {
+    let Some(text) = text.filter(|text| !text.is_empty()) else { return Ok(None) };
+    let expected = "expected a timestamp (RFC 3339 or Unix seconds) or a duration such as 10m";
+    let at = crate::local_time::parse(text, std::time::SystemTime::now().into());
+    let at = at.ok_or_else(|| invalid(flag, text, expected))?.0.max(0);
+    Ok(Some(format!("{}.{:09}", at / 1_000_000_000, at % 1_000_000_000)))
 }
 
 /// A published port of a service, with the settings that Docker's API has no field for.
@@ -367,12 +362,5 @@ mod tests {
         }
         let error = one_port("published=80").unwrap_err();
         assert!(error.to_string().contains("target is required"));
-    }
-
-    #[test]
-    fn mounts_need_a_target() {
-        assert!(mount("type=volume,source=data").is_err());
-        let parsed = mount("type=tmpfs,target=/t,tmpfs-size=1m").unwrap();
-        assert_eq!(parsed.tmpfs_options.unwrap().size_bytes, Some(1 << 20));
     }
 }

@@ -82,7 +82,7 @@ fn container(args: &CreateArgs) -> Result<TaskSpecContainerSpec> {
         env: some_unless_empty(parse::environment(&args.env, &args.env_file)?),
         labels: Some(parse::pairs(&args.container_labels)),
         mounts: some_unless_empty(
-            args.mounts.iter().map(|mount| parse::mount(mount)).collect::<Result<_>>()?,
+            args.mounts.iter().map(|mount| super::mount::mount(mount)).collect::<Result<_>>()?,
         ),
         hosts: some_unless_empty(
             args.hosts.iter().map(|host| host_line(host)).collect::<Result<_>>()?,
@@ -160,7 +160,7 @@ pub(crate) fn update(spec: &mut ServiceSpec, args: &UpdateArgs, ids: &NetworkIds
     limits.retain(|limit| !args.ulimit_rm.iter().any(|gone| same(&limit.name, gone)));
     let mounts = container.mounts.get_or_insert_default();
     let added: Vec<_> =
-        args.mount_add.iter().map(|mount| parse::mount(mount)).collect::<Result<_>>()?;
+        args.mount_add.iter().map(|mount| super::mount::mount(mount)).collect::<Result<_>>()?;
     mounts.retain(|mount| {
         let target = mount.target.as_deref().unwrap_or_default();
         !args.mount_rm.iter().any(|gone| gone == target)

@@ -37,7 +37,16 @@ pub(crate) async fn measure(services: Option<usize>) -> Result<()> {
 async fn series(hosts: &Hosts, services: usize) -> Result<()> {
     hosts.join().await?;
     let manager = hosts.host("manager1")?;
-    let create = ["network", "create", "--attachable", "--subnet", "10.200.0.0/16", NETWORK];
+    let create = [
+        "network",
+        "create",
+        "-d",
+        "overlay",
+        "--attachable",
+        "--subnet",
+        "10.200.0.0/16",
+        NETWORK,
+    ];
     manager.shoal(create).await?;
     for host in &hosts.cluster.state.hosts {
         host.shoal(["run", "-d", "--network", NETWORK, IMAGE, "sleep", "100000"]).await?;

@@ -50,7 +50,7 @@ fn root_router_advertisements_reach_neither_host_nor_neighbour() {
         let host = test.cluster().host(HOST).unwrap();
         // The setting of a host that forwards IPv6 and still needs its own router.
         host.run(["sysctl", "net.ipv6.conf.default.accept_ra=2"]).await.unwrap();
-        test.shoal(HOST, "network create --attachable --ipv6 routed").await;
+        test.shoal(HOST, "network create -d overlay --attachable --ipv6 routed").await;
         for network in ["bridge", "routed"] {
             let attacker = Station::start(test, &format!("attacker-{network}"), network).await;
             let victim = Station::start(test, &format!("victim-{network}"), network).await;

@@ -79,7 +79,7 @@ async fn deploy(test: &TestCluster) {
     flow::import(test).await;
     let shared = shared_dir(test);
     std::fs::create_dir(&shared).unwrap();
-    insist(test, "network create backend").await;
+    insist(test, "network create -d overlay backend").await;
     let ledger = format!("{} /flow ledger {}", flow::IMAGE, flow::PORT);
     let [db, solo] = LEDGERS.map(|(name, port)| format!("{name} -p {port}:{}", flow::PORT));
     let volume = "--mount type=volume,source=db-{{.Task.Slot}},target=/data";

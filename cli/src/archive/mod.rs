@@ -1,0 +1,47 @@
+//! Tar archives on their way between the user's files and the daemon.
+
+pub(crate) mod extract;
+pub(crate) mod pack;
+
+use crate::client::{Call, Chunks, protocol};
+use crate::error::{CliError, Result};
+use futures_util::StreamExt;
+use std::fs::File;
+use std::io::{self, IsTerminal, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+/// Writes the response to a file, or to standard output. A file is replaced only by a complete archive.
+pub(crate) async fn download(call: Call, to: Option<&Path>) -> Result<()> {
+    let Some(path) = to else {
+        if io::stdout().is_terminal() {
+            let text = "cowardly refusing to save to a terminal. Use the -o flag or redirect";
+            return Err(CliError::refused(text));
+        }
+        return write_all(call.chunks().await?, &mut io::stdout()).await;
+    };
+    let chunks = call.chunks().await?;
+    let failed = || CliError::file("write", path);
+    // A device, a pipe or a link such as /dev/stdout must not be replaced.
+    if path.symlink_metadata().is_ok_and(|found| !found.is_file()) {
+        return write_all(chunks, &mut File::create(path).map_err(failed())?).await;
+    }
+    let partial = path.with_file_name(format!(".shoal-partial-{}", std::process::id()));
+    let created = File::options().write(true).create_new(true).mode(0o600).open(&partial);
+    let mut file = created.map_err(failed())?;
+    let written =
+        crate::commands::until_interrupted(write_all(chunks, &mut file)).await.and_then(|()| {
+            file.sync_all().and_then(|()| std::fs::rename(&partial, path)).map_err(failed())
+        });
+    // The first error is the one to report.
+    written.inspect_err(|_| drop(std::fs::remove_file(&partial)))
+}
+
+/// Copies a response to its end. The writes block: a client has nothing else to do meanwhile.
+pub(crate) async fn write_all(mut chunks: Chunks, out: &mut dyn Write) -> Result<()> {
+    while let Some(chunk) = chunks.next().await {
+        let written = out.write_all(&chunk.map_err(protocol)?).and_then(|()| out.flush());
+        written.map_err(CliError::io("write the archive"))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,222 @@
+//! `shoal context …`
+
+use crate::args::GlobalFlags;
+use crate::args::system::{ContextCommand, ContextFlags};
+use crate::commands::{for_each, inspect_each, print};
+use crate::connection::config::{self, ConfigFile};
+use crate::connection::context::{self, Context, DEFAULT};
+use crate::connection::dial::{Dialer, Endpoint};
+use crate::connection::tls::{self, TlsFiles};
+use crate::connection::{current_context, default_endpoint, host_variable};
+use crate::error::{CliError, Result};
+use crate::json::text;
+use crate::render::list::{self, ListStyle};
+use crate::spec::parse;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+
+/// An imported context holds a few certificates.
+const IMPORT_BYTES_MAX: u64 = 10 << 20;
+const TABLE: &str =
+    "table {{.Name}}{{if .Current}} *{{end}}\t{{.Description}}\t{{.DockerEndpoint}}\t{{.Error}}";
+
+pub(crate) async fn dispatch(flags: &GlobalFlags, command: ContextCommand) -> Result<()> {
+    let current = current_context(flags);
+    match command {
+        ContextCommand::Show => print(&format!("{current}\n")),
+        ContextCommand::Ls { format, quiet } => ls(flags, &current, format.as_deref(), quiet),
+        ContextCommand::Create { from, context } => {
+            check_free(&context.name)?;
+            let from =
+                from.unwrap_or(if context.docker.is_empty() { current } else { DEFAULT.into() });
+            store(flags, load(flags, &from)?, &context)?;
+            done("created", &context.name)
+        }
+        ContextCommand::Update(context) => {
+            store(flags, Context::load(&context.name)?, &context)?;
+            done("updated", &context.name)
+        }
+        ContextCommand::Use { name } => {
+            load(flags, &name)?;
+            choose(&name)?;
+            eprintln!("Current context is now \"{name}\"");
+            warn_of_variable();
+            print(&format!("{name}\n"))
+        }
+        ContextCommand::Inspect { format, names } => {
+            let names = if names.is_empty() { vec![current] } else { names };
+            inspect_each(&names, &format, async |name| Ok(details(name, load(flags, name)?))).await
+        }
+        ContextCommand::Rm { force, names } => {
+            for_each(&names, async |name| remove(name, &current, force)).await
+        }
+        ContextCommand::Export { name, file } => {
+            let file = file.unwrap_or_else(|| format!("{name}.dockercontext"));
+            export(load(flags, &name)?, &file).map_err(CliError::file("write", file.as_ref()))
+        }
+        ContextCommand::Import { name, file } => {
+            check_free(&name)?;
+            import(&file).map_err(CliError::file("import", file.as_ref()))?.save_as(&name)?;
+            done("imported", &name)
+        }
+    }
+}
+
+fn load(flags: &GlobalFlags, name: &str) -> Result<Context> {
+    if name == DEFAULT { Context::new(name, &default_endpoint(flags)) } else { Context::load(name) }
+}
+
+fn done(what: &str, name: &str) -> Result<()> {
+    print(&format!("{name}\n"))?;
+    eprintln!("Successfully {what} context \"{name}\"");
+    Ok(())
+}
+
+fn check_free(name: &str) -> Result<()> {
+    let allowed =
+        |(at, c): (usize, char)| c.is_ascii_alphanumeric() || at > 0 && "_.+-".contains(c);
+    if name.len() < 2 || !name.char_indices().all(allowed) {
+        let rule = "it must match [a-zA-Z0-9][a-zA-Z0-9_.+-]+";
+        return Err(CliError::Refused(format!("context name \"{name}\" is invalid: {rule}")));
+    }
+    if name == DEFAULT || context::exists(name) {
+        return Err(CliError::Refused(format!("context \"{name}\" already exists")));
+    }
+    Ok(())
+}
+
+fn store(flags: &GlobalFlags, mut context: Context, changes: &ContextFlags) -> Result<()> {
+    if let Some(description) = &changes.description {
+        context.meta["Metadata"]["Description"] = description.as_str().into();
+    }
+    if !changes.docker.is_empty() {
+        let mut new = from_options(flags, &changes.docker)?;
+        context.meta["Endpoints"]["docker"] = new.meta["Endpoints"]["docker"].take();
+        context.files = new.files;
+    }
+    context.save_as(&changes.name)
+}
+
+fn from_options(flags: &GlobalFlags, options: &[String]) -> Result<Context> {
+    let (mut host, mut tls) = (String::new(), TlsFiles { verify: true, ..TlsFiles::default() });
+    for (key, value) in parse::pairs(options) {
+        match key.as_str() {
+            "from" if options.len() == 1 => return load(flags, &value),
+            "host" => host = value,
+            "ca" => tls.ca = Some(value.into()),
+            "cert" => tls.cert = Some(value.into()),
+            "key" => tls.key = Some(value.into()),
+            "skip-tls-verify" => tls.verify = !parse::is_true("--docker", &value)?,
+            _ => {
+                let expected = "expected host, ca, cert, key, skip-tls-verify, or only from";
+                return Err(parse::invalid("--docker", &key, expected));
+            }
+        }
+    }
+    let host = if host.is_empty() { default_endpoint(flags).host } else { host };
+    let host = Dialer::new(&Endpoint { host, tls: None })?.host;
+    Context::new(DEFAULT, &Endpoint { host, tls: Some(tls) })
+}
+
+fn choose(name: &str) -> Result<()> {
+    let mut file = ConfigFile::load()?;
+    match name {
+        DEFAULT => file.content.remove("currentContext"),
+        _ => file.content.insert("currentContext".to_owned(), name.into()),
+    };
+    file.save()
+}
+
+fn warn_of_variable() {
+    let name = host_variable();
+    if config::variable(name).is_some() {
+        eprintln!("Warning: {name} overrides the active context: unset it, or use --context");
+    }
+}
+
+fn remove(name: &str, current: &str, force: bool) -> Result<()> {
+    let refuse = |why| Err(CliError::Refused(format!("context \"{name}\" {why}")));
+    match name {
+        DEFAULT => return refuse("cannot be removed"),
+        _ if force => {}
+        _ if name == current => return refuse("is in use, set -f flag to force remove"),
+        _ if !context::exists(name) => return refuse("does not exist"),
+        _ => {}
+    }
+    if config::setting("currentContext") == name {
+        choose(DEFAULT)?;
+    }
+    context::remove(name)?;
+    print(&format!("{name}\n"))
+}
+
+fn ls(flags: &GlobalFlags, current: &str, format: Option<&str>, quiet: bool) -> Result<()> {
+    let mut own = load(flags, DEFAULT)?.meta;
+    own["Metadata"]["Description"] =
+        format!("Current {} based configuration", host_variable()).into();
+    let mut all = context::list()?;
+    all.push(own);
+    all.sort_by(|a, b| text(&a["Name"]).cmp(text(&b["Name"])));
+    let rows = list::rows(all.iter().map(|meta| {
+        json!({
+            "Name": meta["Name"],
+            "Current": meta["Name"] == current,
+            "Description": text(&meta["Metadata"]["Description"]),
+            "DockerEndpoint": text(&meta["Endpoints"]["docker"]["Host"]),
+            "Error": "",
+        })
+    }));
+    let format = format.filter(|format| *format != "table").or((!quiet).then_some(TABLE));
+    let headers = [("DOCKER ENDPOINT", "DockerEndpoint"), ("", "Current")];
+    print(&list::render(&rows, &[], &headers, &ListStyle { format, quiet: Some("Name") })?)?;
+    warn_of_variable();
+    Ok(())
+}
+
+fn details(name: &str, Context { mut meta, files }: Context) -> Value {
+    let place = |part| match name {
+        DEFAULT => "<IN MEMORY>".to_owned(),
+        _ => context::dir(part, name).display().to_string(),
+    };
+    let files: Vec<_> = files.into_keys().collect();
+    meta["TLSMaterial"] = if files.is_empty() { json!({}) } else { json!({"docker": files}) };
+    meta["Storage"] = json!({"MetadataPath": place("meta"), "TLSPath": place("tls")});
+    meta
+}
+
+fn export(context: Context, file: &str) -> io::Result<()> {
+    let mut out: Box<dyn Write> = match file {
+        "-" => Box::new(io::stdout()),
+        _ => Box::new(File::options().write(true).create_new(true).mode(0o600).open(file)?),
+    };
+    let meta = ("meta.json".to_owned(), context.meta.to_string().into_bytes());
+    let files =
+        context.files.into_iter().map(|(name, bytes)| (format!("tls/docker/{name}"), bytes));
+    out.write_all(&crate::archive::pack::private_files(
+        [meta].into_iter().chain(files).collect(),
+    )?)?;
+    out.flush()
+}
+
+/// Takes only the files that a context has: no name in the archive becomes a path.
+fn import(file: &str) -> io::Result<Context> {
+    let input: Box<dyn Read> =
+        if file == "-" { Box::new(io::stdin()) } else { Box::new(File::open(file)?) };
+    let (mut meta, mut files) = (Vec::new(), BTreeMap::new());
+    for entry in tar::Archive::new(input.take(IMPORT_BYTES_MAX)).entries()? {
+        let entry = entry?;
+        let path = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
+        let known = tls::FILES.into_iter().find(|name| path == format!("tls/docker/{name}"));
+        let bytes = match known {
+            Some(name) => files.entry(name).or_default(),
+            None if path == "meta.json" => &mut meta,
+            None => continue,
+        };
+        bytes.clear();
+        entry.take(IMPORT_BYTES_MAX).read_to_end(bytes)?;
+    }
+    Ok(Context { meta: context::parse_meta(&meta)?, files })
+}

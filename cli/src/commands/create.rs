@@ -1,0 +1,109 @@
+//! Creates the container of `run` and `create`: pulls its image, and adds what the user's settings say.
+
+use crate::args::container::{ContainerFlags, PullPolicy};
+use crate::client::Client;
+use crate::commands::progress::Progress;
+use crate::commands::{container, image, registry};
+use crate::connection::config;
+use crate::error::{CliError, Result};
+use crate::json::text;
+use crate::spec::{self, container::Attach};
+use bollard_stubs::models::{ContainerCreateBody, Mount, MountType};
+use futures_util::{StreamExt, stream};
+use hyper::Method;
+use serde_json::Value;
+
+/// Where `--use-api-socket` puts the user's credentials.
+const CONFIG_INSIDE: &str = "run/secrets/docker";
+
+pub(super) async fn create_container(
+    client: &Client,
+    flags: &ContainerFlags,
+    attach: Attach,
+) -> Result<String> {
+    if let Some(path) = &flags.cidfile
+        && path.exists()
+    {
+        return Err(CliError::Usage(format!(
+            "container ID file found, make sure the other container isn't running or delete {}",
+            path.display()
+        )));
+    }
+    let platform = flags.platform.as_deref();
+    let mut body = spec::container::body(flags, attach)?;
+    add_proxies(client, &mut body);
+    let settings = if flags.use_api_socket { add_api_socket(client, &mut body)? } else { None };
+    let progress = if flags.quiet { Progress::Hidden } else { Progress::Stderr };
+    let pull = || image::pull_reference(client, flags.image(), platform, false, progress);
+    if flags.pull == PullPolicy::Always {
+        pull().await?;
+    }
+    let options = [("name", flags.name.as_deref()), ("platform", platform)];
+    let create = || client.post(&["containers", "create"]).query(&options).body(&body).json();
+    let created: Value = match create().await {
+        Err(CliError::Daemon { status: 404, message })
+            if flags.pull == PullPolicy::Missing && message.contains("No such image") =>
+        {
+            if !flags.quiet {
+                eprintln!("Unable to find image '{}' locally", flags.image());
+            }
+            pull().await?;
+            create().await?
+        }
+        other => other?,
+    };
+    container::print_warnings(&created);
+    let id = text(&created["Id"]);
+    if let Some(settings) = settings {
+        copy_settings(client, id, &settings).await?;
+    }
+    if let Some(path) = &flags.cidfile {
+        let written = std::fs::write(path, id);
+        written.map_err(CliError::io(format!("write `{}`", path.display())))?;
+    }
+    Ok(id.to_owned())
+}
+
+fn has_variable(body: &ContainerCreateBody, name: &str) -> bool {
+    body.env.iter().flatten().any(|variable| variable.split('=').next() == Some(name))
+}
+
+fn add_proxies(client: &Client, body: &mut ContainerCreateBody) {
+    let all = config::setting("proxies");
+    let Some(proxies) = all.get(&client.dialer.host).or(all.get("default")) else { return };
+    for kind in ["http", "https", "ftp", "no", "all"] {
+        let (lower, value) = (format!("{kind}_proxy"), text(&proxies[format!("{kind}Proxy")]));
+        for name in [lower.to_uppercase(), lower] {
+            if !value.is_empty() && !has_variable(body, &name) {
+                body.env.get_or_insert_default().push(format!("{name}={value}"));
+            }
+        }
+    }
+}
+
+/// Returns the settings to copy into the container, unless it has its own or the user has no credentials.
+fn add_api_socket(client: &Client, body: &mut ContainerCreateBody) -> Result<Option<Value>> {
+    let Some(socket) = client.dialer.host.strip_prefix("unix://") else {
+        return Err(CliError::refused(
+            "--use-api-socket needs a unix:// host: mount the socket with -v",
+        ));
+    };
+    body.host_config.get_or_insert_default().mounts.get_or_insert_default().push(Mount {
+        typ: Some(MountType::BIND),
+        source: Some(socket.to_owned()),
+        target: Some("/var/run/docker.sock".to_owned()),
+        ..Mount::default()
+    });
+    let settings = if has_variable(body, "DOCKER_CONFIG") { None } else { registry::exported()? };
+    if settings.is_some() {
+        body.env.get_or_insert_default().push(format!("DOCKER_CONFIG=/{CONFIG_INSIDE}"));
+    }
+    Ok(settings)
+}
+
+async fn copy_settings(client: &Client, id: &str, settings: &Value) -> Result<()> {
+    let file = (format!("{CONFIG_INSIDE}/config.json"), settings.to_string().into_bytes());
+    let archive = crate::archive::pack::private_files(vec![file]).map(Into::into);
+    let call = client.docker(Method::PUT, &["containers", id, "archive"]).query(&[("path", "/")]);
+    call.archive(stream::iter([archive]).boxed()).send().await
+}

@@ -1,0 +1,39 @@
+//! `inspect` of any kind of object.
+
+use crate::args::container::InspectArgs;
+use crate::client::Client;
+use crate::commands::inspect_each;
+use crate::error::{CliError, Result};
+use serde_json::{Value, json};
+
+/// In docker's order.
+const KINDS: [&str; 7] = ["container", "image", "network", "volume", "service", "task", "node"];
+
+pub(crate) async fn any(client: &Client, args: InspectArgs, kind: Option<&str>) -> Result<()> {
+    if let Some(kind) = kind.filter(|kind| !KINDS.contains(kind)) {
+        let known = KINDS.join(", ");
+        return Err(CliError::Refused(format!("unknown type '{kind}': expected one of {known}")));
+    }
+    inspect_each(&args.names, &args.format, async |name| first(client, name, kind, args.size).await)
+        .await
+}
+
+/// The first object of that name.
+async fn first(client: &Client, name: &str, kind: Option<&str>, size: bool) -> Result<Value> {
+    for tried in KINDS.into_iter().filter(|tried| kind.is_none_or(|kind| kind == *tried)) {
+        let call = match tried {
+            "container" => client.get(&["containers", name, "json"]).query(&json!({"size": size})),
+            "image" => client.get(&["images", name, "json"]),
+            _ => client.get(&[&format!("{tried}s"), name]),
+        };
+        // As the daemon writes it: a library's types would drop the fields that they do not have.
+        match call.json().await {
+            // 503: not part of a cluster, so it has no such objects.
+            Err(CliError::Daemon { status: 404 | 503, .. }) if kind.is_none() => {}
+            // Not every name can be that of an image.
+            Err(CliError::Daemon { status: 400, .. }) if kind.is_none() && tried == "image" => {}
+            outcome => return outcome,
+        }
+    }
+    Err(CliError::Daemon { status: 404, message: format!("No such object: {name}") })
+}

@@ -1,0 +1,141 @@
+//! The output of containers and services, on its way to our own streams.
+
+use crate::args::container::{LogFlags, LogsArgs};
+use crate::client::{Chunks, Client, protocol};
+use crate::commands::container::details;
+use crate::error::{CliError, Result};
+use crate::spec::parse;
+use futures_util::StreamExt;
+use futures_util::stream::BoxStream;
+use hyper::body::Bytes;
+use std::collections::BTreeMap;
+use std::io::Write;
+
+/// The query of a request for logs, with times to the nanosecond.
+pub(crate) fn log_query(
+    flags: &LogFlags,
+    until: Option<&str>,
+    details: bool,
+) -> Result<Vec<(&'static str, String)>> {
+    let switches = [
+        ("stdout", true),
+        ("stderr", true),
+        ("follow", flags.follow),
+        ("timestamps", flags.timestamps),
+        ("details", details),
+    ];
+    let mut query = Vec::from(switches.map(|(name, on)| (name, on.to_string())));
+    query.push(("tail", flags.tail.clone()));
+    for (name, text) in [("since", flags.since.as_deref()), ("until", until)] {
+        query.extend(parse::time(&format!("--{name}"), text)?.map(|at| (name, at)));
+    }
+    Ok(query)
+}
+
+pub(crate) async fn logs(client: &Client, args: LogsArgs) -> Result<()> {
+    let query = log_query(&args.logs, args.until.as_deref(), args.details)?;
+    let tty = details(client, &args.container).await?["Config"]["Tty"] == true;
+    let chunks =
+        client.get(&["containers", &args.container, "logs"]).query(&query).chunks().await?;
+    print_all(chunks, tty).await
+}
+
+/// A piece of a container's output.
+pub(crate) struct Output {
+    bytes: Bytes,
+    stderr: bool,
+}
+
+/// Copies a container's output to our own streams. The output of a terminal has no frames.
+pub(crate) async fn print_all(chunks: Chunks, tty: bool) -> Result<()> {
+    let mut pieces = match tty {
+        true => chunks
+            .map(|chunk| Ok(Output { bytes: chunk.map_err(protocol)?, stderr: false }))
+            .boxed(),
+        false => demultiplexed(chunks),
+    };
+    while let Some(piece) = pieces.next().await.transpose()? {
+        write_out(&piece.bytes, piece.stderr)?;
+    }
+    Ok(())
+}
+
+fn write_out(bytes: &[u8], stderr: bool) -> Result<()> {
+    let written = if stderr {
+        let mut err = std::io::stderr().lock();
+        err.write_all(bytes).and_then(|()| err.flush())
+    } else {
+        let mut out = std::io::stdout().lock();
+        out.write_all(bytes).and_then(|()| out.flush())
+    };
+    match written {
+        Err(err) if err.kind() == std::io::ErrorKind::BrokenPipe => Err(CliError::Exit(0)),
+        other => other.map_err(CliError::io("write the output")),
+    }
+}
+
+/// Log frames as docker multiplexes them: stream number, three zeros, length, payload.
+pub(crate) fn demultiplexed(chunks: Chunks) -> BoxStream<'static, Result<Output>> {
+    let frames =
+        futures_util::stream::unfold((chunks, Vec::new()), |(mut chunks, mut buffer)| async {
+            loop {
+                if let Some(frame) = take_frame(&mut buffer) {
+                    return Some((Ok(frame), (chunks, buffer)));
+                }
+                match chunks.next().await? {
+                    Ok(chunk) => buffer.extend_from_slice(&chunk),
+                    Err(error) => return Some((Err(protocol(error)), (chunks, buffer))),
+                }
+            }
+        });
+    frames.boxed()
+}
+
+fn take_frame(buffer: &mut Vec<u8>) -> Option<Output> {
+    const HEADER_BYTES: usize = 8;
+    let header: [u8; HEADER_BYTES] = buffer.get(..HEADER_BYTES)?.try_into().ok()?;
+    let length = u32::from_be_bytes([header[4], header[5], header[6], header[7]]) as usize;
+    let bytes = buffer.get(HEADER_BYTES..HEADER_BYTES + length)?.to_vec().into();
+    buffer.drain(..HEADER_BYTES + length);
+    Some(Output { bytes, stderr: header[0] == 2 })
+}
+
+/// Prints a line of a service: `name | line`. The task's id travels in the line's details.
+pub(crate) fn print_service_line(
+    output: Output,
+    labels: Option<&BTreeMap<String, String>>,
+) -> Result<()> {
+    let Some(labels) = labels else {
+        return write_out(&output.bytes, output.stderr);
+    };
+    let Output { bytes, stderr } = output;
+    let text = String::from_utf8_lossy(&bytes);
+    // With timestamps the time comes first, then the details.
+    let mut words = text.splitn(3, ' ');
+    let (first, second) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
+    let (time, details, message) = if first.contains("com.docker.swarm.") {
+        (None, first, text.get(first.len() + 1..).unwrap_or_default())
+    } else {
+        (Some(first), second, words.next().unwrap_or_default())
+    };
+    let task = task_in(details);
+    let width = labels.values().map(|label| label.chars().count()).max().unwrap_or(0);
+    let label = labels.get(task).map_or(task, String::as_str);
+    let time = time.map(|time| format!("{time} ")).unwrap_or_default();
+    write_out(format!("{label:width$}    | {time}{message}").as_bytes(), stderr)
+}
+
+/// The id of the task that wrote a line, from the line's details.
+pub(crate) fn task_of(output: &Output) -> Option<String> {
+    let text = String::from_utf8_lossy(&output.bytes);
+    let mut words = text.splitn(3, ' ').take(2);
+    let task = words.find(|word| word.contains("com.docker.swarm."));
+    task.map(|details| task_in(details).to_owned())
+}
+
+fn task_in(details: &str) -> &str {
+    details
+        .split(',')
+        .find_map(|detail| detail.strip_prefix("com.docker.swarm.task.id="))
+        .unwrap_or_default()
+}

@@ -1,0 +1,57 @@
+//! Shows the messages of a pull, push, load or import.
+
+use crate::client::Call;
+use crate::commands::print;
+use crate::error::{CliError, Result};
+use crate::json::{number, text};
+use crate::render::human::size;
+use futures_util::StreamExt;
+use serde_json::Value;
+use std::io::IsTerminal;
+
+/// Where the messages go.
+#[derive(Clone, Copy)]
+pub(crate) enum Progress {
+    Hidden,
+    Stdout,
+    /// Standard output belongs to the container.
+    Stderr,
+}
+
+impl Progress {
+    /// Sends the request and follows it to its end. Only a terminal sees counts of bytes.
+    pub(crate) async fn follow(self, call: Call) -> Result<()> {
+        let live = match self {
+            Self::Hidden => false,
+            Self::Stdout => std::io::stdout().is_terminal(),
+            Self::Stderr => std::io::stderr().is_terminal(),
+        };
+        let clear = if live { "\x1b[K" } else { "" };
+        let mut messages = call.json_lines::<Value>().await?;
+        while let Some(said) = messages.next().await.transpose()? {
+            if let Some(message) =
+                said["errorDetail"]["message"].as_str().or(said["error"].as_str())
+            {
+                return Err(CliError::Daemon { status: 500, message: message.to_owned() });
+            }
+            let about = match text(&said["id"]) {
+                "" => clear.to_owned(),
+                id => format!("{clear}{id}: "),
+            };
+            let [done, total] =
+                ["current", "total"].map(|field| number(&said["progressDetail"][field]));
+            let line = match (text(&said["status"]), done) {
+                ("", _) => format!("{clear}{}", text(&said["stream"])),
+                (status, 0) => format!("{about}{status}\n"),
+                (status, _) if live => format!("{about}{status} {}/{}\r", size(done), size(total)),
+                _ => continue,
+            };
+            match self {
+                Self::Hidden => {}
+                Self::Stdout => print(&line)?,
+                Self::Stderr => eprint!("{line}"),
+            }
+        }
+        Ok(())
+    }
+}

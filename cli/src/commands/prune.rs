@@ -1,0 +1,103 @@
+//! `prune` of containers, networks, volumes and images, alone or together.
+
+use crate::args::PruneArgs;
+use crate::client::Client;
+use crate::commands::{filters, print};
+use crate::connection::config;
+use crate::error::{CliError, Result};
+use crate::json::{items, number, text};
+use crate::render::{human, images};
+use serde_json::{Value, json};
+
+/// What is removed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Unused {
+    Containers,
+    Networks,
+    Volumes { named: bool },
+    Images { tagged: bool },
+}
+
+impl Unused {
+    fn title(self) -> &'static str {
+        match self {
+            Self::Containers => "Containers",
+            Self::Networks => "Networks",
+            Self::Volumes { .. } => "Volumes",
+            Self::Images { .. } => "Images",
+        }
+    }
+
+    fn warning(self) -> &'static str {
+        match self {
+            Self::Containers => "all stopped containers",
+            Self::Networks => "all custom networks not used by at least one container",
+            Self::Volumes { named: false } => {
+                "anonymous local volumes not used by at least one container"
+            }
+            Self::Volumes { named: true } => "all local volumes not used by at least one container",
+            Self::Images { tagged: false } => "all dangling images",
+            Self::Images { tagged: true } => {
+                "all images without at least one container associated to them"
+            }
+        }
+    }
+
+    fn filter(self) -> Option<String> {
+        match self {
+            Self::Volumes { named: true } => Some("all=true".to_owned()),
+            Self::Images { tagged } => Some(format!("dangling={}", !tagged)),
+            _ => None,
+        }
+    }
+}
+
+pub(crate) async fn prune(client: &Client, kinds: &[Unused], mut args: PruneArgs) -> Result<()> {
+    // Users protect objects with this setting.
+    args.filters
+        .extend(items(config::setting("pruneFilters")).iter().map(|one| text(one).to_owned()));
+    let by_age = filters(&args.filters)?.is_some_and(|all| all.contains_key("until"));
+    if by_age && kinds.iter().any(|kind| matches!(kind, Unused::Volumes { .. })) {
+        return Err(CliError::refused("the \"until\" filter is not supported for volumes"));
+    }
+    if !args.force && !confirmed(kinds, &args.filters)? {
+        return Ok(());
+    }
+    let mut reclaimed = 0;
+    for kind in kinds {
+        let title = kind.title();
+        let texts: Vec<_> = args.filters.iter().cloned().chain(kind.filter()).collect();
+        let call = client.post(&[&title.to_lowercase(), "prune"]);
+        let report: Value = call.query(&json!({"filters": filters(&texts)?})).json().await?;
+        let line = |gone: &Value| match gone.as_str() {
+            Some(name) => format!("{name}\n"),
+            None => images::removal(gone, ["untagged", "deleted"]),
+        };
+        let lines: String = items(&report[format!("{title}Deleted")]).iter().map(line).collect();
+        if !lines.is_empty() {
+            print(&format!("Deleted {title}:\n{lines}\n"))?;
+        }
+        reclaimed += number(&report["SpaceReclaimed"]);
+    }
+    if kinds == [Unused::Networks] {
+        return Ok(());
+    }
+    print(&format!("Total reclaimed space: {}\n", human::precise_size(reclaimed)))
+}
+
+/// Asks on standard error; everything but a yes is a no.
+fn confirmed(kinds: &[Unused], filters: &[String]) -> Result<bool> {
+    if let [kind] = kinds {
+        eprintln!("WARNING! This will remove {}.", kind.warning());
+    } else {
+        let warnings: Vec<_> = kinds.iter().map(|kind| kind.warning()).collect();
+        eprintln!("WARNING! This will remove:\n  - {}\n", warnings.join("\n  - "));
+    }
+    if !filters.is_empty() {
+        eprintln!("  Items to be pruned will be filtered with:\n  - {}\n", filters.join("\n  - "));
+    }
+    eprint!("Are you sure you want to continue? [y/N] ");
+    let mut answer = String::new();
+    std::io::stdin().read_line(&mut answer).map_err(CliError::io("read from standard input"))?;
+    Ok(matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
+}

@@ -1,0 +1,111 @@
+//! `stats` and `top`, for containers and for the whole cluster.
+
+use crate::args::container::{StatsArgs, TopArgs};
+use crate::client::Client;
+use crate::commands::{CALLS_AT_ONCE_MAX, print};
+use crate::connection::config;
+use crate::error::{CliError, Result};
+use crate::json::{items, shown, text};
+use crate::render::list::{self, ListStyle};
+use crate::render::usage::{self, NodeUsage, Sample};
+use futures_util::{StreamExt, stream};
+use hyper::Method;
+use serde_json::{Value, json};
+use std::io::IsTerminal;
+use std::time::Duration;
+
+/// Time between two readings.
+const PERIOD: Duration = Duration::from_secs(1);
+/// The narrowest column of a list of processes, as docker's.
+const PROCESS_COLUMN_WIDTH: usize = 20;
+
+pub(crate) async fn stats(client: &Client, args: StatsArgs) -> Result<()> {
+    let mut columns = usage::COLUMNS.to_vec();
+    if args.cluster {
+        columns.insert(2, ("NODE", "Node"));
+    }
+    let format = args.format.as_deref().or(config::setting("statsFormat").as_str());
+    let show = |nodes: &[NodeUsage]| {
+        let rows = usage::container_rows(nodes, args.no_trunc);
+        redraw(
+            &list::render(&rows, &columns, &[], &ListStyle { format, quiet: None })?,
+            args.no_stream,
+        )?;
+        for node in nodes {
+            let Some(error) = &node.error else { continue };
+            eprintln!("WARNING: the containers of `{}` are missing: {error}", node.name);
+        }
+        Ok(())
+    };
+    watch(client, (!args.cluster).then_some(&args), args.no_stream, &show).await
+}
+
+pub(crate) async fn top(client: &Client, args: TopArgs) -> Result<()> {
+    let Some((name, options)) = args.words.split_first() else {
+        let show = |nodes: &[NodeUsage]| redraw(&usage::overview(nodes), args.no_stream);
+        return watch(client, None, args.no_stream, &show).await;
+    };
+    let query = json!({"ps_args": (!options.is_empty()).then(|| options.join(" "))});
+    let found: Value = client.get(&["containers", name, "top"]).query(&query).json().await?;
+    let lines = [&found["Titles"]].into_iter().chain(items(&found["Processes"]));
+    let cells = lines.map(|line| items(line).iter().map(shown).collect()).collect();
+    print(&list::aligned(cells, PROCESS_COLUMN_WIDTH))
+}
+
+/// Shows the `local` containers, or else the cluster, from the second reading on.
+async fn watch(
+    client: &Client,
+    local: Option<&StatsArgs>,
+    once: bool,
+    show: &dyn Fn(&[NodeUsage]) -> Result<()>,
+) -> Result<()> {
+    let mut before: Option<Vec<NodeUsage>> = None;
+    loop {
+        let next = tokio::time::sleep(PERIOD);
+        let mut nodes = match local {
+            Some(args) => vec![read_local(client, args, before.is_none()).await?],
+            None => client.own(Method::GET, "/usage").json().await?,
+        };
+        if let Some(before) = &before {
+            usage::compare(&mut nodes, before);
+            show(&nodes)?;
+            if once {
+                return Ok(());
+            }
+        }
+        before = Some(nodes);
+        next.await;
+    }
+}
+
+async fn read_local(client: &Client, args: &StatsArgs, first: bool) -> Result<NodeUsage> {
+    let mut names = args.names.clone();
+    if names.is_empty() {
+        let all: Value =
+            client.get(&["containers", "json"]).query(&json!({"all": args.all})).json().await?;
+        names.extend(items(&all).iter().map(|one| text(&one["Id"]).to_owned()));
+    }
+    let query = json!({"stream": false, "one-shot": true});
+    let calls = names.iter().map(async |name| {
+        let stats: Value = client.get(&["containers", name, "stats"]).query(&query).json().await?;
+        Ok(Sample::from_stats(name, &stats))
+    });
+    let mut answers = stream::iter(calls).buffered(CALLS_AT_ONCE_MAX);
+    let mut node = NodeUsage::default();
+    while let Some(answer) = answers.next().await {
+        match answer {
+            // It has gone meanwhile.
+            Err(CliError::Daemon { status: 404 | 409, .. }) if !first || args.names.is_empty() => {}
+            answer => node.containers.push(answer?),
+        }
+    }
+    Ok(node)
+}
+
+/// On a terminal each table is written over the last one.
+fn redraw(table: &str, once: bool) -> Result<()> {
+    if once || !std::io::stdout().is_terminal() {
+        return print(table);
+    }
+    print(&format!("\x1b[H{}\x1b[J", table.replace('\n', "\x1b[K\n")))
+}

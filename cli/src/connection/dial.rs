@@ -1,0 +1,141 @@
+//! Opens a connection to a daemon: on a unix socket, by TCP with or without TLS, or through `ssh`.
+
+use super::config::program_name;
+use super::tls::TlsFiles;
+use crate::error::{CliError, Result};
+use nix::sys::prctl::set_pdeathsig;
+use nix::sys::signal::Signal;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpStream, UnixStream};
+use tokio_rustls::TlsConnector;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A daemon as the user names it.
+pub(crate) struct Endpoint {
+    pub(crate) host: String,
+    /// Only for TCP.
+    pub(crate) tls: Option<TlsFiles>,
+}
+
+pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+/// An endpoint that was understood.
+pub(crate) struct Dialer {
+    pub(crate) host: String,
+    way: Way,
+}
+
+enum Way {
+    Unix(String),
+    Tcp {
+        name: String,
+        port: u16,
+        tls: Option<TlsConnector>,
+    },
+    /// The arguments of `ssh`.
+    Ssh(Vec<String>),
+}
+
+impl Dialer {
+    pub(crate) fn new(Endpoint { host, tls }: &Endpoint) -> Result<Self> {
+        let invalid = || {
+            let expected =
+                "expected unix://PATH, tcp://HOST[:PORT] or ssh://[USER@]HOST[:PORT][/SOCKET]";
+            CliError::Usage(format!("`{host}` is not a valid daemon address: {expected}"))
+        };
+        let way = match host.split_once("://").unwrap_or(("tcp", host)) {
+            ("unix", path) => Way::Unix(path.to_owned()),
+            ("ssh", rest) => Way::Ssh(ssh_arguments(rest).ok_or_else(invalid)?),
+            ("tcp", rest) => {
+                let (name, port) = name_and_port(rest.trim_end_matches('/')).ok_or_else(invalid)?;
+                let tls = tls.as_ref().map(TlsFiles::config).transpose()?;
+                Way::Tcp {
+                    name: if name.is_empty() { "localhost" } else { name }.to_owned(),
+                    port: port.unwrap_or(if tls.is_some() { 2376 } else { 2375 }),
+                    tls: tls.map(|config| Arc::new(config).into()),
+                }
+            }
+            _ => return Err(invalid()),
+        };
+        Ok(Self { host: host.clone(), way })
+    }
+
+    pub(crate) async fn connect(&self) -> Result<Box<dyn Stream>> {
+        let opened = tokio::time::timeout(CONNECT_TIMEOUT, self.open()).await;
+        opened
+            .unwrap_or_else(|late| Err(late.into()))
+            .map_err(|err| CliError::Connect { socket: self.host.clone(), cause: err.to_string() })
+    }
+
+    async fn open(&self) -> io::Result<Box<dyn Stream>> {
+        match &self.way {
+            Way::Unix(path) => Ok(Box::new(UnixStream::connect(path).await?)),
+            Way::Ssh(arguments) => Ok(Box::new(through_ssh(arguments)?)),
+            Way::Tcp { name, port, tls } => {
+                let stream = TcpStream::connect((name.as_str(), *port)).await?;
+                stream.set_nodelay(true)?;
+                let Some(tls) = tls else { return Ok(Box::new(stream)) };
+                let name = name.clone().try_into().map_err(io::Error::other)?;
+                Ok(Box::new(tls.connect(name, stream).await?))
+            }
+        }
+    }
+}
+
+fn name_and_port(text: &str) -> Option<(&str, Option<u16>)> {
+    let (name, port) = match text.rsplit_once(':').filter(|_| !text.ends_with(']')) {
+        Some((name, port)) => (name, Some(port.parse().ok()?)),
+        None => (text, None),
+    };
+    (!name.contains('/')).then(|| (name.trim_matches(['[', ']']), port))
+}
+
+/// From `[USER@]HOST[:PORT][/SOCKET]`. No part can become an option of `ssh`, or a command of the remote shell.
+fn ssh_arguments(text: &str) -> Option<Vec<String>> {
+    let (place, socket) = text.split_at(text.find('/').unwrap_or(text.len()));
+    let (user, place) = place.rsplit_once('@').unwrap_or(("", place));
+    let (name, port) = name_and_port(place).filter(|(name, _)| !name.is_empty())?;
+    let mut words =
+        vec!["-T".to_owned(), format!("-oConnectTimeout={}", CONNECT_TIMEOUT.as_secs())];
+    words.extend((!user.is_empty()).then(|| format!("-l{user}")));
+    words.extend(port.map(|port| format!("-p{port}")));
+    let host = match socket {
+        "" | "/" => String::new(),
+        _ => format!(" --host=unix://{}", shlex::try_quote(socket).ok()?),
+    };
+    let command = format!("{}{host} system dial-stdio", program_name());
+    words.extend(["--".to_owned(), name.to_owned(), command]);
+    Some(words)
+}
+
+fn through_ssh(arguments: &[String]) -> io::Result<UnixStream> {
+    let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
+    let theirs = OwnedFd::from(theirs);
+    let mut ssh = tokio::process::Command::new("ssh");
+    ssh.args(arguments).stdin(theirs.try_clone()?).stdout(theirs);
+    // SAFETY: prctl(2) may be called between fork and exec.
+    unsafe { ssh.pre_exec(|| Ok(set_pdeathsig(Signal::SIGTERM)?)) };
+    // It ends with the connection or with us, and the runtime reaps it.
+    ssh.spawn().map_err(|err| io::Error::other(format!("failed to run `ssh`: {err}")))?;
+    ours.set_nonblocking(true)?;
+    UnixStream::from_std(ours)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ssh_addresses_inject_nothing() {
+        let words = |text| ssh_arguments(text).unwrap()[2..].join("|");
+        assert_eq!(words("me@[::1]:22"), "-lme|-p22|--|::1|shoal system dial-stdio");
+        assert_eq!(words("-oX/a;b"), "--|-oX|shoal --host=unix://'/a;b' system dial-stdio");
+        assert_eq!(ssh_arguments("me@").or(ssh_arguments("host:port")), None);
+    }
+}

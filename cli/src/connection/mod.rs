@@ -1,0 +1,61 @@
+//! Which daemon a command talks to: flags first, then the environment, then the user's current context.
+
+pub(crate) mod config;
+pub(crate) mod context;
+pub(crate) mod dial;
+pub(crate) mod tls;
+
+use crate::args::GlobalFlags;
+use crate::error::Result;
+use crate::json::text;
+use config::{program_name, variable};
+use dial::Endpoint;
+use std::path::{Path, PathBuf};
+use tls::TlsFiles;
+
+const SHOAL_SOCKET: &str = "/run/shoal/shoal.sock";
+const DOCKER_SOCKET: &str = "/var/run/docker.sock";
+
+/// The variable that names the daemon. `shoal` has its own, so that it can be used beside Docker.
+pub(crate) fn host_variable() -> &'static str {
+    if program_name() == "docker" { "DOCKER_HOST" } else { "SHOAL_HOST" }
+}
+
+pub(crate) fn current_context(flags: &GlobalFlags) -> String {
+    let name = match &flags.context {
+        Some(name) => name.clone(),
+        None if flags.host.is_some() || variable(host_variable()).is_some() => String::new(),
+        None => variable("DOCKER_CONTEXT")
+            .unwrap_or_else(|| text(config::setting("currentContext")).to_owned()),
+    };
+    if name.is_empty() { context::DEFAULT.to_owned() } else { name }
+}
+
+/// The daemon of a context.
+pub(crate) fn endpoint(flags: &GlobalFlags, name: &str) -> Result<Endpoint> {
+    match name {
+        context::DEFAULT => Ok(default_endpoint(flags)),
+        _ => Ok(context::Context::load(name)?.endpoint()),
+    }
+}
+
+/// The daemon that flags and environment name.
+pub(crate) fn default_endpoint(flags: &GlobalFlags) -> Endpoint {
+    let verify = flags.tlsverify.or(variable("DOCKER_TLS_VERIFY").map(|_| true));
+    let wanted = flags.tls || verify.is_some() || variable("DOCKER_TLS").is_some();
+    let tls = wanted.then(|| {
+        let dir = variable("DOCKER_CERT_PATH").map_or_else(|| config::dir().into(), PathBuf::from);
+        let found = TlsFiles::in_dir(&dir, verify == Some(true));
+        TlsFiles {
+            ca: flags.tlscacert.clone().or(found.ca),
+            cert: flags.tlscert.clone().or(found.cert),
+            key: flags.tlskey.clone().or(found.key),
+            verify: found.verify,
+        }
+    });
+    let host = flags.host.clone().or_else(|| variable(host_variable())).unwrap_or_else(|| {
+        let dockers = program_name() == "docker" && Path::new(DOCKER_SOCKET).exists();
+        format!("unix://{}", if dockers { DOCKER_SOCKET } else { SHOAL_SOCKET })
+    });
+    Endpoint { host, tls }
+}

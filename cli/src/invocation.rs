@@ -1,0 +1,114 @@
+//! Reads the command line as Docker's client does: Go's forms of flags, and plugins for unknown commands.
+
+use crate::args::{Cli, GlobalFlags};
+use crate::connection::{self, config, context};
+use crate::error::{self, CliError, Result};
+use crate::json::{items, text};
+use clap::error::{ContextKind, ErrorKind};
+use clap::{Args, FromArgMatches, Parser};
+use std::ffi::OsString;
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+const SYSTEM_PLUGIN_DIRS: [&str; 4] = [
+    "/usr/local/lib/docker/cli-plugins",
+    "/usr/local/libexec/docker/cli-plugins",
+    "/usr/lib/docker/cli-plugins",
+    "/usr/libexec/docker/cli-plugins",
+];
+
+/// The command to run, or the exit code after help or an error was printed. A plugin replaces this process.
+pub(crate) fn parse() -> std::result::Result<Cli, ExitCode> {
+    let mut words: Vec<OsString> = std::env::args_os().collect();
+    parse_words(&mut words).map_err(|refusal| match become_plugin(&words, &refusal) {
+        Ok(()) => error::usage(&refusal),
+        Err(error) => error.report(),
+    })
+}
+
+/// Only a word that the parser refuses is rewritten, so a container's own arguments stay as they are.
+fn parse_words(words: &mut Vec<OsString>) -> std::result::Result<Cli, clap::Error> {
+    let mut rounds = 0..words.len();
+    loop {
+        match Cli::try_parse_from(&*words) {
+            Err(refusal) if rounds.next().and_then(|_| rewrite(words, &refusal)).is_some() => {}
+            outcome => return outcome,
+        }
+    }
+}
+
+/// Rewrites `--rm=true` and `-t=false`, and moves a `--host` from behind the command to the front.
+fn rewrite(words: &mut Vec<OsString>, refusal: &clap::Error) -> Option<()> {
+    let refused = refusal.get(ContextKind::InvalidArg)?.to_string();
+    let mut texts = words.iter().map(|word| word.to_str().unwrap_or_default());
+    let short = match (refusal.kind(), refused.as_str()) {
+        (ErrorKind::TooManyValues, _) => false,
+        (ErrorKind::UnknownArgument, "-=") => true,
+        (ErrorKind::UnknownArgument, "-H" | "--host") => {
+            let at = texts.position(|word| word.split('=').next() == Some(&refused))?;
+            let count = if words[at] == *refused { 2 } else { 1 };
+            return words.get_mut(1..at + count).map(|front| front.rotate_right(count));
+        }
+        _ => return None,
+    };
+    let (at, flag, on) = texts.enumerate().find_map(|(at, word)| {
+        let (flag, value) = word.split_once('=')?;
+        let letters = flag.strip_prefix('-')?.bytes().all(|byte| byte.is_ascii_alphabetic());
+        let on = crate::spec::parse::boolean(value)?;
+        (if short { letters } else { flag == refused }).then(|| (at, flag.to_owned(), on))
+    })?;
+    match on {
+        true => words[at] = flag.into(),
+        false if short && flag.len() > 2 => words[at] = flag[..flag.len() - 1].into(),
+        false => drop(words.remove(at)),
+    }
+    Some(())
+}
+
+/// Executes `docker-NAME` if the refusal is about the unknown command NAME. Returns if there is no such plugin.
+fn become_plugin(words: &[OsString], refusal: &clap::Error) -> Result<()> {
+    let Some((flags, name)) = unknown_command(words, refusal) else { return Ok(()) };
+    config::choose_dir(flags.config.as_deref());
+    let extra = items(config::setting("cliPluginsExtraDirs")).iter().map(text).map(PathBuf::from);
+    let dirs = extra
+        .chain([config::dir().join("cli-plugins")])
+        .chain(SYSTEM_PLUGIN_DIRS.map(PathBuf::from));
+    let mut programs = dirs.map(|dir| dir.join(format!("docker-{name}")));
+    let Some(program) = programs.find(|program| program.is_file()) else { return Ok(()) };
+    let mut plugin = std::process::Command::new(&program);
+    plugin.args(&words[1..]).env("DOCKER_CLI_PLUGIN_ORIGINAL_CLI_COMMAND", &words[0]);
+    // A plugin knows neither our default socket nor `SHOAL_HOST`.
+    match connection::current_context(&flags).as_str() {
+        context::DEFAULT => plugin.env("DOCKER_HOST", connection::default_endpoint(&flags).host),
+        _ => plugin.env_remove("DOCKER_HOST"),
+    };
+    Err(CliError::io(format!("run the plugin `{}`", program.display()))(plugin.exec()))
+}
+
+fn unknown_command(words: &[OsString], refusal: &clap::Error) -> Option<(GlobalFlags, String)> {
+    let name = refusal.get(ContextKind::InvalidSubcommand)?.to_string();
+    let at = words.iter().position(|word| *word == *name && !name.contains('/'))?;
+    let parser = GlobalFlags::augment_args(clap::Command::new("shoal"));
+    let matches = parser.try_get_matches_from(&words[..at]).ok()?;
+    Some((GlobalFlags::from_arg_matches(&matches).ok()?, name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(line: &str, expected: &str) {
+        let mut words: Vec<OsString> = line.split(' ').map(OsString::from).collect();
+        parse_words(&mut words).unwrap();
+        assert_eq!(words.join(" ".as_ref()), expected);
+    }
+
+    #[test]
+    fn switches_take_values_as_in_go() {
+        check("d run --privileged=true --rm=false i --rm=true", "d run --privileged i --rm=true");
+        check("d run -d=1 -it=false i -t=0", "d run -d -i i -t=0");
+        check("d ps -a -H unix:///s -q", "d -H unix:///s ps -a -q");
+        check("d run --name a --name b i -H x", "d run --name a --name b i -H x");
+    }
+}

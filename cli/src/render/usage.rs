@@ -1,0 +1,202 @@
+//! The tables of `stats` and of the cluster's `top`. Processor load is the difference of two readings.
+
+use super::human::{self, binary_size, short_id, size};
+use super::list::{self, Column, Row};
+use crate::json::{fields, items, number, text};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+pub(crate) const COLUMNS: &[Column] = &[
+    ("CONTAINER ID", "ID"),
+    ("NAME", "Name"),
+    ("CPU %", "CPUPerc"),
+    ("MEM USAGE / LIMIT", "MemUsage"),
+    ("MEM %", "MemPerc"),
+    ("NET I/O", "NetIO"),
+    ("BLOCK I/O", "BlockIO"),
+    ("PIDS", "PIDs"),
+];
+const NODES: &[Column] = &[
+    ("NODE", "Name"),
+    ("STATUS", "State"),
+    ("CONTAINERS", "Containers"),
+    ("CPUS", "CPUs"),
+    ("CPU %", "CPUPerc"),
+    ("MEM USAGE / TOTAL", "MemUsage"),
+    ("ERROR", "Error"),
+];
+const SERVICES: &[Column] = &[
+    ("SERVICE", "Name"),
+    ("TASKS", "Tasks"),
+    ("NODES", "Nodes"),
+    ("CPU %", "CPUPerc"),
+    ("MEM USAGE", "Memory"),
+    ("NET I/O", "NetIO"),
+    ("BLOCK I/O", "BlockIO"),
+    ("PIDS", "PIDs"),
+];
+
+/// One reading of a node, as `/shoal/v1/usage` gives it.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct NodeUsage {
+    id: String,
+    pub(crate) name: String,
+    state: String,
+    pub(crate) error: Option<String>,
+    cpus: i64,
+    cpu_busy_ticks: i64,
+    cpu_total_ticks: i64,
+    memory_bytes: i64,
+    memory_total_bytes: i64,
+    pub(crate) containers: Vec<Sample>,
+    #[serde(skip)]
+    cpu_percent: f64,
+}
+
+/// One reading of a container.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Sample {
+    id: String,
+    name: String,
+    service: Option<String>,
+    read_ns: i64,
+    cpu_ns: i64,
+    memory_bytes: i64,
+    memory_limit_bytes: i64,
+    /// In and out.
+    net_bytes: [i64; 2],
+    block_bytes: [i64; 2],
+    pids: i64,
+    /// As the user called it.
+    #[serde(skip)]
+    asked: Option<String>,
+    #[serde(skip)]
+    cpu_percent: f64,
+}
+
+impl Sample {
+    /// From the answer of Docker's API.
+    pub(crate) fn from_stats(asked: &str, stats: &Value) -> Self {
+        let memory = &stats["memory_stats"];
+        let cache =
+            memory["stats"].get("total_inactive_file").unwrap_or(&memory["stats"]["inactive_file"]);
+        let net = |field| fields(&stats["networks"]).map(|(_, one)| number(&one[field])).sum();
+        let block = |op| {
+            let all = items(&stats["blkio_stats"]["io_service_bytes_recursive"]).iter();
+            all.filter(|one| text(&one["op"]).eq_ignore_ascii_case(op))
+                .map(|one| number(&one["value"]))
+                .sum()
+        };
+        Self {
+            id: text(&stats["id"]).to_owned(),
+            name: text(&stats["name"]).trim_start_matches('/').to_owned(),
+            read_ns: human::parse(text(&stats["read"])).map_or(0, |at| at.0.max(0)),
+            cpu_ns: number(&stats["cpu_stats"]["cpu_usage"]["total_usage"]),
+            memory_bytes: (number(&memory["usage"]) - number(cache)).max(0),
+            memory_limit_bytes: number(&memory["limit"]),
+            net_bytes: ["rx_bytes", "tx_bytes"].map(net),
+            block_bytes: ["read", "write"].map(block),
+            pids: number(&stats["pids_stats"]["current"]),
+            asked: Some(asked.to_owned()),
+            ..Self::default()
+        }
+    }
+
+    fn add(&mut self, other: &Self) {
+        let both = |a: [i64; 2], b: [i64; 2]| [0, 1].map(|way| a[way].saturating_add(b[way]));
+        self.cpu_percent += other.cpu_percent;
+        self.memory_bytes = self.memory_bytes.saturating_add(other.memory_bytes);
+        self.pids = self.pids.saturating_add(other.pids);
+        self.net_bytes = both(self.net_bytes, other.net_bytes);
+        self.block_bytes = both(self.block_bytes, other.block_bytes);
+    }
+
+    fn row(&self, whole: bool) -> Value {
+        json!({
+            "Container": self.asked.as_ref().unwrap_or(&self.id),
+            "ID": if whole { self.id.clone() } else { short_id(&self.id) },
+            "Name": self.name,
+            "CPUPerc": format!("{:.2}%", self.cpu_percent),
+            "MemUsage": ([self.memory_bytes, self.memory_limit_bytes].map(binary_size).join(" / ")),
+            "MemPerc": format!("{:.2}%", percent(self.memory_bytes, self.memory_limit_bytes)),
+            "NetIO": self.net_bytes.map(size).join(" / "),
+            "BlockIO": self.block_bytes.map(size).join(" / "),
+            "PIDs": self.pids.to_string(),
+        })
+    }
+}
+
+/// Works out the load since the reading `before`.
+pub(crate) fn compare(nodes: &mut [NodeUsage], before: &[NodeUsage]) {
+    for node in nodes {
+        let Some(old) = before.iter().find(|old| old.id == node.id && old.error.is_none()) else {
+            continue;
+        };
+        node.cpu_percent = percent(
+            node.cpu_busy_ticks - old.cpu_busy_ticks,
+            node.cpu_total_ticks - old.cpu_total_ticks,
+        );
+        let old: HashMap<_, _> = old.containers.iter().map(|old| (&old.id, old)).collect();
+        for new in &mut node.containers {
+            if let Some(old) = old.get(&new.id) {
+                new.cpu_percent = percent(new.cpu_ns - old.cpu_ns, new.read_ns - old.read_ns);
+            }
+        }
+    }
+}
+
+/// A restart sets counters back; that reads as no load.
+fn percent(part: i64, whole: i64) -> f64 {
+    if part > 0 && whole > 0 { part as f64 * 100.0 / whole as f64 } else { 0.0 }
+}
+
+pub(crate) fn container_rows(nodes: &[NodeUsage], whole: bool) -> Vec<Row> {
+    list::rows(nodes.iter().flat_map(|node| {
+        node.containers.iter().map(move |sample| {
+            let mut row = sample.row(whole);
+            if !node.name.is_empty() {
+                row["Node"] = node.name.as_str().into();
+                row["Service"] = sample.service.clone().unwrap_or_default().into();
+            }
+            row
+        })
+    }))
+}
+
+/// The nodes, then the services that have running tasks, the busiest first.
+pub(crate) fn overview(nodes: &[NodeUsage]) -> String {
+    let mut services: BTreeMap<&str, (Sample, Vec<&str>)> = BTreeMap::new();
+    for node in nodes {
+        for sample in &node.containers {
+            let Some(service) = &sample.service else { continue };
+            let (sum, places) = services.entry(service).or_default();
+            sum.add(sample);
+            places.push(&node.id);
+        }
+    }
+    let mut services: Vec<_> = services.into_iter().collect();
+    services.sort_by(|(_, (a, _)), (_, (b, _))| b.cpu_percent.total_cmp(&a.cpu_percent));
+    let services = list::rows(services.into_iter().map(|(name, (sum, places))| {
+        let mut row = sum.row(false);
+        row["Name"] = name.into();
+        row["Memory"] = binary_size(sum.memory_bytes).into();
+        row["Tasks"] = places.len().into();
+        row["Nodes"] = BTreeSet::from_iter(places).len().into();
+        row
+    }));
+    let nodes = list::rows(nodes.iter().map(|node| match &node.error {
+        Some(error) => json!({"Name": node.name, "State": node.state, "Error": error}),
+        None => json!({
+            "Name": node.name,
+            "State": node.state,
+            "Containers": node.containers.len(),
+            "CPUs": node.cpus,
+            "CPUPerc": format!("{:.2}%", node.cpu_percent),
+            "MemUsage": ([node.memory_bytes, node.memory_total_bytes].map(binary_size).join(" / ")),
+        }),
+    }));
+    format!("{}\n{}", list::table(&nodes, NODES), list::table(&services, SERVICES))
+}

@@ -1,0 +1,110 @@
+//! Limits and devices of a container, from the flags of `run` and `update`.
+
+use super::parse;
+use crate::args::resources::{DeviceFlags, LimitFlags};
+use crate::error::Result;
+use bollard_stubs::models::{
+    DeviceMapping, DeviceRequest, HostConfig, ResourcesBlkioWeightDevice, ThrottleDevice,
+};
+
+/// A size; -1 means no limit.
+pub(crate) fn bytes(flag: &str, text: Option<&str>) -> Result<Option<i64>> {
+    text.map(|text| if text == "-1" { Ok(-1) } else { parse::bytes(flag, text) }).transpose()
+}
+
+/// The limits that can change while the container runs.
+pub(crate) fn limits(flags: &LimitFlags) -> Result<HostConfig> {
+    Ok(HostConfig {
+        memory: bytes("--memory", flags.memory.as_deref())?,
+        memory_swap: bytes("--memory-swap", flags.memory_swap.as_deref())?,
+        memory_reservation: bytes("--memory-reservation", flags.memory_reservation.as_deref())?,
+        nano_cpus: flags.cpus.as_deref().map(|n| parse::nano_cpus("--cpus", n)).transpose()?,
+        cpu_shares: flags.cpu_shares,
+        cpu_period: flags.cpu_period,
+        cpu_quota: flags.cpu_quota,
+        cpu_realtime_period: flags.cpu_rt_period,
+        cpu_realtime_runtime: flags.cpu_rt_runtime,
+        cpuset_cpus: flags.cpuset_cpus.clone(),
+        cpuset_mems: flags.cpuset_mems.clone(),
+        blkio_weight: flags.blkio_weight,
+        pids_limit: flags.pids_limit,
+        ..HostConfig::default()
+    })
+}
+
+pub(crate) fn with_devices(host: HostConfig, flags: &DeviceFlags) -> Result<HostConfig> {
+    let is_cdi = |name: &String| !name.starts_with('/') && name.contains('=');
+    let (cdi, paths): (Vec<_>, Vec<_>) = flags.devices.iter().cloned().partition(is_cdi);
+    let mut requests = parse::each(&flags.gpus, gpus)?;
+    if !cdi.is_empty() {
+        let driver = Some("cdi".to_owned());
+        requests.get_or_insert_default().push(DeviceRequest {
+            driver,
+            device_ids: Some(cdi),
+            ..DeviceRequest::default()
+        });
+    }
+    let rates = |flag, texts: &[String]| parse::each(texts, |text| rate(flag, text));
+    Ok(HostConfig {
+        devices: parse::each(&paths, |text| Ok(device(text)))?,
+        device_requests: requests,
+        device_cgroup_rules: parse::list(&flags.device_cgroup_rule),
+        blkio_device_read_bps: rates("--device-read-bps", &flags.device_read_bps)?,
+        blkio_device_write_bps: rates("--device-write-bps", &flags.device_write_bps)?,
+        blkio_device_read_iops: rates("--device-read-iops", &flags.device_read_iops)?,
+        blkio_device_write_iops: rates("--device-write-iops", &flags.device_write_iops)?,
+        blkio_weight_device: parse::each(&flags.blkio_weight_device, |text| {
+            let ThrottleDevice { path, rate } = rate("--blkio-weight-device", text)?;
+            Ok(ResourcesBlkioWeightDevice { path, weight: rate.and_then(|n| n.try_into().ok()) })
+        })?,
+        ..host
+    })
+}
+
+fn rate(flag: &str, text: &str) -> Result<ThrottleDevice> {
+    let parts = text.rsplit_once(':').filter(|(path, _)| path.starts_with("/dev/"));
+    let (path, rate) =
+        parts.ok_or_else(|| parse::invalid(flag, text, "expected /dev/NAME:NUMBER"))?;
+    Ok(ThrottleDevice { path: Some(path.to_owned()), rate: Some(parse::bytes(flag, rate)?) })
+}
+
+/// `all`, `2`, or `"device=0,1",driver=nvidia,capabilities=compute`.
+fn gpus(text: &str) -> Result<DeviceRequest> {
+    let mut request = DeviceRequest::default();
+    let mut capabilities = Vec::new();
+    for field in parse::fields(text) {
+        match field.split_once('=').unwrap_or(("count", &field)) {
+            ("count", "all") => request.count = Some(-1),
+            ("count", count) => {
+                request.count = Some(parse::value("--gpus", count, "`all` or a number")?)
+            }
+            ("driver", name) => request.driver = Some(name.to_owned()),
+            ("device", ids) => request.device_ids = Some(parse::fields(ids)),
+            ("capabilities", names) => capabilities = parse::fields(names),
+            ("options", options) => request.options = parse::map(&parse::fields(options)),
+            (other, _) => {
+                return Err(parse::invalid("--gpus", text, &format!("unknown field `{other}`")));
+            }
+        }
+    }
+    capabilities.push("gpu".to_owned());
+    let count = request.count.or(request.device_ids.is_none().then_some(1));
+    Ok(DeviceRequest { count, capabilities: Some(vec![capabilities]), ..request })
+}
+
+pub(super) fn device(text: &str) -> DeviceMapping {
+    let mut parts = text.split(':');
+    let on_host = parts.next().unwrap_or_default().to_owned();
+    let second = parts.next();
+    let is_mode =
+        |part: &&str| !part.starts_with('/') && part.bytes().all(|byte| b"rwm".contains(&byte));
+    let (inside, mode) = match (second, parts.next()) {
+        (Some(mode), None) if is_mode(&mode) => (None, Some(mode)),
+        (inside, mode) => (inside, mode),
+    };
+    DeviceMapping {
+        path_in_container: Some(inside.map_or_else(|| on_host.clone(), str::to_owned)),
+        path_on_host: Some(on_host),
+        cgroup_permissions: Some(mode.unwrap_or("rwm").to_owned()),
+    }
+}
