@@ -374,7 +374,7 @@ fn host(task: &Task, spec: &ContainerSpec) -> Result<HostConfig, RuntimeError> {
         reason: format!("oom-score-adj {} is out of range", spec.oom_score_adj),
     })?;
     Ok(HostConfig {
-        mounts: spec.mounts.clone(),
+        mounts: spec.mounts.iter().cloned().map(Into::into).collect(),
         port_bindings: port_bindings(&task.ports),
         cap_add: spec.cap_add.clone(),
         cap_drop: spec.cap_drop.clone(),
@@ -399,7 +399,7 @@ fn host(task: &Task, spec: &ContainerSpec) -> Result<HostConfig, RuntimeError> {
         sysctls: spec.sysctls.clone(),
         ulimits: spec.ulimits.clone(),
         group_add: spec.groups.clone(),
-        init: spec.init.unwrap_or(false),
+        init: spec.init,
         log: log.map_or_else(LogConfig::default, |log| LogConfig {
             driver: log.name.clone(),
             options: log.options.clone(),

@@ -197,6 +197,17 @@ impl Fields {
         }
     }
 
+    /// A list of lists of texts; absent: empty.
+    pub(crate) fn string_lists(&mut self, name: &str) -> ApiResult<Vec<Vec<String>>> {
+        let lists = self.take(name).map_or(Ok(Vec::new()), serde_json::from_value);
+        lists.map_err(|_| self.error(name, "expected lists of strings"))
+    }
+
+    /// Whether the field is there, unread and not null.
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.map.iter().any(|(key, value)| key.eq_ignore_ascii_case(name) && !value.is_null())
+    }
+
     /// A list of whole numbers; absent: empty.
     pub(crate) fn ints<T: TryFrom<i128>>(&mut self, name: &str) -> ApiResult<Vec<T>> {
         let path = self.path_of(name);

@@ -4,13 +4,14 @@
 use serde::{Deserialize, Serialize};
 use shoal_model::Labels;
 use shoal_model::network::{AttachmentWish, Endpoint};
-use shoal_model::spec::{Healthcheck, Mount, Protocol, Ulimit};
+use shoal_model::spec::{Healthcheck, Protocol, Ulimit};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 use std::str::FromStr;
 
 use crate::error::EngineError;
+use crate::mount_config::ContainerMount;
 
 /// A port of a container: `80/tcp`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -134,14 +135,11 @@ impl NamespaceMode {
     /// Reads Docker's text; `field` names it in the error.
     pub fn parse(field: &str, text: &str) -> Result<Self, EngineError> {
         match text {
-            "" | "private" | "shareable" => Ok(Self::Private),
+            "" | "private" => Ok(Self::Private),
             "host" => Ok(Self::Host),
             other => match other.strip_prefix("container:") {
                 Some(name) if !name.is_empty() => Ok(Self::Container(name.to_owned())),
-                _ => Err(EngineError::invalid(
-                    field,
-                    format!("`{other}`: expected private, host or container:NAME"),
-                )),
+                _ => Err(EngineError::invalid(field, other)),
             },
         }
     }
@@ -193,6 +191,38 @@ pub struct DeviceMapping {
     pub permissions: String,
 }
 
+/// Devices that a vendor describes: `--gpus`, `--device vendor.com/class=name`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeviceRequest {
+    /// `cdi`, a vendor such as `nvidia`, or empty.
+    pub driver: String,
+    /// -1: all.
+    pub count: i64,
+    pub device_ids: Vec<String>,
+    pub capabilities: Vec<Vec<String>>,
+    pub options: BTreeMap<String, String>,
+}
+
+/// The kinds of an IPC namespace of the container's own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum IpcSharing {
+    Private,
+    /// Other containers may join it.
+    Shareable,
+    /// Private, and without `/dev/shm`.
+    NoMemory,
+}
+
+/// A setting for one block device. Rates are per second.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum BlockRule {
+    Weight,
+    ReadBytes,
+    WriteBytes,
+    ReadOperations,
+    WriteOperations,
+}
+
 /// Limits of a container. Zero means "no limit" unless stated otherwise.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -215,6 +245,24 @@ pub struct ResourceLimits {
     pub cpuset_mems: String,
     /// Maximum number of processes and threads; -1 and 0: no limit.
     pub pids_limit: i64,
+    /// 0 to 100.
+    pub memory_swappiness: Option<i64>,
+    pub cpu_rt_period_us: i64,
+    pub cpu_rt_runtime_us: i64,
+    /// 10 to 1000.
+    pub blkio_weight: u16,
+    /// Paths of devices, each with its value.
+    pub block_devices: BTreeMap<BlockRule, Vec<(String, u64)>>,
+}
+
+impl ResourceLimits {
+    /// The limit in effect for memory and swap together.
+    pub fn swap_bytes(&self) -> i64 {
+        match self.memory_swap_bytes {
+            0 => self.memory_bytes.saturating_mul(2),
+            bytes => bytes,
+        }
+    }
 }
 
 /// How the host runs a container.
@@ -224,7 +272,7 @@ pub struct HostConfig {
     /// `SOURCE:TARGET[:OPTIONS]`; a source with a leading `/` is a path, otherwise the name of a volume.
     pub binds: Vec<String>,
     /// Mounts in the long form.
-    pub mounts: Vec<Mount>,
+    pub mounts: Vec<ContainerMount>,
     /// Target to options of memory file systems: `size=64m,mode=1777,ro`.
     pub tmpfs: BTreeMap<String, String>,
     /// `NAME[:ro|rw]` of containers whose mounts this one gets too.
@@ -241,7 +289,7 @@ pub struct HostConfig {
     /// Added capabilities, with or without `CAP_`, or `ALL`.
     pub cap_add: Vec<String>,
     pub cap_drop: Vec<String>,
-    /// `no-new-privileges[=true|false]`, `seccomp=unconfined`, `systempaths=unconfined`.
+    /// `KEY=VALUE`, as in `--security-opt`.
     pub security_opt: Vec<String>,
     pub read_only_rootfs: bool,
     /// Name servers; empty: the host's.
@@ -255,8 +303,9 @@ pub struct HostConfig {
     pub ipc_mode: NamespaceMode,
     /// Host name: private or host.
     pub uts_mode: NamespaceMode,
-    /// Cgroup view: private or host.
-    pub cgroupns_mode: NamespaceMode,
+    /// Cgroup view: private or host. `None`: the daemon's default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cgroupns_mode: Option<NamespaceMode>,
     pub resources: ResourceLimits,
     /// -1000 to 1000.
     pub oom_score_adj: i32,
@@ -272,13 +321,46 @@ pub struct HostConfig {
     pub group_add: Vec<String>,
     /// First size of the terminal.
     pub console_size: Option<TerminalSize>,
-    /// Run an init as process 1 that reaps.
-    pub init: bool,
+    /// Run an init as process 1 that reaps. `None`: the daemon's default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub init: Option<bool>,
     pub log: LogConfig,
     /// Masked paths; `None`: the default ones.
     pub masked_paths: Option<Vec<String>>,
     /// Read-only paths; `None`: the default ones.
     pub readonly_paths: Option<Vec<String>>,
+    /// `None` in a request: the daemon's default. In an older record: others may join.
+    pub ipc_sharing: Option<IpcSharing>,
+    /// For the OCI configuration, where hooks read them.
+    pub annotations: BTreeMap<String, String>,
+    /// Empty: the daemon's.
+    pub cgroup_parent: String,
+    /// `c 1:3 rwm`.
+    pub device_cgroup_rules: Vec<String>,
+    pub device_requests: Vec<DeviceRequest>,
+    /// `size`.
+    pub storage_opt: BTreeMap<String, String>,
+    /// Of volumes in the short form; empty: `local`.
+    pub volume_driver: String,
+    pub umask: Option<u32>,
+    /// Keep the host's users although the daemon remaps them.
+    pub userns_host: bool,
+    /// Set by the engine at creation, from the daemon's `userns-remap`.
+    pub id_map: Option<shoal_runtime::IdMap>,
+    /// The client's name for our runtime.
+    pub runtime: String,
+    /// Empty or `default`, which mean the same.
+    pub isolation: String,
+    /// A note of the client to itself.
+    pub container_id_file: String,
+}
+
+impl HostConfig {
+    /// The size of `/dev/shm` in effect.
+    pub fn shm_bytes(&self) -> u64 {
+        let own = u64::try_from(self.shm_size_bytes).ok().filter(|bytes| *bytes > 0);
+        own.unwrap_or(shoal_runtime::spec::SHM_SIZE_BYTES)
+    }
 }
 
 /// Until when a container may run without a renewal. The shim kills it at the deadline, daemon or no daemon.

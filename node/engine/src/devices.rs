@@ -1,6 +1,6 @@
 //! The devices of a container: those that the user names, or all of the host's when it is privileged.
 
-use crate::config::{ContainerConfig, DeviceMapping};
+use crate::config::{DeviceMapping, HostConfig};
 use crate::error::{EngineError, Result};
 use oci_spec::runtime::{LinuxDevice, LinuxDeviceCgroup, LinuxDeviceType};
 use shoal_runtime::spec as base;
@@ -16,29 +16,82 @@ const OWN_DEVICES: [&str; 8] =
 /// Directories below each other in /dev that are searched.
 const DEPTH_MAX: usize = 8;
 
-/// Nodes and rules of a container's devices. Blocks.
+/// Nodes and rules of a container's devices. `named` are those of CDI, each with its access. Blocks.
 pub(crate) fn devices(
-    config: &ContainerConfig,
+    host: &HostConfig,
+    mut named: Vec<(LinuxDevice, String)>,
 ) -> Result<(Vec<LinuxDevice>, Vec<LinuxDeviceCgroup>)> {
     let mut nodes = Vec::new();
     let mut rules = base::device_rules();
-    if config.host.privileged {
+    if host.privileged {
         rules = vec![base::device_rule(true, LinuxDeviceType::A, None, None, "rwm")];
         host_devices(Path::new("/dev"), 0, &mut nodes);
     }
-    for mapping in &config.host.devices {
-        let (node, access) = mapped(mapping)?;
-        rules.push(base::device_rule(
-            true,
-            node.typ(),
-            Some(node.major()),
-            Some(node.minor()),
-            access,
-        ));
+    for mapping in &host.devices {
+        named.extend(mapped(mapping)?.into_iter().map(|node| (node, mapping.permissions.clone())));
+    }
+    for (mut node, access) in named {
+        let access = if access.is_empty() { "rwm" } else { &access };
+        if !is_access(access) {
+            let reason = format!("invalid permissions `{access}`: expected a subset of rwm");
+            return Err(EngineError::invalid(
+                format!("device `{}`", node.path().display()),
+                reason,
+            ));
+        }
+        // The kernel would take a rule for a pipe as one for all devices.
+        if node.typ() != LinuxDeviceType::P {
+            rules.push(base::device_rule(
+                true,
+                node.typ(),
+                Some(node.major()),
+                Some(node.minor()),
+                access,
+            ));
+        }
+        if let Some(map) = &host.id_map {
+            node.set_uid(map.users.to_host(node.uid().unwrap_or(0)));
+            node.set_gid(map.groups.to_host(node.gid().unwrap_or(0)));
+        }
         nodes.retain(|known| known.path() != node.path());
         nodes.push(node);
     }
+    rules.extend(cgroup_rules(host)?);
     Ok((nodes, rules))
+}
+
+fn is_access(text: &str) -> bool {
+    (1..=3).contains(&text.len()) && text.chars().all(|c| matches!(c, 'r' | 'w' | 'm'))
+}
+
+/// Reads `--device-cgroup-rule`.
+pub(crate) fn cgroup_rules(host: &HostConfig) -> Result<Vec<LinuxDeviceCgroup>> {
+    let mut rules = Vec::new();
+    for text in &host.device_cgroup_rules {
+        let invalid = || EngineError::invalid("device cgroup rule format", format!("'{text}'"));
+        rules.extend(cgroup_rule(text).ok_or_else(invalid)?);
+    }
+    Ok(rules)
+}
+
+fn cgroup_rule(text: &str) -> Option<Vec<LinuxDeviceCgroup>> {
+    let [kind, numbers, access] = text.split(' ').collect::<Vec<_>>()[..] else { return None };
+    let number = |text: &str| match text {
+        "*" => Some(None),
+        _ => {
+            text.parse::<i32>().ok().filter(|number| *number >= 0).map(|number| Some(number.into()))
+        }
+    };
+    let (major, minor) = numbers.split_once(':').filter(|_| is_access(access))?;
+    let (major, minor) = (number(major)?, number(minor)?);
+    let kinds: &[_] = match kind {
+        // For `a`, cgroup v1 would ignore the numbers and the access, and allow everything.
+        "a" => &[LinuxDeviceType::B, LinuxDeviceType::C],
+        "b" => &[LinuxDeviceType::B],
+        "c" => &[LinuxDeviceType::C],
+        _ => return None,
+    };
+    Some(kinds.iter().map(|kind| base::device_rule(true, *kind, major, minor, access)).collect())
 }
 
 /// Every device below `dir`. Entries that can't be read, or that vanish during the scan, are left out of the container.
@@ -65,22 +118,32 @@ fn host_devices(dir: &Path, depth: usize, nodes: &mut Vec<LinuxDevice>) {
     }
 }
 
-fn mapped(mapping: &DeviceMapping) -> Result<(LinuxDevice, &str)> {
-    let refuse =
-        |reason: String| EngineError::invalid(format!("device `{}`", mapping.host_path), reason);
-    let meta = std::fs::metadata(&mapping.host_path).map_err(|err| refuse(err.to_string()))?;
-    let path = if mapping.container_path.is_empty() {
-        &mapping.host_path
-    } else {
-        &mapping.container_path
-    };
-    let node =
-        node(Path::new(path), &meta).ok_or_else(|| refuse("not a device node".to_owned()))?;
-    let access = if mapping.permissions.is_empty() { "rwm" } else { &mapping.permissions };
-    if !access.chars().all(|c| matches!(c, 'r' | 'w' | 'm')) {
-        return Err(refuse(format!("invalid permissions `{access}`: expected a subset of rwm")));
+/// The device, or all devices in a directory such as `/dev/dri`.
+fn mapped(mapping: &DeviceMapping) -> Result<Vec<LinuxDevice>> {
+    let source = Path::new(&mapping.host_path);
+    let target =
+        if mapping.container_path.is_empty() { source } else { Path::new(&mapping.container_path) };
+    let mut nodes = Vec::new();
+    host_devices(source, usize::from(source != Path::new("/dev")), &mut nodes);
+    if nodes.is_empty() {
+        nodes.push(of_host(source)?);
     }
-    Ok((node, access))
+    for node in &mut nodes {
+        let below = node.path().iter().skip(source.iter().count());
+        node.set_path(target.iter().chain(below).collect());
+    }
+    Ok(nodes)
+}
+
+/// The host's device at `path`.
+pub(crate) fn of_host(path: &Path) -> Result<LinuxDevice> {
+    let refuse = |reason: &str| {
+        EngineError::bad_setting(format!(
+            "error gathering device information while adding custom device {path:?}: {reason}"
+        ))
+    };
+    let meta = std::fs::metadata(path).map_err(|err| refuse(&err.to_string().to_lowercase()))?;
+    node(path, &meta).ok_or_else(|| refuse("not a device node"))
 }
 
 fn node(path: &Path, meta: &Metadata) -> Option<LinuxDevice> {

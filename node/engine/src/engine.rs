@@ -13,6 +13,8 @@ use crate::info::ContainerStatus;
 use crate::network::overlay::Overlay;
 use crate::network::{NetworkActor, Networks};
 use crate::options::EngineOptions;
+use crate::policy::Policy;
+use crate::sources::Sources;
 use crate::supervisor::{Adopt, Supervisor};
 use crate::volume::{VolumeActor, VolumeDir};
 use actix::Addr;
@@ -31,10 +33,11 @@ pub(crate) struct Engine {
 
 impl Engine {
     pub(crate) async fn start(options: EngineOptions) -> Result<Self> {
+        let policy = Arc::new(Policy::load(options.containers.clone())?);
         let containers_dir = options.data_root.join("containers");
         disk::create_dir_all(&options.data_root, 0o711)?;
         // Images and containers can create set-user-ID programs and device nodes here.
-        for name in ["containers", "images", "volumes"] {
+        for name in ["containers", "images", "mounts", "volumes"] {
             disk::ensure_private_dir(&options.data_root.join(name))?;
         }
         disk::create_dir_all(&options.run_root, 0o711)?;
@@ -58,6 +61,13 @@ impl Engine {
         }
         let env = Arc::new(Env {
             addresses: arbiters.start_shared(NetworkActor::new(ipam)),
+            sources: Sources::new(
+                &options.data_root,
+                images.clone(),
+                volumes.clone(),
+                events.clone(),
+            ),
+            policy: tokio::sync::watch::Sender::new(policy),
             volumes,
             events: events.clone(),
             runtime: runtime.clone(),

@@ -7,7 +7,9 @@ use crate::event_bus::{self, EventBus};
 use crate::network::overlay::Overlay;
 use crate::network::{NetworkActor, Networks};
 use crate::options::EngineOptions;
+use crate::policy::Policy;
 use crate::rootfs::{Layers, Root};
+use crate::sources::Sources;
 use crate::supervisor::Supervisor;
 use crate::user::Accounts;
 use crate::volume::VolumeActor;
@@ -32,6 +34,8 @@ pub(crate) struct Env {
     pub(crate) volumes: Addr<VolumeActor>,
     pub(crate) events: Addr<EventBus>,
     pub(crate) supervisor: OnceLock<Addr<Supervisor>>,
+    pub(crate) sources: Sources,
+    pub(crate) policy: tokio::sync::watch::Sender<Arc<Policy>>,
     pub(crate) containers_dir: PathBuf,
     /// The daemon is stopping all containers: none may start.
     pub(crate) closing: std::sync::atomic::AtomicBool,
@@ -47,6 +51,11 @@ impl Env {
 
     pub(crate) fn is_closing(&self) -> bool {
         self.closing.load(std::sync::atomic::Ordering::SeqCst)
+    }
+
+    /// The daemon's present defaults for containers.
+    pub(crate) fn policy(&self) -> Arc<Policy> {
+        Arc::clone(&self.policy.borrow())
     }
 
     /// Notifies the listeners.

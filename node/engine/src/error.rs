@@ -113,6 +113,9 @@ pub enum EngineError {
         /// The whole chain.
         message: String,
     },
+    /// A setting of a container or volume can't be honoured. Programs compare the whole text with Docker's.
+    #[error("{message}")]
+    Setting { kind: ErrorKind, message: String },
     /// The network could not be set up.
     #[error("failed to {action}: {reason}")]
     Network {
@@ -181,7 +184,9 @@ impl EngineError {
                     ErrorKind::Internal
                 }
             }
-            Self::Image { kind, .. } | Self::Attach { kind, .. } => *kind,
+            Self::Image { kind, .. } | Self::Setting { kind, .. } | Self::Attach { kind, .. } => {
+                *kind
+            }
             Self::OverlayRefused { .. } => ErrorKind::Forbidden,
             Self::NoOverlay { .. } | Self::ShuttingDown | Self::EventsMissed { .. } => {
                 ErrorKind::Unavailable
@@ -206,6 +211,11 @@ impl EngineError {
     /// A field of the request is wrong.
     pub(crate) fn invalid(field: impl Into<String>, reason: impl Into<String>) -> Self {
         Self::Invalid { field: field.into(), reason: reason.into() }
+    }
+
+    /// A setting is wrong; `message` is the whole text.
+    pub(crate) fn bad_setting(message: impl Into<String>) -> Self {
+        Self::Setting { kind: ErrorKind::InvalidArgument, message: message.into() }
     }
 
     /// A field of the request asks for something that is not there.

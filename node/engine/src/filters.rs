@@ -13,6 +13,16 @@ pub(crate) fn check_keys(filters: &Filters, known: &[&str]) -> Result<()> {
     }
 }
 
+/// The value of a filter that is true or false.
+pub(crate) fn switch(filters: &Filters, key: &str) -> Result<Option<bool>> {
+    match filters.get(key).map(|values| values.join(" ")).as_deref() {
+        None => Ok(None),
+        Some("true" | "1") => Ok(Some(true)),
+        Some("false" | "0") => Ok(Some(false)),
+        Some(other) => Err(EngineError::bad_setting(format!("invalid filter '{key}=[{other}]'"))),
+    }
+}
+
 /// Refuses unknown filters of a prune of containers; gives the time that `until` names.
 pub(crate) fn prune_filters(filters: &Filters) -> Result<Option<Timestamp>> {
     check_keys(filters, &["label", "label!", "until"])?;

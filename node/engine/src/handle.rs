@@ -421,8 +421,24 @@ impl EngineHandle {
     /// # Errors
     /// A limit that is out of bounds, or that the kernel refuses.
     pub async fn update(&self, name: &str, update: ContainerUpdate) -> Result<Vec<String>> {
-        self.controllable(name, "update").await?.address.send(Update(update)).await??;
-        Ok(Vec::new())
+        self.controllable(name, "update").await?.address.send(Update(update)).await?
+    }
+
+    /// The daemon's present defaults for containers.
+    pub fn policy(&self) -> Arc<crate::policy::Policy> {
+        self.engine.env.policy()
+    }
+
+    /// Replaces the defaults. Running processes keep theirs.
+    ///
+    /// # Errors
+    /// A bad value; nothing changes then.
+    pub fn set_container_defaults(
+        &self,
+        defaults: crate::defaults::ContainerDefaults,
+    ) -> Result<()> {
+        self.engine.env.policy.send_replace(Arc::new(crate::policy::Policy::load(defaults)?));
+        Ok(())
     }
 
     /// Sets until when a fenced container may run; `None`: for ever.

@@ -58,23 +58,6 @@ pub(crate) fn memory_bytes() -> u64 {
         .map_or(0, |kib| kib * 1024)
 }
 
-/// Controllers that can limit memory, swap, CPU time and processes.
-pub(crate) fn controllers(version: u8) -> [bool; 4] {
-    if version == 2 {
-        let list = read("/sys/fs/cgroup/cgroup.controllers");
-        let has = |name: &str| list.split_whitespace().any(|word| word == name);
-        [has("memory"), has("memory"), has("cpu"), has("pids")]
-    } else {
-        let exists = |path: &str| Path::new("/sys/fs/cgroup").join(path).exists();
-        [
-            exists("memory/memory.limit_in_bytes"),
-            exists("memory/memory.memsw.limit_in_bytes"),
-            exists("cpu/cpu.cfs_quota_us"),
-            exists("pids"),
-        ]
-    }
-}
-
 /// Whether packets are forwarded.
 pub(crate) fn forwards_ipv4() -> bool {
     read("/proc/sys/net/ipv4/ip_forward").trim() == "1"

@@ -131,6 +131,7 @@ pub enum MountPointKind {
     Bind,
     Volume,
     Tmpfs,
+    Image,
 }
 
 impl MountPointKind {
@@ -140,6 +141,7 @@ impl MountPointKind {
             Self::Bind => "bind",
             Self::Volume => "volume",
             Self::Tmpfs => "tmpfs",
+            Self::Image => "image",
         }
     }
 }
@@ -148,7 +150,7 @@ impl MountPointKind {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MountPoint {
     pub kind: MountPointKind,
-    /// Name of the volume; empty for other kinds.
+    /// Name of the volume or image; empty for other kinds.
     pub name: String,
     /// Path on the host; empty for tmpfs.
     pub source: String,
@@ -165,6 +167,16 @@ pub struct MountPoint {
     pub copy_up: bool,
     /// A missing source directory is made (the short form of a bind).
     pub create_source: bool,
+    /// The part of `source` that is mounted; empty: all of it.
+    #[serde(default)]
+    pub subpath: String,
+    #[serde(default)]
+    pub submounts: crate::mount_config::Submounts,
+    /// The volume is a file system that is mounted on `source` only while it is in use.
+    #[serde(default)]
+    pub has_device: bool,
+    #[serde(default)]
+    pub image_id: String,
 }
 
 /// A container's attachment to a network.
@@ -403,14 +415,6 @@ pub struct EngineInfo {
     pub hostname: String,
     /// Where the engine's data is.
     pub data_root: PathBuf,
-    /// The kernel can limit memory.
-    pub memory_limit: bool,
-    /// The kernel can limit swap.
-    pub swap_limit: bool,
-    /// The kernel can limit CPU time.
-    pub cpu_quota: bool,
-    /// The kernel can limit processes.
-    pub pids_limit: bool,
     /// Packets are forwarded.
     pub ipv4_forwarding: bool,
     /// Messages for the user about state that could not be recovered from disk.

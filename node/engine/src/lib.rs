@@ -6,6 +6,7 @@
 
 mod actors;
 mod base_layer;
+mod cdi;
 mod clock;
 pub mod config;
 mod container;
@@ -25,12 +26,15 @@ mod halt;
 mod handle;
 mod handover;
 mod host;
+mod host_mounts;
 mod images;
 pub mod info;
 mod join;
 mod kept_exec;
+mod limits;
 mod list;
 mod merge;
+mod mount_config;
 mod mounts;
 mod names;
 mod network;
@@ -38,21 +42,29 @@ mod network_options;
 mod objects;
 mod observe;
 mod oci;
+mod oci_mounts;
 mod options;
+mod policy;
 mod processes;
+mod quota;
 pub mod requests;
 mod rootfs;
+mod security;
 mod signal;
 mod size;
+mod sources;
 mod status_text;
 mod stdio;
 mod supervisor;
 mod tree_size;
 mod trouble;
 mod user;
+mod userns;
 mod volume;
+mod yaml;
 
 pub use clock::parse_time;
+pub use config::{BlockRule, DeviceRequest, IpcSharing};
 pub use config::{
     ContainerConfig, ContainerPort, DeviceMapping, Fencing, HostConfig, LogConfig, NamespaceMode,
     NetworkMode, PortBinding, ResourceLimits, RestartPolicy, TerminalSize,
@@ -63,16 +75,20 @@ pub use event::{Event, EventType};
 pub use handle::EngineHandle;
 pub use info::{ContainerInfo, ContainerState, ContainerStatus, EngineInfo};
 pub use kept_exec::{KeptExec, KeptExecs};
+pub use limits::Limit;
 pub use list::{LIST_FILTER_KEYS, NamePatterns};
+pub use mount_config::{ContainerMount, MountOptions, MountSource, Submounts};
 pub use network::Attacher;
 pub use network_options::{AddressPool, BRIDGE_MTU_DEFAULT, NetworkOptions};
 pub use options::EngineOptions;
+pub use policy::Policy;
 pub use processes::Process;
 pub use requests::{
     ArchivePutOptions, AttachOptions, ContainerUpdate, Created, EventFilter, ExecConfig,
     ListFilter, LogEntry, LogOptions, OutputChunk, PathStat, Pruned, RemoveOptions,
     STOP_TIMEOUT_DEFAULT, StdStream, VolumeCreate, WaitCondition, WaitResult,
 };
+pub use security::Security;
 pub use shoal_runtime::{EndWatch, parcel};
 pub use size::parse_size;
 pub use stdio::{AttachStreams, Input, Log, Output};

@@ -3,9 +3,11 @@
 use crate::config::ContainerConfig;
 use crate::error::{EngineError, Result};
 use crate::info::{MountPoint, MountPointKind};
+use crate::mount_config::{ContainerMount, MountSource, Submounts};
 use shoal_model::Labels;
 use shoal_model::spec::MountKind;
 use std::collections::BTreeMap;
+use std::path::Path;
 
 /// Maximum length of a volume's name.
 const VOLUME_NAME_CHARS_MAX: usize = 255;
@@ -28,45 +30,76 @@ pub(crate) struct MountWish {
     pub(crate) volume: VolumeWish,
 }
 
-/// All mounts of a merged configuration, parents before children. Later forms of one target win over the image's
-/// volumes; two of the user's own on one target are refused.
-pub(crate) fn wishes(config: &ContainerConfig) -> Result<Vec<MountWish>> {
-    let mut found: BTreeMap<String, MountWish> = BTreeMap::new();
-    let mut add = |wish: MountWish| -> Result<()> {
-        let target = wish.point.target.clone();
-        match found.insert(target.clone(), wish) {
-            None => Ok(()),
-            Some(_) => {
-                Err(EngineError::invalid("mount", format!("duplicate mount point: {target}")))
-            }
-        }
+/// The mounts of a merged configuration, parents before children. The user's own win over the `inherited` ones, which
+/// win over anonymous volumes. Two of the user's own on one target are refused.
+pub(crate) fn wishes(
+    config: &ContainerConfig,
+    inherited: Vec<MountPoint>,
+    data_root: &Path,
+) -> Result<Vec<MountWish>> {
+    let host = &config.host;
+    let wish = |point| MountWish {
+        point,
+        volume: VolumeWish { driver: host.volume_driver.clone(), ..VolumeWish::default() },
     };
-    for text in &config.host.binds {
-        add(parse_bind(text)?)?;
+    let binds = host.binds.iter().map(|text| parse_bind(text).map(wish));
+    let memory = host.tmpfs.iter().map(|(target, options)| tmpfs(target, options).map(wish));
+    let mut found: BTreeMap<String, MountWish> = BTreeMap::new();
+    for own in binds.chain(host.mounts.iter().map(from_mount)).chain(memory) {
+        let mut own = own?;
+        if own.point.kind == MountPointKind::Bind {
+            settle_propagation(&mut own.point, data_root)?;
+        } else if own.point.kind == MountPointKind::Volume && own.point.mode.is_empty() {
+            "z".clone_into(&mut own.point.mode);
+        }
+        if let Some(other) = found.insert(own.point.target.clone(), own) {
+            return Err(EngineError::bad_setting(format!(
+                "Duplicate mount point: {}",
+                other.point.target
+            )));
+        }
     }
-    for mount in &config.host.mounts {
-        add(from_mount(mount)?)?;
-    }
-    for (target, options) in &config.host.tmpfs {
-        let mut point = point(MountPointKind::Tmpfs, target)?;
-        point.writable = !options.split(',').any(|word| word == "ro");
-        point.mode.clone_from(options);
-        add(wish(point))?;
+    for point in inherited.into_iter().rev() {
+        found.entry(point.target.clone()).or_insert_with(|| wish(point));
     }
     for target in &config.volumes {
-        let mut point = point(MountPointKind::Volume, target)?;
-        if !found.contains_key(&point.target) {
-            point.anonymous = true;
-            found.insert(point.target.clone(), wish(point));
-        }
+        let point = MountPoint { anonymous: true, ..point(MountPointKind::Volume, target)? };
+        found.entry(point.target.clone()).or_insert_with(|| wish(point));
     }
     Ok(found.into_values().collect())
 }
 
+/// Whether a bind may contain mounts of the engine.
+pub(crate) fn overlaps(point: &MountPoint, data_root: &Path) -> bool {
+    data_root.starts_with(&point.source) || Path::new(&point.source).starts_with(data_root)
+}
+
+/// A private copy of the engine's mounts would keep their devices busy for as long as the container runs.
+fn settle_propagation(point: &mut MountPoint, data_root: &Path) -> Result<()> {
+    match (point.propagation.as_str(), overlaps(point, data_root)) {
+        ("", false) => "rprivate".clone_into(&mut point.propagation),
+        ("", true) => "rslave".clone_into(&mut point.propagation),
+        ("rslave" | "rshared", _) | (_, false) => {}
+        (_, true) => {
+            let reason = format!(
+                "must use either propagation mode \"rslave\" or \"rshared\" when mount source is within the daemon \
+                 root, daemon root: {data_root:?}, bind mount source: {:?}",
+                point.source
+            );
+            return Err(EngineError::invalid("mount config", reason));
+        }
+    }
+    Ok(())
+}
+
 /// Checks the name of a volume.
 pub(crate) fn check_volume_name(name: &str) -> Result<()> {
-    let good = name.len() >= 2
-        && name.len() <= VOLUME_NAME_CHARS_MAX
+    if name.len() == 1 {
+        return Err(EngineError::bad_setting(
+            "volume name is too short, names should be at least two alphanumeric characters",
+        ));
+    }
+    let good = name.len() <= VOLUME_NAME_CHARS_MAX
         && name.starts_with(|c: char| c.is_ascii_alphanumeric())
         && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-'));
     if good {
@@ -82,10 +115,6 @@ pub(crate) fn check_volume_name(name: &str) -> Result<()> {
     }
 }
 
-fn wish(point: MountPoint) -> MountWish {
-    MountWish { point, volume: VolumeWish::default() }
-}
-
 fn point(kind: MountPointKind, target: &str) -> Result<MountPoint> {
     Ok(MountPoint {
         kind,
@@ -98,6 +127,10 @@ fn point(kind: MountPointKind, target: &str) -> Result<MountPoint> {
         anonymous: false,
         copy_up: kind == MountPointKind::Volume,
         create_source: false,
+        subpath: String::new(),
+        submounts: Submounts::Included,
+        has_device: false,
+        image_id: String::new(),
     })
 }
 
@@ -107,23 +140,46 @@ fn clean_target(target: &str) -> Result<String> {
     if !target.starts_with('/') {
         return Err(refuse("mount path must be absolute"));
     }
+    Some(clean_path(target))
+        .filter(|path| path != "/")
+        .ok_or_else(|| refuse("destination can't be '/'"))
+}
+
+/// The path from the root, without `.`, `..` and double slashes.
+pub(crate) fn clean_path(path: &str) -> String {
     let mut parts: Vec<&str> = Vec::new();
-    for part in target.split('/') {
+    for part in path.split('/') {
         match part {
             "" | "." => {}
-            ".." => {
-                parts.pop();
-            }
+            ".." => drop(parts.pop()),
             part => parts.push(part),
         }
     }
-    if parts.is_empty() {
-        return Err(refuse("destination can't be '/'"));
-    }
-    Ok(format!("/{}", parts.join("/")))
+    format!("/{}", parts.join("/"))
 }
 
-fn parse_bind(text: &str) -> Result<MountWish> {
+/// Whether the text of a path stays below its start. Links are the runtime's concern.
+fn is_local(path: &str) -> bool {
+    let deeper = |depth: u32, part| match part {
+        "" | "." => Some(depth),
+        ".." => depth.checked_sub(1),
+        _ => Some(depth + 1),
+    };
+    !path.starts_with('/') && path.split('/').try_fold(0, deeper).is_some()
+}
+
+fn tmpfs(target: &str, options: &str) -> Result<MountPoint> {
+    // The runtime would take these for a bind of the path `tmpfs`.
+    if let Some(word) =
+        options.split(',').find(|word| word.ends_with("bind") && !word.contains('='))
+    {
+        return Err(EngineError::invalid("tmpfs option", format!("{word:?}")));
+    }
+    let writable = options.rsplit(',').find(|word| matches!(*word, "ro" | "rw")) != Some("ro");
+    Ok(MountPoint { writable, mode: options.to_owned(), ..point(MountPointKind::Tmpfs, target)? })
+}
+
+fn parse_bind(text: &str) -> Result<MountPoint> {
     let refuse = || EngineError::invalid("volume specification", format!("'{text}'"));
     let parts: Vec<&str> = text.split(':').collect();
     let (source, target, options) = match parts.as_slice() {
@@ -137,10 +193,10 @@ fn parse_bind(text: &str) -> Result<MountWish> {
     }
     let is_path = source.starts_with('/');
     let kind = if is_path { MountPointKind::Bind } else { MountPointKind::Volume };
-    let mut point = point(kind, target)?;
+    let mut point = point(kind, target)
+        .map_err(|err| EngineError::bad_setting(format!("{}: {err}", refuse())))?;
     if is_path {
         source.clone_into(&mut point.source);
-        "rprivate".clone_into(&mut point.propagation);
         point.create_source = true;
     } else if source.is_empty() {
         point.anonymous = true;
@@ -148,86 +204,105 @@ fn parse_bind(text: &str) -> Result<MountWish> {
         check_volume_name(source)?;
         source.clone_into(&mut point.name);
     }
-    options.clone_into(&mut point.mode);
-    for word in options.split(',').filter(|word| !word.is_empty()) {
-        match word {
-            "ro" => point.writable = false,
-            "rw" => point.writable = true,
-            "nocopy" if !is_path => point.copy_up = false,
-            // Labels for SELinux, which this engine does not use, and hints for other systems: harmless.
-            "z" | "Z" | "cached" | "delegated" | "consistent" => {}
-            word if is_path && PROPAGATIONS.contains(&word) => {
-                word.clone_into(&mut point.propagation)
-            }
-            word => {
-                return Err(EngineError::invalid(
-                    "volume specification",
-                    format!("'{text}': invalid mode: {word}"),
-                ));
-            }
-        }
-    }
-    Ok(wish(point))
+    apply_mode(&mut point, options)?;
+    Ok(point)
 }
 
-fn from_mount(mount: &shoal_model::spec::Mount) -> Result<MountWish> {
-    let writable = !mount.read_only;
-    match &mount.kind {
-        MountKind::Bind { source, propagation } => {
-            if !source.starts_with('/') {
-                return Err(EngineError::invalid(
-                    "mount config for type \"bind\"",
-                    format!("invalid mount path: '{source}' must be absolute"),
-                ));
-            }
-            let mut point = point(MountPointKind::Bind, &mount.target)?;
-            point.source.clone_from(source);
-            point.writable = writable;
-            point.propagation = match propagation.as_str() {
-                "" => "rprivate".to_owned(),
-                known if PROPAGATIONS.contains(&known) => known.to_owned(),
-                other => {
-                    return Err(EngineError::invalid(
-                        "mount config for type \"bind\"",
-                        format!("invalid propagation mode: {other}"),
-                    ));
-                }
-            };
-            Ok(wish(point))
-        }
-        MountKind::Volume { name, driver, options, labels, no_copy } => {
-            let mut point = point(MountPointKind::Volume, &mount.target)?;
-            point.writable = writable;
-            point.copy_up = !no_copy;
-            point.anonymous = name.is_empty();
-            if !name.is_empty() {
-                check_volume_name(name)?;
-            }
-            point.name.clone_from(name);
-            let volume = VolumeWish {
-                driver: driver.clone(),
-                options: options.clone(),
-                labels: labels.clone(),
-            };
-            Ok(MountWish { point, volume })
-        }
-        MountKind::Tmpfs { size_bytes, mode } => {
-            let mut point = point(MountPointKind::Tmpfs, &mount.target)?;
-            point.writable = writable;
-            let mut words = Vec::new();
-            if !writable {
-                words.push("ro".to_owned());
-            }
-            if *size_bytes > 0 {
-                words.push(format!("size={size_bytes}"));
-            }
-            if *mode != 0 {
-                words.push(format!("mode={mode:o}"));
-            }
-            point.mode = words.join(",");
-            Ok(wish(point))
-        }
+/// Applies the options of the short form. Each kind may be there once.
+fn apply_mode(point: &mut MountPoint, mode: &str) -> Result<()> {
+    // Labels for SELinux and hints for other systems have no effect here.
+    let kinds: [&[&str]; 5] = [
+        &["ro", "rw"],
+        &["nocopy"],
+        &PROPAGATIONS,
+        &["z", "Z"],
+        &["cached", "delegated", "consistent"],
+    ];
+    let words = || mode.split(',').filter(|word| !word.is_empty());
+    let found = kinds.map(|kind| words().find(|word| kind.contains(word)));
+    let [access, no_copy, propagation, ..] = found;
+    let misplaced = if point.kind == MountPointKind::Bind { no_copy } else { propagation };
+    if misplaced.is_some() || found.iter().flatten().count() != words().count() {
+        return Err(EngineError::invalid(
+            "mode",
+            format!("{mode} (of the mount on {})", point.target),
+        ));
     }
+    point.writable = access != Some("ro");
+    point.copy_up &= no_copy.is_none();
+    point.propagation = propagation.unwrap_or_default().to_owned();
+    point.mode = mode.to_owned();
+    Ok(())
+}
+
+fn from_mount(mount: &ContainerMount) -> Result<MountWish> {
+    let kind = match mount.kind {
+        MountSource::Common(MountKind::Bind { .. }) => MountPointKind::Bind,
+        MountSource::Common(MountKind::Volume { .. }) => MountPointKind::Volume,
+        MountSource::Common(MountKind::Tmpfs { .. }) => MountPointKind::Tmpfs,
+        MountSource::Image(_) => MountPointKind::Image,
+    };
+    let field = format!("mount config for type {:?}", kind.as_str());
+    check_mount(mount).map_err(|reason| EngineError::invalid(&field, reason))?;
+    let (options, mut volume) = (&mount.options, VolumeWish::default());
+    let mut point = MountPoint {
+        writable: !mount.read_only && kind != MountPointKind::Image,
+        create_source: options.create_source,
+        subpath: options.subpath.clone(),
+        submounts: options.submounts,
+        ..point(kind, &mount.target).map_err(|err| EngineError::invalid(field, err.to_string()))?
+    };
+    match mount.kind.clone() {
+        MountSource::Common(MountKind::Bind { source, propagation }) => {
+            (point.source, point.propagation) = (source, propagation);
+        }
+        MountSource::Common(MountKind::Volume { name, driver, options, labels, no_copy }) => {
+            (point.copy_up, point.anonymous, point.name) = (!no_copy, name.is_empty(), name);
+            volume = VolumeWish { driver, options, labels };
+        }
+        MountSource::Common(MountKind::Tmpfs { size_bytes, mode }) => {
+            let mut words = options.tmpfs_flags.clone();
+            words.extend(mount.read_only.then(|| "ro".to_owned()));
+            words.extend((size_bytes > 0).then(|| format!("size={size_bytes}")));
+            words.extend((mode != 0).then(|| format!("mode={mode:o}")));
+            point.mode = words.join(",");
+        }
+        MountSource::Image(name) => point.name = name,
+    }
+    Ok(MountWish { point, volume })
+}
+
+fn check_mount(mount: &ContainerMount) -> Result<(), String> {
+    use MountSource::{Common, Image};
+    let options = &mount.options;
+    if let Some(flag) =
+        options.tmpfs_flags.iter().find(|flag| !matches!(flag.as_str(), "exec" | "noexec"))
+    {
+        return Err(format!("invalid option: {flag}"));
+    }
+    Err(match &mount.kind {
+        _ if mount.target.is_empty() => "field Target must not be empty".to_owned(),
+        _ if !is_local(&options.subpath) => {
+            "subpath must be a relative path within the volume".to_owned()
+        }
+        Common(MountKind::Bind { source, .. }) | Image(source) if source.is_empty() => {
+            "field Source must not be empty".to_owned()
+        }
+        Common(MountKind::Bind { source, .. }) if !source.starts_with('/') => {
+            format!("invalid mount path: '{source}' mount path must be absolute")
+        }
+        Common(MountKind::Bind { propagation: word, .. })
+            if !word.is_empty() && !PROPAGATIONS.contains(&word.as_str()) =>
+        {
+            format!("invalid propagation mode: {word}")
+        }
+        Common(MountKind::Volume { name, .. })
+            if name.is_empty() && !options.subpath.is_empty() =>
+        {
+            "must not set Subpath when using anonymous volumes".to_owned()
+        }
+        _ => return Ok(()),
+    })
 }
 
 #[cfg(test)]
@@ -237,7 +312,7 @@ mod tests {
     fn check(bind: &str, expected: &str) {
         let text = match parse_bind(bind) {
             Err(_) => "refused".to_owned(),
-            Ok(MountWish { point, .. }) => format!(
+            Ok(point) => format!(
                 "{} {}{} -> {} {}",
                 point.kind.as_str(),
                 point.name,
@@ -265,6 +340,7 @@ mod tests {
             "./a:/x",
             "x:/y",
             "/a:/b:zap",
+            "/a:/b:ro,rw",
             "/a:/b:nocopy",
         ] {
             check(bad, "refused");
@@ -276,10 +352,13 @@ mod tests {
         let mut config = ContainerConfig::default();
         config.host.binds = vec!["/a:/data/sub".to_owned(), "vol:/data".to_owned()];
         config.volumes.insert("/data".to_owned());
-        let targets: Vec<_> =
-            wishes(&config).unwrap().into_iter().map(|wish| wish.point.target).collect();
+        let targets: Vec<_> = wishes(&config, Vec::new(), Path::new("/root"))
+            .unwrap()
+            .into_iter()
+            .map(|wish| wish.point.target)
+            .collect();
         assert_eq!(targets, ["/data", "/data/sub"]);
         config.host.binds.push("/b:/data".to_owned());
-        assert!(wishes(&config).is_err());
+        assert!(wishes(&config, Vec::new(), Path::new("/root")).is_err());
     }
 }

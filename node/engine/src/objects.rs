@@ -243,7 +243,7 @@ impl EngineHandle {
     /// # Errors
     /// An unknown volume.
     pub async fn volume_inspect(&self, name: &str) -> Result<VolumeInfo> {
-        self.engine.env.volumes.send(GetVolume(name.to_owned())).await?
+        self.engine.env.volumes.send(GetVolume(name.to_owned())).await?.map_err(no_such_volume)
     }
 
     /// Volumes by name; filters `name label dangling driver`.
@@ -254,15 +254,14 @@ impl EngineHandle {
         check_keys(&filters, &["name", "label", "dangling", "driver"])?;
         let names = filters.get("name").map_or(&[][..], Vec::as_slice);
         let patterns = NamePatterns::parse(names)?;
+        let dangling = crate::filters::switch(&filters, "dangling")?;
         let mut volumes = self.engine.env.volumes.send(ListVolumes).await?;
         volumes.retain(|volume| {
             filters.iter().all(|(key, values)| match key.as_str() {
                 "name" => patterns.matches(&volume.name),
                 "label" => labels_match(&volume.labels, values),
                 "driver" => values.contains(&volume.driver),
-                _ => values.iter().any(|value| {
-                    matches!(value.as_str(), "true" | "1") == volume.used_by.is_empty()
-                }),
+                _ => dangling.is_none_or(|wanted| wanted == volume.used_by.is_empty()),
             })
         });
         Ok(volumes)
@@ -275,7 +274,7 @@ impl EngineHandle {
     pub async fn volume_remove(&self, name: &str, force: bool) -> Result<()> {
         match self.engine.env.volumes.send(RemoveVolume(name.to_owned())).await? {
             Err(EngineError::NoSuch { .. }) if force => Ok(()),
-            other => other,
+            other => other.map_err(no_such_volume),
         }
     }
 
@@ -285,15 +284,15 @@ impl EngineHandle {
     /// An invalid filter. As in Docker, that includes `until`, because a volume's last use is not recorded.
     pub async fn volume_prune(&self, filters: Filters) -> Result<Pruned> {
         check_keys(&filters, &["label", "label!", "all"])?;
-        let every = filters
-            .get("all")
-            .is_some_and(|values| values.iter().any(|v| matches!(v.as_str(), "true" | "1")));
+        let every = crate::filters::switch(&filters, "all")? == Some(true);
         let mut pruned = Pruned::default();
         for volume in self.engine.env.volumes.send(ListVolumes).await? {
             let wanted = filters
                 .get("label")
                 .is_none_or(|values| labels_match(&volume.labels, values))
                 && filters.get("label!").is_none_or(|values| !labels_match(&volume.labels, values));
+            // As in Docker: removing a volume with options frees no space, and loses the options.
+            let wanted = wanted && !crate::volume::has_device(&volume.options);
             if !volume.used_by.is_empty() || !(every || volume.anonymous) || !wanted {
                 continue;
             }
@@ -309,7 +308,18 @@ impl EngineHandle {
                 Err(err) => return Err(err),
             }
         }
+        let event = Event::new(crate::event::EventType::Volume, "prune", "", crate::clock::now());
+        self.engine.env.publish(event.with("reclaimed", pruned.reclaimed_bytes.to_string())).await;
         Ok(pruned)
+    }
+}
+
+/// Docker words this for volumes unlike for other objects.
+fn no_such_volume(err: EngineError) -> EngineError {
+    let EngineError::NoSuch { name, .. } = err else { return err };
+    EngineError::Setting {
+        kind: ErrorKind::NotFound,
+        message: format!("get {name}: no such volume"),
     }
 }
 
@@ -416,8 +426,6 @@ impl EngineHandle {
         let [containers, running, paused, stopped] = self.engine.counts().await?;
         let facts = &self.engine.facts;
         let options = &self.engine.env.options;
-        let [memory_limit, swap_limit, cpu_quota, pids_limit] =
-            host::controllers(facts.cgroup_version);
         Ok(EngineInfo {
             containers,
             containers_running: running,
@@ -437,10 +445,6 @@ impl EngineHandle {
             log_driver: options.log_driver.clone(),
             hostname: facts.hostname.clone(),
             data_root: options.data_root.clone(),
-            memory_limit,
-            swap_limit,
-            cpu_quota,
-            pids_limit,
             ipv4_forwarding: host::forwards_ipv4(),
             warnings: trouble::read(&options.data_root, self.image_store()).await?,
         })

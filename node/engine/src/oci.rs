@@ -1,23 +1,21 @@
 //! From a merged configuration to the OCI description that the runtime runs.
 
-use crate::config::{ContainerConfig, NamespaceMode, NetworkMode, ResourceLimits};
+use crate::cdi::Edits;
+use crate::config::{ContainerConfig, NamespaceMode, NetworkMode};
 use crate::error::{EngineError, Result};
-use crate::info::{MountPoint, MountPointKind};
+use crate::info::MountPoint;
 use crate::merge::Command;
+use crate::security::Security;
 use crate::user::Identity;
 use oci_spec::runtime::{
-    BoxBuilder, Capability, LinuxCpu, LinuxMemory, LinuxNamespaceType, LinuxPids, LinuxResources,
-    Mount, PosixRlimit, PosixRlimitBuilder, PosixRlimitType, Process, Spec, User,
+    BoxBuilder, Capability, Hooks, LinuxNamespaceType, PosixRlimit, PosixRlimitBuilder,
+    PosixRlimitType, Process, Spec, User,
 };
 use shoal_model::container::{self, Rlimit};
-use shoal_runtime::{capabilities, seccomp, spec as base};
-use std::collections::{BTreeSet, HashMap};
-use std::path::{Path, PathBuf};
+use shoal_runtime::{capabilities, spec as base};
+use std::collections::HashMap;
+use std::path::PathBuf;
 
-/// Microseconds of a CPU period when only the number of CPUs is given.
-const CPU_PERIOD_DEFAULT_US: u64 = 100_000;
-/// Billionths of one CPU.
-const NANO: i64 = 1_000_000_000;
 /// The value that `docker exec` and `docker run` give programs on a terminal.
 const TERM: &str = "TERM=xterm";
 
@@ -41,8 +39,15 @@ pub(crate) struct Inputs<'a> {
     pub(crate) rootfs: PathBuf,
     pub(crate) cgroup: PathBuf,
     pub(crate) network: NetworkNamespace,
-    /// Namespaces of other containers, by their process.
-    pub(crate) joined: Vec<(LinuxNamespaceType, PathBuf)>,
+    pub(crate) joined: Joined,
+    pub(crate) devices: Edits,
+}
+
+/// What the container shares with others.
+pub(crate) struct Joined {
+    pub(crate) namespaces: Vec<(LinuxNamespaceType, PathBuf)>,
+    /// The source of `/dev/shm`, unless that is a new file system.
+    pub(crate) memory: Option<PathBuf>,
 }
 
 /// The description.
@@ -53,7 +58,23 @@ pub(crate) fn build(inputs: &Inputs<'_>) -> Result<Spec> {
     let mut spec = base::default_spec(&inputs.rootfs, words, &inputs.cgroup);
     let capabilities = capability_set(config)?;
     spec.set_process(Some(process(inputs, &capabilities, spec.process().clone())?));
-    spec.set_mounts(Some(mounts(inputs)));
+    let (host, devices) = (&config.host, &inputs.devices);
+    let security = Security::of(host)?;
+    let mut mounts = crate::oci_mounts::system(host, &security, inputs.joined.memory.as_deref());
+    crate::oci_mounts::add_own(
+        &mut mounts,
+        host,
+        &inputs.etc_files,
+        &devices.mounts,
+        inputs.mounts,
+    );
+    spec.set_mounts(Some(mounts));
+    spec.set_annotations(Some(host.annotations.clone().into_iter().collect()));
+    if !devices.hooks.is_empty() {
+        let mut hooks = Hooks::default();
+        hooks.set_create_container(Some(devices.hooks.clone()));
+        spec.set_hooks(Some(hooks));
+    }
     if config.host.uts_mode != NamespaceMode::Host {
         spec.set_hostname(Some(inputs.hostname.to_owned()));
         if !config.domainname.is_empty() {
@@ -67,19 +88,16 @@ pub(crate) fn build(inputs: &Inputs<'_>) -> Result<Spec> {
         return Ok(spec);
     };
     linux.set_namespaces(Some(namespaces(inputs)));
-    let mut resources = resources(&config.host.resources);
-    if config.host.oom_kill_disable {
-        let mut memory = resources.memory().unwrap_or_default();
-        memory.set_disable_oom_killer(Some(true));
-        resources.set_memory(Some(memory));
-    }
-    let (nodes, rules) = crate::devices::devices(config)?;
+    let mut resources = crate::limits::resources(host)?;
+    let (nodes, rules) = crate::devices::devices(host, devices.nodes.clone())?;
     resources.set_devices(Some(rules));
     linux.set_resources(Some(resources));
     linux.set_devices((!nodes.is_empty()).then_some(nodes));
     let sysctls = sysctls(config);
     linux.set_sysctl((!sysctls.is_empty()).then_some(sysctls));
-    confine(config, &capabilities, linux)?;
+    let [masked, read_only] = security.system_paths(host);
+    linux.set_masked_paths(masked).set_readonly_paths(read_only);
+    linux.set_seccomp(security.seccomp(&capabilities)?);
     Ok(spec)
 }
 
@@ -123,9 +141,7 @@ pub(crate) fn exec_process(
     process.set_capabilities(Some(process_sets(identity, &capabilities)));
     process.set_rlimits(rlimits(config)?);
     process.set_oom_score_adj(Some(config.host.oom_score_adj));
-    if no_new_privileges(config)? {
-        process.set_no_new_privileges(Some(true));
-    }
+    confine(config, &mut process)?;
     Ok(process)
 }
 
@@ -150,9 +166,11 @@ fn process(
         // Both fields are set: it can't fail.
         process.set_console_size(console.ok());
     }
-    if no_new_privileges(config)? {
-        process.set_no_new_privileges(Some(true));
+    for entry in &inputs.devices.env {
+        set_variable(process.env_mut().get_or_insert_default(), entry);
     }
+    process.user_mut().additional_gids_mut().get_or_insert_default().extend(&inputs.devices.groups);
+    confine(config, &mut process)?;
     Ok(process)
 }
 
@@ -247,155 +265,18 @@ fn capability_list(field: &str, names: &[String]) -> Result<(bool, Vec<Capabilit
     Ok((all, named))
 }
 
-/// The user's security options, each of them known or refused.
-fn security_option<'a>(config: &'a ContainerConfig, wanted: &str) -> Option<&'a str> {
-    config.host.security_opt.iter().rev().find_map(|option| {
-        let (key, value) =
-            option.split_once('=').or_else(|| option.split_once(':')).unwrap_or((option, ""));
-        (key == wanted).then_some(value)
-    })
-}
-
-fn no_new_privileges(config: &ContainerConfig) -> Result<bool> {
-    match security_option(config, "no-new-privileges") {
-        None | Some("false") => Ok(false),
-        Some("" | "true") => Ok(true),
-        Some(other) => Err(EngineError::invalid(
-            "security-opt",
-            format!("no-new-privileges=`{other}`: expected true or false"),
-        )),
-    }
-}
-
-/// Rejects settings that the engine would otherwise have to ignore.
-pub(crate) fn check(config: &ContainerConfig) -> Result<()> {
-    for option in &config.host.security_opt {
-        let known = option.starts_with("no-new-privileges")
-            || matches!(
-                option.as_str(),
-                "seccomp=unconfined"
-                    | "seccomp:unconfined"
-                    | "seccomp=builtin"
-                    | "systempaths=unconfined"
-                    | "apparmor=unconfined"
-                    | "apparmor:unconfined"
-                    | "label=disable"
-                    | "label:disable"
-            );
-        if !known {
-            return Err(EngineError::unsupported(
-                format!("security-opt `{option}`"),
-                "supported options are no-new-privileges, seccomp=unconfined, seccomp=builtin, \
-                 systempaths=unconfined, apparmor=unconfined and label=disable",
-            ));
-        }
-    }
-    no_new_privileges(config)?;
-    capability_set(config)?;
-    rlimits(config)?;
-    if !(-1000..=1000).contains(&config.host.oom_score_adj) {
-        return Err(EngineError::invalid(
-            "oom-score-adj",
-            format!("{} is not between -1000 and 1000", config.host.oom_score_adj),
-        ));
-    }
-    check_limits(&config.host.resources)
-}
-
-/// Docker's bounds of limits.
-pub(crate) fn check_limits(limits: &ResourceLimits) -> Result<()> {
-    /// Docker's smallest memory limit: 6 MiB.
-    const MEMORY_BYTES_MIN: i64 = 6 << 20;
-    let refuse = |field: &str, reason: &str| Err(EngineError::invalid(field, reason));
-    if limits.memory_bytes != 0 && limits.memory_bytes < MEMORY_BYTES_MIN {
-        return refuse("memory", "minimum memory limit allowed is 6MB");
-    }
-    if limits.memory_swap_bytes > 0 && limits.memory_swap_bytes < limits.memory_bytes {
-        return refuse(
-            "memory-swap",
-            "minimum memoryswap limit should be larger than memory limit",
-        );
-    }
-    if limits.memory_swap_bytes > 0 && limits.memory_bytes == 0 {
-        return refuse(
-            "memory-swap",
-            "you should always set the memory limit when using memoryswap limit",
-        );
-    }
-    if limits.memory_reservation_bytes > 0
-        && limits.memory_bytes > 0
-        && limits.memory_reservation_bytes > limits.memory_bytes
-    {
-        return refuse(
-            "memory-reservation",
-            "minimum memory limit can not be less than memory reservation limit",
-        );
-    }
-    if limits.nano_cpus < 0 {
-        return refuse("cpus", "must not be negative");
-    }
-    let cpus = std::thread::available_parallelism()
-        .map_or(i64::MAX, |n| i64::try_from(n.get()).unwrap_or(i64::MAX));
-    if limits.nano_cpus > cpus.saturating_mul(NANO) {
-        return Err(EngineError::invalid(
-            "cpus",
-            format!(
-                "range of CPUs is from 0.01 to {cpus}.00, as there are only {cpus} CPUs available"
-            ),
-        ));
-    }
-    if limits.nano_cpus > 0 && (limits.cpu_quota > 0 || limits.cpu_period > 0) {
-        return refuse("cpus", "Nano CPUs and CPU Period or Quota can't both be set");
-    }
-    if limits.cpu_period != 0 && !(1_000..=1_000_000).contains(&limits.cpu_period) {
-        return refuse("cpu-period", "CPU cfs period can not be less than 1ms or larger than 1s");
-    }
-    if limits.cpu_quota > 0 && limits.cpu_quota < 1_000 {
-        return refuse("cpu-quota", "CPU cfs quota can not be less than 1ms");
-    }
+fn confine(config: &ContainerConfig, process: &mut Process) -> Result<()> {
+    let security = Security::of(&config.host)?;
+    process.set_no_new_privileges(security.no_new_privileges.then_some(true));
+    process.set_apparmor_profile(security.apparmor_profile());
+    process.user_mut().set_umask(config.host.umask);
     Ok(())
 }
 
-/// Limits in the kernel's terms.
-pub(crate) fn resources(limits: &ResourceLimits) -> LinuxResources {
-    let mut resources = LinuxResources::default();
-    let positive = |value: i64| (value > 0).then_some(value);
-    if limits.memory_bytes > 0 || limits.memory_reservation_bytes > 0 {
-        let mut memory = LinuxMemory::default();
-        memory.set_limit(positive(limits.memory_bytes));
-        memory.set_reservation(positive(limits.memory_reservation_bytes));
-        // Without a word on swap a container may use as much of it as of memory.
-        memory.set_swap(match (limits.memory_swap_bytes, limits.memory_bytes) {
-            (0, 0) => None,
-            (0, bytes) => Some(bytes.saturating_mul(2)),
-            (swap, _) => Some(swap),
-        });
-        resources.set_memory(Some(memory));
-    }
-    let mut cpu = LinuxCpu::default();
-    if limits.nano_cpus > 0 {
-        let period = CPU_PERIOD_DEFAULT_US;
-        let quota = i128::from(limits.nano_cpus) * i128::from(period) / i128::from(NANO);
-        cpu.set_period(Some(period));
-        cpu.set_quota(Some(i64::try_from(quota).unwrap_or(i64::MAX)));
-    } else {
-        cpu.set_period(u64::try_from(limits.cpu_period).ok().filter(|period| *period > 0));
-        cpu.set_quota(Some(limits.cpu_quota).filter(|quota| *quota != 0));
-    }
-    cpu.set_shares(u64::try_from(limits.cpu_shares).ok().filter(|shares| *shares > 0));
-    let text = |set: &String| (!set.is_empty()).then(|| set.clone());
-    cpu.set_cpus(text(&limits.cpuset_cpus));
-    cpu.set_mems(text(&limits.cpuset_mems));
-    if cpu != LinuxCpu::default() {
-        resources.set_cpu(Some(cpu));
-    }
-    // A negative value means no limit, which an update must state explicitly.
-    if limits.pids_limit != 0 {
-        let mut pids = LinuxPids::default();
-        pids.set_limit(limits.pids_limit);
-        resources.set_pids(Some(pids));
-    }
-    resources
+/// Checks the rights and limits of the container's processes. Returns the warnings.
+pub(crate) fn check(config: &ContainerConfig) -> Result<Vec<String>> {
+    rlimits(config)?;
+    Security::of(&config.host)?.admit(&capability_set(config)?)
 }
 
 fn rlimits(config: &ContainerConfig) -> Result<Option<Vec<PosixRlimit>>> {
@@ -415,77 +296,6 @@ fn rlimits(config: &ContainerConfig) -> Result<Option<Vec<PosixRlimit>>> {
     Ok((!limits.is_empty()).then_some(limits))
 }
 
-fn mounts(inputs: &Inputs<'_>) -> Vec<Mount> {
-    let host = &inputs.config.host;
-    let shm = u64::try_from(host.shm_size_bytes)
-        .ok()
-        .filter(|bytes| *bytes > 0)
-        .unwrap_or(base::SHM_SIZE_BYTES);
-    let mut mounts = base::mounts(shm);
-    let targets: BTreeSet<&Path> =
-        inputs.mounts.iter().map(|point| Path::new(&point.target)).collect();
-    if let Some(source) = shared_memory(inputs) {
-        mounts.retain(|mount| mount.destination() != Path::new(SHARED_MEMORY));
-        mounts.push(bind(&source, SHARED_MEMORY, &["rbind", "rprivate", "rw"]));
-    }
-    mounts.retain(|mount| !targets.contains(mount.destination().as_path()));
-    if host.privileged {
-        for mount in &mut mounts {
-            if matches!(mount.typ().as_deref(), Some("sysfs" | "cgroup")) {
-                let options =
-                    mount.options().iter().flatten().filter(|word| *word != "ro").cloned();
-                mount.set_options(Some(options.collect()));
-            }
-        }
-    }
-    let first_own = mounts.len();
-    for (source, target) in &inputs.etc_files {
-        if !targets.contains(Path::new(target)) {
-            let ro = if host.read_only_rootfs { "ro" } else { "rw" };
-            mounts.push(bind(source, target, &["rbind", "rprivate", ro]));
-        }
-    }
-    mounts.extend(inputs.mounts.iter().map(user_mount));
-    // A mount on a directory would hide earlier mounts below it.
-    mounts[first_own..].sort_by_key(|mount| mount.destination().components().count());
-    mounts
-}
-
-/// Where POSIX shared memory is.
-const SHARED_MEMORY: &str = "/dev/shm";
-
-/// The shared memory of the owner of the container's IPC namespace; POSIX keeps it in a file system.
-fn shared_memory(inputs: &Inputs<'_>) -> Option<PathBuf> {
-    if inputs.config.host.ipc_mode == NamespaceMode::Host {
-        return Some(SHARED_MEMORY.into());
-    }
-    let mut joined = inputs.joined.iter();
-    let (_, namespace) = joined.find(|(typ, _)| *typ == LinuxNamespaceType::Ipc)?;
-    // From `/proc/PID/ns/ipc`.
-    let process = namespace.parent()?.parent()?;
-    Some(process.join("root").join(&SHARED_MEMORY[1..]))
-}
-
-fn bind(source: &Path, target: &str, options: &[&str]) -> Mount {
-    base::mount(target, "bind", &source.to_string_lossy(), options)
-}
-
-fn user_mount(point: &MountPoint) -> Mount {
-    let writable = if point.writable { "rw" } else { "ro" };
-    match point.kind {
-        MountPointKind::Tmpfs => {
-            let mut options = vec!["nosuid", "nodev", "noexec"];
-            options.extend(point.mode.split(',').filter(|word| !word.is_empty()));
-            base::mount(&point.target, "tmpfs", "tmpfs", &options)
-        }
-        MountPointKind::Bind | MountPointKind::Volume => {
-            let propagation =
-                if point.propagation.is_empty() { "rprivate" } else { &point.propagation };
-            bind(Path::new(&point.source), &point.target, &["rbind", propagation, writable])
-        }
-    }
-}
-
 fn namespaces(inputs: &Inputs<'_>) -> Vec<oci_spec::runtime::LinuxNamespace> {
     let host = &inputs.config.host;
     let shared_with_host = |typ: LinuxNamespaceType| match typ {
@@ -493,7 +303,7 @@ fn namespaces(inputs: &Inputs<'_>) -> Vec<oci_spec::runtime::LinuxNamespace> {
         LinuxNamespaceType::Pid => host.pid_mode == NamespaceMode::Host,
         LinuxNamespaceType::Ipc => host.ipc_mode == NamespaceMode::Host,
         LinuxNamespaceType::Uts => host.uts_mode == NamespaceMode::Host,
-        LinuxNamespaceType::Cgroup => host.cgroupns_mode == NamespaceMode::Host,
+        LinuxNamespaceType::Cgroup => host.cgroupns_mode == Some(NamespaceMode::Host),
         LinuxNamespaceType::Mount | LinuxNamespaceType::User | LinuxNamespaceType::Time => false,
     };
     let mut namespaces = base::namespaces();
@@ -504,31 +314,10 @@ fn namespaces(inputs: &Inputs<'_>) -> Vec<oci_spec::runtime::LinuxNamespace> {
         {
             namespace.set_path(Some(path.clone()));
         }
-        if let Some((_, path)) = inputs.joined.iter().find(|(joined, _)| *joined == typ) {
+        if let Some((_, path)) = inputs.joined.namespaces.iter().find(|(joined, _)| *joined == typ)
+        {
             namespace.set_path(Some(path.clone()));
         }
     }
     namespaces
-}
-
-fn confine(
-    config: &ContainerConfig,
-    capabilities: &[Capability],
-    linux: &mut oci_spec::runtime::Linux,
-) -> Result<()> {
-    let host = &config.host;
-    let open = host.privileged || security_option(config, "systempaths") == Some("unconfined");
-    if open {
-        linux.set_masked_paths(None);
-        linux.set_readonly_paths(None);
-    }
-    if let Some(paths) = &host.masked_paths {
-        linux.set_masked_paths(Some(paths.clone()));
-    }
-    if let Some(paths) = &host.readonly_paths {
-        linux.set_readonly_paths(Some(paths.clone()));
-    }
-    let unconfined = host.privileged || security_option(config, "seccomp") == Some("unconfined");
-    linux.set_seccomp((!unconfined).then(|| seccomp::default_profile(capabilities)));
-    Ok(())
 }

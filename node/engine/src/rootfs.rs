@@ -242,6 +242,19 @@ fn mount_and_take(layers: &Layers) -> io::Result<OwnedFd> {
     owned(raw)
 }
 
+/// Mounts the layers on a directory of the host.
+pub(crate) fn mount_at(layers: &Layers, path: &Path) -> io::Result<()> {
+    attach(&mount_overlay(layers)?, &std::fs::File::open(path)?.into())
+}
+
+pub(crate) fn attach(tree: &OwnedFd, point: &OwnedFd) -> io::Result<()> {
+    let (from, to, path) = (tree.as_raw_fd(), point.as_raw_fd(), c"".as_ptr());
+    let flags = libc::MOVE_MOUNT_F_EMPTY_PATH | libc::MOVE_MOUNT_T_EMPTY_PATH;
+    // SAFETY: the path is a static C string.
+    Errno::result(unsafe { libc::syscall(libc::SYS_move_mount, from, path, to, path, flags) })?;
+    Ok(())
+}
+
 fn set(context: &OwnedFd, key: &std::ffi::CStr, value: &[u8]) -> io::Result<()> {
     let value = CString::new(value)?;
     // SAFETY: both are C strings that live through the call; the kernel copies them.

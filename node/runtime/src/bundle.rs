@@ -37,6 +37,9 @@ pub struct ShimSpec {
     pub fencing_deadline_ns: Option<u64>,
     /// Run a small reaper as process 1, and the program as its child (`docker run --init`).
     pub init: bool,
+    /// Run in the user namespace that owns the network namespace. It must have these ids.
+    #[serde(default)]
+    pub remap: Option<crate::IdMap>,
 }
 
 impl ShimSpec {
@@ -50,6 +53,7 @@ impl ShimSpec {
             log: LogConfig::None,
             fencing_deadline_ns: None,
             init: false,
+            remap: None,
         }
     }
 }

@@ -15,6 +15,7 @@ mod cgroup;
 pub mod client;
 mod container;
 pub mod failure;
+mod id_map;
 pub mod logs;
 pub mod parcel;
 mod proto;
@@ -29,7 +30,9 @@ pub use client::{
     AttachInput, AttachOptions, AttachOutput, AttachStreams, EndWatch, ExecExit, ExecHandle,
     ExecSpec, ExecStdio, Existing, ShimError, ShimHandle, SpawnOptions, StartError,
 };
+pub use container::open_subpath;
 pub use failure::{Failure, Stage};
+pub use id_map::{IdMap, IdRanges};
 pub use shim::{ShimArgs, shim_main};
 pub use spec::default_spec;
 pub use stats::{BlockIoStats, Stats};

@@ -6,24 +6,40 @@ use oci_spec::runtime::{
     Root, Spec,
 };
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 /// Paths that show or change things of the host: hidden.
-pub const MASKED_PATHS: [&str; 11] = [
-    "/proc/asound",
+const MASKED_PATHS: [&str; 12] = [
     "/proc/acpi",
+    "/proc/asound",
     "/proc/interrupts",
     "/proc/kcore",
     "/proc/keys",
     "/proc/latency_stats",
-    "/proc/timer_list",
-    "/proc/timer_stats",
     "/proc/sched_debug",
     "/proc/scsi",
+    "/proc/timer_list",
+    "/proc/timer_stats",
+    "/sys/devices/virtual/powercap",
     "/sys/firmware",
 ];
 
-/// One more hidden path, of newer kernels: power readings leak what others compute.
-pub const MASKED_POWERCAP: &str = "/sys/devices/virtual/powercap";
+/// The paths that are hidden by default. Readings of power and heat leak what others compute.
+pub fn masked_paths() -> &'static [String] {
+    static PATHS: LazyLock<Vec<String>> = LazyLock::new(|| {
+        let exists = |path: &String| Path::new(path).exists();
+        let cpus =
+            (0u32..).map(|cpu| format!("/sys/devices/system/cpu/cpu{cpu}")).take_while(exists);
+        let heat = cpus.map(|cpu| cpu + "/thermal_throttle").filter(exists);
+        MASKED_PATHS.map(str::to_owned).into_iter().chain(heat).collect()
+    });
+    &PATHS
+}
+
+/// Begins an option of a bind: only this path inside the source is mounted. No link may lead out of the source.
+pub const SUBPATH_OPTION: &str = "x-shoal.subpath=";
+/// An option of a read-only bind: mounts below the source stay writable.
+pub const WRITABLE_SUBMOUNTS_OPTION: &str = "x-shoal.writable-submounts";
 
 /// Paths that may be read and not written.
 pub const READONLY_PATHS: [&str; 5] =
@@ -72,14 +88,13 @@ pub fn process(args: Vec<String>) -> Process {
 fn linux(cgroup: &Path) -> Linux {
     let mut resources = oci_spec::runtime::LinuxResources::default();
     resources.set_devices(Some(device_rules()));
-    let masked = MASKED_PATHS.into_iter().chain([MASKED_POWERCAP]);
     let mut linux = Linux::default();
     linux
         .set_namespaces(Some(namespaces()))
         .set_cgroups_path(Some(cgroup.to_owned()))
         .set_resources(Some(resources))
         .set_devices(None)
-        .set_masked_paths(Some(masked.map(str::to_owned).collect()))
+        .set_masked_paths(Some(masked_paths().to_vec()))
         .set_readonly_paths(Some(READONLY_PATHS.map(str::to_owned).to_vec()))
         .set_seccomp(Some(seccomp::default_profile(&capabilities::DEFAULT)));
     linux

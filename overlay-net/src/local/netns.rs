@@ -28,6 +28,19 @@ pub(crate) async fn on_own_thread<T: Send + 'static>(
 /// # Errors
 /// When the kernel refuses; nothing is left then.
 pub async fn create(path: PathBuf) -> Result<(), LocalNetError> {
+    pin(path, None).await
+}
+
+/// Pins `namespace` at `path` instead of the one that is there, and sets its loopback up.
+///
+/// # Errors
+/// When the kernel refuses.
+pub async fn replace(path: PathBuf, namespace: File) -> Result<(), LocalNetError> {
+    delete(path.clone()).await?;
+    pin(path, Some(namespace)).await
+}
+
+async fn pin(path: PathBuf, given: Option<File>) -> Result<(), LocalNetError> {
     let error = |path: &PathBuf| {
         let path = path.clone();
         move |err| LocalNetError::Namespace { action: "create", path, err }
@@ -38,7 +51,9 @@ pub async fn create(path: PathBuf) -> Result<(), LocalNetError> {
             fs::create_dir_all(parent)?;
         }
         File::create(&target)?;
-        let made = unshare(CloneFlags::CLONE_NEWNET)
+        let kind = CloneFlags::CLONE_NEWNET;
+        let made = given
+            .map_or_else(|| unshare(kind), |namespace| setns(namespace, kind))
             .map_err(io::Error::from)
             .and_then(|()| loopback_up())
             .and_then(|()| {

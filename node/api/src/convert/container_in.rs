@@ -145,7 +145,19 @@ pub(crate) fn container_update(mut body: Fields) -> ApiResult<ContainerUpdate> {
             (!name.is_empty()).then_some(read)
         }
     };
-    let resources = super::host_in::resources(&mut body)?;
+    let resources = super::limits::read(&mut body)?;
+    for name in [
+        "CgroupParent",
+        "Devices",
+        "DeviceCgroupRules",
+        "DeviceRequests",
+        "OomKillDisable",
+        "Ulimits",
+    ] {
+        if body.refuse(&[(name, "")]).is_err() {
+            body.warn(format!("{name} can't be updated, and stays as it is."));
+        }
+    }
     body.done()?;
     let changes_limits = resources != shoal_engine::ResourceLimits::default();
     Ok(ContainerUpdate { resources: changes_limits.then_some(resources), restart_policy })

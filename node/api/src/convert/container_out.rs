@@ -1,11 +1,12 @@
 //! Writes containers: the list and the inspection.
 
 use super::common;
+use super::host_out::{self, null_if_empty};
 use super::network_out::endpoint_id;
 use crate::time::{rfc3339, rfc3339_or_never, unix_seconds};
 use crate::version::ApiVersion;
 use serde_json::{Map, Value, json};
-use shoal_engine::info::{Endpoint, ExecInfo, Health, MountPoint, MountPointKind, PublishedPort};
+use shoal_engine::info::{Endpoint, ExecInfo, Health, PublishedPort};
 use shoal_engine::{
     ContainerConfig, ContainerInfo, ContainerState, ContainerStatus, HostConfig, NetworkMode,
     RestartPolicy,
@@ -34,7 +35,7 @@ pub(crate) fn summary(info: &ContainerInfo, now: Timestamp, version: ApiVersion)
         "Status": info.status_text(now),
         "HostConfig": { "NetworkMode": info.network_mode.to_string() },
         "NetworkSettings": { "Networks": networks(info) },
-        "Mounts": info.mounts.iter().map(mount_point).collect::<Value>(),
+        "Mounts": host_out::mount_points(info),
     });
     if version.since(52) {
         let health = info.state.health.as_ref();
@@ -71,6 +72,7 @@ fn ports(info: &ContainerInfo) -> Value {
 
 /// Writes `GET /containers/{id}/json`.
 pub(crate) fn inspect(info: &ContainerInfo, version: ApiVersion) -> Value {
+    let security = shoal_engine::Security::of(&info.config.host).unwrap_or_default();
     json!({
         "Id": info.id.to_string(),
         "Created": rfc3339(info.created),
@@ -88,7 +90,7 @@ pub(crate) fn inspect(info: &ContainerInfo, version: ApiVersion) -> Value {
         "Platform": "linux",
         "MountLabel": "",
         "ProcessLabel": "",
-        "AppArmorProfile": "",
+        "AppArmorProfile": security.apparmor_profile().unwrap_or_default(),
         "ExecIDs": if info.exec_ids.is_empty() { Value::Null } else { json!(info.exec_ids) },
         "HostConfig": host_config(&info.config.host, &info.network_mode),
         "GraphDriver": {
@@ -99,7 +101,7 @@ pub(crate) fn inspect(info: &ContainerInfo, version: ApiVersion) -> Value {
                 "WorkDir": info.upper_dir.with_file_name("work"),
             },
         },
-        "Mounts": info.mounts.iter().map(mount_point).collect::<Value>(),
+        "Mounts": host_out::mount_points(info),
         "Config": config(info, version),
         "NetworkSettings": network_settings(info),
     })
@@ -203,10 +205,6 @@ fn config(info: &ContainerInfo, version: ApiVersion) -> Value {
     out
 }
 
-fn null_if_empty<T: serde::Serialize>(items: &[T]) -> Value {
-    if items.is_empty() { Value::Null } else { json!(items) }
-}
-
 fn restart_policy(policy: RestartPolicy) -> Value {
     let (name, retries) = match policy {
         RestartPolicy::No => ("no", 0),
@@ -218,115 +216,21 @@ fn restart_policy(policy: RestartPolicy) -> Value {
 }
 
 fn host_config(host: &HostConfig, network_mode: &NetworkMode) -> Value {
-    let limits = &host.resources;
     let mut out = json!({
-        "Binds": null_if_empty(&host.binds),
-        "ContainerIDFile": "",
         "LogConfig": { "Type": host.log.driver, "Config": host.log.options },
         "NetworkMode": network_mode.to_string(),
         "PortBindings": port_bindings(host),
         "RestartPolicy": restart_policy(host.restart_policy),
         "AutoRemove": host.auto_remove,
-        "VolumeDriver": "",
-        "VolumesFrom": null_if_empty(&host.volumes_from),
-        "ConsoleSize": host.console_size.map_or([0, 0], |size| [size.height, size.width]),
-        "CapAdd": null_if_empty(&host.cap_add),
-        "CapDrop": null_if_empty(&host.cap_drop),
-        "CgroupnsMode": host.cgroupns_mode.to_string(),
         "Dns": host.dns,
         "DnsOptions": host.dns_options,
         "DnsSearch": host.dns_search,
         "ExtraHosts": null_if_empty(&host.extra_hosts),
-        "GroupAdd": null_if_empty(&host.group_add),
-        "IpcMode": host.ipc_mode.to_string(),
-        "Cgroup": "",
         "Links": null,
-        "OomScoreAdj": host.oom_score_adj,
-        "PidMode": namespace(&host.pid_mode),
-        "Privileged": host.privileged,
         "PublishAllPorts": host.publish_all_ports,
-        "ReadonlyRootfs": host.read_only_rootfs,
-        "SecurityOpt": null_if_empty(&host.security_opt),
-        "UTSMode": namespace(&host.uts_mode),
-        "UsernsMode": "",
-        "ShmSize": host.shm_size_bytes,
-        "Runtime": "shoal",
-        "Isolation": "",
-        "CpuShares": limits.cpu_shares,
-        "Memory": limits.memory_bytes,
-        "NanoCpus": limits.nano_cpus,
-        "CgroupParent": "",
-        "BlkioWeight": 0,
-        "BlkioWeightDevice": [],
-        "BlkioDeviceReadBps": [],
-        "BlkioDeviceWriteBps": [],
-        "BlkioDeviceReadIOps": [],
-        "BlkioDeviceWriteIOps": [],
-        "CpuPeriod": limits.cpu_period,
-        "CpuQuota": limits.cpu_quota,
-        "CpuRealtimePeriod": 0,
-        "CpuRealtimeRuntime": 0,
-        "CpusetCpus": limits.cpuset_cpus,
-        "CpusetMems": limits.cpuset_mems,
-        "Devices": devices(host),
-        "DeviceCgroupRules": null,
-        "DeviceRequests": null,
-        "MemoryReservation": limits.memory_reservation_bytes,
-        "MemorySwap": limits.memory_swap_bytes,
-        "MemorySwappiness": null,
-        "OomKillDisable": host.oom_kill_disable,
-        "PidsLimit": if limits.pids_limit == 0 { Value::Null } else { json!(limits.pids_limit) },
-        "Ulimits": common::ulimits_json(&host.ulimits),
-        "CpuCount": 0,
-        "CpuPercent": 0,
-        "IOMaximumIOps": 0,
-        "IOMaximumBandwidth": 0,
     });
-    put_optional(&mut out, host);
+    host_out::put_host_config(&mut out, host);
     out
-}
-
-/// The fields that Docker leaves out when they are empty.
-fn put_optional(out: &mut Value, host: &HostConfig) {
-    if !host.mounts.is_empty() {
-        out["Mounts"] = host.mounts.iter().map(common::mount_json).collect();
-    }
-    if !host.tmpfs.is_empty() {
-        out["Tmpfs"] = json!(host.tmpfs);
-    }
-    if !host.sysctls.is_empty() {
-        out["Sysctls"] = json!(host.sysctls);
-    }
-    if host.init {
-        out["Init"] = json!(true);
-    }
-    if let Some(paths) = &host.masked_paths {
-        out["MaskedPaths"] = json!(paths);
-    }
-    if let Some(paths) = &host.readonly_paths {
-        out["ReadonlyPaths"] = json!(paths);
-    }
-}
-
-/// Docker writes nothing for the default, but `private` for the IPC and cgroup namespaces.
-fn namespace(mode: &shoal_engine::NamespaceMode) -> String {
-    match mode {
-        shoal_engine::NamespaceMode::Private => String::new(),
-        other => other.to_string(),
-    }
-}
-
-fn devices(host: &HostConfig) -> Value {
-    host.devices
-        .iter()
-        .map(|device| {
-            json!({
-                "PathOnHost": device.host_path,
-                "PathInContainer": device.container_path,
-                "CgroupPermissions": device.permissions,
-            })
-        })
-        .collect()
 }
 
 fn port_bindings(host: &HostConfig) -> Value {
@@ -347,22 +251,6 @@ fn port_bindings(host: &HostConfig) -> Value {
         .map(|(port, bindings)| (port.to_string(), bindings.iter().map(write).collect()))
         .collect::<Map<_, _>>()
         .into()
-}
-
-fn mount_point(mount: &MountPoint) -> Value {
-    let mut out = json!({
-        "Type": mount.kind.as_str(),
-        "Source": mount.source,
-        "Destination": mount.target,
-        "Mode": mount.mode,
-        "RW": mount.writable,
-        "Propagation": mount.propagation,
-    });
-    if mount.kind == MountPointKind::Volume {
-        out["Name"] = json!(mount.name);
-        out["Driver"] = json!("local");
-    }
-    out
 }
 
 fn network_settings(info: &ContainerInfo) -> Value {

@@ -4,8 +4,8 @@ use super::common;
 use crate::error::ApiResult;
 use crate::fields::Fields;
 use shoal_engine::{
-    ContainerPort, DeviceMapping, HostConfig, LogConfig, NamespaceMode, NetworkMode, PortBinding,
-    ResourceLimits, RestartPolicy,
+    ContainerPort, DeviceMapping, DeviceRequest, HostConfig, IpcSharing, LogConfig, NamespaceMode,
+    NetworkMode, PortBinding, RestartPolicy,
 };
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -17,9 +17,10 @@ pub(crate) fn host_config(fields: &mut Fields) -> ApiResult<HostConfig> {
     let name = policy.string("Name")?;
     let restart_policy = restart_policy(&name, &mut policy)?;
     policy.done()?;
+    let (ipc_mode, ipc_sharing) = ipc(fields)?;
     let config = HostConfig {
         binds: fields.strings("Binds")?,
-        mounts: common::mounts(fields)?,
+        mounts: super::mount::of_container(fields)?,
         tmpfs: fields.labels("Tmpfs")?,
         volumes_from: fields.strings("VolumesFrom")?,
         network_mode: NetworkMode::parse(&fields.string("NetworkMode")?),
@@ -36,11 +37,12 @@ pub(crate) fn host_config(fields: &mut Fields) -> ApiResult<HostConfig> {
         dns_search: fields.strings("DnsSearch")?,
         dns_options: fields.strings("DnsOptions")?,
         extra_hosts: fields.strings("ExtraHosts")?,
-        pid_mode: namespace(fields, "PidMode")?,
-        ipc_mode: namespace(fields, "IpcMode")?,
-        uts_mode: namespace(fields, "UTSMode")?,
-        cgroupns_mode: namespace(fields, "CgroupnsMode")?,
-        resources: resources(fields)?,
+        pid_mode: namespace(fields, "PidMode", "PID mode")?.unwrap_or_default(),
+        ipc_mode,
+        ipc_sharing,
+        uts_mode: namespace(fields, "UTSMode", "UTS mode")?.unwrap_or_default(),
+        cgroupns_mode: namespace(fields, "CgroupnsMode", "cgroup namespace mode")?,
+        resources: super::limits::read(fields)?,
         oom_score_adj: fields.int("OomScoreAdj")?,
         oom_kill_disable: fields.bool("OomKillDisable")?,
         shm_size_bytes: fields.int("ShmSize")?,
@@ -49,49 +51,78 @@ pub(crate) fn host_config(fields: &mut Fields) -> ApiResult<HostConfig> {
         devices: devices(fields)?,
         group_add: fields.strings("GroupAdd")?,
         console_size: super::common::console_size(fields)?,
-        init: fields.bool("Init")?,
+        init: fields.opt_bool("Init")?,
         log: log_config(fields)?,
         masked_paths: fields.opt_strings("MaskedPaths")?,
         readonly_paths: fields.opt_strings("ReadonlyPaths")?,
+        annotations: fields.labels("Annotations")?,
+        cgroup_parent: fields.string("CgroupParent")?,
+        device_cgroup_rules: fields.strings("DeviceCgroupRules")?,
+        device_requests: device_requests(fields)?,
+        storage_opt: fields.labels("StorageOpt")?,
+        volume_driver: fields.string("VolumeDriver")?,
+        umask: fields.opt_int("Umask")?,
+        userns_host: fields.word("UsernsMode", &[("host", ())])?.is_some(),
+        id_map: None,
+        runtime: fields.string("Runtime")?,
+        isolation: fields.string("Isolation")?,
+        container_id_file: fields.string("ContainerIDFile")?,
     };
-    refuse_the_rest(fields)?;
+    refuse_the_rest(fields, &config)?;
     Ok(config)
 }
 
-fn refuse_the_rest(fields: &mut Fields) -> ApiResult<()> {
-    let volume_driver = fields.string("VolumeDriver")?;
-    if !matches!(volume_driver.as_str(), "" | "local") {
-        let reason = format!("`{volume_driver}`: only `local` is supported");
-        return Err(fields.error("VolumeDriver", reason));
-    }
-    let isolation = fields.string("Isolation")?;
+fn refuse_the_rest(fields: &mut Fields, config: &HostConfig) -> ApiResult<()> {
+    let HostConfig { isolation, runtime, .. } = config;
     if !matches!(isolation.to_ascii_lowercase().as_str(), "" | "default") {
-        return Err(fields.error("Isolation", format!("`{isolation}` only applies to Windows")));
+        return Err(fields.error("Isolation", format!("invalid isolation '{isolation}' on linux")));
     }
-    let runtime = fields.string("Runtime")?;
     // Definitions saved from Docker name its default runtime.
     if !matches!(runtime.as_str(), "" | "shoal" | "runc" | "io.containerd.runc.v2") {
         return Err(fields.error("Runtime", format!("unknown or invalid runtime name: {runtime}")));
     }
-    let userns = fields.string("UsernsMode")?;
-    if !matches!(userns.as_str(), "" | "host") {
-        let reason = format!("`{userns}`: user namespaces are not supported yet");
-        return Err(fields.error("UsernsMode", reason));
+    if config.umask.is_some_and(|mask| mask > 0o777) {
+        return Err(fields.error("Umask", "must be at most 0777 in octal"));
     }
     fields.refuse(&[
         ("Links", "links are not supported yet"),
         ("Cgroup", "sharing a cgroup is not supported"),
-        ("StorageOpt", "quotas are not supported"),
-        ("Annotations", "annotations are not supported yet"),
-    ])?;
-    // A note of the client to itself.
-    fields.ignore(&["ContainerIDFile"]);
-    Ok(())
+        ("Capabilities", "use CapAdd and CapDrop"),
+    ])
 }
 
-fn namespace(fields: &mut Fields, name: &str) -> ApiResult<NamespaceMode> {
+/// `None`: the daemon's default.
+fn namespace(fields: &mut Fields, name: &str, noun: &str) -> ApiResult<Option<NamespaceMode>> {
     let text = fields.string(name)?;
-    Ok(NamespaceMode::parse(&fields.path_of(name), &text)?)
+    Ok((!text.is_empty()).then(|| NamespaceMode::parse(noun, &text)).transpose()?)
+}
+
+fn ipc(fields: &mut Fields) -> ApiResult<(NamespaceMode, Option<IpcSharing>)> {
+    let sharing = match fields.string("IpcMode")?.as_str() {
+        "" if fields.version().before(40) => IpcSharing::Shareable,
+        "shareable" => IpcSharing::Shareable,
+        "private" => IpcSharing::Private,
+        "none" => IpcSharing::NoMemory,
+        other => return Ok((NamespaceMode::parse("IPC mode", other)?, None)),
+    };
+    Ok((NamespaceMode::Private, Some(sharing)))
+}
+
+fn device_requests(fields: &mut Fields) -> ApiResult<Vec<DeviceRequest>> {
+    let read = |mut fields: Fields| {
+        let request = DeviceRequest {
+            driver: fields.string("Driver")?,
+            count: fields.int("Count")?,
+            device_ids: fields.strings("DeviceIDs")?,
+            capabilities: fields.string_lists("Capabilities")?,
+            options: fields.labels("Options")?,
+        };
+        if !request.options.is_empty() {
+            fields.warn("CDI devices take no options. Options of DeviceRequests discarded.");
+        }
+        fields.done().map(|()| request)
+    };
+    fields.objects("DeviceRequests")?.into_iter().map(read).collect()
 }
 
 pub(crate) fn restart_policy(name: &str, fields: &mut Fields) -> ApiResult<RestartPolicy> {
@@ -181,44 +212,4 @@ fn log_config(fields: &mut Fields) -> ApiResult<LogConfig> {
     let config = LogConfig { driver: log.string("Type")?, options: log.labels("Config")? };
     log.done()?;
     Ok(config)
-}
-
-/// Reads the limits, which stand flat in `HostConfig` and in the body of an update.
-pub(crate) fn resources(fields: &mut Fields) -> ApiResult<ResourceLimits> {
-    let limits = ResourceLimits {
-        memory_bytes: fields.int("Memory")?,
-        memory_swap_bytes: fields.int("MemorySwap")?,
-        memory_reservation_bytes: fields.int("MemoryReservation")?,
-        nano_cpus: fields.int("NanoCpus")?,
-        cpu_shares: fields.int("CpuShares")?,
-        cpu_quota: fields.int("CpuQuota")?,
-        cpu_period: fields.int("CpuPeriod")?,
-        cpuset_cpus: fields.string("CpusetCpus")?,
-        cpuset_mems: fields.string("CpusetMems")?,
-        pids_limit: fields.int("PidsLimit")?,
-    };
-    let swappiness = fields.opt_int::<i64>("MemorySwappiness")?.unwrap_or(-1);
-    if swappiness != -1 {
-        return Err(fields.error("MemorySwappiness", "not supported: leave it at -1"));
-    }
-    fields.refuse(&[
-        ("CgroupParent", "containers always run under the daemon's own cgroup"),
-        ("BlkioWeight", "block device limits are not supported yet"),
-        ("BlkioWeightDevice", "block device limits are not supported yet"),
-        ("BlkioDeviceReadBps", "block device limits are not supported yet"),
-        ("BlkioDeviceWriteBps", "block device limits are not supported yet"),
-        ("BlkioDeviceReadIOps", "block device limits are not supported yet"),
-        ("BlkioDeviceWriteIOps", "block device limits are not supported yet"),
-        ("CpuRealtimePeriod", "real-time scheduling is not supported"),
-        ("CpuRealtimeRuntime", "real-time scheduling is not supported"),
-        ("DeviceCgroupRules", "device rules are not supported yet"),
-        ("DeviceRequests", "device drivers are not supported"),
-        ("KernelMemory", "the kernel no longer supports it"),
-        ("KernelMemoryTCP", "the kernel no longer supports it"),
-        ("CpuCount", "it only applies to Windows"),
-        ("CpuPercent", "it only applies to Windows"),
-        ("IOMaximumIOps", "it only applies to Windows"),
-        ("IOMaximumBandwidth", "it only applies to Windows"),
-    ])?;
-    Ok(limits)
 }

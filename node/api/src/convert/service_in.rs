@@ -276,7 +276,7 @@ fn container_spec(mut fields: Fields) -> ApiResult<ContainerSpec> {
         tty: fields.bool("TTY")?,
         open_stdin: fields.bool("OpenStdin")?,
         read_only: fields.bool("ReadOnly")?,
-        mounts: common::mounts(&mut fields)?,
+        mounts: super::mount::of_service(&mut fields)?,
         stop_signal: fields.string("StopSignal")?,
         stop_grace_period_ns: fields.opt_int("StopGracePeriod")?,
         healthcheck: healthcheck(&mut fields)?,

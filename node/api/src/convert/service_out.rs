@@ -257,7 +257,11 @@ fn container_spec(spec: &ContainerSpec) -> Value {
     let grace = spec.stop_grace_period_ns;
     put("StopGracePeriod", json!(grace), grace.is_some());
     put("OomScoreAdj", json!(spec.oom_score_adj), spec.oom_score_adj != 0);
-    put("Mounts", spec.mounts.iter().map(common::mount_json).collect(), !spec.mounts.is_empty());
+    put(
+        "Mounts",
+        spec.mounts.iter().map(|mount| super::mount::write(&mount.clone().into())).collect(),
+        !spec.mounts.is_empty(),
+    );
     put("Ulimits", common::ulimits_json(&spec.ulimits), !spec.ulimits.is_empty());
     put("Privileges", json!({ "NoNewPrivileges": true }), spec.no_new_privileges);
     if let Some(check) = &spec.healthcheck {

@@ -108,6 +108,7 @@ async fn info(State(api): State<Api>, version: ApiVersion) -> ApiResult {
     let local = api.cluster.local();
     let now = crate::time::now();
     let mut out = local_out::info(&engine, &local, &api.version, now);
+    crate::convert::host_out::put_abilities(&mut out, &api.engine.policy());
     out["NFd"] = std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count).into();
     out["NGoroutines"] = tokio::runtime::Handle::current().metrics().num_alive_tasks().into();
     local_out::put_info_of_version(&mut out, version);

@@ -52,7 +52,10 @@ async fn remove(State(api): State<Api>, Path(name): Path<String>, params: Params
 }
 
 async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
-    let filters = params.filters(&["label", "label!", "all"])?;
+    let mut filters = params.filters(&["label", "label!", "all"])?;
+    if params.version.before(42) {
+        filters.entry("all".to_owned()).or_insert_with(|| vec!["true".to_owned()]);
+    }
     let pruned = api.engine.volume_prune(filters).await?;
     let answer = json!({
         "VolumesDeleted": pruned.removed,

@@ -325,7 +325,10 @@ impl ContainerActor {
             let prober = health::Prober {
                 shim: run.shim.clone(),
                 actor: ctx.address(),
-                config: Arc::new(super::exec::with_hostname(&actor.record)),
+                config: actor
+                    .env
+                    .policy()
+                    .complete(&Arc::new(super::exec::with_hostname(&actor.record))),
                 identity,
                 run: run.number,
                 started,

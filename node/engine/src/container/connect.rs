@@ -133,6 +133,7 @@ async fn own_namespace(
     let path = env.networks.netns_path(&record.id);
     env.networks.create_netns(&path).await?;
     made.push(Made::Namespace(path.clone()));
+    crate::userns::own_network(&record.config.host, &path).await?;
     Ok(path)
 }
 

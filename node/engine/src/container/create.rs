@@ -11,7 +11,7 @@ use crate::info::{MountPoint, MountPointKind};
 use crate::mounts::{self, MountWish};
 use crate::rootfs::Layers;
 use crate::volume::{EnsureVolume, RemoveVolume, UnuseVolumes, UseVolumes};
-use crate::{etc_files, merge, oci, supervisor};
+use crate::{etc_files, merge, supervisor};
 use shoal_image::Image;
 use shoal_model::ContainerId;
 use shoal_model::container::SysctlNamespace;
@@ -37,25 +37,18 @@ pub(crate) async fn create(
     let command = merge::command(&config)?;
     check(env, &config)?;
     let network_mode = network_mode(env, &mut config).await?;
-    let wishes = mounts::wishes(&config)?;
-    for wish in &wishes {
-        if wish.point.kind == MountPointKind::Bind {
-            start::check_source(&wish.point)?;
-        }
-    }
+    let mut warnings = warnings(&config);
+    warnings.extend(env.policy().admit(&mut config)?);
+    resolve_namespaces(env, &mut config.host).await?;
+    let inherited = inherited_mounts(env, &config).await?;
+    let wishes = mounts::wishes(&config, inherited, &env.options.data_root)?;
     let lease = env
         .images
         .lease(&image, &id.to_string())
         .map_err(|err| EngineError::Image { kind: ErrorKind::Conflict, message: chain(&err) })?;
-    let inherited = inherited_mounts(env, &config, &wishes).await?;
     let mut made_volumes = Vec::new();
     let made = async {
-        let mut points = volumes(env, id, wishes, &mut made_volumes).await?;
-        points.extend(inherited);
-        points.sort_by(|a, b| a.target.cmp(&b.target));
-        let names = points.iter().filter(|point| !point.name.is_empty());
-        let names = names.map(|point| point.name.clone()).collect();
-        env.volumes.send(UseVolumes { container: id, names }).await??;
+        let points = mount_points(env, id, wishes, &mut made_volumes).await?;
         copy_up(env, &image, &points).await?;
         let record = ContainerRecord {
             id,
@@ -73,20 +66,17 @@ pub(crate) async fn create(
     }
     .await;
     match made {
-        Ok((dir, record)) => {
-            let warnings = warnings(&record.config);
-            Ok(Made {
-                parts: ContainerParts {
-                    env: Arc::clone(env),
-                    dir,
-                    record: Arc::new(record),
-                    state: StateRecord::default(),
-                    shim: None,
-                    lease: Some(lease),
-                },
-                warnings,
-            })
-        }
+        Ok((dir, record)) => Ok(Made {
+            parts: ContainerParts {
+                env: Arc::clone(env),
+                dir,
+                record: Arc::new(record),
+                state: StateRecord::default(),
+                shim: None,
+                lease: Some(lease),
+            },
+            warnings,
+        }),
         Err(err) => {
             undo(env, id, made_volumes).await;
             Err(err)
@@ -120,6 +110,7 @@ async fn network_mode(env: &Arc<Env>, config: &mut ContainerConfig) -> Result<Ne
 /// Removes the volumes of a container that came to nothing.
 async fn undo(env: &Env, id: ContainerId, made_volumes: Vec<String>) {
     let hidden = hidden_dir(&env.containers_dir, id);
+    env.sources.forget(id);
     let undone = async {
         env.volumes.send(UnuseVolumes(id)).await?;
         for name in made_volumes {
@@ -169,7 +160,6 @@ async fn write(env: &Arc<Env>, record: ContainerRecord) -> Result<(ContainerDir,
 
 fn check(env: &Env, config: &ContainerConfig) -> Result<()> {
     let host = &config.host;
-    oci::check(config)?;
     check_health(config)?;
     super::logs::check(&env.options, &host.log)?;
     if !config.stop_signal.is_empty() {
@@ -201,11 +191,6 @@ fn check(env: &Env, config: &ContainerConfig) -> Result<()> {
     for address in &host.dns {
         if address.parse::<std::net::IpAddr>().is_err() {
             return Err(EngineError::invalid("dns", format!("{address} is not an ip address")));
-        }
-    }
-    for (field, mode) in [("uts", &host.uts_mode), ("cgroupns", &host.cgroupns_mode)] {
-        if matches!(mode, NamespaceMode::Container(_)) {
-            return Err(EngineError::invalid(format!("{field} mode"), "must be private or host"));
         }
     }
     check_conflicts(config)
@@ -300,40 +285,38 @@ async fn resolve_network(env: &Env, mode: &NetworkMode) -> Result<NetworkMode> {
     }
 }
 
-/// The mounts of `--volumes-from` containers at targets that are still free.
-async fn inherited_mounts(
-    env: &Env,
-    config: &ContainerConfig,
-    wishes: &[MountWish],
-) -> Result<Vec<MountPoint>> {
-    let mut inherited: Vec<MountPoint> = Vec::new();
+/// Replaces the names of containers whose namespaces are joined with their ids, which no rename changes.
+async fn resolve_namespaces(env: &Env, host: &mut HostConfig) -> Result<()> {
+    for (field, mode) in [("PID mode", &mut host.pid_mode), ("IPC mode", &mut host.ipc_mode)] {
+        if let NamespaceMode::Container(name) = mode {
+            *name = other_container(env, field, name).await?.id.to_string();
+        }
+    }
+    Ok(())
+}
+
+/// The mounts of `--volumes-from` containers. An anonymous volume goes with the last container that has it.
+async fn inherited_mounts(env: &Env, config: &ContainerConfig) -> Result<Vec<MountPoint>> {
+    let mut inherited = Vec::new();
     for text in &config.host.volumes_from {
         let (name, mode) = text.split_once(':').unwrap_or((text, "rw"));
-        if !matches!(mode, "ro" | "rw" | "z" | "Z") {
+        if !mode.split(',').all(|word| matches!(word, "ro" | "rw" | "z" | "Z")) {
             return Err(EngineError::invalid(
                 "volumes-from",
                 format!("'{text}': invalid mode: {mode}"),
             ));
         }
-        let entry = other_container(env, "volumes-from", name).await?;
-        for point in entry.info().mounts.iter() {
-            let taken = wishes.iter().any(|wish| wish.point.target == point.target)
-                || inherited.iter().any(|known| known.target == point.target);
-            if taken || point.kind == MountPointKind::Tmpfs {
-                continue;
-            }
-            let mut point = point.clone();
-            point.writable &= mode != "ro";
-            // It belongs to the container that it comes from.
-            point.anonymous = false;
-            inherited.push(point);
+        let info = other_container(env, "volumes-from", name).await?.info();
+        for point in info.mounts.iter().filter(|point| point.kind != MountPointKind::Tmpfs) {
+            let writable = point.writable && !mode.contains("ro");
+            inherited.push(MountPoint { writable, copy_up: false, ..point.clone() });
         }
     }
     Ok(inherited)
 }
 
-/// Gives every volume its directory; `made` names the ones that did not exist before.
-async fn volumes(
+/// Finds the source of every mount, and keeps it from being removed. `made` names the new volumes.
+async fn mount_points(
     env: &Env,
     id: ContainerId,
     wishes: Vec<MountWish>,
@@ -341,24 +324,34 @@ async fn volumes(
 ) -> Result<Vec<MountPoint>> {
     let mut points = Vec::with_capacity(wishes.len());
     for MountWish { mut point, volume } in wishes {
+        match point.kind {
+            MountPointKind::Bind => start::check_source(&point)?,
+            MountPointKind::Image if point.source.is_empty() => {
+                env.sources.find_image(&mut point)?
+            }
+            MountPointKind::Volume if point.source.is_empty() => {
+                if point.anonymous {
+                    point.name = crate::clock::hex_id();
+                    note_volume(env, id, &point.name).await?;
+                }
+                let (name, anonymous) = (point.name.clone(), point.anonymous);
+                let before = crate::clock::now();
+                let info =
+                    env.volumes.send(EnsureVolume { name, anonymous, wish: volume }).await??;
+                made.extend((info.created >= before).then_some(info.name));
+                point.source = info.mountpoint.to_string_lossy().into_owned();
+                point.has_device = crate::volume::has_device(&info.options);
+            }
+            MountPointKind::Image | MountPointKind::Volume | MountPointKind::Tmpfs => {}
+        }
         if point.kind == MountPointKind::Volume {
-            if point.anonymous {
-                point.name = crate::clock::hex_id();
-                note_volume(env, id, &point.name).await?;
-            }
-            let name = point.name.clone();
-            let anonymous = point.anonymous;
-            let before = crate::clock::now();
-            let info = env.volumes.send(EnsureVolume { name, anonymous, wish: volume }).await??;
-            if info.created >= before {
-                made.push(info.name.clone());
-            }
-            tracing::debug!(container_id = %id, volume = info.name, "volume found or created");
-            point.source = info.mountpoint.to_string_lossy().into_owned();
-            point.name = info.name;
+            env.volumes
+                .send(UseVolumes { container: id, names: vec![point.name.clone()] })
+                .await??;
         }
         points.push(point);
     }
+    env.sources.keep_images(id, &points)?;
     Ok(points)
 }
 
@@ -392,36 +385,30 @@ async fn copy_up(env: &Arc<Env>, image: &Image, points: &[MountPoint]) -> Result
         return Ok(());
     }
     let lower = env.lower(image).await?;
-    blocking("volume copy-up", move || {
-        let mut root = None;
-        for point in &wanted {
-            crate::volume::fill(Path::new(&point.source), |to| {
-                let root = match &mut root {
-                    Some(root) => root,
-                    empty => empty.insert(crate::rootfs::Root::mount(&Layers {
-                        lower: lower.clone(),
-                        upper: None,
-                    })?),
-                };
-                crate::copy::copy_up(root, Path::new(&point.target), to)
-            })?;
-        }
-        Ok(())
-    })
-    .await
+    env.sources
+        .during(&wanted.clone(), move || {
+            let mut root = None;
+            for point in &wanted {
+                crate::volume::fill_mount(point, |to| {
+                    let root = match &mut root {
+                        Some(root) => root,
+                        empty => empty.insert(crate::rootfs::Root::mount(&Layers {
+                            lower: lower.clone(),
+                            upper: None,
+                        })?),
+                    };
+                    crate::copy::copy_up(root, Path::new(&point.target), to)
+                })?;
+            }
+            Ok(())
+        })
+        .await
 }
 
 fn warnings(config: &ContainerConfig) -> Vec<String> {
     let mut warnings = Vec::new();
     if config.host.network_mode == NetworkMode::Host && !config.host.port_bindings.is_empty() {
         warnings.push("Published ports are discarded when using host network mode".to_owned());
-    }
-    if config.host.oom_kill_disable && config.host.resources.memory_bytes == 0 {
-        warnings.push(
-            "OOM killer is disabled for the container, but no memory limit is set, this can result in the system \
-             running out of resources."
-                .to_owned(),
-        );
     }
     warnings
 }

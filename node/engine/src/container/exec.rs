@@ -253,7 +253,8 @@ async fn begin(
     detach: bool,
 ) -> Result<ExecHandle> {
     let identity = identity(env, record, dir, &config.user).await?;
-    let mut process = crate::oci::exec_process(&with_hostname(record), config, &identity)?;
+    let container = env.policy().complete(&Arc::new(with_hostname(record)));
+    let mut process = crate::oci::exec_process(&container, config, &identity)?;
     if let Some(size) = config.console_size {
         let console =
             oci_spec::runtime::BoxBuilder::default().height(size.height).width(size.width);

@@ -9,6 +9,7 @@ use crate::config::{ContainerConfig, Fencing, RestartPolicy};
 use crate::disk::{self, Durability, blocking};
 use crate::error::{EngineError, Result, chain};
 use crate::info::ContainerStatus;
+use crate::limits;
 use crate::requests::{AttachOptions, ContainerUpdate};
 use crate::stdio::AttachStreams;
 use crate::supervisor::Forget;
@@ -299,76 +300,50 @@ fn change_record(
 
 /// Other limits or another restart policy.
 pub(crate) struct Update(pub(crate) ContainerUpdate);
-message!(Update => Result<()>);
+message!(Update => Result<Vec<String>>);
 
 impl Handler<Update> for ContainerActor {
-    type Result = Atomic<Result<()>>;
+    type Result = Atomic<Result<Vec<String>>>;
 
     fn handle(&mut self, message: Update, _: &mut Self::Context) -> Self::Result {
         let ContainerUpdate { resources, restart_policy } = message.0;
-        let mut config = (*self.record.config).clone();
-        if restart_policy.is_some() && config.host.auto_remove {
+        let mut record = (*self.record).clone();
+        let old = Arc::clone(&record.config);
+        if old.host.auto_remove && restart_policy.is_some_and(|policy| policy != RestartPolicy::No)
+        {
             let err = EngineError::conflict(
-                "restart policy cannot be updated because AutoRemove is enabled for the container",
+                "Restart policy cannot be updated because AutoRemove is enabled for the container",
             );
             return now(self, Err(err));
         }
-        config.host.restart_policy = restart_policy.unwrap_or(config.host.restart_policy);
-        let changed = resources.is_some();
-        if let Some(new) = resources {
-            merge_limits(&mut config.host.resources, new);
-        }
-        let checked = crate::oci::check_limits(&config.host.resources);
-        let limits = crate::oci::resources(&config.host.resources);
-        let mut record = (*self.record).clone();
-        record.config = Arc::new(config);
-        let (path, id) = (self.dir.record_path(), self.record.id);
+        let (env, path) = (Arc::clone(&self.env), self.dir.record_path());
         let shim = self.run.as_ref().map(|run| run.shim.clone());
         let work = self.env.runtime.spawn(async move {
-            checked?;
-            if let (Some(shim), true) = (shim, changed) {
-                shim.update_resources(&limits)
-                    .await
-                    .map_err(|err| runtime_error("update", id)(&err))?;
+            let host = &mut Arc::make_mut(&mut record.config).host;
+            host.restart_policy = restart_policy.unwrap_or(host.restart_policy);
+            let mut warnings = Vec::new();
+            if let Some(new) = resources {
+                limits::merge(&mut host.resources, new)?;
+                warnings = limits::admit(host)?;
+                if let Some(shim) = shim {
+                    env.policy().prepare_cgroup(&env.options.cgroup_parent, host, record.id)?;
+                    limits::change(&shim, record.id, &old.host, host).await?;
+                }
             }
             blocking("container record", move || {
                 disk::write_record(&path, &record, record.durability())?;
-                Ok(record)
+                Ok((record, warnings))
             })
             .await
         });
         AtomicResponse::new(Box::pin(work.into_actor(self).map(|written, actor, ctx| {
-            actor.record =
-                Arc::new(written.map_err(|_| EngineError::WorkLost { what: "update" })??);
+            let (record, warnings) =
+                written.map_err(|_| EngineError::WorkLost { what: "update" })??;
+            actor.record = Arc::new(record);
             actor.publish();
             actor.tell(actor.event("update"), ctx);
-            Ok(())
+            Ok(warnings)
         })))
-    }
-}
-
-/// Fields that are zero or empty keep their old value.
-fn merge_limits(old: &mut crate::config::ResourceLimits, new: crate::config::ResourceLimits) {
-    for (old, new) in [
-        (&mut old.memory_bytes, new.memory_bytes),
-        (&mut old.memory_swap_bytes, new.memory_swap_bytes),
-        (&mut old.memory_reservation_bytes, new.memory_reservation_bytes),
-        (&mut old.nano_cpus, new.nano_cpus),
-        (&mut old.cpu_shares, new.cpu_shares),
-        (&mut old.cpu_quota, new.cpu_quota),
-        (&mut old.cpu_period, new.cpu_period),
-        (&mut old.pids_limit, new.pids_limit),
-    ] {
-        if new != 0 {
-            *old = new;
-        }
-    }
-    for (old, new) in
-        [(&mut old.cpuset_cpus, new.cpuset_cpus), (&mut old.cpuset_mems, new.cpuset_mems)]
-    {
-        if !new.is_empty() {
-            *old = new;
-        }
     }
 }
 
@@ -545,6 +520,7 @@ pub(crate) fn removal(
         })
         .await?;
         drop(lease);
+        env.sources.forget(record.id);
         env.volumes.send(UnuseVolumes(record.id)).await?;
         if volumes {
             for name in record.anonymous_volumes() {

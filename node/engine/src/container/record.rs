@@ -3,7 +3,7 @@
 use crate::config::{ContainerConfig, NetworkMode, RestartPolicy};
 use crate::disk::{self, Durability};
 use crate::error::Result;
-use crate::info::{ContainerStatus, MountPoint};
+use crate::info::{ContainerStatus, MountPoint, MountPointKind};
 use crate::merge::Command;
 use crate::network::Lease;
 use serde::{Deserialize, Serialize};
@@ -46,7 +46,7 @@ impl ContainerRecord {
     pub(crate) fn volume_names(&self) -> Vec<String> {
         self.mounts
             .iter()
-            .filter(|point| !point.name.is_empty())
+            .filter(|point| point.kind == MountPointKind::Volume)
             .map(|point| point.name.clone())
             .collect()
     }
@@ -166,6 +166,9 @@ impl ContainerDir {
             (self.work(), 0o700),
         ] {
             disk::create_dir_all(&path, mode)?;
+        }
+        if let Some(bytes) = crate::quota::layer_bytes(&record.config.host)? {
+            crate::quota::limit(&[&self.upper(), &self.work()], bytes)?;
         }
         crate::base_layer::name_writable_layer(&self.0, record.id)?;
         disk::write_record(&self.record_path(), record, record.durability())

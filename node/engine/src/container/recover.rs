@@ -105,6 +105,7 @@ pub(crate) async fn recover(env: &Arc<Env>) -> Result<Vec<Found>> {
     // Before anything else may end the daemon: it would count against the containers that are well.
     note(&book, &attempts)?;
     // Only now is it known which volumes other containers use.
+    env.sources.sweep().await?;
     for (name, path) in directories(&env.containers_dir)? {
         if name.starts_with('.')
             && let Err(err) = clear_half_made(env, &name, &path).await
@@ -246,6 +247,13 @@ async fn recover_one(env: &Arc<Env>, name: &str, path: PathBuf) -> Result<Option
         tracing::warn!(container_id = name, err = chain(&err), "a volume of a container is gone");
     }
     let start = shim.is_none() && restart::wanted_at_boot(record.restart_policy(), &state);
+    let mut kept = env.sources.keep_images(id, &record.mounts);
+    if shim.is_some() {
+        kept = kept.and(env.sources.begin_run(id, &record.config.host, &record.mounts).await);
+    }
+    if let Err(err) = kept {
+        tracing::warn!(container_id = name, err = chain(&err), "a mount of a container is gone");
+    }
     let image = env.image(&record.image_id);
     let lease = match &image {
         Ok(image) => env.images.lease(image, name).ok(),

@@ -3,14 +3,15 @@
 use super::connect::{Network, connect, make_network};
 use super::record::{ContainerDir, ContainerRecord, Phase, StateRecord};
 use super::streams::PendingAttach;
-use crate::config::{ContainerConfig, NamespaceMode, NetworkMode};
+use crate::config::{IpcSharing, NamespaceMode, NetworkMode};
 use crate::disk::{self, Durability, blocking};
 use crate::env::Env;
-use crate::error::{EngineError, Result, chain};
+use crate::error::{EngineError, ErrorKind, Result, chain};
 use crate::etc_files;
 use crate::info::{MountPoint, MountPointKind};
 use crate::network::{Lease, ReleaseAddress};
-use crate::oci::{self, NetworkNamespace};
+use crate::oci::{self, Joined, NetworkNamespace};
+use crate::oci_mounts::SHARED_MEMORY;
 use crate::rootfs::Layers;
 use crate::user::Identity;
 use oci_spec::runtime::{LinuxNamespaceType, Spec};
@@ -66,6 +67,7 @@ pub(crate) async fn start(input: StartInput) -> Result<Started> {
         Ok(started) => Ok(started),
         Err(err) => {
             undo(&input.env, &input.record.id, made).await;
+            input.env.sources.end_run(input.record.id).await;
             Err(err)
         }
     }
@@ -103,7 +105,6 @@ async fn undo(env: &Env, id: &ContainerId, made: Vec<Made>) {
 
 async fn steps(input: &StartInput, made: &mut Vec<Made>) -> Result<Started> {
     let StartInput { env, record, dir, .. } = input;
-    let config = &record.config;
     let layer_lock = lock_layer(&input.layer_lock, &record.name).await?;
     let mut state = input.state.clone();
     state.phase = Phase::Starting;
@@ -113,7 +114,7 @@ async fn steps(input: &StartInput, made: &mut Vec<Made>) -> Result<Started> {
     let (prepared, network) = tokio::join!(prepare(input), make_network(env, record, made));
     let prepared = prepared?;
     let mut network = network?;
-    let joined = joined_namespaces(env, config).await?;
+    let joined = joined_namespaces(env, record).await?;
     let spec = spec(input, &prepared, &network, joined)?;
     write_bundle(input, env.root_layers(prepared.lower), &network, spec).await?;
 
@@ -178,8 +179,15 @@ async fn prepare(input: &StartInput) -> Result<Prepared> {
     let layers = Layers { lower: lower.clone(), upper: Some((dir.upper(), dir.work())) };
     let accounts = env.accounts(&record.image_id, layers).await?;
     let identity = accounts.resolve(&record.config.user, &record.config.host.group_add)?;
+    env.sources.begin_run(record.id, &record.config.host, &record.mounts).await?;
+    env.sources.announce(record.id, &record.mounts).await;
     for point in record.mounts.iter() {
         check_source(point)?;
+        // The engine chose `rslave` for these, whatever the host's mounts are.
+        if point.propagation != "rslave" || !crate::mounts::overlaps(point, &env.options.data_root)
+        {
+            crate::host_mounts::check_propagation(Path::new(&point.source), &point.propagation)?;
+        }
     }
     let (names, hostname) = match &record.config.host.network_mode {
         NetworkMode::Container(name) => {
@@ -227,19 +235,37 @@ pub(crate) async fn running_pid(env: &Env, name: &str, action: &str) -> Result<u
     Ok(info.state.pid)
 }
 
-async fn joined_namespaces(
-    env: &Env,
-    config: &ContainerConfig,
-) -> Result<Vec<(LinuxNamespaceType, PathBuf)>> {
-    let mut joined = Vec::new();
+async fn joined_namespaces(env: &Env, record: &ContainerRecord) -> Result<Joined> {
+    let host = &record.config.host;
+    let of_host = (host.ipc_mode == NamespaceMode::Host).then(|| SHARED_MEMORY.into());
+    let memory = of_host.or_else(|| env.sources.shared_memory(record.id, host));
+    let mut joined = Joined { namespaces: Vec::new(), memory };
     for (typ, mode, file) in [
-        (LinuxNamespaceType::Pid, &config.host.pid_mode, "pid"),
-        (LinuxNamespaceType::Ipc, &config.host.ipc_mode, "ipc"),
+        (LinuxNamespaceType::Pid, &host.pid_mode, "pid"),
+        (LinuxNamespaceType::Ipc, &host.ipc_mode, "ipc"),
     ] {
-        if let NamespaceMode::Container(name) = mode {
-            let pid = running_pid(env, name, "join a namespace of").await?;
-            joined.push((typ, format!("/proc/{pid}/ns/{file}").into()));
+        let NamespaceMode::Container(name) = mode else { continue };
+        let other = crate::supervisor::resolve(env, name).await?.info();
+        let (id, pid, theirs) = (other.id, other.state.pid, &other.config.host);
+        let refuse = |kind, why: &str| {
+            let message =
+                format!("failed to join {} namespace: container {id} {why}", file.to_uppercase());
+            Err(EngineError::Setting { kind, message })
+        };
+        if pid == 0 {
+            return refuse(ErrorKind::Internal, "is not running");
         }
+        if typ == LinuxNamespaceType::Ipc {
+            if matches!(theirs.ipc_sharing, Some(IpcSharing::Private | IpcSharing::NoMemory)) {
+                return refuse(
+                    ErrorKind::InvalidArgument,
+                    "has non-shareable IPC; give it `--ipc shareable`",
+                );
+            }
+            let inside = || format!("/proc/{pid}/root{SHARED_MEMORY}").into();
+            joined.memory = Some(env.sources.shared_memory(id, theirs).unwrap_or_else(inside));
+        }
+        joined.namespaces.push((typ, format!("/proc/{pid}/ns/{file}").into()));
     }
     Ok(joined)
 }
@@ -257,12 +283,14 @@ fn spec(
     input: &StartInput,
     prepared: &Prepared,
     network: &Network,
-    joined: Vec<(LinuxNamespaceType, PathBuf)>,
+    joined: Joined,
 ) -> Result<Spec> {
     let StartInput { env, record, dir, .. } = input;
     let names = &prepared.names;
+    let (policy, host) = (env.policy(), &record.config.host);
     oci::build(&oci::Inputs {
-        config: &record.config,
+        config: &policy.complete(&record.config),
+        devices: crate::cdi::edits(&host.device_requests, &policy.cdi_spec_dirs())?,
         command: &record.command(),
         identity: &prepared.identity,
         hostname: &prepared.hostname,
@@ -273,7 +301,7 @@ fn spec(
             (names.hosts(), "/etc/hosts"),
         ],
         rootfs: dir.rootfs(),
-        cgroup: Path::new(&env.options.cgroup_parent).join(record.id.to_string()),
+        cgroup: policy.prepare_cgroup(&env.options.cgroup_parent, host, record.id)?,
         network: network.namespace.clone(),
         joined,
     })
@@ -299,7 +327,8 @@ async fn write_bundle(
         StdioSpec { open_stdin: record.config.open_stdin, stdin_once: record.config.stdin_once };
     shim.log = super::logs::shim_config(&env.options, &record, &dir)?;
     shim.fencing_deadline_ns = record.config.fencing.map(|fencing| fencing.deadline_boottime_ns);
-    shim.init = record.config.host.init;
+    shim.init = env.policy().wants_init(&record.config.host);
+    shim.remap.clone_from(&record.config.host.id_map);
     blocking("bundle", move || {
         let hostname = hostname(&record);
         let gateway = Some(env.networks.bridge.gateway);
@@ -346,6 +375,7 @@ pub(crate) async fn teardown(
     {
         tracing::warn!(container_id = %id, err = chain(&err), "the shim did not exit cleanly");
     }
+    env.sources.end_run(id).await;
     if !lease.ports.is_empty()
         && let Err(err) = env.networks.unpublish(&id).await
     {

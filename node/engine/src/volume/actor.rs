@@ -3,7 +3,7 @@
 use super::{VolumeDir, VolumeRecord};
 use crate::actors::{AbortOnPanic, MAILBOX_CAPACITY, message};
 use crate::disk::blocking;
-use crate::error::{EngineError, Result};
+use crate::error::{EngineError, ErrorKind, Result};
 use crate::event::{Event, EventType};
 use crate::event_bus::{self, EventBus};
 use crate::info::VolumeInfo;
@@ -11,6 +11,9 @@ use crate::mounts::{VolumeWish, check_volume_name};
 use actix::{Actor, ActorFutureExt as _, Addr, AtomicResponse, Context, Handler, WrapFuture as _};
 use shoal_model::ContainerId;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// Marks anonymous volumes for clients.
+const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 
 /// Volumes and who uses them.
 #[derive(Debug)]
@@ -65,7 +68,7 @@ impl Handler<EnsureVolume> for VolumeActor {
     type Result = AtomicResponse<Self, Result<VolumeInfo>>;
 
     fn handle(&mut self, message: EnsureVolume, _: &mut Self::Context) -> Self::Result {
-        let EnsureVolume { name, anonymous, wish } = message;
+        let EnsureVolume { name, anonymous, mut wish } = message;
         let known = match self.volumes.get(&name) {
             Some(record) => Some(Ok(self.info(record))),
             None => check(&name, &wish).err().map(Err),
@@ -74,6 +77,9 @@ impl Handler<EnsureVolume> for VolumeActor {
             return AtomicResponse::new(Box::pin(std::future::ready(answer).into_actor(self)));
         }
         let unnamed = name.is_empty();
+        if anonymous || unnamed {
+            wish.labels.insert(ANONYMOUS_LABEL.to_owned(), String::new());
+        }
         let record = VolumeRecord {
             name: if unnamed { crate::clock::hex_id() } else { name },
             created: crate::clock::now(),
@@ -103,15 +109,13 @@ fn check(name: &str, wish: &VolumeWish) -> Result<()> {
         check_volume_name(name)?;
     }
     if !matches!(wish.driver.as_str(), "" | "local") {
-        return Err(EngineError::NoSuch { object: "volume driver", name: wish.driver.clone() });
+        let message = format!(
+            "create {name}: plugin {:?} not found; the only volume driver is `local`",
+            wish.driver
+        );
+        return Err(EngineError::Setting { kind: ErrorKind::NotFound, message });
     }
-    match wish.options.keys().next() {
-        None => Ok(()),
-        Some(option) => Err(EngineError::unsupported(
-            format!("volume option `{option}`"),
-            "the local driver keeps its volumes in plain directories; mount the device on the host and bind it",
-        )),
-    }
+    super::options::check(&wish.options)
 }
 
 /// A volume by name.

@@ -3,11 +3,12 @@
 use crate::copy::copy_attributes;
 use crate::disk;
 use crate::error::{EngineError, Result};
+use crate::info::MountPoint;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 use std::fs::{self, File};
 use std::io;
-use std::os::fd::AsFd as _;
+use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::path::Path;
 
 /// Content on its way; worth nothing before it has its next name.
@@ -15,13 +16,39 @@ const FILLING: &str = ".filling";
 /// Content that is whole and on the disk. It moves into the volume, after a crash at the next opportunity.
 const FILLED: &str = ".filled";
 
+/// Fills what `point` mounts, if that is an empty directory. A device or a subpath is filled in place: nothing can be
+/// renamed into the one, and containers control the way to the other.
+pub(crate) fn fill_mount(
+    point: &MountPoint,
+    copy: impl FnOnce(&Path) -> Result<bool>,
+) -> Result<()> {
+    let data = Path::new(&point.source);
+    if !point.has_device && point.subpath.is_empty() {
+        return fill(data, copy);
+    }
+    let _lock = lock(data.parent().unwrap_or(data))?;
+    // The start reports a bad subpath. Another container may still create it.
+    let Ok(found) = shoal_runtime::open_subpath(data, &Path::new(".").join(&point.subpath)) else {
+        return Ok(());
+    };
+    let dir = Path::new("/proc/self/fd").join(found.as_raw_fd().to_string()).join(".");
+    if dir.is_dir() && is_empty(&dir)? {
+        copy(&dir)?;
+    }
+    Ok(())
+}
+
+fn lock(volume: &Path) -> Result<Flock<File>> {
+    let dir = File::open(volume).map_err(EngineError::disk("open", volume))?;
+    Flock::lock(dir, FlockArg::LockExclusive)
+        .map_err(|(_, errno)| EngineError::disk("lock", volume)(errno.into()))
+}
+
 /// Lets `copy` write the first content of the volume whose data directory is `data`, if that is empty. `copy` returns
 /// whether there was anything to copy. Blocks, including while another caller fills the same volume.
-pub(crate) fn fill(data: &Path, copy: impl FnOnce(&Path) -> Result<bool>) -> Result<()> {
+fn fill(data: &Path, copy: impl FnOnce(&Path) -> Result<bool>) -> Result<()> {
     let volume = data.parent().unwrap_or(data);
-    let dir = File::open(volume).map_err(EngineError::disk("open", volume))?;
-    let lock = Flock::lock(dir, FlockArg::LockExclusive);
-    let lock = lock.map_err(|(_, errno)| EngineError::disk("lock", volume)(errno.into()))?;
+    let lock = lock(volume)?;
     finish(volume)?;
     if !is_empty(data)? {
         return Ok(());

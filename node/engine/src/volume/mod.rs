@@ -2,12 +2,14 @@
 
 mod actor;
 mod fill;
+mod options;
 
 pub(crate) use actor::{
     EnsureVolume, GetVolume, ListVolumes, RemoveVolume, UnuseVolumes, UseVolumes, VolumeActor,
 };
 
-pub(crate) use fill::fill;
+pub(crate) use fill::fill_mount;
+pub(crate) use options::{has_device, mount_device};
 
 use crate::disk::{self, Durability};
 use crate::error::{EngineError, Result};
@@ -28,7 +30,7 @@ pub(crate) struct VolumeRecord {
     pub(crate) anonymous: bool,
 }
 
-/// Where volumes are on disk.
+/// Where volumes are on disk. Its actor creates and removes one at a time.
 #[derive(Debug, Clone)]
 pub(crate) struct VolumeDir(PathBuf);
 
@@ -72,9 +74,14 @@ impl VolumeDir {
 
     /// Makes a volume visible by one rename. Blocks.
     pub(crate) fn create(&self, record: &VolumeRecord) -> Result<()> {
-        let half = self.0.join(format!(".new-{}", record.name));
+        let half = self.0.join(".new");
         disk::remove_dir_all(&half)?;
         let made = (|| {
+            let size = record.options.get("size").map(|size| crate::quota::parse_size(size));
+            if let Some(bytes) = size.transpose()?.filter(|bytes| *bytes > 0) {
+                disk::create_dir_all(&half, 0o755)?;
+                crate::quota::limit(&[&half], bytes)?;
+            }
             disk::create_dir_all(&half.join("_data"), 0o755)?;
             disk::write_record(&half.join("volume.json"), record, Durability::Synced)?;
             let path = self.0.join(&record.name);
@@ -90,7 +97,11 @@ impl VolumeDir {
     /// Makes a volume invisible by one rename, then removes its data. Blocks.
     pub(crate) fn remove(&self, name: &str) -> Result<()> {
         let path = self.0.join(name);
-        let half = self.0.join(format!(".old-{name}"));
+        // The files of a mounted device are not ours to delete.
+        if crate::host_mounts::is_mounted(&self.data(name))? {
+            crate::host_mounts::unmount(&self.data(name))?;
+        }
+        let half = self.0.join(".old");
         disk::remove_dir_all(&half)?;
         match fs::rename(&path, &half) {
             Ok(()) => disk::remove_dir_all(&half),

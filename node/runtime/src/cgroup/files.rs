@@ -78,6 +78,15 @@ pub(super) fn write(path: &Path, value: &str) -> Result<(), CgroupError> {
         .map_err(|error| CgroupError::io("write", path, &error))
 }
 
+/// The line that sets a device's weight. Zero takes the weight back.
+pub(super) fn device_weight(device: &oci_spec::runtime::LinuxWeightDevice) -> Option<String> {
+    let weight = match device.weight()? {
+        0 => "default".to_owned(),
+        weight => weight.to_string(),
+    };
+    Some(format!("{}:{} {weight}", device.major(), device.minor()))
+}
+
 /// The lines of a `key value` file as pairs.
 pub(super) fn flat_keyed(text: &str) -> impl Iterator<Item = (&str, u64)> {
     text.lines().filter_map(|line| {

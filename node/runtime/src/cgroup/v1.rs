@@ -157,7 +157,7 @@ fn block_settings(settings: &mut Settings, block: &LinuxBlockIo) -> Result<(), C
     settings.add_optional("blkio", "blkio.weight", weight);
     settings.add_optional("blkio", "blkio.bfq.weight", weight);
     for device in block.weight_device().iter().flatten() {
-        let value = device.weight().map(|w| format!("{}:{} {w}", device.major(), device.minor()));
+        let value = super::files::device_weight(device);
         settings.add_optional("blkio", "blkio.weight_device", value.clone());
         settings.add_optional("blkio", "blkio.bfq.weight_device", value);
     }

@@ -152,7 +152,7 @@ fn block_settings(settings: &mut Vec<Setting>, block: &LinuxBlockIo) -> Result<(
         return Err(CgroupError::Unsupported("blockIO.leafWeight"));
     }
     for device in block.weight_device().iter().flatten() {
-        let value = device.weight().map(|w| format!("{}:{} {w}", device.major(), device.minor()));
+        let value = super::files::device_weight(device);
         add(settings, "io.bfq.weight", value);
     }
     for (key, devices) in [
@@ -162,7 +162,8 @@ fn block_settings(settings: &mut Vec<Setting>, block: &LinuxBlockIo) -> Result<(
         ("wiops", block.throttle_write_iops_device()),
     ] {
         for device in devices.iter().flatten() {
-            let value = format!("{}:{} {key}={}", device.major(), device.minor(), device.rate());
+            let rate = or_max(i64::try_from(device.rate()).ok().filter(|r| *r > 0).unwrap_or(-1));
+            let value = format!("{}:{} {key}={rate}", device.major(), device.minor());
             add(settings, "io.max", Some(value));
         }
     }
@@ -248,6 +249,10 @@ mod tests {
         check(
             r#"{"cpu":{"shares":1024,"quota":50000,"period":100000}}"#,
             &[("cpu.weight", "39"), ("cpu.max", "50000 100000")],
+        );
+        check(
+            r#"{"blockIO":{"throttleReadBpsDevice":[{"major":8,"rate":5},{"major":7,"rate":0}]}}"#,
+            &[("io.max", "8:0 rbps=5"), ("io.max", "7:0 rbps=max")],
         );
         check(r#"{"pids":{"limit":0}}"#, &[("pids.max", "max")]);
         check(r#"{"unified":{"memory.high":"7"}}"#, &[("memory.high", "7")]);

@@ -87,6 +87,20 @@ pub(super) fn set_limits(process: &Process) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Raises hard limits to those of `process`. Nobody in a user namespace may do that.
+pub(super) fn raise_limits(process: &Process) -> Result<(), Failure> {
+    for limit in process.rlimits().iter().flatten() {
+        let failed = |errno| failed(format_args!("raise the limit `{}`", limit.typ()), errno);
+        let (kind, mut value) = (resource(limit.typ()), libc::rlimit { rlim_cur: 0, rlim_max: 0 });
+        // SAFETY: the structure outlives the call.
+        Errno::result(unsafe { libc::getrlimit(kind, &raw mut value) }).map_err(failed)?;
+        value.rlim_max = value.rlim_max.max(limit.hard());
+        // SAFETY: as above.
+        Errno::result(unsafe { libc::setrlimit(kind, &raw const value) }).map_err(failed)?;
+    }
+    Ok(())
+}
+
 fn resource(typ: PosixRlimitType) -> libc::__rlimit_resource_t {
     match typ {
         PosixRlimitType::RlimitCpu => libc::RLIMIT_CPU,

@@ -9,14 +9,14 @@
 use super::program::{self, Prepared};
 use super::sync::{self, ChildSide, Message};
 use super::sys::{self, Cloned, SysResult, clone_process, setns};
-use super::{Child, ChildStdio, credentials, terminal};
+use super::{Child, ChildStdio, apparmor, credentials, remap, terminal};
 use crate::seccomp::Program;
 use crate::{Failure, Stage};
 use nix::errno::Errno;
 use nix::sys::signal::{SigSet, Signal, kill};
 use nix::unistd::{ForkResult, Pid, fork, getsid};
 use oci_spec::runtime::Process;
-use std::os::fd::{AsFd as _, BorrowedFd};
+use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd};
 use std::time::{Duration, Instant};
 
 /// Time for an orphan to become a daemon: daemon(3) calls setsid(2) only after its parent has exited.
@@ -60,6 +60,11 @@ fn enter(context: &ExecContext<'_>, stdio: ChildStdio, sync: &ChildSide) -> Resu
     program::prepare_signals(sync)?;
     program::set_title(c"shoal-exec")?;
     sync.enter_groups().map_err(failed("enter the control groups"))?;
+    apparmor::Transition::open(process)?.request()?;
+    if context.namespaces & libc::CLONE_NEWUSER != 0 {
+        remap::share_pipes(&stdio)?;
+        credentials::raise_limits(process)?;
+    }
     // The PID namespace applies only to children.
     setns(context.init, context.namespaces).map_err(failed("join the container's namespaces"))?;
     if context.namespaces & libc::CLONE_NEWUSER != 0 {
@@ -94,8 +99,11 @@ fn fork_supervisor(sync: &ChildSide) -> SysResult<()> {
 fn fork_program(sync: &ChildSide, kill_daemons: bool) -> SysResult<()> {
     // SAFETY: this process has one thread.
     if let ForkResult::Parent { child } = unsafe { fork() }? {
-        // SAFETY: the call takes integers, and this process never returns to the owners of the descriptors.
-        unsafe { libc::close_range(0, libc::c_uint::MAX, 0) };
+        // These are all that are open. Older seccomp profiles refuse close_range(2).
+        for fd in [0, 1, 2, sync.as_fd().as_raw_fd()] {
+            // SAFETY: the call takes an integer, and this process never returns to the descriptor's owner.
+            unsafe { libc::close(fd) };
+        }
         exit(supervise(child, kill_daemons));
     }
     sync.send(&Message::Program, &[sys::own_pidfd()?.as_fd()])?;

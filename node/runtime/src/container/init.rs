@@ -1,5 +1,8 @@
 //! The container's first process: new namespaces, root, mounts, kernel settings, then the program.
 
+use super::apparmor::Transition;
+use super::hooks::Hooks;
+use super::remap::{self, Remap};
 use super::sync::{self, ChildSide, Message};
 use super::sys::{Cloned, clone_process, setns};
 use super::system::SystemMounts;
@@ -140,20 +143,38 @@ fn run(context: &InitContext<'_>, stdio: ChildStdio, sync: &ChildSide) -> Result
     set_names(context.spec)?;
     // The image's own `/dev/null` is not to be relied on.
     let null = devices::open_null()?;
-    let mut system = build_root(context, sync)?;
-    program::set_stdio(stdio, process, sync)?;
-    let has_terminal = process.terminal() == Some(true);
-    terminal::start_session(has_terminal)?;
-    if has_terminal {
-        devices::bind_console(&mut system)?;
+    let profile = Transition::open(process)?;
+    let remap = context.shim.remap.as_ref().map(Remap::begin).transpose()?;
+    let mut system = build_root(context, sync, remap.as_ref())?;
+    profile.request()?;
+    if let Some(remap) = remap {
+        set_kernel(context, &system, null)?;
+        remap::share_pipes(&stdio)?;
+        credentials::raise_limits(process)?;
+        remap.enter(own)?;
+        set_streams(stdio, process, sync, &mut system)?;
+    } else {
+        set_streams(stdio, process, sync, &mut system)?;
+        set_kernel(context, &system, null)?;
     }
-    set_kernel(context, &system, null)?;
     credentials::enter_directory(process)?;
     let ready = program::Prepared::new(process, context.seccomp, sync)?;
     program::tell(sync, &Message::Ready)?;
     sync.expect(&Message::Start)
         .map_err(|e| Failure::os(Stage::Exec, "wait for the start", e as i32))?;
-    ready.execute(|| if context.shim.init { reaper::fork_program() } else { Ok(()) })
+    ready.execute(|| if context.shim.init { reaper::fork_program(sync.as_fd()) } else { Ok(()) })
+}
+
+fn set_streams(
+    stdio: ChildStdio,
+    process: &Process,
+    sync: &ChildSide,
+    system: &mut SystemMounts,
+) -> Result<(), Failure> {
+    program::set_stdio(stdio, process, sync)?;
+    let has_terminal = process.terminal() == Some(true);
+    terminal::start_session(has_terminal)?;
+    if has_terminal { devices::bind_console(system) } else { Ok(()) }
 }
 
 fn set_names(spec: &Spec) -> Result<(), Failure> {
@@ -169,7 +190,11 @@ fn set_names(spec: &Spec) -> Result<(), Failure> {
     Ok(())
 }
 
-fn build_root(context: &InitContext<'_>, sync: &ChildSide) -> Result<SystemMounts, Failure> {
+fn build_root(
+    context: &InitContext<'_>,
+    sync: &ChildSide,
+    remap: Option<&Remap>,
+) -> Result<SystemMounts, Failure> {
     let linux = context.linux()?;
     let own = own_namespaces(linux);
     let cgroup_namespace = own & libc::CLONE_NEWCGROUP != 0;
@@ -179,7 +204,9 @@ fn build_root(context: &InitContext<'_>, sync: &ChildSide) -> Result<SystemMount
     let root = context.root()?;
     let extra = linux.devices().as_deref().unwrap_or_default();
     let list = context.spec.mounts().as_deref().unwrap_or_default();
+    let linked = mounts::open_linked(list, remap)?;
     rootfs::isolate(linux.rootfs_propagation().as_deref(), &root)?;
+    let hooks = Hooks::prepare(context.spec)?;
     let mut placed = false;
     let mut wait_placed = || {
         if std::mem::replace(&mut placed, true) {
@@ -192,9 +219,19 @@ fn build_root(context: &InitContext<'_>, sync: &ChildSide) -> Result<SystemMount
         // Without a namespace, the groups themselves are bound: they must be there.
         wait_placed()?;
     }
-    let prepared = mounts::prepare(list, context.cgroup.layout(), &own_groups, cgroup_namespace)?;
+    let prepared = mounts::prepare(
+        list,
+        linked,
+        remap,
+        context.cgroup.layout(),
+        &own_groups,
+        cgroup_namespace,
+    )?;
     let in_user_namespace = own & libc::CLONE_NEWUSER != 0;
     let nodes = in_user_namespace.then(|| devices::HostNodes::open(extra)).transpose()?;
+    if let Some(remap) = remap {
+        remap.shift_layers(&context.shim.rootfs)?;
+    }
     rootfs::mount_root(&context.shim.rootfs, &root)?;
     rootfs::pivot(&root)?;
     let mut system = mounts::mount_all(prepared, &mut wait_placed)?;
@@ -206,6 +243,10 @@ fn build_root(context: &InitContext<'_>, sync: &ChildSide) -> Result<SystemMount
         umask(Mode::empty());
         devices::make_all(extra, nodes.as_ref(), &mut system)?;
         umask(Mode::from_bits_truncate(0o022));
+    }
+    if let Some(hooks) = hooks {
+        hooks.run(&context.shim.container_id, context.bundle, &root)?;
+        system.reopen()?;
     }
     Ok(system)
 }

@@ -3,14 +3,17 @@
 //! The shim calls [`spawn_init`] and [`spawn_exec`]; both clone a process that reports over its [`Sync`] socket:
 //! first the terminal, then "ready" or a failure. The socket closes at execution, which is how success is seen.
 
+mod apparmor;
 mod credentials;
 mod devices;
 mod exec;
+mod hooks;
 mod init;
 mod mounts;
 mod paths;
 mod program;
 mod reaper;
+mod remap;
 mod rootfs;
 mod sync;
 mod sys;
@@ -20,6 +23,7 @@ mod validate;
 
 pub(crate) use exec::{ExecContext, spawn_exec};
 pub(crate) use init::{InitContext, own_namespaces, spawn_init};
+pub use mounts::open_subpath;
 pub(crate) use sync::{Message, ShimSide};
 pub(crate) use sys::{Ended, mount_setattr, pidfd_send_signal, readonly_mount, reap};
 pub(crate) use terminal::set_window_size;

@@ -2,11 +2,13 @@
 //! the container's own root is all there is: no link in an image leads out of it.
 
 use super::paths;
+use super::remap::Remap;
 use super::sys::{
     SysResult, clone_tree, mount_setattr, move_mount, new_mount, open_tree, set_propagation, setns,
 };
 use super::system::SystemMounts;
 use crate::cgroup::Layout;
+use crate::spec::{SUBPATH_OPTION, WRITABLE_SUBMOUNTS_OPTION};
 use crate::{Failure, Stage};
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, ResolveFlag};
@@ -22,6 +24,10 @@ use std::path::{Path, PathBuf};
 struct Options {
     bind: bool,
     recursive: bool,
+    writable_submounts: bool,
+    /// Owners are shifted into the user namespace of a remapped container.
+    idmap: bool,
+    subpath: Option<PathBuf>,
     set: u64,
     clear: u64,
     propagation: Option<MsFlags>,
@@ -56,7 +62,7 @@ fn parse(mount: &Mount) -> Options {
             "diratime" => (0, NODIRATIME),
             "noatime" => (NOATIME, ATIME_MASK),
             "strictatime" => (STRICTATIME, ATIME_MASK),
-            "relatime" | "atime" => (0, ATIME_MASK),
+            "relatime" | "atime" | "norelatime" | "nostrictatime" => (0, ATIME_MASK),
             "bind" => {
                 options.bind = true;
                 continue;
@@ -67,9 +73,12 @@ fn parse(mount: &Mount) -> Options {
                 continue;
             }
             other => {
-                match propagation(other) {
-                    Some(flags) => options.propagation = Some(flags),
-                    None => data.push(other),
+                match (propagation(other), other.strip_prefix(SUBPATH_OPTION)) {
+                    (Some(flags), _) => options.propagation = Some(flags),
+                    (_, Some(path)) => options.subpath = Some(path.into()),
+                    _ if other == WRITABLE_SUBMOUNTS_OPTION => options.writable_submounts = true,
+                    _ if other == "idmap" => options.idmap = true,
+                    _ => data.push(other),
                 }
                 continue;
             }
@@ -120,14 +129,39 @@ fn failed(what: impl std::fmt::Display, errno: Errno) -> Failure {
     Failure::os(Stage::Mounts, what, errno as i32)
 }
 
-/// Opens the sources, while the host's paths are still there.
+/// Opens the sources of shared and slave binds, by position. Must run before this namespace is cut off from the host's:
+/// these copies then stay linked to the host, and nothing else does.
+pub(super) fn open_linked(
+    mounts: &[Mount],
+    remap: Option<&Remap>,
+) -> Result<Vec<Option<OwnedFd>>, Failure> {
+    let open = |mount: &Mount| {
+        let options = parse(mount);
+        let flags = options.propagation.unwrap_or(MsFlags::empty());
+        let linked = options.bind && flags.intersects(MsFlags::MS_SHARED | MsFlags::MS_SLAVE);
+        let Some(source) = mount.source().as_ref().filter(|_| linked) else { return Ok(None) };
+        let tree = open_source(source, &options, remap)?;
+        if flags.contains(MsFlags::MS_SLAVE) {
+            // Also the mounts below the source: nothing may go out to the host.
+            set_propagation(tree.as_fd(), flags | MsFlags::MS_REC).map_err(|errno| {
+                failed(format_args!("make `{}` a slave", source.display()), errno)
+            })?;
+        }
+        Ok(Some(tree))
+    };
+    mounts.iter().map(open).collect()
+}
+
+/// Opens the other sources, while the host's paths are still there.
 pub(super) fn prepare(
     mounts: &[Mount],
+    linked: Vec<Option<OwnedFd>>,
+    remap: Option<&Remap>,
     layout: &Layout,
     own_cgroups: &[PathBuf],
     cgroup_namespace: bool,
 ) -> Result<Vec<Prepared>, Failure> {
-    let prepare_one = |mount: &Mount| {
+    let prepare_one = |(mount, linked): (&Mount, Option<OwnedFd>)| {
         let options = parse(mount);
         let source = mount.source().clone().unwrap_or_default();
         let kind = mount.typ().clone().unwrap_or_default();
@@ -142,7 +176,7 @@ pub(super) fn prepare(
                     ),
                 ));
             }
-            open_source(&source, &options)?
+            Source::Tree(linked.map_or_else(|| open_source(&source, &options, remap), Ok)?)
         } else if kind == "cgroup" || kind == "cgroup2" {
             Source::Cgroup(cgroup_trees(layout, own_cgroups, cgroup_namespace)?)
         } else if kind == "proc" || kind == "sysfs" {
@@ -155,27 +189,61 @@ pub(super) fn prepare(
         };
         Ok(Prepared { destination: mount.destination().clone(), options, source })
     };
-    mounts.iter().map(prepare_one).collect()
+    mounts.iter().zip(linked).map(prepare_one).collect()
 }
 
-fn open_source(source: &Path, options: &Options) -> Result<Source, Failure> {
+fn open_source(
+    source: &Path,
+    options: &Options,
+    remap: Option<&Remap>,
+) -> Result<OwnedFd, Failure> {
     let opened = match inside_process(source) {
         // The other container controls this path: a link could select its `/proc`.
         Some((process, path)) => in_mounts_of(&process, || {
             clone_tree(paths::find_real(&path)?.as_fd(), options.recursive)
         }),
-        None => open_tree(source, options.recursive),
+        None => match &options.subpath {
+            Some(subpath) => clone_tree(open_subpath(source, subpath)?.as_fd(), options.recursive),
+            None => open_tree(source, options.recursive),
+        },
     };
     let tree = opened
         .map_err(|errno| failed(format_args!("bind source path `{}`", source.display()), errno))?;
     // A mount that is read-only at the source stays read-only.
     let clear = options.clear & !RDONLY;
     if options.set | clear != 0 {
-        mount_setattr(tree.as_fd(), options.recursive, options.set, clear).map_err(|errno| {
+        let recursive = options.recursive && !options.writable_submounts;
+        mount_setattr(tree.as_fd(), recursive, options.set, clear).map_err(|errno| {
             failed(format_args!("set the options of `{}`", source.display()), errno)
         })?;
     }
-    Ok(Source::Tree(tree))
+    if options.idmap {
+        let unmapped = || Failure::new(Stage::Mounts, "`idmap` needs a remapped container");
+        remap.ok_or_else(unmapped)?.shift(&tree, source)?;
+    }
+    Ok(tree)
+}
+
+/// Opens `subpath` inside `base` with `O_PATH`. Containers may change every part of it at any moment.
+///
+/// # Errors
+/// When it is missing, or leads out of `base`.
+pub fn open_subpath(base: &Path, subpath: &Path) -> Result<OwnedFd, Failure> {
+    /// The kernel gives up on a `..` if anything is renamed meanwhile.
+    const ATTEMPTS_MAX: usize = 1000;
+    let opened = paths::find(base).and_then(|base| {
+        let open = || paths::open_at(&base, subpath, OFlag::O_PATH, ResolveFlag::RESOLVE_BENEATH);
+        let mut attempts = std::iter::repeat_with(open).take(ATTEMPTS_MAX);
+        attempts.find(|found| !matches!(found, Err(Errno::EAGAIN))).unwrap_or(Err(Errno::EAGAIN))
+    });
+    let (base, subpath) = (base.display(), subpath.display());
+    opened.map_err(|errno| match errno {
+        Errno::EXDEV => Failure::new(
+            Stage::Mounts,
+            format!("path concatenation escapes the base directory: `{subpath}` in `{base}`"),
+        ),
+        errno => failed(format_args!("cannot access path {base}/{subpath}"), errno),
+    })
 }
 
 /// `/proc/PID/root/PATH` as the process' directory in /proc, and the path as the process sees it.

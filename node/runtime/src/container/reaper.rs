@@ -8,9 +8,10 @@ use crate::{Failure, Stage};
 use nix::errno::Errno;
 use nix::sys::signal::{SigSet, SigmaskHow, Signal, kill, sigprocmask};
 use nix::unistd::{ForkResult, Pid, fork, setpgid};
+use std::os::fd::{AsRawFd as _, BorrowedFd};
 
 /// Forks: the child returns and executes the program; the parent stays as process 1 and never returns.
-pub(super) fn fork_program() -> Result<(), Failure> {
+pub(super) fn fork_program(sync: BorrowedFd<'_>) -> Result<(), Failure> {
     let failed = |what: &str, errno: Errno| Failure::os(Stage::Exec, what, errno as i32);
     nix::sys::prctl::set_dumpable(false).map_err(|e| failed("hide process 1", e))?;
     let mut all = SigSet::all();
@@ -38,7 +39,7 @@ pub(super) fn fork_program() -> Result<(), Failure> {
             // The shim sees the program executed when the last copy of the socket closes.
             // SAFETY: the call takes integers; no destructor of a closed descriptor will run, since this process
             // never returns from here.
-            unsafe { libc::close_range(3, libc::c_uint::MAX, 0) };
+            unsafe { libc::close(sync.as_raw_fd()) };
             reap(child, &all)
         }
     }

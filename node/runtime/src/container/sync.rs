@@ -109,7 +109,8 @@ impl ChildSide {
         // Zero bytes are the end: there are no empty messages.
         match nix::sys::socket::recv(self.0.as_raw_fd(), &mut byte, flags) {
             Ok(count) => count > 0,
-            Err(errno) => errno == Errno::EAGAIN,
+            // A user's seccomp profile may refuse the call.
+            Err(errno) => matches!(errno, Errno::EAGAIN | Errno::EPERM | Errno::ENOSYS),
         }
     }
 

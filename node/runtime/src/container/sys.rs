@@ -18,7 +18,7 @@ const FSCONFIG_CMD_CREATE: u32 = 6;
 
 pub(crate) type SysResult<T> = Result<T, Errno>;
 
-fn owned(raw: libc::c_long) -> SysResult<OwnedFd> {
+pub(super) fn owned(raw: libc::c_long) -> SysResult<OwnedFd> {
     let raw = Errno::result(raw)?;
     // SAFETY: callers pass the result of a system call that creates a descriptor; nothing else owns it.
     Ok(unsafe { OwnedFd::from_raw_fd(raw as RawFd) })
@@ -182,6 +182,12 @@ pub(super) fn set_propagation(tree: BorrowedFd<'_>, flags: MsFlags) -> SysResult
     let propagation = flags.difference(MsFlags::MS_REC).bits();
     let attributes = libc::mount_attr { attr_set: 0, attr_clr: 0, propagation, userns_fd: 0 };
     change_mount(tree, flags.contains(MsFlags::MS_REC), attributes)
+}
+
+/// Shows the owners in a detached mount as the user namespace `users` maps them.
+pub(super) fn set_id_map(tree: BorrowedFd<'_>, users: BorrowedFd<'_>) -> SysResult<()> {
+    let (attr_set, userns_fd) = (libc::MOUNT_ATTR_IDMAP, users.as_raw_fd().unsigned_abs().into());
+    change_mount(tree, false, libc::mount_attr { attr_set, attr_clr: 0, propagation: 0, userns_fd })
 }
 
 fn change_mount(

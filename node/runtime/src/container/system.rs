@@ -55,6 +55,15 @@ impl SystemMounts {
         Ok(())
     }
 
+    /// Finds the mounts again after the tree was copied. They are mount points, which nobody can rename.
+    pub(super) fn reopen(&mut self) -> Result<(), Failure> {
+        for (name, mount) in &mut self.0 {
+            *mount = paths::find_real(Path::new(name))
+                .map_err(|e| Failure::os(Stage::Mounts, format!("open `{name}`"), e as i32))?;
+        }
+        Ok(())
+    }
+
     pub(super) fn set_sysctl(&self, key: &str, value: &str) -> Result<(), Failure> {
         let path = sysctl_path(key)
             .map_err(|err| Failure::new(Stage::Kernel, format!("linux.sysctl: {err}")))?;

@@ -11,8 +11,10 @@ pub(crate) fn validate(spec: &Spec) -> Result<(), Failure> {
     if spec.root().is_none() {
         return Err(refuse("root is missing"));
     }
-    if spec.hooks().as_ref().is_some_and(|hooks| *hooks != oci_spec::runtime::Hooks::default()) {
-        return Err(refuse("hooks are not supported"));
+    let mut hooks = spec.hooks().clone().unwrap_or_default();
+    hooks.set_create_container(None);
+    if hooks != oci_spec::runtime::Hooks::default() {
+        return Err(refuse("only createContainer hooks are supported"));
     }
     for mount in spec.mounts().iter().flatten() {
         let mapped = mount.uid_mappings().as_ref().is_some_and(|m| !m.is_empty())
@@ -70,7 +72,6 @@ pub(super) fn validate_process(process: &Process) -> Result<(), Failure> {
     }
     let text = |value: &Option<String>| value.as_ref().is_some_and(|text| !text.is_empty());
     for (field, present) in [
-        ("process.apparmorProfile", text(process.apparmor_profile())),
         ("process.selinuxLabel", text(process.selinux_label())),
         ("process.ioPriority", process.io_priority().is_some()),
         ("process.scheduler", process.scheduler().is_some()),
@@ -121,8 +122,8 @@ mod tests {
         };
         check(r#"{"process":{"args":[]}}"#, "process.args is empty");
         check(
-            r#"{"process":{"apparmorProfile":"docker-default"}}"#,
-            "process.apparmorProfile is not supported",
+            r#"{"process":{"selinuxLabel":"container_t"}}"#,
+            "process.selinuxLabel is not supported",
         );
         check(
             r#"{"linux":{"namespaces":[{"type":"pid"}]}}"#,
@@ -132,7 +133,10 @@ mod tests {
             r#"{"linux":{"resources":{"hugepageLimits":[{"pageSize":"2MB","limit":1}]}}}"#,
             "linux.resources.hugepageLimits is not supported",
         );
-        check(r#"{"hooks":{"poststop":[{"path":"/bin/true"}]}}"#, "hooks are not supported");
+        check(
+            r#"{"hooks":{"poststop":[{"path":"/bin/true"}]}}"#,
+            "only createContainer hooks are supported",
+        );
     }
 
     fn merge(into: &mut serde_json::Value, patch: serde_json::Value) {

@@ -6,11 +6,13 @@
 mod aarch64;
 mod always;
 mod compile;
+mod docker;
 mod x32;
 mod x86;
 mod x86_64;
 
 pub(crate) use compile::{Program, compile, load};
+pub use docker::{ProfileError, read_profile};
 
 use oci_spec::runtime::{
     Arch, Capability, LinuxSeccomp, LinuxSeccompAction, LinuxSeccompArg, LinuxSeccompArgBuilder,

@@ -189,7 +189,8 @@ fn make(bundle: &Bundle, plan: Plan, state: &mut StateRecord) -> Result<Shim, Fa
         .map_err(|e| stdio_failed("set the fencing deadline", &e.into()));
     let written = bundle.write_state(state).map_err(|e| bundle_failure(&e));
     armed.and(written).map_err(|e| abandon(&child, e))?;
-    let namespaces = container::own_namespaces(linux);
+    let users = if shim.remap.is_some() { libc::CLONE_NEWUSER } else { 0 };
+    let namespaces = container::own_namespaces(linux) | users;
     Ok(Shim {
         bundle: bundle.clone(),
         basis: ExecBasis { seccomp, namespaces, oom_score, null },

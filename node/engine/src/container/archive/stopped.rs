@@ -7,7 +7,7 @@
 use crate::container::start::check_source;
 use crate::error::{EngineError, Result};
 use crate::info::{ContainerInfo, MountPointKind};
-use crate::rootfs::{Layers, Root, mount_overlay, owned};
+use crate::rootfs::{Layers, Root, attach, mount_overlay, owned};
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
@@ -159,14 +159,6 @@ fn clone_tree(top: &OwnedFd) -> io::Result<OwnedFd> {
     let flags = libc::OPEN_TREE_CLONE | libc::OPEN_TREE_CLOEXEC | whole;
     // SAFETY: the path is a static C string.
     owned(unsafe { libc::syscall(libc::SYS_open_tree, top.as_raw_fd(), c"".as_ptr(), flags) })
-}
-
-fn attach(tree: &OwnedFd, point: &OwnedFd) -> io::Result<()> {
-    let (from, to, path) = (tree.as_raw_fd(), point.as_raw_fd(), c"".as_ptr());
-    let flags = libc::MOVE_MOUNT_F_EMPTY_PATH | libc::MOVE_MOUNT_T_EMPTY_PATH;
-    // SAFETY: the path is a static C string.
-    Errno::result(unsafe { libc::syscall(libc::SYS_move_mount, from, path, to, path, flags) })?;
-    Ok(())
 }
 
 fn set_read_only(tree: &OwnedFd, flags: libc::c_int) -> io::Result<()> {

@@ -1,0 +1,138 @@
+//! Size limits for writable layers and volumes: project quotas of XFS and ext4.
+
+use crate::config::HostConfig;
+use crate::error::{EngineError, Result};
+use nix::errno::Errno;
+use std::fs::File;
+use std::io;
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::sync::{Mutex, PoisonError};
+
+/// Our projects lie far above those that people number by hand.
+const PROJECT_MIN: u32 = 1 << 30;
+
+// From linux/quota.h, linux/dqblk_xfs.h and linux/fs.h.
+const PROJECT_QUOTA: i32 = 2;
+const Q_XGETQSTAT: i32 = 0x5805;
+const PROJECTS_ENFORCED: u16 = 1 << 5;
+const QUOTA_BLOCK_BYTES: u64 = 1024;
+const INHERIT_PROJECT: u32 = 0x200;
+
+/// `struct fsxattr`.
+#[repr(C)]
+#[derive(Default)]
+struct Attributes {
+    flags: u32,
+    extents: [u32; 2],
+    project: u32,
+    rest: [u32; 3],
+}
+
+/// `struct fs_quota_stat`.
+#[repr(C)]
+#[derive(Default)]
+struct State {
+    version: i8,
+    flags: u16,
+    rest: [u64; 9],
+}
+
+/// The size limit of a container's own layer.
+pub(crate) fn layer_bytes(host: &HostConfig) -> Result<Option<u64>> {
+    let mut bytes = 0;
+    for (key, value) in &host.storage_opt {
+        if key != "size" {
+            return Err(EngineError::invalid(
+                "--storage-opt",
+                format!("unknown option {key}; use size"),
+            ));
+        }
+        bytes = parse_size(value)?;
+    }
+    Ok((bytes > 0).then_some(bytes))
+}
+
+/// Reads `512m`, `1.5G`, `10GiB`.
+pub(crate) fn parse_size(text: &str) -> Result<u64> {
+    let lower = text.to_ascii_lowercase();
+    let (number, unit) = lower.split_at(lower.find(char::is_alphabetic).unwrap_or(lower.len()));
+    let unit = unit.strip_suffix("ib").or(unit.strip_suffix('b')).unwrap_or(unit);
+    let power = (0..).zip(["", "k", "m", "g", "t", "p"]).find(|(_, known)| *known == unit);
+    match (number.trim().parse::<f64>(), power) {
+        (Ok(number), Some((power, _))) if number >= 0.0 => {
+            Ok((number * 1024f64.powi(power)) as u64)
+        }
+        _ => Err(EngineError::invalid("size", format!("'{text}'"))),
+    }
+}
+
+/// Limits what is created in the empty directories from now on, all together. Blocks.
+pub(crate) fn limit(dirs: &[&Path], bytes: u64) -> Result<()> {
+    /// A project is free until its first directory is marked.
+    static CHOOSING: Mutex<()> = Mutex::new(());
+    let Some(first) = dirs.first() else { return Ok(()) };
+    let disk = File::open(first).map_err(EngineError::disk("open", first))?;
+    let mut state = State::default();
+    // SAFETY: the command fills a `fs_quota_stat`.
+    let known = unsafe { control(&disk, Q_XGETQSTAT, 0, (&raw mut state).cast()) };
+    if known.is_err() || state.flags & PROJECTS_ENFORCED == 0 {
+        return Err(EngineError::bad_setting(
+            "quota size requested but no quota support: --storage-opt is supported only for overlay over xfs with \
+             'pquota' mount option, or ext4 with 'prjquota'; the same goes for the size of a volume",
+        ));
+    }
+    let _choosing = CHOOSING.lock().unwrap_or_else(PoisonError::into_inner);
+    new_project(&disk, bytes)
+        .and_then(|project| dirs.iter().try_for_each(|dir| mark(dir, project)))
+        .map_err(EngineError::disk("set a quota for", first))
+}
+
+/// Takes a project without files. The search begins at the inode's number, which keeps several daemons apart.
+fn new_project(dir: &File, bytes: u64) -> io::Result<u32> {
+    let offset = u32::try_from(dir.metadata()?.ino() % u64::from(PROJECT_MIN)).unwrap_or(0);
+    for project in PROJECT_MIN + offset..u32::MAX {
+        // SAFETY: all fields are integers.
+        let mut quota: libc::dqblk = unsafe { std::mem::zeroed() };
+        // SAFETY: the command fills a `dqblk`.
+        match unsafe { control(dir, libc::Q_GETQUOTA, project, (&raw mut quota).cast()) } {
+            Ok(()) if quota.dqb_curinodes > 0 => continue,
+            Ok(()) | Err(Errno::ENOENT | Errno::ESRCH) => {}
+            Err(errno) => return Err(errno.into()),
+        }
+        quota.dqb_bhardlimit = bytes.div_ceil(QUOTA_BLOCK_BYTES);
+        quota.dqb_bsoftlimit = quota.dqb_bhardlimit;
+        quota.dqb_valid = libc::QIF_BLIMITS;
+        // SAFETY: the command reads a `dqblk`.
+        unsafe { control(dir, libc::Q_SETQUOTA, project, (&raw mut quota).cast()) }?;
+        return Ok(project);
+    }
+    Err(Errno::ENOSPC.into())
+}
+
+fn mark(dir: &Path, project: u32) -> io::Result<()> {
+    let get = nix::request_code_read!(b'X', 31, size_of::<Attributes>());
+    let set = nix::request_code_write!(b'X', 32, size_of::<Attributes>());
+    let (dir, mut attributes) = (File::open(dir)?, Attributes::default());
+    // SAFETY: the request fills an `fsxattr`.
+    Errno::result(unsafe { libc::ioctl(dir.as_raw_fd(), get, &raw mut attributes) })?;
+    attributes.project = project;
+    attributes.flags |= INHERIT_PROJECT;
+    // SAFETY: the request reads an `fsxattr`.
+    Errno::result(unsafe { libc::ioctl(dir.as_raw_fd(), set, &raw const attributes) })?;
+    Ok(())
+}
+
+/// quotactl_fd(2), for projects.
+///
+/// # Safety
+/// `data` must point to the structure that `command` takes.
+unsafe fn control(disk: &File, command: i32, project: u32, data: *mut u8) -> nix::Result<()> {
+    let command = libc::QCMD(command, PROJECT_QUOTA);
+    // SAFETY: the caller answers for `data`.
+    Errno::result(unsafe {
+        libc::syscall(libc::SYS_quotactl_fd, disk.as_raw_fd(), command, project, data)
+    })
+    .map(drop)
+}

@@ -1,0 +1,249 @@
+//! Sources of mounts that the engine mounts on the host: volumes with a device, images, shareable `/dev/shm`.
+//!
+//! Each is mounted for its first user and unmounted after its last. Nothing about that is on disk: the kernel knows what
+//! is mounted, and a new engine counts the running containers again.
+
+use crate::config::{HostConfig, IpcSharing};
+use crate::disk::{self, blocking};
+use crate::error::{EngineError, Result, chain};
+use crate::event::{Event, EventType};
+use crate::event_bus::{self, EventBus};
+use crate::host_mounts::{is_mounted, unmount};
+use crate::images::resolve_error;
+use crate::info::{MountPoint, MountPointKind};
+use crate::rootfs::{self, Layers};
+use crate::volume::{self, GetVolume, ListVolumes, VolumeActor};
+use actix::Addr;
+use nix::mount::{MsFlags, mount};
+use shoal_image::{ImageLease, ImageStore};
+use shoal_model::ContainerId;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+pub(crate) struct Sources {
+    /// Mount points of images and shared memory.
+    dir: PathBuf,
+    images: ImageStore,
+    volumes: Addr<VolumeActor>,
+    events: Addr<EventBus>,
+    book: Mutex<Book>,
+}
+
+#[derive(Default)]
+struct Book {
+    /// The users of each mount point. Its lock is held while it is mounted, so a slow server delays only its users.
+    users: BTreeMap<PathBuf, Arc<tokio::sync::Mutex<usize>>>,
+    runs: BTreeMap<ContainerId, (Held, Arc<Vec<MountPoint>>)>,
+    images: BTreeMap<ContainerId, Vec<ImageLease>>,
+}
+
+/// Mount points that are in use until [`Sources::release`].
+#[must_use]
+struct Held(Vec<PathBuf>);
+
+#[derive(Clone, Copy)]
+enum Source<'a> {
+    Device { volume: &'a str },
+    Image { id: &'a str },
+    SharedMemory { bytes: u64 },
+}
+
+impl Sources {
+    pub(crate) fn new(
+        data_root: &Path,
+        images: ImageStore,
+        volumes: Addr<VolumeActor>,
+        events: Addr<EventBus>,
+    ) -> Self {
+        Self { dir: data_root.join("mounts"), images, volumes, events, book: Mutex::default() }
+    }
+
+    /// Where a running, shareable container has its `/dev/shm`.
+    pub(crate) fn shared_memory(&self, id: ContainerId, host: &HostConfig) -> Option<PathBuf> {
+        (host.ipc_sharing == Some(IpcSharing::Shareable))
+            .then(|| self.dir.join(format!("shm-{id}")))
+    }
+
+    /// Binds a new image mount to the image that its name means now.
+    pub(crate) fn find_image(&self, point: &mut MountPoint) -> Result<()> {
+        let image =
+            self.images.resolve(&point.name).map_err(|err| resolve_error(&point.name, err))?;
+        point.image_id = image.id.to_string();
+        point.source =
+            self.dir.join(point.image_id.replace(':', "-")).to_string_lossy().into_owned();
+        Ok(())
+    }
+
+    /// Keeps the mounted images until [`Self::forget`].
+    pub(crate) fn keep_images(&self, id: ContainerId, points: &[MountPoint]) -> Result<()> {
+        for point in points.iter().filter(|point| point.kind == MountPointKind::Image) {
+            let image = self.images.resolve(&point.image_id);
+            let lease = image.and_then(|image| self.images.lease(&image, &id.to_string()));
+            let lease = lease.map_err(|err| resolve_error(&point.name, err))?;
+            self.book().images.entry(id).or_default().push(lease);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn forget(&self, id: ContainerId) {
+        let leases = self.book().images.remove(&id);
+        drop(leases);
+    }
+
+    /// Mounts what a run needs, until [`Self::end_run`]. Also takes over the run of an earlier engine.
+    pub(crate) async fn begin_run(
+        &self,
+        id: ContainerId,
+        host: &HostConfig,
+        points: &Arc<Vec<MountPoint>>,
+    ) -> Result<()> {
+        let mut wanted = sources(points);
+        let memory = Source::SharedMemory { bytes: host.shm_bytes() };
+        wanted.extend(self.shared_memory(id, host).map(|path| (path, memory)));
+        let held = self.hold_all(wanted).await?;
+        self.book().runs.insert(id, (held, Arc::clone(points)));
+        Ok(())
+    }
+
+    /// Publishes `mount` for each volume.
+    pub(crate) async fn announce(&self, id: ContainerId, points: &[MountPoint]) {
+        for point in points.iter().filter(|point| point.kind == MountPointKind::Volume) {
+            let event = volume_event("mount", point, id)
+                .with("destination", &point.target)
+                .with("read/write", point.writable.to_string())
+                .with("propagation", &point.propagation);
+            event_bus::publish(&self.events, event).await;
+        }
+    }
+
+    pub(crate) async fn end_run(&self, id: ContainerId) {
+        let Some((held, points)) = self.book().runs.remove(&id) else { return };
+        self.release(held).await;
+        for point in points.iter().filter(|point| point.kind == MountPointKind::Volume) {
+            event_bus::publish(&self.events, volume_event("unmount", point, id)).await;
+        }
+    }
+
+    /// Runs blocking `work` while the sources of `points` are mounted. The caller must not be cancelled.
+    pub(crate) async fn during<T: Send + 'static>(
+        &self,
+        points: &[MountPoint],
+        work: impl FnOnce() -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let held = self.hold_all(sources(points)).await?;
+        let done = blocking("work on a container's mounts", work).await;
+        self.release(held).await;
+        done
+    }
+
+    /// Unmounts what an earlier engine left, and no running container uses.
+    pub(crate) async fn sweep(&self) -> Result<()> {
+        let volumes = self.volumes.send(ListVolumes).await?.into_iter();
+        let devices =
+            volumes.filter(|one| volume::has_device(&one.options)).map(|one| one.mountpoint);
+        let own = std::fs::read_dir(&self.dir).into_iter().flatten().flatten();
+        let mut paths: Vec<_> = own.map(|entry| entry.path()).chain(devices).collect();
+        paths.retain(|path| !self.book().users.contains_key(path));
+        self.release(Held(paths)).await;
+        Ok(())
+    }
+
+    async fn hold_all(&self, wanted: Vec<(PathBuf, Source<'_>)>) -> Result<Held> {
+        let mut held = Held(Vec::new());
+        for (path, source) in wanted {
+            let mut users = self.users(&path).lock_owned().await;
+            *users += 1;
+            held.0.push(path.clone());
+            let mounted = self.ensure_mounted(path, source).await;
+            drop(users);
+            if let Err(err) = mounted {
+                self.release(held).await;
+                return Err(err);
+            }
+        }
+        Ok(held)
+    }
+
+    async fn release(&self, held: Held) {
+        for path in held.0 {
+            let counter = self.users(&path);
+            let mut users = counter.lock().await;
+            *users = users.saturating_sub(1);
+            if *users > 0 {
+                continue;
+            }
+            let (point, is_own) = (path.clone(), path.starts_with(&self.dir));
+            let unmounting = blocking("unmount", move || {
+                unmount(&point)?;
+                if is_own { disk::remove_dir_all(&point) } else { Ok(()) }
+            });
+            if let Err(err) = unmounting.await {
+                tracing::warn!(err = chain(&err), "an unused mount is left");
+            }
+            let mut book = self.book();
+            // Only the book and this call know the counter: nobody waits for it.
+            if Arc::strong_count(&counter) == 2 {
+                book.users.remove(&path);
+            }
+        }
+    }
+
+    async fn ensure_mounted(&self, path: PathBuf, source: Source<'_>) -> Result<()> {
+        if is_mounted(&path)? {
+            return Ok(());
+        }
+        disk::create_dir_all(&path, 0o700)?;
+        let failed = EngineError::disk("mount", path.clone());
+        match source {
+            Source::Device { volume } => {
+                let options = self.volumes.send(GetVolume(volume.to_owned())).await??.options;
+                blocking("volume mount", move || volume::mount_device(&options, &path)).await
+            }
+            Source::Image { id } => {
+                let image = self.images.resolve(id).map_err(|err| resolve_error(id, err))?;
+                let mut lower = match self.images.prepare_rootfs(&image).await {
+                    Ok(layers) => layers.lower,
+                    Err(err) => return Err(failed(std::io::Error::other(chain(&err)))),
+                };
+                // overlayfs wants two layers. The empty mount point is one.
+                lower.push(path.clone());
+                let layers = Layers { lower, upper: None };
+                blocking("image mount", move || rootfs::mount_at(&layers, &path).map_err(failed))
+                    .await
+            }
+            Source::SharedMemory { bytes } => {
+                let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
+                let data = format!("mode=1777,size={bytes}");
+                mount(Some("shm"), &path, Some("tmpfs"), flags, Some(data.as_str()))
+                    .map_err(|errno| failed(errno.into()))
+            }
+        }
+    }
+
+    fn users(&self, path: &Path) -> Arc<tokio::sync::Mutex<usize>> {
+        Arc::clone(self.book().users.entry(path.to_owned()).or_default())
+    }
+
+    fn book(&self) -> MutexGuard<'_, Book> {
+        // Every change is one insertion or removal.
+        self.book.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn sources(points: &[MountPoint]) -> Vec<(PathBuf, Source<'_>)> {
+    let found = points.iter().filter_map(|point| {
+        let source = match point.kind {
+            MountPointKind::Image => Source::Image { id: &point.image_id },
+            MountPointKind::Volume if point.has_device => Source::Device { volume: &point.name },
+            MountPointKind::Volume | MountPointKind::Bind | MountPointKind::Tmpfs => return None,
+        };
+        Some((PathBuf::from(&point.source), source))
+    });
+    found.collect()
+}
+
+fn volume_event(action: &str, point: &MountPoint, id: ContainerId) -> Event {
+    let event = Event::new(EventType::Volume, action, &point.name, crate::clock::now());
+    event.with("driver", "local").with("container", id.to_string())
+}

@@ -1,0 +1,97 @@
+//! Reads one YAML document as a JSON value.
+
+use saphyr_parser::{Event, Parser, ScalarStyle};
+use serde_json::{Map, Value};
+use std::collections::BTreeMap;
+
+const DEPTH_MAX: usize = 64;
+/// Bytes that all aliases together may copy. A few lines could otherwise fill the memory.
+const ALIAS_BYTES_MAX: usize = 1 << 20;
+
+/// The error is a sentence for the user.
+pub(crate) fn parse(text: &str) -> Result<Value, String> {
+    // The unfinished lists and maps, each with its anchor. A map's keys and values alternate.
+    let mut open: Vec<(usize, Vec<Value>)> = Vec::new();
+    let (mut anchors, mut copied) = (BTreeMap::<usize, Value>::new(), 0);
+    for event in Parser::new_from_str(text) {
+        if open.len() > DEPTH_MAX || copied > ALIAS_BYTES_MAX {
+            return Err("the document is nested too deeply, or has too many aliases".to_owned());
+        }
+        let (anchor, value) = match event.map_err(|err| err.to_string())?.0 {
+            Event::SequenceStart(anchor, _) | Event::MappingStart(anchor, _) => {
+                open.push((anchor, Vec::new()));
+                continue;
+            }
+            end @ (Event::SequenceEnd | Event::MappingEnd) => {
+                let (anchor, items) = open.pop().unwrap_or_default();
+                (anchor, if end == Event::MappingEnd { mapping(items) } else { items.into() })
+            }
+            Event::Scalar(text, ScalarStyle::Plain, anchor, None) => (anchor, plain(&text)),
+            Event::Scalar(text, _, anchor, _) => (anchor, text.into()),
+            Event::Alias(anchor) => {
+                let value = anchors.get(&anchor).ok_or("an alias refers to itself")?;
+                copied += value.to_string().len();
+                (0, value.clone())
+            }
+            _ => continue,
+        };
+        if anchor != 0 {
+            anchors.insert(anchor, value.clone());
+        }
+        match open.last_mut() {
+            Some((_, items)) => items.push(value),
+            None => return Ok(value),
+        }
+    }
+    Ok(Value::Null)
+}
+
+/// A scalar as text: `name: 0` means the name "0".
+pub(crate) fn text(value: &Value) -> String {
+    match value {
+        Value::Null => String::new(),
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
+    }
+}
+
+fn plain(text: &str) -> Value {
+    match text {
+        "" | "~" | "null" => Value::Null,
+        "true" | "false" => (text == "true").into(),
+        // Other spellings of numbers stay text, so that nothing of them is lost.
+        _ => text
+            .parse::<i64>()
+            .ok()
+            .filter(|n| n.to_string() == text)
+            .map_or_else(|| text.into(), Value::from),
+    }
+}
+
+fn mapping(items: Vec<Value>) -> Value {
+    let (mut map, mut items) = (Map::new(), items.into_iter());
+    while let Some((key, value)) = items.next().zip(items.next()) {
+        if key != "<<" {
+            map.insert(text(&key), value);
+            continue;
+        }
+        let merged = value.as_array().map_or(std::slice::from_ref(&value), Vec::as_slice);
+        for (key, value) in merged.iter().filter_map(Value::as_object).flatten() {
+            map.entry(key).or_insert_with(|| value.clone());
+        }
+    }
+    map.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn aliases_are_copied_within_bounds() {
+        let value = parse("a: &a {x: 1, y: '2'}\nb:\n  x: [010, ~]\n  <<: *a").unwrap();
+        assert_eq!(value["b"], serde_json::json!({ "x": ["010", null], "y": "2" }));
+        let lines: Vec<_> = (0..40).map(|n| format!("- &a{} [*a{n}, *a{n}]\n", n + 1)).collect();
+        assert!(parse(&format!("- &a0 x\n{}", lines.concat())).unwrap_err().contains("aliases"));
+    }
+}
