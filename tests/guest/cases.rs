@@ -80,6 +80,9 @@ pub(crate) const CASES: &[Case] = &[
         package: "shoal-tests",
         tests: &[
             "root_container_lives_and_dies_within_its_limits",
+            "root_disk_throttles_are_set_changed_and_lifted",
+            "root_limits_are_applied_or_discarded_with_a_warning",
+            "root_size_limits_hold_or_are_refused",
             "root_container_that_takes_too_much_is_killed_and_reported",
             "root_names_and_virtual_addresses_reach_tasks_on_every_host",
             "root_published_port_answers_on_every_node_and_shows_the_clients_address",

@@ -16,6 +16,7 @@ mod docker;
 mod escape;
 mod failover;
 mod files;
+mod flags;
 mod flow;
 mod flows;
 mod full_disk;

@@ -65,6 +65,21 @@ fn root_devices_and_control_groups_are_closed() {
 }
 
 #[test]
+fn root_proc_and_sys_change_and_show_nothing_of_the_host() {
+    crate::flags::play(
+        r#"
+        is '' inside 'for f in /proc/sysrq-trigger /proc/sys/kernel/modprobe /proc/irq/default_smp_affinity \
+            /sys/kernel/* /sys/power/* /sys/class/mem/null/uevent; do ! true 2>&- >> $f || echo $f; done'
+        is '' inside 'ls /sys/firmware; head -qc 9 /proc/kcore /proc/keys /proc/timer_list /proc/interrupts 2>&- || true'
+        # Both need the right to trace the host's process.
+        fails 'Permission denied' inside 'ls /proc/1/root/' --pid host
+        fails 'Permission denied' inside 'true < /proc/1/mem' --pid host
+        fails 'invalid tmpfs option' inside true --tmpfs /t:rbind
+    "#,
+    );
+}
+
+#[test]
 fn root_sysctls_of_the_host_are_refused() {
     with_host(async |test| {
         // Harmless if they get through: the network is the test's own, and the others are read-only.

@@ -70,7 +70,9 @@ fn root_forged_dev_defeats_no_mask() {
 fn root_shared_memory_of_a_hostile_container_is_not_its_proc() {
     with_host(async |test| {
         import(test, "hostile", &[Change("VOLUME /dev")]).await;
-        test.shoal(HOST, "run -d --name box hostile sleep 1000").await;
+        // Only a container that has joined another passes on its own `/dev/shm`.
+        test.shoal(HOST, "run -d --name first --ipc shareable busybox sleep 1000").await;
+        test.shoal(HOST, "run -d --name box --ipc container:first hostile sleep 1000").await;
         test.shoal(HOST, "exec box busybox ln -s /proc/sys /dev/shm").await;
         let script = "true >> /dev/shm/kernel/core_pattern && echo escaped";
         let words = ["run", "--ipc", "container:box", "busybox", "sh", "-c", script];
@@ -129,10 +131,33 @@ fn root_volumes_take_nothing_from_the_host() {
         import(test, "hostile", &[Link("data", &outside), Change(&volume)]).await;
         assert_eq!(sh(test, "run --rm hostile", "touch /data/new; ls /data/").await, "new");
         assert_untouched(&bait);
-        let mount = "type=volume,src=shared,dst=/v,volume-subpath=link";
-        let (ran, _, error) =
-            test.try_docker(HOST, &["run", "--mount", mount, "busybox", "true"]).await;
-        assert!(!ran && error.to_lowercase().contains("subpath"), "{error}");
+    });
+}
+
+#[test]
+fn root_subpath_never_leaves_its_volume_or_image() {
+    with_host(async |test| {
+        let bait = bait(test);
+        import(test, "hostile", &[Link("out", bait.to_str().unwrap())]).await;
+        let script = r#"
+            fails 'escapes the base' inside true --mount type=image,src=hostile,dst=/i,image-subpath=out
+            mkdir empty
+            inside "cd /v; mkdir dir; busybox ln -s $PWD/bait link; busybox ln -s .. up; busybox ln -s $PWD/empty fill" -v vol:/v
+            for path in link link/secret up fill; do
+                fails 'escapes the base' inside true --mount src=vol,dst=/etc,volume-subpath=$path
+            done
+            rmdir empty
+            fails 'relative path within the volume' inside true --mount src=vol,dst=/v,volume-subpath=dir/../..
+            shoal create --name still --mount src=vol,dst=/v,volume-subpath=link busybox true
+            fails '' shoal cp still:/v/secret stolen
+            fails '' shoal cp hostile.tar still:/v/
+            shoal run -d -v vol:/v -w /v busybox sh -c \
+                'while :; do for name in dir link; do busybox mv -T $name x; busybox mv -T x $name; done; done'
+            for round in $(seq 20); do
+                inside 'rm -f /v/secret' --mount src=vol,dst=/v,volume-subpath=x || true
+            done"#;
+        crate::flags::on_host(test, script).await;
+        assert_untouched(&bait);
     });
 }
 

@@ -319,7 +319,7 @@ fn a_container_is_read_as_docker_means_it() {
     );
     let port = "80/tcp".parse().unwrap();
     assert_eq!(config.host.port_bindings[&port][0].host_ports, (8080, 8080));
-    assert!(config.host.init);
+    assert_eq!(config.host.init, Some(true));
     assert_eq!(config.healthcheck.unwrap().test, ["CMD-SHELL", "true"]);
 }
 

@@ -252,14 +252,17 @@ fn volumes() {
         let (_, _, output) = run(&engine, config).await;
         assert!(output.ends_with("mine\nseed\n"), "{output}");
         let mut bad = shell("true");
-        bad.host.mounts = vec![shoal_model::spec::Mount {
-            kind: shoal_model::spec::MountKind::Bind {
-                source: "/no/such/source".to_owned(),
-                propagation: String::new(),
-            },
-            target: "/x".to_owned(),
-            read_only: false,
-        }];
+        bad.host.mounts = vec![
+            shoal_model::spec::Mount {
+                kind: shoal_model::spec::MountKind::Bind {
+                    source: "/no/such/source".to_owned(),
+                    propagation: String::new(),
+                },
+                target: "/x".to_owned(),
+                read_only: false,
+            }
+            .into(),
+        ];
         let err = engine.create(None, bad).await.unwrap_err();
         assert!(
             err.to_string().contains("bind source path does not exist: /no/such/source"),

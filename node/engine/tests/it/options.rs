@@ -23,7 +23,8 @@ fn joins() {
     block_on(async {
         let site = Site::new();
         let engine = site.engine_with_image().await;
-        let first = shell("echo shared > /dev/shm/x; sleep 1000");
+        let mut first = shell("echo shared > /dev/shm/x; sleep 1000");
+        first.host.ipc_sharing = Some(shoal_engine::IpcSharing::Shareable);
         let first = launch(&engine, Some("first"), first).await;
         let pid = engine.inspect(&first).await.unwrap().state.pid;
         let mut config = shell(
