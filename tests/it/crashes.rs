@@ -3,6 +3,7 @@
 use crate::harness::{TestCluster, eventually, with_cluster, with_hosts};
 use crate::registry::{REGISTRY, Registry, Users, noise_layer};
 use futures_util::future::join_all;
+use nix::sys::signal::{Signal, kill};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -266,6 +267,81 @@ fn root_daemon_killed_during_container_starts_leaves_nothing_over() {
             assert_eq!(kernel.differs(&BTreeSet::new()), None);
         }
     });
+}
+
+/// Runs each step on several containers at once, and strikes when the first is through: the others are in the middle.
+fn kill_at_each_step(daemon: bool, shims: bool) {
+    const HOST: &str = "manager1";
+    with_hosts(1, 0, &[], async |test| {
+        for (before, step) in [
+            ("kill", "start"),
+            ("start", "pause"),
+            ("pause", "unpause"),
+            ("start", "restart -t 0"),
+            ("start", "stop -t 0"),
+            ("start", "rm -f"),
+        ] {
+            let mut ids = Vec::new();
+            for _ in 0..4 {
+                ids.push(test.shoal(HOST, "run -d busybox sleep 100000").await.trim().to_owned());
+            }
+            test.shoal(HOST, &format!("{before} {}", ids.join(" "))).await;
+            let host = test.cluster().host(HOST).unwrap();
+            let clients = ids
+                .iter()
+                .map(|id| Box::pin(host.client(step.split(' ').chain([id.as_str()])).output()));
+            let (_, _, others) = futures_util::future::select_all(clients).await;
+            if daemon {
+                host.signal_daemon(Signal::SIGSTOP).unwrap();
+            }
+            if shims {
+                kill_shims(&ids);
+            }
+            if daemon {
+                kill_daemon(test, HOST).await;
+                test.cluster_mut().restart_daemon(HOST).await.unwrap();
+            }
+            join_all(others).await;
+            eventually(&format!("all containers work after `{step}`"), async || {
+                let listed = test.shoal(HOST, "ps -a --format {{.ID}}|{{.State}}").await;
+                for (id, state) in listed.lines().filter_map(|line| line.split_once('|')) {
+                    let wake = if state == "paused" { "unpause" } else { "start" };
+                    for line in [format!("{wake} {id}"), format!("exec {id} true")] {
+                        test.try_shoal(HOST, &line).await.map_err(|err| err.to_string())?;
+                    }
+                }
+                Ok(())
+            })
+            .await;
+            test.shoal(HOST, &format!("rm -f {}", ids.join(" "))).await;
+        }
+        is_consistent(test, HOST).await;
+    });
+}
+
+fn kill_shims(ids: &[String]) {
+    for pid in names(Path::new("/proc")) {
+        let words = std::fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+        if words.contains("shim\0--bundle") && ids.iter().any(|id| words.contains(id)) {
+            let killed = kill(nix::unistd::Pid::from_raw(pid.parse().unwrap()), Signal::SIGKILL);
+            assert!(matches!(killed, Ok(()) | Err(nix::Error::ESRCH)));
+        }
+    }
+}
+
+#[test]
+fn root_daemon_killed_at_each_step_leaves_working_containers() {
+    kill_at_each_step(true, false);
+}
+
+#[test]
+fn root_shims_killed_at_each_step_leave_working_containers() {
+    kill_at_each_step(false, true);
+}
+
+#[test]
+fn root_daemon_and_shims_killed_at_each_step_leave_working_containers() {
+    kill_at_each_step(true, true);
 }
 
 #[test]

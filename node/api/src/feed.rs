@@ -128,7 +128,7 @@ fn log_bytes(
                 head.push(' ');
             }
             if details && !entry.continued {
-                // The log driver keeps no attributes: their list is empty, its separator stays.
+                head.push_str(&crate::stream::log_details(&entry.attributes));
                 head.push(' ');
             }
             frame(tty, entry.stream, &[head.as_bytes(), &entry.line])

@@ -13,6 +13,14 @@ use serde_json::Value;
 use shoal_engine::StdStream;
 use std::convert::Infallible;
 
+/// A log line's attributes, as `--details` shows them.
+pub(crate) fn log_details(attributes: &shoal_model::Labels) -> String {
+    form_urlencoded::Serializer::new(String::new())
+        .extend_pairs(attributes)
+        .finish()
+        .replace('&', ",")
+}
+
 /// Media type of the output of a terminal.
 pub(crate) const RAW_STREAM: &str = "application/vnd.docker.raw-stream";
 /// Media type of standard output and standard error in frames.

@@ -136,8 +136,8 @@ impl DaemonOptions {
         }
     }
 
-    /// Fills in and checks what depends on several settings.
-    pub(crate) fn complete(&mut self) -> Result<(), String> {
+    /// Fills in and checks what depends on several settings. An error is a key and the reason.
+    pub(crate) fn complete(&mut self) -> Result<(), (&'static str, String)> {
         if self.hosts.is_empty() {
             let socket = self.program.choose("/run/shoal/shoal.sock", DOCKER_SOCKET);
             self.hosts.push(Host::Unix(socket.into()));
@@ -145,19 +145,24 @@ impl DaemonOptions {
         self.hosts.sort();
         self.hosts.dedup();
         if self.tls().is_none() && self.hosts.iter().any(|host| matches!(host, Host::Tcp(_))) {
-            return Err(format!("`hosts`: {}", BindError::NeedsTls));
+            return Err(("hosts", BindError::NeedsTls.to_string()));
         }
         if self.debug {
             self.log.push_str(",shoal=debug");
         }
         let engine = &mut self.engine;
-        for root in [&mut engine.data_root, &mut engine.run_root] {
-            *root =
-                apart_from_docker(root).map_err(|err| format!("`{}`: {err}", root.display()))?;
+        for (key, root) in
+            [("data-root", &mut engine.data_root), ("exec-root", &mut engine.run_root)]
+        {
+            *root = apart_from_docker(root).map_err(|err| (key, err.to_string()))?;
         }
         if self.features.get("cdi") == Some(&false) {
             engine.containers.cdi_spec_dirs = Some(Vec::new());
         }
+        let log = shoal_engine::LogConfig::default().with_defaults(engine);
+        let known = shoal_engine::LOG_DRIVERS.contains(&log.driver.as_str());
+        log.check()
+            .map_err(|err| (if known { "log-opts" } else { "log-driver" }, err.to_string()))?;
         engine.instance = InstanceTag::derive(&engine.data_root.to_string_lossy());
         engine.registries.send_replace(self.registries.clone());
         Ok(())

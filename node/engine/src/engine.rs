@@ -99,6 +99,7 @@ impl Engine {
 
     async fn recover(&self) -> Result<()> {
         let found = recover::recover(&self.env).await?;
+        crate::logging::queue::Queue::resume_orphans(&self.env.options.data_root);
         let running: Vec<_> = found
             .iter()
             .filter(|one| one.parts.shim.is_some())

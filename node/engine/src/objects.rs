@@ -450,6 +450,11 @@ impl EngineHandle {
         })
     }
 
+    /// Checks a log configuration as `create` would.
+    pub fn check_log(&self, log: &crate::config::LogConfig) -> Result<()> {
+        log.with_defaults(&self.engine.env.options).check()
+    }
+
     /// Publishes an event of the daemon.
     pub async fn announce(&self, event: Event) {
         self.engine.env.publish(event).await;

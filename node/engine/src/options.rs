@@ -24,9 +24,9 @@ pub struct EngineOptions {
     pub layers_at_once: Option<std::num::NonZeroU16>,
     /// Grace of containers that have none of their own.
     pub stop_timeout: std::time::Duration,
-    /// Log driver of containers that name none: `json-file` or `none`.
+    /// Log driver of containers that name none.
     pub log_driver: String,
-    /// Log options of containers that name none.
+    /// Default options of that driver.
     pub log_options: BTreeMap<String, String>,
     pub network: NetworkOptions,
     /// Where the host's resolver settings are.

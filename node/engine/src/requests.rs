@@ -95,6 +95,8 @@ pub struct LogEntry {
     pub line: Bytes,
     /// It continues the line of the previous entry of its stream.
     pub continued: bool,
+    /// Chosen by the log options.
+    pub attributes: BTreeMap<String, String>,
 }
 
 /// Bytes from a container.

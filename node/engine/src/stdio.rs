@@ -214,6 +214,7 @@ impl Log {
             time: entry.time,
             line: entry.line,
             continued: entry.continued,
+            attributes: entry.attrs,
         }))
     }
 

@@ -45,6 +45,7 @@ pub use layer::LayerError;
 pub use manifest::{IMAGE_LAYERS_MAX, ManifestError};
 pub use progress::{LayerState, PROGRESS_EVENTS_MAX, Progress, ProgressSink};
 pub use pull::PullError;
+pub use registry::connector::Trust;
 pub use registry::settings::{
     Mirror, Proxies, RegistrySettings, SharedRegistrySettings, mask_credentials,
 };

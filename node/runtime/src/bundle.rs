@@ -99,6 +99,9 @@ pub enum LogConfig {
         max_size_bytes: Option<u64>,
         /// Files kept, the newest included; at least 1.
         max_files: u32,
+        /// Older files are compressed with gzip.
+        #[serde(default)]
+        compress: bool,
         /// Written into every line (`attrs`), from the options `labels` and `env`.
         attrs: BTreeMap<String, String>,
     },

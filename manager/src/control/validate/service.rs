@@ -5,7 +5,7 @@ use super::{
 };
 use crate::store::bounds::{SERVICE_SPEC_BYTES_MAX, service_spec_bytes};
 use shoal_model::resources::ResourceRequirements;
-use shoal_model::spec::{FailureAction, LogDriver, Placement, RestartPolicy, UpdateConfig};
+use shoal_model::spec::{FailureAction, Placement, RestartPolicy, UpdateConfig};
 use shoal_model::{Resources, ServiceMode, ServiceSpec, TaskSpec};
 use shoal_scheduler::constraint;
 use std::time::Duration;
@@ -21,9 +21,6 @@ const DOWN_LIMIT_MS_MAX: u64 = 24 * 3600 * 1000;
 
 /// Thousandths in a whole.
 const PERMILLE_MAX: u32 = 1_000;
-
-/// Log options that our log driver has.
-const LOG_OPTIONS: [&str; 2] = ["max-size", "max-file"];
 
 /// Checks a service; `down_limit_ms_min` is the cluster's lease and its margin.
 ///
@@ -79,10 +76,7 @@ fn task(spec: &TaskSpec) -> Result<(), Invalid> {
     restart(&spec.restart)?;
     placement(&spec.placement)?;
     network::task_networks(&spec.networks)?;
-    match &spec.log_driver {
-        Some(driver) => log_driver(driver),
-        None => Ok(()),
-    }
+    Ok(())
 }
 
 fn resources(wanted: &ResourceRequirements) -> Result<(), Invalid> {
@@ -145,22 +139,6 @@ fn placement(placement: &Placement) -> Result<(), Invalid> {
         })?;
     }
     Ok(())
-}
-
-fn log_driver(driver: &LogDriver) -> Result<(), Invalid> {
-    const FIELD: &str = "TaskTemplate.LogDriver";
-    let name = driver.name.as_str();
-    ensure(matches!(name, "" | "json-file" | "none"), FIELD, || {
-        format!("`{}` is not supported: use `json-file` or `none`", name.escape_debug())
-    })?;
-    let unknown = driver.options.keys().find(|key| !LOG_OPTIONS.contains(&key.as_str()));
-    match unknown {
-        Some(key) => Err(Invalid::new(
-            "TaskTemplate.LogDriver.Options",
-            format!("`{}` is not supported: use `max-size` and `max-file`", key.escape_debug()),
-        )),
-        None => Ok(()),
-    }
 }
 
 fn update_config(field: &str, config: &UpdateConfig) -> Result<(), Invalid> {

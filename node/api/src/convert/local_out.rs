@@ -139,7 +139,7 @@ pub(crate) fn info(info: &EngineInfo, local: &LocalNode, version: &str, now: Tim
             "Volume": ["local"],
             "Network": ["bridge", "host", "null", "overlay"],
             "Authorization": null,
-            "Log": ["json-file", "none"],
+            "Log": shoal_engine::LOG_DRIVERS,
         },
         "IPv4Forwarding": info.ipv4_forwarding,
         "Debug": false,

@@ -48,17 +48,14 @@ pub(super) fn line_bytes(format: LineFormat, attributes: &str, line: &LogLine) -
     }
     if format.details {
         head.push_str(attributes);
-        push_attributes(&mut head, &line.attributes);
+        if !line.attributes.is_empty() {
+            head.push(',');
+            head.push_str(&crate::stream::log_details(&line.attributes));
+        }
         head.push(' ');
     }
     let stream = if line.stderr { StdStream::Stderr } else { StdStream::Stdout };
     frame(format.tty, stream, &[head.as_bytes(), &line.data])
-}
-
-fn push_attributes(head: &mut String, attributes: &Labels) {
-    for (key, value) in attributes {
-        head.push_str(&format!(",{key}={value}"));
-    }
 }
 
 pub(super) fn failure_bytes(

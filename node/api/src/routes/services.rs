@@ -83,7 +83,12 @@ async fn read_spec(api: &Api, body: Fields) -> ApiResult<ServiceSpec> {
     } else {
         Vec::new()
     };
-    read.resolve(&known)
+    let spec = read.resolve(&known)?;
+    if let Some(log) = spec.task.log_driver.clone() {
+        api.engine
+            .check_log(&shoal_engine::LogConfig { driver: log.name, options: log.options })?;
+    }
+    Ok(spec)
 }
 
 /// The credentials that a client sends with a spec; none if they are empty.

@@ -42,8 +42,8 @@ pub(crate) enum ConfigError {
     Flag { flag: &'static str, reason: String },
     #[error("unable to configure the Docker daemon with file {path}: {reason}")]
     File { path: PathBuf, reason: String },
-    #[error("invalid configuration: {0}")]
-    Combination(String),
+    #[error("invalid configuration: `{key}`: {reason}")]
+    Combination { key: &'static str, reason: String },
 }
 
 /// Flags and file together.
@@ -72,20 +72,25 @@ impl Config {
                 taken.map_err(|reason| ConfigError::Flag { flag: setting.flag, reason })?;
             }
         }
-        config.take_file(&text).map_err(|reason| ConfigError::File { path, reason })?;
-        config.options.complete().map_err(ConfigError::Combination)?;
+        let in_file = |reason| ConfigError::File { path: path.clone(), reason };
+        let entries = file::entries(&text).map_err(|err| in_file(err.to_string()))?;
+        config.take_file(&entries).map_err(in_file)?;
+        config.options.complete().map_err(|(key, reason)| {
+            match entries.iter().find(|entry| entry.key == key) {
+                Some(entry) => in_file(format!("line {}: `{key}`: {reason}", entry.line)),
+                None => ConfigError::Combination { key, reason },
+            }
+        })?;
         Ok(config)
     }
 
-    fn take_file(&mut self, text: &str) -> Outcome {
+    fn take_file(&mut self, entries: &[file::Entry]) -> Outcome {
         let (mut conflicts, mut lines) = (Vec::new(), Vec::new());
-        for file::Entry { key, value, line } in
-            file::entries(text).map_err(|err| err.to_string())?
-        {
+        for file::Entry { key, value, line } in entries {
             let setting = settings().find(|setting| setting.key == key);
-            let setting = setting.ok_or_else(|| format!("line {line}: {}", unknown(&key)))?;
+            let setting = setting.ok_or_else(|| format!("line {line}: {}", unknown(key)))?;
             let placed = |reason: &str| format!("line {line}: `{key}`: {reason}");
-            let values = (setting.spell)(&value).map_err(placed)?;
+            let values = (setting.spell)(value).map_err(placed)?;
             if let Some(flag) = self.given.get(setting.key) {
                 let (flag, file) = (shown(setting, flag), shown(setting, &values));
                 conflicts.push(format!("{key}: (from flag: {flag}, from file: {file})"));

@@ -7,10 +7,10 @@ use shoal_engine::{
     ContainerInfo, ContainerStatus, EngineError, EngineHandle, Event, EventFilter, ListFilter,
     LogEntry, LogOptions, StdStream,
 };
+use shoal_model::TaskId;
 use shoal_model::control::{LogLine, LogsRequest};
 use shoal_model::error::chain;
 use shoal_model::rpc::{ErrorCode, RpcError};
-use shoal_model::{Labels, TaskId};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::mpsc;
 
@@ -242,7 +242,7 @@ fn whole_lines(
             at: entry.time,
             stderr,
             data: Vec::new(),
-            attributes: Labels::new(),
+            attributes: entry.attributes,
         };
         slot.get_or_insert(empty).data.extend_from_slice(&entry.line);
         let complete =

@@ -251,8 +251,7 @@ impl ContainerActor {
                 sandbox: lease.netns,
             },
             network_mode: record.network_mode.clone(),
-            log_path: logs::is_kept(&self.env.options, &record.config.host.log)
-                .then(|| self.dir.log(&record.id)),
+            log_path: logs::path(&self.env.options, record, &self.dir),
             hostname_path: self.dir.hostname(),
             hosts_path: self.dir.hosts(),
             resolv_conf_path: self.dir.resolv_conf(),
@@ -525,6 +524,9 @@ impl Actor for ContainerActor {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         ctx.set_mailbox_capacity(MAILBOX_CAPACITY);
+        if let Some(queue) = logs::queue(&self.env.options, &self.record) {
+            self.env.runtime.spawn(queue.forward(self.ended.subscribe()));
+        }
         self.follow_kept_execs(ctx);
         self.follow_run(ctx);
     }

@@ -34,6 +34,7 @@ pub(crate) async fn create(
 ) -> Result<Made> {
     let image = find_image(env, &config.image)?;
     merge::merge(&mut config, &image)?;
+    config.host.log = config.host.log.with_defaults(&env.options);
     let command = merge::command(&config)?;
     check(env, &config)?;
     let network_mode = network_mode(env, &mut config).await?;
@@ -161,7 +162,7 @@ async fn write(env: &Arc<Env>, record: ContainerRecord) -> Result<(ContainerDir,
 fn check(env: &Env, config: &ContainerConfig) -> Result<()> {
     let host = &config.host;
     check_health(config)?;
-    super::logs::check(&env.options, &host.log)?;
+    host.log.with_defaults(&env.options).check()?;
     if !config.stop_signal.is_empty() {
         crate::signal::parse(&config.stop_signal)?;
     }

@@ -3,110 +3,69 @@
 use super::record::{ContainerDir, ContainerRecord};
 use crate::error::{EngineError, Result};
 use crate::info::ContainerInfo;
+use crate::logging::queue::Queue;
+use crate::logging::subject::Subject;
 use crate::options::EngineOptions;
 use crate::requests::LogOptions;
 use crate::stdio::{Log, unreadable_log};
 use shoal_runtime::LogConfig;
 use shoal_runtime::logs;
-use std::collections::BTreeMap;
+use std::path::PathBuf;
 
-/// The driver and options that a container has in the end.
-fn effective<'a>(
-    options: &'a EngineOptions,
-    own: &'a crate::config::LogConfig,
-) -> (&'a str, &'a BTreeMap<String, String>) {
-    if own.driver.is_empty() {
-        let merged = if own.options.is_empty() { &options.log_options } else { &own.options };
-        (&options.log_driver, merged)
-    } else {
-        (&own.driver, &own.options)
+/// The newest file of the container's log, if it has one.
+pub(crate) fn path(
+    options: &EngineOptions,
+    record: &ContainerRecord,
+    dir: &ContainerDir,
+) -> Option<PathBuf> {
+    match queue(options, record) {
+        Some(queue) => Some(queue.log()),
+        None => (record.config.host.log.driver != "none").then(|| dir.log(&record.id)),
     }
 }
 
-/// Whether the container's output can be read again.
-pub(crate) fn is_kept(options: &EngineOptions, own: &crate::config::LogConfig) -> bool {
-    effective(options, own).0 == "json-file"
+/// The queue of a container that logs to a collector.
+pub(crate) fn queue(options: &EngineOptions, record: &ContainerRecord) -> Option<Queue> {
+    record.config.host.log.forwards().then(|| Queue::of(&options.data_root, record.id))
 }
 
-/// Refuses unknown drivers and options.
-pub(crate) fn check(options: &EngineOptions, own: &crate::config::LogConfig) -> Result<()> {
-    let (driver, opts) = effective(options, own);
-    parse(driver, opts).map(drop)
-}
-
-struct Limits {
-    max_size_bytes: Option<u64>,
-    max_files: u32,
-}
-
-fn parse(driver: &str, options: &BTreeMap<String, String>) -> Result<Limits> {
-    if !matches!(driver, "json-file" | "none") {
-        return Err(EngineError::unsupported(
-            format!("log driver `{driver}`"),
-            "supported drivers are json-file and none",
-        ));
-    }
-    let mut limits = Limits { max_size_bytes: None, max_files: 1 };
-    for (key, value) in options {
-        let refuse = |reason: &str| {
-            EngineError::invalid(format!("log option {key}"), format!("`{value}`: {reason}"))
-        };
-        match key.as_str() {
-            "max-size" => {
-                let size = parse_size(value).filter(|bytes| *bytes > 0);
-                limits.max_size_bytes = match value.as_str() {
-                    "-1" => None,
-                    _ => Some(size.ok_or_else(|| refuse("expected a size such as 10m"))?),
-                };
-            }
-            "max-file" => {
-                let count = value.parse().ok().filter(|count| *count > 0);
-                limits.max_files = count.ok_or_else(|| refuse("expected a number above zero"))?;
-            }
-            _ => {
-                return Err(EngineError::unsupported(
-                    format!("log option `{key}`"),
-                    "supported options are max-size and max-file",
-                ));
-            }
-        }
-    }
-    if limits.max_files > 1 && limits.max_size_bytes.is_none() {
-        return Err(EngineError::invalid("log option max-file", "requires max-size"));
-    }
-    Ok(limits)
-}
-
-/// `10m`, `1g`, `512k`, `1000`.
-fn parse_size(text: &str) -> Option<u64> {
-    let lower = text.to_ascii_lowercase();
-    let bare = lower.strip_suffix('b').unwrap_or(&lower);
-    let (number, factor) = match bare.as_bytes().last()? {
-        b'k' => (&bare[..bare.len() - 1], 1 << 10),
-        b'm' => (&bare[..bare.len() - 1], 1 << 20),
-        b'g' => (&bare[..bare.len() - 1], 1 << 30),
-        _ => (bare, 1u64),
-    };
-    number.parse::<u64>().ok()?.checked_mul(factor)
-}
-
-/// The shim's log configuration.
-pub(crate) fn shim_config(
+/// Gets the log ready for a start, and returns the shim's part. Blocks.
+pub(crate) fn prepare(
     options: &EngineOptions,
     record: &ContainerRecord,
     dir: &ContainerDir,
 ) -> Result<LogConfig> {
-    let (driver, opts) = effective(options, &record.config.host.log);
-    let limits = parse(driver, opts)?;
-    Ok(if driver == "none" {
-        LogConfig::None
-    } else {
-        LogConfig::JsonFile {
-            path: dir.log(&record.id),
-            max_size_bytes: limits.max_size_bytes,
-            max_files: limits.max_files,
-            attrs: BTreeMap::new(),
-        }
+    let mut config = record.config.host.log.clone();
+    // Older versions had one driver, and left the defaults out of the record.
+    if config.driver.is_empty() {
+        config.driver = "json-file".to_owned();
+        config = config.with_defaults(options);
+    }
+    let Some((driver, path)) = config.parse()?.zip(path(options, record, dir)) else {
+        return Ok(LogConfig::None);
+    };
+    let subject = Subject {
+        id: record.id.to_string(),
+        name: record.name.clone(),
+        image_id: record.image_id.clone(),
+        image: record.config.image.clone(),
+        command: record.args.iter().fold(record.path.clone(), |line, arg| line + " " + arg),
+        created: record.created.rfc3339(),
+        host: nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned(),
+        ..Subject::default()
+    };
+    let mut subject = driver.selection.describe(subject, &record.config)?;
+    if let Some(queue) = queue(options, record) {
+        queue.prepare(&config, &driver, &subject)?;
+    } else if driver.selection.tag.is_some() {
+        subject.attributes.insert("tag".to_owned(), subject.tag);
+    }
+    Ok(LogConfig::JsonFile {
+        path,
+        max_size_bytes: Some(driver.rotation.size_bytes),
+        max_files: driver.rotation.files,
+        compress: driver.rotation.compress,
+        attrs: subject.attributes,
     })
 }
 
@@ -116,7 +75,8 @@ pub(crate) fn read(
     options: &LogOptions,
     ended: tokio::sync::watch::Receiver<bool>,
 ) -> Result<Log> {
-    let Some(path) = &info.log_path else {
+    let hidden = matches!(info.config.host.log.parse(), Ok(Some(driver)) if !driver.readable);
+    let (Some(path), false) = (&info.log_path, hidden) else {
         return Err(EngineError::unsupported(
             "reading the log",
             "configured logging driver does not support reading",
@@ -135,36 +95,4 @@ pub(crate) fn read(
     };
     let reader = logs::read_logs(path, wanted, ended).map_err(|err| unreadable_log(&err))?;
     Ok(Log { container: info.id, reader, end: None })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn sizes_are_read_as_docker_reads_them() {
-        for (text, bytes) in [
-            ("10", Some(10)),
-            ("10k", Some(10 << 10)),
-            ("2MB", Some(2 << 20)),
-            ("1g", Some(1 << 30)),
-            ("m", None),
-            ("", None),
-            ("-1", None),
-        ] {
-            assert_eq!(parse_size(text), bytes, "{text}");
-        }
-    }
-
-    #[test]
-    fn unknown_drivers_and_options_are_refused() {
-        let options = |pairs: &[(&str, &str)]| {
-            pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect()
-        };
-        assert!(parse("json-file", &options(&[("max-size", "1m"), ("max-file", "3")])).is_ok());
-        assert!(parse("syslog", &options(&[])).is_err());
-        assert!(parse("json-file", &options(&[("labels", "x")])).is_err());
-        assert!(parse("json-file", &options(&[("max-file", "3")])).is_err());
-        assert!(parse("json-file", &options(&[("max-size", "big")])).is_err());
-    }
 }

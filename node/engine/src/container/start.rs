@@ -325,11 +325,11 @@ async fn write_bundle(
     );
     shim.stdio =
         StdioSpec { open_stdin: record.config.open_stdin, stdin_once: record.config.stdin_once };
-    shim.log = super::logs::shim_config(&env.options, &record, &dir)?;
     shim.fencing_deadline_ns = record.config.fencing.map(|fencing| fencing.deadline_boottime_ns);
     shim.init = env.policy().wants_init(&record.config.host);
     shim.remap.clone_from(&record.config.host.id_map);
     blocking("bundle", move || {
+        shim.log = super::logs::prepare(&env.options, &record, &dir)?;
         let hostname = hostname(&record);
         let gateway = Some(env.networks.bridge.gateway);
         let hosts = etc_files::hosts(&record.config, &hostname, &addresses, gateway);

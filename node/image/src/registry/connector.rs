@@ -25,11 +25,32 @@ use tower_service::Service;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Which certificates a server may present.
-pub(super) enum Trust {
+pub enum Trust {
     /// Those issued by the system's authorities or by these.
     Authorities(Vec<CertificateDer<'static>>),
     /// Any: the registry is on this machine, or was declared insecure.
     Anyone,
+}
+
+impl Trust {
+    /// A TLS client that still lacks its own certificate.
+    pub fn client(self) -> rustls::ConfigBuilder<ClientConfig, rustls::client::WantsClientCert> {
+        let provider = crypto::ring::default_provider();
+        let algorithms = provider.signature_verification_algorithms;
+        let config = ClientConfig::builder_with_provider(provider.into())
+            .with_safe_default_protocol_versions()
+            .expect("ring has cipher suites for the default versions of TLS");
+        match self {
+            Trust::Authorities(own) => {
+                let mut roots = RootCertStore::empty();
+                roots.add_parsable_certificates(system_authorities().chain(own));
+                config.with_root_certificates(roots)
+            }
+            Trust::Anyone => config
+                .dangerous()
+                .with_custom_certificate_verifier(Arc::new(AnyCertificate(algorithms))),
+        }
+    }
 }
 
 #[derive(Clone)]
@@ -40,21 +61,7 @@ pub(super) struct Connector {
 
 impl Connector {
     pub(super) fn new(trust: Trust, proxies: Matcher) -> Self {
-        let provider = crypto::ring::default_provider();
-        let algorithms = provider.signature_verification_algorithms;
-        let config = ClientConfig::builder_with_provider(provider.into())
-            .with_safe_default_protocol_versions()
-            .expect("ring has cipher suites for the default versions of TLS");
-        let config = match trust {
-            Trust::Authorities(own) => {
-                let mut roots = RootCertStore::empty();
-                roots.add_parsable_certificates(system_authorities().chain(own));
-                config.with_root_certificates(roots)
-            }
-            Trust::Anyone => config
-                .dangerous()
-                .with_custom_certificate_verifier(Arc::new(AnyCertificate(algorithms))),
-        };
+        let config = trust.client();
         Self { tls: Arc::new(config.with_no_client_auth()).into(), proxies: Arc::new(proxies) }
     }
 

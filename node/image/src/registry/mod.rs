@@ -1,7 +1,7 @@
 //! The client side of the registry protocol: which address, which protocol, what to try again, and what an error means.
 
 mod auth;
-mod connector;
+pub(crate) mod connector;
 mod session;
 #[cfg(test)]
 mod session_tests;

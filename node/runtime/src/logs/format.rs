@@ -43,7 +43,7 @@ pub struct LogEntry {
 
 impl LogEntry {
     /// Whether the writer cut a long line here. The rest follows in records of the same stream and time.
-    pub(super) fn is_cut(&self) -> bool {
+    pub fn is_cut(&self) -> bool {
         // A cut moves back by up to three bytes to keep a character whole.
         self.line.len() + 3 >= super::PARTIAL_LINE_BYTES && !self.line.ends_with(b"\n")
     }

@@ -1,25 +1,18 @@
 //! The reader: every file of a log from the oldest to the newest, or only its end, and new lines as they arrive.
 
-use super::format::decode;
-use super::tail::{CHUNK_BYTES, RECORD_BYTES_MAX};
-use super::writer::numbered;
+use super::cursor::Cursor;
 use super::{LogEntry, StreamKind};
 use crate::stream_fd::StreamFd;
 use nix::errno::Errno;
 use serde::{Deserialize, Serialize};
 use shoal_model::Timestamp;
 use std::collections::VecDeque;
-use std::fs::File;
-use std::io::{self, Read as _, Seek as _};
+use std::io;
 use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd};
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-
-/// Older files that are looked for.
-const OLDER_FILES_MAX: u32 = 1000;
 
 /// Which records, and whether to wait for more.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,7 +82,7 @@ enum State {
     Over,
     /// Last, because serde numbers the variants after a skipped one differently in each direction.
     #[serde(skip)]
-    Reading(JoinHandle<(Cursor, io::Result<Batch>)>),
+    Reading(JoinHandle<(Cursor, io::Result<Vec<LogEntry>>)>),
 }
 
 fn already_ended() -> watch::Receiver<bool> {
@@ -181,8 +174,9 @@ impl LogStream {
             State::Reading(task) => {
                 let (cursor, batch) = task.await.map_err(io::Error::other)?;
                 let batch = batch?;
-                self.ready.extend(batch.entries);
-                self.state = match (batch.at_end, self.options.follow, self.last_pass) {
+                let at_end = batch.is_empty();
+                self.ready.extend(batch);
+                self.state = match (at_end, self.options.follow, self.last_pass) {
                     (false, _, _) => State::Idle(cursor),
                     (true, true, false) => State::Waiting(cursor),
                     (true, _, _) => State::Over,
@@ -249,149 +243,6 @@ enum Judgement {
     Show,
     Skip,
     Stop,
-}
-
-#[derive(Debug)]
-struct Batch {
-    entries: Vec<LogEntry>,
-    /// Everything that is in the files now was read.
-    at_end: bool,
-}
-
-/// Where reading stands. Blocking.
-#[derive(Debug, Serialize, Deserialize)]
-struct Cursor {
-    path: PathBuf,
-    tail: Option<u64>,
-    opened: bool,
-    /// The file that is read, then newer ones.
-    #[serde(with = "crate::parcel::files")]
-    files: VecDeque<File>,
-    /// The last file that was read to its end, to find newer ones by.
-    last: Option<(u64, u64)>,
-    buffer: Vec<u8>,
-    /// Within a line that is too long: its rest is skipped.
-    skipping: bool,
-    /// Per stream, the number of upcoming records that are older than the tail.
-    surplus: [u64; 2],
-}
-
-impl Cursor {
-    fn new(path: &Path, tail: Option<u64>) -> Self {
-        Self {
-            path: path.to_owned(),
-            tail,
-            opened: false,
-            files: VecDeque::new(),
-            last: None,
-            buffer: Vec::new(),
-            skipping: false,
-            surplus: [0; 2],
-        }
-    }
-
-    fn read(&mut self) -> io::Result<Batch> {
-        if !self.opened {
-            self.files = files_after(&self.path, None)?;
-            if let Some(lines) = self.tail {
-                self.surplus = super::tail::seek(&mut self.files, lines)?;
-            }
-            self.opened = true;
-        }
-        let mut entries = Vec::new();
-        while entries.is_empty() {
-            let Some(file) = self.files.front_mut() else {
-                self.files = files_after(&self.path, self.last)?;
-                if self.files.is_empty() {
-                    return Ok(Batch { entries, at_end: true });
-                }
-                continue;
-            };
-            let before = self.buffer.len();
-            self.buffer.resize(before + CHUNK_BYTES, 0);
-            let result = file.read(&mut self.buffer[before..]);
-            self.buffer.truncate(before + *result.as_ref().unwrap_or(&0));
-            if result? > 0 {
-                self.take_lines(&mut entries);
-            } else if !self.next_file()? {
-                return Ok(Batch { entries, at_end: true });
-            }
-        }
-        Ok(Batch { entries, at_end: false })
-    }
-
-    /// At the end of a file: goes on to a newer one, if there is one.
-    fn next_file(&mut self) -> io::Result<bool> {
-        let Some(file) = self.files.front() else {
-            return Ok(false);
-        };
-        let meta = file.metadata()?;
-        let id = (meta.dev(), meta.ino());
-        if self.files.len() == 1 {
-            let newer = files_after(&self.path, Some(id))?;
-            if newer.is_empty() {
-                return Ok(false);
-            }
-            // The writer may have added to this file between our last read and its rename.
-            let position = self.files[0].stream_position()?;
-            self.files.extend(newer);
-            if self.files[0].metadata()?.len() > position {
-                return Ok(true);
-            }
-        }
-        self.files.pop_front();
-        self.last = Some(id);
-        self.buffer.clear();
-        self.skipping = false;
-        Ok(true)
-    }
-
-    fn take_lines(&mut self, entries: &mut Vec<LogEntry>) {
-        let mut start = 0;
-        while let Some(length) = self.buffer[start..].iter().position(|byte| *byte == b'\n') {
-            if !std::mem::take(&mut self.skipping)
-                && let Some(entry) = decode(&self.buffer[start..start + length])
-            {
-                match &mut self.surplus[entry.stream as usize] {
-                    0 => entries.push(entry),
-                    surplus => *surplus -= 1,
-                }
-            }
-            start += length + 1;
-        }
-        self.buffer.drain(..start);
-        if self.buffer.len() > RECORD_BYTES_MAX {
-            self.buffer.clear();
-            self.skipping = true;
-        }
-    }
-}
-
-/// The files of the log that are newer than the file `known` (all without), oldest first.
-fn files_after(path: &Path, known: Option<(u64, u64)>) -> io::Result<VecDeque<File>> {
-    let mut files = VecDeque::new();
-    let mut ids = Vec::new();
-    for index in 0..OLDER_FILES_MAX {
-        let name = if index == 0 { path.to_owned() } else { numbered(path, index) };
-        let file = match File::open(&name) {
-            Ok(file) => file,
-            // Between removing and making the newest file, older ones are there.
-            Err(error) if error.kind() == io::ErrorKind::NotFound && index == 0 => continue,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => break,
-            Err(error) => return Err(error),
-        };
-        let meta = file.metadata()?;
-        let id = (meta.dev(), meta.ino());
-        if Some(id) == known {
-            break;
-        }
-        // A file that was renamed while we look is met a second time under its new name.
-        if !ids.contains(&id) {
-            ids.push(id);
-            files.push_front(file);
-        }
-    }
-    Ok(files)
 }
 
 /// An inotify descriptor that reports every change to a file in the log's directory.

@@ -20,7 +20,11 @@ const GAP_BYTES_MAX: usize = 1 << 20;
 
 /// Keeps the files that hold the last `lines` lines and positions the first. Returns how many records of each stream
 /// must be skipped from there.
-pub(super) fn seek(files: &mut VecDeque<File>, mut lines: u64) -> io::Result<[u64; 2]> {
+pub(super) fn seek(
+    log: &std::path::Path,
+    files: &mut VecDeque<File>,
+    mut lines: u64,
+) -> io::Result<[u64; 2]> {
     let Some(newest) = files.back() else {
         return Ok([0; 2]);
     };
@@ -28,7 +32,8 @@ pub(super) fn seek(files: &mut VecDeque<File>, mut lines: u64) -> io::Result<[u6
     // Per stream, the time of the earliest line taken, as long as it may have earlier pieces.
     let mut open: [Option<Timestamp>; 2] = [None; 2];
     let (mut passed, mut surplus, mut gap) = ([0; 2], [0; 2], 0);
-    'search: for (index, file) in files.iter().enumerate().rev() {
+    'search: for (index, file) in files.iter_mut().enumerate().rev() {
+        super::files::unpack(file, log)?;
         let mut records = Backwards { file, offset: file.metadata()?.len(), buffer: Vec::new() };
         while let Some((position, record)) = records.previous()? {
             if lines == 0 && (open == [None; 2] || gap > GAP_BYTES_MAX) {

@@ -10,7 +10,13 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 fn config(path: &Path, max_size_bytes: Option<u64>, max_files: u32) -> LogConfig {
-    LogConfig::JsonFile { path: path.to_owned(), max_size_bytes, max_files, attrs: BTreeMap::new() }
+    LogConfig::JsonFile {
+        path: path.to_owned(),
+        max_size_bytes,
+        max_files,
+        attrs: BTreeMap::new(),
+        compress: false,
+    }
 }
 
 fn runtime() -> tokio::runtime::Runtime {
@@ -44,7 +50,7 @@ fn a_record_is_dockers_line() {
         panic!()
     };
     let attrs = BTreeMap::from([("a".to_owned(), "b".to_owned())]);
-    let config = LogConfig::JsonFile { path: p, max_size_bytes, max_files, attrs };
+    let config = LogConfig::JsonFile { path: p, max_size_bytes, max_files, attrs, compress: false };
     let mut writer = LogWriter::open(&config).unwrap();
     let time = Timestamp(1_700_000_000_120_000_000);
     writer.write(StreamKind::Stdout, b"a\t\"<\x01\xff\xe2\x82\xac\n", time);
@@ -54,6 +60,43 @@ fn a_record_is_dockers_line() {
          \"attrs\":{\"a\":\"b\"},\"time\":\"2023-11-14T22:13:20.12Z\"}\n"
     );
     assert_eq!(read(&path, LogOptions::default())[0].attrs["a"], "b");
+}
+
+#[test]
+fn readers_keep_their_place_through_rotation_and_compression() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("log");
+    let mut config = config(&path, Some(1000), 8);
+    let LogConfig::JsonFile { compress, .. } = &mut config else { panic!() };
+    *compress = true;
+    let mut writer = LogWriter::open(&config).unwrap();
+    let mut write = |lines: &[String]| {
+        lines
+            .iter()
+            .for_each(|line| writer.write(StreamKind::Stdout, line.as_bytes(), Timestamp(0)));
+    };
+    let rest = |cursor: &mut Cursor| -> Vec<String> {
+        let batches = std::iter::repeat_with(|| texts(&cursor.read().unwrap()));
+        batches.take_while(|batch| !batch.is_empty()).flatten().collect()
+    };
+    let lines: Vec<_> = (0..500).map(|number| format!("{number}\n")).collect();
+    let (mut follower, mut position) = (Cursor::resume(&path, None).unwrap(), None);
+    for round in lines.chunks(50) {
+        write(round);
+        let mut resumed = Cursor::resume(&path, position).unwrap();
+        assert_eq!(rest(&mut resumed), round);
+        assert_eq!(rest(&mut follower), round);
+        assert!(!resumed.was_overtaken());
+        position = resumed.position();
+    }
+    assert!(dir.path().join("log.7.gz").exists());
+    assert_eq!(dir.path().read_dir().unwrap().count(), 8);
+    assert_eq!(
+        texts(&read(&path, LogOptions { tail: Some(60), ..LogOptions::default() })),
+        lines[440..]
+    );
+    write(&lines);
+    assert!(Cursor::resume(&path, position).unwrap().was_overtaken());
 }
 
 #[test]

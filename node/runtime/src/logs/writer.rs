@@ -3,11 +3,12 @@
 //! It never fails the container: when the disk refuses, lines are lost and counted, and writing is tried again with
 //! the next output.
 
+use super::files::{self, Packer};
 use super::format::encode;
 use super::{PARTIAL_LINE_BYTES, StreamKind};
 use crate::LogConfig;
 use shoal_model::Timestamp;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
@@ -38,6 +39,8 @@ struct Target {
     size: u64,
     max_size: u64,
     max_files: u32,
+    compress: bool,
+    packer: Option<Box<Packer>>,
     attrs: String,
     batch: String,
     /// The file ends within a record, after a failed write.
@@ -50,7 +53,7 @@ impl LogWriter {
     pub(crate) fn open(config: &LogConfig) -> io::Result<Self> {
         let target = match config {
             LogConfig::None => None,
-            LogConfig::JsonFile { path, max_size_bytes, max_files, attrs } => {
+            LogConfig::JsonFile { path, max_size_bytes, max_files, attrs, compress } => {
                 let attrs = if attrs.is_empty() {
                     String::new()
                 } else {
@@ -62,6 +65,8 @@ impl LogWriter {
                     size: 0,
                     max_size: max_size_bytes.unwrap_or(u64::MAX),
                     max_files: (*max_files).max(1),
+                    compress: *compress,
+                    packer: None,
                     attrs,
                     batch: String::new(),
                     torn: false,
@@ -164,6 +169,13 @@ impl Target {
         self.torn = written < total && (written > 0 || self.torn);
         self.batch.clear();
         self.batch.shrink_to(PARTIAL_LINE_BYTES);
+        // At this pace it ends before the next rotation.
+        self.pack(total + BATCH_BYTES as u64);
+    }
+
+    /// A file whose compression fails stays as it is.
+    fn pack(&mut self, bytes: u64) {
+        self.packer.take_if(|packer| !packer.step(&self.path, bytes).unwrap_or(false));
     }
 
     /// Appends the batch as far as the disk lets; returns how many bytes of it are in the file.
@@ -196,19 +208,12 @@ impl Target {
 
     /// Shifts `.1` to `.2` and so on and starts an empty file. When a rename fails, the old file is written on.
     fn rotate(&mut self) {
-        if self.max_files > 1 {
-            for index in (1..self.max_files - 1).rev() {
-                let shifted =
-                    fs::rename(numbered(&self.path, index), numbered(&self.path, index + 1));
-                if shifted.is_err_and(|error| error.kind() != io::ErrorKind::NotFound) {
-                    return;
-                }
-            }
-            if fs::rename(&self.path, numbered(&self.path, 1)).is_err() {
-                return;
-            }
-        } else if fs::remove_file(&self.path).is_err() {
+        self.packer = None;
+        if files::shift(&self.path, self.max_files).is_err() {
             return;
+        }
+        if self.compress {
+            self.packer = Packer::start(&self.path).ok();
         }
         self.file = None;
         self.size = 0;
@@ -235,11 +240,4 @@ fn ends_with_newline(path: &Path, size: u64) -> io::Result<bool> {
     let mut last = [0];
     File::open(path)?.read_exact_at(&mut last, size - 1)?;
     Ok(last == *b"\n")
-}
-
-/// The name of the `index`th older file.
-pub(super) fn numbered(path: &Path, index: u32) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(format!(".{index}"));
-    name.into()
 }

@@ -127,6 +127,7 @@ impl Fixture {
         };
         let mut shim = ShimSpec::new(&name, rootfs);
         shim.log = LogConfig::JsonFile {
+            compress: false,
             path: dir.path().join("log"),
             max_size_bytes: None,
             max_files: 1,

@@ -107,6 +107,7 @@ async fn a_full_disk_costs_log_lines_and_nothing_else() {
     let log = disk.path().join("log");
     fixture.shim.stdio.open_stdin = true;
     fixture.shim.log = LogConfig::JsonFile {
+        compress: false,
         path: log.clone(),
         max_size_bytes: None,
         max_files: 1,
@@ -149,6 +150,7 @@ async fn every_further_stage_that_fails_leaves_nothing_and_is_named() {
         }),
         (Stage::Stdio, |fixture| {
             fixture.shim.log = LogConfig::JsonFile {
+                compress: false,
                 path: "/no/such/directory/log".into(),
                 max_size_bytes: None,
                 max_files: 1,

@@ -40,6 +40,8 @@ const PACKAGES: &[(&str, &str)] = &[
     ("busybox-static", "busybox"),
     ("conntrack", "conntrack"),
     ("curl", "curl"),
+    ("rsyslog", "rsyslogd"),
+    ("systemd", "journalctl"),
     ("openssl", "openssl"),
     ("runc", "runc"),
     ("crun", "crun"),

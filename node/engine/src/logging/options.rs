@@ -1,0 +1,62 @@
+//! Reads `--log-opt` values. An option that nobody has asked for is unknown.
+
+use crate::error::{EngineError, Result};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+pub(super) struct Options(pub(super) BTreeMap<String, String>);
+
+impl Options {
+    /// An empty value is none.
+    pub(super) fn text(&mut self, key: &str) -> Option<String> {
+        self.0.remove(key).filter(|value| !value.is_empty())
+    }
+
+    pub(super) fn read<T>(
+        &mut self,
+        key: &str,
+        expected: &str,
+        parse: &dyn Fn(&str) -> Option<T>,
+    ) -> Result<Option<T>> {
+        let Some(value) = self.text(key) else { return Ok(None) };
+        parse(&value)
+            .map(Some)
+            .ok_or_else(|| invalid(key, &format!("`{value}`: expected {expected}")))
+    }
+
+    /// The index of the value in `words`.
+    pub(super) fn choice(&mut self, key: &str, words: &[&str]) -> Result<Option<usize>> {
+        self.read(key, &words.join(" or "), &|text| words.iter().position(|word| *word == text))
+    }
+
+    pub(super) fn switch(&mut self, key: &str) -> Result<Option<bool>> {
+        self.read(key, "true or false", &|text| match text.to_lowercase().as_str() {
+            "1" | "t" | "true" => Some(true),
+            "0" | "f" | "false" => Some(false),
+            _ => None,
+        })
+    }
+
+    pub(super) fn number(&mut self, key: &str) -> Result<Option<u32>> {
+        self.read(key, "a number", &|text| text.parse().ok())
+    }
+
+    /// `-1` is `u64::MAX`.
+    pub(super) fn size(&mut self, key: &str) -> Result<Option<u64>> {
+        self.read(key, "a size such as 10m", &|text| match text {
+            "-1" => Some(u64::MAX),
+            _ => crate::size::parse_size(text).filter(|bytes| *bytes > 0),
+        })
+    }
+
+    /// Zero is none.
+    pub(super) fn duration(&mut self, key: &str) -> Result<Option<Duration>> {
+        let read =
+            self.read(key, "a duration such as 1s", &shoal_model::time::parse_go_duration)?;
+        Ok(read.filter(|duration| !duration.is_zero()))
+    }
+}
+
+pub(super) fn invalid(key: &str, reason: &str) -> EngineError {
+    EngineError::invalid(format!("log option {key}"), reason)
+}

@@ -1,0 +1,222 @@
+//! Forwards a container's log files to its collector, at least once.
+//!
+//! A queue is the directory `log-queues/ID`: the shim's files, what to do with them, and how far that has come. It
+//! outlives its container until it is empty, so `run --rm` loses no lines.
+
+use super::collector::Collector;
+use super::driver::Driver;
+use super::formats::Message;
+use super::link::{Address, Link};
+use super::options::invalid;
+use super::subject::Subject;
+use crate::config::LogConfig;
+use crate::disk::{self, Durability};
+use crate::error::{Result, chain};
+use shoal_model::ContainerId;
+use shoal_runtime::logs::{Cursor, LogEntry, Position};
+use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+
+const QUEUES_DIR: &str = "log-queues";
+const ORDER_FILE: &str = "queue.json";
+const POSITION_FILE: &str = "position";
+/// Files are polled, because a user gets only 128 inotify descriptors. The pause doubles while nothing comes.
+const POLL_MIN: Duration = Duration::from_millis(10);
+const POLL_MAX: Duration = Duration::from_millis(250);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long after its last line the queue of a removed container waits for its collector.
+const ORPHAN_AGE_MAX: Duration = Duration::from_secs(24 * 3600);
+
+#[derive(Clone)]
+pub(crate) struct Queue {
+    id: ContainerId,
+    dir: PathBuf,
+    container_dir: PathBuf,
+}
+
+impl Queue {
+    pub(crate) fn of(data_root: &Path, id: ContainerId) -> Self {
+        let below = |dir| data_root.join(dir).join(id.to_string());
+        Self { id, dir: below(QUEUES_DIR), container_dir: below("containers") }
+    }
+
+    /// Continues the queues of containers that were removed under an earlier engine.
+    pub(crate) fn resume_orphans(data_root: &Path) {
+        let entries = data_root.join(QUEUES_DIR).read_dir().into_iter().flatten().flatten();
+        let ids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+        for queue in ids.map(|id| Self::of(data_root, id)).filter(Self::is_orphan) {
+            tokio::spawn(queue.forward(watch::channel(true).1));
+        }
+    }
+
+    /// The newest file.
+    pub(crate) fn log(&self) -> PathBuf {
+        self.dir.join("json.log")
+    }
+
+    /// Before each start. Blocks.
+    pub(crate) fn prepare(
+        &self,
+        config: &LogConfig,
+        driver: &Driver,
+        subject: &Subject,
+    ) -> Result<()> {
+        if let Some(Collector { address: Address::Tcp(_, Some(tls)), .. }) = &driver.collector {
+            tls.connector().map_err(|err| invalid("for TLS", &err.to_string()))?;
+        }
+        disk::create_dir_all(&self.dir, 0o700)?;
+        disk::write_record(&self.dir.join(ORDER_FILE), &(config, subject), Durability::Synced)
+    }
+
+    /// Runs until the container is removed and all is sent, or the engine stops. The sender of `ended` goes in both cases.
+    pub(crate) async fn forward(self, mut ended: watch::Receiver<bool>) {
+        let mut failing = false;
+        loop {
+            let mut pause = POLL_MAX;
+            let drained = self.drain(&mut ended, &mut pause, &mut failing).await;
+            if let Err(err) = &drained
+                && !std::mem::replace(&mut failing, true)
+            {
+                tracing::warn!(container_id = %self.id, err = chain(err), "failed to forward a log; it waits on disk");
+            }
+            match drained {
+                Ok(()) if ended.changed().await.is_ok() => {}
+                _ if ended.has_changed().is_err() && !self.is_orphan() => return,
+                Ok(()) => break,
+                Err(_) if self.is_given_up() => {
+                    tracing::error!(container_id = %self.id, "gave up forwarding the log of a removed container");
+                    break;
+                }
+                Err(_) => sleep(pause.max(POLL_MIN)).await,
+            }
+        }
+        if let Err(err) = disk::blocking("log queue", move || disk::remove_dir_all(&self.dir)).await
+        {
+            tracing::warn!(container_id = %self.id, err = chain(&err), "failed to remove a forwarded log");
+        }
+    }
+
+    /// Sends from the recorded position until the container has ended and nothing is left.
+    async fn drain(
+        &self,
+        ended: &mut watch::Receiver<bool>,
+        retry_pause: &mut Duration,
+        failing: &mut bool,
+    ) -> io::Result<()> {
+        ended.mark_unchanged();
+        let queue = self.clone();
+        let Some((collector, subject)) =
+            spawn_blocking(move || queue.order()).await?.map_err(io::Error::other)?
+        else {
+            return Ok(());
+        };
+        *retry_pause = collector.retry_pause;
+        let (mut cursor, mut link, mut pieces, mut poll) = (None, None, [0; 2], POLL_MIN);
+        // While the collector is away, a retry costs no reading.
+        if *failing {
+            link = Some(connect(&collector).await?);
+        }
+        loop {
+            let is_last = *ended.borrow_and_update() || ended.has_changed().is_err();
+            let queue = self.clone();
+            let (advanced, entries) = spawn_blocking(move || queue.next(cursor)).await??;
+            cursor = Some(advanced);
+            if entries.is_empty() && is_last {
+                self.close(link).await;
+                return Ok(());
+            }
+            if entries.is_empty() {
+                sleep(poll).await;
+                poll = POLL_MAX.min(poll * 2);
+                continue;
+            }
+            self.close(link.take_if(|(_, since)| since.elapsed() > collector.connection_age_max))
+                .await;
+            let (open, _) = match &mut link {
+                Some(open) => open,
+                None => link.insert(connect(&collector).await?),
+            };
+            let messages: Vec<_> =
+                entries.iter().map(|one| Message::new(one, &mut pieces)).collect();
+            let (frames, ack) = collector.format.encode(&subject, &messages)?;
+            timeout(collector.timeout, open.send(&frames, ack.as_deref())).await??;
+            (poll, *failing) = (POLL_MIN, false);
+        }
+    }
+
+    async fn close(&self, link: Option<(Link, Instant)>) {
+        if let Some((link, _)) = link
+            && !matches!(timeout(CLOSE_TIMEOUT, link.close()).await, Ok(Ok(())))
+        {
+            tracing::debug!(container_id = %self.id, "a log collector did not close its connection cleanly");
+        }
+    }
+
+    /// `None` before the first start.
+    fn order(&self) -> Result<Option<(Collector, Subject)>> {
+        let Some((config, subject)) =
+            disk::read_record::<(LogConfig, Subject)>(&self.dir.join(ORDER_FILE))?
+        else {
+            return Ok(None);
+        };
+        Ok(config.parse()?.and_then(|driver| Some((driver.collector?, subject))))
+    }
+
+    /// Records that all earlier entries were sent, and reads on. Blocks.
+    fn next(&self, reading: Option<Reading>) -> io::Result<(Reading, Vec<LogEntry>)> {
+        let (mut cursor, recorded) = match reading {
+            Some(reading) => reading,
+            None => (Cursor::resume(&self.log(), self.position())?, self.position()),
+        };
+        let position = cursor.position();
+        if let Some(sent) = position.filter(|_| position != recorded) {
+            // A full disk must not stop the forwarding. A stale position only repeats lines.
+            if let Err(err) = self.record(sent) {
+                tracing::debug!(container_id = %self.id, %err, "failed to record how far a log was sent");
+            }
+            if cursor.was_overtaken() {
+                tracing::warn!(container_id = %self.id, "log lines may have been rotated away unsent: raise cache-max-size");
+            }
+        }
+        let entries = cursor.read()?;
+        Ok(((cursor, position), entries))
+    }
+
+    fn position(&self) -> Option<Position> {
+        let bytes = std::fs::read(self.dir.join(POSITION_FILE)).ok()?;
+        let (file, offset) = bytes.split_first_chunk()?;
+        Some((*file, u64::from_le_bytes(offset.try_into().ok()?)))
+    }
+
+    /// One small write in place: a kill can't tear it, and it forces nothing to the disk.
+    fn record(&self, (file, offset): Position) -> io::Result<()> {
+        let mut options = std::fs::File::options();
+        let place =
+            options.write(true).create(true).truncate(false).open(self.dir.join(POSITION_FILE))?;
+        place.write_all_at(&[&file[..], &offset.to_le_bytes()].concat(), 0)
+    }
+
+    fn is_orphan(&self) -> bool {
+        matches!(self.container_dir.try_exists(), Ok(false))
+    }
+
+    fn is_given_up(&self) -> bool {
+        let written =
+            self.log().metadata().or_else(|_| self.dir.metadata()).and_then(|file| file.modified());
+        self.is_orphan()
+            && written.is_ok_and(|at| at.elapsed().is_ok_and(|age| age > ORPHAN_AGE_MAX))
+    }
+}
+
+/// A cursor, and the position that is on disk.
+type Reading = (Cursor, Option<Position>);
+
+async fn connect(collector: &Collector) -> io::Result<(Link, Instant)> {
+    Ok((timeout(CONNECT_TIMEOUT, Link::open(&collector.address)).await??, Instant::now()))
+}

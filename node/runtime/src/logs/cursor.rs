@@ -1,0 +1,144 @@
+//! Reads the files of a log in order, through rotations. Blocks.
+
+use super::files::{self, FileId};
+use super::format::{LogEntry, decode};
+use super::tail::{CHUNK_BYTES, RECORD_BYTES_MAX};
+use serde::{Deserialize, Serialize};
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io::{self, Read as _, Seek as _, SeekFrom};
+use std::path::{Path, PathBuf};
+
+/// A place in a log that stays valid through rotations and reboots: a file, and an offset in it.
+pub type Position = (FileId, u64);
+
+/// Where reading stands. Blocking.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Cursor {
+    path: PathBuf,
+    tail: Option<u64>,
+    /// The file that is read, then newer ones.
+    #[serde(with = "crate::parcel::files")]
+    files: VecDeque<File>,
+    /// The first of `files`, once reading it has begun.
+    current: Option<FileId>,
+    /// Rotation has removed the file that was being read, and maybe later ones.
+    overtaken: bool,
+    buffer: Vec<u8>,
+    /// Within a line that is too long: its rest is skipped.
+    skipping: bool,
+    /// Per stream, the number of upcoming records that are older than the tail.
+    surplus: [u64; 2],
+}
+
+impl Cursor {
+    pub(super) fn new(path: &Path, tail: Option<u64>) -> Self {
+        Self {
+            path: path.to_owned(),
+            tail,
+            files: VecDeque::new(),
+            current: None,
+            overtaken: false,
+            buffer: Vec::new(),
+            skipping: false,
+            surplus: [0; 2],
+        }
+    }
+
+    /// Continues at `position`, or else at the oldest record.
+    pub fn resume(path: &Path, position: Option<Position>) -> io::Result<Self> {
+        let (files, known) = files::after(path, position.map(|(id, _)| id))?;
+        let overtaken = position.is_some() && known.is_none();
+        let mut cursor = Self { files, overtaken, ..Self::new(path, None) };
+        if let Some((mut file, (id, offset))) = known.zip(position) {
+            files::unpack(&mut file, path)?;
+            // A power cut may have shortened it.
+            file.seek(SeekFrom::Start(offset.min(file.metadata()?.len())))?;
+            cursor.files.push_front(file);
+            cursor.current = Some(id);
+        }
+        Ok(cursor)
+    }
+
+    /// The place after the last record that was returned.
+    pub fn position(&mut self) -> Option<Position> {
+        let offset = self.files.front_mut()?.stream_position().ok()?;
+        Some((self.current?, offset.saturating_sub(self.buffer.len() as u64)))
+    }
+
+    /// Whether rotation may have removed unread records since the last call.
+    pub fn was_overtaken(&mut self) -> bool {
+        std::mem::take(&mut self.overtaken)
+    }
+
+    /// The next records; none if all that is in the files now was read.
+    pub fn read(&mut self) -> io::Result<Vec<LogEntry>> {
+        if self.files.is_empty() {
+            (self.files, _) = files::after(&self.path, None)?;
+        }
+        if let Some(lines) = self.tail.take() {
+            self.surplus = super::tail::seek(&self.path, &mut self.files, lines)?;
+        }
+        let mut entries = Vec::new();
+        while entries.is_empty()
+            && let Some(file) = self.files.front_mut()
+        {
+            if self.current.is_none() {
+                self.current = Some(files::identity(file)?);
+                files::unpack(file, &self.path)?;
+            }
+            let before = self.buffer.len();
+            self.buffer.resize(before + CHUNK_BYTES, 0);
+            let result = file.read(&mut self.buffer[before..]);
+            self.buffer.truncate(before + *result.as_ref().unwrap_or(&0));
+            if result? > 0 {
+                self.take_lines(&mut entries);
+            } else if !self.next_file()? {
+                break;
+            }
+        }
+        Ok(entries)
+    }
+
+    /// At the end of a file: goes on to a newer one, if there is one.
+    fn next_file(&mut self) -> io::Result<bool> {
+        if self.files.len() == 1 {
+            let (newer, known) = files::after(&self.path, self.current)?;
+            if newer.is_empty() {
+                return Ok(false);
+            }
+            self.overtaken |= known.is_none();
+            // The writer may have added to this file between our last read and its rename.
+            let position = self.files[0].stream_position()?;
+            self.files.extend(newer);
+            if self.files[0].metadata()?.len() > position {
+                return Ok(true);
+            }
+        }
+        self.files.pop_front();
+        self.current = None;
+        self.buffer.clear();
+        self.skipping = false;
+        Ok(true)
+    }
+
+    fn take_lines(&mut self, entries: &mut Vec<LogEntry>) {
+        let mut start = 0;
+        while let Some(length) = self.buffer[start..].iter().position(|byte| *byte == b'\n') {
+            if !std::mem::take(&mut self.skipping)
+                && let Some(entry) = decode(&self.buffer[start..start + length])
+            {
+                match &mut self.surplus[entry.stream as usize] {
+                    0 => entries.push(entry),
+                    surplus => *surplus -= 1,
+                }
+            }
+            start += length + 1;
+        }
+        self.buffer.drain(..start);
+        if self.buffer.len() > RECORD_BYTES_MAX {
+            self.buffer.clear();
+            self.skipping = true;
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! The files of one log: their names, their identity through renames, and their compression.
+//!
+//! A compressed file has the identity of its original in the gzip header, so readers keep their place.
+
+use flate2::write::GzEncoder;
+use flate2::{Compression, GzBuilder};
+use std::collections::VecDeque;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Read as _, Seek as _};
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+
+/// Older files that are looked for.
+const OLDER_FILES_MAX: u32 = 1000;
+/// Of a plain and of a compressed file. While both exist, the first counts.
+const SUFFIXES: [&str; 2] = ["", ".gz"];
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+/// Name and length of our field in the gzip header (RFC 1952, section 2.3.1.1), and the offset of its value.
+const ID_FIELD: [u8; 4] = [b'S', b'h', 16, 0];
+const ID_OFFSET: u64 = 16;
+
+/// The inode's number and generation. A number alone is reused at the next rotation.
+pub(super) type FileId = [u8; 16];
+
+pub(super) fn identity(file: &File) -> io::Result<FileId> {
+    let mut id = FileId::default();
+    if is_packed(file) && file.read_exact_at(&mut id, ID_OFFSET).is_ok() {
+        return Ok(id);
+    }
+    let (meta, mut generation) = (file.metadata()?, 0_u64);
+    // SAFETY: the kernel writes at most a long to the pointer.
+    if unsafe { libc::ioctl(file.as_raw_fd(), libc::FS_IOC_GETVERSION, &raw mut generation) } != 0 {
+        generation = meta.created().map_or(0, |at| shoal_model::Timestamp::from(at).0 as u64);
+    }
+    Ok((u128::from(meta.ino()) << 64 | u128::from(generation)).to_le_bytes())
+}
+
+fn is_packed(file: &File) -> bool {
+    let mut magic = [0; 2];
+    file.read_exact_at(&mut magic, 0).is_ok() && magic == GZIP_MAGIC
+}
+
+/// Replaces a compressed file by a nameless one with its content, beside `log`.
+pub(super) fn unpack(file: &mut File, log: &Path) -> io::Result<()> {
+    if !is_packed(file) {
+        return Ok(());
+    }
+    let mut options = File::options();
+    options.read(true).write(true).mode(0o600).custom_flags(libc::O_TMPFILE);
+    let mut plain = options.open(log.with_file_name(""))?;
+    match io::copy(&mut flate2::read::GzDecoder::new(&*file), &mut plain) {
+        Err(err) if err.raw_os_error().is_some() => return Err(err),
+        // What a power cut has damaged is skipped, like a torn record.
+        Ok(_) | Err(_) => *file = plain,
+    }
+    file.rewind()
+}
+
+/// The files of the log that are newer than the file `known`, oldest first; and that file, if it is still there.
+pub(super) fn after(
+    log: &Path,
+    known: Option<FileId>,
+) -> io::Result<(VecDeque<File>, Option<File>)> {
+    let (mut files, mut ids, mut gap) = (VecDeque::new(), Vec::new(), false);
+    for index in 0..OLDER_FILES_MAX {
+        let open = |suffix| found(File::open(name(log, index, suffix))).transpose();
+        let file = SUFFIXES.into_iter().find_map(open).transpose()?;
+        // A rotation that is under way leaves one number out.
+        if std::mem::replace(&mut gap, file.is_none()) && gap {
+            break;
+        }
+        let Some(file) = file else { continue };
+        let id = identity(&file)?;
+        if Some(id) == known {
+            return Ok((files, Some(file)));
+        }
+        // A file that was renamed while we look is met a second time under its new name.
+        if !ids.contains(&id) {
+            ids.push(id);
+            files.push_front(file);
+        }
+    }
+    Ok((files, None))
+}
+
+/// Drops the oldest of `count` files, and gives each other one the next number.
+pub(super) fn shift(log: &Path, count: u32) -> io::Result<()> {
+    let oldest = count.min(OLDER_FILES_MAX) - 1;
+    for index in (0..=oldest).rev() {
+        for suffix in SUFFIXES {
+            let (old, new) = (name(log, index, suffix), name(log, index + 1, suffix));
+            found(if index == oldest { fs::remove_file(old) } else { fs::rename(old, new) })?;
+        }
+    }
+    Ok(())
+}
+
+fn name(log: &Path, index: u32, suffix: &str) -> PathBuf {
+    if index == 0 { log.to_owned() } else { log.with_added_extension(format!("{index}{suffix}")) }
+}
+
+fn found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(err) if err.kind() == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Compresses the file `.1` in small steps, because the shim's only thread also keeps the fencing deadline.
+#[derive(Debug)]
+pub(super) struct Packer {
+    plain: File,
+    packed: GzEncoder<File>,
+}
+
+impl Packer {
+    pub(super) fn start(log: &Path) -> io::Result<Box<Self>> {
+        let plain = File::open(name(log, 1, ""))?;
+        let mut options = File::options();
+        let file = options
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o640)
+            .open(name(log, 1, ".tmp"))?;
+        let header = GzBuilder::new().extra([&ID_FIELD[..], &identity(&plain)?].concat());
+        Ok(Box::new(Self { plain, packed: header.write(file, Compression::new(2)) }))
+    }
+
+    /// Compresses this many more bytes. Returns whether any may be left.
+    pub(super) fn step(&mut self, log: &Path, bytes: u64) -> io::Result<bool> {
+        if io::copy(&mut (&self.plain).take(bytes), &mut self.packed)? == bytes {
+            return Ok(true);
+        }
+        self.packed.try_finish()?;
+        fs::rename(name(log, 1, ".tmp"), name(log, 1, ".gz"))?;
+        fs::remove_file(name(log, 1, "")).map(|()| false)
+    }
+}

@@ -1,0 +1,38 @@
+# The beginning of every script of host_script.rs. Arguments: shoal, Docker's client, the parent cgroup.
+set -eE
+cd "${0%/*}"
+exec >output 2>&1
+trap 'echo "failed: $BASH_COMMAND"' ERR
+mkdir bin etc etc.work
+ln -s "$1" bin/dockerd
+ln -s "$(command -v "$2")" bin/docker
+mount -t overlay -o "lowerdir=/etc,upperdir=$PWD/etc,workdir=$PWD/etc.work" etc /etc
+mkdir -p /etc/docker
+for dir in /run /var/lib /etc/docker; do mount -t tmpfs -o mode=755 empty $dir; done
+unset DOCKER_HOST DOCKER_TLS_VERIFY {http,https,no}_proxy {HTTP,HTTPS,NO}_PROXY
+export PATH=$PWD/bin:$PATH:/usr/sbin DOCKER_CONFIG=$PWD/client
+cgroup=$3
+
+# is TEXT COMMAND…: the command prints exactly this.
+is() { local seen; seen=$("${@:2}") && [ "$seen" = "$1" ] || { echo "${*:2}: '${seen:0:500}' is not '${1:0:500}'"; false; }; }
+# refused TEXT COMMAND…: the command fails with these words.
+refused() { local seen; ! seen=$("${@:2}" 2>&1) && [[ $seen = *"$1"* ]] || { echo "${*:2}: $seen"; false; }; }
+soon() {
+    local end=$((SECONDS + 30))
+    until "$@" >last 2>&1; do [ $SECONDS -lt $end ] || { echo "never: ${*:1:1} ${*:3}"; cat last; return 1; }; sleep 0.05; done
+}
+# up FLAG…: starts dockerd, through the program in $via if there is one.
+up() {
+    $via dockerd --cgroup-parent "$cgroup" "$@" 2>>daemon.log &
+    daemon=$!
+    soon docker version
+    [ -n "$(docker images -q busybox)" ] || docker import busybox.tar busybox
+}
+down() { kill $daemon; wait $daemon; }
+crash() { kill -9 $daemon; wait $daemon || true; }
+running() { docker ps -f status=running --format '{{.Names}}' | sort | xargs; }
+# certificate NAME [AUTHORITY]: NAME.pem and NAME.key, for localhost or else an authority.
+certificate() {
+    openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj "/CN=$1" -keyout "$1.key" -out "$1.pem" \
+        ${2:+-CA $2.pem -CAkey $2.key -addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:localhost}
+}
