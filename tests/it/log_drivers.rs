@@ -22,15 +22,15 @@ fn root_files_are_rotated_compressed_and_show_details() {
     play(
         r#"
         up --log-driver local --log-opt max-size=20k --log-opt max-file=9
-        docker run --name a -l team='x y' -e APP_ID=7 --log-opt labels=team --log-opt env-regex=^APP \
+        docker run --name aa -l team='x y' -e APP_ID=7 --log-opt labels=team --log-opt env-regex=^APP \
             --log-opt 'tag={{.ImageName}}.{{upper .Name}}' busybox busybox seq 1000 >/dev/null
-        is 'local 20k' docker inspect -f '{{.HostConfig.LogConfig.Type}} {{index .HostConfig.LogConfig.Config "max-size"}}' a
-        gzip -t $(docker inspect -f '{{.LogPath}}' a).3.gz
-        is "$(seq 1000)" docker logs a
-        is 'APP_ID=7,tag=busybox.A,team=x+y 1000' docker logs --details -n 1 a
+        is 'local 20k' docker inspect -f '{{.HostConfig.LogConfig.Type}} {{index .HostConfig.LogConfig.Config "max-size"}}' aa
+        gzip -t $(docker inspect -f '{{.LogPath}}' aa).3.gz
+        is "$(seq 1000)" docker logs aa
+        is 'APP_ID=7,tag=busybox.AA,team=x+y 1000' docker logs --details -n 1 aa
         refused "unknown log opt 'x'" docker create --log-opt x=1 busybox true
-        docker run --name b --log-driver syslog --log-opt syslog-address=udp://:1 --log-opt cache-disabled=true busybox true
-        refused 'does not support reading' docker logs b
+        docker run --name bb --log-driver syslog --log-opt syslog-address=udp://:1 --log-opt cache-disabled=true busybox true
+        refused 'does not support reading' docker logs bb
     "#,
     );
 }
@@ -43,16 +43,16 @@ fn root_rsyslog_understands_each_transport_and_format() {
             docker run --rm --name $name --log-opt syslog-address=$address --log-opt syslog-format=$format \
                 busybox sh -c 'echo good news; echo bad news >&2'
             soon is $'local3.err bad news\nlocal3.info good news' sort /run/got/$name
-        done <<<'a unixgram:///run/log.sock
-            b udp://localhost rfc3164
-            c tcp://127.0.0.1 rfc5424
-            d tcp://localhost:514 rfc5424micro'
+        done <<<'aa unixgram:///run/log.sock
+            bb udp://localhost rfc3164
+            cc tcp://127.0.0.1 rfc5424
+            dd tcp://localhost:514 rfc5424micro'
 
         certificate ca; certificate server ca; certificate client ca
         sleep 1000 | openssl s_server -quiet -port 6514 -cert server.pem -key server.key -CAfile ca.pem -Verify 1 >secret &
-        docker run --rm --name e --log-opt=syslog-{address=tcp+tls://localhost:6514,format=rfc5424} \
+        docker run --rm --name ee --log-opt=syslog-{address=tcp+tls://localhost:6514,format=rfc5424} \
             --log-opt=syslog-tls-{ca-cert=$PWD/ca.pem,cert=$PWD/client.pem,key=$PWD/client.key} busybox echo hush
-        soon grep -E '^[0-9]+ <158>1 .* e - hush$' secret
+        soon grep -E '^[0-9]+ <158>1 .* ee - hush$' secret
 
         docker swarm init --advertise-addr eth0
         service() { docker service create -d --no-resolve-image --name web --log-driver syslog "$@" busybox sh -c 'echo task; sleep 1000'; }
@@ -86,7 +86,7 @@ fn root_no_line_is_lost_while_collector_and_daemon_are_dead() {
         soon is '' docker ps -aq
         crash; up $flags; collect
         soon is "$(seq 2000)" got
-        soon is '' ls /var/lib/docker/shoal/log-queues
+        soon is '' ls /var/lib/shoal/log-queues
     "#;
     play(&[RSYSLOG, script].concat());
 }
@@ -125,7 +125,9 @@ fn root_gelf_is_chunked_and_fluentd_is_sent_until_acknowledged() {
             "--log-opt gelf-address=udp://localhost:12201 --log-opt gelf-compression-type=none";
         test.shoal(
             "manager1",
-            &format!("run --rm --name a --log-driver gelf {gelf} busybox busybox printf %02000d 0"),
+            &format!(
+                "run --rm --name aa --log-driver gelf {gelf} busybox busybox printf %02000d 0"
+            ),
         )
         .await;
         let (mut whole, mut bytes) = (Vec::new(), [0; 2000]);
@@ -136,7 +138,7 @@ fn root_gelf_is_chunked_and_fluentd_is_sent_until_acknowledged() {
         }
         let message: serde_json::Value = serde_json::from_slice(&whole).unwrap();
         assert_eq!(message["short_message"], "0".repeat(2000));
-        assert_eq!(message["_container_name"], "a");
+        assert_eq!(message["_container_name"], "aa");
 
         let fluentd =
             "--log-opt fluentd-request-ack=true --log-opt fluentd-retry-wait=10ms --log-opt tag=t";

@@ -1,6 +1,6 @@
 //! The daemon's settings.
 
-use crate::roots::apart_from_docker;
+use crate::roots::{apart_from_docker, default_data_root};
 use shoal_api::{BindError, TlsFiles};
 use shoal_engine::image::RegistrySettings;
 use shoal_engine::{EngineOptions, OWN_PROGRAM};
@@ -103,11 +103,10 @@ impl DaemonOptions {
         let certificates = variable("DOCKER_CERT_PATH").or_else(|| variable("DOCKER_CONFIG"));
         let home = std::env::home_dir().unwrap_or_else(|| "/root".into());
         let certificates = certificates.map_or_else(|| home.join(".docker"), PathBuf::from);
-        let data_root = program.choose("/var/lib/shoal", "/var/lib/docker");
-        let run_root = program.choose("/run/shoal", "/run/docker");
+        let data_root = default_data_root(is_dockerd);
         Self {
             program,
-            engine: EngineOptions::new(data_root, run_root, OWN_PROGRAM),
+            engine: EngineOptions::new(data_root, "/run/shoal", OWN_PROGRAM),
             registries: RegistrySettings::default(),
             pidfile: is_dockerd.then(|| "/var/run/docker.pid".into()),
             hosts: Vec::new(),

@@ -13,7 +13,7 @@ use crate::roots;
 use crate::service::{self, PidFile};
 use arc_swap::ArcSwap;
 use shoal_api::{ApiOptions, ApiServer, DaemonSettings, MetricsServer};
-use shoal_engine::{EngineHandle, EngineOptions, Event, EventType};
+use shoal_engine::{ContainerDefaults, EngineHandle, EngineOptions, Event, EventType};
 use shoal_model::error::chain;
 use std::os::fd::OwnedFd;
 use std::path::Path;
@@ -211,7 +211,15 @@ async fn reload(
     let mut config = Config::load(invocation).map_err(|err| err.to_string())?;
     config.options.experimental = first.options.experimental;
     let (options, name) = (&config.options, node_options(&first.options)?.hostname);
-    levels.reload(logging::filter(&options.log)?).map_err(|err| err.to_string())?;
+    let (filter, new) = (logging::filter(&options.log)?, &options.engine.containers);
+    let defaults = ContainerDefaults {
+        shm_size_bytes: new.shm_size_bytes,
+        ipc_shareable: new.ipc_shareable,
+        cgroupns_host: new.cgroupns_host,
+        ..first.options.engine.containers.clone()
+    };
+    daemon.engine.set_container_defaults(defaults).map_err(|err| chain(&err))?;
+    levels.reload(filter).map_err(|err| err.to_string())?;
     first.options.engine.registries.send_replace(options.registries.clone());
     let id = daemon.settings.load().id.clone();
     daemon.settings.store(shown(options, id.clone()));

@@ -9,6 +9,17 @@ const DOCKER_DEFAULTS: [&str; 3] = ["/var/lib/docker", "/var/run/docker", "/run/
 const DOCKER_MARKS: [&str; 6] =
     ["overlay2", "image", "buildkit", "network/files", "libnetwork", "shoal/engine-id"];
 
+/// Purging Docker's package may delete its directory. `dockerd` therefore uses that only if it is a file system of its
+/// own: a disk for containers, or the volume of a CI image, whose root can't hold layers.
+pub(crate) fn default_data_root(is_dockerd: bool) -> &'static Path {
+    use std::os::unix::fs::MetadataExt as _;
+    let (ours, dockers) = (Path::new("/var/lib/shoal"), Path::new(DOCKER_DEFAULTS[0]));
+    let device = |path: &Path| path.metadata().ok().map(|dir| dir.dev());
+    let is_mounted = dockers.exists() && device(dockers) != dockers.parent().and_then(device);
+    let is_chosen = dockers.join(BESIDE_DOCKER).exists() || (is_mounted && !ours.exists());
+    if is_dockerd && is_chosen { dockers } else { ours }
+}
+
 /// The directory to use for the configured one. Both engines have `containers` and `volumes`, and each would take
 /// the other's for damaged.
 pub(crate) fn apart_from_docker(root: &Path) -> std::io::Result<PathBuf> {

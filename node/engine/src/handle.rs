@@ -421,7 +421,10 @@ impl EngineHandle {
     /// # Errors
     /// A limit that is out of bounds, or that the kernel refuses.
     pub async fn update(&self, name: &str, update: ContainerUpdate) -> Result<Vec<String>> {
-        self.controllable(name, "update").await?.address.send(Update(update)).await?
+        let entry = self.controllable(name, "update").await?;
+        let warnings = entry.address.send(Update(update)).await??;
+        entry.address.send(lifecycle::SyncState).await??;
+        Ok(warnings)
     }
 
     /// The daemon's present defaults for containers.

@@ -14,11 +14,11 @@ pub(super) const TABLE: &[Setting] = &[
     many("default-ulimit", "default-ulimits")
         .spelled(ulimits)
         .does("Default ulimit: NAME=SOFT[:HARD]", ulimit),
-    one("default-shm-size").does("Default size of /dev/shm", shm_size),
-    one("default-ipc-mode").does("private or shareable", |o, v| {
+    one("default-shm-size").reloads().does("Default size of /dev/shm", shm_size),
+    one("default-ipc-mode").reloads().does("private or shareable", |o, v| {
         either(&mut o.engine.containers.ipc_shareable, ["private", "shareable"], v)
     }),
-    one("default-cgroupns-mode").does("private or host", |o, v| {
+    one("default-cgroupns-mode").reloads().does("private or host", |o, v| {
         either(&mut o.engine.containers.cgroupns_host, ["private", "host"], v)
     }),
     switch("no-new-privileges").does("Set no-new-privileges by default", |o, v| {

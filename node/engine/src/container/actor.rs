@@ -140,6 +140,7 @@ impl ContainerActor {
 
     /// Makes the present state visible.
     pub(crate) fn publish(&mut self) {
+        self.state.decides_boot = self.record.restart_policy() != crate::config::RestartPolicy::No;
         self.publisher.send_replace(self.snapshot());
     }
 

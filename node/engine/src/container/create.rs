@@ -162,7 +162,7 @@ async fn write(env: &Arc<Env>, record: ContainerRecord) -> Result<(ContainerDir,
 fn check(env: &Env, config: &ContainerConfig) -> Result<()> {
     let host = &config.host;
     check_health(config)?;
-    host.log.with_defaults(&env.options).check()?;
+    host.log.check()?;
     if !config.stop_signal.is_empty() {
         crate::signal::parse(&config.stop_signal)?;
     }

@@ -64,6 +64,18 @@ impl ContainerActor {
     }
 }
 
+/// Makes the state survive a power cut, for a container that has just got a restart policy.
+pub(crate) struct SyncState;
+message!(SyncState => Result<()>);
+
+impl Handler<SyncState> for ContainerActor {
+    type Result = Atomic<Result<()>>;
+
+    fn handle(&mut self, _: SyncState, _: &mut Self::Context) -> Self::Result {
+        AtomicResponse::new(Box::pin(self.save(Durability::Synced).into_actor(self)))
+    }
+}
+
 /// Starts the container.
 pub(crate) struct Start;
 message!(Start => Result<()>);

@@ -82,6 +82,9 @@ pub(crate) struct StateRecord {
     pub(crate) restart_count: u32,
     /// The user stopped it: `unless-stopped` does not start it again.
     pub(crate) stopped_by_user: bool,
+    /// A restart policy reads this record after a power cut, so every write is synced.
+    #[serde(skip)]
+    pub(crate) decides_boot: bool,
     pub(crate) lease: Lease,
 }
 
@@ -175,6 +178,7 @@ impl ContainerDir {
     }
 
     pub(crate) fn write_state(&self, state: &StateRecord, durability: Durability) -> Result<()> {
+        let durability = if state.decides_boot { Durability::Synced } else { durability };
         disk::write_record(&self.state_path(), state, durability)
     }
 }

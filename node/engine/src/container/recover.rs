@@ -346,6 +346,7 @@ async fn settle(
         Existing::Alive(shim) if was_running => {
             // It may have ended meanwhile: then its exit is collected as after any run.
             tracing::info!(container_id = %id, "container found running");
+            align_freezer(id, &shim, state.phase).await;
             return Some(shim);
         }
         // A start that was never reported: undo it.
@@ -360,6 +361,19 @@ async fn settle(
     }
     state.lease = Lease::default();
     None
+}
+
+/// Undoes a pause or unpause that an earlier engine did not live to record.
+async fn align_freezer(id: ContainerId, shim: &ShimHandle, recorded: Phase) {
+    if shim.trouble().borrow().is_some() {
+        return;
+    }
+    match if recorded == Phase::Paused { shim.pause().await } else { shim.resume().await } {
+        Ok(()) | Err(shoal_runtime::ShimError::WrongState { .. }) => {}
+        Err(err) => {
+            tracing::warn!(container_id = %id, err = chain(&err), "failed to check whether a container is paused")
+        }
+    }
 }
 
 fn never_started(state: &mut StateRecord) {

@@ -89,11 +89,12 @@ impl Queue {
                 Ok(()) if ended.changed().await.is_ok() => {}
                 _ if ended.has_changed().is_err() && !self.is_orphan() => return,
                 Ok(()) => break,
-                Err(_) if self.is_given_up() => {
+                Err(_) if self.orphan_age() > ORPHAN_AGE_MAX => {
                     tracing::error!(container_id = %self.id, "gave up forwarding the log of a removed container");
                     break;
                 }
-                Err(_) => sleep(pause.max(POLL_MIN)).await,
+                // Orphans pile up during an outage, so older ones ask less often.
+                Err(_) => sleep(pause.max(POLL_MIN).max(self.orphan_age() / 20)).await,
             }
         }
         if let Err(err) = disk::blocking("log queue", move || disk::remove_dir_all(&self.dir)).await
@@ -206,11 +207,12 @@ impl Queue {
         matches!(self.container_dir.try_exists(), Ok(false))
     }
 
-    fn is_given_up(&self) -> bool {
+    /// The time since the last line of a removed container; zero for any other.
+    fn orphan_age(&self) -> Duration {
         let written =
             self.log().metadata().or_else(|_| self.dir.metadata()).and_then(|file| file.modified());
-        self.is_orphan()
-            && written.is_ok_and(|at| at.elapsed().is_ok_and(|age| age > ORPHAN_AGE_MAX))
+        let written = written.ok().filter(|_| self.is_orphan());
+        written.and_then(|at| at.elapsed().ok()).unwrap_or_default()
     }
 }
 

@@ -77,6 +77,9 @@ impl Selection {
                 .map_err(|err| invalid("tag", &err.to_string()))?,
             None => short(&subject.id).to_owned(),
         };
+        if subject.tag.contains("<no value>") {
+            return Err(invalid("tag", &format!("a field does not exist: `{}`", subject.tag)));
+        }
         Ok(subject)
     }
 }
