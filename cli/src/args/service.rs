@@ -158,7 +158,7 @@ pub(crate) struct SpecFlags {
     pub(crate) update_order: Option<String>,
     #[command(flatten)]
     pub(crate) health: super::container::HealthFlags,
-    /// Log driver: json-file or none
+    /// Log driver: json-file, local, journald, syslog, gelf, fluentd or none
     #[arg(long)]
     pub(crate) log_driver: Option<String>,
     /// Log driver option (e.g. max-size=10m)

@@ -36,7 +36,7 @@ pub(crate) async fn create(
     merge::merge(&mut config, &image)?;
     config.host.log = config.host.log.with_defaults(&env.options);
     let command = merge::command(&config)?;
-    check(env, &config)?;
+    check(&config)?;
     let network_mode = network_mode(env, &mut config).await?;
     let mut warnings = warnings(&config);
     warnings.extend(env.policy().admit(&mut config)?);
@@ -159,7 +159,7 @@ async fn write(env: &Arc<Env>, record: ContainerRecord) -> Result<(ContainerDir,
     .await
 }
 
-fn check(env: &Env, config: &ContainerConfig) -> Result<()> {
+fn check(config: &ContainerConfig) -> Result<()> {
     let host = &config.host;
     check_health(config)?;
     host.log.check()?;
