@@ -105,6 +105,15 @@ pub(crate) fn streaming(
     ([(CONTENT_TYPE, media_type)], Body::from_stream(body)).into_response()
 }
 
+/// An archive. If it can't be completed the connection is broken off, so that the client notices.
+pub(crate) fn tar_response(tar: shoal_engine::TarStream) -> Response {
+    let tar = futures_util::TryStreamExt::inspect_err(
+        tar,
+        |err| tracing::warn!(%err, "failed to write an archive"),
+    );
+    ([(CONTENT_TYPE, "application/x-tar")], Body::from_stream(tar)).into_response()
+}
+
 /// An answer of JSON objects, each on a line of its own. An error becomes Docker's last object of a stream.
 pub(crate) fn json_lines(
     api: &Api,

@@ -8,7 +8,7 @@ use crate::network::overlay::Overlay;
 use crate::network::{NetworkActor, Networks};
 use crate::options::EngineOptions;
 use crate::policy::Policy;
-use crate::rootfs::{Layers, Root};
+use crate::rootfs::Layers;
 use crate::sources::Sources;
 use crate::supervisor::Supervisor;
 use crate::user::Accounts;
@@ -102,7 +102,7 @@ impl Env {
             lower.insert(0, upper);
         }
         let accounts = blocking("account lookup", move || {
-            Root::mount(&Layers { lower, upper: None })?.accounts()
+            crate::rootfs::accounts(&Layers { lower, upper: None }.mount()?)
         })
         .await?;
         let accounts = Arc::new(accounts);

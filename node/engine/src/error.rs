@@ -35,6 +35,8 @@ pub enum EngineError {
         object: &'static str,
         name: String,
     },
+    #[error("Could not find the file {path} in container {container}")]
+    NoFile { path: String, container: ContainerId },
     /// A prefix of an id that several objects share.
     #[error("multiple IDs found with provided prefix: {prefix}")]
     AmbiguousPrefix { prefix: String },
@@ -175,6 +177,7 @@ impl EngineError {
             }
             Self::Unsupported { .. } => ErrorKind::NotImplemented,
             Self::NoAccount { .. } => ErrorKind::InvalidArgument,
+            Self::NoFile { .. } => ErrorKind::NotFound,
             Self::NotModified { .. } => ErrorKind::NotModified,
             Self::Start { exit_code, .. } => {
                 // Docker answers 400 when the image's command is at fault, 500 when the machine is.

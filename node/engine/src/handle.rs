@@ -6,27 +6,25 @@ use crate::container::exec::{CreateExec, InspectExec, ResizeExec, StartExec};
 use crate::container::lifecycle::{
     self, Attach, Freeze, GetShim, Purpose, Remove, Rename, Renew, Signal, Start, Update,
 };
-use crate::container::{archive, logs};
+use crate::container::logs;
 use crate::engine::Engine;
 use crate::error::{EngineError, Result, chain};
-use crate::event::{Event, EventType};
+use crate::event::EventType;
 use crate::info::{ContainerInfo, ContainerStatus, ExecInfo};
 use crate::options::EngineOptions;
 use crate::requests::{
-    ArchivePutOptions, AttachOptions, ContainerUpdate, Created, ExecConfig, ListFilter, LogEntry,
-    LogOptions, PathStat, Pruned, RemoveOptions, WaitCondition, WaitResult,
+    AttachOptions, ContainerUpdate, Created, ExecConfig, ListFilter, LogEntry,
+    LogOptions, Pruned, RemoveOptions, WaitCondition, WaitResult,
 };
 use crate::stdio::{AttachStreams, Log, Output};
 use crate::supervisor::{All, Create, Entry, FindExec, FreeName, NoteExec, ReserveName, Resolve};
 use crate::{list, signal};
-use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, StreamExt as _};
 use shoal_model::ContainerId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::AsyncRead;
 
 /// How long a killed container may take to exit before the caller gets an error.
 const KILL_TIMEOUT: Duration = Duration::from_secs(20);
@@ -452,49 +450,6 @@ impl EngineHandle {
         self.entry(name).await?.address.send(Renew(fencing)).await?
     }
 
-    /// Facts about a file in the container.
-    ///
-    /// # Errors
-    /// When there is no such file.
-    pub async fn archive_stat(&self, name: &str, path: &str) -> Result<PathStat> {
-        let info = self.controllable(name, "read files of").await?.info();
-        archive::stat(&self.engine.env, &info, path).await
-    }
-
-    /// A file or directory of the container as a tar stream.
-    ///
-    /// # Errors
-    /// When there is no such file.
-    pub async fn archive_get(
-        &self,
-        name: &str,
-        path: &str,
-    ) -> Result<(PathStat, BoxStream<'static, Result<Bytes>>)> {
-        let info = self.controllable(name, "copy from").await?.info();
-        archive::get(&self.engine.env, &info, path).await
-    }
-
-    /// Unpacks a tar stream into a directory of the container.
-    ///
-    /// # Errors
-    /// When the directory does not exist, the root is read-only, or the archive is malformed.
-    pub async fn archive_put(
-        &self,
-        name: &str,
-        path: &str,
-        tar: impl AsyncRead + Send + Unpin + 'static,
-        options: ArchivePutOptions,
-    ) -> Result<()> {
-        archive::put(
-            &self.engine.env,
-            &self.controllable(name, "copy into").await?,
-            path,
-            tar,
-            options,
-        )
-        .await
-    }
-
     /// Removes the containers that have ended and match (`label`, `until`).
     ///
     /// # Errors
@@ -524,8 +479,7 @@ impl EngineHandle {
                 Err(err) => return Err(err),
             }
         }
-        let event = Event::new(EventType::Container, "prune", "", crate::clock::now());
-        self.engine.env.publish(event.with("reclaimed", pruned.reclaimed_bytes.to_string())).await;
+self.tell_of_prune(EventType::Container, pruned.reclaimed_bytes).await;
         Ok(pruned)
     }
 }

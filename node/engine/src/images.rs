@@ -10,7 +10,7 @@ use actix::{
     ResponseFuture, WrapFuture as _,
 };
 use shoal_image::{
-    Image, ImageStore, Progress, ProgressSink, Reference, RegistryAuth, ResolveError,
+    CreateError, Image, ImageStore, Progress, ProgressSink, Reference, RegistryAuth, ResolveError,
 };
 use shoal_model::spec::Platform;
 use std::collections::BTreeMap;
@@ -194,8 +194,9 @@ impl Handler<JoinPull> for PullActor {
             };
             tokio::select! {
                 biased;
-                answer = receiver => answer.unwrap_or_else(|_| Err((ErrorKind::Unavailable, "the pull was stopped".to_owned()))),
+                // The last lines of the progress come before the answer.
                 answer = forward => answer,
+                answer = receiver => answer.unwrap_or_else(|_| Err((ErrorKind::Unavailable, "the pull was stopped".to_owned()))),
             }
         })
     }
@@ -213,8 +214,8 @@ pub(crate) fn resolve_error(name: &str, err: ResolveError) -> EngineError {
 
 fn with_tag(name: &str) -> String {
     match Reference::parse(name) {
-        Ok(reference) => reference.familiar(),
-        Err(_) => name.to_owned(),
+        Ok(reference) if !name.starts_with("sha256:") => reference.familiar(),
+        _ => name.to_owned(),
     }
 }
 
@@ -225,7 +226,37 @@ pub(crate) fn image_error<E: std::error::Error + 'static>(
     move |err| EngineError::Image { kind, message: chain(err) }
 }
 
-/// An event about an image.
-pub(crate) fn image_event(action: &str, id: &str, name: &str) -> Event {
-    Event::new(EventType::Image, action, id, crate::clock::now()).with("name", name)
+impl From<CreateError> for EngineError {
+    fn from(err: CreateError) -> Self {
+        let is_ours = matches!(
+            err,
+            CreateError::Content(_)
+                | CreateError::Thread(_)
+                | CreateError::Layer(shoal_image::LayerError::Content(_))
+        );
+        image_error(if is_ours { ErrorKind::Internal } else { ErrorKind::InvalidArgument })(&err)
+    }
+}
+
+/// Reads a name that an image is to be given.
+pub fn new_tag(text: &str) -> Result<Reference> {
+    let name =
+        Reference::parse(text).map_err(|err| image_error(ErrorKind::InvalidArgument)(&err))?;
+    let message = match name.familiar_name().as_str() {
+        _ if name.digest().is_some() => "refusing to create a tag with a digest reference",
+        "sha256" => "refusing to create an ambiguous tag using digest algorithm as name",
+        "scratch" => "'scratch' is a reserved name",
+        _ => return Ok(name),
+    };
+    Err(EngineError::Image { kind: ErrorKind::InvalidArgument, message: message.to_owned() })
+}
+
+/// An event about an image, with its labels.
+pub(crate) fn image_event(image: &Image, action: &str, name: Option<&Reference>) -> Event {
+    let id = image.id.to_string();
+    let mut event = Event::new(EventType::Image, action, &id, crate::clock::now());
+    for (key, value) in image.config.labels_of_config().into_iter().flatten() {
+        event = event.with(key, value);
+    }
+    event.with("name", name.map_or(id, Reference::familiar))
 }

@@ -8,6 +8,7 @@ mod actors;
 mod base_layer;
 mod cdi;
 mod clock;
+mod commit;
 pub mod config;
 mod container;
 mod copy;
@@ -66,6 +67,7 @@ mod yaml;
 
 pub use clock::parse_time;
 pub use config::{BlockRule, DeviceRequest, IpcSharing};
+pub use commit::{Commit, TarStream};
 pub use config::{
     ContainerConfig, ContainerPort, DeviceMapping, Fencing, HostConfig, LogConfig, NamespaceMode,
     NetworkMode, PortBinding, ResourceLimits, RestartPolicy, TerminalSize,
@@ -74,6 +76,7 @@ pub use defaults::ContainerDefaults;
 pub use error::{EngineError, ErrorKind};
 pub use event::{Event, EventType};
 pub use handle::EngineHandle;
+pub use images::new_tag;
 pub use info::{ContainerInfo, ContainerState, ContainerStatus, EngineInfo};
 pub use kept_exec::{KeptExec, KeptExecs};
 pub use limits::Limit;

@@ -128,9 +128,10 @@ impl EngineHandle {
     pub async fn image_load(
         &self,
         tar: impl AsyncRead + Send + Unpin + 'static,
+        platform: Option<Platform>,
         progress: ProgressSink,
     ) -> Result<Vec<LoadedImage>> {
-        let loaded = self.image_store().load(tar, progress).await;
+        let loaded = self.image_store().load_platform(tar, platform, progress).await;
         self.loaded(loaded.map_err(|err| image_error(ErrorKind::InvalidArgument)(&err))?).await
     }
 
@@ -149,9 +150,7 @@ impl EngineHandle {
 
     async fn loaded(&self, images: Vec<LoadedImage>) -> Result<Vec<LoadedImage>> {
         for loaded in &images {
-            let id = loaded.image.id.to_string();
-            let name = loaded.names.first().map_or_else(|| id.clone(), Reference::familiar);
-            self.engine.env.publish(image_event("load", &id, &name)).await;
+            self.tell_of_image(&loaded.image, "load", loaded.names.first()).await;
         }
         Ok(images)
     }
@@ -163,15 +162,10 @@ impl EngineHandle {
     pub async fn image_import(
         &self,
         tar: impl AsyncRead + Send + Unpin + 'static,
-        name: Option<&str>,
-        changes: &[String],
-        message: &str,
+        import: shoal_image::Import,
     ) -> Result<Image> {
-        let name = name.filter(|name| !name.is_empty()).map(reference).transpose()?;
-        let imported = self.image_store().import(tar, name, changes, message).await;
-        let image = imported.map_err(|err| image_error(ErrorKind::InvalidArgument)(&err))?;
-        let id = image.id.to_string();
-        self.engine.env.publish(image_event("import", &id, &id)).await;
+        let image = self.image_store().import(tar, import).await?;
+        self.tell_of_image(&image, "import", None).await;
         Ok(image)
     }
 
@@ -181,11 +175,10 @@ impl EngineHandle {
     /// An unknown image, a malformed name.
     pub async fn image_tag(&self, name: &str, new_name: &str) -> Result<()> {
         let image = self.image_inspect(name)?;
-        let target = reference(new_name)?;
+        let target = images::new_tag(new_name)?;
         let tagged = self.image_store().tag(&image.id, &target).await;
         tagged.map_err(|err| image_error(ErrorKind::InvalidArgument)(&err))?;
-        let event = image_event("tag", &image.id.to_string(), &target.familiar());
-        self.engine.env.publish(event).await;
+        self.tell_of_image(&image, "tag", Some(&target)).await;
         Ok(())
     }
 
@@ -193,24 +186,43 @@ impl EngineHandle {
     ///
     /// # Errors
     /// When a container uses it.
-    pub async fn image_remove(&self, name: &str, force: bool) -> Result<Vec<Removed>> {
+    pub async fn image_remove(
+        &self,
+        name: &str,
+        mut how: shoal_image::Removal,
+    ) -> Result<Vec<Removed>> {
         use shoal_image::RemoveError;
-        let removed = match self.image_store().remove(name, force).await {
-            Ok(removed) => removed,
-            Err(RemoveError::Resolve(err)) => return Err(images::resolve_error(name, err)),
-            Err(err @ (RemoveError::InUse { .. } | RemoveError::SeveralNames { .. })) => {
-                return Err(image_error(ErrorKind::Conflict)(&err));
+        for info in self.engine.supervisor.send(All).await?.iter().map(|entry| entry.info()) {
+            if !info.state.status.is_running() {
+                how.stopped.insert(info.id.to_string());
             }
-            Err(err) => return Err(image_error(ErrorKind::Internal)(&err)),
-        };
+        }
+        let before = self.image_list();
+        let named = self.image_inspect(name).ok();
+        let removed = self.image_store().remove(name, how).await.map_err(|err| match err {
+            RemoveError::Resolve(err) => images::resolve_error(name, err),
+            RemoveError::LastName { .. } | RemoveError::Needed { .. } => {
+                image_error(ErrorKind::Conflict)(&err)
+            }
+            RemoveError::Content(_) | RemoveError::Thread(_) => {
+                image_error(ErrorKind::Internal)(&err)
+            }
+        })?;
         for step in &removed {
-            let (action, what) = match step {
-                Removed::Untagged(name) => ("untag", name.clone()),
-                Removed::Deleted(id) => ("delete", id.to_string()),
+            let (action, image) = match step {
+                Removed::Untagged(_) => ("untag", named.as_ref()),
+                Removed::Deleted(id) => ("delete", before.iter().find(|image| image.id == *id)),
             };
-            self.engine.env.publish(image_event(action, &what, &what)).await;
+            if let Some(image) = image {
+                self.tell_of_image(image, action, None).await;
+            }
         }
         Ok(removed)
+    }
+
+    /// Publishes an event about an image.
+    pub async fn tell_of_image(&self, image: &Image, action: &str, name: Option<&Reference>) {
+        self.engine.env.publish(image_event(image, action, name)).await;
     }
 
     /// Every image.
@@ -223,7 +235,12 @@ impl EngineHandle {
     /// # Errors
     /// An unknown image.
     pub fn image_inspect(&self, name: &str) -> Result<Image> {
-        self.image_store().resolve(name).map_err(|err| images::resolve_error(name, err))
+        match self.image_store().resolve(name) {
+            Ok(image) if image.retired => {
+                Err(EngineError::NoSuch { object: "image", name: name.to_owned() })
+            }
+            found => found.map_err(|err| images::resolve_error(name, err)),
+        }
     }
 }
 

@@ -178,7 +178,7 @@ pub struct PathStat {
 pub struct ArchivePutOptions {
     /// Refuse to replace a directory by a file and the reverse.
     pub no_overwrite_dir_non_dir: bool,
-    /// Keep the archive's owners; otherwise the container's root owns everything.
+    /// The container's user, if it has one, owns the files. Otherwise they keep the archive's owners.
     pub copy_uid_gid: bool,
 }
 

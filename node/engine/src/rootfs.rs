@@ -4,15 +4,15 @@
 use crate::error::{EngineError, Result};
 use crate::user::Accounts;
 use nix::errno::Errno;
-use nix::fcntl::{AT_FDCWD, OFlag, OpenHow, ResolveFlag, openat, openat2, readlinkat};
+use nix::fcntl::{AT_FDCWD, OFlag, openat};
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
-use nix::sys::stat::{Mode, SFlag, mkdirat, mknodat};
+use nix::sys::stat::Mode;
 use nix::unistd::chdir;
+pub(crate) use shoal_image::tree::Root;
 use std::ffi::CString;
-use std::fs::File;
-use std::io::{self, Read as _};
-use std::os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd};
+use std::io;
+use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -20,19 +20,10 @@ use std::sync::OnceLock;
 /// Maximum bytes of /etc/passwd or /etc/group that are read: 4 MiB.
 const ACCOUNTS_BYTES_MAX: u64 = 4 << 20;
 
-/// Most missing components and dangling links in a path that is created.
-const CREATE_STEPS_MAX: u32 = 512;
-
 const FSCONFIG_SET_STRING: libc::c_uint = 1;
 const FSCONFIG_CMD_CREATE: libc::c_uint = 6;
 const FSOPEN_CLOEXEC: libc::c_uint = 1;
 const FSMOUNT_CLOEXEC: libc::c_uint = 1;
-
-/// An open root directory.
-#[derive(Debug)]
-pub(crate) struct Root {
-    fd: OwnedFd,
-}
 
 /// The layers of a container's root.
 #[derive(Debug, Clone)]
@@ -43,114 +34,28 @@ pub(crate) struct Layers {
     pub(crate) upper: Option<(PathBuf, PathBuf)>,
 }
 
-impl Root {
-    /// The root of a running process.
-    pub(crate) fn of_process(pid: u32) -> Result<Self> {
-        Self::open(Path::new(&format!("/proc/{pid}/root")))
-    }
-
-    /// An open directory as root.
-    pub(crate) fn from_fd(fd: OwnedFd) -> Self {
-        Self { fd }
-    }
-
-    /// A directory of the host as root.
-    pub(crate) fn open(path: &Path) -> Result<Self> {
-        let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
-        openat(AT_FDCWD, path, flags, Mode::empty())
-            .map(|fd| Self { fd })
-            .map_err(|errno| EngineError::disk("open", path)(errno.into()))
-    }
-
-    /// Mounts layers without a place in any mount namespace; the mount ends with the value. Blocks.
-    pub(crate) fn mount(layers: &Layers) -> Result<Self> {
+impl Layers {
+    /// Mounts the layers without a place in any mount namespace; the mount ends with the value. Blocks.
+    pub(crate) fn mount(&self) -> Result<Root> {
         // overlayfs wants two layers or a writable one: a single layer is its own root.
-        if let ([only], None) = (layers.lower.as_slice(), &layers.upper) {
-            return Self::open(only);
+        match (self.lower.as_slice(), &self.upper) {
+            ([only], None) => Root::open(only),
+            _ => mount_overlay(self).map(Root::from_fd),
         }
-        mount_overlay(layers)
-            .map(|fd| Self { fd })
-            .map_err(EngineError::disk("mount", layers.lower.first().cloned().unwrap_or_default()))
+        .map_err(EngineError::disk("mount", self.lower.first().cloned().unwrap_or_default()))
     }
+}
 
-    /// Opens a path inside; links stay inside.
-    pub(crate) fn open_inside(&self, path: &Path, flags: OFlag, mode: Mode) -> io::Result<OwnedFd> {
-        let how = OpenHow::new()
-            .flags(flags | OFlag::O_CLOEXEC)
-            .mode(mode)
-            .resolve(ResolveFlag::RESOLVE_IN_ROOT | ResolveFlag::RESOLVE_NO_MAGICLINKS);
-        loop {
-            // EAGAIN: something was renamed meanwhile, and the kernel could not verify that the path stayed inside.
-            match openat2(self.fd.as_fd(), path, how) {
-                Err(Errno::EAGAIN) => {}
-                other => return other.map_err(io::Error::from),
-            }
-        }
-    }
+/// The account files of a root.
+pub(crate) fn accounts(root: &Root) -> Result<Accounts> {
+    Ok(Accounts { passwd: read_text(root, "etc/passwd")?, group: read_text(root, "etc/group")? })
+}
 
-    /// Opens a path with `O_PATH`. If it is missing, it is created with its parents, as a directory or an empty file.
-    /// A dangling link gets its target, inside the root.
-    pub(crate) fn open_or_create(&self, path: &Path, is_dir: bool) -> io::Result<OwnedFd> {
-        self.create_missing(path, is_dir, &mut 0)
-    }
-
-    fn create_missing(&self, path: &Path, is_dir: bool, steps: &mut u32) -> io::Result<OwnedFd> {
-        let open = || self.open_inside(path, OFlag::O_PATH, Mode::empty());
-        match open() {
-            Err(err) if err.kind() == io::ErrorKind::NotFound => *steps += 1,
-            other => return other,
-        }
-        if *steps > CREATE_STEPS_MAX {
-            return Err(Errno::ENAMETOOLONG.into());
-        }
-        let above = path.parent().ok_or(Errno::ENOENT)?;
-        let parent = self.create_missing(above, true, steps)?;
-        let Some(name) = path.file_name() else {
-            return open();
-        };
-        let created = match readlinkat(&parent, name) {
-            Ok(target) => return self.create_missing(&above.join(target), is_dir, steps),
-            Err(_) if is_dir => mkdirat(&parent, name, Mode::from_bits_truncate(0o755)),
-            Err(_) => mknodat(&parent, name, SFlag::S_IFREG, Mode::from_bits_truncate(0o644), 0),
-        };
-        match created {
-            Ok(()) | Err(Errno::EEXIST) => open(),
-            Err(errno) => Err(errno.into()),
-        }
-    }
-
-    /// A whole small text file; empty when missing.
-    fn read_text(&self, path: &str) -> Result<String> {
-        // Check the type first: merely opening a device node acts on the host's device.
-        let fd = match self.open_inside(Path::new(path), OFlag::O_PATH, Mode::empty()) {
-            Ok(fd) => fd,
-            Err(err)
-                if matches!(err.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) =>
-            {
-                return Ok(String::new());
-            }
-            Err(err) => return Err(EngineError::disk("read", path)(err)),
-        };
-        let file = File::from(fd);
-        let failed = |err| EngineError::disk("read", path)(err);
-        if !file.metadata().map_err(failed)?.is_file() {
-            return Ok(String::new());
-        }
-        let flags = OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
-        let link = format!("/proc/self/fd/{}", file.as_raw_fd());
-        let opened = openat(AT_FDCWD, link.as_str(), flags, Mode::empty());
-        let file = File::from(opened.map_err(|errno| failed(errno.into()))?);
-        let mut bytes = Vec::new();
-        file.take(ACCOUNTS_BYTES_MAX)
-            .read_to_end(&mut bytes)
-            .map_err(EngineError::disk("read", path))?;
-        Ok(String::from_utf8_lossy(&bytes).into_owned())
-    }
-
-    /// The account files.
-    pub(crate) fn accounts(&self) -> Result<Accounts> {
-        Ok(Accounts { passwd: self.read_text("etc/passwd")?, group: self.read_text("etc/group")? })
-    }
+/// A whole small text file; empty when missing.
+fn read_text(root: &Root, path: &str) -> Result<String> {
+    let bytes =
+        root.read(Path::new(path), ACCOUNTS_BYTES_MAX).map_err(EngineError::disk("read", path))?;
+    Ok(String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned())
 }
 
 /// Whether this kernel takes layer after layer, as those since 6.8 do.
@@ -317,7 +222,7 @@ mod tests {
 
     fn check(root: OwnedFd) {
         let root = Root::from_fd(root);
-        assert_eq!(root.read_text("top").unwrap(), "0");
+        assert_eq!(read_text(&root, "top").unwrap(), "0");
         for number in 0..90 {
             let path = format!("own-{number}");
             let flags = OFlag::O_RDONLY;

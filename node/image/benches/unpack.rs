@@ -62,7 +62,7 @@ async fn run() {
         pull_beside("podman", &command, &["--tls-verify=false"], &host);
     }
     measure("import of one gzip layer", async |store| {
-        let imported = store.import(Cursor::new(first.clone()), None, &[], "").await;
+        let imported = store.import(Cursor::new(first.clone()), Default::default()).await;
         imported.expect("the import succeeds");
     })
     .await;

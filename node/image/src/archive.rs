@@ -9,15 +9,16 @@ use crate::feed::ChunkReader;
 use crate::hash::{Hasher, sha256};
 use crate::image::LoadedImage;
 use crate::index::ImageRecord;
-use crate::layer::{Compression, LayerError};
+use crate::layer::LayerError;
 use crate::manifest::{
     Descriptor, Document, ImageIndex, Manifest, ManifestError, ParsedConfig, descriptor, layers_of,
     synthesise,
 };
 use crate::progress::ProgressSink;
 use crate::store::{Hold, ImageStore, ResolveError, layer_names};
-use crate::tarball::{Kind, TarError, TarReader};
-use crate::unpack::clean;
+use crate::tree::compression::Compression;
+use crate::tree::tarball::{Kind, TarError, TarReader};
+use crate::tree::unpack::clean;
 use serde::Deserialize;
 use shoal_model::digest::{Algorithm, Digest};
 use shoal_model::reference::{Reference, ReferenceError};
@@ -34,7 +35,7 @@ pub const ARCHIVE_FILES_MAX: usize = 20_000;
 const LINKS_MAX: usize = 8;
 const INDEX_DEPTH_MAX: usize = 4;
 /// How OCI layouts name their images.
-const NAME_ANNOTATIONS: [&str; 2] =
+pub(crate) const NAME_ANNOTATIONS: [&str; 2] =
     ["io.containerd.image.name", "org.opencontainers.image.ref.name"];
 
 /// Why an archive was not loaded.
@@ -127,11 +128,21 @@ impl ImageStore {
         tar: impl AsyncRead + Send + Unpin + 'static,
         progress: ProgressSink,
     ) -> Result<Vec<LoadedImage>, LoadError> {
+        self.load_platform(tar, None, progress).await
+    }
+
+    /// Like [`Self::load`]. With a platform, images for other machines are left out.
+    pub async fn load_platform(
+        &self,
+        tar: impl AsyncRead + Send + Unpin + 'static,
+        platform: Option<Platform>,
+        progress: ProgressSink,
+    ) -> Result<Vec<LoadedImage>, LoadError> {
         let reader = ChunkReader::feed(tar);
         let inner = Arc::clone(&self.inner);
         let found = tokio::task::spawn_blocking(move || {
             let spool = Spool::read_archive(&inner.content, reader)?;
-            spool.images(&inner)
+            spool.images(&inner, platform.as_ref())
         });
         let (found, hold) = found.await??;
         self.finish_load(found, hold, &progress).await
@@ -149,7 +160,7 @@ impl ImageStore {
         let (inner, dir) = (Arc::clone(&self.inner), dir.to_owned());
         let found = tokio::task::spawn_blocking(move || {
             let spool = Spool::read_layout(&inner.content, &dir)?;
-            spool.images(&inner)
+            spool.images(&inner, None)
         });
         let (found, hold) = found.await??;
         self.finish_load(found, hold, &progress).await
@@ -198,12 +209,6 @@ impl ImageStore {
         })
         .await??;
         let image = self.resolve(&id.to_string())?;
-        match names.first() {
-            Some(_) => names.iter().for_each(|name| {
-                progress.status("", format!("Loaded image: {}", name.familiar()));
-            }),
-            None => progress.status("", format!("Loaded image ID: {id}")),
-        }
         Ok(LoadedImage { image, names })
     }
 }
@@ -225,19 +230,10 @@ impl Spool {
         let read = |err| LoadError::Tar(TarError::Read(err));
         let mut magic = Vec::new();
         (&mut reader).take(6).read_to_end(&mut magic).map_err(read)?;
-        let compression =
-            Compression::of(&magic).map_err(|err| LoadError::Decompress(Box::new(err)))?;
+        let compression = Compression::of(&magic).map_err(unsupported)?;
         let whole = Cursor::new(magic).chain(reader);
-        match compression {
-            Compression::None => Self::read_tar(content, whole),
-            Compression::Gzip => {
-                Self::read_tar(content, BufReader::new(flate2::bufread::MultiGzDecoder::new(whole)))
-            }
-            Compression::Zstd => {
-                let decoder = zstd::stream::read::Decoder::with_buffer(whole).map_err(read)?;
-                Self::read_tar(content, BufReader::new(decoder))
-            }
-        }
+        let decoder = compression.decoder(whole).map_err(read)?;
+        Self::read_tar(content, BufReader::with_capacity(crate::content::READ_BYTES, decoder))
     }
 
     fn read_tar(content: &Arc<Content>, source: impl BufRead) -> Result<Self, LoadError> {
@@ -251,7 +247,7 @@ impl Spool {
                 Kind::File => {
                     let mut stage = content.stage_blob(algorithm_of(&path))?;
                     loop {
-                        let data = tar.data().map_err(TarError::Read)?;
+                        let data = tar.fill_buf().map_err(TarError::Read)?;
                         let count = data.len();
                         if count == 0 {
                             break;
@@ -311,7 +307,11 @@ impl Spool {
     }
 
     /// The images, with their blobs published; the hold keeps the blobs until the images are in the list.
-    fn images(mut self, inner: &Arc<crate::store::Inner>) -> Result<(Vec<Found>, Hold), LoadError> {
+    fn images(
+        mut self,
+        inner: &Arc<crate::store::Inner>,
+        platform: Option<&Platform>,
+    ) -> Result<(Vec<Found>, Hold), LoadError> {
         // Before anything gets its final name: one sync for all of it.
         inner.content.sync()?;
         let staged = self.parts.values().filter_map(|part| match part {
@@ -319,13 +319,19 @@ impl Spool {
             Part::Link(_) => None,
         });
         let hold = inner.hold(staged.collect());
-        let found = if self.parts.contains_key(&b"manifest.json"[..]) {
-            self.docker_images()?
-        } else if self.parts.contains_key(&b"index.json"[..]) {
-            self.oci_images()?
-        } else {
-            return Err(LoadError::NotAnImage);
+        let has = |name: &str| self.parts.contains_key(name.as_bytes());
+        // Docker's own list has only one platform of each image.
+        let mut found = match (has("manifest.json"), has("index.json"), platform) {
+            (_, true, Some(platform)) => self.oci_images(platform)?,
+            (true, ..) => self.docker_images()?,
+            (false, true, None) => self.oci_images(&Platform::of_this_binary())?,
+            (false, false, _) => return Err(LoadError::NotAnImage),
         };
+        if let Some(platform) = platform {
+            let first = found.first().map(|image| image.config.check_platform(platform));
+            found.retain(|image| image.config.check_platform(platform).is_ok());
+            first.filter(|_| found.is_empty()).transpose()?;
+        }
         crate::content::sync_dir(&inner.content.blobs_dir(Algorithm::Sha256))?;
         Ok((found, hold))
     }
@@ -352,6 +358,7 @@ impl Spool {
             let manifest = synthesise((&id, config_bytes.len() as u64), layers);
             let manifest_bytes = serde_json::to_vec(&manifest)
                 .map_err(|err| LoadError::Json { path: "manifest".to_owned(), err })?;
+            let manifest_bytes = self.original(&manifest).unwrap_or(manifest_bytes);
             found.push(Found {
                 id,
                 config: ParsedConfig::parse(&config_bytes)?,
@@ -364,13 +371,29 @@ impl Spool {
         Ok(found)
     }
 
-    fn oci_images(&mut self) -> Result<Vec<Found>, LoadError> {
+    /// The manifest in the archive that names the same blobs, so that an image keeps its digest.
+    fn original(&self, made: &Manifest) -> Option<Vec<u8>> {
+        let blobs = |manifest: &Manifest| -> Vec<_> {
+            manifest
+                .layers
+                .iter()
+                .chain([&manifest.config])
+                .map(|blob| (blob.digest.clone(), blob.size))
+                .collect()
+        };
+        let index: ImageIndex = serde_json::from_slice(&self.read("index.json").ok()?).ok()?;
+        let mut documents =
+            index.manifests.iter().filter_map(|entry| self.document(&entry.digest).ok());
+        documents.find(|bytes| matches!(Document::parse(bytes), Ok(Document::Manifest(own)) if blobs(&own) == blobs(made)))
+    }
+
+    fn oci_images(&mut self, platform: &Platform) -> Result<Vec<Found>, LoadError> {
         let text = self.read("index.json")?;
         let index: ImageIndex = serde_json::from_slice(&text)
             .map_err(|err| LoadError::Json { path: "index.json".to_owned(), err })?;
         let mut found: Vec<Found> = Vec::new();
         for entry in &index.manifests {
-            let image = self.oci_image(entry)?;
+            let image = self.oci_image(entry, platform)?;
             match found.iter_mut().find(|f| f.id == image.id) {
                 Some(same) => same.names.extend(image.names),
                 None => found.push(image),
@@ -379,14 +402,14 @@ impl Spool {
         Ok(found)
     }
 
-    fn oci_image(&mut self, entry: &Descriptor) -> Result<Found, LoadError> {
+    fn oci_image(&mut self, entry: &Descriptor, platform: &Platform) -> Result<Found, LoadError> {
         let mut digest = entry.digest.clone();
         for _ in 0..INDEX_DEPTH_MAX {
             let manifest_bytes = self.document(&digest)?;
             let manifest = match Document::parse(&manifest_bytes)? {
                 Document::Manifest(manifest) => manifest,
                 Document::Index(index) => {
-                    digest = index.select(&Platform::of_this_binary())?.digest.clone();
+                    digest = index.select(platform)?.digest.clone();
                     continue;
                 }
             };
@@ -455,7 +478,7 @@ impl Spool {
                 .and_then(|file| file.take(6).read_to_end(&mut magic))
                 .map_err(|err| ContentError::io("read", blob.path(), err))?;
             let compression = Compression::of(&magic);
-            let compression = compression.map_err(|err| LoadError::Decompress(Box::new(err)))?;
+            let compression = compression.map_err(unsupported)?;
             let entry = (blob.digest.clone(), blob.bytes, compression.media_type());
             blob.publish()?;
             self.published.insert(name.clone(), entry);
@@ -465,7 +488,11 @@ impl Spool {
     }
 }
 
-fn blob_name(digest: &Digest) -> String {
+fn unsupported(name: &'static str) -> LoadError {
+    LoadError::Decompress(Box::new(LayerError::Compression { name }))
+}
+
+pub(crate) fn blob_name(digest: &Digest) -> String {
     format!("blobs/{}/{}", digest.algorithm().name(), digest.hex())
 }
 

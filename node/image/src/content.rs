@@ -83,7 +83,7 @@ pub(crate) struct Content {
 impl Content {
     /// Makes the directories and empties `tmp/`.
     pub(crate) fn open(root: &Path) -> Result<Arc<Self>, ContentError> {
-        for dir in ["blobs/sha256", "blobs/sha512", "snapshots", "l"] {
+        for dir in ["blobs/sha256", "blobs/sha512", "snapshots", "l", "empty"] {
             make_dir(&root.join(dir))?;
         }
         let tmp = root.join("tmp");
@@ -280,7 +280,7 @@ impl Drop for TmpPath {
 
 /// Removes a file or a directory tree without following links; absence is fine.
 pub(crate) fn remove_tree(path: &Path) -> Result<(), ContentError> {
-    crate::remove::remove_tree(path).map_err(|err| ContentError::io("remove", path, err))
+    crate::tree::remove::remove_tree(path).map_err(|err| ContentError::io("remove", path, err))
 }
 
 /// Makes a directory and its parents for the owner alone.

@@ -32,14 +32,16 @@ pub(crate) fn feed(
     receiver
 }
 
-/// The blocking end.
-pub(crate) struct ChunkReader {
+/// An asynchronous reader for use on a blocking thread.
+#[derive(Debug)]
+pub struct ChunkReader {
     receiver: mpsc::Receiver<Result<Bytes, io::Error>>,
     chunk: Bytes,
 }
 
 impl ChunkReader {
-    pub(crate) fn feed(source: impl AsyncRead + Send + Unpin + 'static) -> Self {
+    /// Must be called on the runtime that drives `source`.
+    pub fn feed(source: impl AsyncRead + Send + Unpin + 'static) -> Self {
         Self { receiver: feed(source), chunk: Bytes::new() }
     }
 }

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use shoal_model::Timestamp;
 use shoal_model::digest::Digest;
 use shoal_model::reference::Reference;
+use shoal_model::spec::Platform;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -29,6 +30,39 @@ pub struct Image {
     pub created: Timestamp,
     /// The layers, lowest first.
     pub layers: Arc<[Layer]>,
+    /// The whole configuration, with the fields that neither OCI nor we know.
+    pub json: Arc<serde_json::Value>,
+    /// The image that it was committed or built from, on this node.
+    pub parent: Option<Digest>,
+    /// When it was last tagged on this node.
+    pub tagged: Option<Timestamp>,
+    /// It was removed by force, and stays only for the stopped containers that use it.
+    pub retired: bool,
+}
+
+impl Image {
+    /// The lines of its history, oldest first. Layers without a line get a blank one.
+    pub fn history(&self) -> Vec<serde_json::Value> {
+        let mut lines = self.json["history"].as_array().cloned().unwrap_or_default();
+        let described = lines.iter().filter(|line| line["empty_layer"] != true).count();
+        let blank = serde_json::json!({ "created": self.created.rfc3339() });
+        lines.extend((described..self.layers.len()).map(|_| blank.clone()));
+        lines
+    }
+
+    /// The fields of its configuration that describe its platform: the start of a configuration for a child.
+    pub fn machine(&self) -> serde_json::Value {
+        let keys = ["os", "architecture", "variant", "os.version"].into_iter();
+        keys.filter_map(|key| Some((key, self.json.get(key)?.clone()))).collect()
+    }
+
+    /// The machines that it is for.
+    pub fn platform(&self) -> Platform {
+        Platform {
+            os: self.config.os().to_string(),
+            architecture: self.config.architecture().to_string(),
+        }
+    }
 }
 
 /// One layer of an image.

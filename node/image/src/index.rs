@@ -54,6 +54,25 @@ pub(crate) struct ImageRecord {
     pub(crate) layers: Vec<Layer>,
 }
 
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Notes {
+    pub(crate) parent: Option<Digest>,
+    pub(crate) tagged: Option<shoal_model::Timestamp>,
+    pub(crate) standing: Standing,
+}
+
+/// Why an image is kept. Only listed images have names.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Standing {
+    #[default]
+    Listed,
+    /// The result of a build step.
+    Step,
+    /// Removed by force while these containers had it. Leases can't tell: they are taken anew after a restart.
+    Retired(Vec<String>),
+}
+
 /// The whole list.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Index {
@@ -62,9 +81,28 @@ pub(crate) struct Index {
     pub(crate) names: BTreeMap<Reference, Digest>,
     /// Repositories with the digest of the manifest.
     pub(crate) digests: BTreeMap<Reference, Digest>,
+    /// What only this node knows about its images.
+    #[serde(default)]
+    pub(crate) notes: BTreeMap<Digest, Notes>,
 }
 
 impl Index {
+    pub(crate) fn standing(&self, id: &Digest) -> &Standing {
+        self.notes.get(id).map_or(&Standing::Listed, |notes| &notes.standing)
+    }
+
+    pub(crate) fn notes_mut(&mut self, id: &Digest) -> &mut Notes {
+        self.notes.entry(id.clone()).or_default()
+    }
+
+    /// Lists an image, and moves a name to it.
+    pub(crate) fn tag(&mut self, id: &Digest, name: Reference) {
+        self.names.insert(name, id.clone());
+        let notes = self.notes_mut(id);
+        notes.standing = Standing::Listed;
+        notes.tagged = Some(std::time::SystemTime::now().into());
+    }
+
     pub(crate) fn read(content: &Content) -> Result<Self, IndexError> {
         Self::read_file(content.root().join(INDEX_FILE))
     }

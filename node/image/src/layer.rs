@@ -5,8 +5,9 @@
 
 use crate::content::{BlobStage, Content, ContentError, READ_BYTES, StagedBlob, TmpPath};
 use crate::hash::Hasher;
-use crate::tarball::{TarError, TarReader};
-use crate::unpack::{UnpackError, UnpackLimits, unpack};
+use crate::tree::compression::Compression;
+use crate::tree::tarball::{TarError, TarReader};
+use crate::tree::unpack::{UnpackError, UnpackLimits, Unpacked, unpack};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use shoal_model::digest::{Algorithm, Digest};
@@ -18,8 +19,6 @@ use tokio::sync::mpsc;
 
 /// Pieces of a download that wait for the unpacking thread.
 pub(crate) const DOWNLOAD_CHUNKS_MAX: usize = 32;
-/// The largest zstd window that is accepted, as a power of two: 128 MiB, the format's own recommendation.
-const ZSTD_WINDOW_LOG_MAX: u32 = 27;
 
 /// Why a layer could not be made.
 #[derive(Debug, thiserror::Error)]
@@ -101,8 +100,7 @@ pub(crate) struct StagedLayer {
     pub(crate) diff_id: Digest,
     pub(crate) media_type: &'static str,
     pub(crate) info: SnapshotInfo,
-    pub(crate) implicit: Vec<Vec<u8>>,
-    pub(crate) has_whiteouts: bool,
+    pub(crate) unpacked: Unpacked,
     pub(crate) dir: TmpPath,
 }
 
@@ -153,8 +151,7 @@ pub(crate) fn stage_layer(
         diff_id: unpacked.diff_id,
         media_type: unpacked.compression.media_type(),
         info: unpacked.info,
-        implicit: unpacked.implicit,
-        has_whiteouts: unpacked.has_whiteouts,
+        unpacked: unpacked.unpacked,
         dir,
     })
 }
@@ -170,8 +167,7 @@ struct Decoded {
     diff_id: Digest,
     compression: Compression,
     info: SnapshotInfo,
-    implicit: Vec<Vec<u8>>,
-    has_whiteouts: bool,
+    unpacked: Unpacked,
 }
 
 fn decode_and_unpack(
@@ -182,7 +178,7 @@ fn decode_and_unpack(
 ) -> Result<Decoded, LayerError> {
     let mut magic = Vec::new();
     (&mut *intake).take(6).read_to_end(&mut magic).map_err(LayerError::Read)?;
-    let compression = Compression::of(&magic)?;
+    let compression = Compression::of(&magic).map_err(|name| LayerError::Compression { name })?;
     let whole = Cursor::new(magic).chain(&mut *intake);
     let decoder = compression.decoder(whole).map_err(LayerError::Read)?;
     let mut counted = Counted {
@@ -211,8 +207,7 @@ fn decode_and_unpack(
             entries: unpacked.entries,
             opaque_root: unpacked.opaque_root,
         },
-        implicit: unpacked.implicit,
-        has_whiteouts: unpacked.has_whiteouts,
+        unpacked,
     })
 }
 
@@ -220,7 +215,7 @@ fn unpack_all<R: Read>(
     counted: &mut Counted<R>,
     tree: &std::path::Path,
     limits: &UnpackLimits,
-) -> Result<crate::unpack::Unpacked, LayerError> {
+) -> Result<Unpacked, LayerError> {
     let mut tar = TarReader::new(BufReader::with_capacity(READ_BYTES, counted));
     let unpacked = unpack(&mut tar, tree, limits)?;
     // The digest covers the padding behind the end marker too.
@@ -235,46 +230,6 @@ fn drain(source: &mut impl BufRead) -> io::Result<()> {
             return Ok(());
         }
         source.consume(count);
-    }
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Compression {
-    None,
-    Gzip,
-    Zstd,
-}
-
-impl Compression {
-    pub(crate) fn of(magic: &[u8]) -> Result<Self, LayerError> {
-        match magic {
-            [0x1f, 0x8b, ..] => Ok(Self::Gzip),
-            [0x28, 0xb5, 0x2f, 0xfd, ..] => Ok(Self::Zstd),
-            [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Ok(Self::Zstd),
-            [b'B', b'Z', b'h', b'1'..=b'9', ..] => Err(LayerError::Compression { name: "bzip2" }),
-            [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => Err(LayerError::Compression { name: "xz" }),
-            _ => Ok(Self::None),
-        }
-    }
-
-    pub(crate) fn decoder<'a>(self, source: impl BufRead + 'a) -> io::Result<Box<dyn Read + 'a>> {
-        Ok(match self {
-            Self::None => Box::new(source),
-            Self::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(source)),
-            Self::Zstd => {
-                let mut decoder = zstd::stream::read::Decoder::with_buffer(source)?;
-                decoder.window_log_max(ZSTD_WINDOW_LOG_MAX)?;
-                Box::new(decoder)
-            }
-        })
-    }
-
-    pub(crate) fn media_type(self) -> &'static str {
-        match self {
-            Self::None => "application/vnd.oci.image.layer.v1.tar",
-            Self::Gzip => "application/vnd.oci.image.layer.v1.tar+gzip",
-            Self::Zstd => "application/vnd.oci.image.layer.v1.tar+zstd",
-        }
     }
 }
 

@@ -7,15 +7,14 @@
 //! from this one under the digest that the manifest names.
 
 mod archive;
-mod changes;
-mod confined;
 mod content;
+mod create;
 mod distribution;
+pub mod dockerfile;
 mod ensure;
 mod feed;
 mod hash;
 mod image;
-mod import;
 mod index;
 mod layer;
 mod manifest;
@@ -23,23 +22,20 @@ mod progress;
 mod pull;
 mod rebuild;
 mod registry;
-mod remove;
+mod removal;
+mod save;
 mod snapshot;
 mod store;
-mod tarball;
-mod unpack;
-mod upload;
-mod whiteouts;
+pub mod tree;
 
 pub use archive::{ARCHIVE_FILES_MAX, LoadError};
-pub use changes::ChangeError;
-pub use confined::DIRECTORY_PATHS_BYTES_MAX;
 pub use content::{ContentError, DOCUMENT_BYTES_MAX};
+pub use create::{CreateError, Import, NewImage, Role};
 pub use distribution::Distribution;
 pub use ensure::EnsureError;
+pub use feed::ChunkReader;
 pub use hash::{Hasher, sha256};
 pub use image::{DockerConfig, Healthcheck, Image, Layer, LoadedImage, Removed, RootfsLayers};
-pub use import::ImportError;
 pub use index::IndexError;
 pub use layer::LayerError;
 pub use manifest::{IMAGE_LAYERS_MAX, ManifestError};
@@ -50,15 +46,17 @@ pub use registry::settings::{
     Mirror, Proxies, RegistrySettings, SharedRegistrySettings, mask_credentials,
 };
 pub use registry::{AuthHeaderError, RETRIES_MAX, RegistryAuth, RegistryError, RequestError};
-pub use remove::remove_tree;
+pub use registry::{Download, SearchResult};
+pub use removal::{Removal, RemoveError};
 pub use shoal_model::digest::{Algorithm, Digest, DigestError};
 pub use shoal_model::reference::{PATH_CHARS_MAX, Reference, ReferenceError, TAG_CHARS_MAX};
 pub use store::{
     ImageLease, ImageStore, ImageStoreOptions, LAYERS_AT_ONCE_MAX, OpenError, PrepareError,
-    RemoveError, ResolveError, TagError,
+    ResolveError, TagError,
 };
-pub use tarball::{Entry as TarEntry, Kind as TarKind, TarError};
-pub use unpack::{
+pub use tree::confined::DIRECTORY_PATHS_BYTES_MAX;
+pub use tree::remove::remove_tree;
+pub use tree::tarball::TarError;
+pub use tree::unpack::{
     LAYER_BYTES_MAX, LAYER_ENTRIES_MAX, LAYER_FILE_BYTES_MAX, UnpackError, UnpackLimits,
 };
-pub use upload::TarUpload;

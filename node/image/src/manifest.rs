@@ -4,10 +4,12 @@ use crate::image::{DockerConfig, Layer};
 use crate::snapshot::chain_ids;
 use oci_spec::image::ImageConfiguration;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use shoal_model::Timestamp;
 use shoal_model::digest::Digest;
 use shoal_model::spec::Platform;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 pub(crate) const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 pub(crate) const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
@@ -214,6 +216,7 @@ pub(crate) struct ParsedConfig {
     pub(crate) docker: DockerConfig,
     pub(crate) diff_ids: Vec<Digest>,
     pub(crate) created: Timestamp,
+    pub(crate) json: Arc<Value>,
 }
 
 #[derive(Deserialize)]
@@ -224,6 +227,8 @@ struct DockerPart {
 impl ParsedConfig {
     pub(crate) fn parse(bytes: &[u8]) -> Result<Self, ManifestError> {
         let malformed = |err| ManifestError::Malformed { what: "image configuration", err };
+        let json = with_defaults(serde_json::from_slice(bytes).map_err(malformed)?);
+        let bytes = &json.to_string().into_bytes();
         let docker: DockerPart = serde_json::from_slice(bytes).map_err(malformed)?;
         let config: ImageConfiguration = serde_json::from_slice(bytes).map_err(malformed)?;
         let diff_ids = config
@@ -238,6 +243,7 @@ impl ParsedConfig {
         let created = config.created().as_deref().and_then(Timestamp::from_rfc3339);
         Ok(Self {
             diff_ids,
+            json: Arc::new(json),
             docker: docker.config.unwrap_or_default(),
             // Reproducible builds write the year 1.
             created: created.unwrap_or_default().max(Timestamp(0)),
@@ -257,6 +263,20 @@ impl ParsedConfig {
             found: format!("{os}/{architecture}"),
         })
     }
+}
+
+/// Fills in what OCI requires and Docker does not.
+fn with_defaults(config: serde_json::Map<String, Value>) -> Value {
+    let (mut config, host) = (Value::Object(config), Platform::of_this_binary());
+    for (key, default) in [("os", host.os), ("architecture", host.architecture)] {
+        if config[key].is_null() || config[key] == "" {
+            config[key] = default.into();
+        }
+    }
+    if config["rootfs"].is_object() && config["rootfs"]["diff_ids"].is_null() {
+        config["rootfs"]["diff_ids"] = json!([]);
+    }
+    config
 }
 
 /// The manifest of an image that came without one.

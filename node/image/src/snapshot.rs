@@ -5,7 +5,7 @@
 use crate::content::{Content, ContentError, sync_dir};
 use crate::hash::sha256;
 use crate::layer::{SnapshotInfo, StagedLayer};
-use crate::whiteouts::plain_directory;
+use crate::tree::whiteouts::plain_directory;
 use serde::{Deserialize, Serialize};
 use shoal_model::digest::Digest;
 use std::ffi::OsStr;
@@ -70,11 +70,15 @@ impl Content {
         below: &[Digest],
     ) -> Result<(), ContentError> {
         self.inherit_metadata(&staged, below)?;
-        if staged.has_whiteouts {
-            let tree = staged.dir.0.join("fs");
-            let lower: Vec<_> =
-                below.iter().rev().map(|chain| self.snapshot_dir(chain).join("fs")).collect();
-            crate::whiteouts::remove_unmerged(&tree, &lower)
+        let tree = staged.dir.0.join("fs");
+        let lower: Vec<_> =
+            below.iter().rev().map(|chain| self.snapshot_dir(chain).join("fs")).collect();
+        for (path, target) in &staged.unpacked.lower_links {
+            crate::tree::whiteouts::link_to_lower(&tree, &lower, path, target)
+                .map_err(|err| ContentError::io("add a hard link to", &tree, err))?;
+        }
+        if staged.unpacked.has_whiteouts {
+            crate::tree::whiteouts::remove_unmerged(&tree, &lower)
                 .map_err(|err| ContentError::io("remove unused whiteouts from", &tree, err))?;
         }
         let record = staged.dir.0.join("layer.json");
@@ -106,7 +110,7 @@ impl Content {
     /// the merged tree does not change for them.
     fn inherit_metadata(&self, staged: &StagedLayer, below: &[Digest]) -> Result<(), ContentError> {
         let tree = staged.dir.0.join("fs");
-        for path in &staged.implicit {
+        for path in &staged.unpacked.implicit {
             let path = Path::new(OsStr::from_bytes(path));
             let lower = below
                 .iter()

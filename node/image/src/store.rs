@@ -1,12 +1,12 @@
 //! The image store: the images, their names and their users.
 
 use crate::content::{Content, ContentError, TmpPath};
-use crate::image::{Image, Layer, Removed, RootfsLayers};
-use crate::index::{ImageRecord, Index, IndexError};
+use crate::image::{Image, Layer, RootfsLayers};
+use crate::index::{ImageRecord, Index, IndexError, Standing};
 use crate::layer::LayerError;
 use crate::manifest::ParsedConfig;
 use crate::rebuild;
-use crate::unpack::UnpackLimits;
+use crate::tree::unpack::UnpackLimits;
 use shoal_model::digest::Digest;
 use shoal_model::reference::{Reference, ReferenceError};
 use std::collections::{BTreeMap, HashMap};
@@ -88,39 +88,12 @@ pub enum TagError {
     Thread(#[from] tokio::task::JoinError),
 }
 
-/// Why an image was not removed.
-#[derive(Debug, thiserror::Error)]
-pub enum RemoveError {
-    #[error(transparent)]
-    Resolve(#[from] ResolveError),
-    /// Something uses it.
-    #[error("conflict: unable to remove image `{name}`: it is in use by {}", holders.join(", "))]
-    InUse { name: String, holders: Vec<String> },
-    /// By id, but it has several names.
-    #[error(
-        "conflict: unable to delete {id} (must be forced) - image is referenced in multiple repositories"
-    )]
-    SeveralNames {
-        /// The short id.
-        id: String,
-    },
-    /// The store's files.
-    #[error(transparent)]
-    Content(#[from] ContentError),
-    /// The working thread died.
-    #[error("the worker thread failed")]
-    Thread(#[from] tokio::task::JoinError),
-}
-
 /// Why a root file system could not be prepared.
 #[derive(Debug, thiserror::Error)]
 pub enum PrepareError {
     /// The image is gone.
     #[error("No such image: {id}")]
     NoImage { id: Digest },
-    /// An image without layers has no root file system.
-    #[error("image {id} has no layers")]
-    NoLayers { id: Digest },
     /// A layer could not be unpacked.
     #[error("failed to unpack layer {layer} of image {id}")]
     Layer {
@@ -226,10 +199,15 @@ impl ImageStore {
         self.inner.image(&id).ok_or_else(|| ResolveError::Damaged { name: name_or_id.to_owned() })
     }
 
-    /// Every image whose configuration can be read, in the order of ids.
+    /// Every listed image whose configuration can be read, in the order of ids.
     pub fn list(&self) -> Vec<Image> {
         let index = self.inner.index();
-        index.images.keys().filter_map(|id| self.inner.image(id)).collect()
+        index
+            .images
+            .keys()
+            .filter(|id| *index.standing(id) == Standing::Listed)
+            .filter_map(|id| self.inner.image(id))
+            .collect()
     }
 
     /// Adds a name to an image. If another image has that name, the name moves.
@@ -248,31 +226,11 @@ impl ImageStore {
                     let name = id.to_string();
                     return Err(ResolveError::NotFound { name }.into());
                 }
-                index.names.insert(name, id);
+                index.tag(&id, name);
                 Ok(())
             })
         })
         .await?
-    }
-
-    /// Takes a name away; the image goes with its last name, unless something uses it. `force` removes all names of an id,
-    /// and the names of an image in use, whose layers then stay until it is removed again.
-    ///
-    /// # Errors
-    /// [`RemoveError`].
-    pub async fn remove(&self, name_or_id: &str, force: bool) -> Result<Vec<Removed>, RemoveError> {
-        let inner = Arc::clone(&self.inner);
-        let name = name_or_id.to_owned();
-        tokio::task::spawn_blocking(move || inner.remove(&name, force)).await?
-    }
-
-    /// Removes the layers and blobs that no image needs; a pull that runs keeps what it has.
-    ///
-    /// # Errors
-    /// [`RemoveError`].
-    pub async fn collect_garbage(&self) -> Result<Vec<Digest>, RemoveError> {
-        let inner = Arc::clone(&self.inner);
-        Ok(tokio::task::spawn_blocking(move || inner.collect_garbage()).await??)
     }
 
     /// The directories for overlayfs, unpacked from the blobs where they are missing.
@@ -284,7 +242,7 @@ impl ImageStore {
         let mut below: Vec<Digest> = Vec::new();
         let mut lower = Vec::new();
         if image.layers.is_empty() {
-            return Err(PrepareError::NoLayers { id: image.id.clone() });
+            lower.push(self.empty_layer());
         }
         for layer in image.layers.iter() {
             let present = self.inner.content.snapshot(&layer.chain_id)?;
@@ -310,6 +268,11 @@ impl ImageStore {
         Ok(RootfsLayers { lower })
     }
 
+    /// A directory that stands in for the layers of an image that has none.
+    pub fn empty_layer(&self) -> PathBuf {
+        self.inner.content.root().join("empty")
+    }
+
     /// Keeps an image and its layers until the lease is dropped. `holder` is a container id, reported on any attempt to
     /// remove the image.
     ///
@@ -320,14 +283,7 @@ impl ImageStore {
         if !self.inner.index().images.contains_key(&image.id) {
             return Err(ResolveError::NotFound { name: image.id.to_string() });
         }
-        let mut uses = locked(&self.inner.uses);
-        let holders = uses.leases.entry(image.id.clone()).or_default();
-        holders.push(holder.to_owned());
-        Ok(ImageLease {
-            inner: Arc::clone(&self.inner),
-            image: image.id.clone(),
-            holder: holder.to_owned(),
-        })
+        Ok(self.inner.lease(&image.id, holder))
     }
 
     /// Opens a blob of some image, unverified, to send it to another node.
@@ -342,9 +298,9 @@ impl ImageStore {
 /// Keeps an image and its layers while something uses them; ends when dropped.
 #[derive(Debug)]
 pub struct ImageLease {
-    inner: Arc<Inner>,
-    image: Digest,
-    holder: String,
+    pub(crate) inner: Arc<Inner>,
+    pub(crate) image: Digest,
+    pub(crate) holder: String,
 }
 
 impl Drop for ImageLease {
@@ -439,6 +395,7 @@ impl Inner {
         locked(&self.configs).insert(id.clone(), Arc::new(config));
         self.change(|index| {
             index.images.insert(id.clone(), record);
+            index.notes_mut(id).standing = Standing::Listed;
             for name in names {
                 match name.digest() {
                     Some(digest) => {
@@ -484,11 +441,15 @@ impl Inner {
             size: record.layers.iter().map(|layer| layer.unpacked_bytes).sum(),
             created: parsed.created,
             layers: record.layers.clone().into(),
+            json: Arc::clone(&parsed.json),
+            parent: index.notes.get(id).and_then(|notes| notes.parent.clone()),
+            tagged: index.notes.get(id).and_then(|notes| notes.tagged),
+            retired: matches!(index.standing(id), Standing::Retired(_)),
         })
     }
 
     /// The id, and the name if it was found by one.
-    fn find(&self, text: &str) -> Result<(Digest, Option<Reference>), ResolveError> {
+    pub(crate) fn find(&self, text: &str) -> Result<(Digest, Option<Reference>), ResolveError> {
         let index = self.index();
         let not_found = || ResolveError::NotFound { name: text.to_owned() };
         if let Ok(id) = text.parse::<Digest>() {
@@ -524,42 +485,15 @@ impl Inner {
         }
     }
 
-    fn remove(&self, text: &str, force: bool) -> Result<Vec<Removed>, RemoveError> {
-        let (id, name) = self.find(text)?;
-        let mut removed = Vec::new();
-        let deleted = self.change(|index| -> Result<bool, RemoveError> {
-            let tags: Vec<Reference> = names_of(&index.names, &id);
-            let digests: Vec<Reference> = names_of(&index.digests, &id);
-            let others = tags.iter().any(|tag| Some(tag) != name.as_ref());
-            if name.is_none() && tags.len() > 1 && !force {
-                return Err(RemoveError::SeveralNames { id: id.short().to_owned() });
-            }
-            if let (Some(name), true) = (&name, others) {
-                index.names.remove(name);
-                index.digests.remove(name);
-                removed.push(Removed::Untagged(name.familiar()));
-                return Ok(false);
-            }
-            let holders = locked(&self.uses).leases.get(&id).cloned().unwrap_or_default();
-            if !holders.is_empty() && !force {
-                return Err(RemoveError::InUse { name: text.to_owned(), holders });
-            }
-            for name in tags.iter().chain(&digests) {
-                index.names.remove(name);
-                index.digests.remove(name);
-                removed.push(Removed::Untagged(name.familiar()));
-            }
-            if holders.is_empty() {
-                index.images.remove(&id);
-                removed.push(Removed::Deleted(id.clone()));
-            }
-            Ok(holders.is_empty())
-        })?;
-        if deleted {
-            locked(&self.configs).remove(&id);
-            removed.extend(self.collect_garbage()?.into_iter().map(Removed::Deleted));
-        }
-        Ok(removed)
+    /// The holders of an image's leases.
+    pub(crate) fn holders(&self, id: &Digest) -> Vec<String> {
+        locked(&self.uses).leases.get(id).cloned().unwrap_or_default()
+    }
+
+    /// A lease on an image that exists or is about to be added.
+    pub(crate) fn lease(self: &Arc<Self>, id: &Digest, holder: &str) -> ImageLease {
+        locked(&self.uses).leases.entry(id.clone()).or_default().push(holder.to_owned());
+        ImageLease { inner: Arc::clone(self), image: id.clone(), holder: holder.to_owned() }
     }
 
     /// Removes blobs and snapshots that neither the list nor a hold needs; returns the snapshots.
@@ -569,6 +503,7 @@ impl Inner {
         {
             let _writer = locked(&self.writer);
             let index = self.index();
+            locked(&self.configs).retain(|id, _| index.images.contains_key(id));
             let uses = locked(&self.uses);
             let (blobs, chains) = (index.blobs(), index.chains());
             for algorithm in [crate::Algorithm::Sha256, crate::Algorithm::Sha512] {
@@ -608,11 +543,6 @@ impl Inner {
         rubbish.push(TmpPath(aside));
         Ok(())
     }
-}
-
-fn names_of(names: &BTreeMap<Reference, Digest>, id: &Digest) -> Vec<Reference> {
-    let own = names.iter().filter(|(_, image)| *image == id);
-    own.map(|(name, _)| name.clone()).collect()
 }
 
 fn file_names(dir: &std::path::Path) -> Result<Vec<String>, ContentError> {

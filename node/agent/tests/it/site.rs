@@ -23,7 +23,10 @@ impl Site {
         let engine = EngineHandle::start(options).await.unwrap();
         let changes = ["CMD [\"sh\"]".to_owned(), "ENV PATH=/bin".to_owned()];
         let tar = std::io::Cursor::new(busybox_tar(&[]));
-        engine.image_import(tar, Some("busybox:latest"), &changes, "test").await.unwrap();
+        let name = shoal_engine::image::Reference::parse("busybox").ok();
+        let import =
+            shoal_engine::image::Import { name, changes: changes.into(), ..Default::default() };
+        engine.image_import(tar, import).await.unwrap();
         let runtime = EngineRuntime::new(engine.clone());
         (site, engine, runtime)
     }

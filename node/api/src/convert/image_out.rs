@@ -1,31 +1,53 @@
 //! Writes images and what happens to them.
 
-use super::common;
-use crate::time::{rfc3339, unix_seconds};
-use serde_json::{Map, Value, json};
+use crate::time::{NEVER, rfc3339, unix_seconds};
+use crate::version::ApiVersion;
+use serde_json::{Value, json};
 use shoal_engine::image::{Distribution, Image, Progress, Removed};
 use shoal_model::Timestamp;
-use shoal_model::spec::Healthcheck;
+
+/// The fields of a container's configuration that an image has too.
+pub(crate) const SETTINGS: [&str; 13] = [
+    "User",
+    "ExposedPorts",
+    "Env",
+    "Cmd",
+    "Healthcheck",
+    "ArgsEscaped",
+    "Volumes",
+    "WorkingDir",
+    "Entrypoint",
+    "OnBuild",
+    "Labels",
+    "StopSignal",
+    "Shell",
+];
 
 /// Writes one row of `GET /images/json`.
-pub(crate) fn summary(image: &Image, containers: usize) -> Value {
-    let labels = labels(image);
+pub(crate) fn summary(image: &Image, containers: usize, version: ApiVersion) -> Value {
     let mut out = json!({
         "Id": image.id.to_string(),
-        "ParentId": "",
+        "ParentId": parent(image),
         "RepoTags": image.repo_tags,
         "RepoDigests": image.repo_digests,
         "Created": unix_seconds(image.created),
         "Size": image.size,
-        "VirtualSize": image.size,
         "SharedSize": -1,
-        "Labels": labels,
+        "Labels": image.json["config"]["Labels"],
         "Containers": containers,
     });
-    if labels.is_empty() {
-        out["Labels"] = Value::Null;
+    if version.before(44) {
+        out["VirtualSize"] = image.size.into();
+    }
+    if version.before(43) && image.repo_tags.is_empty() && image.repo_digests.is_empty() {
+        out["RepoTags"] = json!(["<none>:<none>"]);
+        out["RepoDigests"] = json!(["<none>@<none>"]);
     }
     out
+}
+
+fn parent(image: &Image) -> String {
+    image.parent.as_ref().map(ToString::to_string).unwrap_or_default()
 }
 
 /// Labels of an image.
@@ -41,138 +63,103 @@ pub(crate) fn labels(image: &Image) -> std::collections::BTreeMap<String, String
 }
 
 /// Writes `GET /images/{name}/json`.
-pub(crate) fn inspect(image: &Image) -> Value {
-    let layers: Vec<String> = image.layers.iter().map(|layer| layer.diff_id.to_string()).collect();
-    json!({
+pub(crate) fn inspect(image: &Image, version: ApiVersion) -> Value {
+    let (stored, history) = (&image.json, image.history());
+    let layers: Value = image.layers.iter().map(|layer| layer.diff_id.to_string()).collect();
+    let mut out = json!({
         "Id": image.id.to_string(),
         "RepoTags": image.repo_tags,
         "RepoDigests": image.repo_digests,
-        "Parent": "",
-        "Comment": comment(image),
-        "Created": rfc3339(image.created),
-        "DockerVersion": "",
-        "Author": image.config.author().clone().unwrap_or_default(),
-        "Config": config(image),
-        "Architecture": image.config.architecture().to_string(),
-        "Os": image.config.os().to_string(),
+        "Config": config(&stored["config"], version),
+        "Architecture": stored["architecture"],
+        "Os": stored["os"],
         "Size": image.size,
-        "VirtualSize": image.size,
         "GraphDriver": { "Name": "overlay2", "Data": null },
         "RootFS": { "Type": "layers", "Layers": layers },
-        "Metadata": { "LastTagTime": crate::time::NEVER },
-    })
-}
-
-fn comment(image: &Image) -> String {
-    image
-        .config
-        .history()
-        .iter()
-        .flatten()
-        .last()
-        .and_then(|entry| entry.comment().clone())
-        .unwrap_or_default()
-}
-
-fn config(image: &Image) -> Value {
-    let set = |keys: &Option<Vec<String>>| -> Value {
-        match keys {
-            None => Value::Null,
-            Some(keys) => {
-                keys.iter().map(|key| (key.clone(), json!({}))).collect::<Map<_, _>>().into()
-            }
-        }
-    };
-    let Some(config) = image.config.config() else {
-        return json!({});
-    };
-    let text = |value: &Option<String>| value.clone().unwrap_or_default();
-    let mut out = json!({
-        "Hostname": "",
-        "Domainname": "",
-        "User": text(config.user()),
-        "AttachStdin": false,
-        "AttachStdout": false,
-        "AttachStderr": false,
-        "Tty": false,
-        "OpenStdin": false,
-        "StdinOnce": false,
-        "Env": config.env(),
-        "Cmd": config.cmd(),
-        "Image": "",
-        "Volumes": set(config.volumes()),
-        "WorkingDir": text(config.working_dir()),
-        "Entrypoint": config.entrypoint(),
-        "OnBuild": image.docker.on_build,
-        "Labels": labels(image),
+        "Metadata": { "LastTagTime": image.tagged.map_or_else(|| NEVER.to_owned(), rfc3339) },
     });
-    if config.exposed_ports().is_some() {
-        out["ExposedPorts"] = set(config.exposed_ports());
+    // With the version from which a field is left out when it is empty.
+    for (key, value, omitted_since) in [
+        ("Parent", parent(image).as_str(), 52),
+        ("Comment", history.last().map_or("", |line| text(&line["comment"])), 52),
+        ("DockerVersion", text(&stored["docker_version"]), 52),
+        ("Author", text(&stored["author"]), 52),
+        ("Variant", text(&stored["variant"]), 0),
+        ("OsVersion", text(&stored["os.version"]), 0),
+    ] {
+        if !value.is_empty() || version.before(omitted_since) {
+            out[key] = value.into();
+        }
     }
-    if let Some(signal) = config.stop_signal() {
-        out["StopSignal"] = json!(signal);
+    if let Some(created) = stored["created"].as_str().or(version.before(44).then_some(NEVER)) {
+        out["Created"] = created.into();
     }
-    if let Some(shell) = &image.docker.shell {
-        out["Shell"] = json!(shell);
+    if version.before(44) {
+        out["VirtualSize"] = image.size.into();
     }
-    if let Some(check) = &image.docker.healthcheck {
-        let positive = |value: i64| u64::try_from(value).unwrap_or(0);
-        out["Healthcheck"] = common::healthcheck_json(&Healthcheck {
-            test: check.test.clone(),
-            interval_ns: positive(check.interval),
-            timeout_ns: positive(check.timeout),
-            retries: positive(check.retries),
-            start_period_ns: positive(check.start_period),
-            start_interval_ns: positive(check.start_interval),
-        });
+    if version.before(45) {
+        out["Container"] = text(&stored["container"]).into();
+        // Compose 1 looks here for the volumes that it must carry over to a new container.
+        out["ContainerConfig"] =
+            config(stored.get("container_config").unwrap_or(&stored["config"]), version);
     }
     out
 }
 
-/// Writes `GET /images/{name}/history`: newest first.
-pub(crate) fn history(image: &Image) -> Value {
-    let mut layers = image.layers.iter();
-    let mut rows: Vec<Value> = image
-        .config
-        .history()
-        .iter()
-        .flatten()
-        .map(|entry| {
-            let is_empty = entry.empty_layer().unwrap_or(false);
-            let size = if is_empty { 0 } else { layers.next().map_or(0, |l| l.unpacked_bytes) };
-            let created = entry
-                .created()
-                .as_deref()
-                .and_then(shoal_model::Timestamp::from_rfc3339)
-                .map_or(0, |time| time.seconds());
-            json!({
-                "Id": "<missing>",
-                "Created": created,
-                "CreatedBy": entry.created_by().clone().unwrap_or_default(),
-                "Tags": null,
-                "Size": size,
-                "Comment": entry.comment().clone().unwrap_or_default(),
-            })
-        })
-        .collect();
-    rows.extend(layers.map(|layer| {
-        json!({
-            "Id": "<missing>",
-            "Created": unix_seconds(image.created),
-            "CreatedBy": "",
-            "Tags": null,
-            "Size": layer.unpacked_bytes,
-            "Comment": "",
-        })
-    }));
-    rows.reverse();
-    if let Some(top) = rows.first_mut() {
-        top["Id"] = json!(image.id.to_string());
-        if !image.repo_tags.is_empty() {
-            top["Tags"] = json!(image.repo_tags);
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+/// Whether Go's encoder would keep a value in a field marked `omitempty`.
+pub(crate) fn is_set(value: &Value) -> bool {
+    ![Value::Null, json!(""), json!(false), json!([]), json!({})].contains(value)
+}
+
+fn config(stored: &Value, version: ApiVersion) -> Value {
+    let mut out = json!({});
+    for (keys, empty, omitted_since) in [
+        (&["Hostname", "Domainname", "Image"][..], json!(""), 50),
+        (
+            &["AttachStdin", "AttachStdout", "AttachStderr", "Tty", "OpenStdin", "StdinOnce"],
+            json!(false),
+            50,
+        ),
+        (&["User", "WorkingDir"], json!(""), 52),
+        (&["Cmd", "Entrypoint", "Env", "Labels", "OnBuild", "Volumes"], Value::Null, 52),
+    ] {
+        if version.before(omitted_since) {
+            keys.iter().for_each(|key| out[key] = empty.clone());
         }
     }
-    Value::Array(rows)
+    for key in SETTINGS.into_iter().filter(|key| is_set(&stored[key])) {
+        out[key] = stored[key].clone();
+    }
+    out
+}
+
+/// Writes `GET /images/{name}/history`: newest first. `line` is the image, followed by its ancestors.
+pub(crate) fn history(line: &[Image]) -> Value {
+    let Some(image) = line.first() else { return json!([]) };
+    let (mut layers, mut rows) = (image.layers.iter(), Vec::new());
+    for entry in image.history() {
+        let layer = if entry["empty_layer"] == true { None } else { layers.next() };
+        rows.push(json!({
+            "Id": "<missing>",
+            "Created": Timestamp::from_rfc3339(text(&entry["created"])).map_or(0, unix_seconds),
+            "CreatedBy": text(&entry["created_by"]),
+            "Tags": null,
+            "Size": layer.map_or(0, |layer| layer.unpacked_bytes),
+            "Comment": text(&entry["comment"]),
+        }));
+    }
+    for image in line.iter().rev() {
+        if let Some(row) = image.history().len().checked_sub(1).and_then(|last| rows.get_mut(last))
+        {
+            row["Id"] = image.id.to_string().into();
+            row["Tags"] = json!((!image.repo_tags.is_empty()).then_some(&image.repo_tags));
+        }
+    }
+    rows.into_iter().rev().collect()
 }
 
 /// Writes the result of a removal.
@@ -223,11 +210,6 @@ fn bytes(count: u64) -> String {
         value /= 1000.0;
     }
     format!("{value:.3}TB")
-}
-
-/// Whether an image is newer than a time, for the filters `before` and `since`.
-pub(crate) fn is_newer(image: &Image, than: Timestamp) -> bool {
-    image.created > than
 }
 
 /// A registry's information about a name.

@@ -6,6 +6,7 @@ pub(crate) mod container_in;
 pub(crate) mod container_out;
 pub(crate) mod host_in;
 pub(crate) mod host_out;
+pub(crate) mod image_in;
 pub(crate) mod image_out;
 mod limits;
 pub(crate) mod local_out;

@@ -1,26 +1,28 @@
 //! Files in and out of containers, as tar streams.
 
+use crate::convert::image_in::body_reader;
 use crate::error::{ApiError, ApiResult};
+use crate::json::Json;
 use crate::request::Params;
 use crate::state::Api;
+use crate::stream::tar_response;
 use axum::Router;
-use axum::body::Body;
 use axum::extract::{Path, Request, State};
 use axum::response::IntoResponse;
-use axum::routing::head;
+use axum::routing::{get, head};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use futures_util::TryStreamExt;
-use http::{HeaderName, HeaderValue, StatusCode, header};
+use http::{HeaderName, HeaderValue, StatusCode};
 use serde_json::json;
 use shoal_engine::{ArchivePutOptions, PathStat};
-use tokio_util::io::StreamReader;
 
 const PATH_STAT: HeaderName = HeaderName::from_static("x-docker-container-path-stat");
 
 pub(super) fn routes() -> Router<Api> {
     Router::new()
         .route("/containers/{id}/archive", head(archive_stat).get(archive_get).put(archive_put))
+        .route("/containers/{id}/changes", get(changes))
+        .route("/containers/{id}/export", get(export))
 }
 
 fn path(params: &Params) -> ApiResult<&str> {
@@ -34,11 +36,17 @@ async fn archive_stat(State(api): State<Api>, Path(id): Path<String>, params: Pa
 
 async fn archive_get(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
     let (stat, tar) = api.engine.archive_get(&id, path(&params)?).await?;
-    let headers = [
-        (PATH_STAT, stat_header(&stat)?),
-        (header::CONTENT_TYPE, HeaderValue::from_static("application/x-tar")),
-    ];
-    Ok((headers, Body::from_stream(tar)).into_response())
+    Ok(([(PATH_STAT, stat_header(&stat)?)], tar_response(tar)).into_response())
+}
+
+async fn export(State(api): State<Api>, Path(id): Path<String>) -> ApiResult {
+    Ok(tar_response(api.engine.export(&id).await?))
+}
+
+async fn changes(State(api): State<Api>, Path(id): Path<String>) -> ApiResult {
+    let changes = api.engine.diff(&id).await?;
+    let rows = changes.iter().map(|(path, change)| json!({ "Path": path, "Kind": *change as u8 }));
+    Ok(Json((!changes.is_empty()).then(|| rows.collect::<Vec<_>>())).into_response())
 }
 
 async fn archive_put(
@@ -51,9 +59,7 @@ async fn archive_put(
         no_overwrite_dir_non_dir: params.flag("noOverwriteDirNonDir"),
         copy_uid_gid: params.flag("copyUIDGID"),
     };
-    let tar = request.into_body().into_data_stream();
-    let tar = StreamReader::new(tar.map_err(std::io::Error::other));
-    api.engine.archive_put(&id, path(&params)?, Box::pin(tar), options).await?;
+    api.engine.archive_put(&id, path(&params)?, body_reader(request), options).await?;
     Ok(StatusCode::OK.into_response())
 }
 

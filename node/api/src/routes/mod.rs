@@ -6,6 +6,8 @@ mod container_io;
 mod container_list;
 mod containers;
 mod follow;
+mod image_commit;
+mod image_transfer;
 mod images;
 mod log_lines;
 mod logs;
@@ -33,6 +35,8 @@ pub(crate) fn router(api: Api) -> Router {
         .merge(container_io::routes())
         .merge(container_list::routes())
         .merge(containers::routes())
+        .merge(image_commit::routes())
+        .merge(image_transfer::routes())
         .merge(images::routes())
         .merge(logs::routes())
         .merge(networks::routes())

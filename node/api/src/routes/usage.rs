@@ -88,25 +88,19 @@ fn images(api: &Api, containers: &[ContainerInfo], version: ApiVersion) -> Usage
     for image in &images {
         let is_used = users(image.id.to_string()) > 0;
         for layer in image.layers.iter() {
-            let (_, holders, is_active) =
-                layers.entry(&layer.chain_id).or_insert((layer.unpacked_bytes, 0, false));
-            *holders += 1;
+            let (_, is_active) =
+                layers.entry(&layer.chain_id).or_insert((layer.unpacked_bytes, false));
             *is_active |= is_used;
         }
     }
     let mut usage = Usage::default();
     for image in &images {
         let users = users(image.id.to_string());
-        let own = image.layers.iter().filter_map(|layer| layers.get(&layer.chain_id));
-        let shared = own.filter(|(_, holders, _)| *holders > 1).map(|(bytes, ..)| bytes);
-        let mut row = image_out::summary(image, users);
-        row["SharedSize"] = shared.sum::<u64>().into();
-        if version.before(44) {
-            row["VirtualSize"] = image.size.into();
-        }
+let mut row = image_out::summary(image, users, version);
+row["SharedSize"] = super::images::shared_bytes(image, &images).into();
         usage.add_item(row, users > 0);
     }
-    for (bytes, _, is_active) in layers.into_values() {
+    for (bytes, is_active) in layers.into_values() {
         usage.add_bytes(bytes, is_active);
     }
     usage

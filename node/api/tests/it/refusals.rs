@@ -73,7 +73,7 @@ async fn bad_requests_get_clear_answers() {
         ("GET", "/containers/nope/logs", "", 400, "at least one stream"),
         ("POST", "/networks/create", "{}", 400, "`Name`"),
         ("POST", "/build", "", 501, "not supported yet"),
-        ("GET", "/images/search?term=a", "", 501, "not supported"),
+        ("GET", "/images/search?term=a&limit=101", "", 400, "outside the range"),
         ("GET", "/services", "", 503, "This node is not a swarm manager."),
         ("POST", "/swarm/leave", "", 503, "This node is not part of a swarm"),
         ("POST", "/swarm/join", r#"{"JoinToken":"t"}"#, 400, "`RemoteAddrs`"),

@@ -531,7 +531,9 @@ pub(crate) fn removal(
             std::fs::rename(&from, &to).map_err(EngineError::disk("remove", from))
         })
         .await?;
-        drop(lease);
+        if let Some(lease) = lease {
+            lease.release().await;
+        }
         env.sources.forget(record.id);
         env.volumes.send(UnuseVolumes(record.id)).await?;
         if volumes {

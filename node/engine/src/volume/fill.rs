@@ -1,11 +1,11 @@
 //! Copies a volume's initial content from an image: all or nothing, even if other containers start concurrently.
 
-use crate::copy::copy_attributes;
 use crate::disk;
 use crate::error::{EngineError, Result};
 use crate::info::MountPoint;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
+use shoal_image::tree::copy_attributes;
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::{AsFd as _, AsRawFd as _};
@@ -90,7 +90,7 @@ fn move_entries(from: &Path, to: &Path) -> io::Result<()> {
             other => other?,
         }
     }
-    copy_attributes(File::open(from)?.as_fd(), File::open(to)?.as_fd())
+    copy_attributes(from, to)
 }
 
 fn is_taken(err: &io::Error) -> bool {

@@ -6,9 +6,11 @@ mod session;
 #[cfg(test)]
 mod session_tests;
 pub(crate) mod settings;
+mod web;
 
 pub use auth::{AuthHeaderError, RegistryAuth};
 pub use session::RequestError;
+pub use web::{Download, SearchResult};
 
 use crate::content::DOCUMENT_BYTES_MAX;
 use crate::hash::Hasher;

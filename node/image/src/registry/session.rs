@@ -101,7 +101,14 @@ impl Session {
         path: &str,
         headers: &[(HeaderName, &str)],
     ) -> Result<Response<Incoming>, RequestError> {
-        let url = parse_url(&format!("{}/v2/{path}", self.origin))?;
+        self.get_url(parse_url(&format!("{}/v2/{path}", self.origin))?, headers).await
+    }
+
+    pub(super) async fn get_url(
+        &self,
+        url: Uri,
+        headers: &[(HeaderName, &str)],
+    ) -> Result<Response<Incoming>, RequestError> {
         let known = self.authorization.borrow().clone();
         let (mut response, responder) = self.follow(&url, headers, known.as_deref()).await?;
         if response.status() == StatusCode::UNAUTHORIZED
@@ -134,7 +141,11 @@ impl Session {
         let realm =
             parameter("realm").ok_or(RequestError::Invalid("the challenge has no realm"))?;
         // A login asks for `/v2/` itself, which needs access to no repository.
-        let scope = (url.path() != "/v2/").then(|| format!("repository:{}:pull", self.repository));
+        let scope = match url.path() {
+            "/v2/" => None,
+            "/v2/_catalog" | "/v1/search" => parameter("scope"),
+            _ => Some(format!("repository:{}:pull", self.repository)),
+        };
         let query = [("service", parameter("service")), ("scope", scope)];
         let given = query.into_iter().filter_map(|(name, value)| Some((name, value?)));
         let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(given).finish();
@@ -257,7 +268,7 @@ fn resolve(base: &Uri, reference: &str) -> Result<Uri, RequestError> {
     parse_url(&(prefix + reference))
 }
 
-fn parse_url(text: &str) -> Result<Uri, RequestError> {
+pub(super) fn parse_url(text: &str) -> Result<Uri, RequestError> {
     let url =
         text.parse::<Uri>().ok().filter(|url| matches!(url.scheme_str(), Some("http" | "https")));
     url.ok_or(RequestError::Invalid("it named a URL that is not a valid HTTP or HTTPS URL"))

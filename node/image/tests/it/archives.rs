@@ -1,7 +1,7 @@
 //! Loading and importing.
 
 use crate::fixture::{Fixture, Tar, chain, docker_archive, gzip, oci_layout};
-use shoal_image::{ProgressSink, Reference, sha256};
+use shoal_image::{Import, ProgressSink, Reference, sha256};
 use std::io::Cursor;
 
 fn layers() -> Vec<Vec<u8>> {
@@ -121,16 +121,26 @@ async fn an_import_has_its_changes_and_message() {
     let fixture = Fixture::new();
     let name = Reference::parse("base").unwrap();
     let changes = [r#"CMD ["sh"]"#.to_owned(), "ENV A=b".to_owned()];
+    let import = Import {
+        name: Some(name),
+        changes: changes.into(),
+        message: "from a tar".to_owned(),
+        platform: None,
+    };
     let tar = zstd::encode_all(Cursor::new(Tar::new().file("f", b"x").finish()), 1).unwrap();
-    let image =
-        fixture.store.import(Cursor::new(tar), Some(name), &changes, "from a tar").await.unwrap();
+    let image = fixture.store.import(Cursor::new(tar), import).await.unwrap();
     assert_eq!(image.repo_tags, ["base:latest"]);
     let config = image.config.config().as_ref().unwrap();
     assert_eq!(config.cmd().as_deref().unwrap(), ["sh"]);
     assert_eq!(config.env().as_deref().unwrap(), ["A=b"]);
     let history = image.config.history().as_ref().unwrap();
     assert_eq!(history[0].comment().as_deref(), Some("from a tar"));
-    let wrong =
-        fixture.store.import(Cursor::new(Vec::new()), None, &["RUN x".to_owned()], "").await;
+    let wrong = fixture
+        .store
+        .import(
+            Cursor::new(Vec::new()),
+            Import { changes: vec!["RUN x".to_owned()], ..Import::default() },
+        )
+        .await;
     assert_eq!(wrong.unwrap_err().to_string(), "RUN is not a valid change command");
 }

@@ -22,7 +22,7 @@ async fn child_that_unpacks_without_end() {
     // The end marker is cut off and the stream never ends.
     let endless =
         Cursor::new(begin[..begin.len() - 1024].to_vec()).chain(tokio::io::empty().chain(Never));
-    let result = store.import(endless, None, &[], "").await;
+    let result = store.import(endless, Default::default()).await;
     panic!("the stream has no end: {result:?}");
 }
 
@@ -99,13 +99,13 @@ async fn a_full_disk_is_named_and_nothing_half_made_stays() {
             tar = tar.file(&format!("f{at}"), &vec![at; 40_000]);
         }
         let fixture = Fixture { dir, store };
-        let result = fixture.store.import(Cursor::new(tar.finish()), None, &[], "").await;
+        let result = fixture.store.import(Cursor::new(tar.finish()), Default::default()).await;
         let text = chain(&result.unwrap_err());
         assert!(text.contains("no space left on the disk"), "{text}");
         fixture.assert_empty();
         // An image that fits still works.
         let small = Tar::new().file("f", b"x").finish();
-        fixture.store.import(Cursor::new(small), None, &[], "").await.unwrap();
+        fixture.store.import(Cursor::new(small), Default::default()).await.unwrap();
         drop(fixture.store);
         drop(disk);
     }

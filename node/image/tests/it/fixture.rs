@@ -32,7 +32,7 @@ impl Fixture {
 
     /// Imports `tar` and returns the directory of its only layer.
     pub(crate) async fn unpack(&self, tar: Vec<u8>) -> anyhow::Result<PathBuf> {
-        let image = self.store.import(Cursor::new(tar), None, &[], "").await?;
+        let image = self.store.import(Cursor::new(tar), Default::default()).await?;
         let rootfs = self.store.prepare_rootfs(&image).await?;
         Ok(rootfs.lower[0].canonicalize()?)
     }

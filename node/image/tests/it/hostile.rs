@@ -2,14 +2,14 @@
 
 use crate::fixture::{Fixture, Tar, chain, docker_archive, gzip};
 use proptest::prelude::*;
-use shoal_image::{ImportError, ProgressSink, UnpackLimits};
+use shoal_image::{CreateError, ProgressSink, UnpackLimits};
 use std::io::Cursor;
 use std::path::Path;
 use tar::EntryType;
 
 async fn refused(tar: Vec<u8>, limits: UnpackLimits, expected: &str) {
     let fixture = Fixture::with_limits(limits);
-    let result = fixture.store.import(Cursor::new(tar), None, &[], "").await;
+    let result = fixture.store.import(Cursor::new(tar), Default::default()).await;
     let text = chain(&result.unwrap_err());
     assert!(text.contains(expected), "`{text}` does not say `{expected}`");
     fixture.assert_empty();
@@ -66,7 +66,7 @@ async fn links_on_the_way_never_lead_out() {
         ];
         for tar in through {
             let fixture = Fixture::new();
-            let result = fixture.store.import(Cursor::new(tar.finish()), None, &[], "").await;
+            let result = fixture.store.import(Cursor::new(tar.finish()), Default::default()).await;
             assert!(result.is_err(), "{result:?}");
             fixture.assert_empty();
             assert_eq!(crate::fixture::names(outside.path()), ["secret"]);
@@ -202,10 +202,10 @@ fn any_tar() -> impl Strategy<Value = Vec<u8>> {
     })
 }
 
-fn import_blocking(tar: Vec<u8>) -> Result<(), ImportError> {
+fn import_blocking(tar: Vec<u8>) -> Result<(), CreateError> {
     let fixture = Fixture::new();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let result = runtime.block_on(fixture.store.import(Cursor::new(tar), None, &[], ""));
+    let result = runtime.block_on(fixture.store.import(Cursor::new(tar), Default::default()));
     let inside = crate::fixture::names(fixture.dir.path());
     assert_eq!(inside, ["images"]);
     let mut dirs = crate::fixture::names(&fixture.root());

@@ -45,7 +45,7 @@ async fn shared_layers_go_with_their_last_image() {
     let one = load(&fixture.store, "one:1", &[layer(b"base"), layer(b"1")]).await;
     let two = load(&fixture.store, "two:1", &[layer(b"base"), layer(b"2")]).await;
     assert_eq!(one.layers[0], two.layers[0]);
-    let removed = fixture.store.remove("one:1", false).await.unwrap();
+    let removed = fixture.store.remove("one:1", Default::default()).await.unwrap();
     assert_eq!(
         removed,
         [
@@ -55,7 +55,7 @@ async fn shared_layers_go_with_their_last_image() {
         ]
     );
     fixture.store.prepare_rootfs(&two).await.unwrap();
-    fixture.store.remove(two.id.short(), false).await.unwrap();
+    fixture.store.remove(two.id.short(), Default::default()).await.unwrap();
     fixture.assert_empty();
 }
 
@@ -64,18 +64,22 @@ async fn an_image_in_use_stays() {
     let fixture = Fixture::new();
     let image = load(&fixture.store, "web:1", &[layer(b"x")]).await;
     fixture.store.tag(&image.id, &Reference::parse("web:2").unwrap()).await.unwrap();
-    let by_id = fixture.store.remove(image.id.short(), false).await.unwrap_err();
+    let by_id = fixture.store.remove(image.id.short(), Default::default()).await.unwrap_err();
     assert!(by_id.to_string().contains("must be forced"), "{by_id}");
     let lease = fixture.store.lease(&image, "container abc").unwrap();
-    let untagged = fixture.store.remove("web:2", false).await.unwrap();
+    let untagged = fixture.store.remove("web:2", Default::default()).await.unwrap();
     assert_eq!(untagged, [Removed::Untagged("web:2".to_owned())]);
-    let refused = fixture.store.remove("web:1", false).await.unwrap_err();
-    assert!(refused.to_string().contains("in use by container abc"), "{refused}");
-    let forced = fixture.store.remove("web:1", true).await.unwrap();
+    let refused = fixture.store.remove("web:1", Default::default()).await.unwrap_err();
+    assert!(refused.to_string().contains("container abc is using"), "{refused}");
+    let forced = fixture
+        .store
+        .remove("web:1", shoal_image::Removal { force: true, ..Default::default() })
+        .await
+        .unwrap();
     assert_eq!(forced, [Removed::Untagged("web:1".to_owned())]);
     fixture.store.prepare_rootfs(&image).await.unwrap();
     drop(lease);
-    fixture.store.remove(image.id.short(), false).await.unwrap();
+    fixture.store.remove(image.id.short(), Default::default()).await.unwrap();
     fixture.assert_empty();
     assert!(fixture.store.lease(&image, "late").is_err());
 }

@@ -2,12 +2,12 @@
 
 use super::stopped;
 use super::stopped::Access;
-use crate::error::Result;
+use crate::error::{EngineError, Result};
 use crate::info::ContainerInfo;
 use crate::rootfs::Root;
-use std::os::fd::{AsFd, AsRawFd as _};
+use shoal_image::tree::normal;
 use std::os::unix::ffi::OsStrExt as _;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 /// Where a path of a container is: a root and the path below it.
 pub(super) struct Place {
@@ -29,7 +29,10 @@ impl Place {
     ) -> Result<Self> {
         let root = match info.state.pid {
             0 => stopped::root(info, lower, access)?,
-            pid => Root::of_process(pid)?,
+            pid => {
+                let path = format!("/proc/{pid}/root");
+                Root::open(Path::new(&path)).map_err(EngineError::disk("open", &path))?
+            }
         };
         let sources =
             info.mounts.iter().filter_map(|point| nix::sys::stat::stat(point.source.as_str()).ok());
@@ -37,25 +40,6 @@ impl Place {
         let asked = Path::new(asked);
         Ok(Self { root, path: with_end(normal(asked), asked), name: base(asked), devices })
     }
-}
-
-/// The name by which the kernel finds exactly the file that a descriptor stands for.
-pub(super) fn by_descriptor(file: &impl AsFd) -> PathBuf {
-    let number = file.as_fd().as_raw_fd();
-    PathBuf::from(format!("/proc/self/fd/{number}"))
-}
-
-/// Absolute, without `.` and `..`.
-pub(super) fn normal(path: &Path) -> PathBuf {
-    let mut clean = PathBuf::from("/");
-    for part in path.components() {
-        match part {
-            Component::Normal(name) => clean.push(name),
-            Component::ParentDir => drop(clean.pop()),
-            Component::RootDir | Component::CurDir | Component::Prefix(_) => {}
-        }
-    }
-    clean
 }
 
 /// As in Docker, `/.` and `/` at the end of a path mean the directory itself, through a link if need be.
@@ -67,7 +51,7 @@ fn with_end(path: PathBuf, asked: &Path) -> PathBuf {
 /// The name that clients expect for a path, and that the entries of its archive start with.
 fn base(asked: &Path) -> String {
     let bytes = asked.as_os_str().as_bytes();
-    if bytes == b"." || bytes.ends_with(b"/.") {
+    if bytes.rsplit(|byte| *byte == b'/').find(|name| !name.is_empty()) == Some(b".") {
         return ".".to_owned();
     }
     normal(asked)

@@ -54,7 +54,7 @@ pub enum TarError {
 }
 
 /// A name and its value.
-type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
+pub(super) type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// The type of an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,12 +79,39 @@ pub struct Entry {
     pub gid: u32,
     pub mtime: (i64, u32),
     /// Bytes of the file once unpacked, holes included.
-    pub(crate) size: u64,
+    pub size: u64,
     pub device: (u32, u32),
-    pub(crate) xattrs: Pairs,
+    pub xattrs: Pairs,
     /// Offset and length of each piece that the archive stores; `None`: everything.
-    pub(crate) sparse: Option<Vec<(u64, u64)>>,
+    pub sparse: Option<Vec<(u64, u64)>>,
 }
+
+impl Entry {
+    /// An empty entry that belongs to root, dated 1970.
+    pub fn new(path: impl Into<Vec<u8>>, kind: Kind, mode: u32) -> Self {
+        Self {
+            path: path.into(),
+            link: Vec::new(),
+            kind,
+            mode,
+            uid: 0,
+            gid: 0,
+            mtime: (0, 0),
+            size: 0,
+            device: (0, 0),
+            xattrs: Vec::new(),
+            sparse: None,
+        }
+    }
+
+    /// Bytes of data that come with the entry: its size without holes.
+    pub fn stored_bytes(&self) -> u64 {
+        self.sparse.as_ref().map_or(self.size, |pieces| pieces.iter().map(|piece| piece.1).sum())
+    }
+}
+
+/// Takes entries, each with its [stored bytes](Entry::stored_bytes).
+pub type Sink<'a> = dyn FnMut(Entry, &mut dyn BufRead) -> io::Result<()> + 'a;
 
 /// Values from meta entries that apply to the next real entry.
 #[derive(Default)]
@@ -145,25 +172,6 @@ impl<R: BufRead> TarReader<R> {
                 }
             }
         }
-    }
-
-    /// A piece of the current entry's data as it lies in the buffer; empty at its end. Follow with [`Self::consume`].
-    pub(crate) fn data(&mut self) -> io::Result<&[u8]> {
-        if self.remaining == 0 {
-            return Ok(&[]);
-        }
-        let buffer = self.source.fill_buf()?;
-        if buffer.is_empty() {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        let count = usize::try_from(self.remaining).unwrap_or(usize::MAX).min(buffer.len());
-        Ok(&buffer[..count])
-    }
-
-    /// Marks `count` bytes of [`Self::data`] as read.
-    pub(crate) fn consume(&mut self, count: usize) {
-        self.source.consume(count);
-        self.remaining -= count as u64;
     }
 
     fn skip_data(&mut self) -> Result<(), TarError> {
@@ -477,7 +485,35 @@ impl<R: BufRead> TarReader<R> {
     }
 }
 
-fn padding(size: u64) -> u64 {
+/// Reads the data of the current entry.
+impl<R: BufRead> BufRead for TarReader<R> {
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        if self.remaining == 0 {
+            return Ok(&[]);
+        }
+        let buffer = self.source.fill_buf()?;
+        if buffer.is_empty() {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        let count = usize::try_from(self.remaining).unwrap_or(usize::MAX).min(buffer.len());
+        Ok(&buffer[..count])
+    }
+
+    fn consume(&mut self, count: usize) {
+        self.source.consume(count);
+        self.remaining -= count as u64;
+    }
+}
+
+impl<R: BufRead> io::Read for TarReader<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.fill_buf()?.read(buffer)?;
+        self.consume(count);
+        Ok(count)
+    }
+}
+
+pub(super) fn padding(size: u64) -> u64 {
     (BLOCK as u64 - size % BLOCK as u64) % BLOCK as u64
 }
 

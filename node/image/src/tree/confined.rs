@@ -1,28 +1,23 @@
-//! A directory tree that nothing written through this module can leave.
-//!
-//! Every path is resolved by the kernel with `openat2(RESOLVE_IN_ROOT)`: `..`, absolute names and symbolic links all end
-//! inside the tree, as if it were the root directory. The last component is never followed.
+//! The directory of a layer that is being unpacked. It remembers which directories the archive never listed.
 
+use super::root::{Root, path_of};
+use super::xattr::{OPAQUE_XATTR, set_xattr};
 use nix::errno::Errno;
-use nix::fcntl::{AtFlags, OFlag, OpenHow, ResolveFlag, openat2};
+use nix::fcntl::{AtFlags, OFlag};
 use nix::sys::stat::{FileStat, Mode, SFlag, fstatat, mkdirat};
 use nix::unistd::{UnlinkatFlags, unlinkat};
 use std::collections::BTreeSet;
-use std::ffi::CString;
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::Path;
 use std::rc::Rc;
 
 /// Maximum bytes of directory paths that wait for their times: 24 MiB.
 pub const DIRECTORY_PATHS_BYTES_MAX: usize = 24 << 20;
 
-/// The mark that hides a directory's lower layers.
-pub(crate) const OPAQUE_XATTR: &[u8] = b"trusted.overlay.opaque";
-
 /// The tree.
 pub(crate) struct Confined {
-    root: OwnedFd,
+    root: Root,
     /// The directory of the last entry: archives list a directory's files in a row.
     last: Option<(Vec<u8>, Rc<OwnedFd>)>,
     /// Directories that the archive used without listing them before.
@@ -34,7 +29,7 @@ pub(crate) struct Confined {
 impl Confined {
     pub(crate) fn open(root: &Path) -> io::Result<Self> {
         Ok(Self {
-            root: std::fs::File::open(root)?.into(),
+            root: Root::open(root)?,
             last: None,
             implicit: BTreeSet::new(),
             implicit_bytes: 0,
@@ -47,17 +42,7 @@ impl Confined {
     }
 
     fn open_at(&self, path: &[u8], flags: OFlag) -> io::Result<OwnedFd> {
-        let path = if path.is_empty() { b"." } else { path };
-        let how = OpenHow::new()
-            .flags(flags | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC)
-            .resolve(ResolveFlag::RESOLVE_IN_ROOT | ResolveFlag::RESOLVE_NO_MAGICLINKS);
-        loop {
-            match openat2(&self.root, path, how) {
-                // The kernel gives up when a rename elsewhere races with the lookup.
-                Err(Errno::EAGAIN | Errno::EINTR) => {}
-                other => return Ok(other?),
-            }
-        }
+        self.root.open_inside(path_of(path), flags | OFlag::O_DIRECTORY, Mode::empty())
     }
 
     /// The directory `path`, made with its parents if it is not there.
@@ -159,23 +144,6 @@ pub(crate) fn is_type(meta: &FileStat, kind: SFlag) -> bool {
 /// Overlayfs' mark of a removed name: a character device with number 0/0.
 pub(crate) fn is_whiteout(meta: &FileStat) -> bool {
     is_type(meta, SFlag::S_IFCHR) && meta.st_rdev == 0
-}
-
-/// Sets one extended attribute of an open file or directory.
-pub(crate) fn set_xattr(file: &impl AsFd, name: &[u8], value: &[u8]) -> io::Result<()> {
-    let name = CString::new(name)?;
-    // SAFETY: `name` is NUL-terminated, `value` is readable for its length, and the descriptor is open.
-    let result = unsafe {
-        libc::fsetxattr(
-            file.as_fd().as_raw_fd(),
-            name.as_ptr(),
-            value.as_ptr().cast(),
-            value.len(),
-            0,
-        )
-    };
-    Errno::result(result)?;
-    Ok(())
 }
 
 /// Removes whatever `name` is, a whole tree included.

@@ -3,11 +3,10 @@
 //! The archive is hostile until proved otherwise: every path is confined (see `confined`), every count has a bound. Whiteouts become
 //! character devices 0/0, opaque directories get overlayfs' mark.
 
-use crate::confined::{
-    self, Confined, DIRECTORY_PATHS_BYTES_MAX, OPAQUE_XATTR, is_type, is_whiteout,
-};
 use crate::content::is_disk_full;
-use crate::tarball::{Entry, Kind, TarError, TarReader};
+use crate::tree::confined::{self, Confined, DIRECTORY_PATHS_BYTES_MAX, is_type, is_whiteout};
+use crate::tree::tarball::{Entry, Kind, TarError, TarReader};
+use crate::tree::xattr::{OPAQUE_XATTR, set_portable, set_xattr};
 use nix::errno::Errno;
 use nix::fcntl::{AtFlags, OFlag, openat};
 use nix::sys::stat::{
@@ -26,6 +25,8 @@ pub const LAYER_ENTRIES_MAX: u64 = 4_000_000;
 pub const LAYER_FILE_BYTES_MAX: u64 = 128 << 30;
 /// Maximum bytes of one layer's tar: 512 GiB.
 pub const LAYER_BYTES_MAX: u64 = 512 << 30;
+/// Maximum number of hard links from one layer into those below.
+const LOWER_LINKS_MAX: usize = 4096;
 
 /// Limits for one layer. The defaults are the constants of this module.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -103,6 +104,8 @@ pub(crate) struct Unpacked {
     pub(crate) has_whiteouts: bool,
     /// Directories that the archive used without listing them: their owner and mode come from the layer below.
     pub(crate) implicit: Vec<Vec<u8>>,
+    /// Hard links, with their targets, that only a lower layer can satisfy.
+    pub(crate) lower_links: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
 /// Unpacks `tar` into the directory `root`, which must be empty and exclusively ours. The rest of the stream after the
@@ -181,7 +184,7 @@ impl Unpacker {
                 self.done.bytes += write_file(tar, file, entry)?;
                 return Ok(());
             }
-            Kind::HardLink => return self.hard_link(&dir, name, entry),
+            Kind::HardLink => return self.hard_link(&dir, &path, entry),
             Kind::Symlink => {
                 self.replace(&dir, name, |dir| symlinkat(entry.link.as_slice(), dir, name))
             }
@@ -251,7 +254,7 @@ impl Unpacker {
         }
         let made = open_dir_at(dir, name)?;
         if opaque {
-            confined::set_xattr(&made, OPAQUE_XATTR, b"y")?;
+            set_xattr(&made, OPAQUE_XATTR, b"y")?;
         }
         set_directory_metadata(&made, entry)
     }
@@ -268,7 +271,8 @@ impl Unpacker {
         Ok(())
     }
 
-    fn hard_link(&mut self, dir: &OwnedFd, name: &[u8], entry: &Entry) -> Result<(), UnpackError> {
+    fn hard_link(&mut self, dir: &OwnedFd, path: &[u8], entry: &Entry) -> Result<(), UnpackError> {
+        let (_, name) = split_last(path);
         let fail = |err: io::Error| write_error(&entry.path, err);
         let target = clean(&entry.link).ok_or_else(|| escape(&entry.link))?;
         let (target_parent, target_name) = split_last(&target);
@@ -279,7 +283,13 @@ impl Unpacker {
         }
         let target_dir = self.tree.parent(target_parent).map_err(fail)?;
         match confined::stat(&target_dir, target_name).map_err(fail)? {
-            None => return Err(missing()),
+            None if self.done.lower_links.len() == LOWER_LINKS_MAX => return Err(missing()),
+            None => {
+                confined::remove(dir, name).map_err(fail)?;
+                self.tree.forget();
+                self.done.lower_links.push((path.to_vec(), target.clone()));
+                return Ok(());
+            }
             Some(meta) => {
                 let here = confined::stat(dir, name).map_err(fail)?;
                 if here.is_some_and(|h| h.st_ino == meta.st_ino && h.st_dev == meta.st_dev) {
@@ -302,7 +312,7 @@ impl Unpacker {
             self.tree.parent(parent).map_err(fail)?;
             let dir = self.tree.open_dir(parent).map_err(fail)?;
             self.done.opaque_root |= parent.is_empty();
-            return confined::set_xattr(&dir, OPAQUE_XATTR, b"y").map_err(fail);
+            return set_xattr(&dir, OPAQUE_XATTR, b"y").map_err(fail);
         }
         // Bookkeeping of aufs, which Docker leaves out as well.
         if hidden.starts_with(b".wh.") {
@@ -317,7 +327,7 @@ impl Unpacker {
             Ok(()) => Ok(()),
             // A whiteout hides what is below this layer, never what the layer itself brings.
             Err(Errno::EEXIST) => match open_dir_at(&dir, hidden) {
-                Ok(own) => confined::set_xattr(&own, OPAQUE_XATTR, b"y").map_err(fail),
+                Ok(own) => set_xattr(&own, OPAQUE_XATTR, b"y").map_err(fail),
                 Err(err) if matches!(err.raw_os_error(), Some(libc::ENOTDIR | libc::ELOOP)) => {
                     Ok(())
                 }
@@ -358,7 +368,7 @@ fn open_dir_at(dir: &OwnedFd, name: &[u8]) -> io::Result<OwnedFd> {
 
 /// Copies the data of the current entry and sets everything else; returns the bytes of content.
 pub(crate) fn write_file(
-    tar: &mut TarReader<impl BufRead>,
+    tar: &mut dyn BufRead,
     file: OwnedFd,
     entry: &Entry,
 ) -> Result<u64, UnpackError> {
@@ -373,7 +383,7 @@ pub(crate) fn write_file(
         }
         let mut left = *length;
         while left > 0 {
-            let data = tar.data().map_err(TarError::Read)?;
+            let data = tar.fill_buf().map_err(TarError::Read)?;
             if data.is_empty() {
                 return Err(TarError::Read(io::ErrorKind::UnexpectedEof.into()).into());
             }
@@ -395,7 +405,7 @@ pub(crate) fn write_file(
 fn set_file_metadata(file: &File, entry: &Entry) -> io::Result<()> {
     set_owner(file, entry)?;
     fchmod(file, Mode::from_bits_truncate(entry.mode))?;
-    set_xattrs(file, entry)?;
+    set_portable(file, &entry.xattrs)?;
     let time = timespec(entry.mtime);
     Ok(futimens(file, &time, &time)?)
 }
@@ -403,7 +413,7 @@ fn set_file_metadata(file: &File, entry: &Entry) -> io::Result<()> {
 fn set_directory_metadata(dir: &OwnedFd, entry: &Entry) -> io::Result<()> {
     set_owner(dir, entry)?;
     fchmod(dir, Mode::from_bits_truncate(entry.mode))?;
-    set_xattrs(dir, entry)
+    set_portable(dir, &entry.xattrs)
 }
 
 fn set_owner(file: &impl std::os::fd::AsFd, entry: &Entry) -> io::Result<()> {
@@ -412,23 +422,6 @@ fn set_owner(file: &impl std::os::fd::AsFd, entry: &Entry) -> io::Result<()> {
     }
     let (uid, gid) = (Uid::from_raw(entry.uid), Gid::from_raw(entry.gid));
     Ok(fchown(file, Some(uid), Some(gid))?)
-}
-
-/// Sets the attributes that a layer may bring: file capabilities and `user.`. Everything else, overlayfs' own marks above
-/// all, would let a layer act on the host.
-fn set_xattrs(file: &impl std::os::fd::AsFd, entry: &Entry) -> io::Result<()> {
-    for (name, value) in &entry.xattrs {
-        let is_user = name.starts_with(b"user.") && !name.starts_with(b"user.overlay.");
-        if name != b"security.capability" && !is_user {
-            continue;
-        }
-        match confined::set_xattr(file, name, value) {
-            // Not every file system has `user.` attributes.
-            Err(err) if is_user && err.raw_os_error() == Some(libc::EOPNOTSUPP) => {}
-            other => other?,
-        }
-    }
-    Ok(())
 }
 
 /// Metadata of files that can't be opened: links, devices, pipes.
@@ -444,7 +437,7 @@ fn set_metadata_at(dir: &OwnedFd, name: &[u8], entry: &Entry) -> io::Result<()> 
     Ok(utimensat(dir, name, &time, &time, UtimensatFlags::NoFollowSymlink)?)
 }
 
-fn timespec((seconds, nanos): (i64, u32)) -> TimeSpec {
+pub(super) fn timespec((seconds, nanos): (i64, u32)) -> TimeSpec {
     TimeSpec::new(seconds, i64::from(nanos))
 }
 
@@ -461,7 +454,7 @@ pub(crate) fn clean(path: &[u8]) -> Option<Vec<u8>> {
     Some(parts.join(&b'/'))
 }
 
-fn split_last(path: &[u8]) -> (&[u8], &[u8]) {
+pub(super) fn split_last(path: &[u8]) -> (&[u8], &[u8]) {
     match path.iter().rposition(|b| *b == b'/') {
         Some(at) => (&path[..at], &path[at + 1..]),
         None => (b"", path),

@@ -1,11 +1,14 @@
-//! Removes the whiteouts that overlayfs would show.
+//! Fits an unpacked layer to those below: adds its hard links to them, and removes the whiteouts that overlayfs would show.
 //!
 //! Overlayfs filters whiteouts only in directories that it merges from several layers. In any other directory they are
 //! listed but cannot be opened, so `ls`, `tar` and `rm -r` fail there.
 
-use crate::confined::OPAQUE_XATTR;
-use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
-use std::ffi::{CString, OsString};
+use super::confined::{is_whiteout, stat};
+use super::root::{Root, path_of};
+use super::unpack::{UnpackError, split_last};
+use super::xattr::{OPAQUE_XATTR, get_xattr};
+use nix::fcntl::{AtFlags, OFlag, OpenHow, ResolveFlag, openat2};
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::AsRawFd as _;
@@ -69,9 +72,38 @@ fn merged<'a>(layers: &[&'a PathBuf], path: &Path) -> io::Result<Vec<&'a PathBuf
 }
 
 fn is_opaque(dir: &File) -> io::Result<bool> {
-    let name = CString::new(OPAQUE_XATTR)?;
-    // SAFETY: `name` is NUL-terminated, and a size of zero asks only for the length of the value.
-    Ok(unsafe { libc::fgetxattr(dir.as_raw_fd(), name.as_ptr(), std::ptr::null_mut(), 0) } > 0)
+    Ok(get_xattr(dir, OPAQUE_XATTR)?.is_some())
+}
+
+/// Makes `path` in `tree` another name of the file that the `lower` layers show at `target`.
+pub(crate) fn link_to_lower(
+    tree: &Path,
+    lower: &[PathBuf],
+    path: &[u8],
+    target: &[u8],
+) -> io::Result<()> {
+    let ((own_dir, own_name), (dir, name)) = (split_last(path), split_last(target));
+    let (mut layers, mut walked): (Vec<_>, _) = (lower.iter().collect(), PathBuf::new());
+    for part in Path::new(".").join(path_of(dir)).iter() {
+        walked.push(part);
+        layers = merged(&layers, &walked)?;
+    }
+    for layer in layers {
+        let dir = plain_directory(layer, &walked)?.into();
+        match stat(&dir, name)? {
+            None => continue,
+            Some(found) if is_whiteout(&found) => break,
+            Some(_) => {}
+        }
+        let own = Root::open(tree)?.open_or_create(path_of(own_dir), true)?;
+        return match nix::unistd::linkat(&dir, name, &own, own_name, AtFlags::empty()) {
+            // A later entry has taken the name.
+            Err(nix::errno::Errno::EEXIST) => Ok(()),
+            linked => Ok(linked?),
+        };
+    }
+    let [path, target] = [path, target].map(|name| path_of(name).display().to_string());
+    Err(io::Error::other(UnpackError::LinkTarget { path, target }))
 }
 
 /// The directory `path` in `tree`, if every component on the way is a directory and no link. One call of the kernel's

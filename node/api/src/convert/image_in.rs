@@ -1,0 +1,123 @@
+//! Reads what requests about images have in common: names, platforms, credentials, archives.
+
+use crate::error::{ApiError, ApiResult};
+use crate::request::{Filters, Params};
+use axum::extract::Request;
+use futures_util::TryStreamExt as _;
+use http::HeaderMap;
+use serde_json::Value;
+use shoal_engine::image::{Image, Reference, RegistryAuth};
+use shoal_model::platform::oci_architecture;
+use shoal_model::reference::split_tag;
+use shoal_model::spec::Platform;
+use tokio_util::io::StreamReader;
+
+const ARCHITECTURES: [&str; 9] =
+    ["386", "amd64", "arm", "arm64", "loong64", "mips64le", "ppc64le", "riscv64", "s390x"];
+const OTHER_SYSTEMS: [&str; 7] =
+    ["darwin", "freebsd", "macos", "netbsd", "openbsd", "solaris", "windows"];
+
+/// The parameter `tag` holds a tag or a digest, and replaces the tag of `name`.
+pub(crate) fn with_tag(name: &str, params: &Params) -> String {
+    let Some(tag) = params.get("tag") else {
+        return name.to_owned();
+    };
+    let (name, digest) = name.split_at(name.find('@').unwrap_or(name.len()));
+    let (repository, _) = split_tag(name);
+    if tag.contains(':') {
+        format!("{repository}@{tag}")
+    } else {
+        format!("{repository}:{tag}{digest}")
+    }
+}
+
+pub(crate) fn body_reader(request: Request) -> impl tokio::io::AsyncRead + Send + Unpin + 'static {
+    let data = request.into_body().into_data_stream();
+    Box::pin(StreamReader::new(data.map_err(std::io::Error::other)))
+}
+
+/// Reads the credentials of a pull.
+pub(crate) fn registry_auth(headers: &HeaderMap) -> ApiResult<Option<RegistryAuth>> {
+    let Some(header) = headers.get("x-registry-auth") else {
+        return Ok(None);
+    };
+    // A header that is not text is not base64 either.
+    RegistryAuth::from_header(header.to_str().unwrap_or("?"))
+        .map_err(|err| ApiError::bad_request(err.to_string()))
+}
+
+/// The name that `repo` and `tag` give to an image.
+pub(crate) fn new_name(params: &Params) -> ApiResult<Option<Reference>> {
+    Ok(params.get("repo").map(|repo| shoal_engine::new_tag(&with_tag(repo, params))).transpose()?)
+}
+
+pub(crate) fn changes(params: &Params) -> Vec<String> {
+    params.all("changes").into_iter().map(str::to_owned).collect()
+}
+
+/// The platform of an image that is to be pulled, imported or built.
+pub(crate) fn target_platform(params: &Params) -> ApiResult<Option<Platform>> {
+    let Some(platform) = params.platform()? else { return Ok(None) };
+    let text = params.text("platform").to_ascii_lowercase();
+    let first = text.split('/').next().unwrap_or_default();
+    let reason = if !first.chars().all(|c| c.is_ascii_alphanumeric() || "_-".contains(c)) {
+        format!("\"{first}\" is an invalid OS component")
+    } else if OTHER_SYSTEMS.contains(&first) || platform.os != "linux" {
+        "operating system is not supported; use linux".to_owned()
+    } else if first != "linux" && !ARCHITECTURES.contains(&platform.architecture.as_str()) {
+        "unknown operating system or architecture".to_owned()
+    } else {
+        return Ok(Some(platform));
+    };
+    Err(ApiError::bad_request(format!("invalid platform `{text}`: {reason}")))
+}
+
+/// A parameter that selects among the platforms of an image, as a JSON object.
+pub(crate) fn selected_platform(params: &Params, key: &str) -> ApiResult<Option<Platform>> {
+    if params.all(key).len() > 1 {
+        return Err(ApiError::field(
+            key,
+            "multiple platforms are not supported: a name has one platform on a node",
+        ));
+    }
+    let Some(text) = params.get(key) else { return Ok(None) };
+    let object: Value = serde_json::from_str(text).unwrap_or_default();
+    let (Some(os), Some(architecture)) = (object["os"].as_str(), object["architecture"].as_str())
+    else {
+        return Err(ApiError::field(key, "expected a JSON object with `os` and `architecture`"));
+    };
+    Ok(Some(Platform {
+        os: os.to_owned(),
+        architecture: oci_architecture(architecture).to_owned(),
+    }))
+}
+
+pub(crate) fn check_platform(
+    name: &str,
+    image: &Image,
+    wanted: Option<&Platform>,
+) -> ApiResult<()> {
+    let own = image.platform();
+    match wanted {
+        Some(wanted)
+            if wanted.os != own.os
+                || wanted.architecture != oci_architecture(&own.architecture) =>
+        {
+            Err(ApiError::not_found(format!(
+                "image with reference {name} was found but its platform ({}/{}) does not match the specified platform ({}/{})",
+                own.os, own.architecture, wanted.os, wanted.architecture
+            )))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// A filter that is true or false.
+pub(crate) fn switch(filters: &Filters, key: &str) -> ApiResult<Option<bool>> {
+    match filters.get(key).map(|values| values.join(" ").to_ascii_lowercase()).as_deref() {
+        None | Some("") => Ok(None),
+        Some("1" | "true") => Ok(Some(true)),
+        Some("0" | "false") => Ok(Some(false)),
+        Some(other) => Err(ApiError::bad_request(format!("invalid filter '{key}=[{other}]'"))),
+    }
+}

@@ -1,0 +1,212 @@
+//! Images on their way in and out: pull, import, load, save, and questions to registries.
+
+use crate::convert::image_in::{self, body_reader, registry_auth, with_tag};
+use crate::convert::image_out;
+use crate::error::{ApiError, ApiResult, chain};
+use crate::json::Json;
+use crate::request::Params;
+use crate::state::Api;
+use crate::stream::{json_lines, tar_response};
+use axum::Router;
+use axum::extract::{Path, Request, State};
+use axum::response::IntoResponse;
+use axum::routing::{get, post};
+use futures_util::stream::{self, BoxStream};
+use futures_util::{Stream, StreamExt};
+use http::{HeaderMap, StatusCode};
+use serde_json::{Value, json};
+use shoal_engine::EngineError;
+use shoal_engine::image::{
+    Import, PROGRESS_EVENTS_MAX, Progress, ProgressSink, Reference, RequestError,
+};
+use tokio::io::AsyncRead;
+use tokio::sync::mpsc;
+use tokio_util::io::StreamReader;
+
+pub(super) fn routes() -> Router<Api> {
+    Router::new()
+        .route("/images/create", post(create))
+        .route("/images/load", post(load))
+        .route("/images/search", get(search))
+        .route("/images/get", get(save_many))
+        .route("/distribution/{*rest}", get(distribution))
+}
+
+/// Resolves a name in its registry, for clients that pin it.
+async fn distribution(
+    State(api): State<Api>,
+    headers: HeaderMap,
+    Path(rest): Path<String>,
+) -> ApiResult {
+    let Some(name) = rest.strip_suffix("/json") else {
+        return Err(ApiError::not_found(format!("page not found: GET /distribution/{rest}")));
+    };
+    let auth = registry_auth(&headers)?;
+    let found = api.engine.image_distribution(name, auth).await?;
+    Ok(Json(image_out::distribution(&found)).into_response())
+}
+
+async fn search(State(api): State<Api>, params: Params, headers: HeaderMap) -> ApiResult {
+    let filters = params.filters(&["is-automated", "is-official", "stars"])?;
+    let switch = |key| image_in::switch(&filters, key);
+    let (automated, official) = (switch("is-automated")?, switch("is-official")?);
+    let mut stars = 0;
+    for text in filters.get("stars").into_iter().flatten() {
+        stars = text
+            .parse::<u64>()
+            .map_err(|_| ApiError::bad_request(format!("invalid filter 'stars={text}'")))?
+            .max(stars);
+    }
+    let limit = match params.number("limit")? {
+        None | Some(0) => 25,
+        Some(limit @ 1..=100) => limit,
+        Some(limit) => {
+            return Err(ApiError::bad_request(format!(
+                "limit {limit} is outside the range of [1, 100]"
+            )));
+        }
+    };
+    let term = params.get("term").ok_or_else(|| ApiError::field("term", "it is required"))?;
+    let (registry, term) = match term.split_once('/') {
+        Some((host, rest)) if host.contains(['.', ':']) || host == "localhost" => (host, rest),
+        _ => ("docker.io", term.strip_prefix("library/").unwrap_or(term)),
+    };
+    let place = Reference::parse(&format!("{registry}/search"))
+        .map_err(|err| ApiError::field("term", err))?;
+    let found =
+        api.engine.image_store().search(&place, term, limit, registry_auth(&headers)?).await;
+    let mut found = found.map_err(|err| ApiError::internal(chain(&err)))?;
+    found.retain(|row| {
+        row.stars >= stars && official != Some(!row.is_official) && automated != Some(true)
+    });
+    let rows = found.iter().map(|row| {
+        json!({
+            "name": row.name,
+            "description": row.description,
+            "star_count": row.stars,
+            "is_official": row.is_official,
+            "is_automated": false,
+        })
+    });
+    Ok(Json(rows.collect::<Value>()).into_response())
+}
+
+async fn save_many(State(api): State<Api>, params: Params) -> ApiResult {
+    save(&api, &params.all("names"), &params).await
+}
+
+pub(super) async fn save(api: &Api, names: &[&str], params: &Params) -> ApiResult {
+    let platform = image_in::selected_platform(params, "platform")?;
+    let (images, tar) = api.engine.image_save(names).await?;
+    for image in &images {
+        let name = image.repo_tags.first().map_or(image.id.short(), String::as_str);
+        image_in::check_platform(name, image, platform.as_ref())?;
+    }
+    Ok(tar_response(tar))
+}
+
+async fn create(
+    State(api): State<Api>,
+    params: Params,
+    headers: HeaderMap,
+    request: Request,
+) -> ApiResult {
+    match (params.get("fromImage"), params.get("fromSrc")) {
+        (Some(image), _) => pull(&api, image, &params, &headers).await,
+        (None, Some(source)) => import(&api, source, &params, request).await,
+        _ => Err(ApiError::bad_request("either `fromImage` or `fromSrc` is required")),
+    }
+}
+
+async fn pull(api: &Api, image: &str, params: &Params, headers: &HeaderMap) -> ApiResult {
+    let name = with_tag(image, params);
+    let platform = image_in::target_platform(params)?.unwrap_or_default();
+    let auth = registry_auth(headers)?;
+    let (sink, progress) = mpsc::channel(PROGRESS_EVENTS_MAX);
+    let engine = api.engine.clone();
+    let work = async move {
+        engine.image_pull(&name, platform, auth, sink).await?;
+        Ok(Vec::new())
+    };
+    // A failure before the registry has sent the manifest is reported in the status, not in the stream.
+    let mut lines = with_result(progress_lines(progress), work).boxed();
+    let first = lines.next().await.transpose()?;
+    Ok(json_lines(api, stream::iter(first.map(Ok)).chain(lines)))
+}
+
+fn progress_lines(mut progress: mpsc::Receiver<Progress>) -> BoxStream<'static, Value> {
+    stream::poll_fn(move |cx| progress.poll_recv(cx))
+        .map(|event| image_out::progress(&event))
+        .boxed()
+}
+
+/// Progress while the work goes on, then its result.
+fn with_result(
+    progress: BoxStream<'static, Value>,
+    work: impl Future<Output = Result<Vec<Value>, EngineError>> + Send + 'static,
+) -> impl Stream<Item = ApiResult<Value>> + Send {
+    // The work continues if the client leaves; otherwise a partial download would be lost.
+    let work = tokio::spawn(work);
+    let result = stream::once(work).flat_map(|joined| {
+        let lines = match joined {
+            Ok(Ok(lines)) => lines.into_iter().map(Ok).collect(),
+            Ok(Err(err)) => vec![Err(ApiError::from(err))],
+            Err(err) => vec![Err(ApiError::internal(format!("the operation was aborted: {err}")))],
+        };
+        stream::iter(lines)
+    });
+    // The work owns the sink, so the progress ends when the work does.
+    progress.map(Ok).chain(result)
+}
+
+async fn load(State(api): State<Api>, params: Params, request: Request) -> ApiResult {
+    let platform = image_in::selected_platform(&params, "platform")?;
+    let quiet = params.flag_or("quiet", true);
+    let tar = body_reader(request);
+    let (sink, progress) = ProgressSink::channel();
+    let engine = api.engine.clone();
+    let progress = progress_lines(progress).filter(move |_| std::future::ready(!quiet)).boxed();
+    let work = async move {
+        let mut lines = Vec::new();
+        for loaded in engine.image_load(tar, platform, sink).await? {
+            for name in &loaded.names {
+                lines.push(json!({ "stream": format!("Loaded image: {}\n", name.familiar()) }));
+            }
+            if loaded.names.is_empty() {
+                lines.push(json!({ "stream": format!("Loaded image ID: {}\n", loaded.image.id) }));
+            }
+        }
+        Ok(lines)
+    };
+    Ok(json_lines(&api, with_result(progress, work)))
+}
+
+async fn import(api: &Api, source: &str, params: &Params, request: Request) -> ApiResult {
+    // The history must not hold the credentials or the signature of a URL.
+    let shown = source.split('?').next().and_then(|url| url.rsplit('@').next()).unwrap_or_default();
+    let import = Import {
+        name: image_in::new_name(params)?,
+        changes: image_in::changes(params),
+        message: params
+            .get("message")
+            .map_or_else(|| format!("Imported from {shown}"), str::to_owned),
+        platform: image_in::target_platform(params)?,
+    };
+    let tar: Box<dyn AsyncRead + Send + Unpin> = if source == "-" {
+        Box::new(body_reader(request))
+    } else {
+        let url =
+            if source.contains("://") { source.to_owned() } else { format!("http://{source}") };
+        let body = api.engine.image_store().download_url(&url).await.map_err(|err| {
+            let status = match &err {
+                RequestError::Status { status, .. } if status.is_client_error() => *status,
+                RequestError::Invalid(_) => StatusCode::BAD_REQUEST,
+                _ => StatusCode::INTERNAL_SERVER_ERROR,
+            };
+            ApiError::new(status, format!("failed to download `{shown}`: {}", chain(&err)))
+        })?;
+        Box::new(StreamReader::new(body))
+    };
+    let image = api.engine.image_import(tar, import).await?;
+    Ok(json_lines(api, stream::iter([Ok(json!({ "status": image.id.to_string() }))])))
+}

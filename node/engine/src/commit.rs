@@ -1,0 +1,220 @@
+//! What a container has written, as a list, an archive or an image; and the views of layers that a builder needs.
+
+use crate::disk::{self, blocking};
+use crate::error::{EngineError, ErrorKind, Result};
+use crate::handle::EngineHandle;
+use crate::images::{image_error, resolve_error};
+use crate::info::{ContainerInfo, ContainerStatus};
+use crate::rootfs::{Layers, Root};
+use bytes::Bytes;
+use futures_util::stream::{self, BoxStream, StreamExt as _};
+use serde_json::{Value, json};
+use shoal_image::dockerfile::Settings;
+use shoal_image::tree::{Change, Comparison, tar_stream};
+use shoal_image::{Image, NewImage, Reference, ResolveError, Role};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use tokio::sync::mpsc;
+
+/// Mount points that the runtime creates where they are missing.
+const STUBS: [&str; 6] =
+    ["/dev", "/proc", "/sys", "/etc/hosts", "/etc/hostname", "/etc/resolv.conf"];
+
+/// An archive on its way to a client.
+pub type TarStream = BoxStream<'static, io::Result<Bytes>>;
+
+/// The options of a commit.
+#[derive(Debug, Default)]
+pub struct Commit {
+    pub name: Option<Reference>,
+    pub author: String,
+    pub comment: String,
+    pub settings: Settings,
+    /// Freeze a running container while its files are read.
+    pub pause: bool,
+}
+
+pub(crate) fn into_stream(mut tar: mpsc::Receiver<io::Result<Bytes>>) -> TarStream {
+    stream::poll_fn(move |cx| tar.poll_recv(cx)).boxed()
+}
+
+impl EngineHandle {
+    /// The paths in which a container differs from its image.
+    pub async fn diff(&self, name: &str) -> Result<Vec<(String, Change)>> {
+        let info = self.controllable(name, "read files of").await?.info();
+        let changes =
+            self.changes_in(&info.upper_dir, &self.engine.env.image(&info.image_id)?).await?;
+        blocking("container changes", move || {
+            let mut found = Vec::new();
+            let listed = changes.changes(&mut |path, change, _| {
+                found.push((format!("/{}", String::from_utf8_lossy(path)), change));
+                Ok(())
+            });
+            listed.map(|()| found).map_err(EngineError::disk("read", &info.upper_dir))
+        })
+        .await
+    }
+
+    /// All files of a container, without its mounts.
+    pub async fn export(&self, name: &str) -> Result<TarStream> {
+        let info = self.controllable(name, "export").await?.info();
+        let env = &self.engine.env;
+        let lower = env.root_layers(env.lower(&env.image(&info.image_id)?).await?);
+        let changes = compare(lower, info.upper_dir.clone(), Vec::new()).await?;
+        self.engine.env.publish(info.event("export")).await;
+        Ok(into_stream(tar_stream(move |sink| {
+            changes.pack_whole(sink)?;
+            still_exists(&info)
+        })))
+    }
+
+    /// Makes an image of a container's files. The future must not be dropped, or the container may stay frozen.
+    pub async fn commit(&self, name: &str, commit: Commit) -> Result<Image> {
+        let entry = self.controllable(name, "commit").await?;
+        let (info, id) = (entry.info(), entry.id.to_string());
+        let parent = self.engine.env.image(&info.image_id)?;
+        let _lease = self
+            .image_store()
+            .lease(&parent, "a commit")
+            .map_err(|err| resolve_error(&info.image_id, err))?;
+        let changes = self.changes_in(&info.upper_dir, &parent).await?;
+        let is_running = || entry.info().state.status == ContainerStatus::Running;
+        let frozen = commit.pause
+            && is_running()
+            && match self.pause(&id).await {
+                // It may have ended by itself just now.
+                Err(err)
+                    if Path::new(&format!("/proc/{}/root", info.state.pid)).exists()
+                        && is_running() =>
+                {
+                    return Err(err);
+                }
+                paused => paused.is_ok(),
+            };
+        let (read, source) = (tokio::sync::oneshot::channel::<()>(), Arc::clone(&info));
+        let layer = tar_stream(move |sink| {
+            let _reading = read.0;
+            changes.pack_layer(sink)?;
+            still_exists(&source)
+        });
+        let role = Role::Listed {
+            names: commit.name.iter().cloned().collect(),
+            parent: Some(parent.id.clone()),
+        };
+        let new = NewImage {
+            config: configuration(&parent, &info, &commit),
+            below: parent.layers.to_vec(),
+            layer: Some(layer),
+            role,
+        };
+        // The container need not wait for the disk.
+        let thaw = async {
+            drop(read.1.await);
+            if frozen && let Err(err) = self.unpause(&id).await {
+                tracing::debug!(container_id = id, %err, "not thawed after a commit");
+            }
+        };
+        let (made, ()) = tokio::join!(self.image_store().create(new, "a commit"), thaw);
+        let (image, _) = made?;
+        self.announce(&image, commit.name.as_slice()).await;
+let event = info.event("commit").with("comment", commit.comment).with("imageID", image.id.to_string());
+        self.engine
+            .env
+            .publish(
+                event.with("imageRef", commit.name.map(|name| name.familiar()).unwrap_or_default()),
+            )
+            .await;
+        Ok(image)
+    }
+
+    /// Publishes the events of a new image.
+    pub async fn announce(&self, image: &Image, names: &[Reference]) {
+        self.tell_of_image(image, "create", None).await;
+        for name in names {
+            self.tell_of_image(image, "tag", Some(name)).await;
+        }
+    }
+
+    /// The images with these names, and their archive.
+    pub async fn image_save(&self, names: &[&str]) -> Result<(Vec<Image>, TarStream)> {
+        let (images, tar) = self.image_store().save(names).map_err(|err| match err {
+            ResolveError::NotFound { .. } => image_error(ErrorKind::NotFound)(&err),
+            _ => image_error(ErrorKind::InvalidArgument)(&err),
+        })?;
+        for image in &images {
+            self.tell_of_image(image, "save", None).await;
+        }
+        Ok((images, into_stream(tar)))
+    }
+
+    /// The files of an image, for reading. With a directory they can be written too, and the changes go to `dir/upper`.
+    pub async fn mount_image(&self, image: &Image, dir: Option<&Path>) -> Result<Root> {
+        let upper = dir.map(|dir| (dir.join("upper"), dir.join("work")));
+        let layers = Layers { lower: self.engine.env.lower(image).await?, upper };
+        blocking("image mount", move || {
+            if let Some((upper, work)) = &layers.upper {
+                disk::create_dir_all(upper, 0o755)?;
+                disk::create_dir_all(work, 0o700)?;
+            }
+            layers.mount()
+        })
+        .await
+    }
+
+    /// What an upper directory changes in an image.
+    pub async fn changes_in(&self, upper: &Path, image: &Image) -> Result<Comparison> {
+        compare(
+            self.engine.env.lower(image).await?,
+            upper.to_owned(),
+            STUBS.map(PathBuf::from).into(),
+        )
+        .await
+    }
+
+    /// The numbers of `user[:group]` in an image.
+    pub async fn owner_in(&self, image: &Image, user: &str) -> Result<(u32, u32)> {
+        let layers = Layers { lower: self.engine.env.lower(image).await?, upper: None };
+        let identity =
+            self.engine.env.accounts(&image.id.to_string(), layers).await?.resolve(user, &[])?;
+        Ok((identity.uid, identity.gid))
+    }
+}
+
+async fn compare(lower: Vec<PathBuf>, upper: PathBuf, stubs: Vec<PathBuf>) -> Result<Comparison> {
+    blocking("image mount", move || {
+        let mut layers = Layers { lower, upper: None };
+        let old = layers.mount()?;
+        let own = Root::open(&upper).map_err(EngineError::disk("open", &upper))?;
+        layers.lower.insert(0, upper);
+        Ok(Comparison {
+            old,
+            upper: Some(own),
+            new: Box::new(move || layers.mount().map_err(io::Error::other)),
+            stubs,
+        })
+    })
+    .await
+}
+
+/// A removal renames the directory first. Files that were read before that are complete.
+fn still_exists(info: &ContainerInfo) -> io::Result<()> {
+    match info.upper_dir.exists() {
+        true => Ok(()),
+        false => Err(io::Error::other(format!("container `{}` was removed meanwhile", info.name))),
+    }
+}
+
+fn configuration(parent: &Image, info: &ContainerInfo, commit: &Commit) -> Value {
+    let now = crate::clock::now().rfc3339();
+    let command = info.config.cmd.as_deref().unwrap_or_default().join(" ");
+    let mut history = parent.history();
+    history.push(json!({ "created": now, "created_by": command, "author": commit.author, "comment": commit.comment }));
+    let mut config = parent.machine();
+    config["created"] = now.into();
+    config["author"] = commit.author.as_str().into();
+    config["container"] = info.id.to_string().into();
+    config["config"] = commit.settings.fields.clone().into();
+    config["history"] = history.into();
+    config
+}

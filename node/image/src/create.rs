@@ -1,0 +1,211 @@
+//! Makes an image from existing layers, at most one new layer, and a configuration.
+
+use crate::content::{ContentError, DOCUMENT_BYTES_MAX};
+use crate::dockerfile::{InstructionError, Settings};
+use crate::feed::feed;
+use crate::hash::sha256;
+use crate::image::{Image, Layer};
+use crate::index::{ImageRecord, Standing};
+use crate::layer::{LayerError, LayerJob, Source, stage_layer};
+use crate::manifest::{ManifestError, ParsedConfig, descriptor, synthesise};
+use crate::snapshot::chain_ids;
+use crate::store::{Hold, ImageLease, ImageStore, Inner, ResolveError, layer_names};
+use bytes::Bytes;
+use serde_json::{Value, json};
+use shoal_model::Timestamp;
+use shoal_model::digest::Digest;
+use shoal_model::reference::Reference;
+use shoal_model::spec::Platform;
+use std::io;
+use std::sync::Arc;
+use tokio::io::AsyncRead;
+use tokio::sync::mpsc;
+
+/// Why an image was not made.
+#[derive(Debug, thiserror::Error)]
+pub enum CreateError {
+    /// A `--change`.
+    #[error(transparent)]
+    Change(#[from] InstructionError),
+    #[error("failed to store the new layer")]
+    Layer(#[from] LayerError),
+    #[error("the new image would be invalid")]
+    Config(#[from] ManifestError),
+    #[error("refusing to create a tag with a digest reference")]
+    DigestReference,
+    /// The store's files.
+    #[error(transparent)]
+    Content(#[from] ContentError),
+    /// The image was removed concurrently.
+    #[error(transparent)]
+    Gone(#[from] ResolveError),
+    #[error("the worker thread failed")]
+    Thread(#[from] tokio::task::JoinError),
+}
+
+/// The parts of a new image.
+#[derive(Debug)]
+pub struct NewImage {
+    /// A JSON object. Its `rootfs` is filled in.
+    pub config: Value,
+    /// The lowest layers of an image on which the caller holds a lease.
+    pub below: Vec<Layer>,
+    /// The tar of a layer on top. If it has no entries, the last line of the history is marked as empty instead.
+    pub layer: Option<mpsc::Receiver<io::Result<Bytes>>>,
+    pub role: Role,
+}
+
+/// What a new image is for.
+#[derive(Debug)]
+pub enum Role {
+    Listed {
+        names: Vec<Reference>,
+        parent: Option<Digest>,
+    },
+    /// The result of a build step. It is found only by its id, and stays until [`ImageStore::remove_steps`].
+    Step,
+}
+
+/// The options of an import.
+#[derive(Debug, Default)]
+pub struct Import {
+    pub name: Option<Reference>,
+    /// Dockerfile instructions.
+    pub changes: Vec<String>,
+    /// For the history.
+    pub message: String,
+    /// `None`: this machine's.
+    pub platform: Option<Platform>,
+}
+
+impl ImageStore {
+    /// Imports a tar, plain or compressed, as an image with one layer.
+    pub async fn import(
+        &self,
+        tar: impl AsyncRead + Send + Unpin + 'static,
+        import: Import,
+    ) -> Result<Image, CreateError> {
+        let mut settings = Settings::default();
+        settings.change(&import.changes)?;
+        let now = Timestamp::from(std::time::SystemTime::now()).rfc3339();
+        let platform = import.platform.unwrap_or_else(Platform::of_this_binary);
+        let config = json!({
+            "created": now,
+            "architecture": platform.architecture,
+            "os": platform.os,
+            "config": settings.fields,
+            "history": [{"created": now, "comment": import.message}],
+        });
+        let role = Role::Listed { names: import.name.into_iter().collect(), parent: None };
+        let new = NewImage { config, below: Vec::new(), layer: Some(feed(tar)), role };
+        Ok(self.create(new, "an import").await?.0)
+    }
+
+    /// Makes an image, with a lease for `holder`. It is durable when this returns, and invisible before.
+    pub async fn create(
+        &self,
+        new: NewImage,
+        holder: &'static str,
+    ) -> Result<(Image, ImageLease), CreateError> {
+        let inner = Arc::clone(&self.inner);
+        let lease = tokio::task::spawn_blocking(move || create(&inner, new, holder)).await??;
+        Ok((self.resolve(&lease.image.to_string())?, lease))
+    }
+}
+
+fn create(inner: &Arc<Inner>, new: NewImage, holder: &str) -> Result<ImageLease, CreateError> {
+    let NewImage { mut config, below: mut layers, layer, role } = new;
+    if matches!(&role, Role::Listed { names, .. } if names.iter().any(|name| name.digest().is_some()))
+    {
+        return Err(CreateError::DigestReference);
+    }
+    let _below = inner.hold(layer_names(&layers));
+    let top = layer.map(|tar| add_layer(inner, Source::Stream(tar), &mut layers)).transpose()?;
+    if let Some(None) = top
+        && let Some(line) =
+            config.get_mut("history").and_then(|lines| lines.as_array_mut()?.last_mut())
+    {
+        line["empty_layer"] = true.into();
+    }
+    let diff_ids: Vec<_> = layers.iter().map(|layer| layer.diff_id.to_string()).collect();
+    config["rootfs"] = json!({ "type": "layers", "diff_ids": diff_ids });
+    let config = config.to_string().into_bytes();
+    let (id, size) = (sha256(&config), config.len() as u64);
+    if size > DOCUMENT_BYTES_MAX {
+        return Err(ContentError::DocumentTooLarge { digest: id, size }.into());
+    }
+    ParsedConfig::parse(&config)?;
+    let blobs = layers
+        .iter()
+        .map(|layer| descriptor(oci_type(layer), layer.blob.clone(), layer.blob_bytes));
+    let manifest = serde_json::to_vec(&synthesise((&id, size), blobs.collect()))
+        .map_err(|err| ManifestError::Malformed { what: "manifest", err })?;
+    let _documents = inner.hold(vec![id.clone(), sha256(&manifest)]);
+    inner.content.put_document(&config)?;
+    let record = ImageRecord { manifest: inner.content.put_document(&manifest)?, layers };
+    inner.change(|index| {
+        let is_new = !index.images.contains_key(&id);
+        index.images.entry(id.clone()).or_insert(record);
+        match role {
+            Role::Step if is_new => index.notes_mut(&id).standing = Standing::Step,
+            Role::Step => {}
+            Role::Listed { names, parent } => {
+                // Only an older image can be a parent, so there are no circles.
+                if is_new {
+                    index.notes_mut(&id).parent =
+                        parent.filter(|parent| *index.standing(parent) == Standing::Listed);
+                }
+                index.notes_mut(&id).standing = Standing::Listed;
+                names.into_iter().for_each(|name| index.tag(&id, name));
+            }
+        }
+        Ok(inner.lease(&id, holder))
+    })
+}
+
+/// `None`: the layer is empty and was left out.
+fn add_layer(
+    inner: &Arc<Inner>,
+    source: Source,
+    layers: &mut Vec<Layer>,
+) -> Result<Option<Hold>, CreateError> {
+    let job = LayerJob {
+        source,
+        blob: None,
+        blob_bytes: None,
+        diff_id: None,
+        keep: true,
+        limits: inner.options.limits,
+        cancelled: Arc::default(),
+        on_bytes: Box::new(|_| {}),
+    };
+    let staged = stage_layer(&inner.content, job)?;
+    if staged.info.entries == 0 && !layers.is_empty() {
+        return Ok(None);
+    }
+    let diff_ids: Vec<_> =
+        layers.iter().map(|layer| &layer.diff_id).chain([&staged.diff_id]).cloned().collect();
+    let mut chains = chain_ids(&diff_ids);
+    let layer = Layer {
+        blob: staged.blob_digest.clone(),
+        media_type: staged.media_type.to_owned(),
+        blob_bytes: staged.blob_bytes,
+        diff_id: staged.diff_id.clone(),
+        chain_id: chains.remove(layers.len()),
+        unpacked_bytes: staged.info.bytes,
+    };
+    let hold = inner.hold(layer_names(std::slice::from_ref(&layer)));
+    let _alone = inner.layer_lock(&layer.chain_id).blocking_lock_owned();
+    inner.content.commit_layer(staged, &layer.chain_id, &chains)?;
+    layers.push(layer);
+    Ok(Some(hold))
+}
+
+/// An OCI manifest must not use Docker's names for the same formats.
+fn oci_type(layer: &Layer) -> &str {
+    match layer.media_type.strip_prefix("application/vnd.docker.image.rootfs.diff.") {
+        Some("tar") => "application/vnd.oci.image.layer.v1.tar",
+        Some("tar.gzip") => "application/vnd.oci.image.layer.v1.tar+gzip",
+        _ => &layer.media_type,
+    }
+}

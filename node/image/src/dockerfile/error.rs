@@ -1,0 +1,21 @@
+//! Mistakes in a Dockerfile. All are the author's, so callers only pass on the text.
+
+/// What is wrong with one instruction.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct InstructionError(pub String);
+
+/// A mistake and its place.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("dockerfile parse error on line {line}: {reason}")]
+pub struct SyntaxError {
+    /// Counted from one.
+    pub line: usize,
+    pub reason: InstructionError,
+}
+
+pub(super) type Result<T, E = InstructionError> = std::result::Result<T, E>;
+
+pub(super) fn refuse<T>(reason: impl Into<String>) -> Result<T> {
+    Err(InstructionError(reason.into()))
+}

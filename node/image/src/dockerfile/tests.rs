@@ -1,0 +1,137 @@
+use super::{Dockerfile, Instruction, Keyword, Scope, Settings};
+use serde_json::{Value, json};
+use std::fs;
+
+/// The notation of BuildKit's parser tests.
+fn dump(instruction: &Instruction) -> String {
+    let quote = |text: &str| json!(text).to_string().replace("\\u0000", "\\x00");
+    let mut words = vec![instruction.keyword.to_string().to_lowercase()];
+    if !instruction.flags.is_empty() {
+        let flags: Vec<_> =
+            instruction.flags.iter().map(|flag| quote(&format!("--{flag}"))).collect();
+        words.push(format!("[{}]", flags.join(" ")));
+    }
+    match instruction.keyword {
+        Keyword::Onbuild => words.push(tree(&instruction.script())),
+        Keyword::Env | Keyword::Label => {
+            for pair in instruction.args.chunks(2) {
+                let separator = if instruction.text.contains(&pair.join("=")) { "=" } else { "" };
+                words.extend([&pair[0], &pair[1], separator].map(quote));
+            }
+        }
+        _ => words.extend(instruction.args.iter().map(|arg| quote(arg))),
+    }
+    words.extend(instruction.heredocs.iter().map(|heredoc| quote(&heredoc.content)));
+    format!("({})", words.join(" "))
+}
+
+fn tree(text: &str) -> String {
+    let file = Dockerfile::split(text).unwrap_or_else(|err| panic!("{err}: {text}"));
+    file.instructions.iter().map(dump).collect::<Vec<_>>().join("\n")
+}
+
+/// `DOCKERFILE_CORPUS` may name BuildKit's `frontend/dockerfile/parser` for more cases.
+#[test]
+fn files_are_split_into_instructions() {
+    for (text, expected) in [
+        ("\u{feff}run a \\ \r\n# no\n\n b", r#"(run "a  b")"#),
+        ("# escape=`\nRUN a\\`\nb", r#"(run "a\\b")"#),
+        ("COPY --from='a b' -- [\"x y\", \"z\"]", r#"(copy ["--from=a b"] "x y" "z")"#),
+        ("CMD ['a']", r#"(cmd "['a']")"#),
+        ("ENV a='1 2' b=", r#"(env "a" "'1 2'" "=" "b" "" "=")"#),
+        ("RUN a <<-A 3<< 'B'\n\t# x\n\tA\nB", r##"(run "a <<-A 3<< 'B'" "# x\n" "")"##),
+        ("RUN a '<<A' <<<b $((1 << 2))", r#"(run "a '<<A' <<<b $((1 << 2))")"#),
+    ] {
+        assert_eq!(tree(text), expected);
+    }
+    let Ok(corpus) = std::env::var("DOCKERFILE_CORPUS") else { return };
+    let cases = |dir| fs::read_dir(format!("{corpus}/{dir}")).unwrap().flatten();
+    let read = |case: &fs::DirEntry, name| fs::read_to_string(case.path().join(name)).unwrap();
+    for case in cases("testfiles") {
+        assert_eq!(tree(&read(&case, "Dockerfile")), read(&case, "result").trim(), "{case:?}");
+    }
+    for case in cases("testfiles-negative") {
+        assert!(Dockerfile::split(&read(&case, "Dockerfile")).is_err(), "{case:?}");
+    }
+}
+
+#[test]
+fn mistakes_name_their_line() {
+    for wrong in [
+        "FORM a",
+        "FROM a b",
+        "COPY a",
+        "COPY --form=a b c",
+        "RUN <<A",
+        "ENV a",
+        "CMD [1]",
+        "SHELL sh",
+        "ONBUILD FROM a",
+    ] {
+        assert_eq!(
+            Dockerfile::parse(&format!("FROM \\\n a\n\n{wrong}")).unwrap_err().line,
+            4,
+            "{wrong}"
+        );
+    }
+}
+
+#[test]
+fn variables_are_expanded_with_all_modifiers() {
+    let variables =
+        [("A", "a/b.c/é.d"), ("E", "")].map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let scope = Scope { variables: variables.into(), escape: '\\' };
+    for (text, expected) in [
+        (r#"$E${U}'$A'\$A"\$\x$"$"#, r"$A$A$\x$$"),
+        ("${E-1}${E:-2}${U-${U:-3}}${E+4}${E:+5}${E?}", "234"),
+        ("${A#*/} ${A##*/} ${A%.*} ${A%%.*} ${A#x}", "b.c/é.d é.d a/b.c/é a/b a/b.c/é.d"),
+        (r"${A/./_} ${A//\//-} ${A//?.}", "a/b_c/é.d a-b.c-é.d a/c/d"),
+    ] {
+        assert_eq!(scope.word(text).unwrap(), expected);
+    }
+    for text in ["${A", "${}", "'a", "\"a", "${E:?}", "${A^}", &"${U:-".repeat(100_000)] {
+        assert!(scope.word(text).is_err(), "{text}");
+    }
+    assert_eq!(scope.document("'$E' \"\\n\\$E").unwrap(), "'' \"\\n$E");
+}
+
+#[test]
+fn instructions_change_the_settings() {
+    for (changes, expected) in [
+        (r#"CMD ["sh", "-c", "x"]"#, json!({"Cmd": ["sh", "-c", "x"]})),
+        ("cmd echo hi", json!({"Cmd": ["/bin/sh", "-c", "echo hi"]})),
+        ("ENV A=1 B=\"two words\"\nENV A=3 C=$A", json!({"Env": ["A=3", "B=two words", "C=1"]})),
+        ("ENV A the rest", json!({"Env": ["A=the rest"]})),
+        ("WORKDIR /a\nWORKDIR b/./c", json!({"WorkingDir": "/a/b/c"})),
+        (
+            "EXPOSE 80-81 53/udp",
+            json!({"ExposedPorts": {"80/tcp": {}, "81/tcp": {}, "53/udp": {}}}),
+        ),
+        ("VOLUME [\"/a\", \"/b\"]", json!({"Volumes": {"/a": {}, "/b": {}}})),
+        ("LABEL a=b c='d e'", json!({"Labels": {"a": "b", "c": "d e"}})),
+        ("USER 1:2\nSTOPSIGNAL SIGINT", json!({"User": "1:2", "StopSignal": "SIGINT"})),
+        (
+            "HEALTHCHECK --timeout=1ms CMD a b",
+            json!({"Healthcheck": {"Test": ["CMD-SHELL", "a b"], "Timeout": 1_000_000}}),
+        ),
+    ] {
+        let mut settings = Settings::default();
+        settings.change(&[changes.to_owned()]).unwrap();
+        assert_eq!(Value::Object(settings.fields), expected);
+    }
+    let bomb = "ENV A=a\n".to_owned() + &"ENV A=$A$A$A$A\n".repeat(40);
+    for change in [
+        "RUN true",
+        "ENV",
+        "ENV =x",
+        "EXPOSE x",
+        "EXPOSE 0",
+        "VOLUME",
+        "LABEL a",
+        "USER",
+        "STOPSIGNAL x",
+        &bomb,
+    ] {
+        assert!(Settings::default().change(&[change.to_owned()]).is_err(), "{change}");
+    }
+}

@@ -1,0 +1,217 @@
+//! Removes names and images by Docker's rules. An image with a lease never loses its layers.
+
+use crate::content::ContentError;
+use crate::image::Removed;
+use crate::index::{Index, Standing};
+use crate::store::{ImageLease, ImageStore, Inner, ResolveError};
+use shoal_model::digest::Digest;
+use shoal_model::reference::Reference;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// The options of a removal.
+#[derive(Debug, Clone, Default)]
+pub struct Removal {
+    /// Also if the image has several names, or stopped containers.
+    pub force: bool,
+    /// Leave parents that have neither a name nor another use.
+    pub keep_parents: bool,
+    /// The holders of leases that are stopped containers.
+    pub stopped: BTreeSet<String>,
+}
+
+/// Why an image was not removed.
+#[derive(Debug, thiserror::Error)]
+pub enum RemoveError {
+    #[error(transparent)]
+    Resolve(#[from] ResolveError),
+    /// The last name of an image in use.
+    #[error("conflict: unable to remove repository reference \"{name}\" (must force) - {user} is using its referenced image {}", id.short())]
+    LastName { name: String, user: String, id: Digest },
+    /// The image itself is needed.
+    #[error("conflict: unable to delete {} ({} be forced) - image {reason}", id.short(), if *can_force { "must" } else { "cannot" })]
+    Needed { id: Digest, can_force: bool, reason: String },
+    /// The store's files.
+    #[error(transparent)]
+    Content(#[from] ContentError),
+    #[error("the worker thread failed")]
+    Thread(#[from] tokio::task::JoinError),
+}
+
+type Edit = Box<dyn FnOnce(&mut Remover<'_>) -> Result<(), RemoveError> + Send>;
+
+impl ImageStore {
+    /// Takes a name away, or all names of an id. The image goes with its last name, unless something needs it.
+    pub async fn remove(
+        &self,
+        name_or_id: &str,
+        how: Removal,
+    ) -> Result<Vec<Removed>, RemoveError> {
+        let text = name_or_id.to_owned();
+        self.edit(Box::new(move |remover| remover.remove(&text, &how))).await
+    }
+
+    /// Removes the results of build steps that are neither in `keep` nor in use.
+    pub async fn remove_steps(&self, keep: BTreeSet<Digest>) -> Result<Vec<Removed>, RemoveError> {
+        self.sweep(move |id, standing| *standing == Standing::Step && !keep.contains(id)).await
+    }
+
+    /// Removes retired images whose last container went in a crash. All containers must have their leases.
+    pub async fn remove_retired(&self) -> Result<Vec<Removed>, RemoveError> {
+        self.sweep(|_, standing| matches!(standing, Standing::Retired(_))).await
+    }
+
+    /// Removes the layers and blobs that no image needs; a pull that runs keeps what it has.
+    pub async fn collect_garbage(&self) -> Result<Vec<Digest>, RemoveError> {
+        let inner = Arc::clone(&self.inner);
+        Ok(tokio::task::spawn_blocking(move || inner.collect_garbage()).await??)
+    }
+
+    async fn sweep(
+        &self,
+        unwanted: impl Fn(&Digest, &Standing) -> bool + Send + 'static,
+    ) -> Result<Vec<Removed>, RemoveError> {
+        self.edit(Box::new(move |remover| {
+            for (id, notes) in remover.index.notes.clone() {
+                if unwanted(&id, &notes.standing) {
+                    remover.forget_if_unused(&id);
+                }
+            }
+            Ok(())
+        }))
+        .await
+    }
+
+    async fn edit(&self, edit: Edit) -> Result<Vec<Removed>, RemoveError> {
+        let inner = Arc::clone(&self.inner);
+        tokio::task::spawn_blocking(move || {
+            let mut removed = inner.change(|index| {
+                let mut remover = Remover { inner: &inner, index, removed: Vec::new() };
+                edit(&mut remover).map(|()| remover.removed)
+            })?;
+            if !matches!(removed.last(), Some(Removed::Untagged(_))) {
+                removed.extend(inner.collect_garbage()?.into_iter().map(Removed::Deleted));
+            }
+            Ok(removed)
+        })
+        .await?
+    }
+}
+
+impl ImageLease {
+    /// Ends the lease because its holder is gone for good. A retired image goes with its last holder.
+    pub async fn release(self) {
+        if !matches!(self.inner.index().standing(&self.image), Standing::Retired(_)) {
+            return;
+        }
+        let store = ImageStore { inner: Arc::clone(&self.inner) };
+        let (id, holder) = (self.image.clone(), self.holder.clone());
+        drop(self);
+        let edit: Edit = Box::new(move |remover| {
+            if let Standing::Retired(holders) = &mut remover.index.notes_mut(&id).standing {
+                holders.retain(|other| *other != holder);
+                if holders.is_empty() {
+                    remover.forget_if_unused(&id);
+                }
+            }
+            Ok(())
+        });
+        if let Err(err) = store.edit(edit).await {
+            tracing::warn!(%err, "the layers of a removed image stay until the next prune");
+        }
+    }
+}
+
+/// Works on a copy of the list, which is dropped if there is an error.
+struct Remover<'a> {
+    inner: &'a Inner,
+    index: &'a mut Index,
+    removed: Vec<Removed>,
+}
+
+impl Remover<'_> {
+    fn remove(&mut self, text: &str, how: &Removal) -> Result<(), RemoveError> {
+        let (id, name) = self.inner.find(text)?;
+        if matches!(self.index.standing(&id), Standing::Retired(_)) {
+            return Err(ResolveError::NotFound { name: text.to_owned() }.into());
+        }
+        if let Some(name) = name {
+            self.untag(&name);
+            // The digests of a repository go with its last tag.
+            let mut siblings = self.names(&id);
+            siblings.retain(|other| other.repository() == name.repository());
+            if name.digest().is_none() && siblings.iter().all(|other| other.digest().is_some()) {
+                siblings.iter().for_each(|other| self.untag(other));
+            }
+            if !self.names(&id).is_empty() {
+                return Ok(());
+            }
+            if let Some(holder) = self.inner.holders(&id).first().filter(|_| !how.force) {
+                return Err(RemoveError::LastName {
+                    name: text.to_owned(),
+                    user: user(holder, ""),
+                    id,
+                });
+            }
+            if self.check(&id, how).is_err() {
+                return Ok(());
+            }
+        }
+        self.check(&id, how)?;
+        self.names(&id).iter().for_each(|name| self.untag(name));
+        let mut next = Some(id);
+        while let Some(id) = next {
+            let notes = self.index.notes_mut(&id);
+            notes.standing = Standing::Retired(self.inner.holders(&id));
+            let parent = notes.parent.take().filter(|_| !how.keep_parents);
+            self.forget_if_unused(&id);
+            self.removed.push(Removed::Deleted(id));
+            next = parent.filter(|id| {
+                self.names(id).is_empty() && self.check(id, &Removal::default()).is_ok()
+            });
+        }
+        Ok(())
+    }
+
+    fn check(&self, id: &Digest, how: &Removal) -> Result<(), RemoveError> {
+        let needed =
+            |can_force, reason| Err(RemoveError::Needed { id: id.clone(), can_force, reason });
+        let holders = self.inner.holders(id);
+        if self.index.notes.values().any(|notes| notes.parent.as_ref() == Some(id)) {
+            return needed(false, "has dependent child images".to_owned());
+        }
+        if let Some(holder) = holders.iter().find(|holder| !how.stopped.contains(*holder)) {
+            return needed(false, format!("is being used by {}", user(holder, "running ")));
+        }
+        let tags = self.index.names.values().filter(|image| *image == id).count();
+        match holders.first() {
+            _ if how.force => Ok(()),
+            _ if tags > 1 => needed(true, "is referenced in multiple repositories".to_owned()),
+            Some(holder) => needed(true, format!("is being used by {}", user(holder, "stopped "))),
+            None => Ok(()),
+        }
+    }
+
+    fn names(&self, id: &Digest) -> Vec<Reference> {
+        let all = self.index.names.iter().chain(&self.index.digests);
+        all.filter(|(_, image)| *image == id).map(|(name, _)| name.clone()).collect()
+    }
+
+    fn untag(&mut self, name: &Reference) {
+        self.index.names.remove(name);
+        self.index.digests.remove(name);
+        self.removed.push(Removed::Untagged(name.familiar()));
+    }
+
+    fn forget_if_unused(&mut self, id: &Digest) {
+        if self.inner.holders(id).is_empty() {
+            self.index.images.remove(id);
+            self.index.notes.remove(id);
+        }
+    }
+}
+
+/// A holder is a container's id, or words such as `a build`.
+fn user(holder: &str, state: &str) -> String {
+    if holder.contains(' ') { holder.to_owned() } else { format!("{state}container {holder:.12}") }
+}

@@ -1,0 +1,29 @@
+//! File trees and tar archives: the only code that reads, writes, copies and compares them.
+//!
+//! Entries flow from a source ([`read_archive`], [`Packer`]) to a [`Sink`] ([`TarWriter`], [`Extractor`]). Every tree
+//! and archive is hostile: paths are resolved by the kernel inside a [`Root`], only regular files and directories are
+//! ever opened, and every count has a bound. Everything here blocks.
+
+mod compare;
+pub(crate) mod compression;
+pub(crate) mod confined;
+mod extract;
+mod pattern;
+mod read;
+pub(crate) mod remove;
+mod root;
+pub(crate) mod tarball;
+pub(crate) mod unpack;
+mod walk;
+pub(crate) mod whiteouts;
+mod write;
+mod xattr;
+
+pub use compare::{Change, Comparison};
+pub use extract::{Clash, Extractor, copy_attributes, copy_tree};
+pub use pattern::{Glob, IgnoreRules};
+pub use read::{is_archive, read_archive};
+pub use root::{Root, normal, path_of};
+pub use tarball::{Entry, Kind, Sink};
+pub use walk::{Node, Packer, join};
+pub use write::{TarWriter, tar_stream};

@@ -1,0 +1,50 @@
+//! Reads a plain, gzip or zstd archive with the same bounds as a layer. The caller decides where its entries go.
+
+use super::compression::Compression;
+use super::tarball::{Sink, TarReader};
+use super::unpack::{LAYER_BYTES_MAX, LAYER_ENTRIES_MAX, LAYER_FILE_BYTES_MAX};
+use crate::content::READ_BYTES;
+use shoal_model::error::chain;
+use std::io::{self, BufRead, BufReader, Cursor, Read};
+
+/// Passes each entry to `sink`. A bad archive is reported as [`io::ErrorKind::InvalidData`].
+pub fn read_archive(source: &mut dyn BufRead, sink: &mut Sink<'_>) -> io::Result<()> {
+    let mut tar = open(source)?;
+    let (mut entries, mut bytes) = (0, 0_u64);
+    while let Some(entry) = tar.next_entry().map_err(|err| malformed(chain(&err)))? {
+        entries += 1;
+        bytes = bytes.saturating_add(entry.stored_bytes());
+        for (count, limit, what) in [
+            (entries, LAYER_ENTRIES_MAX, "entries"),
+            (entry.size, LAYER_FILE_BYTES_MAX, "bytes in one file"),
+            (bytes, LAYER_BYTES_MAX, "bytes"),
+        ] {
+            if count > limit {
+                return Err(malformed(format!(
+                    "the archive has more {what} than the limit of {limit}"
+                )));
+            }
+        }
+        sink(entry, &mut tar)?;
+    }
+    Ok(())
+}
+
+/// Whether `source` starts with an entry that [`read_archive`] can read.
+pub fn is_archive(source: &mut dyn BufRead) -> bool {
+    open(source).is_ok_and(|mut tar| matches!(tar.next_entry(), Ok(Some(_))))
+}
+
+fn open<'a>(source: &'a mut dyn BufRead) -> io::Result<TarReader<BufReader<Box<dyn Read + 'a>>>> {
+    let mut magic = Vec::new();
+    (&mut *source).take(6).read_to_end(&mut magic)?;
+    let compression = Compression::of(&magic).map_err(|name| {
+        malformed(format!("{name} compression is not supported: use gzip or zstd"))
+    })?;
+    let decoder = compression.decoder(Cursor::new(magic).chain(source))?;
+    Ok(TarReader::new(BufReader::with_capacity(READ_BYTES, decoder)))
+}
+
+pub(super) fn malformed(text: String) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, text)
+}

@@ -1,0 +1,146 @@
+//! A directory that no path leaves: `..`, absolute names and symbolic links all end inside it.
+
+use super::walk::Node;
+use nix::errno::Errno;
+use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2, readlinkat};
+use nix::sys::stat::{Mode, SFlag, mkdirat, mknodat};
+use std::ffi::OsStr;
+use std::io::{self, Read as _};
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Component, Path, PathBuf};
+
+/// Most missing components and dangling links in a path that is created.
+const CREATE_STEPS_MAX: u32 = 512;
+/// The kernel's own limit for the links in one path.
+const LINKS_MAX: u32 = 40;
+
+/// An open root directory.
+#[derive(Debug)]
+pub struct Root {
+    fd: OwnedFd,
+}
+
+impl Root {
+    /// An open directory as root.
+    pub fn from_fd(fd: OwnedFd) -> Self {
+        Self { fd }
+    }
+
+    /// A directory of the host as root.
+    pub fn open(path: &Path) -> io::Result<Self> {
+        let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
+        Ok(Self { fd: nix::fcntl::open(path, flags, Mode::empty())? })
+    }
+
+    /// The root directory itself.
+    pub fn top(&self) -> io::Result<Node> {
+        Node::new(self.fd.try_clone()?)
+    }
+
+    /// The file at `path`, which may be a symbolic link.
+    pub fn node(&self, path: &Path) -> io::Result<Node> {
+        Node::new(self.open_inside(path, OFlag::O_PATH | OFlag::O_NOFOLLOW, Mode::empty())?)
+    }
+
+    /// The file that `path` leads to; `None` if there is none.
+    pub fn follow(&self, path: &Path) -> io::Result<Option<Node>> {
+        match self.open_inside(path, OFlag::O_PATH, Mode::empty()) {
+            Err(err) if matches!(err.raw_os_error(), Some(libc::ENOENT | libc::ENOTDIR)) => {
+                Ok(None)
+            }
+            opened => Node::new(opened?).map(Some),
+        }
+    }
+
+    /// The start of a regular file; `None` if `path` leads to anything else.
+    pub fn read(&self, path: &Path, bytes_max: u64) -> io::Result<Option<Vec<u8>>> {
+        let Some(node) = self.follow(path)?.filter(Node::is_file) else { return Ok(None) };
+        let mut bytes = Vec::new();
+        node.open()?.take(bytes_max).read_to_end(&mut bytes)?;
+        Ok(Some(bytes))
+    }
+
+    /// The absolute name of `path` without links. It is only a name: the tree may have changed since.
+    pub fn real_path(&self, path: &Path) -> io::Result<PathBuf> {
+        let (mut real, mut links) = (PathBuf::from("/"), 0);
+        let mut ahead: Vec<_> = path.iter().rev().map(OsStr::to_owned).collect();
+        while let Some(name) = ahead.pop() {
+            let next = normal(&real.join(name));
+            match self.node(&next).and_then(|node| Ok(readlinkat(&node.fd, "")?)) {
+                Ok(_) if links == LINKS_MAX => return Err(Errno::ELOOP.into()),
+                Ok(target) => {
+                    links += 1;
+                    ahead.extend(Path::new(&target).iter().rev().map(OsStr::to_owned));
+                }
+                Err(_) => real = next,
+            }
+        }
+        Ok(real)
+    }
+
+    /// Opens a path inside; links stay inside.
+    pub fn open_inside(&self, path: &Path, flags: OFlag, mode: Mode) -> io::Result<OwnedFd> {
+        let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
+        let how = OpenHow::new()
+            .flags(flags | OFlag::O_CLOEXEC)
+            .mode(mode)
+            .resolve(ResolveFlag::RESOLVE_IN_ROOT | ResolveFlag::RESOLVE_NO_MAGICLINKS);
+        loop {
+            // EAGAIN: something was renamed meanwhile, and the kernel could not verify that the path stayed inside.
+            match openat2(self.fd.as_fd(), path, how) {
+                Err(Errno::EAGAIN | Errno::EINTR) => {}
+                other => return other.map_err(io::Error::from),
+            }
+        }
+    }
+
+    /// Opens a path with `O_PATH`. If it is missing, it is created with its parents, as a directory or an empty file.
+    /// A dangling link gets its target, inside the root.
+    pub fn open_or_create(&self, path: &Path, is_dir: bool) -> io::Result<OwnedFd> {
+        self.create_missing(path, is_dir, &mut 0)
+    }
+
+    fn create_missing(&self, path: &Path, is_dir: bool, steps: &mut u32) -> io::Result<OwnedFd> {
+        let open = || self.open_inside(path, OFlag::O_PATH, Mode::empty());
+        match open() {
+            Err(err) if err.kind() == io::ErrorKind::NotFound => *steps += 1,
+            other => return other,
+        }
+        if *steps > CREATE_STEPS_MAX {
+            return Err(Errno::ENAMETOOLONG.into());
+        }
+        let above = path.parent().ok_or(Errno::ENOENT)?;
+        let parent = self.create_missing(above, true, steps)?;
+        let Some(name) = path.file_name() else {
+            return open();
+        };
+        let created = match readlinkat(&parent, name) {
+            Ok(target) => return self.create_missing(&above.join(target), is_dir, steps),
+            Err(_) if is_dir => mkdirat(&parent, name, Mode::from_bits_truncate(0o755)),
+            Err(_) => mknodat(&parent, name, SFlag::S_IFREG, Mode::from_bits_truncate(0o644), 0),
+        };
+        match created {
+            Ok(()) | Err(Errno::EEXIST) => open(),
+            Err(errno) => Err(errno.into()),
+        }
+    }
+}
+
+/// Absolute, without `.` and `..`.
+pub fn normal(path: &Path) -> PathBuf {
+    let mut clean = PathBuf::from("/");
+    for part in path.components() {
+        match part {
+            Component::Normal(name) => clean.push(name),
+            Component::ParentDir => drop(clean.pop()),
+            Component::RootDir | Component::CurDir | Component::Prefix(_) => {}
+        }
+    }
+    clean
+}
+
+/// The name of an entry as a path.
+pub fn path_of(name: &[u8]) -> &Path {
+    Path::new(OsStr::from_bytes(name))
+}

@@ -1,0 +1,72 @@
+//! Extended attributes of open files.
+
+use super::tarball::Pairs;
+use nix::errno::Errno;
+use std::ffi::CString;
+use std::io;
+use std::os::fd::{AsFd, AsRawFd as _};
+
+/// The mark that hides a directory's lower layers.
+pub(super) const OPAQUE_XATTR: &[u8] = b"trusted.overlay.opaque";
+
+/// File capabilities and `user.` attributes travel with a file. Any other, overlayfs' own marks above all, would let an
+/// archive act on the host.
+fn is_portable(name: &[u8]) -> bool {
+    name == b"security.capability"
+        || (name.starts_with(b"user.") && !name.starts_with(b"user.overlay."))
+}
+
+/// The attributes that travel with a file, sorted by name.
+pub(super) fn portable(file: &dyn AsFd) -> io::Result<Pairs> {
+    let fd = file.as_fd().as_raw_fd();
+    // SAFETY: the buffer has the length passed to the kernel.
+    let names = fetch(&|to| unsafe { libc::flistxattr(fd, to.as_mut_ptr().cast(), to.len()) })?;
+    let mut pairs = Vec::new();
+    for name in names.unwrap_or_default().split(|byte| *byte == 0).filter(|name| is_portable(name))
+    {
+        pairs.extend(get_xattr(file, name)?.map(|value| (name.to_vec(), value)));
+    }
+    pairs.sort();
+    Ok(pairs)
+}
+
+pub(super) fn set_portable(file: &dyn AsFd, pairs: &Pairs) -> io::Result<()> {
+    for (name, value) in pairs.iter().filter(|(name, _)| is_portable(name)) {
+        match set_xattr(file, name, value) {
+            // Not every file system has `user.` attributes.
+            Err(err)
+                if name.starts_with(b"user.") && err.raw_os_error() == Some(libc::EOPNOTSUPP) => {}
+            other => other?,
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn get_xattr(file: &dyn AsFd, name: &[u8]) -> io::Result<Option<Vec<u8>>> {
+    let (fd, name) = (file.as_fd().as_raw_fd(), CString::new(name)?);
+    // SAFETY: the name is a C string, and the buffer has the length passed to the kernel.
+    fetch(&|to| unsafe { libc::fgetxattr(fd, name.as_ptr(), to.as_mut_ptr().cast(), to.len()) })
+}
+
+pub(super) fn set_xattr(file: &dyn AsFd, name: &[u8], value: &[u8]) -> io::Result<()> {
+    let (fd, name) = (file.as_fd().as_raw_fd(), CString::new(name)?);
+    // SAFETY: the name is a C string, and `value` is readable for its length.
+    Errno::result(unsafe {
+        libc::fsetxattr(fd, name.as_ptr(), value.as_ptr().cast(), value.len(), 0)
+    })?;
+    Ok(())
+}
+
+/// Tries a small buffer, then one of the kernel's maximum.
+fn fetch(call: &dyn Fn(&mut [u8]) -> isize) -> io::Result<Option<Vec<u8>>> {
+    for size in [256, 64 << 10] {
+        let mut bytes = vec![0; size];
+        match Errno::result(call(&mut bytes)) {
+            Ok(length) => return Ok(Some(bytes[..length.cast_unsigned()].to_vec())),
+            Err(Errno::ENODATA | Errno::EOPNOTSUPP) => return Ok(None),
+            Err(Errno::ERANGE) => {}
+            Err(errno) => return Err(errno.into()),
+        }
+    }
+    Err(Errno::ERANGE.into())
+}
