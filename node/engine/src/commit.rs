@@ -117,7 +117,7 @@ impl EngineHandle {
         };
         let (made, ()) = tokio::join!(self.image_store().create(new, "a commit"), thaw);
         let (image, _) = made?;
-        self.announce(&image, commit.name.as_slice()).await;
+        self.tell_of_new_image(&image, commit.name.as_slice()).await;
 let event = info.event("commit").with("comment", commit.comment).with("imageID", image.id.to_string());
         self.engine
             .env
@@ -129,7 +129,7 @@ let event = info.event("commit").with("comment", commit.comment).with("imageID",
     }
 
     /// Publishes the events of a new image.
-    pub async fn announce(&self, image: &Image, names: &[Reference]) {
+    pub async fn tell_of_new_image(&self, image: &Image, names: &[Reference]) {
         self.tell_of_image(image, "create", None).await;
         for name in names {
             self.tell_of_image(image, "tag", Some(name)).await;

@@ -220,6 +220,12 @@ impl EngineHandle {
         Ok(removed)
     }
 
+    /// Publishes the event of a prune.
+    pub async fn tell_of_prune(&self, kind: crate::event::EventType, reclaimed_bytes: u64) {
+        let event = Event::new(kind, "prune", "", crate::clock::now());
+        self.engine.env.publish(event.with("reclaimed", reclaimed_bytes.to_string())).await;
+    }
+
     /// Publishes an event about an image.
     pub async fn tell_of_image(&self, image: &Image, action: &str, name: Option<&Reference>) {
         self.engine.env.publish(image_event(image, action, name)).await;

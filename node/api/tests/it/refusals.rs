@@ -72,7 +72,6 @@ async fn bad_requests_get_clear_answers() {
         ("POST", "/containers/nope/wait?condition=never", "", 400, "invalid condition"),
         ("GET", "/containers/nope/logs", "", 400, "at least one stream"),
         ("POST", "/networks/create", "{}", 400, "`Name`"),
-        ("POST", "/build", "", 501, "not supported yet"),
         ("GET", "/images/search?term=a&limit=101", "", 400, "outside the range"),
         ("GET", "/services", "", 503, "This node is not a swarm manager."),
         ("POST", "/swarm/leave", "", 503, "This node is not part of a swarm"),

@@ -36,7 +36,7 @@ impl ImageStore {
         let url = parse_url(url)?;
         let proxies = match is_loopback(url.host().unwrap_or_default()) {
             true => Matcher::builder().build(),
-            false => Matcher::from_env(),
+            false => self.inner.options.registries.borrow().proxies.matcher(),
         };
         let login =
             url.authority().and_then(|server| server.as_str().rsplit_once('@')?.0.split_once(':'));
@@ -64,9 +64,10 @@ impl ImageStore {
         let (options, host) = (&self.inner.options, place.registry());
         let server = if host == "docker.io" { "index.docker.io" } else { host };
         let mut failure = RegistryError::Stopped;
-        for protocol in protocols(options, host) {
+        for protocol in protocols(options, host).await {
             let origin = format!("{protocol}://{server}");
-            let session = Registry::open(options, host, protocol, place, auth.as_ref())?.session;
+            let session =
+                Registry::open(options, host, protocol, place, auth.as_ref()).await?.session;
             let found = match search(&session, &origin, term, limit).await {
                 Err(RequestError::Status { status: StatusCode::NOT_FOUND, .. }) => {
                     catalogue(&session, &origin, term, limit).await
