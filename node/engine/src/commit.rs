@@ -118,7 +118,10 @@ impl EngineHandle {
         let (made, ()) = tokio::join!(self.image_store().create(new, "a commit"), thaw);
         let (image, _) = made?;
         self.tell_of_new_image(&image, commit.name.as_slice()).await;
-let event = info.event("commit").with("comment", commit.comment).with("imageID", image.id.to_string());
+        let event = info
+            .event("commit")
+            .with("comment", commit.comment)
+            .with("imageID", image.id.to_string());
         self.engine
             .env
             .publish(

@@ -13,8 +13,8 @@ use crate::event::EventType;
 use crate::info::{ContainerInfo, ContainerStatus, ExecInfo};
 use crate::options::EngineOptions;
 use crate::requests::{
-    AttachOptions, ContainerUpdate, Created, ExecConfig, ListFilter, LogEntry,
-    LogOptions, Pruned, RemoveOptions, WaitCondition, WaitResult,
+    AttachOptions, ContainerUpdate, Created, ExecConfig, ListFilter, LogEntry, LogOptions, Pruned,
+    RemoveOptions, WaitCondition, WaitResult,
 };
 use crate::stdio::{AttachStreams, Log, Output};
 use crate::supervisor::{All, Create, Entry, FindExec, FreeName, NoteExec, ReserveName, Resolve};
@@ -479,7 +479,7 @@ impl EngineHandle {
                 Err(err) => return Err(err),
             }
         }
-self.tell_of_prune(EventType::Container, pruned.reclaimed_bytes).await;
+        self.tell_of_prune(EventType::Container, pruned.reclaimed_bytes).await;
         Ok(pruned)
     }
 }

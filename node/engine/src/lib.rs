@@ -66,8 +66,8 @@ mod volume;
 mod yaml;
 
 pub use clock::parse_time;
-pub use config::{BlockRule, DeviceRequest, IpcSharing};
 pub use commit::{Commit, TarStream};
+pub use config::{BlockRule, DeviceRequest, IpcSharing};
 pub use config::{
     ContainerConfig, ContainerPort, DeviceMapping, Fencing, HostConfig, LogConfig, NamespaceMode,
     NetworkMode, PortBinding, ResourceLimits, RestartPolicy, TerminalSize,

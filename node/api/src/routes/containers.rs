@@ -35,18 +35,6 @@ pub(super) fn routes() -> Router<Api> {
         .route("/containers/{id}/wait", post(wait))
         .route("/containers/{id}/resize", post(resize))
         .route("/containers/{id}/update", post(update))
-        .route("/containers/{id}/changes", get(no_changes))
-        .route("/containers/{id}/export", get(no_export))
-}
-
-async fn no_changes() -> ApiError {
-    ApiError::not_implemented("listing a container's changes (`diff`) is not supported yet")
-}
-
-async fn no_export() -> ApiError {
-    ApiError::not_implemented(
-        "exporting a container is not supported yet: use `docker cp NAME:/ -` to get its files",
-    )
 }
 
 async fn create(

@@ -96,8 +96,8 @@ fn images(api: &Api, containers: &[ContainerInfo], version: ApiVersion) -> Usage
     let mut usage = Usage::default();
     for image in &images {
         let users = users(image.id.to_string());
-let mut row = image_out::summary(image, users, version);
-row["SharedSize"] = super::images::shared_bytes(image, &images).into();
+        let mut row = image_out::summary(image, users, version);
+        row["SharedSize"] = super::images::shared_bytes(image, &images).into();
         usage.add_item(row, users > 0);
     }
     for (bytes, is_active) in layers.into_values() {

@@ -393,10 +393,9 @@ async fn copy_up(env: &Arc<Env>, image: &Image, points: &[MountPoint]) -> Result
                 crate::volume::fill_mount(point, |to| {
                     let root = match &mut root {
                         Some(root) => root,
-                        empty => empty.insert(Layers {
-                            lower: lower.clone(),
-                            upper: None,
-                        }.mount()?),
+                        empty => {
+                            empty.insert(Layers { lower: lower.clone(), upper: None }.mount()?)
+                        }
                     };
                     crate::copy::copy_up(root, Path::new(&point.target), to)
                 })?;

@@ -9,7 +9,6 @@ use shoal_image::tree::copy_attributes;
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::{AsFd as _, AsRawFd as _};
-use std::os::fd::AsFd as _;
 use std::path::Path;
 
 /// Content on its way; worth nothing before it has its next name.
