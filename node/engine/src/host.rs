@@ -3,7 +3,6 @@
 use crate::error::{EngineError, Result};
 use crate::info::InterfaceStats;
 use std::fs;
-use std::path::Path;
 
 /// Facts that do not change while the engine runs.
 #[derive(Debug, Clone)]
@@ -39,7 +38,7 @@ pub(crate) fn facts() -> Result<HostFacts> {
         hostname: text(names.nodename()),
         cpus: std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
         memory_bytes: memory_bytes(),
-        cgroup_version: if Path::new("/sys/fs/cgroup/cgroup.controllers").exists() { 2 } else { 1 },
+        cgroup_version: if crate::limits::has_cgroup_v2() { 2 } else { 1 },
     })
 }
 

@@ -79,7 +79,7 @@ pub use handle::EngineHandle;
 pub use images::new_tag;
 pub use info::{ContainerInfo, ContainerState, ContainerStatus, EngineInfo};
 pub use kept_exec::{KeptExec, KeptExecs};
-pub use limits::Limit;
+pub use limits::{Limit, has_cgroup_v2};
 pub use list::{LIST_FILTER_KEYS, NamePatterns};
 pub use logging::driver::LOG_DRIVERS;
 pub use mount_config::{ContainerMount, MountOptions, MountSource, Submounts};

@@ -13,7 +13,7 @@ use crate::mounts::VolumeWish;
 use crate::requests::{EventFilter, Pruned, VolumeCreate};
 use crate::supervisor::All;
 use crate::trouble;
-use crate::volume::{EnsureVolume, GetVolume, ListVolumes, RemoveVolume, disk_usage};
+use crate::volume::{EnsureVolume, GetVolume, ListVolumes, RemoveVolume};
 use futures_util::stream::BoxStream;
 use shoal_image::{
     Distribution, Image, ImageStore, LoadedImage, Progress, ProgressSink, Reference, RegistryAuth,
@@ -314,13 +314,12 @@ impl EngineHandle {
                 .get("label")
                 .is_none_or(|values| labels_match(&volume.labels, values))
                 && filters.get("label!").is_none_or(|values| !labels_match(&volume.labels, values));
-            // As in Docker: removing a volume with options frees no space, and loses the options.
+            // As in Docker: removing a volume with a device frees no space, and loses the options.
             let wanted = wanted && !crate::volume::has_device(&volume.options);
             if !volume.used_by.is_empty() || !(every || volume.anonymous) || !wanted {
                 continue;
             }
-            let path = volume.mountpoint.clone();
-            let size = crate::disk::blocking("volume size", move || Ok(disk_usage(&path))).await?;
+            let size = crate::tree_size::tree_bytes(volume.mountpoint).await?;
             match self.volume_remove(&volume.name, true).await {
                 Ok(()) => {
                     pruned.removed.push(volume.name);

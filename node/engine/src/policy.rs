@@ -73,7 +73,7 @@ impl Policy {
                 if defaults.ipc_shareable { IpcSharing::Shareable } else { IpcSharing::Private };
             host.ipc_sharing.get_or_insert(sharing);
         }
-        let of_host = defaults.cgroupns_host || (host.privileged && !limits::is_unified());
+        let of_host = defaults.cgroupns_host || (host.privileged && !limits::has_cgroup_v2());
         host.cgroupns_mode.get_or_insert(if of_host {
             NamespaceMode::Host
         } else {

@@ -56,16 +56,7 @@ pub(crate) fn layer_bytes(host: &HostConfig) -> Result<Option<u64>> {
 
 /// Reads `512m`, `1.5G`, `10GiB`.
 pub(crate) fn parse_size(text: &str) -> Result<u64> {
-    let lower = text.to_ascii_lowercase();
-    let (number, unit) = lower.split_at(lower.find(char::is_alphabetic).unwrap_or(lower.len()));
-    let unit = unit.strip_suffix("ib").or(unit.strip_suffix('b')).unwrap_or(unit);
-    let power = (0..).zip(["", "k", "m", "g", "t", "p"]).find(|(_, known)| *known == unit);
-    match (number.trim().parse::<f64>(), power) {
-        (Ok(number), Some((power, _))) if number >= 0.0 => {
-            Ok((number * 1024f64.powi(power)) as u64)
-        }
-        _ => Err(EngineError::invalid("size", format!("'{text}'"))),
-    }
+    crate::parse_size(text).ok_or_else(|| EngineError::invalid("size", format!("'{text}'")))
 }
 
 /// Limits what is created in the empty directories from now on, all together. Blocks.

@@ -54,7 +54,7 @@ END
         fails Read-only inside "test ! -e $PWD; true >> /proc/sys/kernel/core_pattern" --gpus all
         has /dev/pts/0 inside 'busybox tty' -t --gpus all
         fails 'unresolvable CDI devices nvidia.com/gpu=2' inside true --gpus 3
-        fails broken.json inside true --device other.com/x=y
+        fails broken.json inside true --device other.com/card=y
         echo 'echo no driver; false' > hook
         fails 'no driver' inside true --gpus all
     "#,

@@ -86,7 +86,7 @@ fn root_inherited_volumes_go_with_their_last_user_and_prune_follows_its_filters(
         is x shoal start -a second
         shoal rm -v second
         is '' shoal volume ls -q
-        fails 'plugin "other" not found' inside true --volume-driver other -v /v
+        fails 'plugin "other" not found' inside true --pull never --volume-driver other -v /v
         shoal volume create --label keep kept; shoal volume create named; shoal volume create
         shoal volume prune -f
         is 'kept named' shoal volume ls -q

@@ -145,6 +145,10 @@ pub(crate) fn container_update(mut body: Fields) -> ApiResult<ContainerUpdate> {
             (!name.is_empty()).then_some(read)
         }
     };
+    if body.version().before(40) {
+        // These clients send a zero in every update, which would lift the limit.
+        body.ignore(&["PidsLimit"]);
+    }
     let resources = super::limits::read(&mut body)?;
     for name in [
         "CgroupParent",

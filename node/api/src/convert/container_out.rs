@@ -37,6 +37,9 @@ pub(crate) fn summary(info: &ContainerInfo, now: Timestamp, version: ApiVersion)
         "NetworkSettings": { "Networks": networks(info) },
         "Mounts": host_out::mount_points(info),
     });
+    if version.since(46) && !info.config.host.annotations.is_empty() {
+        out["HostConfig"]["Annotations"] = json!(info.config.host.annotations);
+    }
     if version.since(52) {
         let health = info.state.health.as_ref();
         let (status, streak) =

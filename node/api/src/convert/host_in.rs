@@ -41,7 +41,7 @@ pub(crate) fn host_config(fields: &mut Fields) -> ApiResult<HostConfig> {
         ipc_mode,
         ipc_sharing,
         uts_mode: namespace(fields, "UTSMode", "UTS mode")?.unwrap_or_default(),
-        cgroupns_mode: namespace(fields, "CgroupnsMode", "cgroup namespace mode")?,
+        cgroupns_mode: cgroup_namespace(fields)?,
         resources: super::limits::read(fields)?,
         oom_score_adj: fields.int("OomScoreAdj")?,
         oom_kill_disable: fields.bool("OomKillDisable")?,
@@ -95,6 +95,13 @@ fn refuse_the_rest(fields: &mut Fields, config: &HostConfig) -> ApiResult<()> {
 fn namespace(fields: &mut Fields, name: &str, noun: &str) -> ApiResult<Option<NamespaceMode>> {
     let text = fields.string(name)?;
     Ok((!text.is_empty()).then(|| NamespaceMode::parse(noun, &text)).transpose()?)
+}
+
+/// Clients from before cgroup namespaces expect the host's, as long as the host has cgroup v1.
+fn cgroup_namespace(fields: &mut Fields) -> ApiResult<Option<NamespaceMode>> {
+    let of_host = fields.version().before(41) && !shoal_engine::has_cgroup_v2();
+    Ok(namespace(fields, "CgroupnsMode", "cgroup namespace mode")?
+        .or(of_host.then_some(NamespaceMode::Host)))
 }
 
 fn ipc(fields: &mut Fields) -> ApiResult<(NamespaceMode, Option<IpcSharing>)> {

@@ -5,7 +5,6 @@ mod stopped;
 
 use self::stopped::Access;
 use crate::commit::{TarStream, into_stream};
-use crate::disk::blocking;
 use crate::error::{EngineError, Result};
 use crate::handle::EngineHandle;
 use crate::info::ContainerInfo;
@@ -13,12 +12,18 @@ use crate::requests::{ArchivePutOptions, PathStat};
 use nix::sys::statfs;
 use place::Place;
 use shoal_image::ChunkReader;
-use shoal_image::tree::{Clash, Extractor, Kind, Node, Packer, join, read_archive, tar_stream};
+use shoal_image::tree::{
+    Clash, Entry, Extractor, Kind, Node, Packer, join, read_archive, tar_stream,
+};
 use shoal_model::Timestamp;
+use shoal_runtime::IdMap;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use tokio::io::AsyncRead;
+
+/// How a container sees an id that it has no mapping for.
+const NOBODY: u32 = 65_534;
 
 impl EngineHandle {
     /// Facts about a file in the container.
@@ -34,7 +39,14 @@ impl EngineHandle {
         let tar = tar_stream(move |sink| {
             // The mounts of a stopped container last as long as all of the place.
             let place = place;
-            let mut packer = Packer::new(sink);
+            let mut unshifted = |mut entry: Entry, data: &mut dyn io::BufRead| {
+                if let Some(IdMap { users, groups }) = &place.id_map {
+                    entry.uid = users.to_container(entry.uid).unwrap_or(NOBODY);
+                    entry.gid = groups.to_container(entry.gid).unwrap_or(NOBODY);
+                }
+                sink(entry, data)
+            };
+            let mut packer = Packer::new(&mut unshifted);
             top.walk(&mut |path, node| {
                 packer.add(&join(place.name.as_bytes(), path), node)?;
                 // An explicitly requested path is included, whatever its file system.
@@ -62,11 +74,12 @@ impl EngineHandle {
         let (info, path) = (entry.info(), path.to_owned());
         let lock = (info.state.pid == 0).then_some(lock);
         let lower = env.root_layers(env.lower(&env.image(&info.image_id)?).await?);
-        blocking("container files", move || {
+        self.with_mounts(Arc::clone(&info), move || {
             let _lock = lock;
             let place = Place::open(&info, lower, &path, Access::Write)?;
             place.root.node(&place.path.join(".")).map_err(|err| path_error(&info, &path, err))?;
-            unpack(&place, &info, ChunkReader::feed(tar), options)
+            let tar = ChunkReader::feed(tar);
+            as_container_root(&place, || unpack(&place, &info, tar, options))
         })
         .await?;
         self.engine.env.publish(entry.info().event("extract-to-dir")).await;
@@ -81,7 +94,7 @@ impl EngineHandle {
     ) -> Result<(Place, Node, PathStat)> {
         let (env, path) = (&self.engine.env, path.to_owned());
         let lower = env.root_layers(env.lower(&env.image(&info.image_id)?).await?);
-        blocking("container file", move || {
+        self.with_mounts(Arc::clone(&info), move || {
             let place = Place::open(&info, lower, &path, Access::Read)?;
             let node = place.root.node(&place.path).map_err(|err| path_error(&info, &path, err))?;
             let target =
@@ -103,6 +116,33 @@ impl EngineHandle {
         })
         .await
     }
+
+    /// Runs blocking `work` with the container's devices and images mounted, to its end even if the client goes away.
+    async fn with_mounts<T: Send + 'static>(
+        &self,
+        info: Arc<ContainerInfo>,
+        work: impl FnOnce() -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let env = Arc::clone(&self.engine.env);
+        let task = tokio::spawn(async move { env.sources.during(&info.mounts, work).await });
+        task.await.map_err(|_| EngineError::WorkLost { what: "container files" })?
+    }
+}
+
+/// For a remapped container, `work` gets a thread of its own that creates files as the container's root.
+fn as_container_root(place: &Place, work: impl FnOnce() -> Result<()> + Send) -> Result<()> {
+    let Some(map) = &place.id_map else { return work() };
+    let failed = |err| write_error(&place.path, err);
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().spawn_scoped(scope, || {
+            map.create_files_as_root().map_err(|errno| failed(errno.into()))?;
+            work()
+        });
+        thread
+            .map_err(failed)?
+            .join()
+            .map_err(|_| EngineError::WorkLost { what: "container files" })?
+    })
 }
 
 fn unpack(
@@ -120,6 +160,11 @@ fn unpack(
     let read = read_archive(&mut tar, &mut |mut entry, data| {
         if let Some(owner) = &owner {
             (entry.uid, entry.gid) = (owner.uid, owner.gid);
+        }
+        if let Some(IdMap { users, groups }) = &place.id_map {
+            let unmapped = || io::Error::other("an owner is outside the ranges of `userns-remap`");
+            (entry.uid, entry.gid) =
+                users.to_host(entry.uid).zip(groups.to_host(entry.gid)).ok_or_else(unmapped)?;
         }
         extractor.put(entry, data)
     });

@@ -24,7 +24,8 @@ pub enum Limit {
     BlockThrottle,
 }
 
-pub(crate) fn is_unified() -> bool {
+/// Whether the controllers are in the unified hierarchy.
+pub fn has_cgroup_v2() -> bool {
     static UNIFIED: LazyLock<bool> =
         LazyLock::new(|| Path::new(ROOT).join("cgroup.controllers").exists());
     *UNIFIED
@@ -42,7 +43,7 @@ impl Limit {
             Self::CpuQuota => ("cpu", &["cfs_quota_us"], &["max"]),
             Self::RealTime => ("cpu", &["rt_runtime_us"], &[]),
             Self::Cpuset => ("cpuset", &["cpus"], &["cpus"]),
-            Self::Pids if !is_unified() => return Path::new(ROOT).join("pids/tasks").exists(),
+            Self::Pids if !has_cgroup_v2() => return Path::new(ROOT).join("pids/tasks").exists(),
             Self::Pids => ("pids", &[], &["max"]),
             // The root of v1 shows the scheduler's counters, but not its weights.
             Self::BlockWeight => {
@@ -53,7 +54,7 @@ impl Limit {
             }
             Self::BlockThrottle => ("blkio", &["throttle.read_bps_device"], &["max"]),
         };
-        if is_unified() {
+        if has_cgroup_v2() {
             return unified_has(controller.trim_start_matches("blk"), second);
         }
         has_file(&Path::new(ROOT).join(controller), controller, first)
@@ -78,7 +79,7 @@ fn unified_has(controller: &str, files: &[&str]) -> bool {
 
 /// The processors (`cpus`) or memory nodes (`mems`) that containers can have.
 pub(super) fn available(kind: &str) -> String {
-    let file = if is_unified() {
+    let file = if has_cgroup_v2() {
         format!("cpuset.{kind}.effective")
     } else {
         format!("cpuset/cpuset.{kind}")

@@ -6,7 +6,7 @@ mod oci;
 mod update;
 
 pub(crate) use check::admit;
-pub use kernel::Limit;
-pub(crate) use kernel::{grant_real_time, is_unified};
+pub(crate) use kernel::grant_real_time;
+pub use kernel::{Limit, has_cgroup_v2};
 pub(crate) use oci::resources;
 pub(crate) use update::{change, merge};

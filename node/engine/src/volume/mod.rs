@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use shoal_model::{Labels, Timestamp};
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// The record of a volume.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -122,19 +122,4 @@ impl VolumeDir {
             used_by: Vec::new(),
         }
     }
-}
-
-/// Bytes of the files below `path`. Blocks; files that vanish during the scan are not counted.
-pub(crate) fn disk_usage(path: &Path) -> u64 {
-    let Ok(entries) = fs::read_dir(path) else {
-        return 0;
-    };
-    entries
-        .flatten()
-        .map(|entry| match entry.metadata() {
-            Ok(meta) if meta.is_dir() => disk_usage(&entry.path()),
-            Ok(meta) => meta.len(),
-            Err(_) => 0,
-        })
-        .sum()
 }

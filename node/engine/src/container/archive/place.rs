@@ -17,6 +17,8 @@ pub(super) struct Place {
     pub(super) name: String,
     /// Device numbers of the volumes and binds. They are archived even if they live in memory.
     pub(super) devices: Vec<u64>,
+    /// How `root` shifts owners. Only the mounts of a running container do.
+    pub(super) id_map: Option<shoal_runtime::IdMap>,
 }
 
 impl Place {
@@ -38,7 +40,8 @@ impl Place {
             info.mounts.iter().filter_map(|point| nix::sys::stat::stat(point.source.as_str()).ok());
         let devices = sources.map(|stat| stat.st_dev).collect();
         let asked = Path::new(asked);
-        Ok(Self { root, path: with_end(normal(asked), asked), name: base(asked), devices })
+        let id_map = info.config.host.id_map.clone().filter(|_| info.state.pid != 0);
+        Ok(Self { root, path: with_end(normal(asked), asked), name: base(asked), devices, id_map })
     }
 }
 

@@ -7,6 +7,7 @@
 use crate::container::start::check_source;
 use crate::error::{EngineError, Result};
 use crate::info::{ContainerInfo, MountPointKind};
+use crate::mount_config::Submounts;
 use crate::rootfs::{Layers, Root, attach, mount_overlay, owned};
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
@@ -31,6 +32,14 @@ struct Bind<'a> {
     source: Option<&'a Path>,
     target: &'a Path,
     writable: bool,
+    subpath: &'a str,
+    submounts: Submounts,
+}
+
+impl<'a> Bind<'a> {
+    fn whole(source: Option<&'a Path>, target: &'a Path, writable: bool) -> Self {
+        Self { source, target, writable, subpath: "", submounts: Submounts::Included }
+    }
 }
 
 /// `lower` are the image's layers, top first. Blocks.
@@ -65,7 +74,7 @@ fn assemble(info: &ContainerInfo, lower: Vec<PathBuf>, access: Access) -> Result
     for tree in sealed.iter().chain(info.config.host.read_only_rootfs.then_some(&overlay)) {
         set_read_only(tree, 0).map_err(failed)?;
     }
-    let tree = clone_tree(&overlay).map_err(failed)?;
+    let tree = clone_tree(&overlay, libc::AT_RECURSIVE).map_err(failed)?;
     // The kernel may release the namespace after the thread is joined: too late for the layer lock.
     umount2(&scratch, MntFlags::MNT_DETACH).map_err(|errno| failed(errno.into()))?;
     Ok(Root::from_fd(tree))
@@ -115,16 +124,22 @@ fn binds(info: &ContainerInfo, access: Access) -> Result<Vec<Bind<'_>>> {
         (&info.hosts_path, "/etc/hosts"),
     ] {
         if source.exists() && info.mounts.iter().all(|point| point.target != target) {
-            binds.push(Bind { source: Some(source), target: Path::new(target), writable: false });
+            binds.push(Bind::whole(Some(source), Path::new(target), false));
         }
     }
     for point in info.mounts.iter() {
         let (source, target) = (Path::new(&point.source), Path::new(&point.target));
         if point.kind == MountPointKind::Tmpfs {
-            binds.push(Bind { source: None, target, writable: true });
+            binds.push(Bind::whole(None, target, true));
         } else if access == Access::Write || source.exists() {
             check_source(point)?;
-            binds.push(Bind { source: Some(source), target, writable: point.writable });
+            binds.push(Bind {
+                source: Some(source),
+                target,
+                writable: point.writable,
+                subpath: &point.subpath,
+                submounts: point.submounts,
+            });
         }
     }
     binds.sort_by_key(|bind| bind.target.components().count());
@@ -136,9 +151,16 @@ fn mount_bind(root: &Root, bind: &Bind<'_>, spare: &Path) -> io::Result<OwnedFd>
     if bind.source.is_none() {
         fs::create_dir(spare)?;
     }
-    let tree = clone_tree(&open_path(bind.source.unwrap_or(spare))?)?;
+    let source = match (bind.source.unwrap_or(spare), bind.subpath) {
+        (source, "") => open_path(source)?,
+        (source, part) => {
+            shoal_runtime::open_subpath(source, Path::new(part)).map_err(io::Error::other)?
+        }
+    };
+    let recursive_unless = |mode| if bind.submounts == mode { 0 } else { libc::AT_RECURSIVE };
+    let tree = clone_tree(&source, recursive_unless(Submounts::Excluded))?;
     if !bind.writable {
-        set_read_only(&tree, libc::AT_RECURSIVE)?;
+        set_read_only(&tree, recursive_unless(Submounts::Writable))?;
     }
     let is_dir = fstat(&tree)?.st_mode & libc::S_IFMT == libc::S_IFDIR;
     attach(&tree, &root.open_or_create(bind.target, is_dir)?)?;
@@ -154,8 +176,8 @@ fn open_path(path: &Path) -> io::Result<OwnedFd> {
     Ok(nix::fcntl::open(path, OFlag::O_PATH | OFlag::O_CLOEXEC, Mode::empty())?)
 }
 
-fn clone_tree(top: &OwnedFd) -> io::Result<OwnedFd> {
-    let whole = (libc::AT_EMPTY_PATH | libc::AT_RECURSIVE).cast_unsigned();
+fn clone_tree(top: &OwnedFd, flags: libc::c_int) -> io::Result<OwnedFd> {
+    let whole = (libc::AT_EMPTY_PATH | flags).cast_unsigned();
     let flags = libc::OPEN_TREE_CLONE | libc::OPEN_TREE_CLOEXEC | whole;
     // SAFETY: the path is a static C string.
     owned(unsafe { libc::syscall(libc::SYS_open_tree, top.as_raw_fd(), c"".as_ptr(), flags) })
