@@ -150,7 +150,7 @@ fn root_subpath_never_leaves_its_volume_or_image() {
             fails 'relative path within the volume' inside true --mount src=vol,dst=/v,volume-subpath=dir/../..
             shoal create --name still --mount src=vol,dst=/v,volume-subpath=link busybox true
             fails 'escapes the base' shoal cp still:/v/secret stolen
-            fails 'escapes the base' shoal cp hostile.tar still:/v/
+            fails 'escapes the base' shoal cp hostile.tar still:/v
             shoal run -d -v vol:/v -w /v busybox sh -c \
                 'while :; do for name in dir link; do busybox mv -T $name x; busybox mv -T x $name; done; done'
             for round in $(seq 20); do

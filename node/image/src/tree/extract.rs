@@ -159,13 +159,20 @@ impl<'a> Extractor<'a> {
 /// must be a trusted directory of the host.
 pub fn copy_tree(from: &Node, to: &Path) -> io::Result<()> {
     let (parent, name) = to.parent().zip(to.file_name()).ok_or(Errno::EINVAL)?;
-    let root = Root::open(parent)?;
-    let mut extractor = Extractor::new(&root, Path::new("/"), Clash::Refuse);
+    copy_as(from, &Root::open(parent)?, name.as_bytes())
+}
+
+/// Copies a directory's content and metadata into `to`, which containers may change meanwhile.
+pub fn copy_into(from: &Node, to: &Root) -> io::Result<()> {
+    copy_as(from, to, b".")?;
+    unless_read_only(set_metadata(&to.top()?, &from.entry(b"")?.0))
+}
+
+fn copy_as(from: &Node, root: &Root, name: &[u8]) -> io::Result<()> {
+    let mut extractor = Extractor::new(root, Path::new("/"), Clash::Refuse);
     let mut sink = |entry, data: &mut dyn BufRead| extractor.put(entry, data);
     let mut packer = Packer::new(&mut sink);
-    from.walk(&mut |path, node| {
-        packer.add(&super::walk::join(name.as_bytes(), path), node).map(|()| true)
-    })?;
+    from.walk(&mut |path, node| packer.add(&super::walk::join(name, path), node).map(|()| true))?;
     extractor.finish()
 }
 

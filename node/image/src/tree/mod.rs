@@ -20,7 +20,7 @@ mod write;
 mod xattr;
 
 pub use compare::{Change, Comparison};
-pub use extract::{Clash, Extractor, copy_attributes, copy_tree};
+pub use extract::{Clash, Extractor, copy_attributes, copy_into, copy_tree};
 pub use pattern::{Glob, IgnoreRules};
 pub use read::{is_archive, read_archive};
 pub use root::{Root, normal, path_of};
