@@ -273,7 +273,24 @@ async fn an_update_of_an_old_version_is_out_of_sequence() {
         spec.labels.insert("l".to_owned(), label.to_owned());
         UpdateService { id: ID, version, spec: Box::new(spec), rollback: false }
     };
+    // Changes of status leave a version good, and never make it good again.
+    let report = |message: &str| {
+        let view = world.store.view();
+        let mut service = Service::clone(view.service(ID).unwrap());
+        let (state, time) = (UpdateState::Paused, Timestamp(2));
+        service.update_status = Some(UpdateStatus {
+            state,
+            started_at: time,
+            completed_at: None,
+            message: message.into(),
+        });
+        let actions = vec![StoreAction::Update(Object::Service(Box::new(service)))];
+        world.consensus.propose(actions)
+    };
+    report("a").await.unwrap();
+    report("b").await.unwrap();
     world.ask(request("1")).await.unwrap();
+    report("c").await.unwrap();
     let refused = world.ask(request("2")).await.unwrap_err();
     assert_eq!(refused.code, ErrorCode::Conflict);
     assert!(refused.message.starts_with("update out of sequence"), "{refused}");

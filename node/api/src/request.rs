@@ -100,14 +100,25 @@ impl Params {
 
     /// The filters, in the new form `{"k":["v"]}` or the old one `{"k":{"v":true}}`. A key outside `known` is refused.
     pub(crate) fn filters(&self, known: &[&str]) -> ApiResult<Filters> {
-        let Some(text) = self.get("filters").filter(|text| *text != "null") else {
-            return Ok(Filters::new());
-        };
-        let filters = parse_filters(text)?;
+        let filters = self.all_filters()?;
         match filters.keys().find(|key| !known.contains(&key.as_str())) {
             Some(key) => Err(ApiError::bad_request(format!("invalid filter '{key}'"))),
             None => Ok(filters),
         }
+    }
+
+    /// Like [`Self::filters`], where Docker ignores the keys that it does not know.
+    pub(crate) fn known_filters(&self, known: &[&str]) -> ApiResult<Filters> {
+        let (filters, unknown): (Filters, Filters) =
+            self.all_filters()?.into_iter().partition(|(key, _)| known.contains(&key.as_str()));
+        if !unknown.is_empty() {
+            tracing::info!(filters = ?unknown.keys(), "unknown filters were ignored");
+        }
+        Ok(filters)
+    }
+
+    fn all_filters(&self) -> ApiResult<Filters> {
+        self.get("filters").filter(|text| *text != "null").map_or(Ok(Filters::new()), parse_filters)
     }
 }
 

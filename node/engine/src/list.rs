@@ -152,6 +152,7 @@ fn check_value(key: &str, value: &str) -> Result<()> {
         "status" => "created, running, paused, restarting, removing, exited, dead",
         "health" => "starting, healthy, unhealthy, none",
         "is-task" => "true, 1, false, 0",
+        "expose" | "publish" if port_range(value).is_none() => "PORT[-PORT][/PROTOCOL]",
         "exited" if value.parse::<i32>().is_err() => "whole numbers",
         _ => return Ok(()),
     };
@@ -200,12 +201,15 @@ impl NamePatterns {
 /// Whether `port`, such as `80/tcp`, is within `PORT[-PORT][/PROTOCOL]`.
 fn same_port(port: &str, wanted: &str) -> bool {
     let (number, protocol) = port.split_once('/').unwrap_or((port, "tcp"));
-    let (range, wanted_protocol) = wanted.split_once('/').unwrap_or((wanted, "tcp"));
+    port_range(wanted).is_some_and(|(range, wanted)| {
+        protocol.eq_ignore_ascii_case(wanted) && number.parse().is_ok_and(|it| range.contains(&it))
+    })
+}
+
+fn port_range(text: &str) -> Option<(std::ops::RangeInclusive<u16>, &str)> {
+    let (range, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let (first, last) = range.split_once('-').unwrap_or((range, range));
-    let [Ok(first), Ok(number), Ok(last)] = [first, number, last].map(str::parse::<u16>) else {
-        return false;
-    };
-    protocol.eq_ignore_ascii_case(wanted_protocol) && (first..=last).contains(&number)
+    Some((first.parse().ok()?..=last.parse().ok()?, protocol))
 }
 
 /// Every one of `key` or `key=value` holds.

@@ -151,7 +151,7 @@ async fn events(State(api): State<Api>, params: Params, headers: http::HeaderMap
     let filter = EventFilter {
         since: params.time("since")?,
         until: params.time("until")?,
-        filters: params.filters(&EVENT_FILTER_KEYS)?,
+        filters: params.known_filters(&EVENT_FILTER_KEYS)?,
     };
     if filter.until.is_some() && filter.since > filter.until {
         let (since, until) = (params.text("since"), params.text("until"));

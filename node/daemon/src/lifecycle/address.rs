@@ -120,7 +120,15 @@ fn only_address() -> Result<IpAddr, AddressError> {
             .then_some((interface.interface_name, ip))
     });
     let is_bridge = |name: &str| Path::new("/sys/class/net").join(name).join("bridge").exists();
-    let (bridges, others): (Vec<_>, Vec<_>) = found.partition(|(name, _)| is_bridge(name));
+    only_of(found.collect(), is_bridge)
+}
+
+fn only_of(
+    found: Vec<(String, Ipv4Addr)>,
+    is_bridge: fn(&str) -> bool,
+) -> Result<IpAddr, AddressError> {
+    let (bridges, others): (Vec<_>, Vec<_>) =
+        found.into_iter().partition(|(name, _)| is_bridge(name));
     match if others.is_empty() { &bridges[..] } else { &others[..] } {
         [(_, ip)] => Ok(IpAddr::V4(*ip)),
         [] => Err(AddressError::NoDefaultRoute { found: "no address".to_owned() }),
@@ -136,6 +144,25 @@ fn only_address() -> Result<IpAddr, AddressError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn without_a_default_route_only_a_single_address_is_chosen() {
+        for (names, expected) in [
+            ("br0 eth0 br1", "10.0.0.2"),
+            ("br0", "10.0.0.1"),
+            ("eth0 eth1", "multiple addresses (10.0.0.1 on eth0, 10.0.0.2 on eth1)"),
+            ("", "no address"),
+        ] {
+            let found = names.split_whitespace().zip(1..);
+            let found = found.map(|(name, last)| (name.to_owned(), Ipv4Addr::new(10, 0, 0, last)));
+            match only_of(found.collect(), |name| name.starts_with("br")) {
+                Ok(ip) => assert_eq!(ip.to_string(), expected),
+                Err(err) => {
+                    assert!(expected.contains(' ') && err.to_string().contains(expected), "{err}")
+                }
+            }
+        }
+    }
 
     #[test]
     fn addresses_in_every_form() {

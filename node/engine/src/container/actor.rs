@@ -352,6 +352,7 @@ impl ContainerActor {
             prober.abort();
         }
         self.ended.send_replace(true);
+        self.execs.forget_unstarted();
         let lease = std::mem::take(&mut self.state.lease);
         let ran = self.state.started_at.map_or_else(Default::default, |at| ended.at.since(at));
         if let Some(health) = &mut self.health {

@@ -107,6 +107,11 @@ impl Execs {
         open.map(|(id, _)| id.clone()).collect()
     }
 
+    /// An exec belongs to one run of its container.
+    pub(crate) fn forget_unstarted(&mut self) {
+        self.known.retain(|_, exec| !matches!(exec.phase, ExecPhase::Created));
+    }
+
     fn get(&mut self, id: &str) -> Result<&mut Exec> {
         self.known
             .get_mut(id)
@@ -157,6 +162,11 @@ pub(crate) fn with_hostname(record: &ContainerRecord) -> ContainerConfig {
     ContainerConfig { hostname: super::start::hostname(record), ..(*record.config).clone() }
 }
 
+/// As in Docker's events: a space follows the program, even without arguments.
+fn command_line(config: &ExecConfig) -> String {
+    config.cmd.join(" ") + if config.cmd.len() == 1 { " " } else { "" }
+}
+
 /// Prepares an exec.
 pub(crate) struct CreateExec(pub(crate) ExecConfig);
 message!(CreateExec => Result<ExecId>);
@@ -180,7 +190,7 @@ impl Handler<CreateExec> for ContainerActor {
         };
         Box::pin(checked.into_actor(self).map(|config, actor, ctx| {
             let config = config?;
-            let event = actor.event(&format!("exec_create: {}", config.cmd.join(" ")));
+            let event = actor.event(&format!("exec_create: {}", command_line(&config)));
             let id = actor.execs.insert(config)?;
             actor.publish();
             actor.tell(event.with("execID", &id), ctx);
@@ -203,7 +213,7 @@ impl Handler<StartExec> for ContainerActor {
         let StartExec { id, detach } = message;
         let shim = self.shim_for_exec();
         let (config, shim) = match (self.execs.get(&id), shim) {
-            (Err(err), _) | (Ok(_), Err(err)) => return Box::pin(std::future::ready(Err(err))),
+            (_, Err(err)) | (Err(err), _) => return Box::pin(std::future::ready(Err(err))),
             (Ok(exec), Ok(shim)) => match exec.phase {
                 ExecPhase::Created => {
                     exec.phase = ExecPhase::Starting;
@@ -219,7 +229,7 @@ impl Handler<StartExec> for ContainerActor {
             },
         };
         self.tell(
-            self.event(&format!("exec_start: {}", config.cmd.join(" "))).with("execID", &id),
+            self.event(&format!("exec_start: {}", command_line(&config))).with("execID", &id),
             ctx,
         );
         self.publish();
