@@ -16,6 +16,7 @@ pub const LIST_FILTER_KEYS: &[&str] = &[
     "status",
     "exited",
     "ancestor",
+    "annotation",
     "before",
     "since",
     "volume",
@@ -89,10 +90,19 @@ impl Bounds {
     }
 }
 
-/// Image ids that `ancestor` names.
+/// Image ids that `ancestor` names, and those of all images that were built on them here.
 fn ancestors(filter: &ListFilter, images: &ImageStore) -> Vec<String> {
     let names = filter.filters.get("ancestor").into_iter().flatten();
-    names.filter_map(|name| images.resolve(name).ok()).map(|image| image.id.to_string()).collect()
+    let mut ids: Vec<_> =
+        names.filter_map(|name| images.resolve(name).ok()).map(|image| image.id).collect();
+    let mut others = if ids.is_empty() { Vec::new() } else { images.list() };
+    while let Some(child) = others
+        .iter()
+        .position(|image| image.parent.as_ref().is_some_and(|parent| ids.contains(parent)))
+    {
+        ids.push(others.swap_remove(child).id);
+    }
+    ids.iter().map(ToString::to_string).collect()
 }
 
 fn matches_key(info: &ContainerInfo, key: &str, values: &[String], known: &Known) -> bool {
@@ -101,6 +111,7 @@ fn matches_key(info: &ContainerInfo, key: &str, values: &[String], known: &Known
         "id" => any(&|value| info.id.to_string().starts_with(value.as_str())),
         "name" => known.names.match_container(&info.name),
         "label" => labels_match(&info.config.labels, values),
+        "annotation" => labels_match(&info.config.host.annotations, values),
         "label!" => !labels_match(&info.config.labels, values),
         "status" => any(&|value| value == info.state.status.as_str()),
         "exited" => {

@@ -56,6 +56,9 @@ async fn attach(
 
 /// Reads which part of a log is wanted.
 pub(super) fn log_options(params: &Params) -> ApiResult<LogOptions> {
+    if params.version.since(54) && params.get("format").is_some() {
+        return Err(ApiError::field("format", "Docker's experimental formats are not supported"));
+    }
     let options = LogOptions {
         follow: params.flag("follow"),
         stdout: params.flag("stdout"),

@@ -195,8 +195,10 @@ async fn update(
     Path(id): Path<String>,
     JsonBody(body): JsonBody,
 ) -> ApiResult {
+    let warnings = body.warnings();
     let update = container_in::container_update(body)?;
-    let warnings = api.engine.update(&id, update).await?;
+    let warnings = [warnings.take(), api.engine.update(&id, update).await?].concat();
+    let warnings = Some(warnings).filter(|warnings| !warnings.is_empty());
     Ok(Json(json!({ "Warnings": warnings })).into_response())
 }
 

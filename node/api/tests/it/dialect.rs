@@ -27,12 +27,18 @@ const PATIENCE: Duration = Duration::from_secs(20);
 
 async fn answers_follow_the_version() {
     let server = with_busybox().await;
-    let body = json!({"image": "busybox", "name": "box", "Cmd": null, "HostConfig": {"Hat": 1}});
+    let body = json!({"image": "busybox", "name": "box", "Cmd": null, "HostConfig": {"Hat": 1, "Annotations": {"a": "b"}}});
     let created = send(&server, "POST /containers/create?name=box", body).await;
     let ignored = ["HostConfig.Hat", "name"].map(|it| format!("unknown field `{it}` was ignored"));
     assert_eq!(created["Warnings"], json!(ignored));
     for (path, field, with, without) in [
         ("/containers/json?all=1", "/0/Health/Status", 52, 51),
+        (
+            r#"/containers/json?all=1&filters={"annotation":["a=b"]}"#,
+            "/0/HostConfig/Annotations",
+            46,
+            45,
+        ),
         ("/containers//box/json", "/Config/OnBuild", 51, 52),
         (r#"/events?until=0s&filters={"container":["box"]}"#, "/from", 51, 52),
         ("/info", "/RuncCommit/Expected", 48, 49),

@@ -57,6 +57,13 @@ fn assemble(info: &ContainerInfo, lower: Vec<PathBuf>, access: Access) -> Result
     let scratch = info.upper_dir.with_file_name("work");
     let overlay = mount_layers(lower, &info.upper_dir, &scratch, access).map_err(failed)?;
     let root = Root::from_fd(overlay.try_clone().map_err(failed)?);
+    // The first start makes the working directory. Clients copy into it before that.
+    let working_dir = Path::new("/").join(&info.config.working_dir);
+    if info.state.started_at.is_none()
+        && let Err(err) = root.open_or_create(&working_dir, true)
+    {
+        tracing::debug!(%err, "copying without the working directory");
+    }
     let mut sealed = Vec::new();
     for (index, bind) in binds(info, access)?.iter().enumerate() {
         let tree = mount_bind(&root, bind, &scratch.join(index.to_string()));
