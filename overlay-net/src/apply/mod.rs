@@ -11,7 +11,7 @@ mod diff;
 mod error;
 mod interface;
 mod kernel;
-mod settings;
+pub(crate) mod settings;
 mod sources;
 
 pub use error::ApplyError;

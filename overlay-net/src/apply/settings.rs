@@ -72,7 +72,7 @@ fn move_source_filter() -> Result<(), LocalNetError> {
 
 /// A host that forwards IPv6 ignores router advertisements, unless its interfaces are set to `2`. Those that accept
 /// them now must keep doing so.
-fn forward_ipv6() -> Result<(), LocalNetError> {
+pub(crate) fn forward_ipv6() -> Result<(), LocalNetError> {
     let all = format!("{CONF_IPV6}/all/forwarding");
     if read(&all)? == "1" {
         return Ok(());

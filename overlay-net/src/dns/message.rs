@@ -1,5 +1,7 @@
 //! The DNS wire format: parses a query and builds the zone's response.
 
+use super::local::LocalNames;
+use rand::seq::SliceRandom;
 use super::table::Addresses;
 pub(super) use super::wire::UDP_BYTES_MAX;
 use super::wire::{
@@ -39,10 +41,17 @@ pub(super) enum Reply {
     Nothing,
 }
 
-/// Decides about a packet of a container that is in `networks`. `shuffle` brings addresses into an order of chance.
+/// The networks of the container that asks. Local ones are searched first.
+#[derive(Clone, Copy)]
+pub(super) struct Asker<'a> {
+pub(super) networks: &'a [NetworkId],
+pub(super) local: Option<&'a LocalNames>,
+}
+
+/// Decides about a container's packet. `shuffle` brings addresses into an order of chance.
 pub(super) fn reply_to(
     zone: &Zone,
-    networks: &[NetworkId],
+    asker: Asker<'_>,
     packet: &[u8],
     transport: Transport,
     shuffle: &mut dyn FnMut(&mut [Addresses]),
@@ -69,7 +78,7 @@ pub(super) fn reply_to(
     if let Some(refusal) = query.refusal() {
         return Reply::Answer(error(refusal), Outcome::Refused);
     }
-    match look_up(zone, networks, &query, shuffle) {
+    match look_up(zone, asker, &query, shuffle) {
         Found::Here(mut records) => {
             records.retain(|record| query.wants(record));
             let outcome = if records.is_empty() { Outcome::Empty } else { Outcome::Answered };
@@ -78,7 +87,7 @@ pub(super) fn reply_to(
         Found::Nowhere => Reply::Answer(error(ResponseCode::NxDomain), Outcome::Unknown),
         Found::NotOurs => {
             let failure = error(ResponseCode::ServFail);
-            match zone.sees_outside(networks) {
+            match zone.sees_outside(asker.networks) || asker.local.is_some_and(LocalNames::sees_outside) {
                 true => Reply::Forward { failure },
                 false => Reply::Answer(failure, Outcome::Refused),
             }
@@ -89,18 +98,26 @@ pub(super) fn reply_to(
 /// The records of the query's name, of all types.
 fn look_up(
     zone: &Zone,
-    networks: &[NetworkId],
+    asker: Asker<'_>,
     query: &Query<'_>,
     shuffle: &mut dyn FnMut(&mut [Addresses]),
 ) -> Found<Vec<Record>> {
-    if let Some(address) = query.reverse_address() {
+let Asker { networks, local } = asker;
+if let Some(address) = query.reverse_address() {
+if let Some(name) = local.and_then(|local| zone.local.name_of(local, address)) {
+return Found::Here(Record::pointer(&name).into_iter().collect());
+}
         return match zone.name_of(networks, address) {
             Found::Here(name) => Found::Here(Record::pointer(&name).into_iter().collect()),
             Found::Nowhere => Found::Nowhere,
             Found::NotOurs => Found::NotOurs,
         };
     }
-    match zone.addresses(networks, &query.name) {
+if let Some(mut addresses) = local.and_then(|local| zone.local.addresses(local, &query.name)) {
+addresses.shuffle(&mut rand::rng());
+return Found::Here(addresses.into_iter().take(ADDRESSES_MAX).map(Record::address).collect());
+}
+match zone.addresses(networks, &query.name) {
         Found::Here(mut addresses) => {
             shuffle(&mut addresses);
             addresses.truncate(ADDRESSES_MAX);

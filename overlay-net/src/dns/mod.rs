@@ -2,10 +2,11 @@
 //!
 //! [`DnsTable`] lists the names: a pure function of the network state that this node has applied, minus the nodes that
 //! it suspects. [`DnsServer`] answers from it, inside each container's network namespace; it lives in the process that
-//! outlives the daemon and keeps answering from its last table. There is no second source of names, and no answer is
-//! remembered. [`Names`] is the daemon's handle to it.
+//! outlives the daemon and keeps answering from its last table. The engine adds the names of local networks
+//! ([`LocalNames`]). No answer is remembered. [`Names`] is the daemon's handle to it.
 
 mod feeder;
+mod local;
 mod message;
 mod options;
 mod redirect;
@@ -21,6 +22,7 @@ mod wire;
 mod zone;
 
 pub use feeder::Names;
+pub use local::{LocalNames, LocalPlace};
 pub use options::{DnsOptions, RESOLVER, resolv_conf};
 pub use server::{DnsContainer, DnsCounters, DnsError, DnsServer, DnsServerOptions};
 pub use table::{

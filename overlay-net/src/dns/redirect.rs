@@ -14,7 +14,7 @@ const PRIORITY: i32 = -100;
 const DNS_PORT: u16 = 53;
 
 /// Puts the rules into the network namespace of the calling thread, in place of those that were there.
-pub(super) fn install(udp_port: u16, tcp_port: u16) -> Result<(), NftError> {
+pub(super) fn install(udp_port: u16, tcp_port: u16) -> Result<nft::Session, NftError> {
     let mut batch = Batch::new(nft::FAMILY_IPV4, TABLE);
     batch.add_table();
     batch.delete_table();
@@ -22,7 +22,9 @@ pub(super) fn install(udp_port: u16, tcp_port: u16) -> Result<(), NftError> {
     batch.add_chain("output", ChainKind::Nat, ChainHook::Output, PRIORITY);
     batch.add_rule("output", &rule(libc::IPPROTO_UDP as u8, udp_port));
     batch.add_rule("output", &rule(libc::IPPROTO_TCP as u8, tcp_port));
-    nft::commit(TABLE, batch)
+    let mut session = nft::Session::default();
+session.commit(TABLE, batch)?;
+Ok(session)
 }
 
 /// `ip daddr 127.0.0.11 meta l4proto PROTOCOL th dport 53 dnat to 127.0.0.11:PORT`.

@@ -1,6 +1,7 @@
 //! The resolver of this node's containers.
 
-use super::message::{self, Outcome, Reply, Transport};
+use super::local::LocalNames;
+use super::message::{self, Asker, Outcome, Reply, Transport};
 use super::options::DnsOptions;
 use super::sockets;
 use super::table::DnsUpdate;
@@ -12,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use shoal_model::{ContainerId, NetworkId};
 use std::collections::BTreeMap;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use tokio::sync::Semaphore;
@@ -107,17 +108,16 @@ pub(super) struct Served {
 /// State that may change while a container is served.
 #[derive(Debug)]
 struct View {
-    container: DnsContainer,
+    sources: Sources,
     /// `None`: the host's.
     upstreams: Option<Upstreams>,
 }
 
-impl View {
-    fn new(container: DnsContainer) -> Arc<Self> {
-        let nameservers = &container.options.nameservers;
-        let upstreams = Upstreams::of_container(nameservers, &container.netns);
-        Arc::new(Self { container, upstreams })
-    }
+/// Who wants a container to have a resolver. It has one while either does.
+#[derive(Debug, Clone, Default, PartialEq)]
+struct Sources {
+    cluster: Option<DnsContainer>,
+    local: Option<LocalNames>,
 }
 
 impl Served {
@@ -131,8 +131,10 @@ impl Core {
     pub(super) fn reply_to(&self, served: &Served, packet: &[u8], transport: Transport) -> Reply {
         let view = served.view();
         let zone = self.zone.read().unwrap_or_else(PoisonError::into_inner);
-        let networks = &view.container.networks;
-        let reply = message::reply_to(&zone, networks, packet, transport, &mut |addresses| {
+        let Sources { cluster, local } = &view.sources;
+let networks = cluster.as_ref().map_or(&[][..], |container| &container.networks);
+let asker = Asker { networks, local: local.as_ref() };
+        let reply = message::reply_to(&zone, asker, packet, transport, &mut |addresses| {
             addresses.shuffle(&mut rand::rng());
         });
         let counter = match &reply {
@@ -219,33 +221,54 @@ impl DnsServer {
     /// # Errors
     /// When the namespace does not take it; the container has no resolver then.
     pub async fn open_container(&self, container: DnsContainer) -> Result<(), DnsError> {
-        let slot = Arc::clone(self.slots().entry(container.id).or_default());
-        let mut slot = slot.lock().await;
-        let (id, netns) = (container.id, container.netns.clone());
-        let opened = self.open(&mut slot, container).await;
-        opened.map_err(|err| {
-            *slot = None;
-            DnsError::Open { container: id, netns, err }
-        })
-    }
+self.change(container.id, &|sources| sources.cluster = Some(container.clone())).await
+}
 
-    async fn open(&self, slot: &mut Option<Running>, container: DnsContainer) -> io::Result<()> {
-        let namespace = sockets::identity(&container.netns)?;
-        if let Some(running) = slot
-            && running.namespace == namespace
-        {
-            let mut view = running.served.view.write().unwrap_or_else(PoisonError::into_inner);
-            if view.container != container {
-                *view = View::new(container);
-            }
-            return Ok(());
+/// Sets or removes a container's names in local networks, and its resolver for them.
+///
+/// # Errors
+/// When the namespace does not take it.
+pub async fn set_local(&self, id: ContainerId, names: Option<LocalNames>) -> Result<(), DnsError> {
+    self.core.zone.write().unwrap_or_else(PoisonError::into_inner).local.set(id, names.as_ref());
+    self.change(id, &|sources| sources.local.clone_from(&names)).await
+}
+
+async fn change(&self, id: ContainerId, edit: &(dyn Fn(&mut Sources) + Sync)) -> Result<(), DnsError> {
+    let shared = Arc::clone(self.slots().entry(id).or_default());
+    let mut slot = shared.lock().await;
+    let before = slot.as_ref().map(|running| running.served.view().sources.clone());
+    let mut sources = before.unwrap_or_default();
+    edit(&mut sources);
+    let local = sources.local.as_ref().map(|local| (&local.netns, &local.nameservers));
+    let cluster = sources.cluster.as_ref().map(|one| (&one.netns, &one.options.nameservers));
+    let Some((netns, nameservers)) = local.or(cluster) else {
+        *slot = None;
+        let mut slots = self.slots();
+        // Unless another change waits for this place.
+        if Arc::strong_count(&shared) == 2 {
+            slots.remove(&id);
         }
-        let (udp, tcp) = sockets::listen(container.netns.clone()).await?;
-        let served = Arc::new(Served {
-            id: container.id,
-            view: RwLock::new(View::new(container)),
-            forwards: Semaphore::new(FORWARDS_PER_CONTAINER_MAX),
-        });
+        return Ok(());
+    };
+    let (upstreams, netns) = (Upstreams::of_container(nameservers, netns), netns.clone());
+    let opened = self.open(&mut slot, id, &netns, Arc::new(View { sources, upstreams })).await;
+    opened.map_err(|err| {
+        *slot = None;
+        DnsError::Open { container: id, netns, err }
+    })
+}
+
+async fn open(&self, slot: &mut Option<Running>, id: ContainerId, netns: &Path, new: Arc<View>) -> io::Result<()> {
+    let namespace = sockets::identity(netns)?;
+    if let Some(running) = slot && running.namespace == namespace {
+        let mut view = running.served.view.write().unwrap_or_else(PoisonError::into_inner);
+        if view.sources != new.sources {
+            *view = new;
+        }
+        return Ok(());
+    }
+    let (udp, tcp) = sockets::listen(netns.to_owned()).await?;
+    let served = Arc::new(Served { id, view: RwLock::new(new), forwards: Semaphore::new(FORWARDS_PER_CONTAINER_MAX) });
         let mut loops = JoinSet::new();
         loops.spawn(udp::serve(Arc::clone(&self.core), Arc::clone(&served), udp));
         loops.spawn(tcp::serve(Arc::clone(&self.core), Arc::clone(&served), tcp));
@@ -255,19 +278,18 @@ impl DnsServer {
 
     /// Takes a container's resolver away; harmless if it has none. The rules in its namespace stay: they end with it.
     pub async fn close_container(&self, id: ContainerId) {
-        let slot = self.slots().remove(&id);
-        if let Some(slot) = slot {
-            *slot.lock().await = None;
-        }
-    }
+if let Err(err) = self.change(id, &|sources| sources.cluster = None).await {
+tracing::debug!(container_id = %id, %err, "a container's namespace is gone");
+}
+}
 
-    /// The containers that have a resolver.
+/// The containers that have a resolver for networks of the cluster.
     pub async fn containers(&self) -> Vec<DnsContainer> {
         let slots: Vec<_> = self.slots().values().map(Arc::clone).collect();
         let mut containers = Vec::with_capacity(slots.len());
         for slot in slots {
             if let Some(running) = &*slot.lock().await {
-                containers.push(running.served.view().container.clone());
+                containers.extend(running.served.view().sources.cluster.clone());
             }
         }
         containers

@@ -34,16 +34,18 @@ async fn inside<T: Send + 'static>(
 pub(super) async fn listen(
     netns: PathBuf,
 ) -> io::Result<(tokio::net::UdpSocket, tokio::net::TcpListener)> {
-    let (udp, tcp) = inside(netns, || {
+    let (udp, tcp, session) = inside(netns, || {
         let udp = UdpSocket::bind((RESOLVER, 0))?;
         let tcp = TcpListener::bind((RESOLVER, 0))?;
         udp.set_nonblocking(true)?;
         tcp.set_nonblocking(true)?;
-        redirect::install(udp.local_addr()?.port(), tcp.local_addr()?.port())
+        let session = redirect::install(udp.local_addr()?.port(), tcp.local_addr()?.port())
             .map_err(io::Error::other)?;
-        Ok((udp, tcp))
+        Ok((udp, tcp, session))
     })
     .await?;
+    // Closing takes milliseconds, which the container's start does not wait for.
+    tokio::task::spawn_blocking(move || drop(session));
     Ok((tokio::net::UdpSocket::from_std(udp)?, tokio::net::TcpListener::from_std(tcp)?))
 }
 

@@ -21,6 +21,12 @@ pub enum LocalNetError {
     /// A link that must exist does not.
     #[error("link `{name}` does not exist")]
     NoLink { name: String },
+    /// A link has the name that a bridge should get.
+    #[error("existing interface `{name}` is not a bridge")]
+    NoBridge { name: String },
+    /// The container's default route could not be added.
+    #[error("failed to set gateway: {reason} (the default route through `{interface}`)")]
+    Gateway { interface: String, reason: String },
     /// A network namespace could not be made, entered or removed.
     #[error("failed to {action} network namespace `{path}`")]
     Namespace {
@@ -48,7 +54,6 @@ pub enum LocalNetError {
     PortTaken {
         host_ip: IpAddr,
         host_port: u16,
-        /// TCP or UDP.
         transport: Transport,
         /// A container's id, or `another process`.
         holder: String,
@@ -58,7 +63,6 @@ pub enum LocalNetError {
     Reserve {
         host_ip: IpAddr,
         host_port: u16,
-        /// TCP or UDP.
         transport: Transport,
         #[source]
         err: io::Error,

@@ -25,10 +25,20 @@ impl LocalNet {
     /// # Errors
     /// The kernel does not answer.
     pub async fn machine_networks(&self) -> Result<Vec<IpNet>, LocalNetError> {
-        let bridges = format!("{}-", self.tag.link_prefix());
-        let own = links::own_links(&self.netlink, &self.tag).await?;
-        let overlay = own.into_iter().filter(|(name, _)| !name.starts_with(&bridges));
-        let overlay: BTreeSet<u32> = overlay.map(|(_, index)| index).collect();
+let all = links::all(&self.netlink).await?.into_iter();
+let overlay = all.filter(|link| link.is_overlay(&self.tag)).map(|link| link.index);
+let mut networks = self.routed_networks(&overlay.collect()).await?;
+networks.sort_by_key(|network| (network.prefix_len(), *network));
+networks.truncate(MACHINE_NETWORKS_MAX);
+networks.sort();
+Ok(networks)
+}
+
+/// All such networks, but for those behind the links with these indexes.
+///
+/// # Errors
+/// The kernel does not answer.
+pub async fn routed_networks(&self, except: &BTreeSet<u32>) -> Result<Vec<IpNet>, LocalNetError> {
         let mut networks = BTreeSet::new();
         for family in [AddressFamily::Inet, AddressFamily::Inet6] {
             let mut question = RouteMessage::default();
@@ -37,13 +47,9 @@ impl LocalNet {
             let routes: Vec<RouteMessage> = answers.try_collect().await.map_err(|err| {
                 LocalNetError::Link { action: "list routes of", name: "main".to_owned(), err }
             })?;
-            networks.extend(routes.iter().filter_map(|route| network(route, &overlay)));
+            networks.extend(routes.iter().filter_map(|route| network(route, except)));
         }
-        let mut networks: Vec<IpNet> = networks.into_iter().collect();
-        networks.sort_by_key(|network| (network.prefix_len(), *network));
-        networks.truncate(MACHINE_NETWORKS_MAX);
-        networks.sort();
-        Ok(networks)
+        Ok(networks.into_iter().collect())
     }
 
     /// The machine's addresses that others may see: not those that are valid on this machine or one link only, nor those
@@ -52,8 +58,9 @@ impl LocalNet {
     /// # Errors
     /// The kernel does not answer.
     pub async fn machine_addresses(&self) -> Result<Vec<IpAddr>, LocalNetError> {
-        let own = links::own_links(&self.netlink, &self.tag).await?;
-        let own: BTreeSet<u32> = own.into_iter().map(|(_, index)| index).collect();
+let all = links::all(&self.netlink).await?.into_iter();
+let own = all.filter(|link| link.is_local(&self.tag) || link.is_overlay(&self.tag));
+let own: BTreeSet<u32> = own.map(|link| link.index).collect();
         let answers = self.netlink.address().get().execute();
         let found: Vec<AddressMessage> = answers.try_collect().await.map_err(|err| {
             LocalNetError::Link { action: "list addresses of", name: "all".to_owned(), err }

@@ -1,7 +1,10 @@
 //! The desired state, as plain data.
 
+use shoal_model::spec::Protocol;
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr};
+use ipnet::IpNet;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
 
 /// Marks the kernel objects of one daemon: six lower-case letters or digits.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,15 +43,31 @@ impl InstanceTag {
         format!("s{}o{digits}", self.0)
     }
 
-    pub(crate) fn bridge_name(&self, short: &str) -> String {
-        let short: String = short.chars().take(7).collect();
-        format!("s{}-{short}", self.0)
+    /// The name of the default bridge.
+    pub fn default_bridge(&self) -> String {
+        format!("s{}-br0", self.0)
     }
 
-    pub(crate) fn veth_name(&self, container: &str, interface: &str) -> String {
-        let mut hash = fnv(format!("{container}/{interface}").as_bytes());
-        let digits: String = (0..7).map(|_| take_digit(&mut hash)).collect();
-        format!("s{}v{digits}", self.0)
+    /// The host's end of the pair that has `seat`, a network and an address. The next holder of that address finds a
+    /// leftover link by this name. Links that are `apart` don't reach each other.
+    pub fn veth_name(&self, seat: &str, apart: bool) -> String {
+        let mut hash = fnv(seat.as_bytes());
+        let mut name = if apart { self.apart_prefix() } else { format!("s{}v", self.0) };
+        name.extend((name.len()..15).map(|_| take_digit(&mut hash)));
+        name
+    }
+
+    pub(super) fn apart_prefix(&self) -> String {
+        format!("s{}v_", self.0)
+    }
+
+    /// Marks the links whose names are chosen by users. The kernel sets it in the step that creates a link.
+    pub(crate) fn link_group(&self) -> u32 {
+        0x5300_0000 | (fnv(self.0.as_bytes()) & 0xff_ffff) as u32
+    }
+
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        (text.len() == Self::LEN).then(|| Self(text.to_owned()))
     }
 
     pub(crate) fn table_name(&self) -> String {
@@ -70,104 +89,153 @@ fn take_digit(hash: &mut u64) -> char {
     char::from(digit)
 }
 
-/// TCP or UDP.
+/// The protocol of a port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Transport {
-    Tcp,
-    Udp,
-}
+pub enum Transport { Tcp, Udp, Sctp }
 
 impl Transport {
     /// IP protocol number.
     pub(crate) const fn number(self) -> u8 {
-        match self {
-            Self::Tcp => 6,
-            Self::Udp => 17,
-        }
+        match self { Self::Tcp => 6, Self::Udp => 17, Self::Sctp => 132 }
+    }
+
+    /// The word in Docker's API.
+    pub const fn as_str(self) -> &'static str {
+        match self { Self::Tcp => "tcp", Self::Udp => "udp", Self::Sctp => "sctp" }
+    }
+}
+
+impl From<Protocol> for Transport {
+    fn from(protocol: Protocol) -> Self {
+        match protocol { Protocol::Tcp => Self::Tcp, Protocol::Udp => Self::Udp }
     }
 }
 
 impl fmt::Display for Transport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Tcp => "tcp",
-            Self::Udp => "udp",
-        })
+        f.pad(self.as_str())
     }
 }
 
-/// A bridge.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// What the daemon's settings say about all bridges.
+#[derive(Debug, Clone, Default)]
+pub struct HostPolicy {
+    /// The data root. Once it is gone, other daemons may remove this one's bridges.
+    pub home: PathBuf,
+    /// The host's forwarding stays as it is.
+    pub leave_forwarding: bool,
+    /// Neither isolate nor masquerade IPv4.
+    pub unfiltered_ipv4: bool,
+    pub unfiltered_ipv6: bool,
+    /// Published ports also answer at the containers' own addresses.
+    pub direct_routing: bool,
+    /// Mark and mask of packets that may enter every bridge.
+    pub accept_mark: Option<(u32, u32)>,
+    /// Put accepts into other programs' chains that drop forwarded packets.
+    pub manage_firewall: bool,
+}
+
+/// How a subnet is reached from beyond its bridge.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum GatewayMode {
+    /// Through ports of the host.
+    Nat,
+    /// The same, and at every port of the containers' addresses.
+    Unprotected,
+    /// At the published ports of the containers' addresses. Nothing is translated.
+    Routed,
+    /// Not even from the host.
+    Isolated,
+}
+
+/// A subnet of a bridge.
+#[derive(Debug, Clone)]
+pub struct BridgeSubnet {
+    pub net: IpNet,
+    /// The host's address in it.
+    pub address: Option<IpAddr>,
+    pub mode: GatewayMode,
+    /// The source of what leaves, instead of the address of the outgoing link.
+    pub source: Option<IpAddr>,
+}
+
+/// A bridge. One that somebody else made is used, but never removed.
+#[derive(Debug, Clone, Default)]
 pub struct BridgeSpec {
-    /// From [`super::LocalNet::bridge_name`].
     pub name: String,
-    /// First address of the subnet.
-    pub network: Ipv4Addr,
-    /// Prefix length of the subnet.
-    pub prefix_len: u8,
-    /// The host's address on it.
-    pub gateway: Ipv4Addr,
-    /// MTU in bytes.
+    pub subnets: Vec<BridgeSubnet>,
+    /// In bytes.
     pub mtu: u32,
     /// No way out of the machine.
     pub internal: bool,
     /// Hide the containers behind the host's address when they leave the bridge.
     pub masquerade: bool,
+    /// Links from which published ports answer at the containers' own addresses.
+    pub trusted: Vec<String>,
+    /// Its daemon can choose another subnet, so others may remove it while that daemon is down and it is empty.
+    pub movable: bool,
 }
 
-impl BridgeSpec {
-    pub(crate) fn mask(&self) -> Ipv4Addr {
-        let bits = u32::MAX.checked_shl(32 - u32::from(self.prefix_len)).unwrap_or(0);
-        Ipv4Addr::from_bits(bits)
-    }
+/// The kind of a container's interface. Modes and flags are the kernel's numbers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LinkKind {
+    /// A pair of links to a bridge. Unless it is `checked`, it may send from any address.
+    Veth { checked: bool },
+    Macvlan { mode: u32 },
+    Ipvlan { mode: u16, flags: u16 },
 }
 
 /// An interface of a container.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub struct AttachSpec {
-    /// The container's id: names the host's end of the pair.
-    pub container: String,
+    pub kind: LinkKind,
+    /// The bridge, or the parent link.
+    pub parent: String,
+    /// From [`InstanceTag::veth_name`].
+    pub host_link: String,
     /// Name inside, `eth0`.
     pub interface: String,
-    /// Name of the bridge.
-    pub bridge: String,
-    pub address: Ipv4Addr,
-    /// Prefix length of the subnet.
-    pub prefix_len: u8,
-    /// Default route; none for an internal network.
-    pub gateway: Option<Ipv4Addr>,
-    /// MTU in bytes.
-    pub mtu: u32,
+    /// `None`: the parent's.
+    pub mac: Option<[u8; 6]>,
+    pub addresses: Vec<IpNet>,
+    /// In bytes; `None`: the parent's.
+    pub mtu: Option<u32>,
+    /// Paths below /proc/sys/net, with their values.
+    pub sysctls: Vec<(String, String)>,
+    /// Neighbours may remember another hardware address, and are told the new one.
+    pub announce: bool,
 }
 
-/// The result of [`super::LocalNet::attach`].
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Attachment {
-    /// The host's end of the pair; keep it for [`super::LocalNet::reconcile`].
-    pub host_link: String,
-    /// Hardware address inside.
-    pub mac: [u8; 6],
+/// `02:42:` and the address, as in Docker. An interface with just these two needs no [`Sender`].
+pub const fn mac_of(address: Ipv4Addr) -> [u8; 6] {
+    let [a, b, c, d] = address.octets();
+    [0x02, 0x42, a, b, c, d]
 }
 
-/// A published port.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// A port of the host that leads to a container's port of the same family.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PortPublish {
-    /// The container's id.
-    pub container: String,
-    /// TCP or UDP.
     pub transport: Transport,
-    /// Address of the host; unspecified: all.
-    pub host_ip: IpAddr,
-    /// Port of the host; 0: any free one.
-    pub host_port: u16,
-    pub container_ip: Ipv4Addr,
-    pub container_port: u16,
+    /// An unspecified address stands for all.
+    pub host: SocketAddr,
+    pub target: SocketAddr,
 }
 
-/// Everything that should be in force.
+/// The addresses that a link may send from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Sender {
+    pub host_link: String,
+    pub mac: [u8; 6],
+    pub addresses: Vec<IpAddr>,
+}
+
+/// One container's part of the packet filter. Most containers have none.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct LocalPlan {
-    pub bridges: Vec<BridgeSpec>,
-    /// Published ports, with their numbers chosen.
+pub struct ContainerRules {
     pub ports: Vec<PortPublish>,
+    /// Its published ports at its own addresses, for those who may route to them.
+    pub open: Vec<(Transport, SocketAddr)>,
+    pub senders: Vec<Sender>,
+    /// Its address, and a neighbour's port that it reaches although their links are apart.
+    pub links: Vec<(Ipv4Addr, Transport, SocketAddr)>,
 }

@@ -4,82 +4,141 @@
 //! never listens makes the kernel refuse any other bind with EADDRINUSE.
 
 use super::error::LocalNetError;
-use super::{PortPublish, Transport};
+use super::plan::Transport;
+use nix::sys::socket::{SockaddrStorage, bind, setsockopt, sockopt};
+use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 
-/// A reserved port: free again when dropped.
-pub(super) struct Reservation {
-    port: u16,
-    _socket: OwnedFd,
+/// A port that the kernel picks for one address may be in use at another.
+const PICKS_MAX: usize = 32;
+
+/// One host port, at one or more addresses, for a container's port.
+#[derive(Debug)]
+pub struct PortRequest<'a> {
+    pub container: &'a str,
+    pub container_port: u16,
+    pub transport: Transport,
+    pub addresses: &'a [IpAddr],
 }
 
-impl Reservation {
-    /// Binds the port; `holder` names its owner when it is taken.
-    pub(super) fn take(
-        wanted: &PortPublish,
-        holder: impl FnOnce() -> String,
-    ) -> Result<Self, LocalNetError> {
-        let IpAddr::V4(_) = wanted.host_ip else {
-            return Err(LocalNetError::Unsupported { what: "publishing on an IPv6 address" });
-        };
-        let address = SocketAddr::new(wanted.host_ip, wanted.host_port);
-        let bound = match wanted.transport {
-            Transport::Tcp => bind_without_listening(address),
-            Transport::Udp => bind_udp(address),
-        };
-        match bound {
-            Ok((port, socket)) => Ok(Self { port, _socket: socket }),
-            Err(err) if err.kind() == io::ErrorKind::AddrInUse => Err(LocalNetError::PortTaken {
-                host_ip: wanted.host_ip,
-                host_port: wanted.host_port,
-                transport: wanted.transport,
-                holder: holder(),
-            }),
-            Err(err) => Err(LocalNetError::Reserve {
-                host_ip: wanted.host_ip,
-                host_port: wanted.host_port,
-                transport: wanted.transport,
-                err,
-            }),
+/// The host ports of containers.
+#[derive(Debug, Default)]
+pub struct HostPorts(BTreeMap<(Transport, u16), Vec<Held>>);
+
+#[derive(Debug)]
+struct Held {
+    address: IpAddr,
+    container: String,
+    container_port: u16,
+    /// `None` where netd's proxy holds the port.
+    _socket: Option<OwnedFd>,
+}
+
+impl HostPorts {
+    /// Takes the first port of the range that is free at all addresses; with `(0, 0)`, any. What the same port of the
+    /// container holds already counts as free.
+    ///
+    /// # Errors
+    /// [`LocalNetError::PortTaken`] names the holder.
+    pub fn take(&mut self, request: &PortRequest<'_>, (first, last): (u16, u16)) -> Result<u16, LocalNetError> {
+        let picks = std::iter::repeat_n(0, if first == 0 { PICKS_MAX } else { 0 });
+        for port in picks.chain(first..last) {
+            match self.take_one(request, port) {
+                Err(LocalNetError::PortTaken { .. }) => {}
+                other => return other,
+            }
+        }
+        self.take_one(request, last)
+    }
+
+    /// Notes a port of a container that ran before this daemon did. It keeps the port, whoever has bound it since.
+    pub fn adopt(&mut self, request: &PortRequest<'_>, port: u16) {
+        for address in request.addresses {
+            let socket = hold(request.transport, (*address, port).into()).ok().and_then(|(_, socket)| socket);
+            self.0.entry((request.transport, port)).or_default().push(held(request, *address, socket));
         }
     }
 
-    pub(super) fn port(&self) -> u16 {
-        self.port
+    /// Harmless if the container does not hold it.
+    pub fn release(&mut self, container: &str, transport: Transport, at: SocketAddr) {
+        let key = (transport, at.port());
+        let mut all = self.0.remove(&key).unwrap_or_default();
+        all.retain(|held| held.container != container || held.address != at.ip());
+        if !all.is_empty() {
+            self.0.insert(key, all);
+        }
+    }
+
+    fn take_one(&mut self, request: &PortRequest<'_>, mut port: u16) -> Result<u16, LocalNetError> {
+        let transport = request.transport;
+        let mut new = Vec::new();
+        for &host_ip in request.addresses {
+            let taken = |host_port, holder| LocalNetError::PortTaken { host_ip, host_port, transport, holder };
+            match self.holder(transport, host_ip, port) {
+                Some(held) if (&*held.container, held.container_port, held.address) == (request.container, request.container_port, host_ip) => continue,
+                Some(held) => return Err(taken(port, format!("`{}`", held.container))),
+                None => {}
+            }
+            let (bound, socket) = hold(transport, (host_ip, port).into()).map_err(|err| match err.kind() {
+                io::ErrorKind::AddrInUse => taken(port, "another process".to_owned()),
+                _ => LocalNetError::Reserve { host_ip, host_port: port, transport, err },
+            })?;
+            port = bound;
+            if let Some(held) = self.holder(transport, host_ip, port) {
+                return Err(taken(port, format!("`{}`", held.container)));
+            }
+            new.push(held(request, host_ip, socket));
+        }
+        self.0.entry((transport, port)).or_default().extend(new);
+        Ok(port)
+    }
+
+    fn holder(&self, transport: Transport, address: IpAddr, port: u16) -> Option<&Held> {
+        self.0.get(&(transport, port))?.iter().find(|held| {
+            let any = address.is_unspecified() || held.address.is_unspecified();
+            held.address == address || (any && held.address.is_ipv4() == address.is_ipv4())
+        })
     }
 }
 
-fn bind_udp(address: SocketAddr) -> io::Result<(u16, OwnedFd)> {
-    let socket = UdpSocket::bind(address)?;
-    Ok((socket.local_addr()?.port(), socket.into()))
+fn held(request: &PortRequest<'_>, address: IpAddr, socket: Option<OwnedFd>) -> Held {
+    Held { address, container: request.container.to_owned(), container_port: request.container_port, _socket: socket }
 }
 
-/// A TCP socket that is bound but does not listen: a packet that slips past NAT gets a reset, not a backlog.
-fn bind_without_listening(address: SocketAddr) -> io::Result<(u16, OwnedFd)> {
-    match bind_tcp(address, false) {
+/// Binds without listening: a packet that slips past NAT gets a reset, not a backlog.
+fn hold(transport: Transport, at: SocketAddr) -> io::Result<(u16, Option<OwnedFd>)> {
+    let socket = match bind_socket(transport, at, true, false) {
         // Connections of a former holder in TIME_WAIT must not keep the port.
-        Err(err) if err.kind() == io::ErrorKind::AddrInUse => bind_tcp(address, true),
-        other => other,
-    }
+        Err(err) if err.kind() == io::ErrorKind::AddrInUse && transport == Transport::Tcp => bind_shared(transport, at, true)?,
+        other => other?,
+    };
+    // Two sockets with SO_REUSEADDR may be bound as long as neither listens. One that we keep must be exclusive. One
+    // that netd takes over must not be: a child between fork and exec may have a copy of it.
+    let proxied = at.is_ipv6() && transport != Transport::Sctp;
+    setsockopt(&socket, sockopt::ReuseAddr, &proxied)?;
+    let socket = TcpListener::from(socket);
+    Ok((socket.local_addr()?.port(), (!proxied).then(|| socket.into())))
 }
 
-fn bind_tcp(address: SocketAddr, reuse: bool) -> io::Result<(u16, OwnedFd)> {
-    use nix::sys::socket::{
-        AddressFamily, SockFlag, SockType, SockaddrStorage, bind, setsockopt, socket, sockopt,
-    };
-    let fd = socket(AddressFamily::Inet, SockType::Stream, SockFlag::SOCK_CLOEXEC, None)?;
-    if reuse {
-        setsockopt(&fd, sockopt::ReuseAddr, &true)?;
+/// A non-blocking socket that is bound with `SO_REUSEADDR`.
+pub(crate) fn bind_shared(transport: Transport, at: SocketAddr, one_family: bool) -> io::Result<OwnedFd> {
+    bind_socket(transport, at, one_family, true)
+}
+
+fn bind_socket(transport: Transport, at: SocketAddr, one_family: bool, reuse: bool) -> io::Result<OwnedFd> {
+    let family = if at.is_ipv4() { libc::AF_INET } else { libc::AF_INET6 };
+    let kind = if transport == Transport::Udp { libc::SOCK_DGRAM } else { libc::SOCK_STREAM };
+    let kind = kind | libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK;
+    // SAFETY: socket(2) takes no pointers.
+    let fd = nix::errno::Errno::result(unsafe { libc::socket(family, kind, transport.number().into()) })?;
+    // SAFETY: the descriptor is new, and nothing else owns it.
+    let fd = unsafe { OwnedFd::from_raw_fd(fd) };
+    setsockopt(&fd, sockopt::ReuseAddr, &reuse)?;
+    if at.is_ipv6() {
+        setsockopt(&fd, sockopt::Ipv6V6Only, &one_family)?;
     }
-    bind(fd.as_raw_fd(), &SockaddrStorage::from(address))?;
-    if reuse {
-        // Two sockets with SO_REUSEADDR may be bound as long as neither listens. Clearing it now makes this one
-        // exclusive: on older kernels against those that listen, on newer ones against all.
-        setsockopt(&fd, sockopt::ReuseAddr, &false)?;
-    }
-    let listener = TcpListener::from(fd);
-    let port = listener.local_addr()?.port();
-    Ok((port, listener.into()))
+    bind(fd.as_raw_fd(), &SockaddrStorage::from(at))?;
+    Ok(fd)
 }

@@ -1,177 +1,169 @@
-//! The packet filter of an instance: pure, from a plan to a transaction.
+//! NAT and isolation of local networks: pure, from bridges and containers to the table of one family.
 //!
-//! One table per instance. Chains and per-bridge rules change only with bridges; published ports are elements of two
-//! maps, so that publishing a port is one small message however many there are.
-//!
-//! An accept here does not overrule a drop in another program's table: base chains of all tables are consulted.
+//! Rules change only with bridges. Published ports are elements of maps, so publishing one is one small message.
 
-use super::{BridgeSpec, InstanceTag, LocalPlan, PortPublish};
-use crate::nft::{
-    Batch, ChainHook, ChainKind, Expr, FAMILY_IPV4, Meta, REG0, REG1, REG2, Rule, SetKind, Verdict,
-};
-use std::net::{IpAddr, Ipv4Addr};
+use super::plan::{BridgeSpec, BridgeSubnet, ContainerRules, GatewayMode, HostPolicy, Transport};
+use crate::nft::keys::{Chains, Sets, joined, octets};
+use crate::nft::{ChainHook, ChainKind, Expr, Family, Meta, Model, Nat, REG0, REG1, Range, Rule, SetDefinition, SetValue, Side, Value, Verdict};
+use ipnet::IpNet;
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// Ports published on every address: protocol . port → address . port.
 const PORTS_ANY: &str = "ports";
 /// Ports published on one address: address . protocol . port → address . port.
 const PORTS_ADDRESS: &str = "ports_on_address";
+/// Published ports at the containers' own addresses: address . protocol . port.
+const OPEN: &str = "open";
+const PROTOCOL: (u32, u32) = (12, 1);
+const PORT: (u32, u32) = (13, 2);
+const LOOPBACK: IpNet = IpNet::new_assert(IpAddr::V4(Ipv4Addr::new(127, 0, 0, 0)), 8);
+const LINK_LOCAL: IpNet = IpNet::new_assert(IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0)), 10);
 
-const TYPE_IPV4: u32 = 7;
-const TYPE_PROTO: u32 = 12;
-const TYPE_SERVICE: u32 = 13;
+/// The type of address . protocol . port.
+pub(super) const fn socket_type(family: Family) -> (u32, u32) {
+    joined(joined(family.key(), PROTOCOL), PORT)
+}
 
-/// A concatenation as nft's user space numbers it: six bits a field.
-const fn concat(fields: &[u32]) -> u32 {
-    let mut number = 0;
-    let mut at = 0;
-    while at < fields.len() {
-        number = number << 6 | fields[at];
-        at += 1;
+/// Each field of a key fills registers of four bytes.
+pub(super) fn socket_key(transport: Transport, at: SocketAddr) -> Vec<u8> {
+    [&octets(at.ip())[..], &[transport.number(), 0, 0, 0], &at.port().to_be_bytes(), &[0, 0]].concat()
+}
+
+/// Loads such a key from a packet.
+pub(super) fn load_socket(rule: Rule, family: Family, side: Side) -> Rule {
+    let next = behind_address(family);
+    let offset = if side == Side::Source { 0 } else { 2 };
+    rule.address(family, side, REG0).with(Expr::meta(Meta::L4Proto, next)).with(Expr::transport_header(offset, 2, next + 1))
+}
+
+const fn behind_address(family: Family) -> u32 {
+    REG0 + family.address_bytes() / 4
+}
+
+/// The empty sets.
+pub(super) fn sets(family: Family) -> Model {
+    let (kind, bytes) = joined(family.key(), PORT);
+    let target = SetValue::Data(kind, bytes);
+    let mut sets = Sets(BTreeMap::new());
+    sets.define(PORTS_ANY, SetDefinition::of(joined(PROTOCOL, PORT)).to(target));
+    sets.define(PORTS_ADDRESS, SetDefinition::of(socket_type(family)).to(target));
+    sets.define(OPEN, SetDefinition::of(socket_type(family)));
+    Model { sets: sets.0, ..Model::default() }
+}
+
+pub(super) fn add(model: &mut Model, family: Family, rules: &ContainerRules) {
+    let mut sets = Sets(std::mem::take(&mut model.sets));
+    for port in rules.ports.iter().filter(|port| Family::of(port.host.ip()) == family) {
+        let mut key = socket_key(port.transport, port.host);
+        let (set, key) = match port.host.ip().is_unspecified() {
+            true => (PORTS_ANY, key.split_off(family.address_bytes() as usize)),
+            false => (PORTS_ADDRESS, key),
+        };
+        let target = [&octets(port.target.ip())[..], &port.target.port().to_be_bytes(), &[0, 0]].concat();
+        sets.put(set, Range::one(key), Some(Value::Data(target)));
     }
-    number
-}
-
-/// Replaces the whole table in one transaction: no packet ever meets half of it.
-pub(super) fn replace_table(tag: &InstanceTag, plan: &LocalPlan) -> Batch {
-    let mut batch = Batch::new(FAMILY_IPV4, &tag.table_name());
-    batch.add_table();
-    batch.delete_table();
-    batch.add_table();
-    add_maps(&mut batch);
-    add_chains(&mut batch);
-    for bridge in &plan.bridges {
-        add_bridge(&mut batch, bridge);
+    for (transport, at) in rules.open.iter().filter(|(_, at)| Family::of(at.ip()) == family) {
+        sets.put(OPEN, Range::one(socket_key(*transport, *at)), None);
     }
-    insert_ports(&mut batch, &plan.ports);
-    batch
+    model.sets = sets.0;
 }
 
-pub(super) fn remove_table(tag: &InstanceTag) -> Batch {
-    let mut batch = Batch::new(FAMILY_IPV4, &tag.table_name());
-    batch.add_table();
-    batch.delete_table();
-    batch
+/// The table without any container.
+pub(super) fn table(family: Family, policy: &HostPolicy, bridges: &[BridgeSpec]) -> Model {
+    let filtered = !if family == Family::V4 { policy.unfiltered_ipv4 } else { policy.unfiltered_ipv6 };
+    let (mut guard, mut input, mut hide, mut entering) = (vec![], vec![], vec![], vec![]);
+    let mut forward = vec![Rule::default().established().ends(Verdict::Accept)];
+    for bridge in bridges {
+        let from = || Rule::default().input_is(&bridge.name);
+        let subnets: Vec<_> = bridge.subnets.iter().filter(|subnet| Family::of_net(&subnet.net) == family).collect();
+        let mode = subnets.first().map(|subnet| subnet.mode);
+        if family == Family::V4 {
+            // route_localnet is on for the bridge, so the host's own loopback services need this wall.
+            guard.extend([Side::Destination, Side::Source].map(|side| from().within(side, LOOPBACK).ends(Verdict::Drop)));
+            // Nothing on the bridge could answer 127.0.0.1.
+            hide.push(Rule::default().output_is(&bridge.name).within(Side::Source, LOOPBACK).masquerade());
+        }
+        if mode == Some(GatewayMode::Isolated) {
+            input.push(from().ends(Verdict::Drop));
+        }
+        if bridge.internal {
+            forward.push(from().output_is_not(&bridge.name).ends(Verdict::Drop));
+        }
+        if let Some(mode) = mode.filter(|_| filtered) {
+            entering.extend(entering_rules(family, policy, bridge, mode));
+        }
+        hide.extend(subnets.iter().flat_map(|subnet| hiding_rules(bridge, subnet, filtered)));
+    }
+    // Behind all walls of internal networks: an accept for one bridge must not open another.
+    forward.extend(entering);
+    let mut chains = Chains(BTreeMap::new());
+    chains.base("guard", (ChainKind::Filter, ChainHook::Prerouting, -300), guard);
+    for (name, hook) in [("publish", ChainHook::Prerouting), ("publish_local", ChainHook::Output)] {
+        chains.base(name, (ChainKind::Nat, hook, -100), publishing_rules(family, hook));
+    }
+    if !input.is_empty() {
+        chains.base("input", (ChainKind::Filter, ChainHook::Input, 0), input);
+    }
+    chains.base("forward", (ChainKind::Filter, ChainHook::Forward, 0), forward);
+    chains.base("hide", (ChainKind::Nat, ChainHook::Postrouting, 100), hide);
+    Model { chains: chains.0, ..sets(family) }
 }
 
-pub(super) fn add_ports(tag: &InstanceTag, ports: &[PortPublish]) -> Batch {
-    let mut batch = Batch::new(FAMILY_IPV4, &tag.table_name());
-    insert_ports(&mut batch, ports);
-    batch
-}
-
-pub(super) fn remove_ports(tag: &InstanceTag, ports: &[PortPublish]) -> Batch {
-    let mut batch = Batch::new(FAMILY_IPV4, &tag.table_name());
-    let keys = |any: bool| -> Vec<Vec<u8>> {
-        ports.iter().filter(|port| is_any(port) == any).map(key).collect()
+fn publishing_rules(family: Family, hook: ChainHook) -> Vec<Rule> {
+    let spare = |side, net| Rule::default().within(side, net).ends(Verdict::Accept);
+    let mut rules = match family {
+        // A neighbour can send to our 127.0.0.1. The kernel drops that only if it stays the destination.
+        Family::V4 if hook == ChainHook::Prerouting => vec![spare(Side::Destination, LOOPBACK)],
+        Family::V4 => Vec::new(),
+        // These can't be routed to a container. netd's proxy serves them.
+        Family::V6 => vec![spare(Side::Destination, IpAddr::V6(Ipv6Addr::LOCALHOST).into()), spare(Side::Source, LINK_LOCAL)],
     };
-    batch.delete_elements(PORTS_ANY, &keys(true));
-    batch.delete_elements(PORTS_ADDRESS, &keys(false));
-    batch
-}
-
-fn is_any(port: &PortPublish) -> bool {
-    port.host_ip.is_unspecified()
-}
-
-/// Each field of a concatenation fills a register of four bytes.
-fn key(port: &PortPublish) -> Vec<u8> {
-    let mut key = Vec::with_capacity(12);
-    if let (false, IpAddr::V4(address)) = (is_any(port), port.host_ip) {
-        key.extend(address.octets());
+    let local = || Rule::default().destination_is_local();
+    let on_any = local().with(Expr::meta(Meta::L4Proto, REG0)).with(Expr::transport_header(2, 2, REG1));
+    for (rule, set) in [(load_socket(local(), family, Side::Destination), PORTS_ADDRESS), (on_any, PORTS_ANY)] {
+        let translate = Expr::nat(Nat::Destination, family, REG0, Some(behind_address(family)));
+        rules.push(rule.with(Expr::lookup(set, REG0, Some(REG0))).with(translate));
     }
-    key.extend([port.transport.number(), 0, 0, 0]);
-    key.extend(port.host_port.to_be_bytes());
-    key.extend([0, 0]);
-    key
+    rules
 }
 
-fn value(port: &PortPublish) -> Vec<u8> {
-    let mut value = port.container_ip.octets().to_vec();
-    value.extend(port.container_port.to_be_bytes());
-    value.extend([0, 0]);
-    value
-}
-
-fn insert_ports(batch: &mut Batch, ports: &[PortPublish]) {
-    let elements = |any: bool| -> Vec<_> {
-        ports
-            .iter()
-            .filter(|port| is_any(port) == any)
-            .map(|port| (key(port), Some(value(port))))
-            .collect()
-    };
-    batch.add_elements(PORTS_ANY, &elements(true));
-    batch.add_elements(PORTS_ADDRESS, &elements(false));
-}
-
-fn add_maps(batch: &mut Batch) {
-    let value = Some((concat(&[TYPE_IPV4, TYPE_SERVICE]), 8));
-    let key_type = concat(&[TYPE_PROTO, TYPE_SERVICE]);
-    batch.add_set(PORTS_ANY, SetKind { key_type, key_bytes: 8, value });
-    let key_type = concat(&[TYPE_IPV4, TYPE_PROTO, TYPE_SERVICE]);
-    batch.add_set(PORTS_ADDRESS, SetKind { key_type, key_bytes: 12, value });
-}
-
-/// The ports of the packet that is for this host, changed to a container's.
-fn publish_rules(batch: &mut Batch, chain: &str) {
-    const DESTINATION_ADDRESS: u32 = 16;
-    const DESTINATION_PORT: u32 = 2;
-    let on_address = Rule::default()
-        .destination_is_local()
-        .with(Expr::network_header(DESTINATION_ADDRESS, 4, REG0))
-        .with(Expr::meta(Meta::L4Proto, REG1))
-        .with(Expr::transport_header(DESTINATION_PORT, 2, REG2))
-        .with(Expr::lookup(PORTS_ADDRESS, REG0, Some(REG0)))
-        .with(Expr::destination_nat(REG0, REG1));
-    batch.add_rule(chain, &on_address);
-    let on_any = Rule::default()
-        .destination_is_local()
-        .with(Expr::meta(Meta::L4Proto, REG0))
-        .with(Expr::transport_header(DESTINATION_PORT, 2, REG1))
-        .with(Expr::lookup(PORTS_ANY, REG0, Some(REG0)))
-        .with(Expr::destination_nat(REG0, REG1));
-    batch.add_rule(chain, &on_any);
-}
-
-fn add_chains(batch: &mut Batch) {
-    const RAW: i32 = -300;
-    const DNAT: i32 = -100;
-    const FILTER: i32 = 0;
-    const SNAT: i32 = 100;
-    batch.add_chain("guard", ChainKind::Filter, ChainHook::Prerouting, RAW);
-    batch.add_chain("publish", ChainKind::Nat, ChainHook::Prerouting, DNAT);
-    batch.add_chain("publish_local", ChainKind::Nat, ChainHook::Output, DNAT);
-    batch.add_chain("forward", ChainKind::Filter, ChainHook::Forward, FILTER);
-    batch.add_chain("hide", ChainKind::Nat, ChainHook::Postrouting, SNAT);
-    publish_rules(batch, "publish");
-    publish_rules(batch, "publish_local");
-    batch.add_rule("forward", &Rule::default().established().ends(Verdict::Accept));
-}
-
-fn add_bridge(batch: &mut Batch, bridge: &BridgeSpec) {
-    let name = bridge.name.as_str();
-    let (network, mask) = (bridge.network, bridge.mask());
-    let loopback = (Ipv4Addr::new(127, 0, 0, 0), Ipv4Addr::new(255, 0, 0, 0));
-    // route_localnet is on for the bridge, so the host's own loopback services need this wall.
-    let to_loopback = Rule::default().input_is(name).destination_in(loopback.0, loopback.1);
-    batch.add_rule("guard", &to_loopback.ends(Verdict::Drop));
-    // Only published ports are reachable from beyond the bridge, other bridges included.
-    let from_beyond =
-        Rule::default().output_is(name).input_is_not(name).destination_was_changed(false);
-    batch.add_rule("forward", &from_beyond.ends(Verdict::Drop));
+/// What may enter a bridge from beyond it, other bridges included.
+fn entering_rules(family: Family, policy: &HostPolicy, bridge: &BridgeSpec, mode: GatewayMode) -> Vec<Rule> {
+    let entering = || Rule::default().output_is(&bridge.name).input_is_not(&bridge.name);
     if bridge.internal {
-        let to_beyond = Rule::default().input_is(name).output_is_not(name);
-        batch.add_rule("forward", &to_beyond.ends(Verdict::Drop));
+        return vec![entering().ends(Verdict::Drop)];
     }
-    if bridge.masquerade {
-        let leaving = Rule::default().source_in(network, mask).output_is_not(name);
-        batch.add_rule("hide", &leaving.masquerade());
+    if mode == GatewayMode::Unprotected {
+        return Vec::new();
     }
-    // A container that reaches a neighbour through the host's published port must get its answers through the host
-    // as well; and nothing on the bridge could answer 127.0.0.1.
-    let hairpin =
-        Rule::default().output_is(name).source_in(network, mask).destination_was_changed(true);
-    batch.add_rule("hide", &hairpin.masquerade());
-    let from_loopback = Rule::default().output_is(name).source_in(loopback.0, loopback.1);
-    batch.add_rule("hide", &from_loopback.masquerade());
+    let open = |rule| load_socket(rule, family, Side::Destination).with(Expr::lookup(OPEN, REG0, None));
+    let mut allowed: Vec<_> = bridge.trusted.iter().map(|link| open(entering().input_is(link))).collect();
+    if mode == GatewayMode::Routed || policy.direct_routing {
+        allowed.push(open(entering()));
+    }
+    if mode == GatewayMode::Routed {
+        let icmp = if family == Family::V4 { 1 } else { 58 };
+        allowed.push(entering().protocol(icmp));
+    }
+    if let Some((mark, mask)) = policy.accept_mark {
+        let masked = entering().with(Expr::meta(Meta::Mark, REG0)).with(Expr::mask(REG0, &mask.to_ne_bytes()));
+        allowed.push(masked.with(Expr::equals(REG0, &mark.to_ne_bytes())));
+    }
+    let unpublished = entering().destination_was_changed(false).ends(Verdict::Drop);
+    allowed.into_iter().map(|rule| rule.ends(Verdict::Accept)).chain([unpublished]).collect()
+}
+
+fn hiding_rules(bridge: &BridgeSpec, subnet: &BridgeSubnet, filtered: bool) -> Vec<Rule> {
+    let own = || Rule::default().within(Side::Source, subnet.net);
+    // A container that reaches a neighbour through a published port must get its answers through the host as well.
+    let mut rules = vec![own().output_is(&bridge.name).destination_was_changed(true).masquerade()];
+    if filtered && bridge.masquerade && !bridge.internal && subnet.mode != GatewayMode::Routed && !LINK_LOCAL.contains(&subnet.net) {
+        let leaving = own().output_is_not(&bridge.name);
+        rules.push(match subnet.source {
+            Some(source) => leaving.with(Expr::load(REG0, &octets(source))).with(Expr::nat(Nat::Source, Family::of(source), REG0, None)),
+            None => leaving.masquerade(),
+        });
+    }
+    rules
 }

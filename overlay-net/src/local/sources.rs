@@ -1,72 +1,90 @@
-//! Drops forged frames on local bridges: a container may send only IPv4 and ARP, and only from its own addresses.
+//! The table that sees frames on local bridges. It drops forged ones, and keeps containers apart where that is asked.
 //!
-//! The host's end of each link carries the container's address as its link group. The rules compare frames with that
-//! group, so they never change when containers come and go.
+//! The host's end of each link carries the container's IPv4 address as its link group. The rules compare frames with
+//! that group, so they don't change when ordinary containers come and go. A link with other addresses has its own chain.
 
-use super::InstanceTag;
-use crate::nft::{
-    Batch, ChainHook, ChainKind, Expr, FAMILY_BRIDGE, Meta, REG0, REG1, Rule, SetKind, Verdict,
-};
-use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
+use super::plan::{ContainerRules, InstanceTag, Sender};
+use super::ruleset::{load_socket, socket_key, socket_type};
+use crate::nft::keys::{Chains, Sets, joined, octets};
+use crate::nft::{ChainHook, ChainKind, ChainModel, Expr, Family, Meta, Model, REG0, REG1, REG4, Range, Rule, SetDefinition, SetValue, Side, Verdict, interface};
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
 
-const CHAIN: &str = "sources";
 // nftables can't compare two registers, but it can look a pair up. These sets hold the matching pairs of group and
 // address, one hexadecimal digit at a time.
 const OWN_IP: &str = "own_ip";
 const OWN_MAC: &str = "own_mac";
-// `devgroup . ipv4_addr` and `devgroup . ether_addr`. With other types, `nft` could not load a ruleset that it saved.
-const OWN_IP_KIND: SetKind = SetKind { key_type: (35 << 6) | 7, key_bytes: 8, value: None };
-const OWN_MAC_KIND: SetKind = SetKind { key_type: (35 << 6) | 9, key_bytes: 12, value: None };
+/// Link . hardware address → the link's own chain.
+const SENDERS: &str = "senders";
+/// Server's address . protocol . port . client's address.
+const LINKS: &str = "links";
+// With other types, `nft` could not load a ruleset that it saved.
+const GROUP: (u32, u32) = (35, 4);
+const MAC: (u32, u32) = (9, 6);
+const LINK_NAME: (u32, u32) = (41, 16);
 /// Runs before br_netfilter.
 const PRIORITY: i32 = -300;
-/// Each Ethernet type, with the offset of the sender's address in its header.
-const PROTOCOLS: [([u8; 2], u32); 2] = [([0x08, 0x00], 12), ([0x08, 0x06], 14)];
+const IPV4: [u8; 2] = [0x08, 0x00];
+const ARP: [u8; 2] = [0x08, 0x06];
+const IPV6: [u8; 2] = [0x86, 0xdd];
+/// Each Ethernet type of IPv4, with the offset of the sender's address in its header.
+const PROTOCOLS: [([u8; 2], u32); 2] = [(IPV4, 12), (ARP, 14)];
 const MAC_PREFIX: [u8; 2] = [0x02, 0x42];
 
-/// `02:42:` and the address, as in Docker.
-pub(super) fn mac(address: Ipv4Addr) -> [u8; 6] {
-    let [a, b, c, d] = address.octets();
-    [MAC_PREFIX[0], MAC_PREFIX[1], a, b, c, d]
+/// The group of a link that is checked. Nobody accepts packets from the broadcast address.
+pub(super) fn link_group(address: Option<IpAddr>) -> u32 {
+    match address {
+        Some(IpAddr::V4(address)) => u32::from_ne_bytes(address.octets()),
+        _ => Ipv4Addr::BROADCAST.to_bits(),
+    }
 }
 
-pub(super) fn link_group(address: Ipv4Addr) -> u32 {
-    u32::from_ne_bytes(address.octets())
+/// The sets that containers add to.
+pub(super) fn sets() -> Model {
+    let mut sets = Sets(BTreeMap::new());
+    sets.define(SENDERS, SetDefinition::of(joined(LINK_NAME, MAC)).to(SetValue::Verdict));
+    sets.define(LINKS, SetDefinition::of(joined(socket_type(Family::V4), Family::V4.key())));
+    Model { sets: sets.0, ..Model::default() }
 }
 
-pub(super) fn remove_table(tag: &InstanceTag) -> Batch {
-    let mut batch = Batch::new(FAMILY_BRIDGE, &tag.table_name());
-    batch.add_table();
-    batch.delete_table();
-    batch
+pub(super) fn add(model: &mut Model, rules: &ContainerRules) {
+    let mut sets = Sets(std::mem::take(&mut model.sets));
+    for sender in &rules.senders {
+        let key = [&interface(&sender.host_link)[..], &sender.mac, &[0; 2]].concat();
+        sets.lead_key(SENDERS, key, &sender.host_link);
+        model.chains.insert(sender.host_link.clone(), ChainModel { base: None, rules: sender_rules(sender) });
+    }
+    for (client, transport, server) in &rules.links {
+        let key = [&socket_key(*transport, *server)[..], &client.octets()].concat();
+        sets.put(LINKS, Range::one(key), None);
+    }
+    model.sets = sets.0;
 }
 
-pub(super) fn replace_table(tag: &InstanceTag) -> Batch {
-    let mut batch = remove_table(tag);
-    batch.add_table();
-    let digits: BTreeSet<_> = (0..=0xf).flat_map(in_each_position).collect();
-    let (ips, macs): (Vec<_>, Vec<_>) = digits
-        .iter()
-        .map(|digit| {
-            ((digit.repeat(2), None), ([&digit[..], &MAC_PREFIX, digit, &[0; 2]].concat(), None))
-        })
-        .unzip();
-    batch.add_set(OWN_IP, OWN_IP_KIND);
-    batch.add_elements(OWN_IP, &ips);
-    batch.add_set(OWN_MAC, OWN_MAC_KIND);
-    batch.add_elements(OWN_MAC, &macs);
-    batch.add_chain(CHAIN, ChainKind::Filter, ChainHook::Prerouting, PRIORITY);
+/// The table without any container.
+pub(super) fn table(tag: &InstanceTag) -> Model {
+    let mut sets = Sets(sets().sets);
+    sets.define(OWN_IP, SetDefinition::of(joined(GROUP, Family::V4.key())));
+    sets.define(OWN_MAC, SetDefinition::of(joined(GROUP, MAC)));
+    for digit in (0..=0xf).flat_map(in_each_position) {
+        sets.put(OWN_IP, Range::one(digit.repeat(2)), None);
+        sets.put(OWN_MAC, Range::one([&digit[..], &MAC_PREFIX, &digit, &[0; 2]].concat()), None);
+    }
+    let mut chains = Chains(BTreeMap::new());
+    chains.base("sources", (ChainKind::Filter, ChainHook::Prerouting, PRIORITY), source_rules(tag));
+    chains.base("apart", (ChainKind::Filter, ChainHook::Forward, PRIORITY), apart_rules(tag));
+    Model { sets: sets.0, chains: chains.0, ..Model::default() }
+}
+
+fn source_rules(tag: &InstanceTag) -> Vec<Rule> {
     let [_, links] = tag.local_prefixes();
-    batch.add_rule(CHAIN, &Rule::default().input_starts(&links, false).ends(Verdict::Accept));
-    // Containers that an older version started have no group.
-    let unmarked =
-        Rule::default().with(Expr::meta(Meta::InputGroup, REG0)).with(Expr::equals(REG0, &[0; 4]));
-    batch.add_rule(CHAIN, &unmarked.ends(Verdict::Accept));
+    let mut rules = vec![
+        Rule::default().input_starts(&links, false).ends(Verdict::Accept),
+        // Routers have no group, nor have containers that an older version started.
+        Rule::default().input_group(0).ends(Verdict::Accept),
+    ];
     for (protocol, sender) in PROTOCOLS {
-        let rule = Rule::default()
-            .with(Expr::link_header(12, 2, REG0))
-            .with(Expr::equals(REG0, &protocol));
-        let rule = in_each_position(0xf).fold(rule, |rule, mask| {
+        let rule = in_each_position(0xf).fold(frame(protocol), |rule, mask| {
             let rule = group_digit(rule, mask)
                 .with(Expr::source_mac(REG1))
                 .with(Expr::mask(REG1, &[&[0xff; 2][..], &mask].concat()))
@@ -76,10 +94,55 @@ pub(super) fn replace_table(tag: &InstanceTag) -> Batch {
                 .with(Expr::mask(REG1, &mask))
                 .with(Expr::lookup(OWN_IP, REG0, None))
         });
-        batch.add_rule(CHAIN, &rule.ends(Verdict::Accept));
+        rules.push(rule.ends(Verdict::Accept));
     }
-    batch.add_rule(CHAIN, &Rule::default().ends(Verdict::Drop));
-    batch
+    let sender = Rule::default().with(Expr::meta(Meta::InputName, REG0)).with(Expr::source_mac(REG4));
+    rules.extend([sender.with(Expr::verdict_of(SENDERS, REG0)), Rule::default().ends(Verdict::Drop)]);
+    rules
+}
+
+fn sender_rules(sender: &Sender) -> Vec<Rule> {
+    const ROUTER_ADVERTISEMENT: u8 = 134;
+    const NEIGHBOUR_ADVERTISEMENT: u8 = 136;
+    const REDIRECT: u8 = 137;
+    let from = |protocol, offset, address: &[u8]| {
+        frame(protocol).with(Expr::network_header(offset, address.len() as u32, REG0)).with(Expr::equals(REG0, address)).ends(Verdict::Accept)
+    };
+    let (ipv4, mut ipv6): (Vec<_>, Vec<_>) = sender.addresses.iter().map(|address| octets(*address)).partition(|address| address.len() == 4);
+    let mut rules = Vec::new();
+    for address in &ipv4 {
+        rules.extend(PROTOCOLS.map(|(protocol, offset)| from(protocol, offset, address)));
+    }
+    if !ipv6.is_empty() {
+        // The link-local address that the kernel derives.
+        let [a, b, c, d, e, f] = sender.mac;
+        ipv6.push(vec![0xfe, 0x80, 0, 0, 0, 0, 0, 0, a ^ 2, b, c, 0xff, 0xfe, d, e, f]);
+        let icmp = |kind| frame(IPV6).protocol(58).with(Expr::transport_header(0, 1, REG0)).with(Expr::equals(REG0, &[kind]));
+        let for_others = ipv6.iter().fold(icmp(NEIGHBOUR_ADVERTISEMENT), |rule, own| {
+            rule.with(Expr::transport_header(8, 16, REG0)).with(Expr::differs(REG0, own))
+        });
+        rules.extend([icmp(ROUTER_ADVERTISEMENT), icmp(REDIRECT), for_others].map(|rule| rule.ends(Verdict::Drop)));
+        rules.extend(ipv6.iter().map(|address| from(IPV6, 8, address)));
+    }
+    rules.push(Rule::default().ends(Verdict::Drop));
+    rules
+}
+
+fn apart_rules(tag: &InstanceTag) -> Vec<Rule> {
+    let prefix = tag.apart_prefix();
+    let linked = |server, client| load_socket(frame(IPV4), Family::V4, server).address(Family::V4, client, REG0 + 3).with(Expr::lookup(LINKS, REG0, None));
+    let allowed = [
+        Rule::default().input_starts(&prefix, false),
+        Rule::default().output_starts(&prefix, false),
+        frame(ARP),
+        linked(Side::Destination, Side::Source),
+        linked(Side::Source, Side::Destination),
+    ];
+    allowed.into_iter().map(|rule| rule.ends(Verdict::Accept)).chain([Rule::default().ends(Verdict::Drop)]).collect()
+}
+
+fn frame(protocol: [u8; 2]) -> Rule {
+    Rule::default().with(Expr::link_header(12, 2, REG0)).with(Expr::equals(REG0, &protocol))
 }
 
 fn group_digit(rule: Rule, mask: [u8; 4]) -> Rule {

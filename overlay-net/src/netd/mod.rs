@@ -5,14 +5,16 @@
 //! running with its last configuration. It decides nothing by itself, and keeps nothing on disk.
 
 mod client;
+mod local_feed;
 mod process;
 mod protocol;
 mod server;
 
 pub use client::{Netd, NetdError, NetdOptions};
+pub use local_feed::LocalFeed;
 pub use process::{NetdArgs, NetdMainError, main};
 pub use protocol::{
-    DeviceInfo, DevicePeer, DevicePeerStatus, DeviceSpec, DeviceStatus, FrameError, NetdReply,
+    DeviceInfo, DevicePeer, DevicePeerStatus, DeviceSpec, DeviceStatus, FrameError, LocalNeeds, ProxySpec, NetdReply,
     NetdRequest, PROTOCOL_VERSION, PeerUpdate, Refusal,
 };
 use shoal_model::error::chain;

@@ -6,7 +6,7 @@
 #[cfg(test)]
 mod frozen;
 
-use crate::dns::{DnsContainer, DnsCounters, DnsUpdate};
+use crate::dns::{DnsContainer, DnsCounters, DnsUpdate, LocalNames};
 use crate::ports::{HostPort, PortClaims};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -78,9 +78,23 @@ pub enum NetdRequest {
     Responder(Option<Ipv4Addr>),
     /// These ports of the host are kept for the cluster, and no others.
     Ports(PortClaims),
-    /// The process ends, and takes the device with it.
+    /// The process ends, and takes the device with it. While it serves the engine, it only forgets the cluster.
     Stop,
+    /// What the engine needs for a container, in place of what it needed before.
+    Local(ContainerId, LocalNeeds),
+    /// The engine needs nothing for other containers than these.
+    LocalOnly(Vec<ContainerId>),
 }
+
+/// What netd does for a container without any cluster. The default is nothing.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct LocalNeeds {
+    pub names: Option<LocalNames>,
+    pub proxies: Vec<ProxySpec>,
+}
+
+/// A protocol, an IPv6 address of the host, and where its traffic goes.
+pub type ProxySpec = (shoal_model::spec::Protocol, SocketAddr, SocketAddr);
 
 /// A reply from netd.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,11 +2,14 @@
 
 use super::chain;
 use super::protocol::{
-    self, DeviceStatus, Frame, Hello, NetdReply, NetdRequest, PROTOCOL_VERSION, Refusal, Welcome,
+    self, DeviceStatus, Frame, Hello, LocalNeeds, ProxySpec, NetdReply, NetdRequest, PROTOCOL_VERSION, Refusal, Welcome,
 };
-use crate::dns::{DnsServer, DnsServerOptions};
+use crate::dns::{DnsServer, DnsServerOptions, DnsTable};
 use crate::mesh::device::{UserDevice, UserDeviceError};
-use crate::ports::Claims;
+use crate::ports::{self, Claims, Proxy};
+use shoal_model::ContainerId;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use crate::probe::Responder;
 use std::error::Error;
 use std::net::Ipv4Addr;
@@ -18,7 +21,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{Mutex, Notify, Semaphore, mpsc};
 use tokio::task::JoinSet;
 
-/// Connections at a time; the daemon needs one.
+/// Connections at a time; the daemon needs two.
 const CONNECTIONS_MAX: usize = 16;
 /// Requests of a connection that are worked on at a time.
 const REQUESTS_MAX: usize = 64;
@@ -32,7 +35,11 @@ struct Core {
     device: Mutex<Option<UserDevice>>,
     responder: Mutex<Option<Responder>>,
     ports: Mutex<Claims>,
-    stop: Notify,
+/// The engine's containers, with their proxies.
+local: Mutex<BTreeMap<ContainerId, BTreeMap<ProxySpec, Proxy>>>,
+serves_engine: AtomicBool,
+serves_cluster: AtomicBool,
+stop: Notify,
 }
 
 pub(super) struct Server {
@@ -51,7 +58,7 @@ impl Server {
                 device: Mutex::default(),
                 responder: Mutex::default(),
                 ports: Mutex::default(),
-                stop: Notify::new(),
+                local: Mutex::default(), serves_engine: AtomicBool::default(), serves_cluster: AtomicBool::default(), stop: Notify::new(),
             }),
         }
     }
@@ -79,7 +86,11 @@ impl Server {
                     (_, Err(err)) => tracing::warn!(%err, "failed to accept a connection"),
                     (Err(_), _) => return,
                 },
-                Some(_) = connections.join_next() => {}
+                Some(_) = connections.join_next() => {
+                    if connections.is_empty() && self.core.is_idle().await {
+                        return;
+                    }
+                }
                 () = self.core.stop.notified() => {
                     // Let the answer to the request get out.
                     let all = async { while connections.join_next().await.is_some() {} };
@@ -148,8 +159,12 @@ async fn take(
             drop(answers.send(Frame { number, body: protocol::unsupported() }).await);
             continue;
         };
-        // Entering namespaces takes a while, and containers do not wait for each other. All else keeps its order.
-        if matches!(body, NetdRequest::DnsOpen(_) | NetdRequest::DnsClose(_)) {
+match body {
+NetdRequest::Local(..) | NetdRequest::LocalOnly(_) => core.serves_engine.store(true, Ordering::Relaxed),
+_ => core.serves_cluster.store(!matches!(body, NetdRequest::Stop), Ordering::Relaxed),
+}
+// Entering namespaces takes a while, and containers do not wait for each other. All else keeps its order.
+        if matches!(body, NetdRequest::DnsOpen(_) | NetdRequest::DnsClose(_) | NetdRequest::Local(..)) {
             let Ok(slot) = Arc::clone(&slots).acquire_owned().await else {
                 return Ok(());
             };
@@ -162,7 +177,7 @@ async fn take(
             });
             continue;
         }
-        let stop = matches!(body, NetdRequest::Stop);
+        let stop = matches!(body, NetdRequest::Stop) && !core.serves_engine.load(Ordering::Relaxed);
         let body = core.answer(body).await;
         if answers.send(Frame { number, body }).await.is_err() {
             return Ok(());
@@ -243,11 +258,66 @@ impl Core {
             NetdRequest::Ports(claims) => {
                 NetdReply::TakenPorts(self.ports.lock().await.set(&claims))
             }
-            NetdRequest::Stop => NetdReply::Done,
+            NetdRequest::Stop => self.forget_cluster().await,
+NetdRequest::Local(id, needs) => self.set_local(id, needs).await,
+NetdRequest::LocalOnly(ids) => self.keep_local(&ids).await,
         }
     }
 
-    async fn respond_at(&self, address: Option<Ipv4Addr>) -> NetdReply {
+/// Only the engine used this process, and no container needs it any more.
+async fn is_idle(&self) -> bool {
+    self.serves_engine.load(Ordering::Relaxed) && !self.serves_cluster.load(Ordering::Relaxed) && self.local.lock().await.is_empty()
+}
+
+async fn forget_cluster(&self) -> NetdReply {
+    if let Some(device) = self.device.lock().await.take() {
+        device.remove().await;
+    }
+    *self.ports.lock().await = Claims::default();
+    self.dns.set_table(DnsTable::default().complete());
+    for container in self.dns.containers().await {
+        self.dns.close_container(container.id).await;
+    }
+    self.respond_at(None).await
+}
+
+async fn keep_local(&self, ids: &[ContainerId]) -> NetdReply {
+    let known: Vec<_> = self.local.lock().await.keys().copied().collect();
+    for id in known.into_iter().filter(|id| !ids.contains(id)) {
+        self.set_local(id, LocalNeeds::default()).await;
+    }
+    NetdReply::Done
+}
+
+async fn set_local(&self, id: ContainerId, needs: LocalNeeds) -> NetdReply {
+    let mut reply = NetdReply::Done;
+    let mut local = self.local.lock().await;
+    let mut proxies = BTreeMap::new();
+    for (spec, proxy) in local.remove(&id).unwrap_or_default() {
+        if needs.proxies.contains(&spec) {
+            proxies.insert(spec, proxy);
+        } else {
+            proxy.close().await;
+        }
+    }
+    for spec @ &(protocol, at, to) in &needs.proxies {
+        if proxies.contains_key(spec) { continue; }
+        match ports::proxy(protocol, at, to) {
+            Ok(proxy) => drop(proxies.insert(*spec, proxy)),
+            Err(err) => {
+                let reason = format!("failed to listen at {at}: {err}");
+                reply = NetdReply::Refused(Refusal { reason, errno: err.raw_os_error() });
+            }
+        }
+    }
+    if needs != LocalNeeds::default() {
+        local.insert(id, proxies);
+    }
+    drop(local);
+    self.dns.set_local(id, needs.names).await.map_or_else(|err| refused(&err, None), |()| reply)
+}
+
+async fn respond_at(&self, address: Option<Ipv4Addr>) -> NetdReply {
         let mut responder = self.responder.lock().await;
         if responder.as_ref().map(Responder::address) == address {
             return NetdReply::Done;

@@ -112,15 +112,6 @@ impl ChainHook {
     }
 }
 
-/// Type and length of the keys of a set, and of its values when it is a map. Types are those of nft's user space, so
-/// that `nft list ruleset` prints them well.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct SetKind {
-    pub(crate) key_type: u32,
-    pub(crate) key_bytes: u32,
-    pub(crate) value: Option<(u32, u32)>,
-}
-
 /// The properties of a set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SetDefinition {
@@ -321,14 +312,6 @@ impl Batch {
         self.message(MSG_NEWOBJ, NLM_F_CREATE, attrs, format!("add counter `{name}`"));
     }
 
-    pub(crate) fn add_set(&mut self, name: &str, kind: SetKind) {
-        let value = match kind.value {
-            Some((kind, bytes)) => SetValue::Data(kind, bytes),
-            None => SetValue::None,
-        };
-        self.define_set(name, SetDefinition::of((kind.key_type, kind.key_bytes)).to(value));
-    }
-
     /// Adds a named set or map.
     pub(crate) fn define_set(&mut self, name: &str, definition: SetDefinition) {
         let id = self.take_set_id();
@@ -376,20 +359,18 @@ impl Batch {
         id
     }
 
-    /// Adds elements, each a key and (in maps) a value.
-    pub(crate) fn add_elements(&mut self, set: &str, elements: &[(Vec<u8>, Option<Vec<u8>>)]) {
-        let elements = elements.iter().map(|(key, value)| Element {
-            key: key.clone(),
-            end: None,
-            value: value.clone().map(Value::Data),
-        });
-        self.insert(set, elements);
+    /// Puts a rule with a comment before all others of a chain.
+    pub(crate) fn prepend_rule(&mut self, chain: &str, rule: &Rule, comment: &str) {
+        let length = u8::try_from(comment.len() + 1).unwrap_or(u8::MAX);
+        let note = [&[0, length], comment.as_bytes(), &[0]].concat();
+        let attrs = Attrs::default().text(1, &self.table).text(2, chain);
+        let attrs = attrs.nested(4, &rule.attributes(&[])).bytes(7, &note);
+        self.message(MSG_NEWRULE, NLM_F_CREATE, attrs, format!("add rule to chain `{chain}`"));
     }
 
-    /// Deletes elements; one that is not there fails the transaction.
-    pub(crate) fn delete_elements(&mut self, set: &str, keys: &[Vec<u8>]) {
-        let elements = keys.iter().map(|key| Element { key: key.clone(), end: None, value: None });
-        self.remove(set, elements);
+    pub(crate) fn delete_rule(&mut self, chain: &str, handle: u64) {
+        let attrs = Attrs::default().text(1, &self.table).text(2, chain).be64(3, handle);
+        self.message(MSG_DELRULE, 0, attrs, format!("delete rule from chain `{chain}`"));
     }
 
     /// Adds elements.

@@ -130,29 +130,14 @@ impl Rule {
             .with(Expr::equals(super::REG0, &RTN_LOCAL.to_ne_bytes()))
     }
 
-    /// `ip saddr NET/LEN`.
-    pub(crate) fn source_in(self, network: std::net::Ipv4Addr, mask: std::net::Ipv4Addr) -> Self {
-        self.address_in(12, network, mask)
+    /// `iifgroup`.
+    pub(crate) fn input_group(self, group: u32) -> Self {
+        self.with(Expr::meta(Meta::InputGroup, super::REG0)).with(Expr::equals(super::REG0, &group.to_ne_bytes()))
     }
 
-    /// `ip daddr NET/LEN`.
-    pub(crate) fn destination_in(
-        self,
-        network: std::net::Ipv4Addr,
-        mask: std::net::Ipv4Addr,
-    ) -> Self {
-        self.address_in(16, network, mask)
-    }
-
-    fn address_in(
-        self,
-        offset: u32,
-        network: std::net::Ipv4Addr,
-        mask: std::net::Ipv4Addr,
-    ) -> Self {
-        self.with(Expr::network_header(offset, 4, super::REG0))
-            .with(Expr::mask(super::REG0, &mask.octets()))
-            .with(Expr::equals(super::REG0, &network.octets()))
+    /// The kernel's names of its expressions.
+    pub(super) fn outline(&self) -> Vec<&'static str> {
+        self.0.iter().map(|expr| expr.name).collect()
     }
 
     /// `meta nfproto`.
@@ -204,12 +189,17 @@ impl Rule {
 
     /// The packet's address is in the network.
     pub(crate) fn address_within(self, side: Side, net: IpNet) -> Self {
+self.family(Family::of_net(&net)).within(side, net)
+}
+
+/// The same, where the packet's family is known.
+pub(crate) fn within(self, side: Side, net: IpNet) -> Self {
         let family = Family::of_net(&net);
         let (network, mask) = match net {
             IpNet::V4(net) => (net.network().octets().to_vec(), net.netmask().octets().to_vec()),
             IpNet::V6(net) => (net.network().octets().to_vec(), net.netmask().octets().to_vec()),
         };
-        self.family(family)
+        self
             .address(family, side, super::REG0)
             .with(Expr::mask(super::REG0, &mask))
             .with(Expr::equals(super::REG0, &network))

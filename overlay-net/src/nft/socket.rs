@@ -68,10 +68,29 @@ const SMALL_BYTES: usize = 32 << 10;
 ///
 /// Blocks for the length of the kernel's commit (well below a millisecond for a few elements).
 pub(crate) fn commit(table: &str, batch: Batch) -> Result<(), NftError> {
+Session::default().commit(table, batch)
+}
+
+/// Keeps its socket between transactions. Closing one soon after a transaction waits for an RCU grace period.
+#[derive(Default)]
+pub(crate) struct Session(Option<Socket>);
+
+impl Session {
+/// As [`commit`], in the namespace of the first call.
+pub(crate) fn commit(&mut self, table: &str, batch: Batch) -> Result<(), NftError> {
+if batch.is_empty() { return Ok(()); }
+// After a failure the socket may hold more answers, so it is not used again.
+let socket = self.0.take().map_or_else(open, Ok).map_err(NftError::Socket)?;
+transact(&socket, table, batch)?;
+self.0 = Some(socket);
+Ok(())
+}
+}
+
+fn transact(socket: &Socket, table: &str, batch: Batch) -> Result<(), NftError> {
     let (bytes, steps) = batch.finish();
-    let socket = open().map_err(NftError::Socket)?;
     if bytes.len() > SMALL_BYTES {
-        make_room(&socket, bytes.len()).map_err(NftError::Socket)?;
+        make_room(socket, bytes.len()).map_err(NftError::Socket)?;
     }
     socket.send(&bytes, 0).map_err(NftError::Socket)?;
     let mut refused = None;

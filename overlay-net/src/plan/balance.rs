@@ -5,7 +5,7 @@
 //! backends replaces one chain and touches nothing else. A chain without backends refuses at once.
 
 use super::input::PlanInput;
-use super::keys::{Chains, Sets, key_of_port};
+use crate::nft::keys::{Chains, Sets, key_of_port};
 use super::marks::{self, OUTGOING, PUBLISHED};
 use crate::nft::{
     Element, Expr, Family, Meta, Nat, REG0, REG4, REG8, Rule, SetDefinition, SetValue, Side, Value,
@@ -249,7 +249,7 @@ fn of_family(nets: &[IpNet], family: Family) -> Vec<Element> {
     };
     nets.iter()
         .map(|net| {
-            let range = super::keys::range_of(*net);
+            let range = crate::nft::keys::range_of(*net);
             Element { key: range.key, end: range.end, value: None }
         })
         .collect()
@@ -380,7 +380,7 @@ impl Backends {
         };
         let addresses = backends
             .iter()
-            .map(|(number, address)| element(*number, Some(super::keys::octets(*address))));
+            .map(|(number, address)| element(*number, Some(crate::nft::keys::octets(*address))));
         let Some(published) = &self.port else {
             let rule = match self.sticky_s {
                 Some(_) => rule
@@ -441,7 +441,7 @@ pub(super) fn to_published() -> Rule {
 
 impl Family {
     /// Type and length of an address as a key.
-    pub(super) const fn key(self) -> (u32, u32) {
+    pub(crate) const fn key(self) -> (u32, u32) {
         match self {
             Self::V4 => (7, 4),
             Self::V6 => (8, 16),

@@ -5,7 +5,7 @@
 //! reason that users see.
 
 use super::input::{AttachedInterface, PlanInput};
-use super::keys::{Chains, Sets, UDP, octets};
+use crate::nft::keys::{Chains, Sets, UDP, joined, octets};
 use super::marks::{
     INCOMING, INCOMING_TO_OUTGOING, KIND_MASK, OUTGOING, PUBLISHED_MASK, TUNNEL_PORT,
 };
@@ -42,11 +42,6 @@ const TYPE_SERVICE: u32 = 13;
 const TYPE_MARK: (u32, u32) = (19, 4);
 const TYPE_IFNAME: u32 = 41;
 const ICMPV6: u8 = 58;
-
-/// A key of several fields, each filling registers of four bytes.
-const fn joined(first: (u32, u32), second: (u32, u32)) -> (u32, u32) {
-    (first.0 << 6 | second.0, first.1.next_multiple_of(4) + second.1.next_multiple_of(4))
-}
 
 pub(super) fn filter(input: &PlanInput<'_>, names: &LinkNames) -> Model {
     let mut sets = Sets(BTreeMap::new());
@@ -318,14 +313,18 @@ fn outgoing_marks() -> Vec<Rule> {
 /// Where a destination port is in the header of UDP.
 const DESTINATION_PORT: u32 = 2;
 
+/// Users choose the names of their bridges, so those are known by their link group.
+fn from_our_links(names: &LinkNames) -> [Rule; 2] {
+    [Rule::default().input_starts(&names.prefix, true), Rule::default().input_group(names.group)]
+}
+
 /// UDP ports of daemons at the addresses of nodes.
-fn guarded(family: Family, device: &str) -> Rule {
+fn guarded(family: Family, from: Rule) -> Rule {
     let second = match family {
         Family::V4 => REG1,
         Family::V6 => REG4,
     };
-    Rule::default()
-        .input_starts(device, true)
+    from
         .protocol(UDP)
         .family(family)
         .address(family, Side::Destination, REG0)
@@ -351,7 +350,7 @@ fn add_forward(names: &LinkNames, chains: &mut Chains) {
     let astray = Rule::default().input_is(&names.tunnel);
     rules.push(astray.count("tunnel").ends(Verdict::Drop));
     for family in Family::BOTH {
-        rules.push(guarded(family, &names.prefix));
+        rules.extend(from_our_links(names).map(|from| guarded(family, from)));
         // The mesh is for nodes, whatever their containers are attached to.
         let mesh = set("mesh", family);
         let through = Rule::default().input_is_not(&names.mesh);
@@ -383,9 +382,8 @@ fn add_forward(names: &LinkNames, chains: &mut Chains) {
 }
 
 /// UDP ports of this node's daemon, at whatever address of the machine.
-fn own_ports(device: &str) -> Rule {
-    Rule::default()
-        .input_starts(device, true)
+fn own_ports(from: Rule) -> Rule {
+    from
         .protocol(UDP)
         .with(Expr::transport_header(DESTINATION_PORT, 2, REG0))
         .with(Expr::lookup("daemon_ports", REG0, None))
@@ -403,7 +401,7 @@ fn add_input(names: &LinkNames, chains: &mut Chains) {
         let nodes = nodes.address_in_set(family, Side::Source, &set("mesh", family));
         rules.push(nodes.ends(Verdict::Accept));
     }
-    rules.push(own_ports(&names.prefix));
+    rules.extend(from_our_links(names).map(own_ports));
     for family in Family::BOTH {
         let mesh = set("mesh", family);
         let to_mesh = containers().address_in_set(family, Side::Destination, &mesh);

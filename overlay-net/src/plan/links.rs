@@ -44,6 +44,8 @@ pub struct LinkNames {
     pub prefix: String,
     /// The packet filter's table.
     pub table: String,
+    /// Link group of the local bridges.
+    pub group: u32,
 }
 
 impl LinkNames {
@@ -56,6 +58,7 @@ impl LinkNames {
             container_prefix: format!("{prefix}o"),
             table: format!("{}-net", tag.table_name()),
             prefix,
+            group: tag.link_group(),
         }
     }
 }

@@ -8,7 +8,6 @@ mod balance;
 mod filter;
 mod fronts;
 mod input;
-mod keys;
 mod links;
 mod marks;
 mod peers;

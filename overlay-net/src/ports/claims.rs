@@ -3,18 +3,13 @@
 use super::loopback::Proxy;
 use super::{HostPort, PortClaims};
 use ipnet::IpNet;
-use nix::sys::socket::{
-    AddressFamily, Backlog, SockFlag, SockType, SockaddrStorage, bind, listen, setsockopt, socket,
-    sockopt,
-};
+use crate::local::bind_shared;
+use nix::sys::socket::{Backlog, listen, setsockopt, sockopt};
 use shoal_model::spec::Protocol;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::os::fd::{AsRawFd, OwnedFd};
-
-/// Connections to `[::1]` that wait to be taken.
-const BACKLOG: i32 = 128;
+use std::os::fd::OwnedFd;
 
 /// A port of ours.
 struct Held {
@@ -102,14 +97,7 @@ fn hold_everywhere(port: HostPort) -> io::Result<Held> {
     };
     // While both sockets may still share: the listener's address is within that of the other one.
     let own = SocketAddr::from((Ipv6Addr::LOCALHOST, port.port));
-    let proxy = bound(port.protocol, own).and_then(|socket| {
-        if port.protocol == Protocol::Tcp {
-            listen(&socket, Backlog::new(BACKLOG)?)?;
-        }
-        setsockopt(&socket, sockopt::ReuseAddr, &false)?;
-        Proxy::start(port, socket)
-    });
-    let proxy = match proxy {
+let proxy = match proxy(port.protocol, own, (Ipv4Addr::LOCALHOST, port.port).into()) {
         Ok(proxy) => Some(proxy),
         Err(err) => {
             tracing::debug!(%port, %err, "a published port does not answer at [::1]");
@@ -117,6 +105,17 @@ fn hold_everywhere(port: HostPort) -> io::Result<Held> {
         }
     };
     held(vec![all], BTreeSet::new(), proxy)
+}
+
+/// Listens at `at`, for IPv6 only, and passes everything on.
+pub(crate) fn proxy(protocol: Protocol, at: SocketAddr, to: SocketAddr) -> io::Result<Proxy> {
+    let socket = bind_shared(protocol.into(), at, true)?;
+    match protocol {
+        // A listener is exclusive anyway. Its connections inherit the option, so their TIME_WAIT keeps nobody out.
+        Protocol::Tcp => listen(&socket, Backlog::MAXCONN)?,
+        Protocol::Udp => setsockopt(&socket, sockopt::ReuseAddr, &false)?,
+    }
+    Proxy::start(protocol, socket, to)
 }
 
 fn hold_at(port: HostPort, addresses: BTreeSet<IpAddr>) -> io::Result<Held> {
@@ -142,21 +141,5 @@ fn held(
 /// port with another one of ours as long as `SO_REUSEADDR` is set, and does not mind a former holder's connections in
 /// TIME_WAIT.
 fn bound(protocol: Protocol, address: SocketAddr) -> io::Result<OwnedFd> {
-    let family = match address {
-        SocketAddr::V4(_) => AddressFamily::Inet,
-        SocketAddr::V6(_) => AddressFamily::Inet6,
-    };
-    let kind = match protocol {
-        Protocol::Tcp => SockType::Stream,
-        Protocol::Udp => SockType::Datagram,
-    };
-    let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
-    let fd = socket(family, kind, flags, None)?;
-    setsockopt(&fd, sockopt::ReuseAddr, &true)?;
-    if family == AddressFamily::Inet6 {
-        let any = address.ip().is_unspecified();
-        setsockopt(&fd, sockopt::Ipv6V6Only, &!any)?;
-    }
-    bind(fd.as_raw_fd(), &SockaddrStorage::from(address))?;
-    Ok(fd)
+bind_shared(protocol.into(), address, !address.ip().is_unspecified())
 }

@@ -1,12 +1,11 @@
-//! `[::1]` for published ports: its traffic is proxied to 127.0.0.1, which NAT forwards to a backend.
+//! A proxy for published ports where NAT can't serve them: at `[::1]`, and from IPv6 to a container without it.
 //!
 //! IPv6 has no `route_localnet`: a packet from `::1` never leaves the loopback device, so NAT can't do it.
 
-use super::HostPort;
 use shoal_model::spec::Protocol;
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +16,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// Maximum number of concurrent connections per port; any more wait in the backlog.
-const CONNECTIONS_MAX: usize = 1_024;
+const CONNECTIONS_MAX: usize = 16_384;
 /// Maximum number of concurrent clients per UDP port; datagrams from any more are dropped.
 const UDP_CLIENTS_MAX: usize = 256;
 /// How long a backend may take to accept.
@@ -28,17 +27,16 @@ const UDP_IDLE: Duration = Duration::from_secs(60);
 const DATAGRAM_BYTES_MAX: usize = 65_535;
 
 /// Serves one port; it ends, with its connections, when it is dropped.
-pub(super) struct Proxy {
+pub(crate) struct Proxy {
     /// Dropping the set ends the loop.
-    _loop: JoinSet<()>,
+    serving: JoinSet<()>,
 }
 
 impl Proxy {
     /// Serves a bound socket, which listens if it is TCP's. Must be called within a tokio runtime.
-    pub(super) fn start(port: HostPort, socket: OwnedFd) -> io::Result<Self> {
-        let to = SocketAddr::from((Ipv4Addr::LOCALHOST, port.port));
+    pub(super) fn start(protocol: Protocol, socket: OwnedFd, to: SocketAddr) -> io::Result<Self> {
         let mut serving = JoinSet::new();
-        match port.protocol {
+        match protocol {
             Protocol::Tcp => {
                 let listener = TcpListener::from_std(socket.into())?;
                 serving.spawn(accept(listener, to));
@@ -48,7 +46,14 @@ impl Proxy {
                 serving.spawn(pass_on(Arc::new(socket), to));
             }
         }
-        Ok(Self { _loop: serving })
+        Ok(Self { serving })
+}
+
+/// Ends it. The port is free afterwards.
+pub(crate) async fn close(mut self) {
+self.serving.shutdown().await;
+// The loops of UDP clients share the socket. They were aborted just now, and end at their next turn.
+tokio::task::yield_now().await;
     }
 }
 
@@ -114,7 +119,8 @@ async fn pass_on(socket: Arc<UdpSocket>, to: SocketAddr) {
                 continue;
             }
             let opened = async {
-                let opened = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+                let any = if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+let opened = UdpSocket::bind(SocketAddr::new(any, 0)).await?;
                 opened.connect(to).await?;
                 Ok::<_, io::Error>(Arc::new(opened))
             };

@@ -9,7 +9,8 @@
 mod claims;
 mod loopback;
 
-pub(crate) use claims::Claims;
+pub(crate) use claims::{Claims, proxy};
+pub(crate) use loopback::Proxy;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};

@@ -8,7 +8,7 @@ use super::give_back::Returns;
 use crate::error::{EngineError, ErrorKind, Result, chain};
 use crate::info::Endpoint as ShownEndpoint;
 use crate::options::EngineOptions;
-use serde::{Deserialize, Serialize};
+use super::wish::Mac;
 use shoal_model::ContainerId;
 use shoal_model::network::{AttachmentWish, Endpoint};
 use shoal_model::rpc::{ErrorCode, RpcError};
@@ -20,20 +20,6 @@ use tokio::task::{AbortHandle, JoinHandle};
 
 /// How long a start waits for the overlay of a node that is part of a cluster.
 const OVERLAY_WAIT: Duration = Duration::from_secs(15);
-
-/// A container's places in networks of the cluster.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct OverlayLease {
-    /// As the managers gave them out.
-    pub(crate) endpoints: Vec<Endpoint>,
-    /// The same as users see them, in the same order.
-    pub(crate) shown: Vec<ShownEndpoint>,
-    /// This node requested them, and has to release them.
-    pub(crate) asked: bool,
-    /// Numbers of the interfaces, in the same order; `eth0` is 0.
-    #[serde(default)]
-    pub(crate) interfaces: Vec<u16>,
-}
 
 /// The state of a node that has joined a cluster.
 #[derive(Clone)]
@@ -242,19 +228,13 @@ fn attach_error(wishes: &[AttachmentWish], err: RpcError) -> EngineError {
     EngineError::Attach { name: names.join(", "), kind, reason: err.message }
 }
 
-/// A place in a network as users see it.
-pub(crate) fn shown(endpoint: &Endpoint, interface: &OverlayInterface) -> ShownEndpoint {
-    let mac: Vec<_> = interface.mac.iter().map(|byte| format!("{byte:02x}")).collect();
-    ShownEndpoint {
-        network: interface.network.clone(),
-        network_id: endpoint.network_id.to_string(),
-        address: Some(endpoint.ipv4),
-        prefix_len: interface.prefix_len,
-        gateway: Some(interface.gateway),
-        ipv6: endpoint.ipv6,
-        ipv6_prefix_len: interface.ipv6_prefix_len,
-        ipv6_gateway: interface.gateway_ipv6,
-        mac: mac.join(":"),
-        aliases: endpoint.aliases.clone(),
+/// Adds to the endpoints what only the overlay knows of them.
+pub(super) fn describe(endpoints: &mut [ShownEndpoint], interfaces: &[OverlayInterface]) {
+    for end in endpoints {
+        let Some(interface) = interfaces.iter().find(|interface| interface.name == end.interface) else { continue };
+        end.network.clone_from(&interface.network);
+        (end.prefix_len, end.gateway) = (interface.prefix_len, Some(interface.gateway));
+        (end.ipv6_prefix_len, end.ipv6_gateway) = (interface.ipv6_prefix_len, interface.gateway_ipv6);
+        end.mac = Mac(interface.mac).to_string();
     }
 }

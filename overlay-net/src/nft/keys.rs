@@ -9,17 +9,17 @@ use shoal_model::spec::Protocol;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-pub(super) const UDP: u8 = 17;
+pub(crate) const UDP: u8 = 17;
 
 /// The chains of the table in the making.
-pub(super) struct Chains(pub(super) BTreeMap<String, ChainModel>);
+pub(crate) struct Chains(pub(crate) BTreeMap<String, ChainModel>);
 
 impl Chains {
-    pub(super) fn add(&mut self, name: &str, rules: Vec<Rule>) {
+    pub(crate) fn add(&mut self, name: &str, rules: Vec<Rule>) {
         self.0.insert(name.to_owned(), ChainModel { base: None, rules });
     }
 
-    pub(super) fn base(&mut self, name: &str, at: (ChainKind, ChainHook, i32), rules: Vec<Rule>) {
+    pub(crate) fn base(&mut self, name: &str, at: (ChainKind, ChainHook, i32), rules: Vec<Rule>) {
         let (kind, hook, priority) = at;
         let base = Some(BaseChain { kind, hook, priority });
         self.0.insert(name.to_owned(), ChainModel { base, rules });
@@ -27,41 +27,41 @@ impl Chains {
 }
 
 /// The sets of the table in the making.
-pub(super) struct Sets(pub(super) BTreeMap<String, SetModel>);
+pub(crate) struct Sets(pub(crate) BTreeMap<String, SetModel>);
 
 impl Sets {
-    pub(super) fn define(&mut self, name: &str, definition: SetDefinition) {
+    pub(crate) fn define(&mut self, name: &str, definition: SetDefinition) {
         self.0.insert(name.to_owned(), SetModel::new(definition));
     }
 
-    pub(super) fn put(&mut self, name: &str, range: Range, value: Option<Value>) {
+    pub(crate) fn put(&mut self, name: &str, range: Range, value: Option<Value>) {
         if let Some(set) = self.0.get_mut(name) {
             set.elements.insert(range, value);
         }
     }
 
     /// An address in the set or map of its family.
-    pub(super) fn put_address(&mut self, name: &str, address: IpAddr, value: Option<Value>) {
+    pub(crate) fn put_address(&mut self, name: &str, address: IpAddr, value: Option<Value>) {
         let name = format!("{name}{}", Family::of(address).suffix());
         self.put(&name, Range::one(octets(address)), value);
     }
 
-    pub(super) fn put_net(&mut self, name: &str, net: IpNet, value: Option<Value>) {
+    pub(crate) fn put_net(&mut self, name: &str, net: IpNet, value: Option<Value>) {
         let name = format!("{name}{}", Family::of_net(&net).suffix());
         self.put(&name, range_of(net), value);
     }
 
-    pub(super) fn lead(&mut self, name: &str, address: IpAddr, chain: &str) {
+    pub(crate) fn lead(&mut self, name: &str, address: IpAddr, chain: &str) {
         self.put_address(name, address, Some(Value::Goto(chain.to_owned())));
     }
 
-    pub(super) fn lead_key(&mut self, name: &str, key: Vec<u8>, chain: &str) {
+    pub(crate) fn lead_key(&mut self, name: &str, key: Vec<u8>, chain: &str) {
         self.put(name, Range::one(key), Some(Value::Goto(chain.to_owned())));
     }
 }
 
 /// Protocol and port as a key.
-pub(super) fn key_of_port(protocol: Protocol, port: u16) -> Vec<u8> {
+pub(crate) fn key_of_port(protocol: Protocol, port: u16) -> Vec<u8> {
     let number = match protocol {
         Protocol::Tcp => 6,
         Protocol::Udp => UDP,
@@ -70,7 +70,7 @@ pub(super) fn key_of_port(protocol: Protocol, port: u16) -> Vec<u8> {
     vec![number, 0, 0, 0, high, low, 0, 0]
 }
 
-pub(super) fn octets(address: IpAddr) -> Vec<u8> {
+pub(crate) fn octets(address: IpAddr) -> Vec<u8> {
     match address {
         IpAddr::V4(address) => address.octets().to_vec(),
         IpAddr::V6(address) => address.octets().to_vec(),
@@ -78,7 +78,7 @@ pub(super) fn octets(address: IpAddr) -> Vec<u8> {
 }
 
 /// From the first address of a network to before the first behind it.
-pub(super) fn range_of(net: IpNet) -> Range {
+pub(crate) fn range_of(net: IpNet) -> Range {
     let key = octets(net.network());
     let end = match net.broadcast() {
         IpAddr::V4(last) => last.to_bits().checked_add(1).map(|next| next.to_be_bytes().to_vec()),
@@ -86,3 +86,9 @@ pub(super) fn range_of(net: IpNet) -> Range {
     };
     Range { key, end }
 }
+
+/// A key of several fields, each filling registers of four bytes.
+pub(crate) const fn joined(first: (u32, u32), second: (u32, u32)) -> (u32, u32) {
+    (first.0 << 6 | second.0, first.1.next_multiple_of(4) + second.1.next_multiple_of(4))
+}
+

@@ -1,0 +1,198 @@
+//! The three networks that every engine has. The default bridge is made from the daemon's settings at each start.
+
+use super::definition::{check_neighbours, check_pool, choose_gateway};
+use super::networks::{Networks, failed};
+use super::object::{self, Driver, Network, Pool};
+use super::subnets::{Subnets, host_addresses, is_link_local, overlap};
+use super::wish::DEFAULT_NETWORK;
+use crate::clock::hex_id;
+use crate::disk::{self, Durability};
+use crate::error::{EngineError, Result, chain};
+use crate::info::Endpoint;
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+use shoal_model::Timestamp;
+use shoal_overlay_net::local::Turn;
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::Path;
+use std::sync::Arc;
+
+/// `networks.json`, which older versions read too.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+struct Record {
+    bridge: BridgeRecord,
+    host_id: String,
+    none_id: String,
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+struct BridgeRecord {
+    id: String,
+    created: Timestamp,
+    subnet: Subnet,
+    gateway: IpAddr,
+    /// The bridge's IPv6 address.
+    ipv6: Option<IpNet>,
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+struct Subnet {
+    network: IpAddr,
+    /// Zero: none was chosen yet.
+    prefix_len: u8,
+}
+
+impl BridgeRecord {
+    /// The bridge's address in a family.
+    fn address(&self, ipv6: bool) -> Option<IpNet> {
+        if ipv6 { self.ipv6 } else { IpNet::new(self.gateway, self.subnet.prefix_len).ok().filter(|net| net.prefix_len() > 0) }
+    }
+
+    fn set_address(&mut self, address: IpNet) {
+        if address.addr().is_ipv6() {
+            self.ipv6 = Some(address);
+        } else {
+            self.subnet = Subnet { network: address.network(), prefix_len: address.prefix_len() };
+            self.gateway = address.addr();
+        }
+    }
+}
+
+impl Networks {
+    /// Puts them into the catalogue. `running` is the place of any container that is on the default bridge.
+    pub(super) async fn predefine(&self, turn: &Turn, running: Option<&Endpoint>) -> Result<()> {
+        let path = self.dir.join("networks.json");
+        let known = read(&path)?;
+        let mut record = known.clone().unwrap_or_else(|| fresh(running));
+        for (name, driver, id) in [("host", Driver::Host, &record.host_id), ("none", Driver::Null, &record.none_id)] {
+            self.catalogue().insert(Arc::new(Network { id: id.clone(), name: name.to_owned(), created: record.bridge.created, driver, ..Network::default() }));
+        }
+        if self.options.bridge.as_deref() != Some("none") || running.is_some() {
+            let bridge = self.default_bridge(turn, &mut record.bridge, running.is_some()).await?;
+            bridge.check_options()?;
+            check_neighbours(&bridge, &self.catalogue())?;
+            self.catalogue().insert(Arc::new(bridge));
+        }
+        // The daemon must start even on a full disk, or it could not be used to free space.
+        if known.as_ref() != Some(&record) {
+            disk::write_record(&path, &record, Durability::Synced)?;
+        }
+        Ok(())
+    }
+
+    async fn default_bridge(&self, turn: &Turn, record: &mut BridgeRecord, in_use: bool) -> Result<Network> {
+        let options = &self.options;
+        let mut free = self.free_subnets(turn).await?;
+        let (link, ours) = self.bridge_name().await?;
+        let present: Vec<_> = host_addresses()?.into_iter().filter(|(name, _)| *name == link).map(|(_, net)| net).collect();
+        let before = record.clone();
+        record.ipv6 = None;
+        let mut pools = Vec::new();
+        for ipv6 in [false, true] {
+            let last = before.address(ipv6);
+            let kept = last.filter(|_| in_use);
+            if ipv6 && !options.ipv6 && kept.is_none() {
+                continue;
+            }
+            // Another daemon may have taken the subnet while this one had no bridge.
+            let last = last.filter(|last| present.contains(last) || !free.used.iter().any(|used| overlap(used, last)));
+            let theirs = present.iter().copied().filter(|net| !ours && net.addr().is_ipv6() == ipv6);
+            let mut pool = self.default_pool(ipv6, theirs.collect(), last, &mut free)?;
+            if let Some(kept) = kept.filter(|kept| (kept.trunc(), Some(kept.addr())) != (pool.subnet, pool.gateway)) {
+                tracing::warn!(address = %kept, "the default bridge keeps its address while containers run on it");
+                pool = around(kept);
+            }
+            record.set_address(IpNet::new_assert(pool.gateway.unwrap_or(pool.subnet.addr()), pool.subnet.prefix_len()));
+            pools.push(pool);
+        }
+        if ours && !in_use && *record != before {
+            self.local.remove_link(&link).await.map_err(failed("renew the default bridge"))?;
+        }
+        let options = [
+            ("com.docker.network.bridge.default_bridge", true.to_string()),
+            (object::BRIDGE_NAME, link),
+            (object::ICC, options.icc.to_string()),
+            (object::MASQUERADE, options.ip_masq.to_string()),
+            (object::HOST_BINDING, options.ip.to_string()),
+            (object::MTU, options.mtu.to_string()),
+        ];
+        let options = options.map(|(key, value)| (key.to_owned(), value)).into();
+        Ok(Network { id: record.id.clone(), name: DEFAULT_NETWORK.to_owned(), created: record.created, pools, options, ..Network::default() })
+    }
+
+    /// The bridge's link, and whether it is ours to make.
+    async fn bridge_name(&self) -> Result<(String, bool)> {
+        const DOCKER: &str = "docker0";
+        let failed = failed("look for the default bridge");
+        let named = self.options.bridge.as_deref().filter(|name| !matches!(*name, "" | "none"));
+        if let Some(name) = named {
+            if self.options.bip.is_some() || self.options.bip6.is_some() {
+                return Err(EngineError::invalid("`bridge` and `bip`", "they are mutually exclusive options"));
+            }
+            return match self.local.owns(name).await.map_err(&failed)? {
+                None if name != DOCKER => Err(EngineError::invalid("`bridge`", format!("bridge device with non default name {name} must be created manually"))),
+                ours => Ok((name.to_owned(), ours != Some(false))),
+            };
+        }
+        let tagged = self.tag.default_bridge();
+        let as_docker = match self.local.owns(DOCKER).await.map_err(&failed)? {
+            Some(ours) => ours,
+            None => self.options.prefer_docker0 && self.local.owns(&tagged).await.map_err(&failed)?.is_none(),
+        };
+        Ok((if as_docker { DOCKER.to_owned() } else { tagged }, true))
+    }
+
+    /// From the settings, else from the addresses of a bridge that the user made, else as `last` time, else a new one.
+    fn default_pool(&self, ipv6: bool, theirs: Vec<IpNet>, last: Option<IpNet>, free: &mut Subnets) -> Result<Pool> {
+        let own = &self.options;
+        let (address, range, router) = match ipv6 {
+            false => (own.bip.map(IpNet::V4), own.fixed_cidr.map(IpNet::V4), own.default_gateway.map(IpAddr::V4)),
+            true => (own.bip6.map(IpNet::V6), own.fixed_cidr_v6.map(IpNet::V6), own.default_gateway_v6.map(IpAddr::V6)),
+        };
+        let range = range.map(|range| range.trunc());
+        let fitting = theirs.iter().find(|net| range.is_some_and(|range| overlap(net, &range)));
+        let theirs = fitting.or_else(|| theirs.iter().find(|net| !is_link_local(net.addr()))).copied();
+        let last = last.filter(|last| range.is_none_or(|range| last.contains(&range)));
+        let mut pool = match (address.or(theirs).or(last), range) {
+            (Some(address), _) => around(address),
+            (None, Some(range)) => Pool::of(range),
+            (None, None) => Pool::of(free.take(ipv6, None)?),
+        };
+        pool.range = range.map(|range| if range.contains(&pool.subnet) { pool.subnet } else { range });
+        pool.auxiliary.extend(router.map(|router| (object::ROUTERS[usize::from(ipv6)].to_owned(), router)));
+        check_pool(&pool)?;
+        choose_gateway(&mut pool);
+        Ok(pool)
+    }
+}
+
+/// The pool of a bridge with that address.
+fn around(address: IpNet) -> Pool {
+    Pool { gateway: Some(address.addr()), ..Pool::of(address.trunc()) }
+}
+
+/// A damaged record is set aside.
+fn read(path: &Path) -> Result<Option<Record>> {
+    let err = match disk::read_record(path) {
+        // One of a newer program is good, but not for this one.
+        Err(err @ EngineError::Record { .. }) if !disk::is_of_other_version(path) => err,
+        other => return other,
+    };
+    let aside = path.with_extension("json.damaged");
+    std::fs::rename(path, &aside).map_err(EngineError::disk("set aside", path))?;
+    tracing::error!(err = chain(&err), aside = %aside.display(), "the network record is unusable; rebuilding it from the containers' addresses");
+    Ok(None)
+}
+
+/// With the default bridge as a running container knows it.
+fn fresh(running: Option<&Endpoint>) -> Record {
+    let nowhere = Ipv4Addr::UNSPECIFIED.into();
+    let id = running.map(|end| end.network_id.clone()).filter(|id| !id.is_empty()).unwrap_or_else(hex_id);
+    let mut bridge = BridgeRecord { id, created: crate::clock::now(), subnet: Subnet { network: nowhere, prefix_len: 0 }, gateway: nowhere, ipv6: None };
+    for ipv6 in [false, true] {
+        if let Some(address) = running.and_then(|end| IpNet::new(end.router(ipv6)?, end.net(ipv6)?.prefix_len()).ok()) {
+            bridge.set_address(address);
+        }
+    }
+    Record { bridge, host_id: hex_id(), none_id: hex_id() }
+}

@@ -1,0 +1,204 @@
+//! The local networks as objects: created, found and removed.
+//!
+//! A network exists while its record does. Its link is made before the record and removed after it, and the next start
+//! removes links without one.
+
+use super::catalogue::Catalogue;
+use super::definition::{NetworkCreate, define};
+use super::ipam::PoolUsage;
+use super::object::Network;
+use super::subnets::{self, Subnets};
+use crate::disk::{self, Durability, blocking};
+use crate::error::{EngineError, ErrorKind, Result, chain};
+use crate::network_options::NetworkOptions;
+use crate::options::EngineOptions;
+use shoal_model::ContainerId;
+use shoal_overlay_net::local::{HostPolicy, HostPorts, Turn};
+use shoal_overlay_net::netd::{LocalFeed, NetdOptions};
+use shoal_overlay_net::{InstanceTag, LocalNet, LocalNetError};
+use std::collections::BTreeSet;
+use std::net::{Ipv6Addr, UdpSocket};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// Shared by all actors. No lock but `changing` is held for longer than a lookup or a bind.
+pub(crate) struct Networks {
+    pub(super) local: LocalNet,
+    pub(super) netd: Arc<LocalFeed>,
+    pub(super) options: NetworkOptions,
+    pub(super) tag: InstanceTag,
+    pub(super) dir: PathBuf,
+    pub(super) netns_dir: PathBuf,
+    pub(super) resolv_conf: PathBuf,
+    pub(super) host_has_ipv6: bool,
+    /// Held while a network is created or removed. It owns the loop that checks the packet filter.
+    pub(super) changing: tokio::sync::Mutex<tokio::task::JoinSet<()>>,
+    catalogue: Mutex<Catalogue>,
+    ports: Mutex<HostPorts>,
+}
+
+impl Networks {
+    /// Must run within a tokio runtime. There is no network before `restore`.
+    pub(crate) fn open(options: &EngineOptions) -> Result<Self> {
+        let own = &options.network;
+        let policy = HostPolicy {
+            home: options.data_root.clone(),
+            leave_forwarding: !own.ip_forward,
+            unfiltered_ipv4: !own.iptables,
+            unfiltered_ipv6: !own.ip6tables,
+            direct_routing: own.allow_direct_routing,
+            accept_mark: own.bridge_accept_fwmark,
+            manage_firewall: own.manage_firewall,
+        };
+        let (dir, netns_dir) = (options.data_root.join("networks"), options.run_root.join("netns"));
+        disk::create_dir_all(&dir, 0o700)?;
+        disk::create_dir_all(&netns_dir, 0o700)?;
+        Ok(Self {
+            local: LocalNet::with_policy(options.instance.clone(), policy).map_err(failed("open the local networks"))?,
+            netd: LocalFeed::new(NetdOptions { exe: options.exe.clone(), run_root: options.run_root.clone(), log: "info".to_owned() }),
+            options: own.clone(),
+            tag: options.instance.clone(),
+            dir,
+            netns_dir,
+            resolv_conf: options.resolv_conf.clone(),
+            host_has_ipv6: UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)).is_ok(),
+            changing: Default::default(),
+            catalogue: Mutex::default(),
+            ports: Mutex::default(),
+        })
+    }
+
+    pub(crate) fn find(&self, text: &str) -> Result<Arc<Network>> {
+        self.catalogue().find(text)
+    }
+
+    pub(crate) fn all(&self) -> Vec<Arc<Network>> {
+        self.catalogue().networks.values().cloned().collect()
+    }
+
+    pub(crate) fn usage(&self, network: &Network) -> Vec<PoolUsage> {
+        network.pools.iter().map(|pool| self.catalogue().ipam.usage(pool)).collect()
+    }
+
+    /// The running containers that have a `--link` to this one.
+    pub(crate) fn linked_to(&self, id: ContainerId) -> Vec<ContainerId> {
+        let [first, last] = [0, 0xff].map(|byte| (id, ContainerId::from_bytes([byte; 32])));
+        self.catalogue().linked.range(first..=last).map(|(_, parent)| *parent).collect()
+    }
+
+    /// Returns the network, and a warning for the user.
+    pub(crate) async fn create(&self, request: NetworkCreate) -> Result<(Arc<Network>, String)> {
+        let _changing = self.changing.lock().await;
+        let turn = Turn::take().await;
+        let free = self.free_subnets(&turn).await?;
+        let (network, warning) = define(request, &self.options, &self.catalogue(), free)?;
+        let network = Arc::new(network);
+        let (path, record) = (self.record_path(&network), Arc::clone(&network));
+        let made = async {
+            self.ensure_link(&network).await?;
+            drop(turn);
+            blocking("network record", move || disk::write_record(&path, &*record, Durability::Synced)).await
+        };
+        if let Err(err) = made.await {
+            self.remove_link(&network).await;
+            return Err(err);
+        }
+        self.catalogue().insert(Arc::clone(&network));
+        Ok((network, warning))
+    }
+
+    pub(crate) async fn remove(&self, text: &str) -> Result<Arc<Network>> {
+        let _changing = self.changing.lock().await;
+        let network = self.withdraw(text)?;
+        let (path, dir) = (self.record_path(&network), self.dir.clone());
+        let removed = blocking("network record", move || {
+            std::fs::remove_file(&path).map_err(EngineError::disk("remove", &path))?;
+            disk::sync_dir(&dir)
+        });
+        if let Err(err) = removed.await {
+            self.catalogue().insert(network);
+            return Err(err);
+        }
+        self.remove_link(&network).await;
+        Ok(network)
+    }
+
+    /// One warning for each foreign chain that makes published ports silent.
+    pub(crate) async fn firewall_warnings(&self) -> Vec<String> {
+        let way_out = if self.options.manage_firewall { "it can't be changed by others" } else { "or start the daemon with `--manage-firewall`" };
+        match self.local.foreign_drops().await {
+            Ok(chains) => chains.iter().map(|chain| format!("the firewall chain `{chain}` drops forwarded packets, so published ports and containers' own connections may get no answer: accept their traffic there ({way_out})")).collect(),
+            Err(err) => vec![format!("the host's firewall can't be read: {}", chain(&err))],
+        }
+    }
+
+    /// Takes an unused network out of the catalogue, so that nobody joins it any more.
+    fn withdraw(&self, text: &str) -> Result<Arc<Network>> {
+        let mut catalogue = self.catalogue();
+        let network = catalogue.find(text)?;
+        let name = &network.name;
+        let members: Vec<_> = catalogue.members(&network).iter().map(ContainerId::short).collect();
+        let refusal = if network.is_predefined() {
+            format!("{name} is a pre-defined network and cannot be removed")
+        } else if !members.is_empty() {
+            format!("error while removing network: network {name} has active endpoints: stop or disconnect {}", members.join(", "))
+        } else if let Some(user) = catalogue.networks.values().find(|other| other.config_from == *name) {
+            format!("configuration network \"{name}\" is in use by network {}", user.name)
+        } else {
+            catalogue.remove(&network);
+            return Ok(network);
+        };
+        Err(EngineError::refused(ErrorKind::Forbidden, refusal))
+    }
+
+    pub(super) async fn ensure_link(&self, network: &Network) -> Result<()> {
+        let ensured = match (network.bridge(), network.link()) {
+            (Some(bridge), _) => self.local.ensure_bridge(&bridge).await,
+            (None, Some(parent)) => self.local.ensure_parent(&parent).await,
+            (None, None) => Ok(()),
+        };
+        ensured.map_err(|err| match err {
+            LocalNetError::NoLink { .. } | LocalNetError::NoBridge { .. } => EngineError::invalid(format!("interface of network `{}`", network.name), err.to_string()),
+            other => failed("set up the network")(other),
+        })
+    }
+
+    /// Of a network that is not in the catalogue. Others may share its parent.
+    pub(super) async fn remove_link(&self, network: &Network) {
+        if let Some(link) = network.link()
+            && !self.all().iter().any(|other| other.link().as_ref() == Some(&link))
+            && let Err(err) = self.local.remove_link(&link).await
+        {
+            tracing::warn!(network_id = network.id, err = chain(&err), "a link remains until the next start");
+        }
+    }
+
+    pub(super) async fn free_subnets(&self, turn: &Turn) -> Result<Subnets> {
+        if let Err(err) = self.local.sweep_abandoned(turn).await {
+            tracing::warn!(err = chain(&err), "failed to remove the bridge of a daemon that is gone");
+        }
+        let routed = self.local.routed_networks(&BTreeSet::new()).await.map_err(failed("list the host's routes"))?;
+        let mut used: Vec<_> = subnets::host_addresses()?.into_iter().map(|(_, net)| net).collect();
+        let servers = crate::etc_files::read_host_resolv_conf(&self.resolv_conf);
+        used.extend(crate::etc_files::nameservers(&servers).into_iter().map(ipnet::IpNet::from));
+        used.extend(self.catalogue().pools().map(|pool| pool.subnet));
+        // That id is random, and stays.
+        Ok(Subnets { pools: subnets::pools(&self.options.address_pools, &self.find("host")?.id), used, routed })
+    }
+
+    fn record_path(&self, network: &Network) -> PathBuf {
+        self.dir.join(format!("{}.network.json", network.id))
+    }
+
+    pub(super) fn catalogue(&self) -> MutexGuard<'_, Catalogue> {
+        self.catalogue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn host_ports(&self) -> MutexGuard<'_, HostPorts> {
+        self.ports.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+pub(super) fn failed(action: &'static str) -> impl Fn(LocalNetError) -> EngineError {
+    move |err| EngineError::Network { action, reason: chain(&err) }
+}

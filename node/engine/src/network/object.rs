@@ -1,0 +1,242 @@
+//! A local network as it is stored, and what its options mean.
+
+use super::wish::DEFAULT_NETWORK;
+use crate::error::{EngineError, Result};
+use crate::network_options::BRIDGE_MTU_DEFAULT;
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+use shoal_model::{Labels, Timestamp};
+use shoal_overlay_net::local::{BridgeSpec, BridgeSubnet, GatewayMode, LinkKind};
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+pub(super) const BRIDGE_NAME: &str = "com.docker.network.bridge.name";
+pub(super) const ICC: &str = "com.docker.network.bridge.enable_icc";
+pub(super) const MASQUERADE: &str = "com.docker.network.bridge.enable_ip_masquerade";
+pub(super) const HOST_BINDING: &str = "com.docker.network.bridge.host_binding_ipv4";
+pub(super) const MTU: &str = "com.docker.network.driver.mtu";
+pub(super) const INTERFACE_PREFIX: &str = "com.docker.network.container_iface_prefix";
+pub(super) const ENABLE_IPV4: &str = "com.docker.network.enable_ipv4";
+pub(super) const ENABLE_IPV6: &str = "com.docker.network.enable_ipv6";
+const INHIBIT_IPV4: &str = "com.docker.network.bridge.inhibit_ipv4";
+const TRUSTED: &str = "com.docker.network.bridge.trusted_host_interfaces";
+const MODE_IPV4: &str = "com.docker.network.bridge.gateway_mode_ipv4";
+const MODE_IPV6: &str = "com.docker.network.bridge.gateway_mode_ipv6";
+const SOURCE_IPV4: &str = "com.docker.network.host_ipv4";
+const SOURCE_IPV6: &str = "com.docker.network.host_ipv6";
+const PARENT: &str = "parent";
+/// Auxiliary addresses that are the containers' router, for IPv4 and IPv6.
+pub(super) const ROUTERS: [&str; 2] = ["DefaultGatewayIPv4", "DefaultGatewayIPv6"];
+
+// In the kernel's order.
+const MACVLAN_MODES: &[&str] = &["private", "vepa", "bridge", "passthru"];
+const IPVLAN_MODES: &[&str] = &["l2", "l3", "l3s"];
+const IPVLAN_FLAGS: &[&str] = &["bridge", "private", "vepa"];
+
+/// The kind of a network.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum Driver {
+    #[default]
+    Bridge,
+    Macvlan,
+    Ipvlan,
+    Overlay,
+    Host,
+    /// `none`, and networks that only hold a configuration.
+    Null,
+}
+
+impl Driver {
+    /// The word in Docker's API.
+    pub const fn as_str(self) -> &'static str {
+        match self { Self::Bridge => "bridge", Self::Macvlan => "macvlan", Self::Ipvlan => "ipvlan", Self::Overlay => "overlay", Self::Host => "host", Self::Null => "null" }
+    }
+}
+
+/// A subnet of a network.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pool {
+    /// In a request, an unspecified address asks for any subnet of that size.
+    pub subnet: IpNet,
+    /// The part from which addresses are chosen.
+    pub range: Option<IpNet>,
+    pub gateway: Option<IpAddr>,
+    /// Addresses that no container gets, by name.
+    pub auxiliary: BTreeMap<String, IpAddr>,
+}
+
+impl Pool {
+    pub(super) fn of(subnet: IpNet) -> Self {
+        Self { subnet, range: None, gateway: None, auxiliary: BTreeMap::new() }
+    }
+
+    pub(super) fn is_ipv6(&self) -> bool {
+        self.subnet.addr().is_ipv6()
+    }
+
+    pub(super) fn router(&self) -> Option<IpAddr> {
+        self.auxiliary.get(ROUTERS[usize::from(self.is_ipv6())]).copied().or(self.gateway)
+    }
+
+    /// Addresses that no container gets. A subnet of two has neither a network nor a broadcast address.
+    pub(super) fn reserved(&self) -> Vec<IpAddr> {
+        let mut reserved: Vec<_> = self.gateway.iter().chain(self.auxiliary.values()).copied().collect();
+        if self.subnet.prefix_len() + 1 < self.subnet.max_prefix_len() {
+            reserved.push(self.subnet.network());
+            reserved.extend(Some(self.subnet.broadcast()).filter(IpAddr::is_ipv4));
+        }
+        reserved
+    }
+}
+
+/// A network of this node alone. It never changes.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Network {
+    /// 64 hexadecimal digits.
+    pub id: String,
+    pub name: String,
+    pub created: Timestamp,
+    pub driver: Driver,
+    pub pools: Vec<Pool>,
+    pub internal: bool,
+    /// Only reported: every local network takes standalone containers.
+    pub attachable: bool,
+    /// Only other networks use it, by `config_from`.
+    pub config_only: bool,
+    pub config_from: String,
+    pub options: Labels,
+    /// Only reported: the allocator has no options.
+    pub ipam_options: Labels,
+    pub labels: Labels,
+}
+
+impl Network {
+    /// `bridge`, `host` or `none`.
+    pub fn is_predefined(&self) -> bool {
+        matches!(self.name.as_str(), DEFAULT_NETWORK | "host" | "none")
+    }
+
+    /// Whether it has IPv6, or IPv4.
+    pub fn has_family(&self, ipv6: bool) -> bool {
+        self.pools.iter().any(|pool| pool.is_ipv6() == ipv6)
+    }
+
+    pub(super) fn option(&self, key: &str) -> Option<&str> {
+        self.options.get(key).map(String::as_str).filter(|value| !value.is_empty())
+    }
+
+    pub(super) fn switch(&self, key: &str) -> Option<bool> {
+        match self.option(key)?.to_lowercase().as_str() {
+            "1" | "t" | "true" => Some(true),
+            "0" | "f" | "false" => Some(false),
+            _ => None,
+        }
+    }
+
+    pub(super) fn address(&self, key: &str) -> Option<IpAddr> {
+        self.option(key)?.parse().ok()
+    }
+
+    pub(super) fn mtu(&self) -> Option<u32> {
+        self.option(MTU)?.parse().ok().filter(|mtu| *mtu != 0)
+    }
+
+    pub(super) fn mode(&self, ipv6: bool) -> GatewayMode {
+        match self.option(if ipv6 { MODE_IPV6 } else { MODE_IPV4 }) {
+            Some("nat-unprotected") => GatewayMode::Unprotected,
+            Some("routed") => GatewayMode::Routed,
+            Some("isolated") => GatewayMode::Isolated,
+            _ => GatewayMode::Nat,
+        }
+    }
+
+    /// The host has an address of that family in it.
+    pub(super) fn has_host(&self, ipv6: bool) -> bool {
+        self.driver == Driver::Bridge && self.mode(ipv6) != GatewayMode::Isolated && (ipv6 || self.switch(INHIBIT_IPV4) != Some(true))
+    }
+
+    /// Nothing leads out of it.
+    pub(super) fn is_closed(&self) -> bool {
+        self.internal || (self.driver != Driver::Bridge && self.option(PARENT).is_none())
+    }
+
+    /// The host's link that containers hang on.
+    pub(super) fn link(&self) -> Option<String> {
+        let (key, prefix) = match self.driver {
+            Driver::Bridge => (BRIDGE_NAME, "br"),
+            Driver::Macvlan => (PARENT, "dm"),
+            Driver::Ipvlan => (PARENT, "di"),
+            Driver::Overlay | Driver::Host | Driver::Null => return None,
+        };
+        Some(self.option(key).map_or_else(|| format!("{prefix}-{:.12}", self.id), str::to_owned))
+    }
+
+    pub(super) fn link_kind(&self, checked: bool) -> LinkKind {
+        let place = |key, words: &[&str]| (0u16..).zip(words).find(|(_, word)| self.option(key) == Some(word)).map(|(place, _)| place);
+        match self.driver {
+            Driver::Macvlan => LinkKind::Macvlan { mode: 1 << place("macvlan_mode", MACVLAN_MODES).unwrap_or(2) },
+            Driver::Ipvlan => LinkKind::Ipvlan { mode: place("ipvlan_mode", IPVLAN_MODES).unwrap_or(0), flags: place("ipvlan_flag", IPVLAN_FLAGS).unwrap_or(0) },
+            _ => LinkKind::Veth { checked },
+        }
+    }
+
+    /// Its bridge. An empty one also stands in for a parent that was not named.
+    pub(super) fn bridge(&self) -> Option<BridgeSpec> {
+        let real = self.driver == Driver::Bridge;
+        let subnets = self.pools.iter().filter(|_| real).map(|pool| BridgeSubnet {
+            net: pool.subnet,
+            address: pool.gateway.filter(|_| self.has_host(pool.is_ipv6())),
+            mode: self.mode(pool.is_ipv6()),
+            source: self.address(if pool.is_ipv6() { SOURCE_IPV6 } else { SOURCE_IPV4 }),
+        });
+        Some(BridgeSpec {
+            name: self.link().filter(|_| real || self.option(PARENT).is_none())?,
+            subnets: subnets.collect(),
+            mtu: self.mtu().unwrap_or(BRIDGE_MTU_DEFAULT),
+            internal: self.is_closed(),
+            masquerade: self.switch(MASQUERADE) != Some(false),
+            trusted: self.option(TRUSTED).into_iter().flat_map(|links| links.split(':')).map(str::to_owned).collect(),
+            movable: self.is_predefined(),
+        })
+    }
+
+    /// Refuses bad values. Returns the options that mean nothing to the driver.
+    pub(super) fn check_options(&self) -> Result<Vec<&str>> {
+        let mut unknown = Vec::new();
+        for (key, value) in self.options.iter().filter(|(_, value)| !value.is_empty()) {
+            let one_of = |words: &[&str]| (words.contains(&value.as_str()), format!("one of {}", words.join(", ")));
+            let name = |valid| (valid, "an interface name of at most 15 characters".into());
+            let (valid, expected) = match (self.driver, key.as_str()) {
+                (_, ENABLE_IPV4 | ENABLE_IPV6) | (Driver::Bridge, ICC | MASQUERADE | INHIBIT_IPV4) => (self.switch(key).is_some(), "true or false".into()),
+                (_, MTU) => (matches!(value.parse::<u16>(), Ok(0 | 68..)), "a number from 68 to 65535".into()),
+                (_, INTERFACE_PREFIX) => name(is_link_name(&format!("{value}00"))),
+                (Driver::Bridge, BRIDGE_NAME) | (Driver::Macvlan | Driver::Ipvlan, PARENT) => name(is_link_name(value)),
+                (Driver::Bridge, TRUSTED) => name(value.split(':').all(is_link_name)),
+                (Driver::Bridge, HOST_BINDING) => (self.address(key).is_some(), "an address".into()),
+                (Driver::Bridge, SOURCE_IPV4) => (value.parse::<Ipv4Addr>().is_ok(), "an IPv4 address".into()),
+                (Driver::Bridge, SOURCE_IPV6) => (value.parse::<Ipv6Addr>().is_ok(), "an IPv6 address".into()),
+                (Driver::Bridge, MODE_IPV4 | MODE_IPV6) if value == "isolated" => (self.internal, "an internal network with it".into()),
+                (Driver::Bridge, MODE_IPV4 | MODE_IPV6) => one_of(&["nat", "nat-unprotected", "routed", "isolated"]),
+                (Driver::Macvlan, "macvlan_mode") => one_of(MACVLAN_MODES),
+                (Driver::Ipvlan, "ipvlan_mode") => one_of(IPVLAN_MODES),
+                (Driver::Ipvlan, "ipvlan_flag") => one_of(IPVLAN_FLAGS),
+                _ => {
+                    unknown.push(key.as_str());
+                    continue;
+                }
+            };
+            if !valid {
+                return Err(EngineError::invalid(format!("option `{key}` of network `{}`", self.name), format!("`{value}`: expected {expected}")));
+            }
+        }
+        Ok(unknown)
+    }
+}
+
+/// The kernel takes it as it stands, and it is safe in a path below /proc/sys.
+pub(super) fn is_link_name(name: &str) -> bool {
+    (1..=15).contains(&name.len())
+        && !matches!(name, "." | ".." | "all" | "default" | "lo")
+        && name.bytes().all(|byte| byte.is_ascii_graphic() && !b"/:%*".contains(&byte))
+}

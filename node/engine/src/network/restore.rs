@@ -1,0 +1,112 @@
+//! The networks at the engine's start and end.
+
+use super::lease::Lease;
+use super::networks::{Networks, failed};
+use super::object::Network;
+use super::wiring::Wiring;
+use super::wish::DEFAULT_NETWORK;
+use crate::disk;
+use crate::error::{EngineError, Result, chain};
+use shoal_overlay_net::LocalNet;
+use shoal_overlay_net::local::{Presence, Turn};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long the packet filter may differ from its model, as it does after `nft flush ruleset`.
+const CHECK_PERIOD: Duration = Duration::from_secs(5);
+
+impl Networks {
+    /// Ensures that the kernel and netd have the networks and the running containers' resources, and nothing else of ours.
+    pub(crate) async fn restore(&self, running: &[(Wiring<'_>, &Lease)]) -> Result<()> {
+        let turn = Turn::take().await;
+        // If this fails, somebody holds the name, which protects the bridges just as well.
+        let presence = Presence::claim(&self.tag).ok();
+        self.load()?;
+        let endpoints = || running.iter().flat_map(|(_, lease)| lease.local());
+        self.predefine(&turn, endpoints().find(|end| end.network == DEFAULT_NETWORK)).await?;
+        let (mut rules, mut needs) = (BTreeMap::new(), BTreeMap::new());
+        for (wiring, lease) in running {
+            wiring.adopt(lease);
+            rules.insert(wiring.id.to_string(), wiring.rules(lease));
+            needs.insert(wiring.id, wiring.needs(lease));
+        }
+        let all = self.all();
+        let kept = endpoints().map(|end| end.host_link.clone()).chain(all.iter().filter_map(|network| network.link())).collect();
+        let bridges = all.iter().filter_map(|network| network.bridge()).collect();
+        self.local.reconcile(bridges, rules, &kept).await.map_err(failed("reconcile the local networks"))?;
+        for network in &all {
+            match self.ensure_link(network).await {
+                // It is tried again when a container joins.
+                Err(err) if !network.is_predefined() => tracing::warn!(network_id = network.id, err = chain(&err), "a network has no link"),
+                other => other?,
+            }
+        }
+        drop(turn);
+        if let Err(err) = self.netd.restore(needs).await {
+            tracing::error!(err = chain(&err), "containers may lack their resolvers");
+        }
+        let held: BTreeSet<_> = running.iter().filter_map(|(_, lease)| lease.netns.as_ref()).collect();
+        for path in files(&self.netns_dir)? {
+            if !held.contains(&path) {
+                self.local.delete_netns(&path).await.map_err(failed("delete a network namespace"))?;
+            }
+        }
+        self.changing.lock().await.spawn(keep_filter(self.local.clone(), presence));
+        Ok(())
+    }
+
+    /// An `idle` engine, without a running container, takes its default bridge along. Other bridges stay: they keep
+    /// their subnets from other daemons.
+    pub(crate) async fn close(&self, idle: bool) -> Result<()> {
+        let mut checker = self.changing.lock().await;
+        checker.shutdown().await;
+        self.netd.close().await;
+        self.local.delete_retired().await.map_err(failed("delete the network namespaces"))?;
+        if !idle {
+            return Ok(());
+        }
+        if let Ok(bridge) = self.find(DEFAULT_NETWORK) {
+            // A start may still be under way.
+            if !self.catalogue().members(&bridge).is_empty() {
+                return Ok(());
+            }
+            self.local.remove_link(&bridge.link().unwrap_or_default()).await.map_err(failed("remove the default bridge"))?;
+        }
+        if self.all().iter().all(|network| network.is_predefined()) {
+            self.local.remove_everything().await.map_err(failed("remove the packet filter"))?;
+        }
+        Ok(())
+    }
+
+    fn load(&self) -> Result<()> {
+        for path in files(&self.dir)?.iter().filter(|path| path.to_string_lossy().ends_with(".network.json")) {
+            match disk::read_record::<Network>(path) {
+                Ok(Some(network)) => self.catalogue().insert(Arc::new(network)),
+                Ok(None) => {}
+                Err(err) => tracing::error!(err = chain(&err), "a network is lost; create it again, and restart its containers"),
+            }
+        }
+        Ok(())
+    }
+}
+
+fn files(dir: &Path) -> Result<Vec<PathBuf>> {
+    let listed = std::fs::read_dir(dir).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    listed.map_err(EngineError::disk("read", dir))
+}
+
+async fn keep_filter(local: LocalNet, _presence: Option<Presence>) {
+    let mut failing = false;
+    loop {
+        tokio::time::sleep(CHECK_PERIOD).await;
+        let checked = local.check_and_repair().await;
+        match &checked {
+            Ok(differences) if !differences.is_empty() => tracing::warn!(?differences, "the packet filter was changed by somebody else, and is restored"),
+            Err(err) if !failing => tracing::error!(err = chain(err), "failed to check the packet filter"),
+            Ok(_) | Err(_) => {}
+        }
+        failing = checked.is_err();
+    }
+}

@@ -1,0 +1,239 @@
+//! Brings a container from one lease to another. A start, `connect`, `disconnect` and their undoing are all that.
+
+use super::lease::Lease;
+use super::networks::{Networks, failed};
+use super::object::{Driver, Network};
+use super::overlay::{self, Overlay};
+use super::wish::{DEFAULT_NETWORK, Mac};
+use crate::config::ContainerConfig;
+use crate::error::{EngineError, Result, chain};
+use crate::info::{Endpoint, NetworkSettings};
+use ipnet::IpNet;
+use shoal_model::ContainerId;
+use shoal_overlay_net::local::{AttachSpec, ContainerRules, Inside, PortRequest};
+use shoal_overlay_net::netd::LocalNeeds;
+use shoal_overlay_net::{LocalNetError, OverlayAttach};
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+
+/// One container, as its networks see it.
+#[derive(Clone, Copy)]
+pub(crate) struct Wiring<'a> {
+    pub(crate) networks: &'a Networks,
+    pub(crate) overlay: &'a Overlay,
+    pub(crate) id: ContainerId,
+    pub(crate) name: &'a str,
+    pub(crate) config: &'a ContainerConfig,
+}
+
+pub(super) fn not_wired(err: LocalNetError) -> EngineError {
+    failed("set up container networking")(err)
+}
+
+impl Wiring<'_> {
+    /// Makes the kernel and netd have `new` instead of `old`, and completes `new`. Releases nothing: see [`Self::vacate`].
+    pub(crate) async fn apply(&self, old: &Lease, new: &mut Lease) -> Result<()> {
+        let Some(netns) = new.netns.clone() else { return Ok(()) };
+        self.choose_ports(old, new)?;
+        self.note_links(new);
+        // Before there are links, so that no frame is taken for a forged one.
+        self.set_rules(old, self.rules(new)).await?;
+        let needs = self.needs(new);
+        let essential = needs.names.is_some() || self.config.host.port_bindings.values().flatten().any(|binding| binding.host_ip.is_ipv6());
+        let (linked, told) = tokio::join!(self.link(&netns, old, new), self.networks.netd.set(self.id, needs));
+        linked?;
+        match told {
+            Err(err) if essential => return Err(EngineError::Network { action: "set up container networking", reason: chain(&err) }),
+            Err(err) => tracing::warn!(container_id = %self.id, err = chain(&err), "published ports don't answer over IPv6"),
+            Ok(()) => {}
+        }
+        Ok(())
+    }
+
+    /// Frees the addresses and host ports that `held` has and `kept` has not.
+    pub(crate) fn vacate(&self, held: &Lease, kept: &Lease) {
+        let (id, ports): (_, BTreeSet<_>) = (self.id.to_string(), kept.ports.iter().collect());
+        for port in held.ports.iter().filter(|port| !ports.contains(port)) {
+            self.networks.host_ports().release(&id, port.container.protocol, (port.host_ip, port.host_port).into());
+        }
+        for end in held.beyond(kept).into_iter().filter(|end| end.driver != Driver::Overlay) {
+            self.networks.catalogue().leave(self.id, end);
+        }
+        for link in held.links.iter().filter(|link| !kept.links.iter().any(|other| other.id == link.id)) {
+            self.networks.catalogue().linked.remove(&(link.id, self.id));
+        }
+    }
+
+    /// Gives everything back at the end of a run. Ordinary links go with the namespace, a little later.
+    pub(crate) async fn release(&self, lease: &Lease) {
+        let Some(netns) = &lease.netns else { return };
+        let local = &self.networks.local;
+        self.complain(self.set_rules(lease, ContainerRules::default()).await);
+        if let Err(err) = self.networks.netd.set(self.id, LocalNeeds::default()).await {
+            tracing::warn!(container_id = %self.id, err = chain(&err), "netd was not told of a container's end");
+        }
+        // The next holder of their addresses would not find these links by their names.
+        for end in lease.local() {
+            if end.driver != Driver::Bridge {
+                self.complain(self.unlink(netns, end).await);
+            } else if !end.is_plain() {
+                self.complain(local.silence(&end.host_link).await.map_err(not_wired));
+            }
+        }
+        // Before the exit is reported: from then on the managers may give the addresses to others.
+        if lease.asked || lease.overlay().next().is_some() {
+            self.overlay.detach(self.id, lease.asked).await;
+        }
+        self.vacate(lease, &Lease::default());
+        local.retire_netns(netns);
+    }
+
+    /// Notes what a container holds that ran before this engine did.
+    pub(super) fn adopt(&self, lease: &Lease) {
+        for end in lease.local() {
+            self.networks.catalogue().enter(self.id, end);
+        }
+        for port in lease.ports.iter().filter(|port| port.host_port != 0) {
+            let request = PortRequest { container: &self.id.to_string(), container_port: port.container.port, transport: port.container.protocol, addresses: &[port.host_ip] };
+            self.networks.host_ports().adopt(&request, port.host_port);
+        }
+        self.note_links(lease);
+    }
+
+    /// The container's places in networks of the cluster, if it has any.
+    pub(crate) fn overlay_spec(&self, lease: &Lease) -> Option<OverlayAttach> {
+        lease.overlay().next()?;
+        let ranked = lease.ranked().into_iter().filter(|end| end.driver == Driver::Overlay);
+        let (endpoints, interfaces) = ranked.filter_map(Endpoint::in_cluster).unzip();
+        let way_out = lease.way_out(false).is_some_and(|end| end.driver == Driver::Overlay);
+        Some(OverlayAttach { container: self.id, name: self.name.to_owned(), netns: lease.netns.clone()?, endpoints, interfaces, way_out, dns: self.dns(), mtu: None })
+    }
+
+/// What users see of a running container's lease. `host` and `none` count as networks.
+pub(crate) fn shown(&self, lease: &Lease) -> NetworkSettings {
+    let mut endpoints = lease.endpoints.clone();
+    if let Some(network) = self.config.sole_network().and_then(|name| self.networks.find(name).ok()) {
+        endpoints.push(Endpoint { network: network.name.clone(), network_id: network.id.clone(), driver: network.driver, ..Endpoint::default() });
+    }
+    NetworkSettings { endpoints, ports: lease.ports.clone(), sandbox: lease.netns.clone() }
+}
+
+    /// Logs the failure of a step that others must follow.
+    pub(crate) fn complain(&self, step: Result<()>) {
+        if let Err(err) = step {
+            tracing::warn!(container_id = %self.id, err = chain(&err), "a container's networks are not quite as they should be");
+        }
+    }
+
+    pub(super) fn network_of(&self, end: &Endpoint) -> Result<Arc<Network>> {
+        self.networks.find(if end.network == DEFAULT_NETWORK { DEFAULT_NETWORK } else { &end.network_id })
+    }
+
+    fn note_links(&self, lease: &Lease) {
+        self.networks.catalogue().linked.extend(lease.links.iter().map(|link| (link.id, self.id)));
+    }
+
+    async fn set_rules(&self, old: &Lease, rules: ContainerRules) -> Result<()> {
+        if rules == self.rules(old) {
+            return Ok(());
+        }
+        self.networks.local.set_rules(self.id.to_string(), rules).await.map_err(not_wired)
+    }
+
+    async fn link(&self, netns: &Path, old: &Lease, new: &mut Lease) -> Result<()> {
+        for end in old.beyond(new) {
+            if end.driver != Driver::Overlay {
+                self.unlink(netns, end).await?;
+            }
+        }
+        let mut inside = None;
+        for end in new.beyond(old) {
+            if end.driver != Driver::Overlay {
+                inside = Some(self.attach(netns, end).await?);
+            }
+        }
+        let joins = inside.is_some();
+        match self.route(netns, inside, old, new).await {
+            // A container that has broken its other interfaces can still leave a network.
+            routed if !joins => self.complain(routed.map_err(not_wired)),
+            routed => routed.map_err(not_wired)?,
+        }
+        match (self.overlay_spec(old), self.overlay_spec(new)) {
+            (before, Some(spec)) if before.as_ref() != Some(&spec) => {
+                let joined = self.overlay.ready().await?;
+                let interfaces = match before {
+                    None => overlay::attach(&joined, &spec).await?,
+                    Some(_) => overlay::change(&joined, &spec).await?,
+                };
+                overlay::describe(&mut new.endpoints, &interfaces);
+            }
+            (Some(_), None) => self.overlay.detach(self.id, false).await,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Moves the default routes. The overlay adds its own afterwards.
+    async fn route(&self, netns: &Path, mut inside: Option<Inside>, old: &Lease, new: &Lease) -> Result<(), LocalNetError> {
+        for ipv6 in [false, true] {
+            let (before, after) = (old.way_out(ipv6), new.way_out(ipv6));
+            let local = after.filter(|end| end.driver != Driver::Overlay);
+            if before.map(|end| &end.network_id) == after.map(|end| &end.network_id) || before.or(local).is_none() {
+                continue;
+            }
+            let inside = match &mut inside {
+                Some(inside) => inside,
+                empty => empty.insert(Inside::enter(netns).await?),
+            };
+            // The overlay passes over its internal networks, so any of its interfaces may have the route.
+            let holders: Vec<_> = before.into_iter().chain(old.overlay()).collect();
+            for end in holders {
+                inside.remove_default_route(ipv6, &end.interface).await?;
+            }
+            if let Some(end) = local {
+                inside.add_default_route(ipv6, &end.interface, end.router(ipv6)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn attach(&self, netns: &Path, end: &Endpoint) -> Result<Inside> {
+        let network = self.network_of(end)?;
+        let mut spec = self.attach_spec(&network, end);
+        spec.announce |= end.address.is_some_and(|address| self.networks.catalogue().misleading.remove(&address));
+        match self.networks.local.attach(netns, &spec).await {
+            // Somebody removed the bridge, or the parent came after the daemon.
+            Err(LocalNetError::NoLink { name }) if name == spec.parent => self.networks.ensure_link(&network).await?,
+            attached => return attached.map_err(not_wired),
+        }
+        self.networks.local.attach(netns, &spec).await.map_err(not_wired)
+    }
+
+    async fn unlink(&self, netns: &Path, end: &Endpoint) -> Result<()> {
+        let network = Network { driver: end.driver, ..Network::default() };
+        self.networks.local.detach(netns, &self.attach_spec(&network, end)).await.map_err(failed("remove the container's interface"))
+    }
+
+    fn attach_spec(&self, network: &Network, end: &Endpoint) -> AttachSpec {
+        let link_local = end.wish.link_local.iter().map(|address| IpNet::new_assert(*address, if address.is_ipv4() { 16 } else { 64 }));
+        AttachSpec {
+            kind: network.link_kind(network.is_predefined() || !self.administers_networks()),
+            parent: network.link().unwrap_or_default(),
+            host_link: end.host_link.clone(),
+            interface: end.interface.clone(),
+            mac: end.mac.parse().ok().map(|Mac(mac)| mac),
+            addresses: end.net(false).into_iter().chain(end.net(true)).chain(link_local).collect(),
+            mtu: network.mtu(),
+            sysctls: end.wish.sysctls(&end.interface).unwrap_or_default(),
+            announce: !end.is_plain() || end.driver != Driver::Bridge,
+        }
+    }
+
+    /// It has `CAP_NET_ADMIN`, as routers, VPNs and holders of floating addresses do.
+    fn administers_networks(&self) -> bool {
+        let host = &self.config.host;
+        let has = |names: &[String], wanted| names.iter().any(|name| name.to_uppercase().trim_start_matches("CAP_") == wanted);
+        host.privileged || has(&host.cap_add, "NET_ADMIN") || (has(&host.cap_add, "ALL") && !has(&host.cap_drop, "NET_ADMIN"))
+    }
+}

@@ -1,0 +1,152 @@
+//! The engine's interface for networks.
+
+use crate::container::networks::ChangeNetworks;
+use crate::error::{EngineError, Result};
+use crate::event::{Event, EventType};
+use crate::handle::EngineHandle;
+use crate::info::{Endpoint, NetworkInfo};
+use crate::network::{Network, NetworkCreate, NetworkWish, request};
+use crate::supervisor::All;
+use shoal_model::ContainerId;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+type Member = (ContainerId, String, Endpoint);
+
+impl EngineHandle {
+    /// Makes a local network. Returns its id, and a warning that may be empty.
+    ///
+    /// # Errors
+    /// A name, a subnet or a link that is taken; a bad option.
+    pub async fn network_create(&self, request: NetworkCreate) -> Result<(String, String)> {
+        let env = Arc::clone(&self.engine.env);
+        // A client that goes away does not stop it half-way.
+        let work = self.engine.env.runtime.spawn(async move {
+            let (network, warning) = env.networks.create(request).await?;
+            env.publish(event("create", &network)).await;
+            Ok((network.id.clone(), warning))
+        });
+        work.await.map_err(|_| EngineError::WorkLost { what: "network creation" })?
+    }
+
+    /// Removes a local network.
+    ///
+    /// # Errors
+    /// It is predefined, or a container runs in it.
+    pub async fn network_remove(&self, name: &str) -> Result<()> {
+        let (env, name) = (Arc::clone(&self.engine.env), name.to_owned());
+        let work = self.engine.env.runtime.spawn(async move {
+            let network = env.networks.remove(&name).await?;
+            env.publish(event("destroy", &network)).await;
+            Ok(())
+        });
+        work.await.map_err(|_| EngineError::WorkLost { what: "network removal" })?
+    }
+
+    /// Tells the listeners that unused networks were removed.
+    pub async fn networks_pruned(&self) {
+        self.engine.env.publish(Event::new(EventType::Network, "prune", "", crate::clock::now()).with("reclaimed", "0")).await;
+    }
+
+    /// The local networks, by name.
+    ///
+    /// # Errors
+    /// When the engine stops.
+    pub async fn network_list(&self) -> Result<Vec<NetworkInfo>> {
+        let networks = &self.engine.env.networks;
+        let mut members = self.members().await?;
+        let mut all = networks.all();
+        all.sort_by(|a, b| a.name.cmp(&b.name));
+        let info = |network: Arc<Network>| NetworkInfo { containers: members.remove(&network.id).unwrap_or_default(), usage: networks.usage(&network), network };
+        Ok(all.into_iter().map(info).collect())
+    }
+
+    /// A local network by id, name or prefix of its id.
+    ///
+    /// # Errors
+    /// An ambiguous prefix.
+    pub fn network_find(&self, name: &str) -> Result<Option<Arc<Network>>> {
+        match request::find_local(&self.engine.env.networks, &self.engine.env.overlay, name) {
+            Err(EngineError::NoNetwork { .. }) => Ok(None),
+            found => found,
+        }
+    }
+
+    /// The same, with its containers.
+    ///
+    /// # Errors
+    /// An unknown network.
+    pub async fn network_inspect(&self, name: &str) -> Result<NetworkInfo> {
+        let network = self.engine.env.networks.find(name)?;
+        Ok(NetworkInfo { containers: self.containers_in(&network.id).await?, usage: self.engine.env.networks.usage(&network), network })
+    }
+
+    /// The running containers that are in the network with that id.
+    ///
+    /// # Errors
+    /// When the engine stops.
+    pub async fn containers_in(&self, network_id: &str) -> Result<Vec<Member>> {
+        Ok(self.members().await?.remove(network_id).unwrap_or_default())
+    }
+
+    /// Brings a container into a network, at once if it runs, else with its next start.
+    ///
+    /// # Errors
+    /// When it can't be there, or gets no address.
+    pub async fn network_connect(&self, name: &str, wish: NetworkWish) -> Result<()> {
+        self.change_networks(name, "connect", ChangeNetworks::Connect(Box::new(wish))).await
+    }
+
+    /// Takes a container out of the network that has any of `names`. With `force` also when no manager takes the
+    /// address back now; it stays with the container then.
+    ///
+    /// # Errors
+    /// When it is not in that network, or can't leave it.
+    pub async fn network_disconnect(&self, name: &str, names: Vec<String>, force: bool) -> Result<()> {
+        self.change_networks(name, "disconnect", ChangeNetworks::Disconnect { names, force }).await
+    }
+
+    /// Removes the link `CONTAINER/ALIAS`.
+    ///
+    /// # Errors
+    /// When there is no such link.
+    pub async fn link_remove(&self, link: &str) -> Result<()> {
+        let Some((name, alias)) = link.trim_start_matches('/').split_once('/') else {
+            return Err(EngineError::conflict("Conflict, cannot remove the default link name of the container"));
+        };
+        self.change_networks(name, "unlink", ChangeNetworks::Unlink(alias.to_owned())).await
+    }
+
+    /// The names `/CONTAINER/ALIAS` of the containers that others link to.
+    ///
+    /// # Errors
+    /// When the engine stops.
+    pub async fn link_names(&self) -> Result<Vec<(ContainerId, String)>> {
+        let mut names = Vec::new();
+        for entry in self.engine.supervisor.send(All).await? {
+            let info = entry.info();
+            names.extend(info.config.host.links.iter().filter_map(|link| Some((link.id?, format!("/{}/{}", info.name, link.alias)))));
+        }
+        Ok(names)
+    }
+
+    async fn change_networks(&self, name: &str, action: &'static str, change: ChangeNetworks) -> Result<()> {
+        self.controllable(name, action).await?.address.send(change).await?
+    }
+
+    /// Running containers by the id of their network.
+    async fn members(&self) -> Result<BTreeMap<String, Vec<Member>>> {
+        let mut members: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for entry in self.engine.supervisor.send(All).await? {
+            let info = entry.info();
+            for end in &info.network.endpoints {
+                members.entry(end.network_id.clone()).or_default().push((info.id, info.name.clone(), end.clone()));
+            }
+        }
+        Ok(members)
+    }
+}
+
+fn event(action: &str, network: &Network) -> Event {
+    Event::new(EventType::Network, action, &network.id, crate::clock::now()).with("name", &network.name).with("type", network.driver.as_str())
+}

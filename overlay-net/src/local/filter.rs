@@ -1,0 +1,186 @@
+//! Keeps the three local tables (IPv4, IPv6, bridge) equal to their models. Everything here blocks.
+//!
+//! A change is the difference between two models. Containers share no element, so their models are compared alone.
+
+use super::plan::{BridgeSpec, ContainerRules, HostPolicy, InstanceTag, Transport};
+use super::{foreign, ruleset, sources};
+use crate::apply::conntrack;
+use crate::nft::{self, Batch, FAMILY_BRIDGE, Family, Model, NftError, Session, listing};
+use crate::plan::Forget;
+use shoal_model::error::chain;
+use std::collections::BTreeMap;
+
+/// Models by the number of their family.
+type Tables = BTreeMap<u8, Model>;
+
+pub(super) struct Filter {
+    tag: InstanceTag,
+    policy: HostPolicy,
+    bridges: Vec<BridgeSpec>,
+    containers: BTreeMap<String, ContainerRules>,
+    session: Session,
+    /// The tables have been written, and not removed since.
+    started: bool,
+    /// The kernel can filter on bridges.
+    pub(super) sees_frames: bool,
+}
+
+impl Filter {
+    pub(super) fn new(tag: InstanceTag, policy: HostPolicy) -> Self {
+        Self { tag, policy, bridges: Vec::new(), containers: BTreeMap::new(), session: Session::default(), started: false, sees_frames: true }
+    }
+
+    pub(super) fn start(&mut self, bridges: Vec<BridgeSpec>, mut containers: BTreeMap<String, ContainerRules>) -> Result<(), NftError> {
+        containers.retain(|_, rules| *rules != ContainerRules::default());
+        (self.bridges, self.containers) = (bridges, containers);
+        self.replace(&self.whole())?;
+        self.foreign_drops().map(drop)
+    }
+
+    pub(super) fn set_bridge(&mut self, name: &str, bridge: Option<BridgeSpec>) -> Result<(), NftError> {
+        let before = self.fixed();
+        self.bridges.retain(|known| known.name != name);
+        self.bridges.extend(bridge);
+self.bridges.sort_by(|a, b| a.name.cmp(&b.name));
+        self.change(&before, &self.fixed())?;
+        if self.policy.manage_firewall {
+            self.foreign_drops()?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn set_container(&mut self, container: String, rules: ContainerRules) -> Result<(), NftError> {
+        let old = self.containers.remove(&container).unwrap_or_default();
+        let [before, after] = [&old, &rules].map(|rules| {
+            let mut tables = self.tables(&ruleset::sets, sources::sets());
+            add(&mut tables, rules);
+            tables
+        });
+        if rules != ContainerRules::default() {
+            self.containers.insert(container, rules.clone());
+        }
+        self.change(&before, &after)?;
+        if old.ports != rules.ports {
+            forget_datagrams([&old, &rules]);
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_and_repair(&mut self) -> Result<Vec<String>, NftError> {
+        let mut found = Vec::new();
+        if !self.started {
+            return Ok(found);
+        }
+        let whole = self.whole();
+        for (family, model) in &whole {
+            found.extend(listing::differences(model, *family, &self.tag.table_name())?);
+        }
+        if !found.is_empty() {
+            self.replace(&whole)?;
+        }
+        if self.policy.manage_firewall {
+            self.foreign_drops()?;
+        }
+        Ok(found)
+    }
+
+    pub(super) fn foreign_drops(&mut self) -> Result<Vec<String>, NftError> {
+        let mut links = Vec::new();
+        if self.policy.manage_firewall && self.started {
+            links.push(format!("{}*", self.tag.link_prefix()));
+            links.extend(self.bridges.iter().map(|bridge| bridge.name.clone()));
+        }
+        let mut chains = foreign::settle(&mut self.session, &self.tag, &links)?;
+        chains.retain(|chain| self.has_ipv6() || !chain.starts_with("ip6 "));
+        Ok(chains)
+    }
+
+    pub(super) fn remove(&mut self) -> Result<(), NftError> {
+        self.bridges.clear();
+        self.containers.clear();
+        self.replace(&Tables::new())?;
+        self.foreign_drops().map(drop)
+    }
+
+pub(super) fn has_bridge(&self, name: &str) -> bool { self.bridges.iter().any(|bridge| bridge.name == name) }
+
+    fn has_ipv6(&self) -> bool {
+        self.bridges.iter().flat_map(|bridge| &bridge.subnets).any(|subnet| subnet.net.addr().is_ipv6())
+    }
+
+    fn tables(&self, routed: &dyn Fn(Family) -> Model, frames: Model) -> Tables {
+        let families = Family::BOTH.into_iter().filter(|family| *family == Family::V4 || self.has_ipv6());
+        families.map(|family| (family.number(), routed(family))).chain(self.sees_frames.then_some((FAMILY_BRIDGE, frames))).collect()
+    }
+
+    /// The tables without any container.
+    fn fixed(&self) -> Tables {
+        self.tables(&|family| ruleset::table(family, &self.policy, &self.bridges), sources::table(&self.tag))
+    }
+
+    fn whole(&self) -> Tables {
+        let mut tables = self.fixed();
+        for rules in self.containers.values() {
+            add(&mut tables, rules);
+        }
+        tables
+    }
+
+    /// Sends the differences. If the kernel does not have what they build on, everything is written.
+    fn change(&mut self, before: &Tables, after: &Tables) -> Result<(), NftError> {
+        let table = self.tag.table_name();
+        let done = self.started && before.keys().eq(after.keys())
+            && before.values().zip(after).all(|(before, (family, after))| {
+                let batch = before.changes_to(after, *family, &table);
+                batch.is_some_and(|batch| self.session.commit(&table, batch).is_ok())
+            });
+        if done { Ok(()) } else { self.replace(&self.whole()) }
+    }
+
+    /// One transaction for each table: no packet ever meets half of one.
+    fn replace(&mut self, tables: &Tables) -> Result<(), NftError> {
+        let table = self.tag.table_name();
+        for family in [FAMILY_BRIDGE, Family::V4.number(), Family::V6.number()] {
+            let mut batch = Batch::new(family, &table);
+            match tables.get(&family) {
+                Some(model) => batch = model.replace(family, &table),
+                None if nft::table_exists(family, &table)? => batch.delete_table(),
+                None => {}
+            }
+            match self.session.commit(&table, batch) {
+                Err(err) if family == FAMILY_BRIDGE && !self.started => {
+                    self.sees_frames = false;
+                    tracing::warn!(err = chain(&err), "containers on bridges can forge addresses; the kernel needs CONFIG_NF_TABLES_BRIDGE");
+                }
+                other => other?,
+            }
+        }
+        self.started = !tables.is_empty();
+        Ok(())
+    }
+}
+
+fn add(tables: &mut Tables, rules: &ContainerRules) {
+    for family in Family::BOTH {
+        if let Some(model) = tables.get_mut(&family.number()) {
+            ruleset::add(model, family, rules);
+        }
+    }
+    if let Some(model) = tables.get_mut(&FAMILY_BRIDGE) {
+        sources::add(model, rules);
+    }
+}
+
+/// Lets a client that keeps sending from one port reach the current owner of a published UDP port. The kernel treats
+/// its datagrams as one connection, and picks the destination only once.
+fn forget_datagrams(rules: [&ContainerRules; 2]) {
+    let mut stale = Forget::default();
+    for port in rules.iter().flat_map(|rules| &rules.ports).filter(|port| port.transport == Transport::Udp) {
+        stale.resting.insert(port.target.ip());
+        stale.new_udp_ports.insert(port.host.port());
+    }
+    // The port itself works: a client with another source port reaches it.
+    if !stale.is_empty() && let Err(err) = conntrack::forget(&stale) {
+        tracing::warn!(%err, "failed to flush tracked connections to published UDP ports");
+    }
+}

@@ -1,0 +1,103 @@
+//! Several daemons in one network namespace: they choose subnets in turn, and clear away after those that are gone.
+//!
+//! They share no file. A bridge's alias names its daemon and that daemon's data root.
+
+use super::error::LocalNetError;
+use super::plan::InstanceTag;
+use super::{LocalNet, links};
+use nix::fcntl::{Flock, FlockArg};
+use std::fs::File;
+use std::io;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+/// Any user can take the lock, so nobody waits for ever.
+const TURN_WAIT_MAX: Duration = Duration::from_secs(10);
+const TURN_PAUSE: Duration = Duration::from_millis(5);
+/// Bytes of a data root that fit into a link's alias.
+const HOME_BYTES_MAX: usize = 220;
+
+/// While it exists, no other daemon chooses a subnet.
+pub struct Turn {
+    _lock: Option<Flock<File>>,
+}
+
+/// While it exists, other daemons leave this one's bridges alone.
+pub struct Presence {
+    _socket: UnixDatagram,
+}
+
+impl Presence {
+    /// Fails if the instance is present already.
+    ///
+    /// # Errors
+    /// The error of binding its abstract socket.
+    pub fn claim(tag: &InstanceTag) -> io::Result<Self> {
+        Ok(Self { _socket: UnixDatagram::bind_addr(&address(tag)?)? })
+    }
+}
+
+fn address(tag: &InstanceTag) -> io::Result<SocketAddr> {
+    SocketAddr::from_abstract_name(tag.table_name())
+}
+
+fn is_down(tag: &InstanceTag) -> bool {
+    let reached = address(tag).and_then(|address| UnixDatagram::unbound()?.connect_addr(&address));
+    reached.is_err_and(|err| err.kind() == io::ErrorKind::ConnectionRefused)
+}
+
+impl Turn {
+    /// Waits for the other daemons. The lock is on the network namespace itself.
+    pub async fn take() -> Self {
+        let deadline = Instant::now() + TURN_WAIT_MAX;
+        while Instant::now() < deadline {
+            let Ok(file) = File::open("/proc/thread-self/ns/net") else { break };
+            match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
+                Ok(lock) => return Self { _lock: Some(lock) },
+                Err((_, nix::errno::Errno::EWOULDBLOCK)) => tokio::time::sleep(TURN_PAUSE).await,
+                Err(_) => break,
+            }
+        }
+        tracing::warn!("choosing a subnet without the lock that daemons share");
+        Self { _lock: None }
+    }
+}
+
+impl LocalNet {
+    /// The alias of this instance's bridges.
+    pub(super) fn owner_note(&self, movable: bool) -> String {
+        // `/` is never gone.
+        let home = self.policy.home.to_str().filter(|home| home.starts_with('/') && home.len() <= HOME_BYTES_MAX);
+        let kind = if movable { "movable" } else { "fixed" };
+        format!("shoal {} {kind} {}", self.tag.as_str(), home.unwrap_or("/"))
+    }
+
+    /// Removes the empty bridges of daemons that are down, if they are movable or their data root is gone.
+    ///
+    /// # Errors
+    /// The first failure.
+    pub async fn sweep_abandoned(&self, _turn: &Turn) -> Result<(), LocalNetError> {
+        let all = links::all(&self.netlink).await?;
+        let mut removed = Vec::new();
+        for link in &all {
+            let words: Vec<_> = link.alias.splitn(4, ' ').collect();
+            let ["shoal", tag, kind, home] = words[..] else { continue };
+            let Some(tag) = InstanceTag::parse(tag).filter(|tag| *tag != self.tag) else { continue };
+            let dispensable = kind == "movable" || matches!(Path::new(home).try_exists(), Ok(false));
+            let empty = !all.iter().any(|port| port.controller == Some(link.index));
+            if !(dispensable && empty && link.is_local(&tag) && is_down(&tag)) {
+                continue;
+            }
+            tracing::info!(bridge = link.name, data_root = home, "removing the bridge of a daemon that is gone");
+            links::delete(&self.netlink, &link.name, link.index).await?;
+            removed.push(link.index);
+            let mut theirs = all.iter().filter(|link| link.is_local(&tag) || link.is_overlay(&tag));
+            if theirs.all(|link| removed.contains(&link.index)) {
+                Self::open(tag)?.remove_everything().await?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,114 @@
+//! The engine's side of netd: keeps it in line with what local containers need, also after either was killed.
+
+use super::client::{Netd, NetdError, NetdOptions};
+use super::protocol::{LocalNeeds, NetdRequest};
+use shoal_model::ContainerId;
+use shoal_model::error::chain;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use tokio::sync::{RwLock, watch};
+
+/// netd is started when the first container needs it.
+pub struct LocalFeed {
+    options: NetdOptions,
+    wanted: Mutex<BTreeMap<ContainerId, LocalNeeds>>,
+    /// Single changes share it. Sending everything takes it alone, so that it never undoes a change.
+    netd: RwLock<Option<Netd>>,
+}
+
+impl LocalFeed {
+    /// Starts nothing yet.
+    pub fn new(options: NetdOptions) -> Arc<Self> {
+        Arc::new(Self { options, wanted: Mutex::default(), netd: RwLock::default() })
+    }
+
+    /// Takes the running containers, once after a start of the daemon.
+    ///
+    /// # Errors
+    /// When netd does not start.
+    pub async fn restore(self: &Arc<Self>, mut running: BTreeMap<ContainerId, LocalNeeds>) -> Result<(), NetdError> {
+        running.retain(|_, needs| *needs != LocalNeeds::default());
+        if running.is_empty() && !self.marker().exists() {
+            return Ok(());
+        }
+        *self.wanted() = running;
+        self.connect().await
+    }
+
+    /// Changes what one container needs. Calls for one container must not overlap.
+    ///
+    /// # Errors
+    /// When netd refuses or does not start. The next netd is told all the same.
+    pub async fn set(self: &Arc<Self>, id: ContainerId, needs: LocalNeeds) -> Result<(), NetdError> {
+        if needs != LocalNeeds::default() {
+            self.wanted().insert(id, needs.clone());
+        } else if self.wanted().remove(&id).is_none() {
+            return Ok(());
+        }
+        if self.netd.read().await.is_none() {
+            self.connect().await?;
+        }
+        let netd = self.netd.read().await;
+        let netd = netd.as_ref().ok_or(NetdError::Stopped)?;
+        match netd.tell(NetdRequest::Local(id, needs.clone())).await {
+            Err(NetdError::Lost) => netd.tell(NetdRequest::Local(id, needs)).await,
+            told => told,
+        }
+    }
+
+    /// Hangs up. netd ends by itself if nothing needs it.
+    pub async fn close(&self) {
+        *self.netd.write().await = None;
+        if self.wanted().is_empty() && let Err(err) = std::fs::remove_file(self.marker()) {
+            tracing::trace!(%err, "netd was never used");
+        }
+    }
+
+    /// Exists while a netd may hold something of the engine's.
+    fn marker(&self) -> std::path::PathBuf {
+        self.options.run_root.join("netd.local")
+    }
+
+    async fn connect(self: &Arc<Self>) -> Result<(), NetdError> {
+        let mut slot = self.netd.write().await;
+        if slot.is_some() {
+            return Ok(());
+        }
+        std::fs::write(self.marker(), []).map_err(|err| NetdError::Spawn { exe: self.options.exe.clone(), err })?;
+        let netd = match Netd::start(self.options.clone()).await {
+            // An idle one was just ending.
+            Err(NetdError::Lost | NetdError::Talk { .. } | NetdError::NotReady { .. }) => Netd::start(self.options.clone()).await?,
+            started => started?,
+        };
+        tokio::spawn(follow(Arc::downgrade(self), netd.generation()));
+        self.send_all(slot.insert(netd)).await;
+        Ok(())
+    }
+
+    async fn send_all(&self, netd: &Netd) {
+        let wanted = self.wanted().clone();
+        let mut requests = vec![NetdRequest::LocalOnly(wanted.keys().copied().collect())];
+        requests.extend(wanted.into_iter().map(|(id, needs)| NetdRequest::Local(id, needs)));
+        for request in requests {
+            let Err(err) = netd.tell(request).await else { continue };
+            tracing::warn!(err = chain(&err), "a container lacks its resolver or its IPv6 ports");
+            if !matches!(err, NetdError::Refused(_)) {
+                return;
+            }
+        }
+    }
+
+    fn wanted(&self) -> MutexGuard<'_, BTreeMap<ContainerId, LocalNeeds>> {
+        self.wanted.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Tells each new netd everything. Ends with the connection.
+async fn follow(feed: Weak<LocalFeed>, mut generation: watch::Receiver<u64>) {
+    while generation.changed().await.is_ok() {
+        let Some(feed) = feed.upgrade() else { return };
+        if let Some(netd) = &*feed.netd.write().await {
+            feed.send_all(netd).await;
+        }
+    }
+}
