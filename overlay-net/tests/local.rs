@@ -7,8 +7,9 @@ mod scratch;
 
 use nix::sched::{CloneFlags, setns, unshare};
 use scratch::Scratch;
-use shoal_overlay_net::{
-    AttachSpec, BridgeSpec, InstanceTag, LocalNet, LocalNetError, LocalPlan, PortPublish, Transport,
+use shoal_overlay_net::local::{
+    AttachSpec, BridgeSpec, BridgeSubnet, ContainerRules, GatewayMode, HostPorts, InstanceTag,
+    LinkKind, LocalNet, LocalNetError, PortPublish, PortRequest, Transport, mac_of,
 };
 use std::fs::File;
 use std::future::Future;
@@ -17,6 +18,8 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
+
+const GATEWAY: Ipv4Addr = Ipv4Addr::new(172, 31, 7, 1);
 
 struct Scene {
     net: LocalNet,
@@ -33,29 +36,34 @@ impl Scene {
         let address = Ipv4Addr::new(172, 31, 7, last);
         self.net.create_netns(&self.netns(name)).await.unwrap();
         let spec = AttachSpec {
-            container: name.to_owned(),
+            kind: LinkKind::Veth { checked: true },
+            parent: self.bridge.name.clone(),
+            host_link: InstanceTag::derive("test").veth_name(name, false),
             interface: "eth0".to_owned(),
-            bridge: self.bridge.name.clone(),
-            address,
-            prefix_len: 24,
-            gateway: Some(self.bridge.gateway),
-            mtu: 1500,
+            mac: Some(mac_of(address)),
+            addresses: vec![ipnet::IpNet::new_assert(address.into(), 24)],
+            mtu: None,
+            sysctls: Vec::new(),
+            announce: false,
         };
-        let attached = self.net.attach(&self.netns(name), &spec).await.unwrap();
+        let inside = self.net.attach(&self.netns(name), &spec).await.unwrap();
+        inside.add_default_route(false, "eth0", Some(GATEWAY.into())).await.unwrap();
         let links = carrier::links_that_carry().await;
-        assert!(links.contains(&attached.host_link), "it drops what it is given at first");
+        assert!(links.contains(&spec.host_link), "it drops what it is given at first");
         address
     }
 
-    fn publish(&self, container: &str, to: Ipv4Addr, host_port: u16) -> PortPublish {
-        PortPublish {
-            container: container.to_owned(),
-            transport: Transport::Tcp,
-            host_ip: IpAddr::V4(Ipv4Addr::UNSPECIFIED),
-            host_port,
-            container_ip: to,
-            container_port: 8080,
-        }
+    /// Port 8000 leads to port 8080 there.
+    async fn publish(&self, transport: Transport, to: Ipv4Addr) {
+        let ports = vec![PortPublish {
+            transport,
+            host: (Ipv4Addr::UNSPECIFIED, 8000).into(),
+            target: (to, 8080).into(),
+        }];
+        self.net
+            .set_rules("web".into(), ContainerRules { ports, ..ContainerRules::default() })
+            .await
+            .unwrap();
     }
 }
 
@@ -68,16 +76,20 @@ fn in_own_namespaces<F: Future<Output = ()>>(body: impl FnOnce(Scene) -> F + Sen
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let net = LocalNet::open(InstanceTag::derive("test")).unwrap();
+            let subnets = vec![BridgeSubnet {
+                net: "172.31.7.0/24".parse().unwrap(),
+                address: Some(GATEWAY.into()),
+                mode: GatewayMode::Nat,
+                source: None,
+            }];
             let bridge = BridgeSpec {
-                name: net.bridge_name("bridge"),
-                network: Ipv4Addr::new(172, 31, 7, 0),
-                prefix_len: 24,
-                gateway: Ipv4Addr::new(172, 31, 7, 1),
+                name: InstanceTag::derive("test").default_bridge(),
+                subnets,
                 mtu: 1500,
-                internal: false,
                 masquerade: true,
+                ..BridgeSpec::default()
             };
-            net.ensure_bridge(bridge.clone()).await.unwrap();
+            net.ensure_bridge(&bridge).await.unwrap();
             loopback_up();
             body(Scene { net, bridge, dir: Scratch::new() }).await;
         });
@@ -133,15 +145,15 @@ fn root_published_port_answers_on_every_way_in() {
     in_own_namespaces(async |scene| {
         let web = scene.container("web", 2).await;
         scene.container("other", 3).await;
-        scene.net.publish(&[scene.publish("web", web, 8000)]).await.unwrap();
+        scene.publish(Transport::Tcp, web).await;
         let server = serve(&scene.netns("web"), (web, 8080).into(), 5);
 
         let ways = [
             ("directly", None, (web, 8080)),
-            ("through the gateway", None, (scene.bridge.gateway, 8000)),
+            ("through the gateway", None, (GATEWAY, 8000)),
             ("through loopback", None, (Ipv4Addr::LOCALHOST, 8000)),
-            ("from a neighbour", Some("other"), (scene.bridge.gateway, 8000)),
-            ("from itself", Some("web"), (scene.bridge.gateway, 8000)),
+            ("from a neighbour", Some("other"), (GATEWAY, 8000)),
+            ("from itself", Some("web"), (GATEWAY, 8000)),
         ];
         for (way, from, address) in ways {
             let answer = ask(from.map(|name| scene.netns(name)), address.into());
@@ -149,8 +161,8 @@ fn root_published_port_answers_on_every_way_in() {
         }
         assert_eq!(server.join().unwrap().len(), 5);
 
-        scene.net.unpublish("web").await.unwrap();
-        assert!(ask(None, (scene.bridge.gateway, 8000).into()).is_err());
+        scene.net.set_rules("web".into(), ContainerRules::default()).await.unwrap();
+        assert!(ask(None, (GATEWAY, 8000).into()).is_err());
     });
 }
 
@@ -158,8 +170,6 @@ fn root_published_port_answers_on_every_way_in() {
 fn root_datagrams_from_one_port_follow_a_published_port_to_its_next_container() {
     in_own_namespaces(|scene| async move {
         let web = scene.container("web", 2).await;
-        let mut port = scene.publish("web", web, 8000);
-        port.transport = Transport::Udp;
         let begin = |from: &str, backend: &str| {
             let client = "-p udp -s 10.9.9.9 -d 172.31.7.1 --dport 8000 --timeout 60";
             let reply = "--reply-dst 10.9.9.9 --reply-port-src 8000";
@@ -170,10 +180,10 @@ fn root_datagrams_from_one_port_follow_a_published_port_to_its_next_container() 
         };
         // Traffic sent before the port was published went to the host itself.
         begin("4000", "172.31.7.1");
-        scene.net.publish(&[port]).await.unwrap();
+        scene.publish(Transport::Udp, web).await;
         assert!(!listed("conntrack -L").contains("sport=4000"));
         begin("4001", "172.31.7.2");
-        scene.net.unpublish("web").await.unwrap();
+        scene.net.set_rules("web".into(), ContainerRules::default()).await.unwrap();
         assert!(!listed("conntrack -L").contains("sport=4001"));
     });
 }
@@ -206,23 +216,33 @@ fn root_containers_cannot_reach_the_hosts_loopback() {
 
 #[test]
 fn root_a_taken_port_names_its_holder() {
-    in_own_namespaces(async |scene| {
-        let web = scene.container("web", 2).await;
-        let other = scene.container("other", 3).await;
-        scene.net.publish(&[scene.publish("web", web, 8000)]).await.unwrap();
-        let error = scene.net.publish(&[scene.publish("other", other, 8000)]).await.unwrap_err();
+    in_own_namespaces(async |_| {
+        let (mut ports, addresses) = (HostPorts::default(), &[IpAddr::V4(Ipv4Addr::UNSPECIFIED)]);
+        let mut take = |container, port| {
+            ports.take(
+                &PortRequest {
+                    container,
+                    container_port: 80,
+                    transport: Transport::Tcp,
+                    addresses,
+                },
+                (port, port),
+            )
+        };
+        take("web", 8000).unwrap();
+        let error = take("other", 8000).unwrap_err();
         assert_eq!(
             error.to_string(),
             "port 8000/tcp on 0.0.0.0 is already allocated: it is held by `web`"
         );
         let process = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 8001)).unwrap();
-        let error = scene.net.publish(&[scene.publish("other", other, 8001)]).await.unwrap_err();
+        let error = take("other", 8001).unwrap_err();
         assert!(
             matches!(error, LocalNetError::PortTaken { holder, .. } if holder == "another process")
         );
         drop(process);
-        let chosen = scene.net.publish(&[scene.publish("other", other, 0)]).await.unwrap();
-        assert_ne!(chosen[0].host_port, 0);
+        let chosen = take("other", 0).unwrap();
+        assert_ne!(chosen, 0);
     });
 }
 
@@ -230,7 +250,7 @@ fn root_a_taken_port_names_its_holder() {
 fn root_reconcile_removes_what_is_ours_and_unwanted_and_nothing_else() {
     in_own_namespaces(async |scene| {
         let web = scene.container("web", 2).await;
-        scene.net.publish(&[scene.publish("web", web, 8000)]).await.unwrap();
+        scene.publish(Transport::Tcp, web).await;
         assert!(
             Command::new("ip")
                 .args(["link", "add", "foreign", "type", "bridge"])
@@ -241,13 +261,14 @@ fn root_reconcile_removes_what_is_ours_and_unwanted_and_nothing_else() {
 
         // A second daemon life on the same kernel: keeps the bridge, drops the container's link.
         let again = LocalNet::open(InstanceTag::derive("test")).unwrap();
-        let plan = LocalPlan { bridges: vec![scene.bridge.clone()], ports: vec![] };
-        again.reconcile(plan.clone(), &[]).await.unwrap();
+        let reconcile =
+            async || again.reconcile(vec![scene.bridge.clone()], [].into(), &[].into()).await;
+        reconcile().await.unwrap();
         let links = listed("ip -o link");
         assert!(links.contains(&scene.bridge.name) && links.contains("foreign"));
         assert_eq!(links.matches("veth").count(), 0, "{links}");
         let before = listed("nft list ruleset");
-        again.reconcile(plan, &[]).await.unwrap();
+        reconcile().await.unwrap();
         assert_eq!(listed("nft list ruleset"), before);
 
         again.remove_everything().await.unwrap();
@@ -268,7 +289,6 @@ fn listed(command: &str) -> String {
 fn root_a_deleted_namespace_leaves_no_link_and_no_mount() {
     in_own_namespaces(async |scene| {
         scene.container("web", 2).await;
-        scene.net.detach("web", "eth0").await.unwrap();
         scene.net.delete_netns(&scene.netns("web")).await.unwrap();
         scene.net.delete_netns(&scene.netns("web")).await.unwrap();
         assert!(
@@ -301,5 +321,29 @@ fn root_the_machines_networks_are_its_routes_without_the_default_and_the_overlay
         let networks = scene.net.machine_networks().await.unwrap();
         let texts: Vec<String> = networks.iter().map(ToString::to_string).collect();
         assert_eq!(texts, ["172.31.7.0/24", "192.0.2.0/24", "198.51.100.0/24", "fd77::/64"]);
+    });
+}
+
+#[test]
+fn root_applying_twice_changes_nothing_and_the_checker_finds_what_others_changed() {
+    in_own_namespaces(async |scene| {
+        let web = scene.container("web", 2).await;
+        scene.publish(Transport::Tcp, web).await;
+        let (rules, handles) = (listed("nft list ruleset"), listed("nft -a list ruleset"));
+        scene.net.ensure_bridge(&scene.bridge).await.unwrap();
+        scene.publish(Transport::Tcp, web).await;
+        assert_eq!(scene.net.check_and_repair().await.unwrap(), [""; 0]);
+        assert_eq!(listed("nft -a list ruleset"), handles);
+        let table = format!("ip shoal-{}", InstanceTag::derive("test").as_str());
+        for (damage, named) in [
+            (format!("flush chain {table} forward"), "`forward`"),
+            (format!("flush map {table} ports"), "`ports`"),
+            ("flush ruleset".to_owned(), "is gone"),
+        ] {
+            listed(&format!("nft {damage}"));
+            let found = scene.net.check_and_repair().await.unwrap();
+            assert!(found[0].contains(named), "{found:?}");
+            assert_eq!(listed("nft list ruleset"), rules);
+        }
     });
 }

@@ -98,7 +98,6 @@ fn root_running_container_comes_into_networks_and_leaves_them() {
             ("worker1", "network connect closed box", "attachable"),
             ("worker1", "network connect nothing box", "nothing"),
             ("worker1", "network disconnect one box", "is not connected to network one"),
-            ("worker1", "network disconnect bridge box", "bridge"),
             ("manager1", &format!("network connect one {witness}"), "task of a service"),
             ("worker1", "network connect one nobody", "No such container"),
         ] {

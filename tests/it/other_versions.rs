@@ -69,7 +69,7 @@ fn root_frozen_shim_is_reported_until_it_answers_again() {
 fn root_records_of_a_later_version_keep_their_bytes_and_the_container_its_network() {
     with_hosts(1, 0, &[], async |test| {
         let container = Container::run(test, "--name db --label owner=me").await;
-        let facts = ".Name}} {{.Config.Labels.owner}} {{.NetworkSettings.IPAddress";
+        let facts = ".Name}} {{.Config.Labels.owner}} {{.NetworkSettings.Networks.bridge.IPAddress";
         let before = container.inspect(test, facts).await;
         let changes = [("container.json", "/record/config/tty"), ("state.json", "/record/phase")];
         let written = changes.map(|(file, field)| {
@@ -85,7 +85,10 @@ fn root_records_of_a_later_version_keep_their_bytes_and_the_container_its_networ
         assert_eq!(container.inspect(test, facts).await, before);
         let address = before.rsplit(' ').next().unwrap();
         let other = Container::run(test, "").await;
-        assert_ne!(other.inspect(test, ".NetworkSettings.IPAddress").await, address);
+        assert_ne!(
+            other.inspect(test, ".NetworkSettings.Networks.bridge.IPAddress").await,
+            address
+        );
         test.shoal(HOST, &format!("exec {} busybox ping -c 1 {address}", other.id)).await;
         assert!(test.try_docker(HOST, &["rename", "db", "other"]).await.2.contains(REPORT));
         for (path, text) in written {

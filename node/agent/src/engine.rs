@@ -412,9 +412,10 @@ fn port_bindings(ports: &[PortConfig]) -> BTreeMap<ContainerPort, Vec<PortBindin
     let mut bindings: BTreeMap<_, Vec<_>> = BTreeMap::new();
     // The other mode does not involve the container: every node forwards such ports to its address.
     for port in ports.iter().filter(|port| port.mode == PublishMode::Host) {
-        let container = ContainerPort { port: port.target, protocol: port.protocol };
+        let container = ContainerPort { port: port.target, protocol: port.protocol.into() };
         bindings.entry(container).or_default().push(PortBinding {
             host_ports: (port.published, port.published),
+            ipv4_only: true,
             ..PortBinding::default()
         });
     }

@@ -104,9 +104,11 @@ impl DaemonOptions {
         let home = std::env::home_dir().unwrap_or_else(|| "/root".into());
         let certificates = certificates.map_or_else(|| home.join(".docker"), PathBuf::from);
         let data_root = default_data_root(is_dockerd);
+        let mut engine = EngineOptions::new(data_root, "/run/shoal", OWN_PROGRAM);
+        engine.network.prefer_docker0 = is_dockerd;
         Self {
             program,
-            engine: EngineOptions::new(data_root, "/run/shoal", OWN_PROGRAM),
+            engine,
             registries: RegistrySettings::default(),
             pidfile: is_dockerd.then(|| "/var/run/docker.pid".into()),
             hosts: Vec::new(),

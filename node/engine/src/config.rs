@@ -3,8 +3,9 @@
 
 use serde::{Deserialize, Serialize};
 use shoal_model::Labels;
-use shoal_model::network::{AttachmentWish, Endpoint};
-use shoal_model::spec::{Healthcheck, Protocol, Ulimit};
+use shoal_model::network::Endpoint;
+use shoal_model::spec::{Healthcheck, Ulimit};
+use shoal_overlay_net::Transport;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
@@ -12,13 +13,14 @@ use std::str::FromStr;
 
 use crate::error::EngineError;
 use crate::mount_config::ContainerMount;
+use crate::network::{Link, Mac, NetworkWish};
 
 /// A port of a container: `80/tcp`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ContainerPort {
     /// Number, never zero.
     pub port: u16,
-    pub protocol: Protocol,
+    pub protocol: Transport,
 }
 
 impl fmt::Display for ContainerPort {
@@ -33,12 +35,13 @@ impl FromStr for ContainerPort {
     fn from_str(text: &str) -> Result<Self, EngineError> {
         let (number, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
         let protocol = match protocol.to_ascii_lowercase().as_str() {
-            "" | "tcp" => Protocol::Tcp,
-            "udp" => Protocol::Udp,
+            "" | "tcp" => Transport::Tcp,
+            "udp" => Transport::Udp,
+            "sctp" => Transport::Sctp,
             other => {
                 return Err(EngineError::unsupported(
                     format!("port `{text}`"),
-                    format!("protocol `{other}`; use tcp or udp"),
+                    format!("protocol `{other}`; use tcp, udp or sctp"),
                 ));
             }
         };
@@ -70,11 +73,21 @@ pub struct PortBinding {
     pub host_ip: IpAddr,
     /// First and last host port that may be taken; `(0, 0)`: any free one.
     pub host_ports: (u16, u16),
+    /// 0.0.0.0 was asked for. Otherwise it stands for no address, which includes IPv6.
+    #[serde(default)]
+    pub ipv4_only: bool,
+}
+
+impl PortBinding {
+    /// Whether the user chose `host_ip`.
+    pub fn names_address(&self) -> bool {
+        self.ipv4_only || self.host_ip != Ipv4Addr::UNSPECIFIED
+    }
 }
 
 impl Default for PortBinding {
     fn default() -> Self {
-        Self { host_ip: IpAddr::V4(Ipv4Addr::UNSPECIFIED), host_ports: (0, 0) }
+        Self { host_ip: IpAddr::V4(Ipv4Addr::UNSPECIFIED), host_ports: (0, 0), ipv4_only: false }
     }
 }
 
@@ -90,7 +103,7 @@ pub enum NetworkMode {
     None,
     /// That of another container, by name or id.
     Container(String),
-    /// An attachable network of the cluster, by name or id.
+    /// A local network or an attachable one of the cluster, by name or id.
     Named(String),
 }
 
@@ -281,6 +294,9 @@ pub struct HostConfig {
     pub port_bindings: BTreeMap<ContainerPort, Vec<PortBinding>>,
     /// Publish every exposed port on a free host port.
     pub publish_all_ports: bool,
+    /// Bindings of ports that are not exposed have no effect, as before version 1.52 of the API.
+    pub publish_exposed_only: bool,
+    pub links: Vec<Link>,
     pub restart_policy: RestartPolicy,
     /// Remove the container and its anonymous volumes when it ends.
     pub auto_remove: bool,
@@ -419,9 +435,15 @@ pub struct ContainerConfig {
     /// Its addresses in networks of the cluster, given out by the managers, for tasks. With any, the container is in
     /// these networks and not on the default bridge.
     pub endpoints: Vec<Endpoint>,
-    /// The attachable networks that it wishes to be in, the one of the network mode first; addresses are asked for at
-    /// each start.
-    pub networks: Vec<AttachmentWish>,
+    /// The networks that it names. [`Self::wishes`] adds the one that its mode implies.
+    pub networks: Vec<NetworkWish>,
+    /// Mode `bridge` implies nothing: the container has left that network, or it is among `networks`.
+    pub off_default_bridge: bool,
+    /// It has mode `none`, but has left that network and may join others.
+    pub off_none: bool,
+    /// In a request: the hardware address in its first network.
+    #[serde(skip)]
+    pub mac: Option<Mac>,
     /// How the host runs it.
     pub host: HostConfig,
     /// Killed at a deadline that must be renewed; for tasks with `--on-partition stop`.

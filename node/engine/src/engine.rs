@@ -10,8 +10,8 @@ use crate::event_bus::EventBus;
 use crate::host::{self, HostFacts};
 use crate::images::ImageActor;
 use crate::info::ContainerStatus;
+use crate::network::Networks;
 use crate::network::overlay::Overlay;
-use crate::network::{NetworkActor, Networks};
 use crate::options::EngineOptions;
 use crate::policy::Policy;
 use crate::sources::Sources;
@@ -52,15 +52,8 @@ impl Engine {
         let arbiters = Arc::new(arbiters);
         let events = arbiters.start_shared(EventBus::new());
         let runtime = tokio::runtime::Handle::current();
-        // Addresses of running containers are taken into the allocator before it becomes an actor.
         let volumes = arbiters.start_shared(VolumeActor::new(volume_dir, volumes, events.clone()));
-        let mut ipam = networks.ipam();
-        let held = recover::held_addresses(&containers_dir);
-        for (id, address) in held {
-            ipam.adopt(address, id);
-        }
         let env = Arc::new(Env {
-            addresses: arbiters.start_shared(NetworkActor::new(ipam)),
             sources: Sources::new(
                 &options.data_root,
                 images.clone(),
@@ -98,42 +91,38 @@ impl Engine {
     }
 
     async fn recover(&self) -> Result<()> {
-        let found = recover::recover(&self.env).await?;
+        let mut found = recover::recover(&self.env).await?;
+        // A container is younger than those it depends on, so they are waiting to start when it looks at them.
+        found.sort_by_key(|one| one.parts.record.created);
         crate::logging::queue::Queue::resume_orphans(&self.env.options.data_root);
         let running: Vec<_> = found
             .iter()
             .filter(|one| one.parts.shim.is_some())
-            .map(|one| (one.parts.record.id, one.parts.state.lease.clone()))
+            .map(|one| {
+                (
+                    crate::container::connect::wiring(&self.env, &one.parts.record),
+                    &one.parts.state.lease,
+                )
+            })
             .collect();
-        self.env.networks.reconcile(&running).await?;
-        for one in &found {
-            if one.parts.shim.is_none() {
-                let id = one.parts.record.id;
-                self.env.addresses.send(crate::network::ReleaseAddress(id)).await?;
-            }
-        }
+        self.env.networks.restore(&running).await?;
+        let mut wanted = Vec::new();
         for Found { parts, start } in found {
-            let id = parts.record.id;
             let entry = self.supervisor.send(Adopt(parts)).await?;
-            if start {
-                self.env.runtime.spawn(async move {
-                    if entry.address.send(StartAtBoot).await.is_err() {
-                        tracing::debug!(container_id = %id, "the engine stopped before a container was restarted");
-                    }
-                });
-            }
+            wanted.extend(start.then_some(entry));
+        }
+        for entry in wanted {
+            entry.address.send(StartAtBoot).await?;
         }
         Ok(())
     }
 
     /// Ends the actors; the shims go on.
     pub(crate) async fn stop(&self) {
-        if let Err(err) = self.env.networks.delete_retired().await {
+        let idle = matches!(self.counts().await, Ok([_, 0, 0, _]));
+        if let Err(err) = self.env.networks.close(idle).await {
             // The next start of the engine finds them.
-            tracing::warn!(
-                err = chain(&err),
-                "failed to remove the namespaces of exited containers"
-            );
+            tracing::warn!(err = chain(&err), "failed to remove unused namespaces and links");
         }
         self.arbiters.stop();
     }

@@ -4,8 +4,8 @@ use crate::disk::blocking;
 use crate::error::{EngineError, ErrorKind, Result, chain};
 use crate::event::Event;
 use crate::event_bus::{self, EventBus};
+use crate::network::Networks;
 use crate::network::overlay::Overlay;
-use crate::network::{NetworkActor, Networks};
 use crate::options::EngineOptions;
 use crate::policy::Policy;
 use crate::rootfs::Layers;
@@ -30,7 +30,6 @@ pub(crate) struct Env {
     pub(crate) images: ImageStore,
     pub(crate) networks: Networks,
     pub(crate) overlay: Overlay,
-    pub(crate) addresses: Addr<NetworkActor>,
     pub(crate) volumes: Addr<VolumeActor>,
     pub(crate) events: Addr<EventBus>,
     pub(crate) supervisor: OnceLock<Addr<Supervisor>>,

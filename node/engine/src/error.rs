@@ -50,7 +50,9 @@ pub enum EngineError {
     #[error("Invalid container name ({name}), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed")]
     BadName { name: String },
     /// A host port is already in use.
-    #[error("Bind for {address}:{port} failed: port is already allocated by {holder}")]
+    #[error(
+        "failed to set up container networking: Bind for {address}:{port} failed: port is already allocated by {holder}"
+    )]
     PortTaken {
         address: IpAddr,
         port: u16,
@@ -229,6 +231,11 @@ impl EngineError {
     /// The object's state forbids it.
     pub(crate) fn conflict(message: impl Into<String>) -> Self {
         Self::Conflict { message: message.into() }
+    }
+
+    /// A refusal of any class; `message` is the whole text.
+    pub(crate) fn refused(kind: ErrorKind, message: impl Into<String>) -> Self {
+        Self::Setting { kind, message: message.into() }
     }
 
     /// Adapter for `map_err` on file operations.

@@ -19,7 +19,11 @@ const EDITED_BYTES_MAX: u64 = 16 << 20;
 
 /// The names for the container's own addresses in its /etc/hosts: the whole one, and its first label.
 pub(crate) fn own_names(config: &ContainerConfig, hostname: &str) -> String {
-    let whole = if config.domainname.is_empty() { hostname.to_owned() } else { format!("{hostname}.{}", config.domainname) };
+    let whole = if config.domainname.is_empty() {
+        hostname.to_owned()
+    } else {
+        format!("{hostname}.{}", config.domainname)
+    };
     match whole.split_once('.') {
         Some((first, _)) => format!("{whole} {first}"),
         None => whole,
@@ -48,7 +52,9 @@ pub(crate) fn edit(path: &Path, change: &dyn Fn(&str) -> String) -> io::Result<(
 
 /// The servers of a resolv.conf.
 pub(crate) fn nameservers(text: &str) -> Vec<IpAddr> {
-    text.lines().filter_map(|line| line.trim().strip_prefix("nameserver")?.trim().parse().ok()).collect()
+    text.lines()
+        .filter_map(|line| line.trim().strip_prefix("nameserver")?.trim().parse().ok())
+        .collect()
 }
 
 /// `NAME:ADDRESS` or `NAME=ADDRESS`; the address may have colons.
@@ -126,11 +132,7 @@ pub(crate) fn resolver_options(chosen: &DnsOptions, host: &str) -> DnsOptions {
         [] => words("options").into_iter().filter(|option| !option.starts_with("ndots:")).collect(),
         own => own.to_vec(),
     };
-    DnsOptions {
-        nameservers: chosen.nameservers.clone(),
-        search,
-        options,
-    }
+    DnsOptions { nameservers: chosen.nameservers.clone(), search, options }
 }
 
 /// The host's resolv.conf; empty when it has none or it can't be read.
@@ -193,15 +195,23 @@ mod tests {
 
     #[test]
     fn the_users_resolver_settings_win() {
-        let chosen = DnsOptions { nameservers: vec!["1.2.3.4".parse().unwrap()], search: vec![".".to_owned()], options: vec!["ndots:2".to_owned()] };
+        let chosen = DnsOptions {
+            nameservers: vec!["1.2.3.4".parse().unwrap()],
+            search: vec![".".to_owned()],
+            options: vec!["ndots:2".to_owned()],
+        };
         let text = resolv_conf(&chosen, "nameserver 9.9.9.9\nsearch x\n", true);
         assert_eq!(text, "nameserver 1.2.3.4\noptions ndots:2\n");
     }
 
     #[test]
-fn a_container_has_its_whole_name_and_the_first_label() {
-let config = ContainerConfig { domainname: "example.org".to_owned(), ..ContainerConfig::default() };
-assert_eq!(own_names(&config, "web"), "web.example.org web");
-assert_eq!(own_names(&ContainerConfig::default(), "web.example.org"), "web.example.org web");
-}
+    fn a_container_has_its_whole_name_and_the_first_label() {
+        let config =
+            ContainerConfig { domainname: "example.org".to_owned(), ..ContainerConfig::default() };
+        assert_eq!(own_names(&config, "web"), "web.example.org web");
+        assert_eq!(
+            own_names(&ContainerConfig::default(), "web.example.org"),
+            "web.example.org web"
+        );
+    }
 }

@@ -214,6 +214,10 @@ impl EngineHandle {
         let renamed = entry.address.send(Rename(reserved.clone())).await?;
         let free = if renamed.is_ok() { old } else { reserved };
         self.engine.supervisor.send(FreeName(free)).await?;
+        if renamed.is_ok() && !entry.info().config.wishes().is_empty() {
+            // Its neighbours find it by the new name.
+            entry.address.send(crate::container::connect::Rewire).await??;
+        }
         renamed
     }
 

@@ -2,6 +2,7 @@
 
 use crate::config::{ContainerConfig, ContainerPort, NetworkMode};
 use crate::event::Event;
+use crate::network::{Driver, Network, NetworkWish, PoolUsage};
 use serde::{Deserialize, Serialize};
 use shoal_model::{ContainerId, Labels, Timestamp};
 use std::collections::BTreeMap;
@@ -200,6 +201,16 @@ pub struct Endpoint {
     pub mac: String,
     /// Additional names that it answers to in the network.
     pub aliases: Vec<String>,
+    /// All names that it answers to.
+    pub dns_names: Vec<String>,
+    pub driver: Driver,
+    /// Name inside, `eth0`.
+    pub interface: String,
+    /// The host's end of the pair, on a bridge.
+    pub host_link: String,
+    /// It can be the way out without a gateway, as in ipvlan's layer 3 modes.
+    pub routes_on_link: bool,
+    pub wish: NetworkWish,
 }
 
 /// A port that is published.
@@ -208,20 +219,15 @@ pub struct PublishedPort {
     /// In the container.
     pub container: ContainerPort,
     pub host_ip: IpAddr,
-    /// Host port, chosen.
+    /// Host port, chosen; zero in a routed network, which uses none.
     pub host_port: u16,
 }
 
 /// The network side of a container.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NetworkSettings {
-    /// Attachments; empty when it does not run on a bridge.
+    /// Attachments; empty when it does not run.
     pub endpoints: Vec<Endpoint>,
-    /// Its places in networks of the cluster, as the managers gave them out.
-    pub overlay: Vec<shoal_model::network::Endpoint>,
-    /// Numbers of its interfaces there, in the same order; `eth0` is 0.
-    pub overlay_interfaces: Vec<u16>,
     pub ports: Vec<PublishedPort>,
     /// Where its network namespace is pinned.
     pub sandbox: Option<PathBuf>,
@@ -307,20 +313,9 @@ pub struct VolumeInfo {
 /// A network of this node.
 #[derive(Debug, Clone)]
 pub struct NetworkInfo {
-    /// Identity: 64 hexadecimal digits.
-    pub id: String,
-    pub name: String,
-    /// `bridge`, `host`, `null`.
-    pub driver: String,
-    pub created: Timestamp,
-    /// Subnet in `a.b.c.d/n`; empty for host and none.
-    pub subnet: String,
-    /// Gateway; `None` for host and none.
-    pub gateway: Option<Ipv4Addr>,
-    /// Name of the bridge; empty for host and none.
-    pub bridge: String,
-    /// MTU of the bridge; zero for host and none.
-    pub mtu: u32,
+    pub network: Arc<Network>,
+    /// In the order of its pools.
+    pub usage: Vec<PoolUsage>,
     /// Running containers in it: id, name, endpoint.
     pub containers: Vec<(ContainerId, String, Endpoint)>,
 }

@@ -1,13 +1,10 @@
-//! The engine's interface for cluster networks: the node joining or leaving, and its containers coming and going.
+//! The engine's interface for cluster networks: the node joining or leaving.
 
-use crate::container::connect;
-use crate::container::networks::{Connect, Disconnect};
 use crate::error::{Result, chain};
 use crate::handle::EngineHandle;
-use crate::network::Attacher;
 use crate::network::overlay::Joined;
+use crate::network::{Attacher, Lease, Wiring};
 use crate::supervisor::All;
-use shoal_model::network::AttachmentWish;
 use shoal_overlay_net::{OverlayAttach, OverlayHandle};
 use std::sync::Arc;
 
@@ -53,31 +50,6 @@ impl EngineHandle {
         overlay.returns.clear().await
     }
 
-    /// Brings a container into a network of the cluster, at once if it runs, else with its next start.
-    ///
-    /// # Errors
-    /// When it can't be there, or the managers give it no address.
-    pub async fn network_connect(&self, name: &str, wish: AttachmentWish) -> Result<()> {
-        let entry = self.controllable(name, "connect").await?;
-        entry.address.send(Connect(wish)).await?
-    }
-
-    /// Takes a container out of a network of the cluster, which has any of the names in `networks`. With `force` also
-    /// when no manager takes the address back now; it stays with the container then.
-    ///
-    /// # Errors
-    /// When it is not in that network, or can't leave it.
-    pub async fn network_disconnect(
-        &self,
-        name: &str,
-        networks: Vec<String>,
-        force: bool,
-    ) -> Result<()> {
-        let entry = self.controllable(name, "disconnect").await?;
-        let message = Disconnect { names: networks, force };
-        entry.address.send(message).await?
-    }
-
     /// The overlay, while the node has one.
     pub fn overlay(&self) -> Option<OverlayHandle> {
         self.engine.env.overlay.now().map(|joined| joined.handle)
@@ -91,7 +63,19 @@ impl EngineHandle {
             .iter()
             .filter_map(|entry| {
                 let info = entry.info();
-                connect::overlay_attach(env, info.id, &info.name, &info.config, &info.network)
+                let lease = Lease {
+                    endpoints: info.network.endpoints.clone(),
+                    netns: info.network.sandbox.clone(),
+                    ..Lease::default()
+                };
+                Wiring {
+                    networks: &env.networks,
+                    overlay: &env.overlay,
+                    id: info.id,
+                    name: &info.name,
+                    config: &info.config,
+                }
+                .overlay_spec(&lease)
             })
             .collect())
     }

@@ -41,6 +41,7 @@ mod mounts;
 mod names;
 mod network;
 mod network_options;
+mod networks;
 mod objects;
 mod observe;
 mod oci;
@@ -83,7 +84,9 @@ pub use limits::{Limit, has_cgroup_v2};
 pub use list::{LIST_FILTER_KEYS, NamePatterns};
 pub use logging::driver::LOG_DRIVERS;
 pub use mount_config::{ContainerMount, MountOptions, MountSource, Submounts};
-pub use network::Attacher;
+pub use network::{
+    Attacher, Driver, Link, Mac, Network, NetworkCreate, NetworkWish, Pool, PoolUsage,
+};
 pub use network_options::{AddressPool, BRIDGE_MTU_DEFAULT, NetworkOptions};
 pub use options::EngineOptions;
 pub use policy::Policy;

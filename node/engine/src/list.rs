@@ -129,7 +129,10 @@ fn matches_key(info: &ContainerInfo, key: &str, values: &[String], known: &Known
         }),
         "network" => any(&|value| {
             info.network_mode.to_string() == *value
-                || info.config.networks.iter().any(|wish| wish.network == *value)
+                || info.config.networks.iter().any(|wish| {
+                    wish.network == *value
+                        || wish.local_id.as_ref().is_some_and(|id| id.starts_with(value.as_str()))
+                })
                 || info.network.endpoints.iter().any(|endpoint| {
                     endpoint.network == *value || endpoint.network_id.starts_with(value.as_str())
                 })

@@ -62,6 +62,8 @@ pub struct NetworkOptions {
     pub userland_proxy: bool,
     /// Put a marked accept into other programs' chains that drop forwarded packets.
     pub manage_firewall: bool,
+    /// Call the default bridge `docker0` if no link has that name.
+    pub prefer_docker0: bool,
 }
 
 impl Default for NetworkOptions {
@@ -92,6 +94,7 @@ impl Default for NetworkOptions {
             bridge_accept_fwmark: None,
             userland_proxy: true,
             manage_firewall: false,
+            prefer_docker0: false,
         }
     }
 }

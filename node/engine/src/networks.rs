@@ -45,7 +45,13 @@ impl EngineHandle {
 
     /// Tells the listeners that unused networks were removed.
     pub async fn networks_pruned(&self) {
-        self.engine.env.publish(Event::new(EventType::Network, "prune", "", crate::clock::now()).with("reclaimed", "0")).await;
+        self.engine
+            .env
+            .publish(
+                Event::new(EventType::Network, "prune", "", crate::clock::now())
+                    .with("reclaimed", "0"),
+            )
+            .await;
     }
 
     /// The local networks, by name.
@@ -57,7 +63,11 @@ impl EngineHandle {
         let mut members = self.members().await?;
         let mut all = networks.all();
         all.sort_by(|a, b| a.name.cmp(&b.name));
-        let info = |network: Arc<Network>| NetworkInfo { containers: members.remove(&network.id).unwrap_or_default(), usage: networks.usage(&network), network };
+        let info = |network: Arc<Network>| NetworkInfo {
+            containers: members.remove(&network.id).unwrap_or_default(),
+            usage: networks.usage(&network),
+            network,
+        };
         Ok(all.into_iter().map(info).collect())
     }
 
@@ -78,7 +88,11 @@ impl EngineHandle {
     /// An unknown network.
     pub async fn network_inspect(&self, name: &str) -> Result<NetworkInfo> {
         let network = self.engine.env.networks.find(name)?;
-        Ok(NetworkInfo { containers: self.containers_in(&network.id).await?, usage: self.engine.env.networks.usage(&network), network })
+        Ok(NetworkInfo {
+            containers: self.containers_in(&network.id).await?,
+            usage: self.engine.env.networks.usage(&network),
+            network,
+        })
     }
 
     /// The running containers that are in the network with that id.
@@ -102,7 +116,12 @@ impl EngineHandle {
     ///
     /// # Errors
     /// When it is not in that network, or can't leave it.
-    pub async fn network_disconnect(&self, name: &str, names: Vec<String>, force: bool) -> Result<()> {
+    pub async fn network_disconnect(
+        &self,
+        name: &str,
+        names: Vec<String>,
+        force: bool,
+    ) -> Result<()> {
         self.change_networks(name, "disconnect", ChangeNetworks::Disconnect { names, force }).await
     }
 
@@ -112,7 +131,9 @@ impl EngineHandle {
     /// When there is no such link.
     pub async fn link_remove(&self, link: &str) -> Result<()> {
         let Some((name, alias)) = link.trim_start_matches('/').split_once('/') else {
-            return Err(EngineError::conflict("Conflict, cannot remove the default link name of the container"));
+            return Err(EngineError::conflict(
+                "Conflict, cannot remove the default link name of the container",
+            ));
         };
         self.change_networks(name, "unlink", ChangeNetworks::Unlink(alias.to_owned())).await
     }
@@ -125,12 +146,23 @@ impl EngineHandle {
         let mut names = Vec::new();
         for entry in self.engine.supervisor.send(All).await? {
             let info = entry.info();
-            names.extend(info.config.host.links.iter().filter_map(|link| Some((link.id?, format!("/{}/{}", info.name, link.alias)))));
+            names.extend(
+                info.config
+                    .host
+                    .links
+                    .iter()
+                    .filter_map(|link| Some((link.id?, format!("/{}/{}", info.name, link.alias)))),
+            );
         }
         Ok(names)
     }
 
-    async fn change_networks(&self, name: &str, action: &'static str, change: ChangeNetworks) -> Result<()> {
+    async fn change_networks(
+        &self,
+        name: &str,
+        action: &'static str,
+        change: ChangeNetworks,
+    ) -> Result<()> {
         self.controllable(name, action).await?.address.send(change).await?
     }
 
@@ -140,7 +172,11 @@ impl EngineHandle {
         for entry in self.engine.supervisor.send(All).await? {
             let info = entry.info();
             for end in &info.network.endpoints {
-                members.entry(end.network_id.clone()).or_default().push((info.id, info.name.clone(), end.clone()));
+                members.entry(end.network_id.clone()).or_default().push((
+                    info.id,
+                    info.name.clone(),
+                    end.clone(),
+                ));
             }
         }
         Ok(members)
@@ -148,5 +184,7 @@ impl EngineHandle {
 }
 
 fn event(action: &str, network: &Network) -> Event {
-    Event::new(EventType::Network, action, &network.id, crate::clock::now()).with("name", &network.name).with("type", network.driver.as_str())
+    Event::new(EventType::Network, action, &network.id, crate::clock::now())
+        .with("name", &network.name)
+        .with("type", network.driver.as_str())
 }

@@ -1,4 +1,4 @@
-//! The rest of the engine's interface: images, volumes, networks, events, facts.
+//! The rest of the engine's interface: images, volumes, events, facts.
 
 use crate::error::{EngineError, ErrorKind, Result, chain};
 use crate::event::Event;
@@ -7,11 +7,10 @@ use crate::filters::{Filters, check_keys};
 use crate::handle::EngineHandle;
 use crate::host;
 use crate::images::{self, FindPull, JoinPull, PullRequest, image_error, image_event};
-use crate::info::{Endpoint, EngineInfo, NetworkInfo, VolumeInfo};
+use crate::info::{EngineInfo, VolumeInfo};
 use crate::list::{NamePatterns, labels_match};
 use crate::mounts::VolumeWish;
 use crate::requests::{EventFilter, Pruned, VolumeCreate};
-use crate::supervisor::All;
 use crate::trouble;
 use crate::volume::{EnsureVolume, GetVolume, ListVolumes, RemoveVolume};
 use futures_util::stream::BoxStream;
@@ -19,7 +18,6 @@ use shoal_image::{
     Distribution, Image, ImageStore, LoadedImage, Progress, ProgressSink, Reference, RegistryAuth,
     RegistryError, Removed,
 };
-use shoal_model::ContainerId;
 use shoal_model::spec::Platform;
 use std::path::Path;
 use std::time::Duration;
@@ -345,92 +343,8 @@ fn no_such_volume(err: EngineError) -> EngineError {
     }
 }
 
-/// Networks, events, facts.
+/// Events, facts.
 impl EngineHandle {
-    /// Networks by name; filters `name id driver type scope label`.
-    ///
-    /// # Errors
-    /// A bad filter.
-    pub async fn network_list(&self, filters: Filters) -> Result<Vec<NetworkInfo>> {
-        check_keys(&filters, &["name", "id", "driver", "type", "scope", "label"])?;
-        let mut networks = self.networks().await?;
-        networks.retain(|network| {
-            filters.iter().all(|(key, values)| {
-                values.iter().any(|value| match key.as_str() {
-                    "name" => network.name.contains(value.as_str()),
-                    "id" => network.id.starts_with(value.as_str()),
-                    "driver" => network.driver == *value,
-                    "type" => value == "builtin",
-                    "scope" => value == "local",
-                    _ => false,
-                })
-            })
-        });
-        Ok(networks)
-    }
-
-    /// A network by name or id.
-    ///
-    /// # Errors
-    /// An unknown network.
-    pub async fn network_inspect(&self, name: &str) -> Result<NetworkInfo> {
-        self.networks()
-            .await?
-            .into_iter()
-            .find(|network| {
-                network.name == name || (!name.is_empty() && network.id.starts_with(name))
-            })
-            .ok_or_else(|| EngineError::NoSuch { object: "network", name: name.to_owned() })
-    }
-
-    /// The running containers that are in the network with that id.
-    ///
-    /// # Errors
-    /// When the engine stops.
-    pub async fn containers_in(
-        &self,
-        network_id: &str,
-    ) -> Result<Vec<(ContainerId, String, Endpoint)>> {
-        let entries = self.engine.supervisor.send(All).await?;
-        let ends = entries.iter().flat_map(|entry| {
-            let info = entry.info();
-            let endpoints = info.network.endpoints.clone();
-            endpoints
-                .into_iter()
-                .filter(|endpoint| endpoint.network_id == network_id)
-                .map(move |endpoint| (info.id, info.name.clone(), endpoint))
-        });
-        Ok(ends.collect())
-    }
-
-    async fn networks(&self) -> Result<Vec<NetworkInfo>> {
-        let networks = &self.engine.env.networks;
-        let bridge = NetworkInfo {
-            id: networks.record.id.clone(),
-            name: "bridge".to_owned(),
-            driver: "bridge".to_owned(),
-            created: networks.record.created,
-            subnet: networks.record.subnet.to_string(),
-            gateway: Some(networks.record.gateway),
-            bridge: networks.bridge.name.clone(),
-            mtu: networks.bridge.mtu,
-            containers: self.containers_in(&networks.record.id).await?,
-        };
-        let fixed = |name: &str, driver: &str, id: &String| NetworkInfo {
-            id: id.clone(),
-            name: name.to_owned(),
-            driver: driver.to_owned(),
-            created: networks.record.created,
-            subnet: String::new(),
-            gateway: None,
-            bridge: String::new(),
-            mtu: 0,
-            containers: Vec::new(),
-        };
-        let [host, none] = &networks.fixed_ids;
-        Ok(vec![bridge, fixed("host", "host", host), fixed("none", "null", none)])
-    }
-
     /// Streams new events (with `since`, buffered ones first). A reader that falls behind gets an error, and its stream
     /// ends.
     ///
@@ -468,7 +382,11 @@ impl EngineHandle {
             hostname: facts.hostname.clone(),
             data_root: options.data_root.clone(),
             ipv4_forwarding: host::forwards_ipv4(),
-            warnings: trouble::read(&options.data_root, self.image_store()).await?,
+            warnings: [
+                trouble::read(&options.data_root, self.image_store()).await?,
+                self.engine.env.networks.firewall_warnings().await,
+            ]
+            .concat(),
         })
     }
 

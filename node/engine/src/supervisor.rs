@@ -117,6 +117,15 @@ impl Supervisor {
         if let Some(entry) = self.names.get(bare).and_then(|id| self.entries.get(&id.to_string())) {
             return Ok(entry.clone());
         }
+        if let Some((parent, alias)) = bare.split_once('/')
+            && let Some(link) =
+                self.find(parent)?.info().config.host.links.iter().find(|link| link.alias == alias)
+        {
+            return link
+                .id
+                .and_then(|id| self.entries.get(&id.to_string()).cloned())
+                .map_or_else(|| self.find(&link.name), Ok);
+        }
         let is_prefix = !bare.is_empty() && bare.bytes().all(|byte| byte.is_ascii_hexdigit());
         let mut matches = self
             .entries

@@ -13,6 +13,8 @@ pub struct LocalNames {
     pub netns: PathBuf,
     /// Servers for other names, asked from that namespace. If empty, the host asks its own.
     pub nameservers: Vec<IpAddr>,
+    /// The file that names the host's servers.
+    pub host_resolv_conf: PathBuf,
     /// In the order in which names are looked up.
     pub places: Vec<LocalPlace>,
 }
@@ -63,11 +65,15 @@ impl LocalZone {
         let Some(names) = names else { return };
         for place in &names.places {
             for name in &place.names {
-                self.by_name.entry((place.network.clone(), name.clone())).or_default().extend(&place.addresses);
+                self.by_name
+                    .entry((place.network.clone(), name.clone()))
+                    .or_default()
+                    .extend(&place.addresses);
             }
             let Some(name) = place.names.first() else { continue };
             for address in &place.addresses {
-                self.by_address.insert((place.network.clone(), *address), format!("{name}.{}", place.network));
+                self.by_address
+                    .insert((place.network.clone(), *address), format!("{name}.{}", place.network));
             }
         }
         self.places.insert(id, names.places.clone());
@@ -77,17 +83,27 @@ impl LocalZone {
     pub(super) fn addresses(&self, asker: &LocalNames, name: &str) -> Option<Vec<IpAddr>> {
         let mut found: Vec<IpAddr> = Vec::new();
         for place in &asker.places {
-            let linked = place.links.iter().filter(|(alias, _)| alias == name).map(|(_, target)| target.as_str());
+            let linked = place
+                .links
+                .iter()
+                .filter(|(alias, _)| alias == name)
+                .map(|(_, target)| target.as_str());
             let bare = name.strip_suffix(&format!(".{}", place.network.to_lowercase()));
             let mut spellings = linked.chain([name]).chain(bare);
-            let here = spellings.find_map(|name| self.by_name.get(&(place.network.clone(), name.to_owned())));
+            let here = spellings
+                .find_map(|name| self.by_name.get(&(place.network.clone(), name.to_owned())));
             let known = [found.iter().any(IpAddr::is_ipv4), found.iter().any(IpAddr::is_ipv6)];
-            found.extend(here.into_iter().flatten().filter(|one| !known[usize::from(one.is_ipv6())]));
+            found.extend(
+                here.into_iter().flatten().filter(|one| !known[usize::from(one.is_ipv6())]),
+            );
         }
         (!found.is_empty()).then_some(found)
     }
 
     pub(super) fn name_of(&self, asker: &LocalNames, address: IpAddr) -> Option<String> {
-        asker.places.iter().find_map(|place| self.by_address.get(&(place.network.clone(), address)).cloned())
+        asker
+            .places
+            .iter()
+            .find_map(|place| self.by_address.get(&(place.network.clone(), address)).cloned())
     }
 }

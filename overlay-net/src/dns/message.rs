@@ -1,7 +1,6 @@
 //! The DNS wire format: parses a query and builds the zone's response.
 
 use super::local::LocalNames;
-use rand::seq::SliceRandom;
 use super::table::Addresses;
 pub(super) use super::wire::UDP_BYTES_MAX;
 use super::wire::{
@@ -9,6 +8,7 @@ use super::wire::{
     question_of,
 };
 use super::zone::{Found, Zone};
+use rand::seq::SliceRandom;
 use shoal_model::NetworkId;
 
 /// Most addresses in one answer; more do not fit into 64 KiB.
@@ -44,8 +44,8 @@ pub(super) enum Reply {
 /// The networks of the container that asks. Local ones are searched first.
 #[derive(Clone, Copy)]
 pub(super) struct Asker<'a> {
-pub(super) networks: &'a [NetworkId],
-pub(super) local: Option<&'a LocalNames>,
+    pub(super) networks: &'a [NetworkId],
+    pub(super) local: Option<&'a LocalNames>,
 }
 
 /// Decides about a container's packet. `shuffle` brings addresses into an order of chance.
@@ -87,7 +87,9 @@ pub(super) fn reply_to(
         Found::Nowhere => Reply::Answer(error(ResponseCode::NxDomain), Outcome::Unknown),
         Found::NotOurs => {
             let failure = error(ResponseCode::ServFail);
-            match zone.sees_outside(asker.networks) || asker.local.is_some_and(LocalNames::sees_outside) {
+            match zone.sees_outside(asker.networks)
+                || asker.local.is_some_and(LocalNames::sees_outside)
+            {
                 true => Reply::Forward { failure },
                 false => Reply::Answer(failure, Outcome::Refused),
             }
@@ -102,22 +104,24 @@ fn look_up(
     query: &Query<'_>,
     shuffle: &mut dyn FnMut(&mut [Addresses]),
 ) -> Found<Vec<Record>> {
-let Asker { networks, local } = asker;
-if let Some(address) = query.reverse_address() {
-if let Some(name) = local.and_then(|local| zone.local.name_of(local, address)) {
-return Found::Here(Record::pointer(&name).into_iter().collect());
-}
+    let Asker { networks, local } = asker;
+    if let Some(address) = query.reverse_address() {
+        if let Some(name) = local.and_then(|local| zone.local.name_of(local, address)) {
+            return Found::Here(Record::pointer(&name).into_iter().collect());
+        }
         return match zone.name_of(networks, address) {
             Found::Here(name) => Found::Here(Record::pointer(&name).into_iter().collect()),
             Found::Nowhere => Found::Nowhere,
             Found::NotOurs => Found::NotOurs,
         };
     }
-if let Some(mut addresses) = local.and_then(|local| zone.local.addresses(local, &query.name)) {
-addresses.shuffle(&mut rand::rng());
-return Found::Here(addresses.into_iter().take(ADDRESSES_MAX).map(Record::address).collect());
-}
-match zone.addresses(networks, &query.name) {
+    if let Some(mut addresses) = local.and_then(|local| zone.local.addresses(local, &query.name)) {
+        addresses.shuffle(&mut rand::rng());
+        return Found::Here(
+            addresses.into_iter().take(ADDRESSES_MAX).map(Record::address).collect(),
+        );
+    }
+    match zone.addresses(networks, &query.name) {
         Found::Here(mut addresses) => {
             shuffle(&mut addresses);
             addresses.truncate(ADDRESSES_MAX);

@@ -23,8 +23,8 @@ pub(super) fn install(udp_port: u16, tcp_port: u16) -> Result<nft::Session, NftE
     batch.add_rule("output", &rule(libc::IPPROTO_UDP as u8, udp_port));
     batch.add_rule("output", &rule(libc::IPPROTO_TCP as u8, tcp_port));
     let mut session = nft::Session::default();
-session.commit(TABLE, batch)?;
-Ok(session)
+    session.commit(TABLE, batch)?;
+    Ok(session)
 }
 
 /// `ip daddr 127.0.0.11 meta l4proto PROTOCOL th dport 53 dnat to 127.0.0.11:PORT`.

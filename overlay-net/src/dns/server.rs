@@ -111,6 +111,8 @@ struct View {
     sources: Sources,
     /// `None`: the host's.
     upstreams: Option<Upstreams>,
+    /// Where the daemon's settings name another file than the server's.
+    host: Option<HostResolvers>,
 }
 
 /// Who wants a container to have a resolver. It has one while either does.
@@ -132,8 +134,8 @@ impl Core {
         let view = served.view();
         let zone = self.zone.read().unwrap_or_else(PoisonError::into_inner);
         let Sources { cluster, local } = &view.sources;
-let networks = cluster.as_ref().map_or(&[][..], |container| &container.networks);
-let asker = Asker { networks, local: local.as_ref() };
+        let networks = cluster.as_ref().map_or(&[][..], |container| &container.networks);
+        let asker = Asker { networks, local: local.as_ref() };
         let reply = message::reply_to(&zone, asker, packet, transport, &mut |addresses| {
             addresses.shuffle(&mut rand::rng());
         });
@@ -164,7 +166,14 @@ let asker = Asker { networks, local: local.as_ref() };
                 let view = served.view();
                 match &view.upstreams {
                     Some(upstreams) => upstreams.ask(question, transport).await,
-                    None => self.host.current().ask(question, transport).await,
+                    None => {
+                        view.host
+                            .as_ref()
+                            .unwrap_or(&self.host)
+                            .current()
+                            .ask(question, transport)
+                            .await
+                    }
                 }
             }
             _ => None,
@@ -221,54 +230,82 @@ impl DnsServer {
     /// # Errors
     /// When the namespace does not take it; the container has no resolver then.
     pub async fn open_container(&self, container: DnsContainer) -> Result<(), DnsError> {
-self.change(container.id, &|sources| sources.cluster = Some(container.clone())).await
-}
-
-/// Sets or removes a container's names in local networks, and its resolver for them.
-///
-/// # Errors
-/// When the namespace does not take it.
-pub async fn set_local(&self, id: ContainerId, names: Option<LocalNames>) -> Result<(), DnsError> {
-    self.core.zone.write().unwrap_or_else(PoisonError::into_inner).local.set(id, names.as_ref());
-    self.change(id, &|sources| sources.local.clone_from(&names)).await
-}
-
-async fn change(&self, id: ContainerId, edit: &(dyn Fn(&mut Sources) + Sync)) -> Result<(), DnsError> {
-    let shared = Arc::clone(self.slots().entry(id).or_default());
-    let mut slot = shared.lock().await;
-    let before = slot.as_ref().map(|running| running.served.view().sources.clone());
-    let mut sources = before.unwrap_or_default();
-    edit(&mut sources);
-    let local = sources.local.as_ref().map(|local| (&local.netns, &local.nameservers));
-    let cluster = sources.cluster.as_ref().map(|one| (&one.netns, &one.options.nameservers));
-    let Some((netns, nameservers)) = local.or(cluster) else {
-        *slot = None;
-        let mut slots = self.slots();
-        // Unless another change waits for this place.
-        if Arc::strong_count(&shared) == 2 {
-            slots.remove(&id);
-        }
-        return Ok(());
-    };
-    let (upstreams, netns) = (Upstreams::of_container(nameservers, netns), netns.clone());
-    let opened = self.open(&mut slot, id, &netns, Arc::new(View { sources, upstreams })).await;
-    opened.map_err(|err| {
-        *slot = None;
-        DnsError::Open { container: id, netns, err }
-    })
-}
-
-async fn open(&self, slot: &mut Option<Running>, id: ContainerId, netns: &Path, new: Arc<View>) -> io::Result<()> {
-    let namespace = sockets::identity(netns)?;
-    if let Some(running) = slot && running.namespace == namespace {
-        let mut view = running.served.view.write().unwrap_or_else(PoisonError::into_inner);
-        if view.sources != new.sources {
-            *view = new;
-        }
-        return Ok(());
+        self.change(container.id, &|sources| sources.cluster = Some(container.clone())).await
     }
-    let (udp, tcp) = sockets::listen(netns.to_owned()).await?;
-    let served = Arc::new(Served { id, view: RwLock::new(new), forwards: Semaphore::new(FORWARDS_PER_CONTAINER_MAX) });
+
+    /// Sets or removes a container's names in local networks, and its resolver for them.
+    ///
+    /// # Errors
+    /// When the namespace does not take it.
+    pub async fn set_local(
+        &self,
+        id: ContainerId,
+        names: Option<LocalNames>,
+    ) -> Result<(), DnsError> {
+        self.core
+            .zone
+            .write()
+            .unwrap_or_else(PoisonError::into_inner)
+            .local
+            .set(id, names.as_ref());
+        self.change(id, &|sources| sources.local.clone_from(&names)).await
+    }
+
+    async fn change(
+        &self,
+        id: ContainerId,
+        edit: &(dyn Fn(&mut Sources) + Sync),
+    ) -> Result<(), DnsError> {
+        let shared = Arc::clone(self.slots().entry(id).or_default());
+        let mut slot = shared.lock().await;
+        let before = slot.as_ref().map(|running| running.served.view().sources.clone());
+        let mut sources = before.unwrap_or_default();
+        edit(&mut sources);
+        let local = sources.local.as_ref().map(|local| (&local.netns, &local.nameservers));
+        let cluster = sources.cluster.as_ref().map(|one| (&one.netns, &one.options.nameservers));
+        let Some((netns, nameservers)) = local.or(cluster) else {
+            *slot = None;
+            let mut slots = self.slots();
+            // Unless another change waits for this place.
+            if Arc::strong_count(&shared) == 2 {
+                slots.remove(&id);
+            }
+            return Ok(());
+        };
+        let (upstreams, netns) = (Upstreams::of_container(nameservers, netns), netns.clone());
+        let file = sources.local.as_ref().map(|local| local.host_resolv_conf.clone());
+        let host = file.filter(|file| *file != self.core.host.path).map(HostResolvers::new);
+        let opened =
+            self.open(&mut slot, id, &netns, Arc::new(View { sources, upstreams, host })).await;
+        opened.map_err(|err| {
+            *slot = None;
+            DnsError::Open { container: id, netns, err }
+        })
+    }
+
+    async fn open(
+        &self,
+        slot: &mut Option<Running>,
+        id: ContainerId,
+        netns: &Path,
+        new: Arc<View>,
+    ) -> io::Result<()> {
+        let namespace = sockets::identity(netns)?;
+        if let Some(running) = slot
+            && running.namespace == namespace
+        {
+            let mut view = running.served.view.write().unwrap_or_else(PoisonError::into_inner);
+            if view.sources != new.sources {
+                *view = new;
+            }
+            return Ok(());
+        }
+        let (udp, tcp) = sockets::listen(netns.to_owned()).await?;
+        let served = Arc::new(Served {
+            id,
+            view: RwLock::new(new),
+            forwards: Semaphore::new(FORWARDS_PER_CONTAINER_MAX),
+        });
         let mut loops = JoinSet::new();
         loops.spawn(udp::serve(Arc::clone(&self.core), Arc::clone(&served), udp));
         loops.spawn(tcp::serve(Arc::clone(&self.core), Arc::clone(&served), tcp));
@@ -278,12 +315,12 @@ async fn open(&self, slot: &mut Option<Running>, id: ContainerId, netns: &Path, 
 
     /// Takes a container's resolver away; harmless if it has none. The rules in its namespace stay: they end with it.
     pub async fn close_container(&self, id: ContainerId) {
-if let Err(err) = self.change(id, &|sources| sources.cluster = None).await {
-tracing::debug!(container_id = %id, %err, "a container's namespace is gone");
-}
-}
+        if let Err(err) = self.change(id, &|sources| sources.cluster = None).await {
+            tracing::debug!(container_id = %id, %err, "a container's namespace is gone");
+        }
+    }
 
-/// The containers that have a resolver for networks of the cluster.
+    /// The containers that have a resolver for networks of the cluster.
     pub async fn containers(&self) -> Vec<DnsContainer> {
         let slots: Vec<_> = self.slots().values().map(Arc::clone).collect();
         let mut containers = Vec::with_capacity(slots.len());

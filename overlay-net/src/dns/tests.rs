@@ -185,7 +185,13 @@ impl<'v> View<'v> {
     fn ask(&self, packet: &[u8], transport: Transport) -> Reply {
         let networks: Vec<_> = self.networks.iter().map(|name| network_id(name)).collect();
         let zone = self.zone(&state(STATE));
-        reply_to(&zone, super::message::Asker { networks: &networks, local: None }, packet, transport, &mut |addresses| addresses.sort())
+        reply_to(
+            &zone,
+            super::message::Asker { networks: &networks, local: None },
+            packet,
+            transport,
+            &mut |addresses| addresses.sort(),
+        )
     }
 
     /// `question` is `NAME TYPE`. The answer: sorted addresses, a name, or a word for what there is instead.
@@ -415,7 +421,13 @@ fn what_is_no_question_gets_no_answer_and_what_is_not_served_is_refused() {
     let version = newer.len() - 5;
     newer[version] = 1;
     // The upper bits of BADVERS (16) precede the version, where the library does not look.
-    let reply = reply_to(&Zone::default(), super::message::Asker { networks: &[], local: None }, &newer, Transport::Udp, &mut |_| {});
+    let reply = reply_to(
+        &Zone::default(),
+        super::message::Asker { networks: &[], local: None },
+        &newer,
+        Transport::Udp,
+        &mut |_| {},
+    );
     assert!(matches!(reply, Reply::Answer(bytes, Outcome::Refused) if bytes[version - 1] == 1));
 }
 
@@ -436,7 +448,13 @@ fn an_answer_that_does_not_fit_is_cut_and_is_whole_by_tcp() {
     let ask = |payload, transport| {
         let packet = packet("many", "A", payload);
         let networks = [network_id("backend")];
-        match reply_to(&zone, super::message::Asker { networks: &networks, local: None }, &packet, transport, &mut |_| {}) {
+        match reply_to(
+            &zone,
+            super::message::Asker { networks: &networks, local: None },
+            &packet,
+            transport,
+            &mut |_| {},
+        ) {
             Reply::Answer(bytes, _) => bytes,
             other => panic!("{other:?}"),
         }

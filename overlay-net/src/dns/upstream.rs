@@ -139,7 +139,7 @@ impl Upstreams {
 /// The host's resolvers, read again when their file changes.
 #[derive(Debug)]
 pub(super) struct HostResolvers {
-    path: PathBuf,
+    pub(super) path: PathBuf,
     read: Mutex<Read>,
 }
 

@@ -21,8 +21,8 @@ pub(super) enum Found<T> {
 /// All names of a node, indexed.
 #[derive(Debug, Default)]
 pub(super) struct Zone {
-/// The names that the engine gave.
-pub(super) local: super::local::LocalZone,
+    /// The names that the engine gave.
+    pub(super) local: super::local::LocalZone,
     networks: BTreeMap<NetworkId, Network>,
 }
 

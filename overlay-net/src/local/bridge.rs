@@ -18,7 +18,11 @@ impl LocalNet {
         let name = bridge.name.as_str();
         // Without an address of its own a bridge borrows one from its ports, and changes it when they come and go.
         let mac = [&[0x02, 0x53][..], &rand::random::<[u8; 4]>()].concat();
-        let message = LinkBridge::new(name).down().address(mac).mtu(bridge.mtu).link_group(self.tag.link_group());
+        let message = LinkBridge::new(name)
+            .down()
+            .address(mac)
+            .mtu(bridge.mtu)
+            .link_group(self.tag.link_group());
         self.create(name, message.build()).await?;
         let link = links::get(&self.netlink, name).await?;
         if link.kind != Some(InfoKind::Bridge) {
@@ -26,7 +30,10 @@ impl LocalNet {
         }
         let spec = bridge.clone();
         self.filter(move |filter| filter.set_bridge(&spec.name.clone(), Some(spec))).await?;
-        let addresses = bridge.subnets.iter().filter_map(|subnet| IpNet::new(subnet.address?, subnet.net.prefix_len()).ok());
+        let addresses = bridge
+            .subnets
+            .iter()
+            .filter_map(|subnet| IpNet::new(subnet.address?, subnet.net.prefix_len()).ok());
         let addresses: Vec<_> = addresses.collect();
         let ipv6 = addresses.iter().any(|address| address.addr().is_ipv6());
         let mut up = LinkUnspec::new_with_index(link.index).up();
@@ -65,7 +72,11 @@ impl LocalNet {
         let vlan = name.rsplit_once('.').and_then(|(base, id)| Some((base, id.parse().ok()?)));
         let (base, id) = vlan.ok_or_else(|| LocalNetError::NoLink { name: name.to_owned() })?;
         let base = links::get(&self.netlink, base).await?.index;
-        self.create(name, LinkVlan::new(name, base, id).link_group(self.tag.link_group()).up().build()).await
+        self.create(
+            name,
+            LinkVlan::new(name, base, id).link_group(self.tag.link_group()).up().build(),
+        )
+        .await
     }
 
     /// Whether this instance made the link; `None` if there is no such link.

@@ -27,21 +27,37 @@ pub(super) struct Filter {
 
 impl Filter {
     pub(super) fn new(tag: InstanceTag, policy: HostPolicy) -> Self {
-        Self { tag, policy, bridges: Vec::new(), containers: BTreeMap::new(), session: Session::default(), started: false, sees_frames: true }
+        Self {
+            tag,
+            policy,
+            bridges: Vec::new(),
+            containers: BTreeMap::new(),
+            session: Session::default(),
+            started: false,
+            sees_frames: true,
+        }
     }
 
-    pub(super) fn start(&mut self, bridges: Vec<BridgeSpec>, mut containers: BTreeMap<String, ContainerRules>) -> Result<(), NftError> {
+    pub(super) fn start(
+        &mut self,
+        bridges: Vec<BridgeSpec>,
+        mut containers: BTreeMap<String, ContainerRules>,
+    ) -> Result<(), NftError> {
         containers.retain(|_, rules| *rules != ContainerRules::default());
         (self.bridges, self.containers) = (bridges, containers);
         self.replace(&self.whole())?;
         self.foreign_drops().map(drop)
     }
 
-    pub(super) fn set_bridge(&mut self, name: &str, bridge: Option<BridgeSpec>) -> Result<(), NftError> {
+    pub(super) fn set_bridge(
+        &mut self,
+        name: &str,
+        bridge: Option<BridgeSpec>,
+    ) -> Result<(), NftError> {
         let before = self.fixed();
         self.bridges.retain(|known| known.name != name);
         self.bridges.extend(bridge);
-self.bridges.sort_by(|a, b| a.name.cmp(&b.name));
+        self.bridges.sort_by(|a, b| a.name.cmp(&b.name));
         self.change(&before, &self.fixed())?;
         if self.policy.manage_firewall {
             self.foreign_drops()?;
@@ -49,7 +65,11 @@ self.bridges.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(())
     }
 
-    pub(super) fn set_container(&mut self, container: String, rules: ContainerRules) -> Result<(), NftError> {
+    pub(super) fn set_container(
+        &mut self,
+        container: String,
+        rules: ContainerRules,
+    ) -> Result<(), NftError> {
         let old = self.containers.remove(&container).unwrap_or_default();
         let [before, after] = [&old, &rules].map(|rules| {
             let mut tables = self.tables(&ruleset::sets, sources::sets());
@@ -102,20 +122,32 @@ self.bridges.sort_by(|a, b| a.name.cmp(&b.name));
         self.foreign_drops().map(drop)
     }
 
-pub(super) fn has_bridge(&self, name: &str) -> bool { self.bridges.iter().any(|bridge| bridge.name == name) }
+    pub(super) fn has_bridge(&self, name: &str) -> bool {
+        self.bridges.iter().any(|bridge| bridge.name == name)
+    }
 
     fn has_ipv6(&self) -> bool {
-        self.bridges.iter().flat_map(|bridge| &bridge.subnets).any(|subnet| subnet.net.addr().is_ipv6())
+        self.bridges
+            .iter()
+            .flat_map(|bridge| &bridge.subnets)
+            .any(|subnet| subnet.net.addr().is_ipv6())
     }
 
     fn tables(&self, routed: &dyn Fn(Family) -> Model, frames: Model) -> Tables {
-        let families = Family::BOTH.into_iter().filter(|family| *family == Family::V4 || self.has_ipv6());
-        families.map(|family| (family.number(), routed(family))).chain(self.sees_frames.then_some((FAMILY_BRIDGE, frames))).collect()
+        let families =
+            Family::BOTH.into_iter().filter(|family| *family == Family::V4 || self.has_ipv6());
+        families
+            .map(|family| (family.number(), routed(family)))
+            .chain(self.sees_frames.then_some((FAMILY_BRIDGE, frames)))
+            .collect()
     }
 
     /// The tables without any container.
     fn fixed(&self) -> Tables {
-        self.tables(&|family| ruleset::table(family, &self.policy, &self.bridges), sources::table(&self.tag))
+        self.tables(
+            &|family| ruleset::table(family, &self.policy, &self.bridges),
+            sources::table(&self.tag),
+        )
     }
 
     fn whole(&self) -> Tables {
@@ -129,7 +161,8 @@ pub(super) fn has_bridge(&self, name: &str) -> bool { self.bridges.iter().any(|b
     /// Sends the differences. If the kernel does not have what they build on, everything is written.
     fn change(&mut self, before: &Tables, after: &Tables) -> Result<(), NftError> {
         let table = self.tag.table_name();
-        let done = self.started && before.keys().eq(after.keys())
+        let done = self.started
+            && before.keys().eq(after.keys())
             && before.values().zip(after).all(|(before, (family, after))| {
                 let batch = before.changes_to(after, *family, &table);
                 batch.is_some_and(|batch| self.session.commit(&table, batch).is_ok())
@@ -150,7 +183,10 @@ pub(super) fn has_bridge(&self, name: &str) -> bool { self.bridges.iter().any(|b
             match self.session.commit(&table, batch) {
                 Err(err) if family == FAMILY_BRIDGE && !self.started => {
                     self.sees_frames = false;
-                    tracing::warn!(err = chain(&err), "containers on bridges can forge addresses; the kernel needs CONFIG_NF_TABLES_BRIDGE");
+                    tracing::warn!(
+                        err = chain(&err),
+                        "containers on bridges can forge addresses; the kernel needs CONFIG_NF_TABLES_BRIDGE"
+                    );
                 }
                 other => other?,
             }
@@ -175,12 +211,16 @@ fn add(tables: &mut Tables, rules: &ContainerRules) {
 /// its datagrams as one connection, and picks the destination only once.
 fn forget_datagrams(rules: [&ContainerRules; 2]) {
     let mut stale = Forget::default();
-    for port in rules.iter().flat_map(|rules| &rules.ports).filter(|port| port.transport == Transport::Udp) {
+    for port in
+        rules.iter().flat_map(|rules| &rules.ports).filter(|port| port.transport == Transport::Udp)
+    {
         stale.resting.insert(port.target.ip());
         stale.new_udp_ports.insert(port.host.port());
     }
     // The port itself works: a client with another source port reaches it.
-    if !stale.is_empty() && let Err(err) = conntrack::forget(&stale) {
+    if !stale.is_empty()
+        && let Err(err) = conntrack::forget(&stale)
+    {
         tracing::warn!(%err, "failed to flush tracked connections to published UDP ports");
     }
 }

@@ -9,7 +9,11 @@ const FAMILIES: [(u8, &str); 3] = [(1, "inet"), (2, "ip"), (10, "ip6")];
 
 /// Makes each dropping chain accept exactly the traffic of `links`, where a final `*` stands for any ending. Returns
 /// the chains that still drop.
-pub(super) fn settle(session: &mut Session, tag: &InstanceTag, links: &[String]) -> Result<Vec<String>, NftError> {
+pub(super) fn settle(
+    session: &mut Session,
+    tag: &InstanceTag,
+    links: &[String],
+) -> Result<Vec<String>, NftError> {
     let mark = format!("{} ", tag.table_name());
     let accepts: Vec<_> = links.iter().flat_map(|link| accepts(&mark, link)).collect();
     let mut dropping = Vec::new();
@@ -46,7 +50,13 @@ pub(super) fn settle(session: &mut Session, tag: &InstanceTag, links: &[String])
 fn accepts(mark: &str, link: &str) -> [(String, Rule); 2] {
     let start = link.strip_suffix('*').map_or_else(|| format!("{link}\0"), str::to_owned);
     [
-        (format!("{mark}from {link}"), Rule::default().input_starts(&start, true).ends(Verdict::Accept)),
-        (format!("{mark}to {link}"), Rule::default().output_starts(&start, true).ends(Verdict::Accept)),
+        (
+            format!("{mark}from {link}"),
+            Rule::default().input_starts(&start, true).ends(Verdict::Accept),
+        ),
+        (
+            format!("{mark}to {link}"),
+            Rule::default().output_starts(&start, true).ends(Verdict::Accept),
+        ),
     ]
 }

@@ -6,8 +6,12 @@ use super::plan::{AttachSpec, LinkKind};
 use super::{LocalNet, netns, sources};
 use nix::sched::{CloneFlags, setns};
 use rtnetlink::packet_route::AddressFamily;
-use rtnetlink::packet_route::link::{InfoData, InfoIpVlan, InfoKind, InfoMacVlan, InfoVeth, IpVlanFlags, LinkMessage};
-use rtnetlink::packet_route::route::{RouteAttribute, RouteHeader, RouteMessage, RouteProtocol, RouteScope, RouteType};
+use rtnetlink::packet_route::link::{
+    InfoData, InfoIpVlan, InfoKind, InfoMacVlan, InfoVeth, IpVlanFlags, LinkMessage,
+};
+use rtnetlink::packet_route::route::{
+    RouteAttribute, RouteHeader, RouteMessage, RouteProtocol, RouteScope, RouteType,
+};
 use rtnetlink::{Handle, LinkBridgePort, LinkMessageBuilder, LinkUnspec};
 use std::fs::File;
 use std::io;
@@ -24,9 +28,14 @@ impl LocalNet {
     /// # Errors
     /// When the kernel refuses. [`Self::detach`] removes what was made.
     pub async fn attach(&self, path: &Path, spec: &AttachSpec) -> Result<Inside, LocalNetError> {
-        let not_entered = |err| LocalNetError::Namespace { action: "enter", path: path.to_owned(), err };
-        if spec.host_link.starts_with(&self.tag.apart_prefix()) && !self.filter(|filter| Ok(filter.sees_frames)).await? {
-            return Err(LocalNetError::Unsupported { what: "`icc=false` on a kernel without CONFIG_NF_TABLES_BRIDGE" });
+        let not_entered =
+            |err| LocalNetError::Namespace { action: "enter", path: path.to_owned(), err };
+        if spec.host_link.starts_with(&self.tag.apart_prefix())
+            && !self.filter(|filter| Ok(filter.sees_frames)).await?
+        {
+            return Err(LocalNetError::Unsupported {
+                what: "`icc=false` on a kernel without CONFIG_NF_TABLES_BRIDGE",
+            });
         }
         let namespace = File::open(path).map_err(not_entered)?;
         let paired = matches!(spec.kind, LinkKind::Veth { .. });
@@ -35,12 +44,22 @@ impl LocalNet {
             // Where bridge-nf-call-iptables is on, a container's packet to its own published port is sent back through
             // the port that it came from, which a bridge refuses unless the port is in hairpin mode.
             let hairpin = LinkBridgePort::new(0).name(spec.host_link.clone()).hairpin(true).build();
-            self.netlink.link().change(hairpin).execute().await.map_err(link_error("set hairpin mode of", &spec.host_link))?;
+            self.netlink
+                .link()
+                .change(hairpin)
+                .execute()
+                .await
+                .map_err(link_error("set hairpin mode of", &spec.host_link))?;
         } else {
             let Inside(inside) = Inside::enter(path).await?;
             let index = links::get(&inside, &spec.host_link).await?.index;
             let named = LinkUnspec::new_with_index(index).name(spec.interface.clone()).build();
-            inside.link().set(named).execute().await.map_err(link_error("name", &spec.interface))?;
+            inside
+                .link()
+                .set(named)
+                .execute()
+                .await
+                .map_err(link_error("name", &spec.interface))?;
         }
         let (runtime, copy) = (tokio::runtime::Handle::current(), spec.clone());
         let prepared = netns::on_own_thread(move || {
@@ -58,7 +77,12 @@ impl LocalNet {
             links::add_address(&inside, name, index, *address).await?;
         }
         let link = || LinkUnspec::new_with_index(index);
-        inside.link().set(link().up().build()).execute().await.map_err(link_error("set up", name))?;
+        inside
+            .link()
+            .set(link().up().build())
+            .execute()
+            .await
+            .map_err(link_error("set up", name))?;
         if paired {
             links::until_it_carries(&self.netlink, &spec.host_link).await?;
         }
@@ -67,7 +91,12 @@ impl LocalNet {
             links::until_it_carries(&inside, name).await?;
             links::until_it_carries(&self.netlink, &spec.parent).await?;
             // The kernel announces an interface whenever its hardware address is set.
-            inside.link().set(link().address(mac.to_vec()).build()).execute().await.map_err(link_error("announce", name))?;
+            inside
+                .link()
+                .set(link().address(mac.to_vec()).build())
+                .execute()
+                .await
+                .map_err(link_error("announce", name))?;
         }
         Ok(Inside(inside))
     }
@@ -91,7 +120,13 @@ impl LocalNet {
     /// # Errors
     /// When the kernel refuses.
     pub async fn silence(&self, host_link: &str) -> Result<(), LocalNetError> {
-        match self.netlink.link().set(LinkUnspec::new_with_name(host_link).down().build()).execute().await {
+        match self
+            .netlink
+            .link()
+            .set(LinkUnspec::new_with_name(host_link).down().build())
+            .execute()
+            .await
+        {
             Err(err) if errno(&err) == libc::ENODEV => Ok(()),
             other => other.map_err(link_error("set down", host_link)),
         }
@@ -107,7 +142,9 @@ impl LocalNet {
             added = add().await;
         }
         added.map_err(|err| match errno(&err) {
-            libc::EOPNOTSUPP => LocalNetError::Unsupported { what: "on this kernel, the network's driver" },
+            libc::EOPNOTSUPP => {
+                LocalNetError::Unsupported { what: "on this kernel, the network's driver" }
+            }
             _ => link_error("create interface", &spec.interface)(err),
         })
     }
@@ -122,16 +159,27 @@ fn link_message(spec: &AttachSpec, parent: u32, namespace: &File) -> LinkMessage
         spec.mac.map(Vec::from).into_iter().fold(link, Builder::address)
     };
     // Older kernels look this name up on the host, so it can't be `eth0` yet.
-    let of = |kind, data| Builder::new_with_info_kind(kind).name(spec.host_link.clone()).set_info_data(data);
+    let of = |kind, data| {
+        Builder::new_with_info_kind(kind).name(spec.host_link.clone()).set_info_data(data)
+    };
     let link = match spec.kind {
         LinkKind::Veth { checked } => {
             let peer = inner(Builder::new().name(spec.interface.clone())).build();
             let group = sources::link_group(spec.addresses.first().map(ipnet::IpNet::addr));
-            sized(of(InfoKind::Veth, InfoData::Veth(InfoVeth::Peer(peer)))).controller(parent).link_group(if checked { group } else { 0 }).up()
+            sized(of(InfoKind::Veth, InfoData::Veth(InfoVeth::Peer(peer))))
+                .controller(parent)
+                .link_group(if checked { group } else { 0 })
+                .up()
         }
-        LinkKind::Macvlan { mode } => inner(of(InfoKind::MacVlan, InfoData::MacVlan(vec![InfoMacVlan::Mode(mode.into())]))).link(parent),
+        LinkKind::Macvlan { mode } => {
+            inner(of(InfoKind::MacVlan, InfoData::MacVlan(vec![InfoMacVlan::Mode(mode.into())])))
+                .link(parent)
+        }
         LinkKind::Ipvlan { mode, flags } => {
-            let data = vec![InfoIpVlan::Mode(mode.into()), InfoIpVlan::Flags(IpVlanFlags::from_bits_retain(flags))];
+            let data = vec![
+                InfoIpVlan::Mode(mode.into()),
+                InfoIpVlan::Flags(IpVlanFlags::from_bits_retain(flags)),
+            ];
             inner(of(InfoKind::IpVlan, InfoData::IpVlan(data))).link(parent)
         }
     };
@@ -142,7 +190,12 @@ fn link_message(spec: &AttachSpec, parent: u32, namespace: &File) -> LinkMessage
 fn write_settings(spec: &AttachSpec) -> Result<(), LocalNetError> {
     let name = spec.interface.as_str();
     if spec.addresses.iter().any(|address| address.addr().is_ipv6()) {
-        for (option, value) in [("accept_dad", "0"), ("addr_gen_mode", "0"), ("ndisc_notify", "1"), ("disable_ipv6", "0")] {
+        for (option, value) in [
+            ("accept_dad", "0"),
+            ("addr_gen_mode", "0"),
+            ("ndisc_notify", "1"),
+            ("disable_ipv6", "0"),
+        ] {
             write_ipv6_setting(name, option, value)?;
         }
     } else {
@@ -151,7 +204,9 @@ fn write_settings(spec: &AttachSpec) -> Result<(), LocalNetError> {
     if spec.announce {
         write_setting(&format!("/proc/sys/net/ipv4/conf/{name}/arp_notify"), "1")?;
     }
-    spec.sysctls.iter().try_for_each(|(path, value)| write_setting(&format!("/proc/sys/net/{path}"), value))
+    spec.sysctls
+        .iter()
+        .try_for_each(|(path, value)| write_setting(&format!("/proc/sys/net/{path}"), value))
 }
 
 impl Inside {
@@ -167,7 +222,12 @@ impl Inside {
     ///
     /// # Errors
     /// When there is one already, or the interface is down.
-    pub async fn add_default_route(&self, ipv6: bool, interface: &str, router: Option<IpAddr>) -> Result<(), LocalNetError> {
+    pub async fn add_default_route(
+        &self,
+        ipv6: bool,
+        interface: &str,
+        router: Option<IpAddr>,
+    ) -> Result<(), LocalNetError> {
         let mut route = default_route(ipv6, links::get(&self.0, interface).await?.index);
         route.header.protocol = RouteProtocol::Boot;
         route.header.scope = if router.is_some() { RouteScope::Universe } else { RouteScope::Link };
@@ -182,7 +242,11 @@ impl Inside {
     ///
     /// # Errors
     /// When the kernel refuses.
-    pub async fn remove_default_route(&self, ipv6: bool, interface: &str) -> Result<(), LocalNetError> {
+    pub async fn remove_default_route(
+        &self,
+        ipv6: bool,
+        interface: &str,
+    ) -> Result<(), LocalNetError> {
         let Some(index) = links::index_of(&self.0, interface).await? else { return Ok(()) };
         match self.0.route().del(default_route(ipv6, index)).execute().await {
             Err(err) if errno(&err) == libc::ESRCH => Ok(()),

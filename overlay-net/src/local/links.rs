@@ -8,8 +8,8 @@ use rtnetlink::Handle;
 use rtnetlink::packet_route::address::{AddressAttribute, AddressFlags};
 use rtnetlink::packet_route::link::{InfoKind, LinkAttribute, LinkInfo, LinkMessage, State};
 use std::path::PathBuf;
-use std::{fs, io};
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
 /// Longest wait for a new link to carry packets.
 const CARRIER_MAX: Duration = Duration::from_secs(1);
@@ -143,7 +143,12 @@ pub(super) async fn delete_named(netlink: &Handle, name: &str) -> Result<(), Loc
 }
 
 /// Harmless if the link has the address.
-pub(super) async fn add_address(netlink: &Handle, name: &str, index: u32, address: IpNet) -> Result<(), LocalNetError> {
+pub(super) async fn add_address(
+    netlink: &Handle,
+    name: &str,
+    index: u32,
+    address: IpNet,
+) -> Result<(), LocalNetError> {
     let mut add = netlink.address().add(index, address.addr(), address.prefix_len());
     let attributes = &mut add.message_mut().attributes;
     if address.addr().is_ipv6() {

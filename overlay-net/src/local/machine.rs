@@ -25,20 +25,23 @@ impl LocalNet {
     /// # Errors
     /// The kernel does not answer.
     pub async fn machine_networks(&self) -> Result<Vec<IpNet>, LocalNetError> {
-let all = links::all(&self.netlink).await?.into_iter();
-let overlay = all.filter(|link| link.is_overlay(&self.tag)).map(|link| link.index);
-let mut networks = self.routed_networks(&overlay.collect()).await?;
-networks.sort_by_key(|network| (network.prefix_len(), *network));
-networks.truncate(MACHINE_NETWORKS_MAX);
-networks.sort();
-Ok(networks)
-}
+        let all = links::all(&self.netlink).await?.into_iter();
+        let overlay = all.filter(|link| link.is_overlay(&self.tag)).map(|link| link.index);
+        let mut networks = self.routed_networks(&overlay.collect()).await?;
+        networks.sort_by_key(|network| (network.prefix_len(), *network));
+        networks.truncate(MACHINE_NETWORKS_MAX);
+        networks.sort();
+        Ok(networks)
+    }
 
-/// All such networks, but for those behind the links with these indexes.
-///
-/// # Errors
-/// The kernel does not answer.
-pub async fn routed_networks(&self, except: &BTreeSet<u32>) -> Result<Vec<IpNet>, LocalNetError> {
+    /// All such networks, but for those behind the links with these indexes.
+    ///
+    /// # Errors
+    /// The kernel does not answer.
+    pub async fn routed_networks(
+        &self,
+        except: &BTreeSet<u32>,
+    ) -> Result<Vec<IpNet>, LocalNetError> {
         let mut networks = BTreeSet::new();
         for family in [AddressFamily::Inet, AddressFamily::Inet6] {
             let mut question = RouteMessage::default();
@@ -58,9 +61,9 @@ pub async fn routed_networks(&self, except: &BTreeSet<u32>) -> Result<Vec<IpNet>
     /// # Errors
     /// The kernel does not answer.
     pub async fn machine_addresses(&self) -> Result<Vec<IpAddr>, LocalNetError> {
-let all = links::all(&self.netlink).await?.into_iter();
-let own = all.filter(|link| link.is_local(&self.tag) || link.is_overlay(&self.tag));
-let own: BTreeSet<u32> = own.map(|link| link.index).collect();
+        let all = links::all(&self.netlink).await?.into_iter();
+        let own = all.filter(|link| link.is_local(&self.tag) || link.is_overlay(&self.tag));
+        let own: BTreeSet<u32> = own.map(|link| link.index).collect();
         let answers = self.netlink.address().get().execute();
         let found: Vec<AddressMessage> = answers.try_collect().await.map_err(|err| {
             LocalNetError::Link { action: "list addresses of", name: "all".to_owned(), err }

@@ -20,7 +20,10 @@ pub(crate) use reserve::bind_shared;
 pub use error::LocalNetError;
 pub use interface::Inside;
 pub use machine::{MACHINE_ADDRESSES_MAX, MACHINE_NETWORKS_MAX};
-pub use plan::{AttachSpec, BridgeSpec, BridgeSubnet, ContainerRules, GatewayMode, HostPolicy, InstanceTag, LinkKind, PortPublish, Sender, Transport, mac_of};
+pub use plan::{
+    AttachSpec, BridgeSpec, BridgeSubnet, ContainerRules, GatewayMode, HostPolicy, InstanceTag,
+    LinkKind, PortPublish, Sender, Transport, mac_of,
+};
 pub use reserve::{HostPorts, PortRequest};
 pub use siblings::{Presence, Turn};
 
@@ -36,8 +39,8 @@ pub struct LocalNet {
     tag: InstanceTag,
     netlink: rtnetlink::Handle,
     policy: Arc<HostPolicy>,
-/// Locked on blocking threads only.
-filter: Arc<Mutex<Filter>>,
+    /// Locked on blocking threads only.
+    filter: Arc<Mutex<Filter>>,
     retired: Arc<Mutex<Vec<PathBuf>>>,
     /// Held while retired namespaces are unpinned.
     clearing: Arc<tokio::sync::Mutex<()>>,
@@ -54,64 +57,77 @@ impl LocalNet {
     /// # Errors
     /// When no netlink socket can be had.
     pub fn open(tag: InstanceTag) -> Result<Self, LocalNetError> {
-Self::with_policy(tag, HostPolicy::default())
-}
+        Self::with_policy(tag, HostPolicy::default())
+    }
 
-/// The same, with the daemon's settings.
-///
-/// # Errors
-/// When no netlink socket can be had.
-pub fn with_policy(tag: InstanceTag, policy: HostPolicy) -> Result<Self, LocalNetError> {
+    /// The same, with the daemon's settings.
+    ///
+    /// # Errors
+    /// When no netlink socket can be had.
+    pub fn with_policy(tag: InstanceTag, policy: HostPolicy) -> Result<Self, LocalNetError> {
         let netlink = netns::connect().map_err(|err| LocalNetError::Namespace {
             action: "open netlink in",
             path: PathBuf::from("/proc/self/ns/net"),
             err,
         })?;
         Ok(Self {
-            filter: Arc::new(Mutex::new(Filter::new(tag.clone(), policy.clone()))), policy: Arc::new(policy), tag, netlink,
+            filter: Arc::new(Mutex::new(Filter::new(tag.clone(), policy.clone()))),
+            policy: Arc::new(policy),
+            tag,
+            netlink,
             retired: Arc::default(),
             clearing: Arc::default(),
         })
     }
 
-/// At start-up: writes the packet filter for these bridges and containers, and removes our links that are neither
-/// one of the bridges nor in `kept`.
-///
-/// # Errors
-/// The first failure.
-pub async fn reconcile(&self, bridges: Vec<BridgeSpec>, containers: BTreeMap<String, ContainerRules>, kept: &BTreeSet<String>) -> Result<(), LocalNetError> {
-    for link in links::all(&self.netlink).await? {
-        let wanted = kept.contains(&link.name) || bridges.iter().any(|bridge| bridge.name == link.name);
-        if link.is_local(&self.tag) && !wanted {
-            links::delete(&self.netlink, &link.name, link.index).await?;
+    /// At start-up: writes the packet filter for these bridges and containers, and removes our links that are neither
+    /// one of the bridges nor in `kept`.
+    ///
+    /// # Errors
+    /// The first failure.
+    pub async fn reconcile(
+        &self,
+        bridges: Vec<BridgeSpec>,
+        containers: BTreeMap<String, ContainerRules>,
+        kept: &BTreeSet<String>,
+    ) -> Result<(), LocalNetError> {
+        for link in links::all(&self.netlink).await? {
+            let wanted =
+                kept.contains(&link.name) || bridges.iter().any(|bridge| bridge.name == link.name);
+            if link.is_local(&self.tag) && !wanted {
+                links::delete(&self.netlink, &link.name, link.index).await?;
+            }
         }
+        self.filter(move |filter| filter.start(bridges, containers)).await
     }
-    self.filter(move |filter| filter.start(bridges, containers)).await
-}
 
-/// Puts a container's rules in place of its former ones. The cost does not grow with other containers' rules.
-///
-/// # Errors
-/// When the packet filter refuses.
-pub async fn set_rules(&self, container: String, rules: ContainerRules) -> Result<(), LocalNetError> {
-    self.filter(move |filter| filter.set_container(container, rules)).await
-}
+    /// Puts a container's rules in place of its former ones. The cost does not grow with other containers' rules.
+    ///
+    /// # Errors
+    /// When the packet filter refuses.
+    pub async fn set_rules(
+        &self,
+        container: String,
+        rules: ContainerRules,
+    ) -> Result<(), LocalNetError> {
+        self.filter(move |filter| filter.set_container(container, rules)).await
+    }
 
-/// Compares the kernel's packet filter with the model, and writes it anew if they differ. Returns the differences.
-///
-/// # Errors
-/// When the packet filter can't be read or written.
-pub async fn check_and_repair(&self) -> Result<Vec<String>, LocalNetError> {
-    self.filter(Filter::check_and_repair).await
-}
+    /// Compares the kernel's packet filter with the model, and writes it anew if they differ. Returns the differences.
+    ///
+    /// # Errors
+    /// When the packet filter can't be read or written.
+    pub async fn check_and_repair(&self) -> Result<Vec<String>, LocalNetError> {
+        self.filter(Filter::check_and_repair).await
+    }
 
-/// Other programs' chains that drop what we forward, as `nft` names them.
-///
-/// # Errors
-/// When the packet filter can't be read or written.
-pub async fn foreign_drops(&self) -> Result<Vec<String>, LocalNetError> {
-    self.filter(Filter::foreign_drops).await
-}
+    /// Other programs' chains that drop what we forward, as `nft` names them.
+    ///
+    /// # Errors
+    /// When the packet filter can't be read or written.
+    pub async fn foreign_drops(&self) -> Result<Vec<String>, LocalNetError> {
+        self.filter(Filter::foreign_drops).await
+    }
 
     /// Makes a network namespace with its loopback up, pinned at `path`.
     ///
@@ -175,23 +191,27 @@ pub async fn foreign_drops(&self) -> Result<Vec<String>, LocalNetError> {
         if paths.is_empty() { Ok(()) } else { netns::delete_all(paths).await }
     }
 
-/// Removes every link and rule of this instance.
-///
-/// # Errors
-/// The first failure.
-pub async fn remove_everything(&self) -> Result<(), LocalNetError> {
-    for link in links::all(&self.netlink).await? {
-        if link.is_local(&self.tag) {
-            links::delete(&self.netlink, &link.name, link.index).await?;
+    /// Removes every link and rule of this instance.
+    ///
+    /// # Errors
+    /// The first failure.
+    pub async fn remove_everything(&self) -> Result<(), LocalNetError> {
+        for link in links::all(&self.netlink).await? {
+            if link.is_local(&self.tag) {
+                links::delete(&self.netlink, &link.name, link.index).await?;
+            }
         }
+        self.filter(Filter::remove).await
     }
-    self.filter(Filter::remove).await
-}
 
-async fn filter<T: Send + 'static>(&self, work: impl FnOnce(&mut Filter) -> Result<T, crate::nft::NftError> + Send + 'static) -> Result<T, LocalNetError> {
-    let filter = Arc::clone(&self.filter);
-    // Boxed, so that the runtime's code is compiled once for each type of answer.
-    let work: Box<dyn FnOnce() -> _ + Send> = Box::new(move || work(&mut filter.lock().unwrap_or_else(PoisonError::into_inner)));
-    Ok(tokio::task::spawn_blocking(work).await.map_err(|_| LocalNetError::Stopped)??)
-}
+    async fn filter<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut Filter) -> Result<T, crate::nft::NftError> + Send + 'static,
+    ) -> Result<T, LocalNetError> {
+        let filter = Arc::clone(&self.filter);
+        // Boxed, so that the runtime's code is compiled once for each type of answer.
+        let work: Box<dyn FnOnce() -> _ + Send> =
+            Box::new(move || work(&mut filter.lock().unwrap_or_else(PoisonError::into_inner)));
+        Ok(tokio::task::spawn_blocking(work).await.map_err(|_| LocalNetError::Stopped)??)
+    }
 }

@@ -1,8 +1,8 @@
 //! The desired state, as plain data.
 
+use ipnet::IpNet;
 use shoal_model::spec::Protocol;
 use std::fmt;
-use ipnet::IpNet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
@@ -91,23 +91,38 @@ fn take_digit(hash: &mut u64) -> char {
 
 /// The protocol of a port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Transport { Tcp, Udp, Sctp }
+pub enum Transport {
+    Tcp,
+    Udp,
+    Sctp,
+}
 
 impl Transport {
     /// IP protocol number.
     pub(crate) const fn number(self) -> u8 {
-        match self { Self::Tcp => 6, Self::Udp => 17, Self::Sctp => 132 }
+        match self {
+            Self::Tcp => 6,
+            Self::Udp => 17,
+            Self::Sctp => 132,
+        }
     }
 
     /// The word in Docker's API.
     pub const fn as_str(self) -> &'static str {
-        match self { Self::Tcp => "tcp", Self::Udp => "udp", Self::Sctp => "sctp" }
+        match self {
+            Self::Tcp => "tcp",
+            Self::Udp => "udp",
+            Self::Sctp => "sctp",
+        }
     }
 }
 
 impl From<Protocol> for Transport {
     fn from(protocol: Protocol) -> Self {
-        match protocol { Protocol::Tcp => Self::Tcp, Protocol::Udp => Self::Udp }
+        match protocol {
+            Protocol::Tcp => Self::Tcp,
+            Protocol::Udp => Self::Udp,
+        }
     }
 }
 
@@ -180,9 +195,16 @@ pub struct BridgeSpec {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LinkKind {
     /// A pair of links to a bridge. Unless it is `checked`, it may send from any address.
-    Veth { checked: bool },
-    Macvlan { mode: u32 },
-    Ipvlan { mode: u16, flags: u16 },
+    Veth {
+        checked: bool,
+    },
+    Macvlan {
+        mode: u32,
+    },
+    Ipvlan {
+        mode: u16,
+        flags: u16,
+    },
 }
 
 /// An interface of a container.

@@ -42,7 +42,11 @@ impl HostPorts {
     ///
     /// # Errors
     /// [`LocalNetError::PortTaken`] names the holder.
-    pub fn take(&mut self, request: &PortRequest<'_>, (first, last): (u16, u16)) -> Result<u16, LocalNetError> {
+    pub fn take(
+        &mut self,
+        request: &PortRequest<'_>,
+        (first, last): (u16, u16),
+    ) -> Result<u16, LocalNetError> {
         let picks = std::iter::repeat_n(0, if first == 0 { PICKS_MAX } else { 0 });
         for port in picks.chain(first..last) {
             match self.take_one(request, port) {
@@ -56,8 +60,13 @@ impl HostPorts {
     /// Notes a port of a container that ran before this daemon did. It keeps the port, whoever has bound it since.
     pub fn adopt(&mut self, request: &PortRequest<'_>, port: u16) {
         for address in request.addresses {
-            let socket = hold(request.transport, (*address, port).into()).ok().and_then(|(_, socket)| socket);
-            self.0.entry((request.transport, port)).or_default().push(held(request, *address, socket));
+            let socket = hold(request.transport, (*address, port).into())
+                .ok()
+                .and_then(|(_, socket)| socket);
+            self.0
+                .entry((request.transport, port))
+                .or_default()
+                .push(held(request, *address, socket));
         }
     }
 
@@ -75,16 +84,27 @@ impl HostPorts {
         let transport = request.transport;
         let mut new = Vec::new();
         for &host_ip in request.addresses {
-            let taken = |host_port, holder| LocalNetError::PortTaken { host_ip, host_port, transport, holder };
+            let taken = |host_port, holder| LocalNetError::PortTaken {
+                host_ip,
+                host_port,
+                transport,
+                holder,
+            };
             match self.holder(transport, host_ip, port) {
-                Some(held) if (&*held.container, held.container_port, held.address) == (request.container, request.container_port, host_ip) => continue,
+                Some(held)
+                    if (&*held.container, held.container_port, held.address)
+                        == (request.container, request.container_port, host_ip) =>
+                {
+                    continue;
+                }
                 Some(held) => return Err(taken(port, format!("`{}`", held.container))),
                 None => {}
             }
-            let (bound, socket) = hold(transport, (host_ip, port).into()).map_err(|err| match err.kind() {
-                io::ErrorKind::AddrInUse => taken(port, "another process".to_owned()),
-                _ => LocalNetError::Reserve { host_ip, host_port: port, transport, err },
-            })?;
+            let (bound, socket) =
+                hold(transport, (host_ip, port).into()).map_err(|err| match err.kind() {
+                    io::ErrorKind::AddrInUse => taken(port, "another process".to_owned()),
+                    _ => LocalNetError::Reserve { host_ip, host_port: port, transport, err },
+                })?;
             port = bound;
             if let Some(held) = self.holder(transport, host_ip, port) {
                 return Err(taken(port, format!("`{}`", held.container)));
@@ -104,14 +124,21 @@ impl HostPorts {
 }
 
 fn held(request: &PortRequest<'_>, address: IpAddr, socket: Option<OwnedFd>) -> Held {
-    Held { address, container: request.container.to_owned(), container_port: request.container_port, _socket: socket }
+    Held {
+        address,
+        container: request.container.to_owned(),
+        container_port: request.container_port,
+        _socket: socket,
+    }
 }
 
 /// Binds without listening: a packet that slips past NAT gets a reset, not a backlog.
 fn hold(transport: Transport, at: SocketAddr) -> io::Result<(u16, Option<OwnedFd>)> {
     let socket = match bind_socket(transport, at, true, false) {
         // Connections of a former holder in TIME_WAIT must not keep the port.
-        Err(err) if err.kind() == io::ErrorKind::AddrInUse && transport == Transport::Tcp => bind_shared(transport, at, true)?,
+        Err(err) if err.kind() == io::ErrorKind::AddrInUse && transport == Transport::Tcp => {
+            bind_shared(transport, at, true)?
+        }
         other => other?,
     };
     // Two sockets with SO_REUSEADDR may be bound as long as neither listens. One that we keep must be exclusive. One
@@ -123,16 +150,27 @@ fn hold(transport: Transport, at: SocketAddr) -> io::Result<(u16, Option<OwnedFd
 }
 
 /// A non-blocking socket that is bound with `SO_REUSEADDR`.
-pub(crate) fn bind_shared(transport: Transport, at: SocketAddr, one_family: bool) -> io::Result<OwnedFd> {
+pub(crate) fn bind_shared(
+    transport: Transport,
+    at: SocketAddr,
+    one_family: bool,
+) -> io::Result<OwnedFd> {
     bind_socket(transport, at, one_family, true)
 }
 
-fn bind_socket(transport: Transport, at: SocketAddr, one_family: bool, reuse: bool) -> io::Result<OwnedFd> {
+fn bind_socket(
+    transport: Transport,
+    at: SocketAddr,
+    one_family: bool,
+    reuse: bool,
+) -> io::Result<OwnedFd> {
     let family = if at.is_ipv4() { libc::AF_INET } else { libc::AF_INET6 };
     let kind = if transport == Transport::Udp { libc::SOCK_DGRAM } else { libc::SOCK_STREAM };
     let kind = kind | libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK;
     // SAFETY: socket(2) takes no pointers.
-    let fd = nix::errno::Errno::result(unsafe { libc::socket(family, kind, transport.number().into()) })?;
+    let fd = nix::errno::Errno::result(unsafe {
+        libc::socket(family, kind, transport.number().into())
+    })?;
     // SAFETY: the descriptor is new, and nothing else owns it.
     let fd = unsafe { OwnedFd::from_raw_fd(fd) };
     setsockopt(&fd, sockopt::ReuseAddr, &reuse)?;

@@ -4,7 +4,10 @@
 
 use super::plan::{BridgeSpec, BridgeSubnet, ContainerRules, GatewayMode, HostPolicy, Transport};
 use crate::nft::keys::{Chains, Sets, joined, octets};
-use crate::nft::{ChainHook, ChainKind, Expr, Family, Meta, Model, Nat, REG0, REG1, Range, Rule, SetDefinition, SetValue, Side, Value, Verdict};
+use crate::nft::{
+    ChainHook, ChainKind, Expr, Family, Meta, Model, Nat, REG0, REG1, Range, Rule, SetDefinition,
+    SetValue, Side, Value, Verdict,
+};
 use ipnet::IpNet;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -18,7 +21,8 @@ const OPEN: &str = "open";
 const PROTOCOL: (u32, u32) = (12, 1);
 const PORT: (u32, u32) = (13, 2);
 const LOOPBACK: IpNet = IpNet::new_assert(IpAddr::V4(Ipv4Addr::new(127, 0, 0, 0)), 8);
-const LINK_LOCAL: IpNet = IpNet::new_assert(IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0)), 10);
+const LINK_LOCAL: IpNet =
+    IpNet::new_assert(IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0)), 10);
 
 /// The type of address . protocol . port.
 pub(super) const fn socket_type(family: Family) -> (u32, u32) {
@@ -27,14 +31,17 @@ pub(super) const fn socket_type(family: Family) -> (u32, u32) {
 
 /// Each field of a key fills registers of four bytes.
 pub(super) fn socket_key(transport: Transport, at: SocketAddr) -> Vec<u8> {
-    [&octets(at.ip())[..], &[transport.number(), 0, 0, 0], &at.port().to_be_bytes(), &[0, 0]].concat()
+    [&octets(at.ip())[..], &[transport.number(), 0, 0, 0], &at.port().to_be_bytes(), &[0, 0]]
+        .concat()
 }
 
 /// Loads such a key from a packet.
 pub(super) fn load_socket(rule: Rule, family: Family, side: Side) -> Rule {
     let next = behind_address(family);
     let offset = if side == Side::Source { 0 } else { 2 };
-    rule.address(family, side, REG0).with(Expr::meta(Meta::L4Proto, next)).with(Expr::transport_header(offset, 2, next + 1))
+    rule.address(family, side, REG0)
+        .with(Expr::meta(Meta::L4Proto, next))
+        .with(Expr::transport_header(offset, 2, next + 1))
 }
 
 const fn behind_address(family: Family) -> u32 {
@@ -60,7 +67,8 @@ pub(super) fn add(model: &mut Model, family: Family, rules: &ContainerRules) {
             true => (PORTS_ANY, key.split_off(family.address_bytes() as usize)),
             false => (PORTS_ADDRESS, key),
         };
-        let target = [&octets(port.target.ip())[..], &port.target.port().to_be_bytes(), &[0, 0]].concat();
+        let target =
+            [&octets(port.target.ip())[..], &port.target.port().to_be_bytes(), &[0, 0]].concat();
         sets.put(set, Range::one(key), Some(Value::Data(target)));
     }
     for (transport, at) in rules.open.iter().filter(|(_, at)| Family::of(at.ip()) == family) {
@@ -71,18 +79,25 @@ pub(super) fn add(model: &mut Model, family: Family, rules: &ContainerRules) {
 
 /// The table without any container.
 pub(super) fn table(family: Family, policy: &HostPolicy, bridges: &[BridgeSpec]) -> Model {
-    let filtered = !if family == Family::V4 { policy.unfiltered_ipv4 } else { policy.unfiltered_ipv6 };
+    let filtered =
+        !if family == Family::V4 { policy.unfiltered_ipv4 } else { policy.unfiltered_ipv6 };
     let (mut guard, mut input, mut hide, mut entering) = (vec![], vec![], vec![], vec![]);
     let mut forward = vec![Rule::default().established().ends(Verdict::Accept)];
     for bridge in bridges {
         let from = || Rule::default().input_is(&bridge.name);
-        let subnets: Vec<_> = bridge.subnets.iter().filter(|subnet| Family::of_net(&subnet.net) == family).collect();
+        let subnets: Vec<_> =
+            bridge.subnets.iter().filter(|subnet| Family::of_net(&subnet.net) == family).collect();
         let mode = subnets.first().map(|subnet| subnet.mode);
         if family == Family::V4 {
             // route_localnet is on for the bridge, so the host's own loopback services need this wall.
-            guard.extend([Side::Destination, Side::Source].map(|side| from().within(side, LOOPBACK).ends(Verdict::Drop)));
+            guard.extend(
+                [Side::Destination, Side::Source]
+                    .map(|side| from().within(side, LOOPBACK).ends(Verdict::Drop)),
+            );
             // Nothing on the bridge could answer 127.0.0.1.
-            hide.push(Rule::default().output_is(&bridge.name).within(Side::Source, LOOPBACK).masquerade());
+            hide.push(
+                Rule::default().output_is(&bridge.name).within(Side::Source, LOOPBACK).masquerade(),
+            );
         }
         if mode == Some(GatewayMode::Isolated) {
             input.push(from().ends(Verdict::Drop));
@@ -117,11 +132,17 @@ fn publishing_rules(family: Family, hook: ChainHook) -> Vec<Rule> {
         Family::V4 if hook == ChainHook::Prerouting => vec![spare(Side::Destination, LOOPBACK)],
         Family::V4 => Vec::new(),
         // These can't be routed to a container. netd's proxy serves them.
-        Family::V6 => vec![spare(Side::Destination, IpAddr::V6(Ipv6Addr::LOCALHOST).into()), spare(Side::Source, LINK_LOCAL)],
+        Family::V6 => vec![
+            spare(Side::Destination, IpAddr::V6(Ipv6Addr::LOCALHOST).into()),
+            spare(Side::Source, LINK_LOCAL),
+        ],
     };
     let local = || Rule::default().destination_is_local();
-    let on_any = local().with(Expr::meta(Meta::L4Proto, REG0)).with(Expr::transport_header(2, 2, REG1));
-    for (rule, set) in [(load_socket(local(), family, Side::Destination), PORTS_ADDRESS), (on_any, PORTS_ANY)] {
+    let on_any =
+        local().with(Expr::meta(Meta::L4Proto, REG0)).with(Expr::transport_header(2, 2, REG1));
+    for (rule, set) in
+        [(load_socket(local(), family, Side::Destination), PORTS_ADDRESS), (on_any, PORTS_ANY)]
+    {
         let translate = Expr::nat(Nat::Destination, family, REG0, Some(behind_address(family)));
         rules.push(rule.with(Expr::lookup(set, REG0, Some(REG0))).with(translate));
     }
@@ -129,7 +150,12 @@ fn publishing_rules(family: Family, hook: ChainHook) -> Vec<Rule> {
 }
 
 /// What may enter a bridge from beyond it, other bridges included.
-fn entering_rules(family: Family, policy: &HostPolicy, bridge: &BridgeSpec, mode: GatewayMode) -> Vec<Rule> {
+fn entering_rules(
+    family: Family,
+    policy: &HostPolicy,
+    bridge: &BridgeSpec,
+    mode: GatewayMode,
+) -> Vec<Rule> {
     let entering = || Rule::default().output_is(&bridge.name).input_is_not(&bridge.name);
     if bridge.internal {
         return vec![entering().ends(Verdict::Drop)];
@@ -137,8 +163,10 @@ fn entering_rules(family: Family, policy: &HostPolicy, bridge: &BridgeSpec, mode
     if mode == GatewayMode::Unprotected {
         return Vec::new();
     }
-    let open = |rule| load_socket(rule, family, Side::Destination).with(Expr::lookup(OPEN, REG0, None));
-    let mut allowed: Vec<_> = bridge.trusted.iter().map(|link| open(entering().input_is(link))).collect();
+    let open =
+        |rule| load_socket(rule, family, Side::Destination).with(Expr::lookup(OPEN, REG0, None));
+    let mut allowed: Vec<_> =
+        bridge.trusted.iter().map(|link| open(entering().input_is(link))).collect();
     if mode == GatewayMode::Routed || policy.direct_routing {
         allowed.push(open(entering()));
     }
@@ -147,7 +175,9 @@ fn entering_rules(family: Family, policy: &HostPolicy, bridge: &BridgeSpec, mode
         allowed.push(entering().protocol(icmp));
     }
     if let Some((mark, mask)) = policy.accept_mark {
-        let masked = entering().with(Expr::meta(Meta::Mark, REG0)).with(Expr::mask(REG0, &mask.to_ne_bytes()));
+        let masked = entering()
+            .with(Expr::meta(Meta::Mark, REG0))
+            .with(Expr::mask(REG0, &mask.to_ne_bytes()));
         allowed.push(masked.with(Expr::equals(REG0, &mark.to_ne_bytes())));
     }
     let unpublished = entering().destination_was_changed(false).ends(Verdict::Drop);
@@ -158,10 +188,20 @@ fn hiding_rules(bridge: &BridgeSpec, subnet: &BridgeSubnet, filtered: bool) -> V
     let own = || Rule::default().within(Side::Source, subnet.net);
     // A container that reaches a neighbour through a published port must get its answers through the host as well.
     let mut rules = vec![own().output_is(&bridge.name).destination_was_changed(true).masquerade()];
-    if filtered && bridge.masquerade && !bridge.internal && subnet.mode != GatewayMode::Routed && !LINK_LOCAL.contains(&subnet.net) {
+    if filtered
+        && bridge.masquerade
+        && !bridge.internal
+        && subnet.mode != GatewayMode::Routed
+        && !LINK_LOCAL.contains(&subnet.net)
+    {
         let leaving = own().output_is_not(&bridge.name);
         rules.push(match subnet.source {
-            Some(source) => leaving.with(Expr::load(REG0, &octets(source))).with(Expr::nat(Nat::Source, Family::of(source), REG0, None)),
+            Some(source) => leaving.with(Expr::load(REG0, &octets(source))).with(Expr::nat(
+                Nat::Source,
+                Family::of(source),
+                REG0,
+                None,
+            )),
             None => leaving.masquerade(),
         });
     }

@@ -69,7 +69,11 @@ impl LocalNet {
     /// The alias of this instance's bridges.
     pub(super) fn owner_note(&self, movable: bool) -> String {
         // `/` is never gone.
-        let home = self.policy.home.to_str().filter(|home| home.starts_with('/') && home.len() <= HOME_BYTES_MAX);
+        let home = self
+            .policy
+            .home
+            .to_str()
+            .filter(|home| home.starts_with('/') && home.len() <= HOME_BYTES_MAX);
         let kind = if movable { "movable" } else { "fixed" };
         format!("shoal {} {kind} {}", self.tag.as_str(), home.unwrap_or("/"))
     }
@@ -84,13 +88,20 @@ impl LocalNet {
         for link in &all {
             let words: Vec<_> = link.alias.splitn(4, ' ').collect();
             let ["shoal", tag, kind, home] = words[..] else { continue };
-            let Some(tag) = InstanceTag::parse(tag).filter(|tag| *tag != self.tag) else { continue };
-            let dispensable = kind == "movable" || matches!(Path::new(home).try_exists(), Ok(false));
+            let Some(tag) = InstanceTag::parse(tag).filter(|tag| *tag != self.tag) else {
+                continue;
+            };
+            let dispensable =
+                kind == "movable" || matches!(Path::new(home).try_exists(), Ok(false));
             let empty = !all.iter().any(|port| port.controller == Some(link.index));
             if !(dispensable && empty && link.is_local(&tag) && is_down(&tag)) {
                 continue;
             }
-            tracing::info!(bridge = link.name, data_root = home, "removing the bridge of a daemon that is gone");
+            tracing::info!(
+                bridge = link.name,
+                data_root = home,
+                "removing the bridge of a daemon that is gone"
+            );
             links::delete(&self.netlink, &link.name, link.index).await?;
             removed.push(link.index);
             let mut theirs = all.iter().filter(|link| link.is_local(&tag) || link.is_overlay(&tag));

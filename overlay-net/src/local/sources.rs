@@ -6,7 +6,10 @@
 use super::plan::{ContainerRules, InstanceTag, Sender};
 use super::ruleset::{load_socket, socket_key, socket_type};
 use crate::nft::keys::{Chains, Sets, joined, octets};
-use crate::nft::{ChainHook, ChainKind, ChainModel, Expr, Family, Meta, Model, REG0, REG1, REG4, Range, Rule, SetDefinition, SetValue, Side, Verdict, interface};
+use crate::nft::{
+    ChainHook, ChainKind, ChainModel, Expr, Family, Meta, Model, REG0, REG1, REG4, Range, Rule,
+    SetDefinition, SetValue, Side, Verdict, interface,
+};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -52,7 +55,10 @@ pub(super) fn add(model: &mut Model, rules: &ContainerRules) {
     for sender in &rules.senders {
         let key = [&interface(&sender.host_link)[..], &sender.mac, &[0; 2]].concat();
         sets.lead_key(SENDERS, key, &sender.host_link);
-        model.chains.insert(sender.host_link.clone(), ChainModel { base: None, rules: sender_rules(sender) });
+        model.chains.insert(
+            sender.host_link.clone(),
+            ChainModel { base: None, rules: sender_rules(sender) },
+        );
     }
     for (client, transport, server) in &rules.links {
         let key = [&socket_key(*transport, *server)[..], &client.octets()].concat();
@@ -96,8 +102,12 @@ fn source_rules(tag: &InstanceTag) -> Vec<Rule> {
         });
         rules.push(rule.ends(Verdict::Accept));
     }
-    let sender = Rule::default().with(Expr::meta(Meta::InputName, REG0)).with(Expr::source_mac(REG4));
-    rules.extend([sender.with(Expr::verdict_of(SENDERS, REG0)), Rule::default().ends(Verdict::Drop)]);
+    let sender =
+        Rule::default().with(Expr::meta(Meta::InputName, REG0)).with(Expr::source_mac(REG4));
+    rules.extend([
+        sender.with(Expr::verdict_of(SENDERS, REG0)),
+        Rule::default().ends(Verdict::Drop),
+    ]);
     rules
 }
 
@@ -106,9 +116,16 @@ fn sender_rules(sender: &Sender) -> Vec<Rule> {
     const NEIGHBOUR_ADVERTISEMENT: u8 = 136;
     const REDIRECT: u8 = 137;
     let from = |protocol, offset, address: &[u8]| {
-        frame(protocol).with(Expr::network_header(offset, address.len() as u32, REG0)).with(Expr::equals(REG0, address)).ends(Verdict::Accept)
+        frame(protocol)
+            .with(Expr::network_header(offset, address.len() as u32, REG0))
+            .with(Expr::equals(REG0, address))
+            .ends(Verdict::Accept)
     };
-    let (ipv4, mut ipv6): (Vec<_>, Vec<_>) = sender.addresses.iter().map(|address| octets(*address)).partition(|address| address.len() == 4);
+    let (ipv4, mut ipv6): (Vec<_>, Vec<_>) = sender
+        .addresses
+        .iter()
+        .map(|address| octets(*address))
+        .partition(|address| address.len() == 4);
     let mut rules = Vec::new();
     for address in &ipv4 {
         rules.extend(PROTOCOLS.map(|(protocol, offset)| from(protocol, offset, address)));
@@ -117,11 +134,19 @@ fn sender_rules(sender: &Sender) -> Vec<Rule> {
         // The link-local address that the kernel derives.
         let [a, b, c, d, e, f] = sender.mac;
         ipv6.push(vec![0xfe, 0x80, 0, 0, 0, 0, 0, 0, a ^ 2, b, c, 0xff, 0xfe, d, e, f]);
-        let icmp = |kind| frame(IPV6).protocol(58).with(Expr::transport_header(0, 1, REG0)).with(Expr::equals(REG0, &[kind]));
+        let icmp = |kind| {
+            frame(IPV6)
+                .protocol(58)
+                .with(Expr::transport_header(0, 1, REG0))
+                .with(Expr::equals(REG0, &[kind]))
+        };
         let for_others = ipv6.iter().fold(icmp(NEIGHBOUR_ADVERTISEMENT), |rule, own| {
             rule.with(Expr::transport_header(8, 16, REG0)).with(Expr::differs(REG0, own))
         });
-        rules.extend([icmp(ROUTER_ADVERTISEMENT), icmp(REDIRECT), for_others].map(|rule| rule.ends(Verdict::Drop)));
+        rules.extend(
+            [icmp(ROUTER_ADVERTISEMENT), icmp(REDIRECT), for_others]
+                .map(|rule| rule.ends(Verdict::Drop)),
+        );
         rules.extend(ipv6.iter().map(|address| from(IPV6, 8, address)));
     }
     rules.push(Rule::default().ends(Verdict::Drop));
@@ -130,7 +155,11 @@ fn sender_rules(sender: &Sender) -> Vec<Rule> {
 
 fn apart_rules(tag: &InstanceTag) -> Vec<Rule> {
     let prefix = tag.apart_prefix();
-    let linked = |server, client| load_socket(frame(IPV4), Family::V4, server).address(Family::V4, client, REG0 + 3).with(Expr::lookup(LINKS, REG0, None));
+    let linked = |server, client| {
+        load_socket(frame(IPV4), Family::V4, server)
+            .address(Family::V4, client, REG0 + 3)
+            .with(Expr::lookup(LINKS, REG0, None))
+    };
     let allowed = [
         Rule::default().input_starts(&prefix, false),
         Rule::default().output_starts(&prefix, false),
@@ -138,7 +167,11 @@ fn apart_rules(tag: &InstanceTag) -> Vec<Rule> {
         linked(Side::Destination, Side::Source),
         linked(Side::Source, Side::Destination),
     ];
-    allowed.into_iter().map(|rule| rule.ends(Verdict::Accept)).chain([Rule::default().ends(Verdict::Drop)]).collect()
+    allowed
+        .into_iter()
+        .map(|rule| rule.ends(Verdict::Accept))
+        .chain([Rule::default().ends(Verdict::Drop)])
+        .collect()
 }
 
 fn frame(protocol: [u8; 2]) -> Rule {

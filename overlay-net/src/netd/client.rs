@@ -263,9 +263,9 @@ async fn write(to: &mut OwnedWriteHalf, number: u64, body: NetdRequest) -> Resul
 
 /// A connection that both sides have agreed on, to a netd that runs or to a new one.
 async fn connect_or_spawn(options: &NetdOptions) -> Result<UnixStream, NetdError> {
-// The engine and the overlay each keep a connection. Only one of them may start the process.
-static STARTING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
-let _starting = STARTING.lock().await;
+    // The engine and the overlay each keep a connection. Only one of them may start the process.
+    static STARTING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    let _starting = STARTING.lock().await;
     let path = options.run_root.join(SOCKET);
     if let Ok(stream) = UnixStream::connect(&path).await {
         match greet(stream, &path).await? {

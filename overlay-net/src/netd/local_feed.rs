@@ -26,7 +26,10 @@ impl LocalFeed {
     ///
     /// # Errors
     /// When netd does not start.
-    pub async fn restore(self: &Arc<Self>, mut running: BTreeMap<ContainerId, LocalNeeds>) -> Result<(), NetdError> {
+    pub async fn restore(
+        self: &Arc<Self>,
+        mut running: BTreeMap<ContainerId, LocalNeeds>,
+    ) -> Result<(), NetdError> {
         running.retain(|_, needs| *needs != LocalNeeds::default());
         if running.is_empty() && !self.marker().exists() {
             return Ok(());
@@ -39,7 +42,11 @@ impl LocalFeed {
     ///
     /// # Errors
     /// When netd refuses or does not start. The next netd is told all the same.
-    pub async fn set(self: &Arc<Self>, id: ContainerId, needs: LocalNeeds) -> Result<(), NetdError> {
+    pub async fn set(
+        self: &Arc<Self>,
+        id: ContainerId,
+        needs: LocalNeeds,
+    ) -> Result<(), NetdError> {
         if needs != LocalNeeds::default() {
             self.wanted().insert(id, needs.clone());
         } else if self.wanted().remove(&id).is_none() {
@@ -59,7 +66,9 @@ impl LocalFeed {
     /// Hangs up. netd ends by itself if nothing needs it.
     pub async fn close(&self) {
         *self.netd.write().await = None;
-        if self.wanted().is_empty() && let Err(err) = std::fs::remove_file(self.marker()) {
+        if self.wanted().is_empty()
+            && let Err(err) = std::fs::remove_file(self.marker())
+        {
             tracing::trace!(%err, "netd was never used");
         }
     }
@@ -74,10 +83,13 @@ impl LocalFeed {
         if slot.is_some() {
             return Ok(());
         }
-        std::fs::write(self.marker(), []).map_err(|err| NetdError::Spawn { exe: self.options.exe.clone(), err })?;
+        std::fs::write(self.marker(), [])
+            .map_err(|err| NetdError::Spawn { exe: self.options.exe.clone(), err })?;
         let netd = match Netd::start(self.options.clone()).await {
             // An idle one was just ending.
-            Err(NetdError::Lost | NetdError::Talk { .. } | NetdError::NotReady { .. }) => Netd::start(self.options.clone()).await?,
+            Err(NetdError::Lost | NetdError::Talk { .. } | NetdError::NotReady { .. }) => {
+                Netd::start(self.options.clone()).await?
+            }
             started => started?,
         };
         tokio::spawn(follow(Arc::downgrade(self), netd.generation()));

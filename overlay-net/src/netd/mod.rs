@@ -14,8 +14,8 @@ pub use client::{Netd, NetdError, NetdOptions};
 pub use local_feed::LocalFeed;
 pub use process::{NetdArgs, NetdMainError, main};
 pub use protocol::{
-    DeviceInfo, DevicePeer, DevicePeerStatus, DeviceSpec, DeviceStatus, FrameError, LocalNeeds, ProxySpec, NetdReply,
-    NetdRequest, PROTOCOL_VERSION, PeerUpdate, Refusal,
+    DeviceInfo, DevicePeer, DevicePeerStatus, DeviceSpec, DeviceStatus, FrameError, LocalNeeds,
+    NetdReply, NetdRequest, PROTOCOL_VERSION, PeerUpdate, ProxySpec, Refusal,
 };
 use shoal_model::error::chain;
 

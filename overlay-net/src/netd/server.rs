@@ -2,19 +2,20 @@
 
 use super::chain;
 use super::protocol::{
-    self, DeviceStatus, Frame, Hello, LocalNeeds, ProxySpec, NetdReply, NetdRequest, PROTOCOL_VERSION, Refusal, Welcome,
+    self, DeviceStatus, Frame, Hello, LocalNeeds, NetdReply, NetdRequest, PROTOCOL_VERSION,
+    ProxySpec, Refusal, Welcome,
 };
 use crate::dns::{DnsServer, DnsServerOptions, DnsTable};
 use crate::mesh::device::{UserDevice, UserDeviceError};
 use crate::ports::{self, Claims, Proxy};
+use crate::probe::Responder;
 use shoal_model::ContainerId;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
-use crate::probe::Responder;
 use std::error::Error;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::net::unix::OwnedReadHalf;
 use tokio::net::{UnixListener, UnixStream};
@@ -35,11 +36,11 @@ struct Core {
     device: Mutex<Option<UserDevice>>,
     responder: Mutex<Option<Responder>>,
     ports: Mutex<Claims>,
-/// The engine's containers, with their proxies.
-local: Mutex<BTreeMap<ContainerId, BTreeMap<ProxySpec, Proxy>>>,
-serves_engine: AtomicBool,
-serves_cluster: AtomicBool,
-stop: Notify,
+    /// The engine's containers, with their proxies.
+    local: Mutex<BTreeMap<ContainerId, BTreeMap<ProxySpec, Proxy>>>,
+    serves_engine: AtomicBool,
+    serves_cluster: AtomicBool,
+    stop: Notify,
 }
 
 pub(super) struct Server {
@@ -58,7 +59,10 @@ impl Server {
                 device: Mutex::default(),
                 responder: Mutex::default(),
                 ports: Mutex::default(),
-                local: Mutex::default(), serves_engine: AtomicBool::default(), serves_cluster: AtomicBool::default(), stop: Notify::new(),
+                local: Mutex::default(),
+                serves_engine: AtomicBool::default(),
+                serves_cluster: AtomicBool::default(),
+                stop: Notify::new(),
             }),
         }
     }
@@ -159,12 +163,17 @@ async fn take(
             drop(answers.send(Frame { number, body: protocol::unsupported() }).await);
             continue;
         };
-match body {
-NetdRequest::Local(..) | NetdRequest::LocalOnly(_) => core.serves_engine.store(true, Ordering::Relaxed),
-_ => core.serves_cluster.store(!matches!(body, NetdRequest::Stop), Ordering::Relaxed),
-}
-// Entering namespaces takes a while, and containers do not wait for each other. All else keeps its order.
-        if matches!(body, NetdRequest::DnsOpen(_) | NetdRequest::DnsClose(_) | NetdRequest::Local(..)) {
+        match body {
+            NetdRequest::Local(..) | NetdRequest::LocalOnly(_) => {
+                core.serves_engine.store(true, Ordering::Relaxed)
+            }
+            _ => core.serves_cluster.store(!matches!(body, NetdRequest::Stop), Ordering::Relaxed),
+        }
+        // Entering namespaces takes a while, and containers do not wait for each other. All else keeps its order.
+        if matches!(
+            body,
+            NetdRequest::DnsOpen(_) | NetdRequest::DnsClose(_) | NetdRequest::Local(..)
+        ) {
             let Ok(slot) = Arc::clone(&slots).acquire_owned().await else {
                 return Ok(());
             };
@@ -259,65 +268,69 @@ impl Core {
                 NetdReply::TakenPorts(self.ports.lock().await.set(&claims))
             }
             NetdRequest::Stop => self.forget_cluster().await,
-NetdRequest::Local(id, needs) => self.set_local(id, needs).await,
-NetdRequest::LocalOnly(ids) => self.keep_local(&ids).await,
+            NetdRequest::Local(id, needs) => self.set_local(id, needs).await,
+            NetdRequest::LocalOnly(ids) => self.keep_local(&ids).await,
         }
     }
 
-/// Only the engine used this process, and no container needs it any more.
-async fn is_idle(&self) -> bool {
-    self.serves_engine.load(Ordering::Relaxed) && !self.serves_cluster.load(Ordering::Relaxed) && self.local.lock().await.is_empty()
-}
-
-async fn forget_cluster(&self) -> NetdReply {
-    if let Some(device) = self.device.lock().await.take() {
-        device.remove().await;
+    /// Only the engine used this process, and no container needs it any more.
+    async fn is_idle(&self) -> bool {
+        self.serves_engine.load(Ordering::Relaxed)
+            && !self.serves_cluster.load(Ordering::Relaxed)
+            && self.local.lock().await.is_empty()
     }
-    *self.ports.lock().await = Claims::default();
-    self.dns.set_table(DnsTable::default().complete());
-    for container in self.dns.containers().await {
-        self.dns.close_container(container.id).await;
-    }
-    self.respond_at(None).await
-}
 
-async fn keep_local(&self, ids: &[ContainerId]) -> NetdReply {
-    let known: Vec<_> = self.local.lock().await.keys().copied().collect();
-    for id in known.into_iter().filter(|id| !ids.contains(id)) {
-        self.set_local(id, LocalNeeds::default()).await;
-    }
-    NetdReply::Done
-}
-
-async fn set_local(&self, id: ContainerId, needs: LocalNeeds) -> NetdReply {
-    let mut reply = NetdReply::Done;
-    let mut local = self.local.lock().await;
-    let mut proxies = BTreeMap::new();
-    for (spec, proxy) in local.remove(&id).unwrap_or_default() {
-        if needs.proxies.contains(&spec) {
-            proxies.insert(spec, proxy);
-        } else {
-            proxy.close().await;
+    async fn forget_cluster(&self) -> NetdReply {
+        if let Some(device) = self.device.lock().await.take() {
+            device.remove().await;
         }
+        *self.ports.lock().await = Claims::default();
+        self.dns.set_table(DnsTable::default().complete());
+        for container in self.dns.containers().await {
+            self.dns.close_container(container.id).await;
+        }
+        self.respond_at(None).await
     }
-    for spec @ &(protocol, at, to) in &needs.proxies {
-        if proxies.contains_key(spec) { continue; }
-        match ports::proxy(protocol, at, to) {
-            Ok(proxy) => drop(proxies.insert(*spec, proxy)),
-            Err(err) => {
-                let reason = format!("failed to listen at {at}: {err}");
-                reply = NetdReply::Refused(Refusal { reason, errno: err.raw_os_error() });
+
+    async fn keep_local(&self, ids: &[ContainerId]) -> NetdReply {
+        let known: Vec<_> = self.local.lock().await.keys().copied().collect();
+        for id in known.into_iter().filter(|id| !ids.contains(id)) {
+            self.set_local(id, LocalNeeds::default()).await;
+        }
+        NetdReply::Done
+    }
+
+    async fn set_local(&self, id: ContainerId, needs: LocalNeeds) -> NetdReply {
+        let mut reply = NetdReply::Done;
+        let mut local = self.local.lock().await;
+        let mut proxies = BTreeMap::new();
+        for (spec, proxy) in local.remove(&id).unwrap_or_default() {
+            if needs.proxies.contains(&spec) {
+                proxies.insert(spec, proxy);
+            } else {
+                proxy.close().await;
             }
         }
+        for spec @ &(protocol, at, to) in &needs.proxies {
+            if proxies.contains_key(spec) {
+                continue;
+            }
+            match ports::proxy(protocol, at, to) {
+                Ok(proxy) => drop(proxies.insert(*spec, proxy)),
+                Err(err) => {
+                    let reason = format!("failed to listen at {at}: {err}");
+                    reply = NetdReply::Refused(Refusal { reason, errno: err.raw_os_error() });
+                }
+            }
+        }
+        if needs != LocalNeeds::default() {
+            local.insert(id, proxies);
+        }
+        drop(local);
+        self.dns.set_local(id, needs.names).await.map_or_else(|err| refused(&err, None), |()| reply)
     }
-    if needs != LocalNeeds::default() {
-        local.insert(id, proxies);
-    }
-    drop(local);
-    self.dns.set_local(id, needs.names).await.map_or_else(|err| refused(&err, None), |()| reply)
-}
 
-async fn respond_at(&self, address: Option<Ipv4Addr>) -> NetdReply {
+    async fn respond_at(&self, address: Option<Ipv4Addr>) -> NetdReply {
         let mut responder = self.responder.lock().await;
         if responder.as_ref().map(Responder::address) == address {
             return NetdReply::Done;

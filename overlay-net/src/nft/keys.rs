@@ -91,4 +91,3 @@ pub(crate) fn range_of(net: IpNet) -> Range {
 pub(crate) const fn joined(first: (u32, u32), second: (u32, u32)) -> (u32, u32) {
     (first.0 << 6 | second.0, first.1.next_multiple_of(4) + second.1.next_multiple_of(4))
 }
-

@@ -30,11 +30,13 @@ pub(crate) struct ListedRule {
 pub(crate) fn forward_chains(family: u8) -> Result<Vec<ForwardChain>, NftError> {
     let chains = dump(GET_CHAIN, family, &Attrs::default())?;
     let forward = chains.iter().filter(|chain| field(chain, &[4, 1]) == 2u32.to_be_bytes());
-    Ok(forward.map(|chain| ForwardChain {
-        table: text(field(chain, &[1])),
-        name: text(field(chain, &[3])),
-        policy_drops: field(chain, &[5]) == DROP,
-    }).collect())
+    Ok(forward
+        .map(|chain| ForwardChain {
+            table: text(field(chain, &[1])),
+            name: text(field(chain, &[3])),
+            policy_drops: field(chain, &[5]) == DROP,
+        })
+        .collect())
 }
 
 pub(crate) fn rules(family: u8, table: &str, chain: &str) -> Result<Vec<ListedRule>, NftError> {
@@ -45,12 +47,13 @@ pub(crate) fn rules(family: u8, table: &str, chain: &str) -> Result<Vec<ListedRu
 fn listed(rule: &[u8]) -> ListedRule {
     let expressions = || attributes(field(rule, &[4])).map(|(_, expr)| expr);
     // The first expression that is more than a note decides. `match` and `target` are iptables' extensions.
-    let drops_all = expressions().find_map(|expr| match (field(expr, &[1]), field(expr, &[2, 1])) {
-        (b"counter\0" | b"log\0", _) | (b"match\0", b"comment\0") => None,
-        (b"reject\0", _) | (b"target\0", b"REJECT\0") => Some(true),
-        (b"immediate\0", _) => Some(field(expr, &[2, 2, 2, 1]) == DROP),
-        _ => Some(false),
-    });
+    let drops_all =
+        expressions().find_map(|expr| match (field(expr, &[1]), field(expr, &[2, 1])) {
+            (b"counter\0" | b"log\0", _) | (b"match\0", b"comment\0") => None,
+            (b"reject\0", _) | (b"target\0", b"REJECT\0") => Some(true),
+            (b"immediate\0", _) => Some(field(expr, &[2, 2, 2, 1]) == DROP),
+            _ => Some(false),
+        });
     ListedRule {
         handle: field(rule, &[3]).try_into().map_or(0, u64::from_be_bytes),
         comment: text(field(rule, &[7]).get(2..).unwrap_or_default()),
@@ -75,7 +78,8 @@ pub(crate) fn differences(model: &Model, family: u8, table: &str) -> Result<Vec<
     for (name, set) in &model.sets {
         let messages = dump(GET_ELEMENTS, family, &Attrs::default().text(1, table).text(2, name))?;
         let listed = messages.iter().flat_map(|message| attributes(field(message, &[3])));
-        let listed: BTreeSet<_> = listed.map(|(_, one)| (field(one, &[1, 1]), field(one, &[2, 1]))).collect();
+        let listed: BTreeSet<_> =
+            listed.map(|(_, one)| (field(one, &[1, 1]), field(one, &[2, 1]))).collect();
         let wanted = set.elements.iter().map(|(range, value)| match value {
             Some(Value::Data(data)) => (&range.key[..], &data[..]),
             Some(Value::Goto(_)) | None => (&range.key[..], &[][..]),
@@ -96,7 +100,9 @@ fn dump(kind: u16, family: u8, attrs: &Attrs) -> Result<Vec<Vec<u8>>, NftError> 
 
 /// A nested attribute; empty if it is absent.
 fn field<'a>(bytes: &'a [u8], path: &[u16]) -> &'a [u8] {
-    path.iter().fold(bytes, |bytes, wanted| attributes(bytes).find(|(kind, _)| kind == wanted).map_or(&[], |(_, value)| value))
+    path.iter().fold(bytes, |bytes, wanted| {
+        attributes(bytes).find(|(kind, _)| kind == wanted).map_or(&[], |(_, value)| value)
+    })
 }
 
 fn text(bytes: &[u8]) -> String {

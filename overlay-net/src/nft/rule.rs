@@ -132,7 +132,8 @@ impl Rule {
 
     /// `iifgroup`.
     pub(crate) fn input_group(self, group: u32) -> Self {
-        self.with(Expr::meta(Meta::InputGroup, super::REG0)).with(Expr::equals(super::REG0, &group.to_ne_bytes()))
+        self.with(Expr::meta(Meta::InputGroup, super::REG0))
+            .with(Expr::equals(super::REG0, &group.to_ne_bytes()))
     }
 
     /// The kernel's names of its expressions.
@@ -189,18 +190,17 @@ impl Rule {
 
     /// The packet's address is in the network.
     pub(crate) fn address_within(self, side: Side, net: IpNet) -> Self {
-self.family(Family::of_net(&net)).within(side, net)
-}
+        self.family(Family::of_net(&net)).within(side, net)
+    }
 
-/// The same, where the packet's family is known.
-pub(crate) fn within(self, side: Side, net: IpNet) -> Self {
+    /// The same, where the packet's family is known.
+    pub(crate) fn within(self, side: Side, net: IpNet) -> Self {
         let family = Family::of_net(&net);
         let (network, mask) = match net {
             IpNet::V4(net) => (net.network().octets().to_vec(), net.netmask().octets().to_vec()),
             IpNet::V6(net) => (net.network().octets().to_vec(), net.netmask().octets().to_vec()),
         };
-        self
-            .address(family, side, super::REG0)
+        self.address(family, side, super::REG0)
             .with(Expr::mask(super::REG0, &mask))
             .with(Expr::equals(super::REG0, &network))
     }

@@ -68,7 +68,7 @@ const SMALL_BYTES: usize = 32 << 10;
 ///
 /// Blocks for the length of the kernel's commit (well below a millisecond for a few elements).
 pub(crate) fn commit(table: &str, batch: Batch) -> Result<(), NftError> {
-Session::default().commit(table, batch)
+    Session::default().commit(table, batch)
 }
 
 /// Keeps its socket between transactions. Closing one soon after a transaction waits for an RCU grace period.
@@ -76,15 +76,17 @@ Session::default().commit(table, batch)
 pub(crate) struct Session(Option<Socket>);
 
 impl Session {
-/// As [`commit`], in the namespace of the first call.
-pub(crate) fn commit(&mut self, table: &str, batch: Batch) -> Result<(), NftError> {
-if batch.is_empty() { return Ok(()); }
-// After a failure the socket may hold more answers, so it is not used again.
-let socket = self.0.take().map_or_else(open, Ok).map_err(NftError::Socket)?;
-transact(&socket, table, batch)?;
-self.0 = Some(socket);
-Ok(())
-}
+    /// As [`commit`], in the namespace of the first call.
+    pub(crate) fn commit(&mut self, table: &str, batch: Batch) -> Result<(), NftError> {
+        if batch.is_empty() {
+            return Ok(());
+        }
+        // After a failure the socket may hold more answers, so it is not used again.
+        let socket = self.0.take().map_or_else(open, Ok).map_err(NftError::Socket)?;
+        transact(&socket, table, batch)?;
+        self.0 = Some(socket);
+        Ok(())
+    }
 }
 
 fn transact(socket: &Socket, table: &str, batch: Batch) -> Result<(), NftError> {

@@ -5,8 +5,8 @@
 //! backends replaces one chain and touches nothing else. A chain without backends refuses at once.
 
 use super::input::PlanInput;
-use crate::nft::keys::{Chains, Sets, key_of_port};
 use super::marks::{self, OUTGOING, PUBLISHED};
+use crate::nft::keys::{Chains, Sets, key_of_port};
 use crate::nft::{
     Element, Expr, Family, Meta, Nat, REG0, REG4, REG8, Rule, SetDefinition, SetValue, Side, Value,
     Verdict,

@@ -5,11 +5,11 @@
 //! reason that users see.
 
 use super::input::{AttachedInterface, PlanInput};
-use crate::nft::keys::{Chains, Sets, UDP, joined, octets};
 use super::marks::{
     INCOMING, INCOMING_TO_OUTGOING, KIND_MASK, OUTGOING, PUBLISHED_MASK, TUNNEL_PORT,
 };
 use super::{LinkNames, balance, marks, tunnel_mac};
+use crate::nft::keys::{Chains, Sets, UDP, joined, octets};
 use crate::nft::{
     ChainHook, ChainKind, Expr, Family, IFNAME_BYTES, Meta, Model, Nat, REG0, REG1, REG4, Range,
     Rule, SetDefinition, SetValue, Side, Value, Verdict, interface,
@@ -324,8 +324,7 @@ fn guarded(family: Family, from: Rule) -> Rule {
         Family::V4 => REG1,
         Family::V6 => REG4,
     };
-    from
-        .protocol(UDP)
+    from.protocol(UDP)
         .family(family)
         .address(family, Side::Destination, REG0)
         .with(Expr::transport_header(DESTINATION_PORT, 2, second))
@@ -383,8 +382,7 @@ fn add_forward(names: &LinkNames, chains: &mut Chains) {
 
 /// UDP ports of this node's daemon, at whatever address of the machine.
 fn own_ports(from: Rule) -> Rule {
-    from
-        .protocol(UDP)
+    from.protocol(UDP)
         .with(Expr::transport_header(DESTINATION_PORT, 2, REG0))
         .with(Expr::lookup("daemon_ports", REG0, None))
         .count("daemon_port")

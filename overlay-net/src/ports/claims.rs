@@ -2,8 +2,8 @@
 
 use super::loopback::Proxy;
 use super::{HostPort, PortClaims};
-use ipnet::IpNet;
 use crate::local::bind_shared;
+use ipnet::IpNet;
 use nix::sys::socket::{Backlog, listen, setsockopt, sockopt};
 use shoal_model::spec::Protocol;
 use std::collections::{BTreeMap, BTreeSet};
@@ -97,7 +97,7 @@ fn hold_everywhere(port: HostPort) -> io::Result<Held> {
     };
     // While both sockets may still share: the listener's address is within that of the other one.
     let own = SocketAddr::from((Ipv6Addr::LOCALHOST, port.port));
-let proxy = match proxy(port.protocol, own, (Ipv4Addr::LOCALHOST, port.port).into()) {
+    let proxy = match proxy(port.protocol, own, (Ipv4Addr::LOCALHOST, port.port).into()) {
         Ok(proxy) => Some(proxy),
         Err(err) => {
             tracing::debug!(%port, %err, "a published port does not answer at [::1]");
@@ -141,5 +141,5 @@ fn held(
 /// port with another one of ours as long as `SO_REUSEADDR` is set, and does not mind a former holder's connections in
 /// TIME_WAIT.
 fn bound(protocol: Protocol, address: SocketAddr) -> io::Result<OwnedFd> {
-bind_shared(protocol.into(), address, !address.ip().is_unspecified())
+    bind_shared(protocol.into(), address, !address.ip().is_unspecified())
 }

@@ -47,13 +47,13 @@ impl Proxy {
             }
         }
         Ok(Self { serving })
-}
+    }
 
-/// Ends it. The port is free afterwards.
-pub(crate) async fn close(mut self) {
-self.serving.shutdown().await;
-// The loops of UDP clients share the socket. They were aborted just now, and end at their next turn.
-tokio::task::yield_now().await;
+    /// Ends it. The port is free afterwards.
+    pub(crate) async fn close(mut self) {
+        self.serving.shutdown().await;
+        // The loops of UDP clients share the socket. They were aborted just now, and end at their next turn.
+        tokio::task::yield_now().await;
     }
 }
 
@@ -119,8 +119,12 @@ async fn pass_on(socket: Arc<UdpSocket>, to: SocketAddr) {
                 continue;
             }
             let opened = async {
-                let any = if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-let opened = UdpSocket::bind(SocketAddr::new(any, 0)).await?;
+                let any = if to.is_ipv4() {
+                    Ipv4Addr::UNSPECIFIED.into()
+                } else {
+                    Ipv6Addr::UNSPECIFIED.into()
+                };
+                let opened = UdpSocket::bind(SocketAddr::new(any, 0)).await?;
                 opened.connect(to).await?;
                 Ok::<_, io::Error>(Arc::new(opened))
             };

@@ -2,21 +2,19 @@
 
 use super::common;
 use super::common::console_size;
+use super::endpoint_in;
 use super::host_in::host_config;
-use super::network_in;
 use crate::error::ApiResult;
 use crate::fields::Fields;
 use crate::hijack::DetachKeys;
-use shoal_engine::{ContainerConfig, ContainerUpdate, ExecConfig, NetworkMode};
-use shoal_model::network::AttachmentWish;
-use std::str::FromStr;
+use shoal_engine::{ContainerConfig, ContainerUpdate, ExecConfig};
 
 /// Reads the body of `POST /containers/create`.
 pub(crate) fn container_config(mut body: Fields) -> ApiResult<ContainerConfig> {
     let mut host = body.object_or_empty("HostConfig")?;
     let host_config = host_config(&mut host)?;
     host.done()?;
-    let networks = networking(&mut body, &host_config.network_mode)?;
+    let networks = endpoint_in::wishes(&mut body)?;
     let config = ContainerConfig {
         image: body.string("Image")?,
         hostname: body.string("Hostname")?,
@@ -39,7 +37,7 @@ pub(crate) fn container_config(mut body: Fields) -> ApiResult<ContainerConfig> {
         exposed_ports: body
             .set("ExposedPorts")?
             .iter()
-            .map(|port| shoal_engine::ContainerPort::from_str(port))
+            .map(|port| endpoint_in::port(port))
             .collect::<Result<_, _>>()?,
         healthcheck: common::healthcheck(&mut body, "Healthcheck")?,
         stop_signal: body.string("StopSignal")?,
@@ -47,6 +45,9 @@ pub(crate) fn container_config(mut body: Fields) -> ApiResult<ContainerConfig> {
         network_disabled: body.bool("NetworkDisabled")?,
         endpoints: Vec::new(),
         networks,
+        off_default_bridge: false,
+        off_none: false,
+        mac: endpoint_in::mac(&mut body)?,
         host: host_config,
         fencing: None,
     };
@@ -56,7 +57,6 @@ pub(crate) fn container_config(mut body: Fields) -> ApiResult<ContainerConfig> {
             "config cannot be empty in order to create a container: no image specified",
         ));
     }
-    body.refuse(&[("MacAddress", "fixed hardware addresses are not supported yet")])?;
     // It only applies to Windows, but builders set it in images for Linux too.
     body.ignore(&["ArgsEscaped"]);
     body.done()?;
@@ -66,45 +66,6 @@ pub(crate) fn container_config(mut body: Fields) -> ApiResult<ContainerConfig> {
 /// Docker reads an empty list as "the image's own".
 fn not_empty(command: Option<Vec<String>>) -> Option<Vec<String>> {
     command.filter(|words| !words.is_empty())
-}
-
-/// The networks of a new container: with a network of the cluster, that one and any others; otherwise only the one of
-/// the network mode, without settings of its own.
-fn networking(body: &mut Fields, mode: &NetworkMode) -> ApiResult<Vec<AttachmentWish>> {
-    let mut config = body.object_or_empty("NetworkingConfig")?;
-    let mut wishes = Vec::new();
-    if let NetworkMode::Named(name) = mode {
-        wishes.push(AttachmentWish { network: name.clone(), ipv4: None, aliases: Vec::new() });
-    }
-    for (name, mut endpoint) in config.objects_by_name("EndpointsConfig")? {
-        let own = NetworkMode::parse(&name) == *mode;
-        match (mode, own) {
-            (NetworkMode::Named(_), true) => {
-                wishes[0] = network_in::attachment_wish(&name, &mut endpoint)?;
-            }
-            (NetworkMode::Named(_), false) if !network_in::BUILTIN.contains(&name.as_str()) => {
-                wishes.push(network_in::attachment_wish(&name, &mut endpoint)?);
-            }
-            (_, true) => no_wishes(&mut endpoint)?,
-            (_, false) => {
-                let reason = "a container can only join the network of its network mode, or several cluster networks";
-                return Err(config.error(&format!("EndpointsConfig.{name}"), reason));
-            }
-        }
-        network_in::end_of_endpoint(endpoint)?;
-    }
-    config.done()?;
-    Ok(wishes)
-}
-
-/// The engine's own networks take no wishes.
-fn no_wishes(endpoint: &mut Fields) -> ApiResult<()> {
-    endpoint.refuse(&[
-        ("IPAMConfig", "user specified IP address is supported on user defined networks only"),
-        ("Aliases", "network-scoped aliases are only supported for user-defined networks"),
-        ("DriverOpts", "the default bridge has none"),
-        ("GwPriority", "there is only one gateway"),
-    ])
 }
 
 /// Reads the body of `POST /containers/{id}/exec`.

@@ -1,18 +1,17 @@
 //! Writes containers: the list and the inspection.
 
 use super::common;
+use super::endpoint_out;
 use super::host_out::{self, null_if_empty};
-use super::network_out::endpoint_id;
 use crate::time::{rfc3339, rfc3339_or_never, unix_seconds};
 use crate::version::ApiVersion;
 use serde_json::{Map, Value, json};
-use shoal_engine::info::{Endpoint, ExecInfo, Health, PublishedPort};
+use shoal_engine::info::{ExecInfo, Health};
 use shoal_engine::{
     ContainerConfig, ContainerInfo, ContainerState, ContainerStatus, HostConfig, NetworkMode,
     RestartPolicy,
 };
 use shoal_model::Timestamp;
-use shoal_model::network::AttachmentWish;
 use std::path::Path;
 
 /// Writes one row of `GET /containers/json`.
@@ -34,7 +33,7 @@ pub(crate) fn summary(info: &ContainerInfo, now: Timestamp, version: ApiVersion)
         "State": info.state.status.as_str(),
         "Status": info.status_text(now),
         "HostConfig": { "NetworkMode": info.network_mode.to_string() },
-        "NetworkSettings": { "Networks": networks(info) },
+        "NetworkSettings": { "Networks": endpoint_out::networks(info, version) },
         "Mounts": host_out::mount_points(info),
     });
     if version.since(46) && !info.config.host.annotations.is_empty() {
@@ -95,7 +94,7 @@ pub(crate) fn inspect(info: &ContainerInfo, version: ApiVersion) -> Value {
         "ProcessLabel": "",
         "AppArmorProfile": security.apparmor_profile().unwrap_or_default(),
         "ExecIDs": if info.exec_ids.is_empty() { Value::Null } else { json!(info.exec_ids) },
-        "HostConfig": host_config(&info.config.host, &info.network_mode),
+        "HostConfig": host_config(info),
         "GraphDriver": {
             "Name": "overlay2",
             "Data": {
@@ -106,7 +105,7 @@ pub(crate) fn inspect(info: &ContainerInfo, version: ApiVersion) -> Value {
         },
         "Mounts": host_out::mount_points(info),
         "Config": config(info, version),
-        "NetworkSettings": network_settings(info),
+        "NetworkSettings": endpoint_out::settings(info, version),
     })
 }
 
@@ -190,6 +189,11 @@ fn config(info: &ContainerInfo, version: ApiVersion) -> Value {
     if !config.shell.is_empty() {
         out["Shell"] = json!(config.shell);
     }
+    if version.before(52)
+        && let Some(mac) = config.wishes().first().and_then(|wish| wish.mac)
+    {
+        out["MacAddress"] = json!(mac.to_string());
+    }
     if config.network_disabled {
         out["NetworkDisabled"] = json!(true);
     }
@@ -218,7 +222,8 @@ fn restart_policy(policy: RestartPolicy) -> Value {
     json!({ "Name": name, "MaximumRetryCount": retries })
 }
 
-fn host_config(host: &HostConfig, network_mode: &NetworkMode) -> Value {
+fn host_config(info: &ContainerInfo) -> Value {
+    let (host, network_mode) = (&info.config.host, &info.network_mode);
     let mut out = json!({
         "LogConfig": { "Type": host.log.driver, "Config": host.log.options },
         "NetworkMode": network_mode.to_string(),
@@ -229,7 +234,7 @@ fn host_config(host: &HostConfig, network_mode: &NetworkMode) -> Value {
         "DnsOptions": host.dns_options,
         "DnsSearch": host.dns_search,
         "ExtraHosts": null_if_empty(&host.extra_hosts),
-        "Links": null,
+        "Links": endpoint_out::links(info),
         "PublishAllPorts": host.publish_all_ports,
     });
     host_out::put_host_config(&mut out, host);
@@ -239,7 +244,7 @@ fn host_config(host: &HostConfig, network_mode: &NetworkMode) -> Value {
 fn port_bindings(host: &HostConfig) -> Value {
     let write = |binding: &shoal_engine::PortBinding| {
         let ip = match binding.host_ip {
-            ip if ip.is_unspecified() => String::new(),
+            _ if !binding.names_address() => String::new(),
             ip => ip.to_string(),
         };
         let port = match binding.host_ports {
@@ -254,107 +259,6 @@ fn port_bindings(host: &HostConfig) -> Value {
         .map(|(port, bindings)| (port.to_string(), bindings.iter().map(write).collect()))
         .collect::<Map<_, _>>()
         .into()
-}
-
-fn network_settings(info: &ContainerInfo) -> Value {
-    let mut ports = Map::new();
-    for port in &info.config.exposed_ports {
-        ports.insert(port.to_string(), Value::Null);
-    }
-    for port in &info.network.ports {
-        let place = ports.entry(port.container.to_string()).or_insert(Value::Null);
-        if place.is_null() {
-            *place = json!([]);
-        }
-        if let Value::Array(bindings) = place {
-            bindings.push(published(port));
-        }
-    }
-    let first = info.network.endpoints.first();
-    let text = |value: Option<String>| value.unwrap_or_default();
-    json!({
-        "Bridge": "",
-        "SandboxID": info.network.sandbox.as_ref().map(|_| info.id.to_string()).unwrap_or_default(),
-        "SandboxKey": info.network.sandbox.as_deref().unwrap_or(Path::new("")),
-        "Ports": ports,
-        "HairpinMode": false,
-        "LinkLocalIPv6Address": "",
-        "LinkLocalIPv6PrefixLen": 0,
-        "SecondaryIPAddresses": null,
-        "SecondaryIPv6Addresses": null,
-        "EndpointID": "",
-        "Gateway": text(first.and_then(|e| e.gateway).map(|a| a.to_string())),
-        "GlobalIPv6Address": text(first.and_then(|e| e.ipv6).map(|a| a.to_string())),
-        "GlobalIPv6PrefixLen": first.map_or(0, |e| e.ipv6_prefix_len),
-        "IPAddress": text(first.and_then(|e| e.address).map(|a| a.to_string())),
-        "IPPrefixLen": first.map_or(0, |e| e.prefix_len),
-        "IPv6Gateway": text(first.and_then(|e| e.ipv6_gateway).map(|a| a.to_string())),
-        "MacAddress": text(first.map(|e| e.mac.clone())),
-        "Networks": networks(info),
-    })
-}
-
-fn published(port: &PublishedPort) -> Value {
-    json!({ "HostIp": port.host_ip.to_string(), "HostPort": port.host_port.to_string() })
-}
-
-/// The attachments; a container that does not run shows the networks that it will be in.
-fn networks(info: &ContainerInfo) -> Value {
-    let owner = info.id.to_string();
-    if !info.network.endpoints.is_empty() {
-        let write = |end: &Endpoint| (end.network.clone(), endpoint(&owner, end));
-        return info.network.endpoints.iter().map(write).collect::<Map<_, _>>().into();
-    }
-    let wishes = info.config.networks.iter();
-    let mut shown: Map<_, _> = wishes.map(|wish| (wish.network.clone(), wished(wish))).collect();
-    match &info.network_mode {
-        NetworkMode::Container(_) | NetworkMode::Named(_) => {}
-        mode => {
-            let empty = Endpoint { network: mode.to_string(), ..Endpoint::default() };
-            shown.insert(mode.to_string(), endpoint(&owner, &empty));
-        }
-    }
-    shown.into()
-}
-
-/// An attachment that the next start will ask for.
-fn wished(wish: &AttachmentWish) -> Value {
-    let to_be = Endpoint {
-        network: wish.network.clone(),
-        aliases: wish.aliases.clone(),
-        ..Endpoint::default()
-    };
-    let mut out = endpoint("", &to_be);
-    if let Some(address) = wish.ipv4 {
-        out["IPAMConfig"] = json!({ "IPv4Address": address.to_string() });
-    }
-    out
-}
-
-/// Writes one attachment of `owner`.
-fn endpoint(owner: &str, end: &Endpoint) -> Value {
-    fn text<T: ToString>(address: Option<T>) -> String {
-        address.map(|a| a.to_string()).unwrap_or_default()
-    }
-    let id =
-        if end.address.is_some() { endpoint_id(owner, &end.network_id) } else { String::new() };
-    json!({
-        "IPAMConfig": null,
-        "Links": null,
-        "Aliases": if end.aliases.is_empty() { Value::Null } else { json!(end.aliases) },
-        "MacAddress": end.mac,
-        "DriverOpts": null,
-        "GwPriority": 0,
-        "NetworkID": end.network_id,
-        "EndpointID": id,
-        "Gateway": text(end.gateway),
-        "IPAddress": text(end.address),
-        "IPPrefixLen": end.prefix_len,
-        "IPv6Gateway": text(end.ipv6_gateway),
-        "GlobalIPv6Address": text(end.ipv6),
-        "GlobalIPv6PrefixLen": end.ipv6_prefix_len,
-        "DNSNames": null,
-    })
 }
 
 /// Writes `GET /exec/{id}/json`.

@@ -9,7 +9,6 @@ use shoal_engine::{
 };
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
-use std::str::FromStr;
 
 /// Reads the supported fields of `HostConfig`; the caller refuses the rest.
 pub(crate) fn host_config(fields: &mut Fields) -> ApiResult<HostConfig> {
@@ -26,6 +25,12 @@ pub(crate) fn host_config(fields: &mut Fields) -> ApiResult<HostConfig> {
         network_mode: NetworkMode::parse(&fields.string("NetworkMode")?),
         port_bindings: port_bindings(fields)?,
         publish_all_ports: fields.bool("PublishAllPorts")?,
+        publish_exposed_only: fields.version().before(52),
+        links: fields
+            .strings("Links")?
+            .iter()
+            .map(|text| shoal_engine::Link::parse(text))
+            .collect(),
         restart_policy,
         auto_remove: fields.bool("AutoRemove")?,
         privileged: fields.bool("Privileged")?,
@@ -85,7 +90,6 @@ fn refuse_the_rest(fields: &mut Fields, config: &HostConfig) -> ApiResult<()> {
         return Err(fields.error("Umask", "must be at most 0777 in octal"));
     }
     fields.refuse(&[
-        ("Links", "links are not supported yet"),
         ("Cgroup", "sharing a cgroup is not supported"),
         ("Capabilities", "use CapAdd and CapDrop"),
     ])
@@ -165,10 +169,13 @@ fn port_bindings(fields: &mut Fields) -> ApiResult<BTreeMap<ContainerPort, Vec<P
         .take_lists()?
         .into_iter()
         .map(|(port, bindings)| {
-            let port = ContainerPort::from_str(&port)?;
+            let port = super::endpoint_in::port(&port)?;
             let mut bindings: Vec<PortBinding> =
                 bindings.into_iter().map(port_binding).collect::<ApiResult<_>>()?;
-            if bindings.is_empty() {
+if bindings.is_empty() {
+if fields.version().since(52) {
+fields.warn(format!("Following container port(s) have an empty list of port-bindings: {port}. Such bindings will be discarded in a future version."));
+}
                 bindings.push(PortBinding::default());
             }
             Ok((port, bindings))
@@ -177,7 +184,8 @@ fn port_bindings(fields: &mut Fields) -> ApiResult<BTreeMap<ContainerPort, Vec<P
 }
 
 fn port_binding(mut fields: Fields) -> ApiResult<PortBinding> {
-    let host_ip = match fields.string("HostIp")?.as_str() {
+    let address = fields.string("HostIp")?;
+    let host_ip = match address.as_str() {
         "" => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
         text => text
             .parse()
@@ -192,13 +200,14 @@ fn port_binding(mut fields: Fields) -> ApiResult<PortBinding> {
     let host_ports = match (parse(first), parse(last)) {
         (Some(first), Some(last)) if first <= last => (first, last),
         _ => {
-            return Err(
-                fields.error("HostPort", format!("`{text}` is not a valid port or port range"))
-            );
+            return Err(fields.error(
+                "HostPort",
+                format!("`{text}` is not a valid port or port range: invalid port specification"),
+            ));
         }
     };
     fields.done()?;
-    Ok(PortBinding { host_ip, host_ports })
+    Ok(PortBinding { host_ip: host_ip.to_canonical(), host_ports, ipv4_only: address == "0.0.0.0" })
 }
 
 fn devices(fields: &mut Fields) -> ApiResult<Vec<DeviceMapping>> {

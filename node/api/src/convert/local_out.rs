@@ -1,11 +1,10 @@
 //! Writes node-local objects: volumes, networks, events, facts.
 
-use super::network_out::endpoint_id;
 use crate::ops::LocalNode;
 use crate::time::rfc3339;
 use crate::version::{ApiVersion, SERVER_VERSION};
 use serde_json::{Map, Value, json};
-use shoal_engine::info::{NetworkInfo, VolumeInfo};
+use shoal_engine::info::VolumeInfo;
 use shoal_engine::{EngineInfo, Event};
 use shoal_model::Timestamp;
 
@@ -21,54 +20,6 @@ pub(crate) fn volume(info: &VolumeInfo) -> Value {
         "Labels": labels,
         "Options": options,
         "Scope": "local",
-    })
-}
-
-/// Writes a network.
-pub(crate) fn network(info: &NetworkInfo) -> Value {
-    let config = if info.subnet.is_empty() {
-        json!([])
-    } else {
-        let gateway = info.gateway.map(|a| a.to_string()).unwrap_or_default();
-        json!([{ "Subnet": info.subnet, "Gateway": gateway }])
-    };
-    let mut options = Map::new();
-    if !info.bridge.is_empty() {
-        options.insert("com.docker.network.bridge.name".into(), json!(info.bridge));
-        options.insert("com.docker.network.driver.mtu".into(), json!(info.mtu.to_string()));
-    }
-    let containers: Map<String, Value> = info
-        .containers
-        .iter()
-        .map(|(id, name, end)| {
-            let address = end.address.map(|a| format!("{a}/{}", end.prefix_len));
-            let value = json!({
-                "Name": name,
-                "EndpointID": endpoint_id(&id.to_string(), &end.network_id),
-                "MacAddress": end.mac,
-                "IPv4Address": address.unwrap_or_default(),
-                "IPv6Address": "",
-            });
-            (id.to_string(), value)
-        })
-        .collect();
-    json!({
-        "Name": info.name,
-        "Id": info.id,
-        "Created": rfc3339(info.created),
-        "Scope": "local",
-        "Driver": info.driver,
-        "EnableIPv4": !info.subnet.is_empty(),
-        "EnableIPv6": false,
-        "IPAM": { "Driver": "default", "Options": null, "Config": config },
-        "Internal": false,
-        "Attachable": false,
-        "Ingress": false,
-        "ConfigFrom": { "Network": "" },
-        "ConfigOnly": false,
-        "Containers": containers,
-        "Options": options,
-        "Labels": {},
     })
 }
 
@@ -137,7 +88,7 @@ pub(crate) fn info(info: &EngineInfo, local: &LocalNode, version: &str, now: Tim
         "DriverStatus": [["Backing", "overlayfs"]],
         "Plugins": {
             "Volume": ["local"],
-            "Network": ["bridge", "host", "null", "overlay"],
+            "Network": ["bridge", "host", "ipvlan", "macvlan", "null", "overlay"],
             "Authorization": null,
             "Log": shoal_engine::LOG_DRIVERS,
         },

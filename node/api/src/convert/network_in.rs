@@ -3,9 +3,7 @@
 use crate::error::{ApiError, ApiResult};
 use crate::fields::Fields;
 use ipnet::IpNet;
-use shoal_model::network::{
-    AttachmentWish, IpamConfig, MTU_MAX, MTU_MIN, NetworkAttachment, NetworkSpec,
-};
+use shoal_model::network::{IpamConfig, MTU_MAX, MTU_MIN, NetworkAttachment, NetworkSpec};
 use shoal_model::{Labels, NetworkId};
 
 /// The networks that every engine has.
@@ -16,10 +14,10 @@ const OPTIONS_MTU: [&str; 2] = ["com.docker.network.driver.mtu", "mtu"];
 /// Docker's option for encryption, which is always on here.
 const OPTION_ENCRYPTED: &str = "encrypted";
 
-/// Reads the body of `POST /networks/create`.
-pub(crate) fn network_spec(mut body: Fields) -> ApiResult<NetworkSpec> {
+/// Reads the name of a new network.
+pub(super) fn name(body: &mut Fields) -> ApiResult<String> {
     let name = body.string("Name")?;
-    if name.is_empty() {
+    if name.trim().is_empty() {
         return Err(body.error("Name", "a name is required"));
     }
     if BUILTIN.contains(&name.as_str()) {
@@ -28,7 +26,13 @@ pub(crate) fn network_spec(mut body: Fields) -> ApiResult<NetworkSpec> {
             format!("operation is not permitted on predefined {name} network"),
         ));
     }
-    driver(&mut body)?;
+    Ok(name)
+}
+
+/// Reads the body of `POST /networks/create` for driver `overlay`.
+pub(crate) fn network_spec(mut body: Fields) -> ApiResult<NetworkSpec> {
+    let name = name(&mut body)?;
+    scope(&mut body)?;
     let options = body.labels("Options")?;
     let spec = NetworkSpec {
         name,
@@ -53,26 +57,12 @@ pub(crate) fn network_spec(mut body: Fields) -> ApiResult<NetworkSpec> {
         ("ConfigFrom", "networks without a driver are not supported"),
     ])?;
     // Names are unique always.
-    body.ignore(&["CheckDuplicate"]);
+    body.ignore(&["CheckDuplicate", "Driver"]);
     body.done()?;
     Ok(spec)
 }
 
-fn driver(body: &mut Fields) -> ApiResult<()> {
-    match body.string("Driver")?.as_str() {
-        "overlay" => {}
-        "" | "bridge" => {
-            return Err(ApiError::not_implemented(
-                "user-defined networks with driver `bridge` are not supported yet: use driver \
-                 `overlay` in a cluster, or the networks bridge, host, none and container:NAME",
-            ));
-        }
-        other => {
-            return Err(ApiError::not_implemented(format!(
-                "network driver `{other}` is not supported: user-defined networks use `overlay`"
-            )));
-        }
-    }
+fn scope(body: &mut Fields) -> ApiResult<()> {
     match body.string("Scope")?.as_str() {
         "" | "swarm" => Ok(()),
         other => {
@@ -107,11 +97,16 @@ fn mtu(body: &Fields, options: &Labels) -> ApiResult<Option<u32>> {
     Ok(mtu)
 }
 
-fn ipam(mut fields: Fields) -> ApiResult<Vec<IpamConfig>> {
+pub(super) fn ipam_driver(fields: &mut Fields) -> ApiResult<()> {
     let driver = fields.string("Driver")?;
     if !matches!(driver.as_str(), "" | "default") {
         return Err(fields.error("Driver", format!("`{driver}`: only `default` is supported")));
     }
+    Ok(())
+}
+
+fn ipam(mut fields: Fields) -> ApiResult<Vec<IpamConfig>> {
+    ipam_driver(&mut fields)?;
     fields.refuse(&[("Options", "the address allocator has no options")])?;
     let configs =
         fields.objects("Config")?.into_iter().map(ipam_config).collect::<ApiResult<Vec<_>>>()?;
@@ -120,7 +115,7 @@ fn ipam(mut fields: Fields) -> ApiResult<Vec<IpamConfig>> {
 }
 
 /// An empty entry, which some clients send, counts as absent.
-fn ipam_config(mut fields: Fields) -> ApiResult<Option<IpamConfig>> {
+pub(super) fn ipam_config(mut fields: Fields) -> ApiResult<Option<IpamConfig>> {
     let subnet = parsed::<IpNet>(&mut fields, "Subnet", "a subnet such as 10.5.0.0/24")?;
     let gateway = parsed(&mut fields, "Gateway", "an address")?;
     let ip_range = parsed::<IpNet>(&mut fields, "IPRange", "a range such as 10.5.0.0/25")?;
@@ -144,7 +139,7 @@ fn ipam_config(mut fields: Fields) -> ApiResult<Option<IpamConfig>> {
     Ok(Some(IpamConfig { subnet, gateway, ip_range }))
 }
 
-fn parsed<T: std::str::FromStr>(
+pub(super) fn parsed<T: std::str::FromStr>(
     fields: &mut Fields,
     name: &str,
     expected: &str,
@@ -233,42 +228,4 @@ fn find(text: &str, known: &[(NetworkId, String)]) -> ApiResult<NetworkId> {
         ))),
         (None, _) => Err(ApiError::not_found(format!("network {text} not found"))),
     }
-}
-
-/// Reads the settings of a container in a network that a user has made.
-pub(crate) fn attachment_wish(network: &str, endpoint: &mut Fields) -> ApiResult<AttachmentWish> {
-    let mut ipam = endpoint.object_or_empty("IPAMConfig")?;
-    let ipv4 = parsed(&mut ipam, "IPv4Address", "an IPv4 address")?;
-    ipam.refuse(&[
-        ("IPv6Address", "an IPv6 address is derived from the IPv4 address of the same endpoint"),
-        ("LinkLocalIPs", "link-local addresses are not allocated"),
-    ])?;
-    ipam.done()?;
-    let wish =
-        AttachmentWish { network: network.to_owned(), ipv4, aliases: endpoint.strings("Aliases")? };
-    endpoint.refuse(&[
-        ("GwPriority", "the first network with external access provides the gateway"),
-        ("DriverOpts", "network attachments have no options"),
-    ])?;
-    Ok(wish)
-}
-
-/// Handles the remaining settings: unsupported ones, and results of an earlier inspection, which are not requests.
-pub(crate) fn end_of_endpoint(mut endpoint: Fields) -> ApiResult<()> {
-    endpoint.refuse(&[
-        ("Links", "links are not supported yet"),
-        ("MacAddress", "fixed hardware addresses are not supported yet"),
-    ])?;
-    endpoint.ignore(&[
-        "NetworkID",
-        "EndpointID",
-        "Gateway",
-        "IPAddress",
-        "IPPrefixLen",
-        "IPv6Gateway",
-        "GlobalIPv6Address",
-        "GlobalIPv6PrefixLen",
-        "DNSNames",
-    ]);
-    endpoint.done()
 }

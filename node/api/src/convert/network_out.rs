@@ -77,7 +77,7 @@ pub(crate) fn inspect(view: &NetworkView, around: &Around<'_>) -> Value {
     out
 }
 
-fn container(id: &ContainerId, name: &str, end: &ShownEndpoint) -> Value {
+pub(super) fn container(id: &ContainerId, name: &str, end: &ShownEndpoint) -> Value {
     let ipv4 = end.address.map(|a| format!("{a}/{}", end.prefix_len));
     let ipv6 = end.ipv6.map(|a| format!("{a}/{}", end.ipv6_prefix_len));
     json!({

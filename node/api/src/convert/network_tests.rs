@@ -11,7 +11,7 @@ use shoal_engine::info::Endpoint as ShownEndpoint;
 use shoal_model::control::{NetworkView, NodeView, ServiceView};
 use shoal_model::netstate::{EndpointId, NetEndpoint};
 use shoal_model::network::{
-    AddressLease, AttachmentWish, Endpoint, IpamConfig, Network, NetworkSpec, ServiceVip, Subnets,
+    AddressLease, Endpoint, IpamConfig, Network, NetworkSpec, ServiceVip, Subnets,
 };
 use shoal_model::spec::{PortConfig, PublishMode};
 use shoal_model::{
@@ -84,15 +84,6 @@ fn what_a_network_can_not_be_is_refused_by_name() {
     for (body, expected) in [
         (with("Name", json!("")), "invalid `Name`: a name is required"),
         (with("Name", json!("host")), "operation is not permitted on predefined host network"),
-        (
-            with("Driver", json!("bridge")),
-            "user-defined networks with driver `bridge` are not supported yet: use driver \
-             `overlay` in a cluster, or the networks bridge, host, none and container:NAME",
-        ),
-        (
-            with("Driver", json!("macvlan")),
-            "network driver `macvlan` is not supported: user-defined networks use `overlay`",
-        ),
         (
             with("Scope", json!("local")),
             "invalid `Scope`: `local`: an overlay network has the scope `swarm`",
@@ -367,10 +358,10 @@ fn a_container_names_networks_of_the_cluster_with_its_wishes() {
     });
     let config = container_in::container_config(fields(&body)).unwrap();
     assert_eq!(config.host.network_mode, NetworkMode::Named("back".into()));
-    let wish = |network: &str, ipv4, aliases| AttachmentWish {
-        network: network.to_owned(),
+    let wish = |network: &str, ipv4, aliases| shoal_engine::NetworkWish {
         ipv4,
         aliases,
+        ..shoal_engine::NetworkWish::to(network)
     };
     assert_eq!(
         config.networks,
@@ -379,50 +370,6 @@ fn a_container_names_networks_of_the_cluster_with_its_wishes() {
             wish("front", None, Vec::new()),
         ]
     );
-    let only_the_mode = json!({"Image": "a", "HostConfig": {"NetworkMode": "back"}});
-    let config = container_in::container_config(fields(&only_the_mode)).unwrap();
-    assert_eq!(config.networks, [wish("back", None, Vec::new())]);
-}
-
-#[test]
-fn wishes_that_no_network_can_fulfil_are_refused() {
-    let with = |mode: &str, name: &str, endpoint: Value| {
-        json!({
-            "Image": "a",
-            "HostConfig": {"NetworkMode": mode},
-            "NetworkingConfig": {"EndpointsConfig": {name: endpoint}},
-        })
-    };
-    for (body, expected) in [
-        (
-            with("bridge", "bridge", json!({"Aliases": ["x"]})),
-            "field `NetworkingConfig.EndpointsConfig.bridge.Aliases` is not supported: network-scoped aliases are only \
-             supported for user-defined networks",
-        ),
-        (
-            with("default", "bridge", json!({"IPAMConfig": {"IPv4Address": "172.17.0.9"}})),
-            "field `NetworkingConfig.EndpointsConfig.bridge.IPAMConfig` is not supported: user specified IP address \
-             is supported on user defined networks only",
-        ),
-        (
-            with("back", "bridge", json!({})),
-            "invalid `NetworkingConfig.EndpointsConfig.bridge`: a container can only join the network of its \
-             network mode, or several cluster networks",
-        ),
-        (
-            with("back", "back", json!({"IPAMConfig": {"IPv6Address": "fd00::9"}})),
-            "field `NetworkingConfig.EndpointsConfig.back.IPAMConfig.IPv6Address` is not supported: an IPv6 address \
-             is derived from the IPv4 address of the same endpoint",
-        ),
-        (
-            with("back", "back", json!({"DriverOpts": {"a": "b"}})),
-            "field `NetworkingConfig.EndpointsConfig.back.DriverOpts` is not supported: network attachments have no \
-             options",
-        ),
-    ] {
-        let err = container_in::container_config(fields(&body)).unwrap_err();
-        assert_eq!(err.message(), expected);
-    }
 }
 
 #[test]
@@ -440,6 +387,7 @@ fn a_container_shows_its_places_in_networks() {
         ipv6_gateway: Some("fd00:5::1".parse().unwrap()),
         mac: "02:00:00:00:00:01".into(),
         aliases: vec!["x".into()],
+        ..ShownEndpoint::default()
     }];
     let written = container_out::inspect(&info, crate::version::ApiVersion(51));
     let back = &written["NetworkSettings"]["Networks"]["back"];

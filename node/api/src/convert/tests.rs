@@ -332,10 +332,6 @@ fn what_a_container_can_not_have_is_refused_by_name() {
         ),
         (json!({"Image": "a", "Tty": 1}), "invalid `Tty`: expected true or false, found a number"),
         (
-            json!({"Image": "a", "HostConfig": {"Links": ["b"]}}),
-            "field `HostConfig.Links` is not supported: links are not supported yet",
-        ),
-        (
             json!({"Image": "a", "HostConfig": {"RestartPolicy": {"Name": "maybe"}}}),
             "invalid `HostConfig.RestartPolicy.Name`: invalid restart policy: unknown policy 'maybe'; use one of no, \
              always, unless-stopped, on-failure",

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 /// The fields of a row that change while the container stays as it is.
-const CHANGING: [&str; 2] = ["Image", "Status"];
+const CHANGING: [&str; 3] = ["Names", "Image", "Status"];
 
 pub(super) fn routes() -> Router<Api> {
     let rows = Arc::new(Rows::default());
@@ -35,6 +35,7 @@ async fn list(api: Api, params: Params, rows: Arc<Rows>) -> ApiResult {
     };
     let (with_size, now) = (params.flag("size"), crate::time::now());
     let infos = api.engine.list_shared(filter).await?;
+    let links = api.engine.link_names().await?;
     rows.lock().retain(|_, row| row.of.strong_count() > 0);
     let (mut body, mut image_ids) = (String::from("["), BTreeMap::new());
     for info in &infos {
@@ -44,7 +45,10 @@ async fn list(api: Api, params: Params, rows: Arc<Rows>) -> ApiResult {
         });
         // A name that has moved on to another image would mislead.
         let image = if image_id.as_ref() == Some(&info.image_id) { name } else { &info.image_id };
-        let mut changing = json!({ "Image": image, "Status": info.status_text(now) });
+        let mut names = vec![format!("/{}", info.name)];
+        names.extend(links.iter().filter(|(id, _)| *id == info.id).map(|(_, name)| name.clone()));
+        let mut changing =
+            json!({ "Names": names, "Image": image, "Status": info.status_text(now) });
         if with_size {
             super::usage::put_size(&api, &mut changing, info).await?;
         }

@@ -25,6 +25,14 @@ pub(super) fn routes() -> Router<Api> {
         .route("/containers/prune", post(prune))
         .route("/containers/{id}", delete(remove))
         .route("/containers/{id}/json", get(inspect))
+        .route(
+            "/containers/{id}/{alias}",
+            delete(|api, link, params| remove(api, link_name(link), params)),
+        )
+        .route(
+            "/containers/{id}/{alias}/json",
+            get(|api, link, params| inspect(api, link_name(link), params)),
+        )
         .route("/containers/{id}/start", post(start))
         .route("/containers/{id}/stop", post(stop))
         .route("/containers/{id}/restart", post(restart))
@@ -162,9 +170,15 @@ async fn wait(State(api): State<Api>, Path(id): Path<String>, params: Params) ->
     Ok(Feed::Wait(Box::new(wait)).respond("application/json"))
 }
 
+/// A link is a name of the linked container, and clients don't escape its slash.
+fn link_name(Path((parent, alias)): Path<(String, String)>) -> Path<String> {
+    Path(format!("{parent}/{alias}"))
+}
+
 async fn remove(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
     if params.flag("link") {
-        return Err(ApiError::not_implemented("links are not supported"));
+        api.engine.link_remove(&id).await?;
+        return Ok(StatusCode::NO_CONTENT.into_response());
     }
     let options = RemoveOptions { force: params.flag("force"), volumes: params.flag("v") };
     api.engine.remove(&id, options).await?;

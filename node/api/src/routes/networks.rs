@@ -2,7 +2,7 @@
 
 use crate::cluster::{self, ask};
 use crate::convert::network_out::{self, Around};
-use crate::convert::{local_out, network_in};
+use crate::convert::{endpoint_in, local_network, network_in};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::request::{Filters, JsonBody, Params, labels_allow_pruning, labels_match, passes};
@@ -13,7 +13,8 @@ use axum::response::IntoResponse;
 use axum::routing::{get, post};
 use http::StatusCode;
 use serde_json::{Value, json};
-use shoal_engine::NamePatterns;
+use shoal_engine::info::NetworkInfo;
+use shoal_engine::{Driver, NamePatterns};
 use shoal_model::NetworkId;
 use shoal_model::control::NetworkView;
 use shoal_model::control::request::{CreateNetwork, RemoveNetwork};
@@ -28,6 +29,7 @@ const FILTERS: [&str; 7] = ["name", "id", "driver", "type", "scope", "label", "d
 pub(super) fn routes() -> Router<Api> {
     Router::new()
         .route("/networks", get(list))
+        .route("/networks/", get(list))
         .route("/networks/create", post(create))
         .route("/networks/prune", post(prune))
         .route("/networks/{id}", get(inspect).delete(remove))
@@ -38,12 +40,18 @@ pub(super) fn routes() -> Router<Api> {
 async fn list(State(api): State<Api>, params: Params) -> ApiResult {
     let filters = params.filters(&FILTERS)?;
     let dangling = flag(&filters, "dangling")?;
-    let local = api.engine.network_list(BTreeMap::new()).await?;
-    let mut rows: Vec<Value> = Vec::new();
-    // The engine's own are never left over.
-    if dangling != Some(true) {
-        rows.extend(local.iter().map(local_out::network));
+    if let Some(other) = filters
+        .get("type")
+        .into_iter()
+        .flatten()
+        .find(|kind| !matches!(kind.as_str(), "builtin" | "custom"))
+    {
+        return Err(ApiError::bad_request(format!("invalid filter: 'type'='{other}'")));
     }
+    let mut local = api.engine.network_list().await?;
+    local.retain(|info| dangling.is_none_or(|wanted| wanted == is_unused_here(info)));
+    let mut rows: Vec<Value> =
+        local.iter().map(|info| local_network::summary(&info.network)).collect();
     for view in of_cluster(&api).await {
         if dangling.is_none_or(|wanted| wanted == is_unused(&view)) {
             rows.push(network_out::summary(&view.network));
@@ -85,6 +93,10 @@ fn flag(filters: &Filters, key: &str) -> ApiResult<Option<bool>> {
     }
 }
 
+fn is_unused_here(info: &NetworkInfo) -> bool {
+    !info.network.is_predefined() && info.containers.is_empty()
+}
+
 fn is_unused(view: &NetworkView) -> bool {
     !view.network.spec.ingress && view.services.is_empty() && view.endpoints.is_empty()
 }
@@ -105,9 +117,10 @@ fn matches(row: &Value, filters: &Filters, names: &NamePatterns) -> bool {
 async fn inspect(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
     let wanted = |scope: &str| params.get("scope").is_none_or(|asked| asked == scope);
     if wanted("local")
-        && let Ok(network) = api.engine.network_inspect(&id).await
+        && let Some(network) = api.engine.network_find(&id)?
     {
-        return Ok(Json(local_out::network(&network)).into_response());
+        let info = api.engine.network_inspect(&network.id).await?;
+        return Ok(Json(local_network::inspect(&info, params.version)).into_response());
     }
     if !wanted("swarm") || !api.cluster.local().control_available {
         return Err(not_found(&id));
@@ -133,21 +146,40 @@ fn not_found(name: &str) -> ApiError {
     ApiError::not_found(format!("network {name} not found"))
 }
 
-async fn create(State(api): State<Api>, JsonBody(body): JsonBody) -> ApiResult {
-    let spec = Box::new(network_in::network_spec(body)?);
-    cluster::require_manager(&api)?;
-    let id = NetworkId::from_bits(rand::random());
-    let id = ask(&api, CreateNetwork { id, spec }).await?;
-    let answer = json!({ "Id": id.to_string(), "Warning": "" });
+async fn create(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult {
+    let taken = |name: &str| {
+        ApiError::new(StatusCode::CONFLICT, format!("network with name {name} already exists"))
+    };
+    let (id, warning) = match local_network::driver(&mut body)? {
+        Driver::Overlay => {
+            let spec = Box::new(network_in::network_spec(body)?);
+            cluster::require_manager(&api)?;
+            if api.engine.network_find(&spec.name)?.is_some_and(|local| local.name == spec.name) {
+                return Err(taken(&spec.name));
+            }
+            let id = NetworkId::from_bits(rand::random());
+            (ask(&api, CreateNetwork { id, spec }).await?.to_string(), String::new())
+        }
+        driver => {
+            let request = local_network::request(driver, body)?;
+            if of_cluster(&api)
+                .await
+                .iter()
+                .any(|view| view.network.spec.name == request.network.name)
+            {
+                return Err(taken(&request.network.name));
+            }
+            api.engine.network_create(request).await?
+        }
+    };
+    let answer = json!({ "Id": id, "Warning": warning });
     Ok((StatusCode::CREATED, Json(answer)).into_response())
 }
 
 async fn remove(State(api): State<Api>, Path(id): Path<String>) -> ApiResult {
-    if let Ok(network) = api.engine.network_inspect(&id).await {
-        return Err(ApiError::new(
-            StatusCode::FORBIDDEN,
-            format!("{} is a pre-defined network and cannot be removed", network.name),
-        ));
+    if let Some(network) = api.engine.network_find(&id)? {
+        api.engine.network_remove(&network.id).await?;
+        return Ok(StatusCode::NO_CONTENT.into_response());
     }
     if !api.cluster.local().control_available {
         return Err(not_found(&id));
@@ -157,36 +189,51 @@ async fn remove(State(api): State<Api>, Path(id): Path<String>) -> ApiResult {
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-/// Removes the networks of the cluster that nothing uses.
+/// Removes the networks that nothing uses.
 async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
     let filters = params.filters(&["label", "label!", "until"])?;
     let until = crate::request::until(&filters)?;
-    if !api.cluster.local().control_available {
-        return Ok(Json(json!({ "NetworksDeleted": null })).into_response());
-    }
     let mut removed = Vec::new();
-    for view in cluster::networks(&api).await? {
+    for info in api.engine.network_list().await? {
+        let network = &info.network;
+        let wanted = is_unused_here(&info)
+            && !network.config_only
+            && labels_allow_pruning(&network.labels, &filters)
+            && until.is_none_or(|until| network.created <= until);
+        if wanted
+            && was_removed(api.engine.network_remove(&network.id).await.map_err(ApiError::from))?
+        {
+            removed.push(network.name.clone());
+        }
+    }
+    for view in of_cluster(&api).await {
         let network = &view.network;
 
         let wanted = is_unused(&view)
             && labels_allow_pruning(&network.spec.labels, &filters)
             && until.is_none_or(|until| network.meta.created_at <= until);
-        if !wanted {
-            continue;
-        }
-        match ask(&api, RemoveNetwork(network.id)).await {
-            Ok(()) => removed.push(network.spec.name.clone()),
-            // Another client started using it, or removed it, in the meantime.
-            Err(err) if err.status().is_client_error() => {}
-            Err(err) => return Err(err),
+        if wanted && was_removed(ask(&api, RemoveNetwork(network.id)).await)? {
+            removed.push(network.spec.name.clone());
         }
     }
-    Ok(Json(json!({ "NetworksDeleted": removed })).into_response())
+    api.engine.networks_pruned().await;
+    Ok(Json(json!({ "NetworksDeleted": (!removed.is_empty()).then_some(removed) })).into_response())
 }
 
-/// The name and the id of a network of the cluster, if this node can resolve them: a worker leaves that to the
+fn was_removed(removal: ApiResult<()>) -> ApiResult<bool> {
+    match removal {
+        // Another client started using it, or removed it, in the meantime.
+        Err(err) if err.status().is_client_error() => Ok(false),
+        other => other.map(|()| true),
+    }
+}
+
+/// The name and the id of a network, if this node can resolve them: a worker leaves those of the cluster to the
 /// managers.
 async fn called(api: &Api, id: &str) -> ApiResult<Vec<String>> {
+    if let Some(network) = api.engine.network_find(id)? {
+        return Ok(vec![network.name.clone(), network.id.clone()]);
+    }
     if !api.cluster.local().control_available {
         return Ok(vec![id.to_owned()]);
     }
@@ -200,17 +247,8 @@ async fn connect(
     JsonBody(mut body): JsonBody,
 ) -> ApiResult {
     let container = body.string("Container")?;
-    let mut endpoint = body.object_or_empty("EndpointConfig")?;
-    let mut wish = network_in::attachment_wish(&id, &mut endpoint)?;
-    network_in::end_of_endpoint(endpoint)?;
+    let mut wish = endpoint_in::wish(&id, body.object_or_empty("EndpointConfig")?)?;
     body.done()?;
-    if let Ok(network) = api.engine.network_inspect(&id).await {
-        let name = network.name;
-        return Err(ApiError::not_implemented(format!(
-            "connecting an existing container to `{name}` is not supported: specify the network \
-             when creating the container"
-        )));
-    }
     if let Some(name) = called(&api, &id).await?.into_iter().next() {
         wish.network = name;
     }
@@ -226,9 +264,10 @@ async fn disconnect(
     let container = body.string("Container")?;
     let force = body.bool("Force")?;
     body.done()?;
-    let mut names = match api.engine.network_inspect(&id).await {
-        Ok(network) => vec![network.name, network.id],
-        Err(_) => called(&api, &id).await?,
+    let mut names = match called(&api, &id).await {
+        // A stopped container may still name a network that is gone.
+        Err(err) if err.status() == StatusCode::NOT_FOUND => Vec::new(),
+        names => names?,
     };
     names.push(id);
     api.engine.network_disconnect(&container, names, force).await?;

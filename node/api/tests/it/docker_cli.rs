@@ -110,8 +110,8 @@ fn service<'a>(words: &[&'a str]) -> Vec<&'a str> {
 
 #[expect(clippy::too_many_lines, reason = "one client's day, command by command")]
 async fn networks(server: &Server, client: &str) {
-    let bridge = server.docker_refused(client, &["network", "create", "mine"]).await;
-    assert!(bridge.contains("driver `bridge` are not supported yet"), "{bridge}");
+    let bridge = server.docker_refused(client, &["network", "create", "bridge"]).await;
+    assert!(bridge.contains("predefined"), "{bridge}");
     let create = [
         "network",
         "create",

@@ -5,7 +5,7 @@ use super::record::{ContainerDir, ContainerRecord, Phase, StateRecord};
 use super::restart::{self, Backoff};
 use super::start::{self, Ended, Started};
 use super::streams::PendingAttach;
-use super::{health, logs};
+use super::{connect, health, logs};
 use crate::actors::{AbortOnPanic, MAILBOX_CAPACITY, message};
 use crate::disk::{Durability, blocking};
 use crate::env::Env;
@@ -73,8 +73,6 @@ pub(crate) struct ContainerActor {
     pub(crate) stopping: bool,
     /// The user restarts it: the end of this run does not remove it.
     pub(crate) restarting: bool,
-    /// The rest of the last run's teardown.
-    pub(crate) cleanup: Option<tokio::task::JoinHandle<()>>,
     pub(crate) lease: Option<ImageLease>,
     exits: u64,
     runs: u64,
@@ -119,7 +117,6 @@ impl ContainerActor {
             backoff: Backoff::default(),
             stopping: false,
             restarting: false,
-            cleanup: None,
             lease,
             exits: 0,
             publisher: watch::Sender::new(Snapshot {
@@ -141,16 +138,24 @@ impl ContainerActor {
     /// Makes the present state visible.
     pub(crate) fn publish(&mut self) {
         self.state.decides_boot = self.record.restart_policy() != crate::config::RestartPolicy::No;
-        self.publisher.send_replace(self.snapshot());
+        let before = self.publisher.send_replace(self.snapshot());
+        self.tell_linked(&before);
     }
 
     /// Publishes state and events in one step: whoever learns of one finds the other.
     fn publish_with(&self, events: Vec<Event>, ctx: &mut Context<Self>) {
-        let snapshot = self.snapshot();
+        let mut snapshot = self.snapshot();
         self.publisher.send_modify(|shown| {
-            *shown = snapshot;
+            std::mem::swap(shown, &mut snapshot);
             events.into_iter().for_each(|event| self.tell(event, ctx));
         });
+        self.tell_linked(&snapshot);
+    }
+
+    fn tell_linked(&self, before: &Snapshot) {
+        if before.info.network.endpoints != self.publisher.borrow().info.network.endpoints {
+            connect::tell_linked(&self.env, self.record.id);
+        }
     }
 
     fn snapshot(&self) -> Snapshot {
@@ -219,10 +224,8 @@ impl ContainerActor {
         let trouble = self.trouble();
         let record = &self.record;
         let state = &self.state;
-        let is_running = self.run.is_some();
-        let lease = if is_running { state.lease.clone() } else { Default::default() };
-        let interfaces = lease.overlay.as_ref().map(|l| l.interfaces.clone());
-        let interfaces = interfaces.unwrap_or_default();
+        let network =
+            self.run.as_ref().map(|_| connect::wiring(&self.env, record).shown(&state.lease));
         ContainerInfo {
             id: record.id,
             name: record.name.clone(),
@@ -244,13 +247,7 @@ impl ContainerActor {
             },
             restart_count: state.restart_count,
             mounts: Arc::clone(&record.mounts),
-            network: NetworkSettings {
-                endpoints: lease.endpoints(),
-                overlay_interfaces: interfaces,
-                overlay: lease.overlay.map(|l| l.endpoints).unwrap_or_default(),
-                ports: lease.ports,
-                sandbox: lease.netns,
-            },
+            network: network.unwrap_or_default(),
             network_mode: record.network_mode.clone(),
             log_path: logs::path(&self.env.options, record, &self.dir),
             hostname_path: self.dir.hostname(),
@@ -322,13 +319,14 @@ impl ContainerActor {
             let (Some(run), Ok(identity)) = (&mut actor.run, identity) else {
                 return;
             };
+            let config = Arc::new(super::exec::with_hostname(&actor.record));
             let prober = health::Prober {
                 shim: run.shim.clone(),
                 actor: ctx.address(),
                 config: actor
                     .env
                     .policy()
-                    .complete(&Arc::new(super::exec::with_hostname(&actor.record))),
+                    .complete(&actor.state.lease.with_link_environment(&config)),
                 identity,
                 run: run.number,
                 started,
@@ -340,10 +338,6 @@ impl ContainerActor {
     }
 
     /// The process has exited: release its resources, then decide the next step.
-    #[expect(
-        clippy::async_yields_async,
-        reason = "the rest of the teardown is joined by the next start"
-    )]
     fn end_run(&mut self, ended: Ended, ctx: &mut Context<Self>) {
         let Some(run) = self.run.take() else {
             return;
@@ -373,9 +367,9 @@ impl ContainerActor {
         let (dir, state) = (self.dir.clone(), self.state.clone());
         let stays = std::mem::take(&mut self.restarting) || again;
         let auto_remove = self.record.config.host.auto_remove && !stays;
-        let events = self.end_events(&ended);
+        let (events, record) = (self.end_events(&ended), Arc::clone(&self.record));
         let work = self.env.runtime.spawn(async move {
-            let cleanup = start::teardown(&env, id, Some(run.shim), lease).await;
+            start::teardown(&env, &record, run.shim, &lease).await;
             if !auto_remove {
                 let durability = if again { Durability::Cached } else { Durability::Synced };
                 let written = blocking("state record", move || dir.write_state(&state, durability)).await;
@@ -383,10 +377,8 @@ impl ContainerActor {
                     tracing::error!(container_id = %id, err = chain(&err), "failed to record a container's exit");
                 }
             }
-            cleanup
         });
-        ctx.wait(work.into_actor(self).map(move |cleanup, actor, ctx| {
-            actor.cleanup = cleanup.ok();
+        ctx.wait(work.into_actor(self).map(move |_, actor, ctx| {
             actor.exits += 1;
             if again {
                 let pause = actor.backoff.after(ran);
@@ -486,18 +478,7 @@ impl ContainerActor {
             attachers: std::mem::take(&mut self.attachers),
             layer_lock: Arc::clone(&self.publisher.borrow().layer_lock),
         };
-        let cleanup = self.cleanup.take();
-        let work = self.env.runtime.spawn(async move {
-            if let Some(cleanup) = cleanup
-                && cleanup.await.is_err()
-            {
-                tracing::warn!(container_id = %input.record.id, "the teardown of the last run did not finish cleanly");
-            }
-            if input.env.is_closing() {
-                return Err(EngineError::ShuttingDown);
-            }
-            start::start(input).await
-        });
+        let work = self.env.runtime.spawn(start::start(input));
         async move { work.await.map_err(|_| EngineError::WorkLost { what: "container start" })? }
     }
 }

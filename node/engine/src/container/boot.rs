@@ -5,10 +5,15 @@
 //! removed like any other that awaits a restart.
 
 use super::actor::ContainerActor;
+use super::connect::linked_container;
+use super::record::ContainerRecord;
 use crate::actors::message;
+use crate::config::{NamespaceMode, NetworkMode};
 use crate::disk::{Durability, blocking};
+use crate::env::Env;
 use crate::error::{EngineError, ErrorKind, chain};
 use crate::info::ContainerStatus;
+use crate::supervisor::resolve;
 use actix::{ActorFutureExt as _, AsyncContext as _, Context, Handler, WrapFuture as _};
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,12 +50,13 @@ impl ContainerActor {
     /// Waits for the cluster's networks, if it needs them, without blocking access to the container.
     fn start_after(&mut self, pause: Duration, ctx: &mut Context<Self>) {
         let env = Arc::clone(&self.env);
-        let needs_cluster = !self.record.config.networks.is_empty();
+        let record = Arc::clone(&self.record);
         let waiting = async move {
             tokio::time::sleep(pause).await;
-            if needs_cluster {
+            if record.config.needs_managers() {
                 env.overlay.settled().await;
             }
+            await_others(&env, &record).await;
         };
         let waiting = waiting.into_actor(self);
         self.restart_timer = Some(ctx.spawn(waiting.map(|(), actor, ctx| actor.start_now(ctx))));
@@ -87,5 +93,31 @@ impl ContainerActor {
                 }
             }));
         }));
+    }
+}
+
+/// Waits while containers that this one links to, or shares a namespace with, are about to start.
+async fn await_others(env: &Env, record: &ContainerRecord) {
+    let host = &record.config.host;
+    let mut others = Vec::new();
+    for link in &host.links {
+        others.extend(linked_container(env, link).await);
+    }
+    if let NetworkMode::Container(name) = &record.network_mode {
+        others.extend(resolve(env, name).await);
+    }
+    for mode in [&host.pid_mode, &host.ipc_mode] {
+        if let NamespaceMode::Container(name) = mode {
+            others.extend(resolve(env, name).await);
+        }
+    }
+    for mut other in others {
+        // If it is gone or does not run afterwards, the start says so.
+        drop(
+            other
+                .snapshots
+                .wait_for(|now| now.info.state.status != ContainerStatus::Restarting)
+                .await,
+        );
     }
 }

@@ -19,14 +19,22 @@ pub(crate) struct Rewire;
 message!(Rewire => Result<()>);
 
 pub(crate) fn wiring<'a>(env: &'a Env, record: &'a ContainerRecord) -> Wiring<'a> {
-    Wiring { networks: &env.networks, overlay: &env.overlay, id: record.id, name: &record.name, config: &record.config }
+    Wiring {
+        networks: &env.networks,
+        overlay: &env.overlay,
+        id: record.id,
+        name: &record.name,
+        config: &record.config,
+    }
 }
 
 /// Finds the networks and the linked containers of a new one.
 pub(super) async fn settle(env: &Env, config: &mut ContainerConfig) -> Result<()> {
     request::settle(&env.networks, &env.overlay, config)?;
     for link in &mut config.host.links {
-        if link.alias.is_empty() || link.alias.contains(|c: char| c.is_whitespace() || c.is_control() || c == '=') {
+        if link.alias.is_empty()
+            || link.alias.contains(|c: char| c.is_whitespace() || c.is_control() || c == '=')
+        {
             return Err(EngineError::invalid("link", format!("{:?} is not an alias", link.alias)));
         }
         let child = linked_container(env, link).await?.info();
@@ -37,8 +45,13 @@ pub(super) async fn settle(env: &Env, config: &mut ContainerConfig) -> Result<()
 
 /// What the creator of a container should know of its ports.
 pub(super) async fn warnings(env: &Env, config: &ContainerConfig) -> Vec<String> {
-    let unexposed = config.host.port_bindings.keys().filter(|port| config.host.publish_exposed_only && !config.exposed_ports.contains(port));
-    let mut warnings: Vec<_> = unexposed.map(|port| format!("port {port} is not published: it is not in `ExposedPorts`")).collect();
+    let unexposed =
+        config.host.port_bindings.keys().filter(|port| {
+            config.host.publish_exposed_only && !config.exposed_ports.contains(port)
+        });
+    let mut warnings: Vec<_> = unexposed
+        .map(|port| format!("port {port} is not published: it is not in `ExposedPorts`"))
+        .collect();
     if !config.port_wishes().is_empty() && !config.wishes().is_empty() {
         warnings.extend(env.networks.firewall_warnings().await);
     }
@@ -46,7 +59,11 @@ pub(super) async fn warnings(env: &Env, config: &ContainerConfig) -> Vec<String>
 }
 
 /// Makes the namespace and gets the addresses; connects nothing yet. After an error, `lease` holds what to release.
-pub(super) async fn make_network(env: &Env, record: &ContainerRecord, lease: &mut Lease) -> Result<NetworkNamespace> {
+pub(super) async fn make_network(
+    env: &Env,
+    record: &ContainerRecord,
+    lease: &mut Lease,
+) -> Result<NetworkNamespace> {
     match &record.network_mode {
         _ if record.config.network_disabled => {}
         NetworkMode::Host => return Ok(NetworkNamespace::Host),
@@ -58,11 +75,17 @@ pub(super) async fn make_network(env: &Env, record: &ContainerRecord, lease: &mu
     }
     lease.links = links(env, record, true).await?;
     wiring(env, record).begin(lease).await?;
-    Ok(NetworkNamespace::Path(lease.netns.clone().unwrap_or_default()))
+    let path = lease.netns.clone().unwrap_or_default();
+    crate::userns::own_network(&record.config.host, &path).await?;
+    Ok(NetworkNamespace::Path(path))
 }
 
 /// The other ends of its links. At a start, all of them must run on the default bridge.
-pub(super) async fn links(env: &Env, record: &ContainerRecord, starting: bool) -> Result<Vec<Linked>> {
+pub(super) async fn links(
+    env: &Env,
+    record: &ContainerRecord,
+    starting: bool,
+) -> Result<Vec<Linked>> {
     let mut found = Vec::new();
     for link in &record.config.host.links {
         if !record.config.wishes().iter().any(NetworkWish::is_default_bridge) {
@@ -75,8 +98,14 @@ pub(super) async fn links(env: &Env, record: &ContainerRecord, starting: bool) -
         let linked = hosts::linked(&record.name, &link.alias, &child);
         if starting && linked.addresses.is_empty() {
             return Err(EngineError::conflict(match child.state.status.is_running() {
-                true => format!("Cannot link to /{}, as it does not belong to the default network", child.name),
-                false => format!("Cannot link to a non running container: /{} AS /{}/{}", child.name, record.name, link.alias),
+                true => format!(
+                    "Cannot link to /{}, as it does not belong to the default network",
+                    child.name
+                ),
+                false => format!(
+                    "Cannot link to a non running container: /{} AS /{}/{}",
+                    child.name, record.name, link.alias
+                ),
             }));
         }
         found.push(linked);
@@ -85,11 +114,15 @@ pub(super) async fn links(env: &Env, record: &ContainerRecord, starting: bool) -
 }
 
 pub(super) async fn linked_container(env: &Env, link: &Link) -> Result<Entry> {
-    if let Some(id) = link.id && let Ok(entry) = resolve(env, &id.to_string()).await {
+    if let Some(id) = link.id
+        && let Ok(entry) = resolve(env, &id.to_string()).await
+    {
         return Ok(entry);
     }
     // Clients take "not found" for a missing image, and pull it.
-    resolve(env, &link.name).await.map_err(|err| EngineError::invalid("link", format!("could not get container for {}: {err}", link.name)))
+    resolve(env, &link.name).await.map_err(|err| {
+        EngineError::invalid("link", format!("could not get container for {}: {err}", link.name))
+    })
 }
 
 /// Lets the containers that link to this one follow its published state.
@@ -97,7 +130,8 @@ pub(super) fn tell_linked(env: &Arc<Env>, id: ContainerId) {
     for parent in env.networks.linked_to(id) {
         let shared = Arc::clone(env);
         env.runtime.spawn(async move {
-            let told = async { resolve(&shared, &parent.to_string()).await?.address.send(Rewire).await? };
+            let told =
+                async { resolve(&shared, &parent.to_string()).await?.address.send(Rewire).await? };
             if let Err(err) = told.await {
                 tracing::debug!(container_id = %parent, %err, "a link was not brought up to date");
             }
@@ -106,9 +140,16 @@ pub(super) fn tell_linked(env: &Arc<Env>, id: ContainerId) {
 }
 
 /// [`Wiring::apply`]. The network knows the holder of a port by id only; users want the name too.
-pub(super) async fn apply(env: &Env, record: &ContainerRecord, old: &Lease, new: &mut Lease) -> Result<()> {
+pub(super) async fn apply(
+    env: &Env,
+    record: &ContainerRecord,
+    old: &Lease,
+    new: &mut Lease,
+) -> Result<()> {
     let mut applied = wiring(env, record).apply(old, new).await;
-    if let Err(EngineError::PortTaken { holder, .. }) = &mut applied && let Ok(entry) = resolve(env, holder.trim_matches('`')).await {
+    if let Err(EngineError::PortTaken { holder, .. }) = &mut applied
+        && let Ok(entry) = resolve(env, holder.trim_matches('`')).await
+    {
         *holder = format!("container {} ({})", entry.info().name, entry.id);
     }
     applied
@@ -118,8 +159,15 @@ pub(super) async fn apply(env: &Env, record: &ContainerRecord, old: &Lease, new:
 pub(super) async fn announce(env: &Env, id: ContainerId, old: &Lease, new: &Lease) {
     for (action, ends) in [("disconnect", old.beyond(new)), ("connect", new.beyond(old))] {
         for end in ends {
-            let event = Event::new(EventType::Network, action, &end.network_id, crate::clock::now());
-            env.publish(event.with("container", id.to_string()).with("name", &end.network).with("type", end.driver.as_str())).await;
+            let event =
+                Event::new(EventType::Network, action, &end.network_id, crate::clock::now());
+            env.publish(
+                event
+                    .with("container", id.to_string())
+                    .with("name", &end.network)
+                    .with("type", end.driver.as_str()),
+            )
+            .await;
         }
     }
 }

@@ -15,7 +15,6 @@ use crate::{etc_files, merge, supervisor};
 use shoal_image::Image;
 use shoal_model::ContainerId;
 use shoal_model::container::SysctlNamespace;
-use shoal_model::network::AttachmentWish;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -68,6 +67,7 @@ pub(crate) async fn create(
     .await;
     match made {
         Ok((dir, record)) => Ok(Made {
+            warnings: [warnings, super::connect::warnings(env, &record.config).await].concat(),
             parts: ContainerParts {
                 env: Arc::clone(env),
                 dir,
@@ -76,7 +76,6 @@ pub(crate) async fn create(
                 shim: None,
                 lease: Some(lease),
             },
-            warnings,
         }),
         Err(err) => {
             undo(env, id, made_volumes).await;
@@ -91,19 +90,13 @@ fn host_name() -> Result<String> {
     Ok(name.to_string_lossy().into_owned())
 }
 
-/// The network mode, and the wishes that come with it. A container whose mode names a network of the cluster wishes to be in that one at least.
+/// The network mode, and the wishes that come with it.
 async fn network_mode(env: &Arc<Env>, config: &mut ContainerConfig) -> Result<NetworkMode> {
+    super::connect::settle(env, config).await?;
     let mode = resolve_network(env, &config.host.network_mode).await?;
     if mode == NetworkMode::Host && config.hostname.is_empty() {
         // As in Docker: in the host's network a program is known by the host's name.
         config.hostname = host_name()?;
-    }
-    if let NetworkMode::Named(name) = &mode
-        && config.networks.is_empty()
-        && config.endpoints.is_empty()
-    {
-        config.networks =
-            vec![AttachmentWish { network: name.clone(), ipv4: None, aliases: Vec::new() }];
     }
     Ok(mode)
 }
@@ -278,9 +271,6 @@ async fn resolve_network(env: &Env, mode: &NetworkMode) -> Result<NetworkMode> {
         NetworkMode::Container(name) => {
             let entry = other_container(env, "network mode", name).await?;
             Ok(NetworkMode::Container(entry.id.to_string()))
-        }
-        NetworkMode::Named(name) if env.overlay.is_absent() => {
-            Err(EngineError::NoNetwork { name: name.clone() })
         }
         other => Ok(other.clone()),
     }

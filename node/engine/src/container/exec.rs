@@ -235,6 +235,10 @@ impl Handler<StartExec> for ContainerActor {
         self.publish();
         let (env, record, dir) =
             (Arc::clone(&self.env), Arc::clone(&self.record), self.dir.clone());
+        let record = ContainerRecord {
+            config: self.state.lease.with_link_environment(&record.config),
+            ..(*record).clone()
+        };
         let address = ctx.address();
         let work = self.env.runtime.spawn(async move {
             let started = begin(&env, &record, &dir, &config, shim, detach).await;

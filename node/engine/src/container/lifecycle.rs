@@ -2,7 +2,7 @@
 
 use super::actor::ContainerActor;
 use super::record::{Phase, StateRecord};
-use super::start::{self, runtime_error};
+use super::start::runtime_error;
 use super::streams;
 use crate::actors::message;
 use crate::config::{ContainerConfig, Fencing, RestartPolicy};
@@ -520,7 +520,6 @@ pub(crate) fn removal(
     let dir = actor.dir.clone();
     let event = actor.event("destroy");
     let lease = actor.lease.take();
-    let cleanup = actor.cleanup.take();
     actor.attachers.clear();
     let work = env.runtime.clone().spawn(async move {
                 // The name records, for an engine that finds it later, whether to remove the anonymous volumes too.
@@ -548,11 +547,6 @@ pub(crate) fn removal(
         env.supervisor()?.send(Forget(record.id)).await?;
         env.publish(event).await;
         env.runtime.clone().spawn(async move {
-            if let Some(cleanup) = cleanup
-                && cleanup.await.is_err()
-            {
-                tracing::warn!(container_id = %record.id, "the teardown of the last run did not finish cleanly");
-            }
             if let Err(err) = blocking("container removal", move || disk::remove_dir_all(&hidden)).await {
                 // The next start of the engine tries again.
                 tracing::warn!(container_id = %record.id, err = chain(&err), "failed to delete a removed container's files");
@@ -561,17 +555,4 @@ pub(crate) fn removal(
         Ok(())
     });
     async move { work.await.map_err(|_| EngineError::WorkLost { what: "container removal" })? }
-}
-
-/// Waits for the teardown of a run that was cut short by the engine's death.
-pub(crate) async fn finish_teardown(
-    env: &Arc<crate::env::Env>,
-    id: shoal_model::ContainerId,
-    shim: Option<ShimHandle>,
-    lease: crate::network::Lease,
-) {
-    let cleanup = start::teardown(env, id, shim, lease).await;
-    if cleanup.await.is_err() {
-        tracing::warn!(container_id = %id, "a teardown did not finish cleanly");
-    }
 }

@@ -75,10 +75,14 @@ impl ContainerActor {
     fn changeable(&self) -> Result<()> {
         let name = &self.record.name;
         if matches!(self.status(), ContainerStatus::Removing | ContainerStatus::Dead) {
-            return Err(EngineError::conflict(format!("container {name} is marked for removal and its networks can't change")));
+            return Err(EngineError::conflict(format!(
+                "container {name} is marked for removal and its networks can't change"
+            )));
         }
         if !self.record.config.endpoints.is_empty() {
-            return Err(forbidden(format!("container {name} is a task of a service: change the service (`svc update --network-add`, `--network-rm`)")));
+            return Err(forbidden(format!(
+                "container {name} is a task of a service: change the service (`svc update --network-add`, `--network-rm`)"
+            )));
         }
         self.record.unreadable.clone().map_or(Ok(()), |reason| Err(EngineError::conflict(reason)))
     }
@@ -99,13 +103,10 @@ impl ContainerActor {
         // On the daemon's runtime: a client that goes away does not stop it half-way.
         let work = self.env.runtime.spawn(async move { change?.make().await });
         AtomicResponse::new(Box::pin(work.into_actor(self).map(|changed, actor, _| {
-            let (record, lease) = changed.map_err(|_| EngineError::WorkLost { what: "change of networks" })??;
-            let moved = lease.endpoints != actor.state.lease.endpoints;
+            let (record, lease) =
+                changed.map_err(|_| EngineError::WorkLost { what: "change of networks" })??;
             (actor.record, actor.state.lease) = (Arc::new(record), lease);
             actor.publish();
-            if moved {
-                connect::tell_linked(&actor.env, actor.record.id);
-            }
             Ok(())
         })))
     }
@@ -120,12 +121,19 @@ impl Change {
         let name = &self.before.name;
         let apart = match &self.record.network_mode {
             _ if self.record.config.network_disabled => Some("it was created without a network"),
-            NetworkMode::None if !self.record.config.off_none => Some("container cannot be connected to multiple networks with one of the networks in private (none) mode"),
-            NetworkMode::Host | NetworkMode::Container(_) => Some("container sharing network namespace with another container or host cannot be connected to any other network"),
+            NetworkMode::None if !self.record.config.off_none => Some(
+                "container cannot be connected to multiple networks with one of the networks in private (none) mode",
+            ),
+            NetworkMode::Host | NetworkMode::Container(_) => Some(
+                "container sharing network namespace with another container or host cannot be connected to any other network",
+            ),
             NetworkMode::None | NetworkMode::Bridge | NetworkMode::Named(_) => None,
         };
         let mut wishes = self.record.config.wishes();
-        if self.record.network_mode == NetworkMode::None && wish.network == "none" && wishes.is_empty() {
+        if self.record.network_mode == NetworkMode::None
+            && wish.network == "none"
+            && wishes.is_empty()
+        {
             self.config().off_none = false;
             return Ok(());
         }
@@ -134,7 +142,12 @@ impl Change {
         }
         let wish = request::resolve(&self.env.networks, &self.env.overlay, wish)?;
         match self.find(std::slice::from_ref(&wish.network)) {
-            Some(_) if self.lease.is_some() => return Err(forbidden(format!("endpoint with name {name} already exists in network {}", wish.network))),
+            Some(_) if self.lease.is_some() => {
+                return Err(forbidden(format!(
+                    "endpoint with name {name} already exists in network {}",
+                    wish.network
+                )));
+            }
             Some((place, _)) => wishes[place] = wish,
             None => wishes.push(wish),
         }
@@ -146,9 +159,21 @@ impl Change {
         let network = names.first().map_or("", String::as_str);
         let Some((place, end)) = self.find(names) else {
             match (&self.record.network_mode, network) {
-                (NetworkMode::None, "none") if !self.record.config.off_none => self.config().off_none = true,
-                (NetworkMode::Host, "host") => return Err(EngineError::invalid("network", "cannot disconnect container from host network - container was created in host network mode")),
-                _ => return Err(forbidden(format!("container {} is not connected to network {network}", self.record.name))),
+                (NetworkMode::None, "none") if !self.record.config.off_none => {
+                    self.config().off_none = true
+                }
+                (NetworkMode::Host, "host") => {
+                    return Err(EngineError::invalid(
+                        "network",
+                        "cannot disconnect container from host network - container was created in host network mode",
+                    ));
+                }
+                _ => {
+                    return Err(forbidden(format!(
+                        "container {} is not connected to network {network}",
+                        self.record.name
+                    )));
+                }
             }
             return Ok(());
         };
@@ -178,7 +203,11 @@ impl Change {
                 Some(_) => lease.local().find(|end| end.network == wish.network),
                 None => overlays.next(),
             };
-            let mut known = end.into_iter().flat_map(|end| [&end.network, &end.network_id]).chain([&wish.network]).chain(&wish.local_id);
+            let mut known = end
+                .into_iter()
+                .flat_map(|end| [&end.network, &end.network_id])
+                .chain([&wish.network])
+                .chain(&wish.local_id);
             known.any(|name| names.contains(name)).then(|| (place, end.cloned()))
         })
     }
@@ -224,7 +253,9 @@ impl Change {
 
     /// Whether the managers would give the new addresses that the next start needs.
     async fn try_out(&self) -> Result<()> {
-        let is_new = |wish: &NetworkWish| wish.local_id.is_none() && !self.before.config.networks.contains(wish);
+        let is_new = |wish: &NetworkWish| {
+            wish.local_id.is_none() && !self.before.config.networks.contains(wish)
+        };
         if !self.record.config.networks.iter().any(is_new) {
             return Ok(());
         }
@@ -236,7 +267,8 @@ impl Change {
     /// The managers are to know these wishes, or nothing of the container.
     async fn tell_managers(&self, record: &ContainerRecord) -> Result<()> {
         let overlay = &self.env.overlay;
-        let wishes: Vec<_> = record.config.networks.iter().filter_map(NetworkWish::for_managers).collect();
+        let wishes: Vec<_> =
+            record.config.networks.iter().filter_map(NetworkWish::for_managers).collect();
         if wishes.is_empty() {
             return overlay.returns.add(record.id).await;
         }
@@ -248,28 +280,39 @@ impl Change {
     async fn save(&self, lease: &Lease) -> Result<()> {
         let dir = self.dir.clone();
         let record = (self.record != *self.before).then(|| self.record.clone());
-        let state = (*lease != self.state.lease).then(|| StateRecord { lease: lease.clone(), ..self.state.clone() });
+        let state = (*lease != self.state.lease)
+            .then(|| StateRecord { lease: lease.clone(), ..self.state.clone() });
         let grows = lease.endpoints.len() > self.state.lease.endpoints.len();
         blocking("container record", move || {
-            let record = || record.iter().try_for_each(|record| disk::write_record(&dir.record_path(), record, record.durability()));
-            let state = || state.iter().try_for_each(|state| dir.write_state(state, Durability::Cached));
+            let record = || {
+                record.iter().try_for_each(|record| {
+                    disk::write_record(&dir.record_path(), record, record.durability())
+                })
+            };
+            let state =
+                || state.iter().try_for_each(|state| dir.write_state(state, Durability::Cached));
             if grows { record().and_then(|()| state()) } else { state().and_then(|()| record()) }
-        }).await
+        })
+        .await
     }
 
     /// The container's addresses in /etc/hosts, and its name servers.
     async fn write_files(&self, new: &Lease) -> Result<()> {
         let wiring = wiring(&self.env, &self.record);
-        let [was, is] = [&self.state.lease, new].map(|lease| (wiring.host_lines(lease), wiring.resolv_conf(lease)));
+        let [was, is] = [&self.state.lease, new]
+            .map(|lease| (wiring.host_lines(lease), wiring.resolv_conf(lease)));
         let (hosts, resolv_conf) = (self.dir.hosts(), self.dir.resolv_conf());
         blocking("files in /etc", move || {
             if was.0 != is.0 {
-                etc_files::edit(&hosts, &|text| etc_files::changed_hosts(text, &was.0, &is.0)).map_err(EngineError::disk("write", &hosts))?;
+                etc_files::edit(&hosts, &|text| etc_files::changed_hosts(text, &was.0, &is.0))
+                    .map_err(EngineError::disk("write", &hosts))?;
             }
             if was.1 != is.1 {
-                etc_files::edit(&resolv_conf, &|_| is.1.clone()).map_err(EngineError::disk("write", &resolv_conf))?;
+                etc_files::edit(&resolv_conf, &|_| is.1.clone())
+                    .map_err(EngineError::disk("write", &resolv_conf))?;
             }
             Ok(())
-        }).await
+        })
+        .await
     }
 }

@@ -9,7 +9,6 @@ use crate::config::RestartPolicy;
 use crate::disk::{self, Durability};
 use crate::env::Env;
 use crate::error::{EngineError, ErrorKind, Result, chain};
-use crate::info::Endpoint;
 use crate::network::Lease;
 use crate::trouble::{QUARANTINE_DIR, REASON_SUFFIX};
 use serde::{Deserialize, Serialize};
@@ -229,9 +228,9 @@ async fn recover_one(env: &Arc<Env>, name: &str, path: PathBuf) -> Result<Option
         .map_err(|err| super::start::runtime_error("find the shim of", id)(&err))?;
     let (record, mut state) = read_records(&dir, id, matches!(existing, Existing::Alive(_)))?;
     let before = state.phase;
-    let shim = settle(env, id, existing, &mut state).await;
+    let shim = settle(env, &record, existing, &mut state).await;
     if shim.is_none()
-        && asks_for_addresses(&record)
+        && record.config.needs_managers()
         && !matches!(before, Phase::Created | Phase::Exited)
     {
         env.overlay.returns.add(id).await?;
@@ -269,11 +268,6 @@ async fn recover_one(env: &Arc<Env>, name: &str, path: PathBuf) -> Result<Option
     let parts =
         ContainerParts { env: Arc::clone(env), dir, record: Arc::new(record), state, shim, lease };
     Ok(Some(Found { parts, start }))
-}
-
-/// Each start of it asks the managers for addresses.
-fn asks_for_addresses(record: &ContainerRecord) -> bool {
-    !record.config.networks.is_empty()
 }
 
 /// A container with a living shim is recovered whatever its records look like.
@@ -337,7 +331,7 @@ fn salvage_state(dir: &ContainerDir) -> StateRecord {
 /// Reconciles the record with the shim's actual state. Returns the shim if the container is still running.
 async fn settle(
     env: &Arc<Env>,
-    id: ContainerId,
+    record: &ContainerRecord,
     existing: Existing,
     state: &mut StateRecord,
 ) -> Option<ShimHandle> {
@@ -345,14 +339,14 @@ async fn settle(
     match existing {
         Existing::Alive(shim) if was_running => {
             // It may have ended meanwhile: then its exit is collected as after any run.
-            tracing::info!(container_id = %id, "container found running");
+            tracing::info!(container_id = %record.id, "container found running");
             align_freezer(id, &shim, state.phase).await;
             return Some(shim);
         }
         // A start that was never reported: undo it.
         Existing::Alive(shim) => {
             let lease = std::mem::take(&mut state.lease);
-            lifecycle::finish_teardown(env, id, Some(shim), lease).await;
+            super::start::teardown(env, record, shim, &lease).await;
             never_started(state);
         }
         Existing::Exited(exit) if was_running => ended(state, Some(exit)),
@@ -394,25 +388,4 @@ fn hide(env: &Env, record: &ContainerRecord, dir: &ContainerDir) -> Result<()> {
     let name = format!("{}{}", lifecycle::REMOVING_WITH_VOLUMES, record.id);
     std::fs::rename(dir.path(), env.containers_dir.join(name))
         .map_err(EngineError::disk("remove", dir.path()))
-}
-
-/// Addresses that records say are in use. Those of containers that turn out not to run are released afterwards.
-pub(crate) fn held_addresses(containers: &Path) -> Vec<(ContainerId, std::net::Ipv4Addr)> {
-    let all = endpoints(containers).into_iter();
-    all.filter_map(|(id, endpoint)| Some((id, endpoint.address?))).collect()
-}
-
-/// The places on the default bridge that containers' records name.
-pub(crate) fn endpoints(containers: &Path) -> Vec<(ContainerId, Endpoint)> {
-    let Ok(entries) = std::fs::read_dir(containers) else {
-        return Vec::new();
-    };
-    let held = |path: PathBuf| -> Option<(ContainerId, Endpoint)> {
-        let id = path.file_name()?.to_str()?.parse().ok()?;
-        let dir = ContainerDir::at(path);
-        let state =
-            disk::read_record(&dir.state_path()).unwrap_or_else(|_| Some(salvage_state(&dir)))?;
-        Some((id, state.lease.endpoint?))
-    };
-    entries.flatten().filter_map(|entry| held(entry.path())).collect()
 }

@@ -1,15 +1,14 @@
 //! The way to a running container: a row of named steps, each undone if a later one fails.
 
-use super::connect::{Network, connect, make_network};
+use super::connect::{self, make_network, wiring};
 use super::record::{ContainerDir, ContainerRecord, Phase, StateRecord};
 use super::streams::PendingAttach;
 use crate::config::{IpcSharing, NamespaceMode, NetworkMode};
 use crate::disk::{self, Durability, blocking};
 use crate::env::Env;
 use crate::error::{EngineError, ErrorKind, Result, chain};
-use crate::etc_files;
 use crate::info::{MountPoint, MountPointKind};
-use crate::network::{Lease, ReleaseAddress};
+use crate::network::Lease;
 use crate::oci::{self, Joined, NetworkNamespace};
 use crate::oci_mounts::SHARED_MEMORY;
 use crate::rootfs::Layers;
@@ -46,64 +45,42 @@ pub(crate) struct Started {
     _layer_lock: OwnedMutexGuard<()>,
 }
 
-/// The steps that leave something behind, in order.
-#[derive(Debug)]
-pub(crate) enum Made {
-    /// Addresses were asked for.
-    Asked,
-    Namespace(PathBuf),
-    Address,
-    Link,
-    /// Interfaces in networks of the cluster.
-    Overlay,
-    Ports,
-    Shim(ShimHandle),
+/// What the steps leave behind.
+#[derive(Default)]
+struct Made {
+    lease: Lease,
+    shim: Option<ShimHandle>,
 }
 
 /// Starts a container. After an error nothing of the attempt is left.
 pub(crate) async fn start(input: StartInput) -> Result<Started> {
-    let mut made = Vec::new();
+    let mut made = Made::default();
     match steps(&input, &mut made).await {
         Ok(started) => Ok(started),
         Err(err) => {
-            undo(&input.env, &input.record.id, made).await;
+            undo(&input.env, &input.record, made).await;
             input.env.sources.end_run(input.record.id).await;
             Err(err)
         }
     }
 }
 
-async fn undo(env: &Env, id: &ContainerId, made: Vec<Made>) {
-    for step in made.into_iter().rev() {
-        let name = format!("{step:?}");
-        let undone = match step {
-            Made::Shim(shim) => {
-                shim.delete(true).await.map_err(|err| runtime_error("remove", *id)(&err))
-            }
-            Made::Ports => env.networks.unpublish(id).await,
-            // The pair of links goes with its namespace.
-            Made::Link => Ok(()),
-            Made::Overlay => {
-                env.overlay.detach(*id, false).await;
-                Ok(())
-            }
-            Made::Asked => env.overlay.returns.add(*id).await,
-            Made::Address => {
-                env.addresses.send(ReleaseAddress(*id)).await.map_err(EngineError::from)
-            }
-            Made::Namespace(path) => {
-                env.networks.retire_netns(&path);
-                Ok(())
-            }
-        };
-        if let Err(err) = undone {
-            // The next start of the engine finds what is left.
-            tracing::warn!(container_id = %id, step = name, err = chain(&err), "a step of a failed start could not be undone");
-        }
+async fn undo(env: &Env, record: &ContainerRecord, made: Made) {
+    if let Some(shim) = made.shim {
+        delete_shim(record.id, shim).await;
+    }
+    wiring(env, record).release(&made.lease).await;
+}
+
+async fn delete_shim(id: ContainerId, shim: ShimHandle) {
+    if let Err(err) = shim.delete(true).await
+        && !matches!(err, shoal_runtime::ShimError::Lost { .. })
+    {
+        tracing::warn!(container_id = %id, err = chain(&err), "the shim did not exit cleanly");
     }
 }
 
-async fn steps(input: &StartInput, made: &mut Vec<Made>) -> Result<Started> {
+async fn steps(input: &StartInput, made: &mut Made) -> Result<Started> {
     let StartInput { env, record, dir, .. } = input;
     let layer_lock = lock_layer(&input.layer_lock, &record.name).await?;
     let mut state = input.state.clone();
@@ -111,20 +88,27 @@ async fn steps(input: &StartInput, made: &mut Vec<Made>) -> Result<Started> {
     state.lease = Lease::default();
     write_state(dir, &state, Durability::Cached).await?;
 
-    let (prepared, network) = tokio::join!(prepare(input), make_network(env, record, made));
+    let (prepared, network) =
+        tokio::join!(prepare(input), make_network(env, record, &mut made.lease));
     let prepared = prepared?;
-    let mut network = network?;
+    let network = network?;
     let joined = joined_namespaces(env, record).await?;
-    let spec = spec(input, &prepared, &network, joined)?;
-    write_bundle(input, env.root_layers(prepared.lower), &network, spec).await?;
+    let spec = spec(input, &prepared, &made.lease, network, joined)?;
+    write_bundle(input, env.root_layers(prepared.lower), &made.lease, spec).await?;
 
     // The shim enters the namespace by its path: links and ports can be made beside it.
     let options = SpawnOptions::new(&env.options.exe, dir.bundle());
+    let nothing = Lease::default();
+    let connecting = connect::apply(env, record, &nothing, &mut made.lease);
     let (spawned, connected) =
-        tokio::join!(ShimHandle::spawn(options), connect(env, record, &mut network, made));
-    if let Ok(shim) = &spawned {
-        made.push(Made::Shim(shim.clone()));
-    }
+        if record.config.host.sysctls.keys().any(|key| key.starts_with("net")) {
+            // Unless it sets sysctls, which may concern the links.
+            connecting.await?;
+            (ShimHandle::spawn(options).await, Ok(()))
+        } else {
+            tokio::join!(ShimHandle::spawn(options), connecting)
+        };
+    made.shim = spawned.as_ref().ok().cloned();
     connected?;
     let shim = spawned.map_err(|err| start_error(&StartError::from(err)))?;
     for attacher in &input.attachers {
@@ -134,11 +118,12 @@ async fn steps(input: &StartInput, made: &mut Vec<Made>) -> Result<Started> {
     state.started_at = Some(crate::clock::now());
     shim.start().await.map_err(|err| start_error(&err))?;
     state.phase = Phase::Running;
-    state.lease = network.lease;
+    state.lease = made.lease.clone();
     state.error = String::new();
     state.oom_killed = false;
     state.exit_code = 0;
     write_state(dir, &state, Durability::Cached).await?;
+    connect::announce(env, record.id, &nothing, &state.lease).await;
     Ok(Started { shim, state, _layer_lock: layer_lock })
 }
 
@@ -189,7 +174,7 @@ async fn prepare(input: &StartInput) -> Result<Prepared> {
             crate::host_mounts::check_propagation(Path::new(&point.source), &point.propagation)?;
         }
     }
-    let (names, hostname) = match &record.config.host.network_mode {
+    let (names, hostname) = match &record.network_mode {
         NetworkMode::Container(name) => {
             let theirs = crate::supervisor::resolve(env, name).await?.id;
             let theirs = ContainerDir::new(&env.containers_dir, &theirs);
@@ -282,14 +267,15 @@ pub(crate) fn hostname(record: &ContainerRecord) -> String {
 fn spec(
     input: &StartInput,
     prepared: &Prepared,
-    network: &Network,
+    lease: &Lease,
+    network: NetworkNamespace,
     joined: Joined,
 ) -> Result<Spec> {
     let StartInput { env, record, dir, .. } = input;
     let names = &prepared.names;
     let (policy, host) = (env.policy(), &record.config.host);
     oci::build(&oci::Inputs {
-        config: &policy.complete(&record.config),
+        config: &policy.complete(&lease.with_link_environment(&record.config)),
         devices: crate::cdi::edits(&host.device_requests, &policy.cdi_spec_dirs())?,
         command: &record.command(),
         identity: &prepared.identity,
@@ -302,7 +288,7 @@ fn spec(
         ],
         rootfs: dir.rootfs(),
         cgroup: policy.prepare_cgroup(&env.options.cgroup_parent, host, record.id)?,
-        network: network.namespace.clone(),
+        network,
         joined,
     })
 }
@@ -311,14 +297,12 @@ fn spec(
 async fn write_bundle(
     input: &StartInput,
     lower: Vec<PathBuf>,
-    network: &Network,
+    lease: &Lease,
     spec: Spec,
 ) -> Result<()> {
     let StartInput { env, record, dir, .. } = input;
     let (env, record, dir) = (Arc::clone(env), Arc::clone(record), dir.clone());
-    let addresses = network.addresses();
-    let overlay_resolv = network.resolv_conf();
-    let own_network = network.namespace != NetworkNamespace::Host;
+    let lease = lease.clone();
     let mut shim = ShimSpec::new(
         record.id.to_string(),
         Rootfs::Overlay { lower, upper: dir.upper(), work: dir.work() },
@@ -331,12 +315,8 @@ async fn write_bundle(
     blocking("bundle", move || {
         shim.log = super::logs::prepare(&env.options, &record, &dir)?;
         let hostname = hostname(&record);
-        let gateway = Some(env.networks.bridge.gateway);
-        let hosts = etc_files::hosts(&record.config, &hostname, &addresses, gateway);
-        let resolv = overlay_resolv.unwrap_or_else(|| {
-            let host_resolv = etc_files::read_host_resolv_conf(&env.options.resolv_conf);
-            etc_files::resolv_conf(&record.config, &host_resolv, own_network)
-        });
+        let wiring = wiring(&env, &record);
+        let (hosts, resolv) = (wiring.hosts(&lease)?, wiring.resolv_conf(&lease));
         for (path, text) in [
             (dir.hosts(), hosts),
             (dir.resolv_conf(), resolv),
@@ -361,39 +341,12 @@ pub(crate) struct Ended {
     pub(crate) at: Timestamp,
 }
 
-/// Releases the resources of a run. Those that a waiting client must no longer see go first; links and namespaces,
-/// which cost the kernel milliseconds, follow in the returned task, which the next start waits for.
-pub(crate) async fn teardown(
-    env: &Arc<Env>,
-    id: ContainerId,
-    shim: Option<ShimHandle>,
-    lease: Lease,
-) -> tokio::task::JoinHandle<()> {
-    if let Some(shim) = shim
-        && let Err(err) = shim.delete(true).await
-        && !matches!(err, shoal_runtime::ShimError::Lost { .. })
-    {
-        tracing::warn!(container_id = %id, err = chain(&err), "the shim did not exit cleanly");
-    }
-    env.sources.end_run(id).await;
-    if !lease.ports.is_empty()
-        && let Err(err) = env.networks.unpublish(&id).await
-    {
-        tracing::warn!(container_id = %id, err = chain(&err), "published ports were not withdrawn");
-    }
-    // Before the exit is reported: from then on the managers may give the addresses to others.
-    if let Some(overlay) = &lease.overlay {
-        env.overlay.detach(id, overlay.asked).await;
-    }
-    let env_in_task = Arc::clone(env);
-    env.runtime.spawn(async move {
-        let env = env_in_task;
-        let mut made = Vec::new();
-        made.extend(lease.netns.map(Made::Namespace));
-        made.extend(lease.endpoint.map(|_| Made::Address));
-        made.extend(lease.host_link.map(|_| Made::Link));
-        undo(&env, &id, made).await;
-    })
+/// Releases the resources of a run.
+pub(crate) async fn teardown(env: &Env, record: &ContainerRecord, shim: ShimHandle, lease: &Lease) {
+    delete_shim(record.id, shim).await;
+    env.sources.end_run(record.id).await;
+    wiring(env, record).release(lease).await;
+    connect::announce(env, record.id, lease, &Lease::default()).await;
 }
 
 async fn lock_layer(lock: &Arc<Mutex<()>>, name: &str) -> Result<OwnedMutexGuard<()>> {

@@ -30,7 +30,10 @@ impl Catalogue {
         if let Some(network) = self.networks.get(text).or_else(|| self.named(text)) {
             return Ok(Arc::clone(network));
         }
-        let mut begins = self.networks.values().filter(|network| !text.is_empty() && network.id.starts_with(text));
+        let mut begins = self
+            .networks
+            .values()
+            .filter(|network| !text.is_empty() && network.id.starts_with(text));
         match (begins.next(), begins.next()) {
             (Some(network), None) => Ok(Arc::clone(network)),
             (Some(_), Some(_)) => Err(EngineError::AmbiguousPrefix { prefix: text.to_owned() }),
@@ -47,7 +50,10 @@ impl Catalogue {
     }
 
     pub(super) fn pools(&self) -> impl Iterator<Item = &Pool> {
-        self.networks.values().filter(|network| !network.config_only).flat_map(|network| &network.pools)
+        self.networks
+            .values()
+            .filter(|network| !network.config_only)
+            .flat_map(|network| &network.pools)
     }
 
     pub(super) fn insert(&mut self, network: Arc<Network>) {

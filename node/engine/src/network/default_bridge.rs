@@ -45,7 +45,11 @@ struct Subnet {
 impl BridgeRecord {
     /// The bridge's address in a family.
     fn address(&self, ipv6: bool) -> Option<IpNet> {
-        if ipv6 { self.ipv6 } else { IpNet::new(self.gateway, self.subnet.prefix_len).ok().filter(|net| net.prefix_len() > 0) }
+        if ipv6 {
+            self.ipv6
+        } else {
+            IpNet::new(self.gateway, self.subnet.prefix_len).ok().filter(|net| net.prefix_len() > 0)
+        }
     }
 
     fn set_address(&mut self, address: IpNet) {
@@ -64,8 +68,16 @@ impl Networks {
         let path = self.dir.join("networks.json");
         let known = read(&path)?;
         let mut record = known.clone().unwrap_or_else(|| fresh(running));
-        for (name, driver, id) in [("host", Driver::Host, &record.host_id), ("none", Driver::Null, &record.none_id)] {
-            self.catalogue().insert(Arc::new(Network { id: id.clone(), name: name.to_owned(), created: record.bridge.created, driver, ..Network::default() }));
+        for (name, driver, id) in
+            [("host", Driver::Host, &record.host_id), ("none", Driver::Null, &record.none_id)]
+        {
+            self.catalogue().insert(Arc::new(Network {
+                id: id.clone(),
+                name: name.to_owned(),
+                created: record.bridge.created,
+                driver,
+                ..Network::default()
+            }));
         }
         if self.options.bridge.as_deref() != Some("none") || running.is_some() {
             let bridge = self.default_bridge(turn, &mut record.bridge, running.is_some()).await?;
@@ -80,11 +92,20 @@ impl Networks {
         Ok(())
     }
 
-    async fn default_bridge(&self, turn: &Turn, record: &mut BridgeRecord, in_use: bool) -> Result<Network> {
+    async fn default_bridge(
+        &self,
+        turn: &Turn,
+        record: &mut BridgeRecord,
+        in_use: bool,
+    ) -> Result<Network> {
         let options = &self.options;
         let mut free = self.free_subnets(turn).await?;
         let (link, ours) = self.bridge_name().await?;
-        let present: Vec<_> = host_addresses()?.into_iter().filter(|(name, _)| *name == link).map(|(_, net)| net).collect();
+        let present: Vec<_> = host_addresses()?
+            .into_iter()
+            .filter(|(name, _)| *name == link)
+            .map(|(_, net)| net)
+            .collect();
         let before = record.clone();
         record.ipv6 = None;
         let mut pools = Vec::new();
@@ -95,14 +116,22 @@ impl Networks {
                 continue;
             }
             // Another daemon may have taken the subnet while this one had no bridge.
-            let last = last.filter(|last| present.contains(last) || !free.used.iter().any(|used| overlap(used, last)));
-            let theirs = present.iter().copied().filter(|net| !ours && net.addr().is_ipv6() == ipv6);
+            let last = last.filter(|last| {
+                present.contains(last) || !free.used.iter().any(|used| overlap(used, last))
+            });
+            let theirs =
+                present.iter().copied().filter(|net| !ours && net.addr().is_ipv6() == ipv6);
             let mut pool = self.default_pool(ipv6, theirs.collect(), last, &mut free)?;
-            if let Some(kept) = kept.filter(|kept| (kept.trunc(), Some(kept.addr())) != (pool.subnet, pool.gateway)) {
+            if let Some(kept) =
+                kept.filter(|kept| (kept.trunc(), Some(kept.addr())) != (pool.subnet, pool.gateway))
+            {
                 tracing::warn!(address = %kept, "the default bridge keeps its address while containers run on it");
                 pool = around(kept);
             }
-            record.set_address(IpNet::new_assert(pool.gateway.unwrap_or(pool.subnet.addr()), pool.subnet.prefix_len()));
+            record.set_address(IpNet::new_assert(
+                pool.gateway.unwrap_or(pool.subnet.addr()),
+                pool.subnet.prefix_len(),
+            ));
             pools.push(pool);
         }
         if ours && !in_use && *record != before {
@@ -117,7 +146,14 @@ impl Networks {
             (object::MTU, options.mtu.to_string()),
         ];
         let options = options.map(|(key, value)| (key.to_owned(), value)).into();
-        Ok(Network { id: record.id.clone(), name: DEFAULT_NETWORK.to_owned(), created: record.created, pools, options, ..Network::default() })
+        Ok(Network {
+            id: record.id.clone(),
+            name: DEFAULT_NETWORK.to_owned(),
+            created: record.created,
+            pools,
+            options,
+            ..Network::default()
+        })
     }
 
     /// The bridge's link, and whether it is ours to make.
@@ -127,39 +163,65 @@ impl Networks {
         let named = self.options.bridge.as_deref().filter(|name| !matches!(*name, "" | "none"));
         if let Some(name) = named {
             if self.options.bip.is_some() || self.options.bip6.is_some() {
-                return Err(EngineError::invalid("`bridge` and `bip`", "they are mutually exclusive options"));
+                return Err(EngineError::invalid(
+                    "`bridge` and `bip`",
+                    "they are mutually exclusive options",
+                ));
             }
             return match self.local.owns(name).await.map_err(&failed)? {
-                None if name != DOCKER => Err(EngineError::invalid("`bridge`", format!("bridge device with non default name {name} must be created manually"))),
+                None if name != DOCKER => Err(EngineError::invalid(
+                    "`bridge`",
+                    format!("bridge device with non default name {name} must be created manually"),
+                )),
                 ours => Ok((name.to_owned(), ours != Some(false))),
             };
         }
         let tagged = self.tag.default_bridge();
         let as_docker = match self.local.owns(DOCKER).await.map_err(&failed)? {
             Some(ours) => ours,
-            None => self.options.prefer_docker0 && self.local.owns(&tagged).await.map_err(&failed)?.is_none(),
+            None => {
+                self.options.prefer_docker0
+                    && self.local.owns(&tagged).await.map_err(&failed)?.is_none()
+            }
         };
         Ok((if as_docker { DOCKER.to_owned() } else { tagged }, true))
     }
 
     /// From the settings, else from the addresses of a bridge that the user made, else as `last` time, else a new one.
-    fn default_pool(&self, ipv6: bool, theirs: Vec<IpNet>, last: Option<IpNet>, free: &mut Subnets) -> Result<Pool> {
+    fn default_pool(
+        &self,
+        ipv6: bool,
+        theirs: Vec<IpNet>,
+        last: Option<IpNet>,
+        free: &mut Subnets,
+    ) -> Result<Pool> {
         let own = &self.options;
         let (address, range, router) = match ipv6 {
-            false => (own.bip.map(IpNet::V4), own.fixed_cidr.map(IpNet::V4), own.default_gateway.map(IpAddr::V4)),
-            true => (own.bip6.map(IpNet::V6), own.fixed_cidr_v6.map(IpNet::V6), own.default_gateway_v6.map(IpAddr::V6)),
+            false => (
+                own.bip.map(IpNet::V4),
+                own.fixed_cidr.map(IpNet::V4),
+                own.default_gateway.map(IpAddr::V4),
+            ),
+            true => (
+                own.bip6.map(IpNet::V6),
+                own.fixed_cidr_v6.map(IpNet::V6),
+                own.default_gateway_v6.map(IpAddr::V6),
+            ),
         };
         let range = range.map(|range| range.trunc());
         let fitting = theirs.iter().find(|net| range.is_some_and(|range| overlap(net, &range)));
-        let theirs = fitting.or_else(|| theirs.iter().find(|net| !is_link_local(net.addr()))).copied();
+        let theirs =
+            fitting.or_else(|| theirs.iter().find(|net| !is_link_local(net.addr()))).copied();
         let last = last.filter(|last| range.is_none_or(|range| last.contains(&range)));
         let mut pool = match (address.or(theirs).or(last), range) {
             (Some(address), _) => around(address),
             (None, Some(range)) => Pool::of(range),
             (None, None) => Pool::of(free.take(ipv6, None)?),
         };
-        pool.range = range.map(|range| if range.contains(&pool.subnet) { pool.subnet } else { range });
-        pool.auxiliary.extend(router.map(|router| (object::ROUTERS[usize::from(ipv6)].to_owned(), router)));
+        pool.range =
+            range.map(|range| if range.contains(&pool.subnet) { pool.subnet } else { range });
+        pool.auxiliary
+            .extend(router.map(|router| (object::ROUTERS[usize::from(ipv6)].to_owned(), router)));
         check_pool(&pool)?;
         choose_gateway(&mut pool);
         Ok(pool)
@@ -187,10 +249,21 @@ fn read(path: &Path) -> Result<Option<Record>> {
 /// With the default bridge as a running container knows it.
 fn fresh(running: Option<&Endpoint>) -> Record {
     let nowhere = Ipv4Addr::UNSPECIFIED.into();
-    let id = running.map(|end| end.network_id.clone()).filter(|id| !id.is_empty()).unwrap_or_else(hex_id);
-    let mut bridge = BridgeRecord { id, created: crate::clock::now(), subnet: Subnet { network: nowhere, prefix_len: 0 }, gateway: nowhere, ipv6: None };
+    let id = running
+        .map(|end| end.network_id.clone())
+        .filter(|id| !id.is_empty())
+        .unwrap_or_else(hex_id);
+    let mut bridge = BridgeRecord {
+        id,
+        created: crate::clock::now(),
+        subnet: Subnet { network: nowhere, prefix_len: 0 },
+        gateway: nowhere,
+        ipv6: None,
+    };
     for ipv6 in [false, true] {
-        if let Some(address) = running.and_then(|end| IpNet::new(end.router(ipv6)?, end.net(ipv6)?.prefix_len()).ok()) {
+        if let Some(address) =
+            running.and_then(|end| IpNet::new(end.router(ipv6)?, end.net(ipv6)?.prefix_len()).ok())
+        {
             bridge.set_address(address);
         }
     }

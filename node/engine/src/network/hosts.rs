@@ -20,12 +20,22 @@ const LOCALHOST_IPV6: &str = "::1\tlocalhost ip6-localhost ip6-loopback\nfe00::\
 impl Wiring<'_> {
     /// Content of /etc/hosts at a start.
     pub(crate) fn hosts(&self, lease: &Lease) -> Result<String> {
-        let of_host = (self.config.host.network_mode == NetworkMode::Host).then(|| std::fs::read_to_string("/etc/hosts").ok()).flatten();
+        let of_host = (self.config.host.network_mode == NetworkMode::Host)
+            .then(|| std::fs::read_to_string("/etc/hosts").ok())
+            .flatten();
         let ipv6 = if self.ipv6_is_off("all") { "" } else { LOCALHOST_IPV6 };
         let text = of_host.unwrap_or_else(|| format!("127.0.0.1\tlocalhost\n{ipv6}"));
         let mut lines = Vec::new();
-        for (name, address) in self.config.host.extra_hosts.iter().filter_map(|entry| etc_files::split_extra_host(entry)) {
-            let addresses = address.parse().map_or_else(|_| self.host_gateway(), |address| Ok(vec![address]))?;
+        for (name, address) in self
+            .config
+            .host
+            .extra_hosts
+            .iter()
+            .filter_map(|entry| etc_files::split_extra_host(entry))
+        {
+            let addresses = address
+                .parse()
+                .map_or_else(|_| self.host_gateway(), |address| Ok(vec![address]))?;
             lines.extend(addresses.iter().map(|address| format!("{address}\t{name}")));
         }
         lines.extend(self.host_lines(lease));
@@ -35,8 +45,12 @@ impl Wiring<'_> {
     /// The lines of /etc/hosts that come and go with the lease.
     pub(crate) fn host_lines(&self, lease: &Lease) -> Vec<String> {
         let names = etc_files::own_names(self.config, &self.hostname());
-        let linked = lease.links.iter().flat_map(|link| link.addresses.iter().map(|address| (*address, &link.names)));
-        let own = lease.endpoints.iter().flat_map(Endpoint::addresses).map(|address| (address, &names));
+        let linked = lease
+            .links
+            .iter()
+            .flat_map(|link| link.addresses.iter().map(|address| (*address, &link.names)));
+        let own =
+            lease.endpoints.iter().flat_map(Endpoint::addresses).map(|address| (address, &names));
         linked.chain(own).map(|(address, names)| format!("{address}\t{names}")).collect()
     }
 
@@ -47,7 +61,10 @@ impl Wiring<'_> {
         }
         let own_network = self.config.host.network_mode != NetworkMode::Host;
         let mut host = etc_files::read_host_resolv_conf(&self.networks.resolv_conf);
-        if own_network && etc_files::nameservers(&host) == [IpAddr::from([127, 0, 0, 53])] && Path::new(RESOLVED_UPSTREAMS).exists() {
+        if own_network
+            && etc_files::nameservers(&host) == [IpAddr::from([127, 0, 0, 53])]
+            && Path::new(RESOLVED_UPSTREAMS).exists()
+        {
             host = etc_files::read_host_resolv_conf(Path::new(RESOLVED_UPSTREAMS));
         }
         etc_files::resolv_conf(&self.chosen_dns(), &host, own_network)
@@ -55,7 +72,10 @@ impl Wiring<'_> {
 
     /// Settings of the resolver in netd.
     pub(super) fn dns(&self) -> DnsOptions {
-        etc_files::resolver_options(&self.chosen_dns(), &etc_files::read_host_resolv_conf(&self.networks.resolv_conf))
+        etc_files::resolver_options(
+            &self.chosen_dns(),
+            &etc_files::read_host_resolv_conf(&self.networks.resolv_conf),
+        )
     }
 
     pub(super) fn hostname(&self) -> String {
@@ -64,7 +84,11 @@ impl Wiring<'_> {
 
     /// By a sysctl, for an interface or for `all`.
     pub(super) fn ipv6_is_off(&self, scope: &str) -> bool {
-        self.config.host.sysctls.get(&format!("net.ipv6.conf.{scope}.disable_ipv6")).is_some_and(|value| value == "1")
+        self.config
+            .host
+            .sysctls
+            .get(&format!("net.ipv6.conf.{scope}.disable_ipv6"))
+            .is_some_and(|value| value == "1")
     }
 
     /// The container's settings, else the daemon's.
@@ -74,7 +98,11 @@ impl Wiring<'_> {
         }
         let (host, daemon) = (&self.config.host, &self.networks.options);
         let servers: Vec<_> = host.dns.iter().filter_map(|text| text.parse().ok()).collect();
-        DnsOptions { nameservers: or(&servers, &daemon.dns), search: or(&host.dns_search, &daemon.dns_search), options: or(&host.dns_options, &daemon.dns_options) }
+        DnsOptions {
+            nameservers: or(&servers, &daemon.dns),
+            search: or(&host.dns_search, &daemon.dns_search),
+            options: or(&host.dns_options, &daemon.dns_options),
+        }
     }
 
     fn host_gateway(&self) -> Result<Vec<IpAddr>> {
@@ -83,14 +111,20 @@ impl Wiring<'_> {
             return Ok(chosen.clone());
         }
         let reason = "unable to derive the IP value for host-gateway without a default bridge: set `host-gateway-ip`";
-        let bridge = self.networks.find(DEFAULT_NETWORK).map_err(|_| EngineError::invalid("extra host", reason))?;
+        let bridge = self
+            .networks
+            .find(DEFAULT_NETWORK)
+            .map_err(|_| EngineError::invalid("extra host", reason))?;
         Ok(bridge.pools.iter().filter_map(|pool| pool.gateway).collect())
     }
 }
 
 impl Lease {
     /// The configuration for the container's processes. Its own variables win over those of links.
-    pub(crate) fn with_link_environment(&self, config: &Arc<ContainerConfig>) -> Arc<ContainerConfig> {
+    pub(crate) fn with_link_environment(
+        &self,
+        config: &Arc<ContainerConfig>,
+    ) -> Arc<ContainerConfig> {
         let mut config = Arc::clone(config);
         for link in &self.links {
             Arc::make_mut(&mut config).env.splice(..0, link.environment.iter().cloned());
@@ -108,15 +142,30 @@ pub(crate) fn linked(parent: &str, alias: &str, child: &ContainerInfo) -> Linked
     let mut environment = vec![format!("{prefix}_NAME=/{parent}/{alias}")];
     if let Some(address) = addresses.first() {
         let first = ports.iter().min_by_key(|port| (port.protocol, port.port));
-        environment.extend(first.map(|port| format!("{prefix}_PORT={}://{address}:{}", port.protocol, port.port)));
+        environment.extend(
+            first.map(|port| format!("{prefix}_PORT={}://{address}:{}", port.protocol, port.port)),
+        );
         for (number, protocol) in ports.iter().map(|port| (port.port, port.protocol)) {
             let key = format!("{prefix}_PORT_{number}_{}", protocol.as_str().to_uppercase());
-            environment.extend([format!("{key}={protocol}://{address}:{number}"), format!("{key}_ADDR={address}"), format!("{key}_PORT={number}"), format!("{key}_PROTO={protocol}")]);
+            environment.extend([
+                format!("{key}={protocol}://{address}:{number}"),
+                format!("{key}_ADDR={address}"),
+                format!("{key}_PORT={number}"),
+                format!("{key}_PROTO={protocol}"),
+            ]);
         }
     }
-    let passed = |entry: &&String| entry.split_once('=').is_some_and(|(key, _)| !matches!(key, "HOME" | "PATH"));
-    environment.extend(child.config.env.iter().filter(passed).map(|entry| format!("{prefix}_ENV_{entry}")));
+    let passed = |entry: &&String| {
+        entry.split_once('=').is_some_and(|(key, _)| !matches!(key, "HOME" | "PATH"))
+    };
+    environment.extend(
+        child.config.env.iter().filter(passed).map(|entry| format!("{prefix}_ENV_{entry}")),
+    );
     let mut names = vec![alias];
-    names.extend([&*child.config.hostname, &child.name].into_iter().filter(|name| !name.is_empty() && *name != alias));
+    names.extend(
+        [&*child.config.hostname, &child.name]
+            .into_iter()
+            .filter(|name| !name.is_empty() && *name != alias),
+    );
     Linked { id: child.id, names: names.join(" "), addresses, ports, environment }
 }

@@ -37,9 +37,20 @@ impl Ipam {
     }
 
     /// The lowest free address that no other container has just left; failing that, any free one.
-    pub(super) fn choose(&self, pool: &Pool, container: ContainerId, now: Instant) -> Option<IpAddr> {
-        let free = || addresses(pool.range.unwrap_or(pool.subnet)).filter(|address| self.is_free(*address));
-        let rested = |address: &IpAddr| self.former.get(address).is_none_or(|(last, left)| *last == container || now >= *left + REST);
+    pub(super) fn choose(
+        &self,
+        pool: &Pool,
+        container: ContainerId,
+        now: Instant,
+    ) -> Option<IpAddr> {
+        let free = || {
+            addresses(pool.range.unwrap_or(pool.subnet)).filter(|address| self.is_free(*address))
+        };
+        let rested = |address: &IpAddr| {
+            self.former
+                .get(address)
+                .is_none_or(|(last, left)| *last == container || now >= *left + REST)
+        };
         free().find(rested).or_else(|| free().next())
     }
 
@@ -67,7 +78,10 @@ impl Ipam {
         };
         let range = pool.range.unwrap_or(pool.subnet);
         let size = 1u128 << (range.max_prefix_len() - range.prefix_len()).min(127);
-        PoolUsage { in_use: used(pool.subnet), available: size.saturating_sub(used(range).into()).try_into().unwrap_or(u64::MAX) }
+        PoolUsage {
+            in_use: used(pool.subnet),
+            available: size.saturating_sub(used(range).into()).try_into().unwrap_or(u64::MAX),
+        }
     }
 }
 
@@ -77,7 +91,8 @@ mod tests {
 
     #[test]
     fn a_freed_address_rests_unless_its_holder_returns_or_it_is_the_last() {
-        let (id, at) = (|byte| ContainerId::from_bytes([byte; 32]), |last| IpAddr::from([10, 0, 0, last]));
+        let (id, at) =
+            (|byte| ContainerId::from_bytes([byte; 32]), |last| IpAddr::from([10, 0, 0, last]));
         let pool = Pool::of("10.0.0.0/30".parse().unwrap());
         let mut ipam = Ipam { reserved: pool.reserved().into_iter().collect(), ..Ipam::default() };
         let now = Instant::now();

@@ -49,14 +49,18 @@ impl Lease {
 
     /// The endpoints in networks that `other` is not in.
     pub(crate) fn beyond(&self, other: &Self) -> Vec<&Endpoint> {
-        self.endpoints.iter().filter(|end| !other.endpoints.iter().any(|known| known.network_id == end.network_id)).collect()
+        self.endpoints
+            .iter()
+            .filter(|end| !other.endpoints.iter().any(|known| known.network_id == end.network_id))
+            .collect()
     }
 
     /// By priority; then local before overlay, dual-stack before others, and by name. Overlays keep their order.
     pub(super) fn ranked(&self) -> Vec<&Endpoint> {
         let mut all: Vec<_> = self.endpoints.iter().collect();
         all.sort_by_key(|end| {
-            let local = (end.driver != Driver::Overlay).then(|| (Reverse(end.addresses().count()), &end.network));
+            let local = (end.driver != Driver::Overlay)
+                .then(|| (Reverse(end.addresses().count()), &end.network));
             (Reverse(end.wish.gateway_priority), local.is_none(), local)
         });
         all
@@ -64,7 +68,12 @@ impl Lease {
 
     /// The endpoint that provides a family's default route.
     pub(super) fn way_out(&self, ipv6: bool) -> Option<&Endpoint> {
-        self.ranked().into_iter().find(|end| end.net(ipv6).is_some() && (end.driver == Driver::Overlay || end.routes_on_link || end.router(ipv6).is_some()))
+        self.ranked().into_iter().find(|end| {
+            end.net(ipv6).is_some()
+                && (end.driver == Driver::Overlay
+                    || end.routes_on_link
+                    || end.router(ipv6).is_some())
+        })
     }
 
     /// Its names are answered by netd.
@@ -76,7 +85,11 @@ impl Lease {
 impl Endpoint {
     /// Its address in a family, with the prefix.
     pub(super) fn net(&self, ipv6: bool) -> Option<IpNet> {
-        if ipv6 { IpNet::new(self.ipv6?.into(), self.ipv6_prefix_len).ok() } else { IpNet::new(self.address?.into(), self.prefix_len).ok() }
+        if ipv6 {
+            IpNet::new(self.ipv6?.into(), self.ipv6_prefix_len).ok()
+        } else {
+            IpNet::new(self.address?.into(), self.prefix_len).ok()
+        }
     }
 
     pub(super) fn router(&self, ipv6: bool) -> Option<IpAddr> {
@@ -89,12 +102,20 @@ impl Endpoint {
 
     /// It has one IPv4 address, and the hardware address derived from it.
     pub(super) fn is_plain(&self) -> bool {
-        self.address.is_some() && self.ipv6.is_none() && self.wish.mac.is_none() && self.wish.link_local.is_empty()
+        self.address.is_some()
+            && self.ipv6.is_none()
+            && self.wish.mac.is_none()
+            && self.wish.link_local.is_empty()
     }
 
     /// Of an overlay: as the managers gave it out, and the number of its interface.
     pub(super) fn in_cluster(&self) -> Option<(ClusterEndpoint, u16)> {
-        let given = ClusterEndpoint { network_id: self.network_id.parse().ok()?, ipv4: self.address?, ipv6: self.ipv6, aliases: self.aliases.clone() };
+        let given = ClusterEndpoint {
+            network_id: self.network_id.parse().ok()?,
+            ipv4: self.address?,
+            ipv6: self.ipv6,
+            aliases: self.aliases.clone(),
+        };
         Some((given, self.interface.strip_prefix("eth")?.parse().ok()?))
     }
 }
@@ -124,8 +145,14 @@ struct StoredOverlay {
 impl From<Lease> for Stored {
     fn from(lease: Lease) -> Self {
         let (endpoints, interfaces) = lease.overlay().filter_map(Endpoint::in_cluster).unzip();
-        let overlay = StoredOverlay { endpoints, interfaces, shown: lease.overlay().cloned().collect(), asked: lease.asked };
-        let (mut default, others): (Vec<_>, _) = lease.local().cloned().partition(|end| end.network == DEFAULT_NETWORK);
+        let overlay = StoredOverlay {
+            endpoints,
+            interfaces,
+            shown: lease.overlay().cloned().collect(),
+            asked: lease.asked,
+        };
+        let (mut default, others): (Vec<_>, _) =
+            lease.local().cloned().partition(|end| end.network == DEFAULT_NETWORK);
         Self {
             host_link: default.last().map(|end| end.host_link.clone()),
             endpoint: default.pop(),
@@ -141,7 +168,12 @@ impl From<Lease> for Stored {
 impl From<Stored> for Lease {
     fn from(stored: Stored) -> Self {
         let default = stored.endpoint.map(|end| match end.interface.is_empty() {
-            true => Endpoint { interface: "eth0".to_owned(), host_link: stored.host_link.unwrap_or_default(), wish: NetworkWish::default_bridge(), ..end },
+            true => Endpoint {
+                interface: "eth0".to_owned(),
+                host_link: stored.host_link.unwrap_or_default(),
+                wish: NetworkWish::default_bridge(),
+                ..end
+            },
             false => end,
         });
         let overlay = stored.overlay.unwrap_or_default();
@@ -150,7 +182,13 @@ impl From<Stored> for Lease {
             Endpoint { driver: Driver::Overlay, interface: format!("eth{number}"), ..end }
         });
         let endpoints = default.into_iter().chain(stored.others).chain(shown).collect();
-        Self { endpoints, asked: overlay.asked, ports: stored.ports, netns: stored.netns, links: stored.links }
+        Self {
+            endpoints,
+            asked: overlay.asked,
+            ports: stored.ports,
+            netns: stored.netns,
+            links: stored.links,
+        }
     }
 }
 
@@ -173,10 +211,17 @@ mod tests {
             },
         });
         let lease: Lease = serde_json::from_str(&old.to_string()).unwrap();
-        let seen: Vec<_> = lease.endpoints.iter().map(|end| (end.driver, &*end.interface)).collect();
+        let seen: Vec<_> =
+            lease.endpoints.iter().map(|end| (end.driver, &*end.interface)).collect();
         assert_eq!(seen, [(Driver::Bridge, "eth0"), (Driver::Overlay, "eth2")]);
         let new = json!(lease);
-        for field in ["/endpoint/address", "/host_link", "/overlay/endpoints", "/overlay/asked", "/overlay/interfaces"] {
+        for field in [
+            "/endpoint/address",
+            "/host_link",
+            "/overlay/endpoints",
+            "/overlay/asked",
+            "/overlay/interfaces",
+        ] {
             assert_eq!(new.pointer(field), old.pointer(field), "{field}");
         }
     }

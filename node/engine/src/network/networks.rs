@@ -54,8 +54,13 @@ impl Networks {
         disk::create_dir_all(&dir, 0o700)?;
         disk::create_dir_all(&netns_dir, 0o700)?;
         Ok(Self {
-            local: LocalNet::with_policy(options.instance.clone(), policy).map_err(failed("open the local networks"))?,
-            netd: LocalFeed::new(NetdOptions { exe: options.exe.clone(), run_root: options.run_root.clone(), log: "info".to_owned() }),
+            local: LocalNet::with_policy(options.instance.clone(), policy)
+                .map_err(failed("open the local networks"))?,
+            netd: LocalFeed::new(NetdOptions {
+                exe: options.exe.clone(),
+                run_root: options.run_root.clone(),
+                log: "info".to_owned(),
+            }),
             options: own.clone(),
             tag: options.instance.clone(),
             dir,
@@ -97,7 +102,10 @@ impl Networks {
         let made = async {
             self.ensure_link(&network).await?;
             drop(turn);
-            blocking("network record", move || disk::write_record(&path, &*record, Durability::Synced)).await
+            blocking("network record", move || {
+                disk::write_record(&path, &*record, Durability::Synced)
+            })
+            .await
         };
         if let Err(err) = made.await {
             self.remove_link(&network).await;
@@ -125,7 +133,11 @@ impl Networks {
 
     /// One warning for each foreign chain that makes published ports silent.
     pub(crate) async fn firewall_warnings(&self) -> Vec<String> {
-        let way_out = if self.options.manage_firewall { "it can't be changed by others" } else { "or start the daemon with `--manage-firewall`" };
+        let way_out = if self.options.manage_firewall {
+            "it can't be changed by others"
+        } else {
+            "or start the daemon with `--manage-firewall`"
+        };
         match self.local.foreign_drops().await {
             Ok(chains) => chains.iter().map(|chain| format!("the firewall chain `{chain}` drops forwarded packets, so published ports and containers' own connections may get no answer: accept their traffic there ({way_out})")).collect(),
             Err(err) => vec![format!("the host's firewall can't be read: {}", chain(&err))],
@@ -141,8 +153,13 @@ impl Networks {
         let refusal = if network.is_predefined() {
             format!("{name} is a pre-defined network and cannot be removed")
         } else if !members.is_empty() {
-            format!("error while removing network: network {name} has active endpoints: stop or disconnect {}", members.join(", "))
-        } else if let Some(user) = catalogue.networks.values().find(|other| other.config_from == *name) {
+            format!(
+                "error while removing network: network {name} has active endpoints: stop or disconnect {}",
+                members.join(", ")
+            )
+        } else if let Some(user) =
+            catalogue.networks.values().find(|other| other.config_from == *name)
+        {
             format!("configuration network \"{name}\" is in use by network {}", user.name)
         } else {
             catalogue.remove(&network);
@@ -158,7 +175,10 @@ impl Networks {
             (None, None) => Ok(()),
         };
         ensured.map_err(|err| match err {
-            LocalNetError::NoLink { .. } | LocalNetError::NoBridge { .. } => EngineError::invalid(format!("interface of network `{}`", network.name), err.to_string()),
+            LocalNetError::NoLink { .. } | LocalNetError::NoBridge { .. } => EngineError::invalid(
+                format!("interface of network `{}`", network.name),
+                err.to_string(),
+            ),
             other => failed("set up the network")(other),
         })
     }
@@ -169,21 +189,36 @@ impl Networks {
             && !self.all().iter().any(|other| other.link().as_ref() == Some(&link))
             && let Err(err) = self.local.remove_link(&link).await
         {
-            tracing::warn!(network_id = network.id, err = chain(&err), "a link remains until the next start");
+            tracing::warn!(
+                network_id = network.id,
+                err = chain(&err),
+                "a link remains until the next start"
+            );
         }
     }
 
     pub(super) async fn free_subnets(&self, turn: &Turn) -> Result<Subnets> {
         if let Err(err) = self.local.sweep_abandoned(turn).await {
-            tracing::warn!(err = chain(&err), "failed to remove the bridge of a daemon that is gone");
+            tracing::warn!(
+                err = chain(&err),
+                "failed to remove the bridge of a daemon that is gone"
+            );
         }
-        let routed = self.local.routed_networks(&BTreeSet::new()).await.map_err(failed("list the host's routes"))?;
+        let routed = self
+            .local
+            .routed_networks(&BTreeSet::new())
+            .await
+            .map_err(failed("list the host's routes"))?;
         let mut used: Vec<_> = subnets::host_addresses()?.into_iter().map(|(_, net)| net).collect();
         let servers = crate::etc_files::read_host_resolv_conf(&self.resolv_conf);
         used.extend(crate::etc_files::nameservers(&servers).into_iter().map(ipnet::IpNet::from));
         used.extend(self.catalogue().pools().map(|pool| pool.subnet));
         // That id is random, and stays.
-        Ok(Subnets { pools: subnets::pools(&self.options.address_pools, &self.find("host")?.id), used, routed })
+        Ok(Subnets {
+            pools: subnets::pools(&self.options.address_pools, &self.find("host")?.id),
+            used,
+            routed,
+        })
     }
 
     fn record_path(&self, network: &Network) -> PathBuf {

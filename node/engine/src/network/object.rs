@@ -49,7 +49,14 @@ pub enum Driver {
 impl Driver {
     /// The word in Docker's API.
     pub const fn as_str(self) -> &'static str {
-        match self { Self::Bridge => "bridge", Self::Macvlan => "macvlan", Self::Ipvlan => "ipvlan", Self::Overlay => "overlay", Self::Host => "host", Self::Null => "null" }
+        match self {
+            Self::Bridge => "bridge",
+            Self::Macvlan => "macvlan",
+            Self::Ipvlan => "ipvlan",
+            Self::Overlay => "overlay",
+            Self::Host => "host",
+            Self::Null => "null",
+        }
     }
 }
 
@@ -80,7 +87,8 @@ impl Pool {
 
     /// Addresses that no container gets. A subnet of two has neither a network nor a broadcast address.
     pub(super) fn reserved(&self) -> Vec<IpAddr> {
-        let mut reserved: Vec<_> = self.gateway.iter().chain(self.auxiliary.values()).copied().collect();
+        let mut reserved: Vec<_> =
+            self.gateway.iter().chain(self.auxiliary.values()).copied().collect();
         if self.subnet.prefix_len() + 1 < self.subnet.max_prefix_len() {
             reserved.push(self.subnet.network());
             reserved.extend(Some(self.subnet.broadcast()).filter(IpAddr::is_ipv4));
@@ -153,7 +161,9 @@ impl Network {
 
     /// The host has an address of that family in it.
     pub(super) fn has_host(&self, ipv6: bool) -> bool {
-        self.driver == Driver::Bridge && self.mode(ipv6) != GatewayMode::Isolated && (ipv6 || self.switch(INHIBIT_IPV4) != Some(true))
+        self.driver == Driver::Bridge
+            && self.mode(ipv6) != GatewayMode::Isolated
+            && (ipv6 || self.switch(INHIBIT_IPV4) != Some(true))
     }
 
     /// Nothing leads out of it.
@@ -173,10 +183,20 @@ impl Network {
     }
 
     pub(super) fn link_kind(&self, checked: bool) -> LinkKind {
-        let place = |key, words: &[&str]| (0u16..).zip(words).find(|(_, word)| self.option(key) == Some(word)).map(|(place, _)| place);
+        let place = |key, words: &[&str]| {
+            (0u16..)
+                .zip(words)
+                .find(|(_, word)| self.option(key) == Some(word))
+                .map(|(place, _)| place)
+        };
         match self.driver {
-            Driver::Macvlan => LinkKind::Macvlan { mode: 1 << place("macvlan_mode", MACVLAN_MODES).unwrap_or(2) },
-            Driver::Ipvlan => LinkKind::Ipvlan { mode: place("ipvlan_mode", IPVLAN_MODES).unwrap_or(0), flags: place("ipvlan_flag", IPVLAN_FLAGS).unwrap_or(0) },
+            Driver::Macvlan => {
+                LinkKind::Macvlan { mode: 1 << place("macvlan_mode", MACVLAN_MODES).unwrap_or(2) }
+            }
+            Driver::Ipvlan => LinkKind::Ipvlan {
+                mode: place("ipvlan_mode", IPVLAN_MODES).unwrap_or(0),
+                flags: place("ipvlan_flag", IPVLAN_FLAGS).unwrap_or(0),
+            },
             _ => LinkKind::Veth { checked },
         }
     }
@@ -196,7 +216,12 @@ impl Network {
             mtu: self.mtu().unwrap_or(BRIDGE_MTU_DEFAULT),
             internal: self.is_closed(),
             masquerade: self.switch(MASQUERADE) != Some(false),
-            trusted: self.option(TRUSTED).into_iter().flat_map(|links| links.split(':')).map(str::to_owned).collect(),
+            trusted: self
+                .option(TRUSTED)
+                .into_iter()
+                .flat_map(|links| links.split(':'))
+                .map(str::to_owned)
+                .collect(),
             movable: self.is_predefined(),
         })
     }
@@ -205,19 +230,39 @@ impl Network {
     pub(super) fn check_options(&self) -> Result<Vec<&str>> {
         let mut unknown = Vec::new();
         for (key, value) in self.options.iter().filter(|(_, value)| !value.is_empty()) {
-            let one_of = |words: &[&str]| (words.contains(&value.as_str()), format!("one of {}", words.join(", ")));
+            let one_of = |words: &[&str]| {
+                (words.contains(&value.as_str()), format!("one of {}", words.join(", ")))
+            };
             let name = |valid| (valid, "an interface name of at most 15 characters".into());
             let (valid, expected) = match (self.driver, key.as_str()) {
-                (_, ENABLE_IPV4 | ENABLE_IPV6) | (Driver::Bridge, ICC | MASQUERADE | INHIBIT_IPV4) => (self.switch(key).is_some(), "true or false".into()),
-                (_, MTU) => (matches!(value.parse::<u16>(), Ok(0 | 68..)), "a number from 68 to 65535".into()),
+                (_, ENABLE_IPV4 | ENABLE_IPV6)
+                | (Driver::Bridge, ICC | MASQUERADE | INHIBIT_IPV4) => {
+                    (self.switch(key).is_some(), "true or false".into())
+                }
+                (_, MTU) => (
+                    matches!(value.parse::<u16>(), Ok(0 | 68..)),
+                    "a number from 68 to 65535".into(),
+                ),
                 (_, INTERFACE_PREFIX) => name(is_link_name(&format!("{value}00"))),
-                (Driver::Bridge, BRIDGE_NAME) | (Driver::Macvlan | Driver::Ipvlan, PARENT) => name(is_link_name(value)),
+                (Driver::Bridge, BRIDGE_NAME) | (Driver::Macvlan | Driver::Ipvlan, PARENT) => {
+                    name(is_link_name(value))
+                }
                 (Driver::Bridge, TRUSTED) => name(value.split(':').all(is_link_name)),
-                (Driver::Bridge, HOST_BINDING) => (self.address(key).is_some(), "an address".into()),
-                (Driver::Bridge, SOURCE_IPV4) => (value.parse::<Ipv4Addr>().is_ok(), "an IPv4 address".into()),
-                (Driver::Bridge, SOURCE_IPV6) => (value.parse::<Ipv6Addr>().is_ok(), "an IPv6 address".into()),
-                (Driver::Bridge, MODE_IPV4 | MODE_IPV6) if value == "isolated" => (self.internal, "an internal network with it".into()),
-                (Driver::Bridge, MODE_IPV4 | MODE_IPV6) => one_of(&["nat", "nat-unprotected", "routed", "isolated"]),
+                (Driver::Bridge, HOST_BINDING) => {
+                    (self.address(key).is_some(), "an address".into())
+                }
+                (Driver::Bridge, SOURCE_IPV4) => {
+                    (value.parse::<Ipv4Addr>().is_ok(), "an IPv4 address".into())
+                }
+                (Driver::Bridge, SOURCE_IPV6) => {
+                    (value.parse::<Ipv6Addr>().is_ok(), "an IPv6 address".into())
+                }
+                (Driver::Bridge, MODE_IPV4 | MODE_IPV6) if value == "isolated" => {
+                    (self.internal, "an internal network with it".into())
+                }
+                (Driver::Bridge, MODE_IPV4 | MODE_IPV6) => {
+                    one_of(&["nat", "nat-unprotected", "routed", "isolated"])
+                }
                 (Driver::Macvlan, "macvlan_mode") => one_of(MACVLAN_MODES),
                 (Driver::Ipvlan, "ipvlan_mode") => one_of(IPVLAN_MODES),
                 (Driver::Ipvlan, "ipvlan_flag") => one_of(IPVLAN_FLAGS),
@@ -227,7 +272,10 @@ impl Network {
                 }
             };
             if !valid {
-                return Err(EngineError::invalid(format!("option `{key}` of network `{}`", self.name), format!("`{value}`: expected {expected}")));
+                return Err(EngineError::invalid(
+                    format!("option `{key}` of network `{}`", self.name),
+                    format!("`{value}`: expected {expected}"),
+                ));
             }
         }
         Ok(unknown)

@@ -5,10 +5,10 @@
 
 use super::attacher::Attacher;
 use super::give_back::Returns;
+use super::wish::Mac;
 use crate::error::{EngineError, ErrorKind, Result, chain};
 use crate::info::Endpoint as ShownEndpoint;
 use crate::options::EngineOptions;
-use super::wish::Mac;
 use shoal_model::ContainerId;
 use shoal_model::network::{AttachmentWish, Endpoint};
 use shoal_model::rpc::{ErrorCode, RpcError};
@@ -231,10 +231,14 @@ fn attach_error(wishes: &[AttachmentWish], err: RpcError) -> EngineError {
 /// Adds to the endpoints what only the overlay knows of them.
 pub(super) fn describe(endpoints: &mut [ShownEndpoint], interfaces: &[OverlayInterface]) {
     for end in endpoints {
-        let Some(interface) = interfaces.iter().find(|interface| interface.name == end.interface) else { continue };
+        let Some(interface) = interfaces.iter().find(|interface| interface.name == end.interface)
+        else {
+            continue;
+        };
         end.network.clone_from(&interface.network);
         (end.prefix_len, end.gateway) = (interface.prefix_len, Some(interface.gateway));
-        (end.ipv6_prefix_len, end.ipv6_gateway) = (interface.ipv6_prefix_len, interface.gateway_ipv6);
+        (end.ipv6_prefix_len, end.ipv6_gateway) =
+            (interface.ipv6_prefix_len, interface.gateway_ipv6);
         end.mac = Mac(interface.mac).to_string();
     }
 }

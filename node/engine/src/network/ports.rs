@@ -30,12 +30,27 @@ impl ContainerConfig {
     pub(crate) fn port_wishes(&self) -> Vec<(ContainerPort, PortBinding)> {
         let host = &self.host;
         let mut wishes = Vec::new();
-        for (port, bindings) in host.port_bindings.iter().filter(|(port, _)| !host.publish_exposed_only || self.exposed_ports.contains(port)) {
-            wishes.extend(bindings.iter().copied().chain(bindings.is_empty().then(PortBinding::default)).map(|binding| (*port, binding)));
+        for (port, bindings) in host
+            .port_bindings
+            .iter()
+            .filter(|(port, _)| !host.publish_exposed_only || self.exposed_ports.contains(port))
+        {
+            wishes.extend(
+                bindings
+                    .iter()
+                    .copied()
+                    .chain(bindings.is_empty().then(PortBinding::default))
+                    .map(|binding| (*port, binding)),
+            );
         }
-        let unbound = self.exposed_ports.iter().filter(|port| host.publish_all_ports && !host.port_bindings.contains_key(port));
+        let unbound = self
+            .exposed_ports
+            .iter()
+            .filter(|port| host.publish_all_ports && !host.port_bindings.contains_key(port));
         wishes.extend(unbound.map(|port| (*port, PortBinding::default())));
-        wishes.sort_by_key(|(_, binding)| (binding.host_ports.0 == 0, binding.host_ports.0 != binding.host_ports.1));
+        wishes.sort_by_key(|(_, binding)| {
+            (binding.host_ports.0 == 0, binding.host_ports.0 != binding.host_ports.1)
+        });
         wishes
     }
 }
@@ -48,36 +63,76 @@ impl Wiring<'_> {
         let mut earlier = old.ports.clone();
         for (container, binding) in self.config.port_wishes() {
             let target = |host: &IpAddr| targets[usize::from(host.is_ipv6())];
-            let hosts = self.host_addresses(container, binding, targets).into_iter().filter(|host| target(host).is_some());
-            let (routed, translated): (Vec<_>, Vec<_>) = hosts.partition(|host| target(host).is_some_and(|target| target.routed));
+            let hosts = self
+                .host_addresses(container, binding, targets)
+                .into_iter()
+                .filter(|host| target(host).is_some());
+            let (routed, translated): (Vec<_>, Vec<_>) =
+                hosts.partition(|host| target(host).is_some_and(|target| target.routed));
             if !translated.is_empty() {
                 let (first, last) = binding.host_ports;
-                let same = |port: &PublishedPort| port.container == container && translated.contains(&port.host_ip);
-                let kept = earlier.iter().filter(|port| same(port)).map(|port| port.host_port).find(|port| first == 0 || (first..=last).contains(port));
+                let same = |port: &PublishedPort| {
+                    port.container == container && translated.contains(&port.host_ip)
+                };
+                let kept = earlier
+                    .iter()
+                    .filter(|port| same(port))
+                    .map(|port| port.host_port)
+                    .find(|port| first == 0 || (first..=last).contains(port));
                 earlier.retain(|port| !same(port) || Some(port.host_port) != kept);
-                let request = PortRequest { container: &id, container_port: container.port, transport: container.protocol, addresses: &translated };
-                let taken = self.networks.host_ports().take(&request, kept.map_or((first, last.max(first)), |port| (port, port)));
+                let request = PortRequest {
+                    container: &id,
+                    container_port: container.port,
+                    transport: container.protocol,
+                    addresses: &translated,
+                };
+                let taken = self
+                    .networks
+                    .host_ports()
+                    .take(&request, kept.map_or((first, last.max(first)), |port| (port, port)));
                 let host_port = taken.map_err(|err| match err {
-                    LocalNetError::PortTaken { host_ip, host_port, holder, .. } => EngineError::PortTaken { address: host_ip, port: host_port, holder },
+                    LocalNetError::PortTaken { host_ip, host_port, holder, .. } => {
+                        EngineError::PortTaken { address: host_ip, port: host_port, holder }
+                    }
                     other => not_wired(other),
                 })?;
-                new.ports.extend(translated.into_iter().map(|host_ip| PublishedPort { container, host_ip, host_port }));
+                new.ports.extend(translated.into_iter().map(|host_ip| PublishedPort {
+                    container,
+                    host_ip,
+                    host_port,
+                }));
             }
-            new.ports.extend(routed.into_iter().map(|host_ip| PublishedPort { container, host_ip, host_port: 0 }));
+            new.ports.extend(routed.into_iter().map(|host_ip| PublishedPort {
+                container,
+                host_ip,
+                host_port: 0,
+            }));
         }
         Ok(())
     }
 
-    fn host_addresses(&self, port: ContainerPort, binding: PortBinding, targets: [Option<Target>; 2]) -> Vec<IpAddr> {
+    fn host_addresses(
+        &self,
+        port: ContainerPort,
+        binding: PortBinding,
+        targets: [Option<Target>; 2],
+    ) -> Vec<IpAddr> {
         if binding.names_address() {
             return vec![binding.host_ip];
         }
-        if let Some(address) = targets.iter().flatten().next().and_then(|target| target.default_host) {
+        if let Some(address) =
+            targets.iter().flatten().next().and_then(|target| target.default_host)
+        {
             return vec![address];
         }
         let native = targets[1].is_some_and(|target| target.address.is_ipv6());
-        let proxied = self.networks.options.userland_proxy && self.networks.host_has_ipv6 && port.protocol != Transport::Sctp;
-        [Ipv4Addr::UNSPECIFIED.into()].into_iter().chain((native || proxied).then_some(Ipv6Addr::UNSPECIFIED.into())).collect()
+        let proxied = self.networks.options.userland_proxy
+            && self.networks.host_has_ipv6
+            && port.protocol != Transport::Sctp;
+        [Ipv4Addr::UNSPECIFIED.into()]
+            .into_iter()
+            .chain((native || proxied).then_some(Ipv6Addr::UNSPECIFIED.into()))
+            .collect()
     }
 
     /// For IPv4 and IPv6. The latter leads to the IPv4 address of a container that has no other.
@@ -86,11 +141,23 @@ impl Wiring<'_> {
             lease.ranked().into_iter().find_map(|end| {
                 let address = end.net(ipv6)?.addr();
                 if end.driver == Driver::Overlay {
-                    return (!ipv6).then_some(Target { address, routed: false, default_host: None });
+                    return (!ipv6).then_some(Target {
+                        address,
+                        routed: false,
+                        default_host: None,
+                    });
                 }
-                let network = self.network_of(end).ok().filter(|network| network.driver == Driver::Bridge && !network.internal)?;
-                let default_host = network.address(HOST_BINDING).filter(|host| *host != Ipv4Addr::UNSPECIFIED);
-                Some(Target { address, routed: network.mode(ipv6) == GatewayMode::Routed, default_host })
+                let network = self
+                    .network_of(end)
+                    .ok()
+                    .filter(|network| network.driver == Driver::Bridge && !network.internal)?;
+                let default_host =
+                    network.address(HOST_BINDING).filter(|host| *host != Ipv4Addr::UNSPECIFIED);
+                Some(Target {
+                    address,
+                    routed: network.mode(ipv6) == GatewayMode::Routed,
+                    default_host,
+                })
             })
         });
         [ipv4, ipv6.or(ipv4.filter(|target| !target.routed))]
@@ -99,11 +166,17 @@ impl Wiring<'_> {
     /// Each port of the host with its target, which may be of the other family.
     fn forwards(&self, lease: &Lease) -> Vec<PortPublish> {
         let targets = self.targets(lease);
-        let forward = |port: &PublishedPort| Some(PortPublish {
-            transport: port.container.protocol,
-            host: (port.host_ip, port.host_port).into(),
-            target: (targets[usize::from(port.host_ip.is_ipv6())]?.address, port.container.port).into(),
-        });
+        let forward = |port: &PublishedPort| {
+            Some(PortPublish {
+                transport: port.container.protocol,
+                host: (port.host_ip, port.host_port).into(),
+                target: (
+                    targets[usize::from(port.host_ip.is_ipv6())]?.address,
+                    port.container.port,
+                )
+                    .into(),
+            })
+        };
         lease.ports.iter().filter(|port| port.host_port != 0).filter_map(forward).collect()
     }
 
@@ -113,33 +186,51 @@ impl Wiring<'_> {
         for end in lease.local().filter(|end| end.driver == Driver::Bridge) {
             for port in lease.ports.iter().filter(|port| !port.host_ip.is_loopback()) {
                 let own = end.net(port.host_ip.is_ipv6());
-                rules.open.extend(own.map(|own| (port.container.protocol, (own.addr(), port.container.port).into())));
+                rules.open.extend(own.map(|own| {
+                    (port.container.protocol, (own.addr(), port.container.port).into())
+                }));
             }
-            if !end.is_plain() && let Ok(Mac(mac)) = end.mac.parse() {
+            if !end.is_plain()
+                && let Ok(Mac(mac)) = end.mac.parse()
+            {
                 let addresses = end.addresses().chain(end.wish.link_local.clone()).collect();
                 rules.senders.push(Sender { host_link: end.host_link.clone(), mac, addresses });
             }
-            let apart = end.network == DEFAULT_NETWORK && self.network_of(end).is_ok_and(|network| network.switch(ICC) == Some(false));
+            let apart = end.network == DEFAULT_NETWORK
+                && self.network_of(end).is_ok_and(|network| network.switch(ICC) == Some(false));
             let Some(own) = end.address.filter(|_| apart) else { continue };
             for link in &lease.links {
                 let Some(theirs) = link.addresses.first() else { continue };
-                rules.links.extend(link.ports.iter().map(|port| (own, port.protocol, SocketAddr::new(*theirs, port.port))));
+                rules.links.extend(
+                    link.ports
+                        .iter()
+                        .map(|port| (own, port.protocol, SocketAddr::new(*theirs, port.port))),
+                );
             }
         }
         rules
     }
 
     pub(super) fn needs(&self, lease: &Lease) -> LocalNeeds {
-        let proxies = self.forwards(lease).into_iter().filter(|port| port.host.is_ipv6()).filter_map(|port| match port.transport {
-            Transport::Tcp => Some((Protocol::Tcp, port.host, port.target)),
-            Transport::Udp => Some((Protocol::Udp, port.host, port.target)),
-            Transport::Sctp => None,
-        });
+        let proxies =
+            self.forwards(lease).into_iter().filter(|port| port.host.is_ipv6()).filter_map(
+                |port| match port.transport {
+                    Transport::Tcp => Some((Protocol::Tcp, port.host, port.target)),
+                    Transport::Udp => Some((Protocol::Udp, port.host, port.target)),
+                    Transport::Sctp => None,
+                },
+            );
         let named = lease.local().any(|end| end.network != DEFAULT_NETWORK);
         let names = lease.netns.clone().filter(|_| named).map(|netns| LocalNames {
             netns,
             nameservers: self.dns().nameservers,
-            places: lease.ranked().into_iter().filter(|end| end.driver != Driver::Overlay).map(|end| self.place(end)).collect(),
+            host_resolv_conf: self.networks.resolv_conf.clone(),
+            places: lease
+                .ranked()
+                .into_iter()
+                .filter(|end| end.driver != Driver::Overlay)
+                .map(|end| self.place(end))
+                .collect(),
         });
         LocalNeeds { names, proxies: proxies.collect() }
     }
@@ -149,7 +240,11 @@ impl Wiring<'_> {
         LocalPlace {
             network: end.network.clone(),
             internal: !self.network_of(end).is_ok_and(|network| !network.is_closed()),
-            names: end.dns_names.iter().map(|name| name.trim_end_matches('.').to_lowercase()).collect(),
+            names: end
+                .dns_names
+                .iter()
+                .map(|name| name.trim_end_matches('.').to_lowercase())
+                .collect(),
             addresses: end.addresses().collect(),
             links: links.map(|link| (link.alias, link.name)).collect(),
         }

@@ -15,15 +15,24 @@ const ID_PREFIX_MIN: usize = 6;
 impl ContainerConfig {
     /// The networks that the container joins at its next start, unless it is a task with networks of its own.
     pub fn wishes(&self) -> Vec<NetworkWish> {
-        let implied = self.host.network_mode == NetworkMode::Bridge && self.endpoints.is_empty() && !self.off_default_bridge;
-        let all = implied.then(NetworkWish::default_bridge).into_iter().chain(self.networks.iter().cloned());
+        let implied = self.host.network_mode == NetworkMode::Bridge
+            && self.endpoints.is_empty()
+            && !self.off_default_bridge;
+        let all = implied
+            .then(NetworkWish::default_bridge)
+            .into_iter()
+            .chain(self.networks.iter().cloned());
         all.filter(|_| !self.network_disabled).collect()
     }
 
-/// `host` or `none`, if the container is in one of them.
-pub fn sole_network(&self) -> Option<&'static str> {
-match self.host.network_mode { NetworkMode::Host => Some("host"), NetworkMode::None if !self.off_none => Some("none"), _ => None }
-}
+    /// `host` or `none`, if the container is in one of them.
+    pub fn sole_network(&self) -> Option<&'static str> {
+        match self.host.network_mode {
+            NetworkMode::Host => Some("host"),
+            NetworkMode::None if !self.off_none => Some("none"),
+            _ => None,
+        }
+    }
 
     /// The default bridge without settings stays implied, as older versions expect.
     pub(crate) fn set_wishes(&mut self, mut wishes: Vec<NetworkWish>) {
@@ -40,15 +49,24 @@ match self.host.network_mode { NetworkMode::Host => Some("host"), NetworkMode::N
 }
 
 /// Completes the wishes of a new container. That of its network mode comes first.
-pub(crate) fn settle(networks: &Networks, overlay: &Overlay, config: &mut ContainerConfig) -> Result<()> {
+pub(crate) fn settle(
+    networks: &Networks,
+    overlay: &Overlay,
+    config: &mut ContainerConfig,
+) -> Result<()> {
     let mut given = std::mem::take(&mut config.networks);
     let mode = &mut config.host.network_mode;
-    let predefined = |text: &str| find_local(networks, overlay, text).ok().flatten().filter(|network| network.is_predefined());
-    if let NetworkMode::Named(text) = mode && let Some(network) = predefined(text) {
+    let predefined = |text: &str| {
+        find_local(networks, overlay, text).ok().flatten().filter(|network| network.is_predefined())
+    };
+    if let NetworkMode::Named(text) = mode
+        && let Some(network) = predefined(text)
+    {
         *mode = NetworkMode::parse(&network.name);
     }
     if !matches!(mode, NetworkMode::Bridge | NetworkMode::Named(_)) {
-        given.retain(|wish| wish.network != "default" && NetworkMode::parse(&wish.network) != *mode);
+        given
+            .retain(|wish| wish.network != "default" && NetworkMode::parse(&wish.network) != *mode);
         return check_conflicts(config, &given);
     }
     if !config.endpoints.is_empty() {
@@ -62,19 +80,24 @@ pub(crate) fn settle(networks: &Networks, overlay: &Overlay, config: &mut Contai
         wishes.insert(if wish.network == first.network { 0 } else { wishes.len() }, wish);
     }
     // Clients that name networks but no mode don't mean the default bridge as well.
-    if wishes.first().is_none_or(|wish| wish.network != first.network && !first.is_default_bridge()) {
+    if wishes.first().is_none_or(|wish| wish.network != first.network && !first.is_default_bridge())
+    {
         wishes.insert(0, first);
     }
     let on_default = wishes.iter().any(NetworkWish::is_default_bridge);
     let main = &mut wishes[0];
     if let Some(mac) = config.mac.take() {
         if *main.mac.get_or_insert(mac) != mac {
-            return Err(EngineError::invalid("MacAddress", "the container-wide MAC address must match the endpoint-specific MAC address for the main network, or be left empty"));
+            return Err(EngineError::invalid(
+                "MacAddress",
+                "the container-wide MAC address must match the endpoint-specific MAC address for the main network, or be left empty",
+            ));
         }
         *main = resolve(networks, overlay, main.clone())?;
     }
     if !on_default && main.links.is_empty() && !config.host.links.is_empty() {
-        main.links = config.host.links.iter().map(|link| format!("{}:{}", link.name, link.alias)).collect();
+        main.links =
+            config.host.links.iter().map(|link| format!("{}:{}", link.name, link.alias)).collect();
         *main = resolve(networks, overlay, main.clone())?;
     }
     config.host.links.retain(|_| on_default);
@@ -83,29 +106,48 @@ pub(crate) fn settle(networks: &Networks, overlay: &Overlay, config: &mut Contai
 }
 
 /// Finds the wish's network, and checks that it can grant the wish.
-pub(crate) fn resolve(networks: &Networks, overlay: &Overlay, mut wish: NetworkWish) -> Result<NetworkWish> {
+pub(crate) fn resolve(
+    networks: &Networks,
+    overlay: &Overlay,
+    mut wish: NetworkWish,
+) -> Result<NetworkWish> {
     let network = if matches!(wish.network.as_str(), DEFAULT_NETWORK | "default") {
-        Some(networks.find(DEFAULT_NETWORK).unwrap_or_else(|_| Network { name: DEFAULT_NETWORK.to_owned(), ..Network::default() }.into()))
+        Some(networks.find(DEFAULT_NETWORK).unwrap_or_else(|_| {
+            Network { name: DEFAULT_NETWORK.to_owned(), ..Network::default() }.into()
+        }))
     } else {
         find_local(networks, overlay, &wish.network)?
     };
     let objection = match &network {
-        Some(network) if network.config_only => return Err(EngineError::refused(ErrorKind::Forbidden, format!("cannot create endpoint on configuration-only network {}", network.name))),
+        Some(network) if network.config_only => {
+            return Err(EngineError::refused(
+                ErrorKind::Forbidden,
+                format!("cannot create endpoint on configuration-only network {}", network.name),
+            ));
+        }
         Some(network) => {
             wish.network.clone_from(&network.name);
-            wish.local_id = Some(if network.is_predefined() { String::new() } else { network.id.clone() });
+            wish.local_id =
+                Some(if network.is_predefined() { String::new() } else { network.id.clone() });
             local_objection(network, &wish)
         }
         None => cluster_objection(&wish),
     };
     match objection {
-        Some(reason) => Err(EngineError::invalid(format!("config for network {}", wish.network), format!("invalid endpoint settings: {reason}"))),
+        Some(reason) => Err(EngineError::invalid(
+            format!("config for network {}", wish.network),
+            format!("invalid endpoint settings: {reason}"),
+        )),
         None => Ok(wish),
     }
 }
 
 /// `None`: it may be a network of the cluster.
-pub(crate) fn find_local(networks: &Networks, overlay: &Overlay, text: &str) -> Result<Option<std::sync::Arc<Network>>> {
+pub(crate) fn find_local(
+    networks: &Networks,
+    overlay: &Overlay,
+    text: &str,
+) -> Result<Option<std::sync::Arc<Network>>> {
     let found = networks.find(text);
     if overlay.is_absent() {
         return found.map(Some);
@@ -116,12 +158,17 @@ pub(crate) fn find_local(networks: &Networks, overlay: &Overlay, text: &str) -> 
 fn local_objection(network: &Network, wish: &NetworkWish) -> Option<String> {
     let mut fixed = wish.ipv4.map(IpAddr::V4).into_iter().chain(wish.ipv6.map(IpAddr::V6));
     Some(if matches!(network.driver, Driver::Host | Driver::Null) {
-        format!("cannot connect container to {0} network: it must be created with `--network {0}`, and no other", network.name)
+        format!(
+            "cannot connect container to {0} network: it must be created with `--network {0}`, and no other",
+            network.name
+        )
     } else if network.is_predefined() && fixed.next().is_some() {
         "user specified IP address is supported on user defined networks only".to_owned()
     } else if network.is_predefined() && !wish.aliases.is_empty() {
         "network-scoped aliases are only supported for user-defined networks".to_owned()
-    } else if let Some(address) = fixed.find(|address| !network.pools.iter().any(|pool| pool.subnet.contains(address))) {
+    } else if let Some(address) =
+        fixed.find(|address| !network.pools.iter().any(|pool| pool.subnet.contains(address)))
+    {
         format!("no configured subnet contains IP address {address}")
     } else if let Some(address) = wish.link_local.iter().find(|address| !is_link_local(**address)) {
         format!("invalid link-local IP address: {address}")
@@ -129,11 +176,15 @@ fn local_objection(network: &Network, wish: &NetworkWish) -> Option<String> {
         "ipvlan interfaces do not support custom mac address assignment".to_owned()
     } else if let Some(mac) = wish.mac.filter(|mac| mac.0[0] & 1 == 1 || mac.0 == [0; 6]) {
         format!("invalid MAC address {mac}: it is not a unicast address")
-    } else if let Some(name) = wish.driver_options.get(INTERFACE_NAME).filter(|name| !is_link_name(name)) {
+    } else if let Some(name) =
+        wish.driver_options.get(INTERFACE_NAME).filter(|name| !is_link_name(name))
+    {
         format!("`{name}` is not an interface name")
     } else {
         let entry = wish.sysctls("").err()?;
-        format!("unrecognised network interface sysctl '{entry}'; represent 'net.X.Y.ethN.Z=V' as 'net.X.Y.IFNAME.Z=V', 'X' must be 'ipv4', 'ipv6' or 'mpls'")
+        format!(
+            "unrecognised network interface sysctl '{entry}'; represent 'net.X.Y.ethN.Z=V' as 'net.X.Y.IFNAME.Z=V', 'X' must be 'ipv4', 'ipv6' or 'mpls'"
+        )
     })
 }
 
@@ -146,7 +197,9 @@ fn cluster_objection(wish: &NetworkWish) -> Option<String> {
         ("DriverOpts", !wish.driver_options.is_empty()),
     ];
     let (field, _) = fields.into_iter().find(|(_, set)| *set)?;
-    Some(format!("`{field}` is not supported in overlay networks, and no local network has this name"))
+    Some(format!(
+        "`{field}` is not supported in overlay networks, and no local network has this name"
+    ))
 }
 
 /// Of a container that has no networks of its own.
@@ -156,14 +209,20 @@ fn check_conflicts(config: &ContainerConfig, others: &[NetworkWish]) -> Result<(
     let conflicts = [
         (!others.is_empty(), "this network mode and other networks"),
         (shared && !host.links.is_empty(), "container type network can't be used with links"),
-        (host.network_mode == NetworkMode::Host && !host.links.is_empty(), "host type networking can't be used with links"),
+        (
+            host.network_mode == NetworkMode::Host && !host.links.is_empty(),
+            "host type networking can't be used with links",
+        ),
         (shared && !host.dns.is_empty(), "dns and the network mode"),
         (shared && !host.extra_hosts.is_empty(), "custom host-to-IP mapping and the network mode"),
         (shared && host.publish_all_ports, "port publishing and the container type network mode"),
         (config.mac.is_some(), "mac-address and the network mode"),
     ];
     match conflicts.into_iter().find(|(conflicts, _)| *conflicts) {
-        Some((_, what)) => Err(EngineError::invalid(format!("network mode `{}`", host.network_mode), format!("conflicting options: {what}"))),
+        Some((_, what)) => Err(EngineError::invalid(
+            format!("network mode `{}`", host.network_mode),
+            format!("conflicting options: {what}"),
+        )),
         None => Ok(()),
     }
 }

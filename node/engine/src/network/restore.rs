@@ -33,13 +33,23 @@ impl Networks {
             needs.insert(wiring.id, wiring.needs(lease));
         }
         let all = self.all();
-        let kept = endpoints().map(|end| end.host_link.clone()).chain(all.iter().filter_map(|network| network.link())).collect();
+        let kept = endpoints()
+            .map(|end| end.host_link.clone())
+            .chain(all.iter().filter_map(|network| network.link()))
+            .collect();
         let bridges = all.iter().filter_map(|network| network.bridge()).collect();
-        self.local.reconcile(bridges, rules, &kept).await.map_err(failed("reconcile the local networks"))?;
+        self.local
+            .reconcile(bridges, rules, &kept)
+            .await
+            .map_err(failed("reconcile the local networks"))?;
         for network in &all {
             match self.ensure_link(network).await {
                 // It is tried again when a container joins.
-                Err(err) if !network.is_predefined() => tracing::warn!(network_id = network.id, err = chain(&err), "a network has no link"),
+                Err(err) if !network.is_predefined() => tracing::warn!(
+                    network_id = network.id,
+                    err = chain(&err),
+                    "a network has no link"
+                ),
                 other => other?,
             }
         }
@@ -47,10 +57,14 @@ impl Networks {
         if let Err(err) = self.netd.restore(needs).await {
             tracing::error!(err = chain(&err), "containers may lack their resolvers");
         }
-        let held: BTreeSet<_> = running.iter().filter_map(|(_, lease)| lease.netns.as_ref()).collect();
+        let held: BTreeSet<_> =
+            running.iter().filter_map(|(_, lease)| lease.netns.as_ref()).collect();
         for path in files(&self.netns_dir)? {
             if !held.contains(&path) {
-                self.local.delete_netns(&path).await.map_err(failed("delete a network namespace"))?;
+                self.local
+                    .delete_netns(&path)
+                    .await
+                    .map_err(failed("delete a network namespace"))?;
             }
         }
         self.changing.lock().await.spawn(keep_filter(self.local.clone(), presence));
@@ -72,7 +86,10 @@ impl Networks {
             if !self.catalogue().members(&bridge).is_empty() {
                 return Ok(());
             }
-            self.local.remove_link(&bridge.link().unwrap_or_default()).await.map_err(failed("remove the default bridge"))?;
+            self.local
+                .remove_link(&bridge.link().unwrap_or_default())
+                .await
+                .map_err(failed("remove the default bridge"))?;
         }
         if self.all().iter().all(|network| network.is_predefined()) {
             self.local.remove_everything().await.map_err(failed("remove the packet filter"))?;
@@ -81,11 +98,17 @@ impl Networks {
     }
 
     fn load(&self) -> Result<()> {
-        for path in files(&self.dir)?.iter().filter(|path| path.to_string_lossy().ends_with(".network.json")) {
+        for path in files(&self.dir)?
+            .iter()
+            .filter(|path| path.to_string_lossy().ends_with(".network.json"))
+        {
             match disk::read_record::<Network>(path) {
                 Ok(Some(network)) => self.catalogue().insert(Arc::new(network)),
                 Ok(None) => {}
-                Err(err) => tracing::error!(err = chain(&err), "a network is lost; create it again, and restart its containers"),
+                Err(err) => tracing::error!(
+                    err = chain(&err),
+                    "a network is lost; create it again, and restart its containers"
+                ),
             }
         }
         Ok(())
@@ -93,7 +116,8 @@ impl Networks {
 }
 
 fn files(dir: &Path) -> Result<Vec<PathBuf>> {
-    let listed = std::fs::read_dir(dir).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    let listed =
+        std::fs::read_dir(dir).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
     listed.map_err(EngineError::disk("read", dir))
 }
 
@@ -103,8 +127,13 @@ async fn keep_filter(local: LocalNet, _presence: Option<Presence>) {
         tokio::time::sleep(CHECK_PERIOD).await;
         let checked = local.check_and_repair().await;
         match &checked {
-            Ok(differences) if !differences.is_empty() => tracing::warn!(?differences, "the packet filter was changed by somebody else, and is restored"),
-            Err(err) if !failing => tracing::error!(err = chain(err), "failed to check the packet filter"),
+            Ok(differences) if !differences.is_empty() => tracing::warn!(
+                ?differences,
+                "the packet filter was changed by somebody else, and is restored"
+            ),
+            Err(err) if !failing => {
+                tracing::error!(err = chain(err), "failed to check the packet filter")
+            }
             Ok(_) | Err(_) => {}
         }
         failing = checked.is_err();

@@ -18,7 +18,8 @@ impl Wiring<'_> {
     pub(crate) async fn begin(&self, lease: &mut Lease) -> Result<()> {
         let path = self.networks.netns_dir.join(self.id.to_string());
         lease.netns = Some(path.clone());
-        let (made, seated) = tokio::join!(self.networks.local.create_netns(&path), self.seat(lease));
+        let (made, seated) =
+            tokio::join!(self.networks.local.create_netns(&path), self.seat(lease));
         made.map_err(failed("create the network namespace")).and(seated)
     }
 
@@ -36,7 +37,9 @@ impl Wiring<'_> {
         let mut given = given.into_iter();
         for wish in wishes {
             if wish.local_id.is_none() {
-                lease.endpoints.extend(given.next().and_then(|end| self.in_cluster(lease, end, wish)));
+                lease
+                    .endpoints
+                    .extend(given.next().and_then(|end| self.in_cluster(lease, end, wish)));
             } else if !lease.local().any(|end| end.network == wish.network) {
                 lease.endpoints.extend(self.in_local(lease, wish)?);
             }
@@ -57,7 +60,12 @@ impl Wiring<'_> {
         }
         // The managers don't learn host names.
         let hostname = (end.driver != Driver::Overlay).then(|| self.hostname());
-        for name in [self.name.to_owned()].into_iter().chain(end.aliases.clone()).chain([self.id.short()]).chain(hostname) {
+        for name in [self.name.to_owned()]
+            .into_iter()
+            .chain(end.aliases.clone())
+            .chain([self.id.short()])
+            .chain(hostname)
+        {
             if !names.contains(&name) {
                 names.push(name);
             }
@@ -66,33 +74,70 @@ impl Wiring<'_> {
     }
 
     /// The overlay adds the rest when it makes the link.
-    fn in_cluster(&self, lease: &Lease, given: ClusterEndpoint, wish: NetworkWish) -> Option<Endpoint> {
+    fn in_cluster(
+        &self,
+        lease: &Lease,
+        given: ClusterEndpoint,
+        wish: NetworkWish,
+    ) -> Option<Endpoint> {
         let network_id = given.network_id.to_string();
         let is_new = !lease.overlay().any(|end| end.network_id == network_id);
-        is_new.then(|| Endpoint { network_id, driver: Driver::Overlay, address: Some(given.ipv4), ipv6: given.ipv6, aliases: given.aliases, interface: self.free_interface(lease, "eth"), wish, ..Endpoint::default() })
+        is_new.then(|| Endpoint {
+            network_id,
+            driver: Driver::Overlay,
+            address: Some(given.ipv4),
+            ipv6: given.ipv6,
+            aliases: given.aliases,
+            interface: self.free_interface(lease, "eth"),
+            wish,
+            ..Endpoint::default()
+        })
     }
 
     /// `None` if the daemon runs without a default bridge.
     fn in_local(&self, lease: &Lease, wish: NetworkWish) -> Result<Option<Endpoint>> {
         let mut catalogue = self.networks.catalogue();
         let Some(network) = catalogue.wished(&wish).filter(|network| !network.config_only) else {
-            return if wish.is_default_bridge() { Ok(None) } else { Err(EngineError::NoNetwork { name: wish.network }) };
+            return if wish.is_default_bridge() {
+                Ok(None)
+            } else {
+                Err(EngineError::NoNetwork { name: wish.network })
+            };
         };
         let interface = wish.driver_options.get(INTERFACE_NAME).cloned();
-        let interface = interface.unwrap_or_else(|| self.free_interface(lease, network.option(INTERFACE_PREFIX).unwrap_or("eth")));
+        let interface = interface.unwrap_or_else(|| {
+            self.free_interface(lease, network.option(INTERFACE_PREFIX).unwrap_or("eth"))
+        });
         if lease.endpoints.iter().any(|end| end.interface == interface) {
-            return Err(EngineError::conflict(format!("error renaming interface to `{interface}`: file exists: container {} has one of that name", self.name)));
+            return Err(EngineError::conflict(format!(
+                "error renaming interface to `{interface}`: file exists: container {} has one of that name",
+                self.name
+            )));
         }
-        let routes_on_link = !network.is_closed() && matches!(network.link_kind(false), LinkKind::Ipvlan { mode: 1.., .. });
-        let mut end = Endpoint { network: network.name.clone(), network_id: network.id.clone(), driver: network.driver, aliases: wish.aliases.clone(), interface, routes_on_link, wish, ..Endpoint::default() };
+        let routes_on_link = !network.is_closed()
+            && matches!(network.link_kind(false), LinkKind::Ipvlan { mode: 1.., .. });
+        let mut end = Endpoint {
+            network: network.name.clone(),
+            network_id: network.id.clone(),
+            driver: network.driver,
+            aliases: wish.aliases.clone(),
+            interface,
+            routes_on_link,
+            wish,
+            ..Endpoint::default()
+        };
         for ipv6 in [false, true] {
             if !network.has_family(ipv6) || (ipv6 && self.disables_ipv6(&end)) {
                 continue;
             }
             let (address, pool) = self.choose_address(&catalogue, &network, &end.wish, ipv6)?;
             match address {
-                IpAddr::V4(address) => (end.address, end.prefix_len) = (Some(address), pool.subnet.prefix_len()),
-                IpAddr::V6(address) => (end.ipv6, end.ipv6_prefix_len) = (Some(address), pool.subnet.prefix_len()),
+                IpAddr::V4(address) => {
+                    (end.address, end.prefix_len) = (Some(address), pool.subnet.prefix_len())
+                }
+                IpAddr::V6(address) => {
+                    (end.ipv6, end.ipv6_prefix_len) = (Some(address), pool.subnet.prefix_len())
+                }
             }
             match pool.router().filter(|_| !network.is_closed() && !routes_on_link) {
                 Some(IpAddr::V4(router)) => end.gateway = Some(router),
@@ -105,21 +150,34 @@ impl Wiring<'_> {
             random[0] = 0x06;
             end.mac = end.wish.mac.unwrap_or(Mac(end.address.map_or(random, mac_of))).to_string();
         }
-        let seat = end.addresses().next().map_or_else(|| self.id.to_string(), |address| address.to_string());
+        let seat = end
+            .addresses()
+            .next()
+            .map_or_else(|| self.id.to_string(), |address| address.to_string());
         let apart = network.driver == Driver::Bridge && network.switch(ICC) == Some(false);
         end.host_link = self.networks.tag.veth_name(&format!("{seat}/{}", network.id), apart);
         catalogue.enter(self.id, &end);
         Ok(Some(end))
     }
 
-    fn choose_address<'n>(&self, catalogue: &Catalogue, network: &'n Network, wish: &NetworkWish, ipv6: bool) -> Result<(IpAddr, &'n Pool)> {
+    fn choose_address<'n>(
+        &self,
+        catalogue: &Catalogue,
+        network: &'n Network,
+        wish: &NetworkWish,
+        ipv6: bool,
+    ) -> Result<(IpAddr, &'n Pool)> {
         let (ipam, name) = (&catalogue.ipam, &network.name);
         let mut pools = network.pools.iter().filter(|pool| pool.is_ipv6() == ipv6);
         let fixed = if ipv6 { wish.ipv6.map(IpAddr::V6) } else { wish.ipv4.map(IpAddr::V4) };
-        let refused = |kind, reason: String| EngineError::refused(kind, format!("failed to set up container networking: {reason}"));
+        let refused = |kind, reason: String| {
+            EngineError::refused(kind, format!("failed to set up container networking: {reason}"))
+        };
         let Some(address) = fixed else {
             let chosen = pools.find_map(|pool| {
-                let usable = |address: &IpAddr| pool.range.unwrap_or(pool.subnet).contains(address) && ipam.is_free(*address);
+                let usable = |address: &IpAddr| {
+                    pool.range.unwrap_or(pool.subnet).contains(address) && ipam.is_free(*address)
+                };
                 let preferred = wish.preferred.iter().copied().find(usable);
                 Some((preferred.or_else(|| ipam.choose(pool, self.id, Instant::now()))?, pool))
             });
@@ -127,22 +185,38 @@ impl Wiring<'_> {
             return chosen.ok_or_else(|| refused(ErrorKind::Unavailable, format!("no available IPv{version} addresses on this network's address pools: {name}")));
         };
         if !ipam.is_free(address) {
-            let holder = ipam.holder(address).map_or_else(|| "reserved".to_owned(), |id| format!("held by container {}", id.short()));
-            return Err(refused(ErrorKind::Forbidden, format!("Address already in use: {address} in network {name} is {holder}")));
+            let holder = ipam.holder(address).map_or_else(
+                || "reserved".to_owned(),
+                |id| format!("held by container {}", id.short()),
+            );
+            return Err(refused(
+                ErrorKind::Forbidden,
+                format!("Address already in use: {address} in network {name} is {holder}"),
+            ));
         }
         let pool = pools.find(|pool| pool.subnet.contains(&address));
-        pool.map(|pool| (address, pool)).ok_or_else(|| refused(ErrorKind::InvalidArgument, format!("no configured subnet contains IP address {address} in network {name}")))
+        pool.map(|pool| (address, pool)).ok_or_else(|| {
+            refused(
+                ErrorKind::InvalidArgument,
+                format!("no configured subnet contains IP address {address} in network {name}"),
+            )
+        })
     }
 
     fn disables_ipv6(&self, end: &Endpoint) -> bool {
         let own = end.wish.sysctls("").unwrap_or_default();
-        own.iter().any(|(path, value)| path.ends_with("/disable_ipv6") && value == "1") || ["all", "default", &end.interface].iter().any(|scope| self.ipv6_is_off(scope))
+        own.iter().any(|(path, value)| path.ends_with("/disable_ipv6") && value == "1")
+            || ["all", "default", &end.interface].iter().any(|scope| self.ipv6_is_off(scope))
     }
 
     /// The lowest number that no interface has, and that no wish names.
     fn free_interface(&self, lease: &Lease, prefix: &str) -> String {
-        let named = self.config.networks.iter().filter_map(|wish| wish.driver_options.get(INTERFACE_NAME));
+        let named =
+            self.config.networks.iter().filter_map(|wish| wish.driver_options.get(INTERFACE_NAME));
         let used: Vec<_> = lease.endpoints.iter().map(|end| &end.interface).chain(named).collect();
-        (0..=used.len()).map(|number| format!("{prefix}{number}")).find(|name| !used.contains(&name)).unwrap_or_default()
+        (0..=used.len())
+            .map(|number| format!("{prefix}{number}"))
+            .find(|name| !used.contains(&name))
+            .unwrap_or_default()
     }
 }

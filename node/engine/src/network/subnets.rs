@@ -19,7 +19,9 @@ impl Subnets {
     pub(super) fn take(&mut self, ipv6: bool, size: Option<u8>) -> Result<IpNet> {
         let search = |used: &[IpNet]| {
             let mut pools = self.pools.iter().filter(|pool| pool.base.addr().is_ipv6() == ipv6);
-            pools.find_map(|pool| first_free(pool.base, size.unwrap_or(pool.size.max(pool.base.prefix_len())), used))
+            pools.find_map(|pool| {
+                first_free(pool.base, size.unwrap_or(pool.size.max(pool.base.prefix_len())), used)
+            })
         };
         let found = search(&[&self.used[..], &self.routed].concat()).or_else(|| search(&self.used));
         self.used.extend(found);
@@ -46,7 +48,9 @@ fn first_free(base: IpNet, size: u8, used: &[IpNet]) -> Option<IpNet> {
     let mut start = base.network();
     loop {
         let candidate = IpNet::new(start, size).ok().filter(|net| base.contains(net))?;
-        let Some(other) = used.iter().find(|other| overlap(other, &candidate)) else { return Some(candidate) };
+        let Some(other) = used.iter().find(|other| overlap(other, &candidate)) else {
+            return Some(candidate);
+        };
         start = after(other.broadcast().max(candidate.broadcast()))?;
     }
 }
@@ -57,7 +61,9 @@ pub(super) fn overlap(one: &IpNet, other: &IpNet) -> bool {
 
 /// Every address of a network, from the lowest.
 pub(super) fn addresses(net: IpNet) -> impl Iterator<Item = IpAddr> {
-    std::iter::successors(Some(net.network()), move |last| after(*last).filter(|next| net.contains(next)))
+    std::iter::successors(Some(net.network()), move |last| {
+        after(*last).filter(|next| net.contains(next))
+    })
 }
 
 fn after(address: IpAddr) -> Option<IpAddr> {
@@ -76,12 +82,17 @@ pub(super) fn is_link_local(address: IpAddr) -> bool {
 
 /// The host's addresses, each with its link.
 pub(super) fn host_addresses() -> Result<Vec<(String, IpNet)>> {
-    let all = nix::ifaddrs::getifaddrs().map_err(|errno| EngineError::Network { action: "list the host's addresses", reason: errno.to_string() })?;
+    let all = nix::ifaddrs::getifaddrs().map_err(|errno| EngineError::Network {
+        action: "list the host's addresses",
+        reason: errno.to_string(),
+    })?;
     let ip = |address: nix::sys::socket::SockaddrStorage| {
         let ipv4 = address.as_sockaddr_in().map(|one| IpAddr::V4(one.ip()));
         ipv4.or_else(|| address.as_sockaddr_in6().map(|one| one.ip().into()))
     };
-    let found = all.filter_map(|one| Some((one.interface_name, IpNet::with_netmask(ip(one.address?)?, ip(one.netmask?)?).ok()?)));
+    let found = all.filter_map(|one| {
+        Some((one.interface_name, IpNet::with_netmask(ip(one.address?)?, ip(one.netmask?)?).ok()?))
+    });
     Ok(found.filter(|(_, net)| net.prefix_len() > 0).collect())
 }
 
@@ -91,7 +102,8 @@ mod tests {
 
     fn take(used: &str, routed: &str, ipv6: bool, size: Option<u8>) -> Option<String> {
         let nets = |text: &str| text.split_whitespace().map(|net| net.parse().unwrap()).collect();
-        let mut subnets = Subnets { pools: pools(&[], "0123456789ab"), used: nets(used), routed: nets(routed) };
+        let mut subnets =
+            Subnets { pools: pools(&[], "0123456789ab"), used: nets(used), routed: nets(routed) };
         subnets.take(ipv6, size).ok().map(|net| net.to_string())
     }
 
@@ -102,6 +114,9 @@ mod tests {
         assert_eq!(take("172.17.0.1/30", "", false, Some(24)).unwrap(), "172.17.1.0/24");
         assert_eq!(take("172.17.0.0/16", private, false, None).unwrap(), "172.18.0.0/16");
         assert_eq!(take(private, "", false, None), None);
-        assert_eq!(take("fd01:2345:6789::/64", "", true, Some(120)).unwrap(), "fd01:2345:6789:1::/120");
+        assert_eq!(
+            take("fd01:2345:6789::/64", "", true, Some(120)).unwrap(),
+            "fd01:2345:6789:1::/120"
+        );
     }
 }

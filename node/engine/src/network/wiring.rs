@@ -40,12 +40,27 @@ impl Wiring<'_> {
         // Before there are links, so that no frame is taken for a forged one.
         self.set_rules(old, self.rules(new)).await?;
         let needs = self.needs(new);
-        let essential = needs.names.is_some() || self.config.host.port_bindings.values().flatten().any(|binding| binding.host_ip.is_ipv6());
-        let (linked, told) = tokio::join!(self.link(&netns, old, new), self.networks.netd.set(self.id, needs));
+        let essential = needs.names.is_some()
+            || self
+                .config
+                .host
+                .port_bindings
+                .values()
+                .flatten()
+                .any(|binding| binding.host_ip.is_ipv6());
+        let (linked, told) =
+            tokio::join!(self.link(&netns, old, new), self.networks.netd.set(self.id, needs));
         linked?;
         match told {
-            Err(err) if essential => return Err(EngineError::Network { action: "set up container networking", reason: chain(&err) }),
-            Err(err) => tracing::warn!(container_id = %self.id, err = chain(&err), "published ports don't answer over IPv6"),
+            Err(err) if essential => {
+                return Err(EngineError::Network {
+                    action: "set up container networking",
+                    reason: chain(&err),
+                });
+            }
+            Err(err) => {
+                tracing::warn!(container_id = %self.id, err = chain(&err), "published ports don't answer over IPv6")
+            }
             Ok(()) => {}
         }
         Ok(())
@@ -55,12 +70,18 @@ impl Wiring<'_> {
     pub(crate) fn vacate(&self, held: &Lease, kept: &Lease) {
         let (id, ports): (_, BTreeSet<_>) = (self.id.to_string(), kept.ports.iter().collect());
         for port in held.ports.iter().filter(|port| !ports.contains(port)) {
-            self.networks.host_ports().release(&id, port.container.protocol, (port.host_ip, port.host_port).into());
+            self.networks.host_ports().release(
+                &id,
+                port.container.protocol,
+                (port.host_ip, port.host_port).into(),
+            );
         }
         for end in held.beyond(kept).into_iter().filter(|end| end.driver != Driver::Overlay) {
             self.networks.catalogue().leave(self.id, end);
         }
-        for link in held.links.iter().filter(|link| !kept.links.iter().any(|other| other.id == link.id)) {
+        for link in
+            held.links.iter().filter(|link| !kept.links.iter().any(|other| other.id == link.id))
+        {
             self.networks.catalogue().linked.remove(&(link.id, self.id));
         }
     }
@@ -95,7 +116,12 @@ impl Wiring<'_> {
             self.networks.catalogue().enter(self.id, end);
         }
         for port in lease.ports.iter().filter(|port| port.host_port != 0) {
-            let request = PortRequest { container: &self.id.to_string(), container_port: port.container.port, transport: port.container.protocol, addresses: &[port.host_ip] };
+            let request = PortRequest {
+                container: &self.id.to_string(),
+                container_port: port.container.port,
+                transport: port.container.protocol,
+                addresses: &[port.host_ip],
+            };
             self.networks.host_ports().adopt(&request, port.host_port);
         }
         self.note_links(lease);
@@ -107,17 +133,33 @@ impl Wiring<'_> {
         let ranked = lease.ranked().into_iter().filter(|end| end.driver == Driver::Overlay);
         let (endpoints, interfaces) = ranked.filter_map(Endpoint::in_cluster).unzip();
         let way_out = lease.way_out(false).is_some_and(|end| end.driver == Driver::Overlay);
-        Some(OverlayAttach { container: self.id, name: self.name.to_owned(), netns: lease.netns.clone()?, endpoints, interfaces, way_out, dns: self.dns(), mtu: None })
+        Some(OverlayAttach {
+            container: self.id,
+            name: self.name.to_owned(),
+            netns: lease.netns.clone()?,
+            endpoints,
+            interfaces,
+            way_out,
+            dns: self.dns(),
+            mtu: None,
+        })
     }
 
-/// What users see of a running container's lease. `host` and `none` count as networks.
-pub(crate) fn shown(&self, lease: &Lease) -> NetworkSettings {
-    let mut endpoints = lease.endpoints.clone();
-    if let Some(network) = self.config.sole_network().and_then(|name| self.networks.find(name).ok()) {
-        endpoints.push(Endpoint { network: network.name.clone(), network_id: network.id.clone(), driver: network.driver, ..Endpoint::default() });
+    /// What users see of a running container's lease. `host` and `none` count as networks.
+    pub(crate) fn shown(&self, lease: &Lease) -> NetworkSettings {
+        let mut endpoints = lease.endpoints.clone();
+        if let Some(network) =
+            self.config.sole_network().and_then(|name| self.networks.find(name).ok())
+        {
+            endpoints.push(Endpoint {
+                network: network.name.clone(),
+                network_id: network.id.clone(),
+                driver: network.driver,
+                ..Endpoint::default()
+            });
+        }
+        NetworkSettings { endpoints, ports: lease.ports.clone(), sandbox: lease.netns.clone() }
     }
-    NetworkSettings { endpoints, ports: lease.ports.clone(), sandbox: lease.netns.clone() }
-}
 
     /// Logs the failure of a step that others must follow.
     pub(crate) fn complain(&self, step: Result<()>) {
@@ -127,7 +169,11 @@ pub(crate) fn shown(&self, lease: &Lease) -> NetworkSettings {
     }
 
     pub(super) fn network_of(&self, end: &Endpoint) -> Result<Arc<Network>> {
-        self.networks.find(if end.network == DEFAULT_NETWORK { DEFAULT_NETWORK } else { &end.network_id })
+        self.networks.find(if end.network == DEFAULT_NETWORK {
+            DEFAULT_NETWORK
+        } else {
+            &end.network_id
+        })
     }
 
     fn note_links(&self, lease: &Lease) {
@@ -175,11 +221,19 @@ pub(crate) fn shown(&self, lease: &Lease) -> NetworkSettings {
     }
 
     /// Moves the default routes. The overlay adds its own afterwards.
-    async fn route(&self, netns: &Path, mut inside: Option<Inside>, old: &Lease, new: &Lease) -> Result<(), LocalNetError> {
+    async fn route(
+        &self,
+        netns: &Path,
+        mut inside: Option<Inside>,
+        old: &Lease,
+        new: &Lease,
+    ) -> Result<(), LocalNetError> {
         for ipv6 in [false, true] {
             let (before, after) = (old.way_out(ipv6), new.way_out(ipv6));
             let local = after.filter(|end| end.driver != Driver::Overlay);
-            if before.map(|end| &end.network_id) == after.map(|end| &end.network_id) || before.or(local).is_none() {
+            if before.map(|end| &end.network_id) == after.map(|end| &end.network_id)
+                || before.or(local).is_none()
+            {
                 continue;
             }
             let inside = match &mut inside {
@@ -201,10 +255,14 @@ pub(crate) fn shown(&self, lease: &Lease) -> NetworkSettings {
     async fn attach(&self, netns: &Path, end: &Endpoint) -> Result<Inside> {
         let network = self.network_of(end)?;
         let mut spec = self.attach_spec(&network, end);
-        spec.announce |= end.address.is_some_and(|address| self.networks.catalogue().misleading.remove(&address));
+        spec.announce |= end
+            .address
+            .is_some_and(|address| self.networks.catalogue().misleading.remove(&address));
         match self.networks.local.attach(netns, &spec).await {
             // Somebody removed the bridge, or the parent came after the daemon.
-            Err(LocalNetError::NoLink { name }) if name == spec.parent => self.networks.ensure_link(&network).await?,
+            Err(LocalNetError::NoLink { name }) if name == spec.parent => {
+                self.networks.ensure_link(&network).await?
+            }
             attached => return attached.map_err(not_wired),
         }
         self.networks.local.attach(netns, &spec).await.map_err(not_wired)
@@ -212,11 +270,18 @@ pub(crate) fn shown(&self, lease: &Lease) -> NetworkSettings {
 
     async fn unlink(&self, netns: &Path, end: &Endpoint) -> Result<()> {
         let network = Network { driver: end.driver, ..Network::default() };
-        self.networks.local.detach(netns, &self.attach_spec(&network, end)).await.map_err(failed("remove the container's interface"))
+        self.networks
+            .local
+            .detach(netns, &self.attach_spec(&network, end))
+            .await
+            .map_err(failed("remove the container's interface"))
     }
 
     fn attach_spec(&self, network: &Network, end: &Endpoint) -> AttachSpec {
-        let link_local = end.wish.link_local.iter().map(|address| IpNet::new_assert(*address, if address.is_ipv4() { 16 } else { 64 }));
+        let link_local =
+            end.wish.link_local.iter().map(|address| {
+                IpNet::new_assert(*address, if address.is_ipv4() { 16 } else { 64 })
+            });
         AttachSpec {
             kind: network.link_kind(network.is_predefined() || !self.administers_networks()),
             parent: network.link().unwrap_or_default(),
@@ -233,7 +298,11 @@ pub(crate) fn shown(&self, lease: &Lease) -> NetworkSettings {
     /// It has `CAP_NET_ADMIN`, as routers, VPNs and holders of floating addresses do.
     fn administers_networks(&self) -> bool {
         let host = &self.config.host;
-        let has = |names: &[String], wanted| names.iter().any(|name| name.to_uppercase().trim_start_matches("CAP_") == wanted);
-        host.privileged || has(&host.cap_add, "NET_ADMIN") || (has(&host.cap_add, "ALL") && !has(&host.cap_drop, "NET_ADMIN"))
+        let has = |names: &[String], wanted| {
+            names.iter().any(|name| name.to_uppercase().trim_start_matches("CAP_") == wanted)
+        };
+        host.privileged
+            || has(&host.cap_add, "NET_ADMIN")
+            || (has(&host.cap_add, "ALL") && !has(&host.cap_drop, "NET_ADMIN"))
     }
 }

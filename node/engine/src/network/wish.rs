@@ -61,7 +61,11 @@ impl NetworkWish {
 
     /// What the managers are asked, unless the network is local.
     pub(crate) fn for_managers(&self) -> Option<AttachmentWish> {
-        self.local_id.is_none().then(|| AttachmentWish { network: self.network.clone(), ipv4: self.ipv4, aliases: self.aliases.clone() })
+        self.local_id.is_none().then(|| AttachmentWish {
+            network: self.network.clone(),
+            ipv4: self.ipv4,
+            aliases: self.aliases.clone(),
+        })
     }
 
     /// Each sysctl as a path below /proc/sys/net with its value; or the first that is not one of the interface.
@@ -69,8 +73,13 @@ impl NetworkWish {
         let read = |entry: &str| {
             let (key, value) = entry.split_once('=')?;
             let parts: Vec<_> = key.split('.').collect();
-            let ["net", family @ ("ipv4" | "ipv6" | "mpls"), group, "IFNAME" | "ifname", option] = parts[..] else { return None };
-            (!key.contains('/')).then(|| (format!("{family}/{group}/{interface}/{option}"), value.to_owned()))
+            let ["net", family @ ("ipv4" | "ipv6" | "mpls"), group, "IFNAME" | "ifname", option] =
+                parts[..]
+            else {
+                return None;
+            };
+            (!key.contains('/'))
+                .then(|| (format!("{family}/{group}/{interface}/{option}"), value.to_owned()))
         };
         let entries = self.driver_options.get(SYSCTLS).into_iter().flat_map(|all| all.split(','));
         entries.map(|entry| read(entry).ok_or(entry)).collect()
@@ -90,8 +99,14 @@ impl std::str::FromStr for Mac {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
-        let bytes = text.split([':', '-']).map(|pair| u8::from_str_radix(pair, 16).ok().filter(|_| pair.len() == 2));
-        bytes.collect::<Option<Vec<u8>>>().and_then(|bytes| bytes.try_into().ok()).map(Self).ok_or(())
+        let bytes = text
+            .split([':', '-'])
+            .map(|pair| u8::from_str_radix(pair, 16).ok().filter(|_| pair.len() == 2));
+        bytes
+            .collect::<Option<Vec<u8>>>()
+            .and_then(|bytes| bytes.try_into().ok())
+            .map(Self)
+            .ok_or(())
     }
 }
 

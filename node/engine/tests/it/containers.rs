@@ -220,7 +220,11 @@ fn conflicts() {
         let mut config = shell("sleep 1000");
         config.host.port_bindings.insert(
             "80".parse().unwrap(),
-            vec![PortBinding { host_ip: [127, 0, 0, 1].into(), host_ports: (18_471, 18_471) }],
+            vec![PortBinding {
+                host_ip: [127, 0, 0, 1].into(),
+                host_ports: (18_471, 18_471),
+                ipv4_only: false,
+            }],
         );
         let first = engine.create(None, config.clone()).await.unwrap().id.to_string();
         engine.start_container(&first).await.unwrap();

@@ -11,8 +11,13 @@ use std::time::Instant;
 /// A test: its name and what it does.
 pub(crate) type Test = (&'static str, fn());
 
-/// This program as a shim, if that is what it was started as.
+/// This program as a shim or as netd, if that is what it was started as.
 pub(crate) fn as_shim() -> Option<ExitCode> {
+    if std::env::args().nth(1).as_deref() == Some("netd") {
+        let run_root = std::env::args().nth(3).unwrap().into();
+        shoal_overlay_net::netd::main(&shoal_overlay_net::netd::NetdArgs { run_root }).unwrap();
+        return Some(ExitCode::SUCCESS);
+    }
     let mut args = std::env::args().skip(1);
     (args.next().as_deref() == Some("shim")).then(|| {
         let bundle = args.nth(1).map(PathBuf::from).unwrap_or_default();

@@ -137,12 +137,35 @@ fn name_tables_keep_their_bytes() {
 
 #[test]
 fn local_messages_keep_their_bytes() {
-    let place = crate::dns::LocalPlace { network: "n".into(), internal: true, names: vec!["a".into()], addresses: vec![ADDRESS.into()], links: vec![("l".into(), "t".into())] };
-    let names = LocalNames { netns: "/".into(), nameservers: Vec::new(), places: vec![place] };
+    let place = crate::dns::LocalPlace {
+        network: "n".into(),
+        internal: true,
+        names: vec!["a".into()],
+        addresses: vec![ADDRESS.into()],
+        links: vec![("l".into(), "t".into())],
+    };
+    let names = LocalNames {
+        netns: "/".into(),
+        nameservers: Vec::new(),
+        host_resolv_conf: "r".into(),
+        places: vec![place],
+    };
     let proxies = vec![(Protocol::Udp, (ADDRESS, 1).into(), (ADDRESS, 2).into())];
     let id = ContainerId::from_bytes([7; 32]);
     let address = &[0, 10, 0, 0, 1];
-    check(NetdRequest::Local(id, LocalNeeds { names: Some(names), proxies }),
-        &[&[12], &[7; 32], b"\x01\x01/\0\x01\x01n\x01\x01\x01a\x01", address, b"\x01\x01l\x01t\x01\x01", address, &[1], address, &[2]]);
+    check(
+        NetdRequest::Local(id, LocalNeeds { names: Some(names), proxies }),
+        &[
+            &[12],
+            &[7; 32],
+            b"\x01\x01/\0\x01r\x01\x01n\x01\x01\x01a\x01",
+            address,
+            b"\x01\x01l\x01t\x01\x01",
+            address,
+            &[1],
+            address,
+            &[2],
+        ],
+    );
     check(NetdRequest::LocalOnly(vec![id]), &[&[13, 1], &[7; 32]]);
 }
