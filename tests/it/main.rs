@@ -5,6 +5,7 @@
 #![expect(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
 mod attachments;
+mod bridges;
 mod busybox;
 mod connections;
 mod copies;

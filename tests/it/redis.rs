@@ -28,7 +28,7 @@ const WRITES: usize = 2_000;
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 /// Debian's programs with the libraries that they load.
-fn image_root() -> Vec<u8> {
+pub(crate) fn image_root() -> Vec<u8> {
     let mut tar = tar::Builder::new(Vec::new());
     let mut files =
         vec![PathBuf::from("/usr/bin/redis-server"), PathBuf::from("/usr/bin/redis-cli")];

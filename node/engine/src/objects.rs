@@ -190,7 +190,14 @@ impl EngineHandle {
         mut how: shoal_image::Removal,
     ) -> Result<Vec<Removed>> {
         use shoal_image::RemoveError;
-        for info in self.engine.supervisor.send(All).await?.iter().map(|entry| entry.info()) {
+        for info in self
+            .engine
+            .supervisor
+            .send(crate::supervisor::All)
+            .await?
+            .iter()
+            .map(|entry| entry.info())
+        {
             if !info.state.status.is_running() {
                 how.stopped.insert(info.id.to_string());
             }

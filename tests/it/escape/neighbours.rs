@@ -51,7 +51,8 @@ fn root_router_advertisements_reach_neither_host_nor_neighbour() {
         // The setting of a host that forwards IPv6 and still needs its own router.
         host.run(["sysctl", "net.ipv6.conf.default.accept_ra=2"]).await.unwrap();
         test.shoal(HOST, "network create -d overlay --attachable --ipv6 routed").await;
-        for network in ["bridge", "routed"] {
+        test.shoal(HOST, "network create --ipv6 bridged").await;
+        for network in ["bridge", "bridged", "routed"] {
             let attacker = Station::start(test, &format!("attacker-{network}"), network).await;
             let victim = Station::start(test, &format!("victim-{network}"), network).await;
             attacker.send(&[&[&[0x33, 0x33, 0, 0, 0, 1], &attacker.mac, &IPV6, &advertisement()]]);

@@ -340,7 +340,7 @@ async fn settle(
         Existing::Alive(shim) if was_running => {
             // It may have ended meanwhile: then its exit is collected as after any run.
             tracing::info!(container_id = %record.id, "container found running");
-            align_freezer(id, &shim, state.phase).await;
+            align_freezer(record.id, &shim, state.phase).await;
             return Some(shim);
         }
         // A start that was never reported: undo it.
