@@ -29,7 +29,7 @@ unknown() { fails '' shoal exec $1 timeout 1 ping -c1 $2; }
 serve() {
     name=$1; shift
     docker run -d --name $name "$@" busybox sh -c 'mkdir -p /w/cgi-bin; cd /w; echo $0 >index.html
-        printf "#!/bin/sh\necho; echo \$REMOTE_ADDR" >cgi-bin/who; chmod +x cgi-bin/who; exec httpd -f' $name >/dev/null
+        printf "\043!/bin/sh\necho; echo \$REMOTE_ADDR" >cgi-bin/who; chmod +x cgi-bin/who; exec httpd -f' $name >/dev/null
     soon get $name 127.0.0.1
 }
 neighbour() {

@@ -5,7 +5,8 @@ use crate::harness::with_hosts;
 
 #[test]
 fn root_addresses_come_from_the_range_and_fixed_ones_are_kept() {
-play(r#"
+    play(
+        r#"
         docker network create --subnet 10.5.0.0/24 --ip-range 10.5.0.8/31 --gateway 10.5.0.254 --aux-address a=10.5.0.8 \
             -o com.docker.network.bridge.name=mine0 -o com.docker.network.driver.mtu=1300 net
         serve one --network net; is 10.5.0.9 end one net
@@ -21,12 +22,14 @@ play(r#"
         for mac in '' '' --mac-address=02:00:00:00:00:07 ''; do
             serve next --network net --ip 10.5.0.7 $mac; is next get one 10.5.0.7 3; docker rm -f next
         done
-        "#);
+        "#,
+    );
 }
 
 #[test]
 fn root_gateway_modes_decide_who_enters_and_how_containers_leave() {
-play(r#"
+    play(
+        r#"
         neighbour; o=com.docker.network.bridge
         make() { name=$1; n=$2; shift 2; docker network create --ipv6 --subnet 10.$n.0.0/24 --subnet fd0$n::/64 "$@" $name; }
         make nat 3; make routed 4 -o $o.gateway_mode_ipv4=routed -o $o.gateway_mode_ipv6=routed
@@ -45,37 +48,45 @@ play(r#"
         silent ininner 192.0.2.2; silent ininner 10.5.0.2
         # One rule that `nft` can't read back would keep an administrator's saved firewall from loading.
         nft list ruleset | unshare -n nft -f -
-        "#);
+        "#,
+    );
 }
 
 #[test]
 fn root_without_icc_only_links_connect_neighbours() {
-with_hosts(1, 0, &["--icc=false"], async |test| {
-on_host(test, r#"
+    with_hosts(1, 0, &["--icc=false"], async |test| {
+        on_host(
+            test,
+            r#"
             serve one --expose 80; serve two; serve three --link one
             is one get host $(end one bridge); is one by_name three one
             silent two $(end one bridge); silent one $(end three bridge)
             docker network create -o com.docker.network.bridge.enable_icc=false net
             serve four --network net; serve five --network net; silent four $(end five net)
-            "#).await;
-});
+            "#,
+        )
+        .await;
+    });
 }
 
 #[test]
 fn root_only_network_administrators_use_other_addresses() {
-play(r#"
+    play(
+        r#"
         docker network create --ipv6 --subnet 10.5.0.0/24 --subnet fd05::/64 net
         serve client --network net; serve plain --network net; serve router --network net --cap-add NET_ADMIN
         at plain sh -ec 'ip addr add 10.5.0.50/32 dev eth0; ip addr add fd05::50/128 dev eth0 nodad'
         at router sh -ec 'ip addr add 10.5.0.60/32 dev eth0; ip addr add fd05::60/128 dev eth0 nodad'
         is router get client 10.5.0.60; is router get client [fd05::60]; is plain get client [fd05::3]
         silent client 10.5.0.50; silent client [fd05::50]
-        "#);
+        "#,
+    );
 }
 
 #[test]
 fn root_endpoints_have_priorities_names_and_sysctls() {
-play(r#"
+    play(
+        r#"
         docker network create --subnet 10.5.0.0/24 a; docker network create --subnet 10.6.0.0/24 b
         serve web --network a -p 8000:80; o=com.docker.network.endpoint
         join() { post /networks/b/connect "{\"Container\": \"web\", \"EndpointConfig\": {\"GwPriority\": 1,
@@ -87,12 +98,14 @@ play(r#"
         has 10.6.0.1 get host 127.0.0.1:8000/cgi-bin/who; has 10.6.0.1 get host [::1]:8000/cgi-bin/who
         docker network disconnect b web
         is 'default via 10.5.0.1 dev eth0' at web ip route show default; is web get host 127.0.0.1:8000
-        "#);
+        "#,
+    );
 }
 
 #[test]
 fn root_macvlan_puts_containers_on_the_wire() {
-play(r#"
+    play(
+        r#"
         neighbour
         docker network create -d macvlan -o parent=wan --subnet 192.0.2.0/24 --ip-range 192.0.2.8/29 --gateway 192.0.2.2 lan
         serve one --network lan; serve two --network lan
@@ -102,5 +115,6 @@ play(r#"
         fails '`nothing` does not exist' docker network create -d macvlan -o parent=nothing lan
         docker network create -d macvlan alone; serve three --network alone
         is three inside 'wget -qO- three' --network alone
-        "#);
+        "#,
+    );
 }

@@ -9,7 +9,8 @@ use std::net::{TcpListener, TcpStream, UdpSocket};
 
 #[test]
 fn root_ports_answer_where_they_are_published_and_nowhere_else() {
-play(r#"
+    play(
+        r#"
         neighbour; docker network create --ipv6 --subnet fd05::/64 dual
         serve four -p 8004:80; serve six --network dual -p 8006:80
         is '0.0.0.0:8004 [::]:8004' shoal port four 80
@@ -26,56 +27,68 @@ play(r#"
         docker rm -f four; serve next -p 8000:80 -p 8004:80; is next get host [::1]:8004
         has 'not published' post /v1.41/containers/create '{"Image": "busybox", "Cmd": ["true"],
             "HostConfig": {"PortBindings": {"80/tcp": [{}]}}}'
-        "#);
+        "#,
+    );
 }
 
 #[test]
 fn root_port_holds_ten_thousand_connections_and_passes_datagrams() {
-with_hosts(1, 0, &[], async |test| {
-let (_, files_max) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
-setrlimit(Resource::RLIMIT_NOFILE, files_max, files_max).unwrap();
-let id = test.shoal(HOST, "run -d -p 8000:80 -p 8000:80/udp busybox sleep 1000").await;
-let bind = || (TcpListener::bind("0.0.0.0:80").unwrap(), UdpSocket::bind("0.0.0.0:80").unwrap());
-let (listener, server) = Space::of_container(test, HOST, id.trim()).run(bind);
-Space::of_host(test, HOST).run(|| {
-// The server's ends are closed after their answer, so that this process needs half as many descriptors.
-let connect = |number: u32| {
-let client = TcpStream::connect((if number.is_multiple_of(10) { "::1" } else { "127.0.0.1" }, 8000)).unwrap();
-listener.accept().unwrap().0.write_all(&number.to_be_bytes()).unwrap();
-(number, client)
-};
-for (number, mut client) in (0..10_000).map(connect).collect::<Vec<_>>() {
-let mut answer = [0; 4];
-client.read_exact(&mut answer).unwrap();
-assert_eq!(answer, number.to_be_bytes());
-}
-for address in ["127.0.0.1", "::1"] {
-let client = UdpSocket::bind((address, 0)).unwrap();
-for socket in [&client, &server] { socket.set_read_timeout(Some(SOON)).unwrap(); }
-client.send_to(b"?", (address, 8000)).unwrap();
-server.send_to(b"yes", server.recv_from(&mut [0]).unwrap().1).unwrap();
-assert_eq!(client.recv(&mut [0; 9]).unwrap(), 3);
-}
-});
-});
+    with_hosts(1, 0, &[], async |test| {
+        let (_, files_max) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
+        setrlimit(Resource::RLIMIT_NOFILE, files_max, files_max).unwrap();
+        let id = test.shoal(HOST, "run -d -p 8000:80 -p 8000:80/udp busybox sleep 1000").await;
+        let bind =
+            || (TcpListener::bind("0.0.0.0:80").unwrap(), UdpSocket::bind("0.0.0.0:80").unwrap());
+        let (listener, server) = Space::of_container(test, HOST, id.trim()).run(bind);
+        Space::of_host(test, HOST).run(|| {
+            // The server's ends are closed after their answer, so that this process needs half as many descriptors.
+            let connect = |number: u32| {
+                let client = TcpStream::connect((
+                    if number.is_multiple_of(10) { "::1" } else { "127.0.0.1" },
+                    8000,
+                ))
+                .unwrap();
+                listener.accept().unwrap().0.write_all(&number.to_be_bytes()).unwrap();
+                (number, client)
+            };
+            for (number, mut client) in (0..10_000).map(connect).collect::<Vec<_>>() {
+                let mut answer = [0; 4];
+                client.read_exact(&mut answer).unwrap();
+                assert_eq!(answer, number.to_be_bytes());
+            }
+            for address in ["127.0.0.1", "::1"] {
+                let client = UdpSocket::bind((address, 0)).unwrap();
+                for socket in [&client, &server] {
+                    socket.set_read_timeout(Some(SOON)).unwrap();
+                }
+                client.send_to(b"?", (address, 8000)).unwrap();
+                server.send_to(b"yes", server.recv_from(&mut [0]).unwrap().1).unwrap();
+                assert_eq!(client.recv(&mut [0; 9]).unwrap(), 3);
+            }
+        });
+    });
 }
 
 #[test]
 fn root_foreign_drop_is_named_and_opened_only_on_request() {
-with_hosts(1, 0, &[], async |test| {
-on_host(test, r#"
+    with_hosts(1, 0, &[], async |test| {
+        on_host(test, r#"
             neighbour; docker network create net
             nft 'add table inet wall; add chain inet wall through { type filter hook forward priority 0; policy drop; }'
             nft list table inet wall >before
             has 'inet wall through' serve web --network net -p 8000:80; has 'inet wall through' docker info
             silent wan 192.0.2.1:8000
             "#).await;
-crash(test, "nft list table inet wall | cmp before", "--manage-firewall").await;
-on_host(test, r#"
+        crash(test, "nft list table inet wall | cmp before", "--manage-firewall").await;
+        on_host(
+            test,
+            r#"
             is web get wan 192.0.2.1:8000; silent wan $(end web net)
             is '' docker run --rm -p 80 busybox true
-            "#).await;
-crash(test, "", "").await;
-on_host(test, "nft list table inet wall | cmp before").await;
-});
+            "#,
+        )
+        .await;
+        crash(test, "", "").await;
+        on_host(test, "nft list table inet wall | cmp before").await;
+    });
 }

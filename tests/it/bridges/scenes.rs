@@ -5,7 +5,8 @@ use crate::harness::{with_cluster, with_hosts};
 
 #[test]
 fn root_containers_meet_by_address_by_link_and_by_name() {
-play(r#"
+    play(
+        r#"
         serve one --expose 80 -e COLOUR=red; serve two
         is one get two $(end one bridge)
         unknown two one
@@ -35,14 +36,15 @@ play(r#"
         is mine docker network ls -f dangling=true --format '{{.Name}}'
         has mine docker network prune -f
         is '' ip route show 10.5.0.0/16
-        "#);
+        "#,
+    );
 }
 
 #[test]
 fn root_redis_cluster_on_fixed_addresses_loses_no_key_with_a_master() {
-with_hosts(1, 0, &[], async |test| {
-std::fs::write(test.dir().join("redis.tar"), crate::redis::image_root()).unwrap();
-on_host(test, r#"
+    with_hosts(1, 0, &[], async |test| {
+        std::fs::write(test.dir().join("redis.tar"), crate::redis::image_root()).unwrap();
+        on_host(test, r#"
             docker import redis.tar redis; docker network create --subnet 172.38.0.0/16 redis
             for n in 1 2 3 4 5 6; do
                 mkdir data$n
@@ -64,12 +66,13 @@ on_host(test, r#"
             docker start r1
             soon has role:slave redis-cli -p 6371 info replication
             "#).await;
-});
+    });
 }
 
 #[test]
 fn root_names_aliases_ids_and_addresses_are_resolved() {
-play(r#"
+    play(
+        r#"
         docker network create --ipv6 --subnet 10.5.0.0/24 --subnet fd05::/64 net
         serve web --network net --network-alias both --hostname www.example.com
         serve other --network net --network-alias both --link web:private
@@ -80,12 +83,14 @@ play(r#"
         has 'www.example.com www' docker exec web cat /etc/hosts
         docker rename web shop; is 10.5.0.2 ask shop
         docker kill shop; is 10.5.0.3 ask both
-        "#);
+        "#,
+    );
 }
 
 #[test]
 fn root_inspected_networks_make_the_same_container() {
-play(r#"
+    play(
+        r#"
         docker network create --subnet 10.5.0.0/24 net
         serve old --network net --ip 10.5.0.9 --mac-address 02:00:00:00:00:09 --network-alias www
         docker network connect bridge old
@@ -96,13 +101,14 @@ play(r#"
         is 02:00:00:00:00:09 docker exec new cat /sys/class/net/eth0/address
         has 10.5.0.9 inside 'ping -c1 www' --network net
         inside "ping -c1 $(end new bridge)"
-        "#);
+        "#,
+    );
 }
 
 #[test]
 fn root_container_is_in_a_bridge_and_an_overlay_at_once() {
-with_cluster(1, 0, async |test| {
-on_host(test, r#"
+    with_cluster(1, 0, async |test| {
+        on_host(test, r#"
             docker network create near; docker network create -d overlay --attachable far
             fails 'already exists' docker network create far
             fails 'already exists' docker network create -d overlay near
@@ -118,5 +124,5 @@ on_host(test, r#"
             docker network connect near both; docker swarm leave -f
             is local by_name both local
             "#).await;
-});
+    });
 }
