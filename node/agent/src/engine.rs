@@ -14,7 +14,7 @@ use shoal_engine::{
 };
 use shoal_model::cluster::Redacted;
 use shoal_model::error::chain;
-use shoal_model::spec::{ContainerSpec, Platform, PortConfig, PublishMode};
+use shoal_model::spec::{ContainerSpec, Platform, PortConfig, Protocol, PublishMode};
 use shoal_model::{ContainerId, Task, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::mpsc;
@@ -270,7 +270,12 @@ fn running(info: &ContainerInfo) -> Running {
         .iter()
         .map(|port| PortConfig {
             name: String::new(),
-            protocol: port.container.protocol,
+            // A service has no ports of other protocols.
+            protocol: if port.container.protocol == Protocol::Udp.into() {
+                Protocol::Udp
+            } else {
+                Protocol::Tcp
+            },
             target: port.container.port,
             published: port.host_port,
             mode: PublishMode::Host,

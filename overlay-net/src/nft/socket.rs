@@ -171,7 +171,9 @@ pub(crate) fn request(
     socket.send(&bytes, 0)?;
     let mut found = Vec::new();
     loop {
-        let (buffer, _) = socket.recv_from_full()?;
+        // The kernel fits the parts of a dump to this buffer, and stops at a rule that is larger.
+        let mut buffer = Vec::with_capacity(SMALL_BYTES);
+        socket.recv(&mut buffer, 0)?;
         for message in messages(&buffer) {
             match message.kind {
                 NLMSG_ERROR if message.errno() != 0 => {

@@ -3,7 +3,7 @@
 use crate::ops::LocalNode;
 use crate::time::rfc3339;
 use crate::version::{ApiVersion, SERVER_VERSION};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use shoal_engine::info::VolumeInfo;
 use shoal_engine::{EngineInfo, Event};
 use shoal_model::Timestamp;
