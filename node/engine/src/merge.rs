@@ -36,7 +36,9 @@ pub(crate) fn merge(config: &mut ContainerConfig, image: &Image) -> Result<()> {
         }
         config.volumes.extend(from.volumes().iter().flatten().cloned());
     }
-    config.exposed_ports.extend(config.host.port_bindings.keys().copied());
+    if !config.host.publish_exposed_only {
+        config.exposed_ports.extend(config.host.port_bindings.keys().copied());
+    }
     merge_health(config, image);
     if config.entrypoint.as_ref().is_some_and(|words| words.len() == 1 && words[0].is_empty()) {
         // Not `None`: a container that is made from this one's settings would get the image's again.
