@@ -43,6 +43,7 @@ mod parameters;
 mod placement;
 mod pulls;
 mod reach;
+mod recreate;
 mod redis;
 mod registry;
 mod service_logs;

@@ -18,6 +18,7 @@ const PATH_CHARS_MAX: usize = 200;
 pub(crate) struct Fields {
     map: Map<String, Value>,
     path: String,
+    is_absent: bool,
     dialect: Dialect,
     warnings: Warnings,
 }
@@ -61,7 +62,8 @@ impl Fields {
     /// The fields of a body of the newest version; an absent body has none.
     pub(crate) fn of(value: Value) -> ApiResult<Self> {
         let (dialect, warnings) = (Dialect::Docker(ApiVersion::default()), Warnings::default());
-        Self { map: Map::new(), path: String::new(), dialect, warnings }.at(value, String::new())
+        Self { map: Map::new(), path: String::new(), is_absent: true, dialect, warnings }
+            .at(value, String::new())
     }
 
     /// The same body, read by the rules of `dialect`.
@@ -70,12 +72,18 @@ impl Fields {
     }
 
     fn at(&self, value: Value, path: String) -> ApiResult<Self> {
+        let is_absent = value.is_null();
         let map = match value {
             Value::Object(map) => map,
             Value::Null => Map::new(),
             other => return Err(wrong(&path, "an object", &other)),
         };
-        Ok(Self { map, path, dialect: self.dialect, warnings: self.warnings.clone() })
+        Ok(Self { map, path, is_absent, dialect: self.dialect, warnings: self.warnings.clone() })
+    }
+
+    /// Whether the client has sent nothing here, not even `{}`.
+    pub(crate) fn is_absent(&self) -> bool {
+        self.is_absent
     }
 
     /// The version of the API that the client speaks.

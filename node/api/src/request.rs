@@ -195,14 +195,6 @@ pub(crate) fn drop_slash_of_name(uri: &mut http::Uri) {
     }
 }
 
-/// The length of the body that the headers announce; `None` if it comes in chunks.
-pub(crate) fn body_len(headers: &http::HeaderMap) -> Option<u64> {
-    match headers.get(http::header::CONTENT_LENGTH) {
-        Some(len) => len.to_str().ok()?.parse().ok(),
-        None => (!headers.contains_key(http::header::TRANSFER_ENCODING)).then_some(0),
-    }
-}
-
 fn check_media_type(head: &Parts) -> ApiResult<()> {
     let header = head.headers.get(http::header::CONTENT_TYPE);
     let text = header.and_then(|header| header.to_str().ok()).unwrap_or_default();

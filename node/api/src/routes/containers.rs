@@ -4,7 +4,7 @@ use crate::convert::{container_in, container_out};
 use crate::error::{ApiError, ApiResult};
 use crate::feed::{Feed, Wait};
 use crate::json::Json;
-use crate::request::{Filters, JsonBody, Params, body_len};
+use crate::request::{Filters, JsonBody, Params};
 use crate::state::Api;
 use axum::Router;
 use axum::extract::{Path, State};
@@ -45,13 +45,8 @@ pub(super) fn routes() -> Router<Api> {
         .route("/containers/{id}/update", post(update))
 }
 
-async fn create(
-    State(api): State<Api>,
-    params: Params,
-    headers: HeaderMap,
-    JsonBody(body): JsonBody,
-) -> ApiResult {
-    if body_len(&headers) == Some(0) {
+async fn create(State(api): State<Api>, params: Params, JsonBody(body): JsonBody) -> ApiResult {
+    if body.is_absent() {
         return Err(ApiError::bad_request("invalid JSON: EOF: the request has no body"));
     }
     let warnings = body.warnings();
@@ -101,15 +96,17 @@ async fn start(
     headers: HeaderMap,
 ) -> ApiResult {
     // Some clients send `{}` or `null`. Anything longer is a `HostConfig`, which would be lost.
-    if body_len(&headers) > Some(7) {
+    let len = headers
+        .get(http::header::CONTENT_LENGTH)
+        .and_then(|len| len.to_str().ok()?.parse::<u64>().ok());
+    if len > Some(7) {
         return Err(ApiError::bad_request(
             "starting container with non-empty request body was deprecated since API v1.22 and removed in v1.24",
         ));
     }
-    for name in ["checkpoint", "checkpoint-dir"] {
-        if params.get(name).is_some() {
-            return Err(ApiError::not_implemented("checkpoints are not supported"));
-        }
+    if let Some(name) = params.get("checkpoint") {
+        let text = format!("invalid checkpoint ID {name:?}: checkpoints are not supported");
+        return Err(ApiError::bad_request(text));
     }
     api.engine.start_container(&id).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
