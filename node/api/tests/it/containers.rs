@@ -155,7 +155,6 @@ async fn requests_are_taken_as_docker_takes_them() {
     let names = "images --format {{.Repository}}:{{.Tag}} other";
     assert_eq!(run(names).await, "other:1");
     for (line, told) in [
-        ("diff sized", "not supported yet"),
         ("run --health-cmd x --health-interval 1us busybox", "1ms"),
         ("run --network container:nosuch busybox", "No such container"),
         ("run --volumes-from nosuch busybox", "No such container"),

@@ -73,7 +73,7 @@ async fn dockers_files_are_there_from_create_on() {
     for path in ["/.dockerenv", "/etc/mtab", "/etc/hosts", "/etc/resolv.conf", "/w/x"] {
         ask(&server, &format!("HEAD /containers/box/archive?path={path}")).await;
     }
-    assert_eq!(docker(&server, "start -a box").await, format!("/root {0} {0}", &id[..12]));
+    assert_eq!(docker(&server, "start -a box").await, format!("/ {0} {0}", &id[..12]));
     // The way that cAdvisor takes to the container's writes.
     let info = ask(&server, "GET /info").await;
     let root = info["DockerRootDir"].as_str().unwrap();
