@@ -11,6 +11,11 @@ pub(crate) fn wishes(body: &mut Fields) -> ApiResult<Vec<NetworkWish>> {
     let mut config = body.object_or_empty("NetworkingConfig")?;
     let endpoints = config.objects_by_name("EndpointsConfig")?;
     config.done()?;
+    if endpoints.len() > 1 && body.version().before(44) {
+        return Err(ApiError::bad_request(
+            "Container cannot be created with multiple network endpoints before API 1.44: connect the others afterwards",
+        ));
+    }
     endpoints.into_iter().map(|(name, endpoint)| wish(&name, endpoint)).collect()
 }
 
