@@ -133,9 +133,13 @@ impl Call {
 
     pub(crate) fn registry_auth(self, auth: Option<AuthConfig>) -> Self {
         let Some(auth) = auth else { return self };
-        let value =
-            base64::engine::general_purpose::URL_SAFE.encode(serde_json::json!(auth).to_string());
-        Self { head: self.head.header("X-Registry-Auth", value), ..self }
+        self.json_header("X-Registry-Auth", &serde_json::json!(auth))
+    }
+
+    /// A header that holds JSON in base64.
+    pub(crate) fn json_header(self, name: &str, value: &Value) -> Self {
+        let value = base64::engine::general_purpose::URL_SAFE.encode(value.to_string());
+        Self { head: self.head.header(name, value), ..self }
     }
 
     /// Sends the request and waits for its whole response.

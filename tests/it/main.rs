@@ -6,6 +6,7 @@
 
 mod attachments;
 mod bridges;
+mod builds;
 mod busybox;
 mod connections;
 mod copies;
@@ -27,6 +28,7 @@ mod harness;
 mod host_ports;
 mod host_script;
 mod identities;
+mod images;
 mod interrupts;
 mod isolation;
 mod limits;

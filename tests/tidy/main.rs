@@ -28,7 +28,11 @@ const ARROWS: &[(&str, &[&str])] = &[
         &["shoal-image", "shoal-runtime", "shoal-overlay-net", "shoal-transport", "shoal-model"],
     ),
     ("shoal-agent", &["shoal-engine", "shoal-transport", "shoal-model"]),
-    ("shoal-api", &["shoal-engine", "shoal-overlay-net", "shoal-transport", "shoal-model"]),
+    ("shoal-build", &["shoal-engine", "shoal-model"]),
+    (
+        "shoal-api",
+        &["shoal-build", "shoal-engine", "shoal-overlay-net", "shoal-transport", "shoal-model"],
+    ),
     (
         "shoal-daemon",
         &[

@@ -135,6 +135,8 @@ pub(crate) enum ImageCommand {
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
 pub(crate) enum ImageAction {
+    /// Build an image from a Dockerfile
+    Build(Box<super::build::BuildArgs>),
     /// Download an image from a registry
     Pull(image::TransferArgs),
     /// Upload an image to a registry

@@ -7,6 +7,7 @@
     reason = "doc comments are the help that users see, and brackets mean that a word may be left out"
 )]
 
+pub(crate) mod build;
 pub(crate) mod cluster;
 pub(crate) mod container;
 pub(crate) mod daemon;
@@ -64,6 +65,9 @@ pub(crate) enum Command {
     /// Manage named connections to daemons
     #[command(subcommand)]
     Context(system::ContextCommand),
+    /// Manage builds
+    #[command(subcommand)]
+    Builder(build::BuilderCommand),
     /// Manage volumes
     #[command(subcommand)]
     Volume(cluster::VolumeCommand),

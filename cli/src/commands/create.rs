@@ -69,16 +69,25 @@ fn has_variable(body: &ContainerCreateBody, name: &str) -> bool {
 }
 
 fn add_proxies(client: &Client, body: &mut ContainerCreateBody) {
-    let all = config::setting("proxies");
-    let Some(proxies) = all.get(&client.dialer.host).or(all.get("default")) else { return };
-    for kind in ["http", "https", "ftp", "no", "all"] {
-        let (lower, value) = (format!("{kind}_proxy"), text(&proxies[format!("{kind}Proxy")]));
-        for name in [lower.to_uppercase(), lower] {
-            if !value.is_empty() && !has_variable(body, &name) {
-                body.env.get_or_insert_default().push(format!("{name}={value}"));
-            }
+    for (name, value) in proxies(client) {
+        if !has_variable(body, &name) {
+            body.env.get_or_insert_default().push(format!("{name}={value}"));
         }
     }
+}
+
+/// The proxy variables that the user has configured for this daemon.
+pub(super) fn proxies(client: &Client) -> Vec<(String, String)> {
+    let all = config::setting("proxies");
+    let (proxies, mut variables) =
+        (all.get(&client.dialer.host).unwrap_or(&all["default"]), Vec::new());
+    for kind in ["http", "https", "ftp", "no", "all"] {
+        let (lower, value) = (format!("{kind}_proxy"), text(&proxies[format!("{kind}Proxy")]));
+        if !value.is_empty() {
+            variables.extend([lower.to_uppercase(), lower].map(|name| (name, value.to_owned())));
+        }
+    }
+    variables
 }
 
 /// Returns the settings to copy into the container, unless it has its own or the user has no credentials.

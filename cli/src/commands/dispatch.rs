@@ -1,11 +1,13 @@
 //! Runs the command that was parsed.
 
+use crate::args::build::BuilderCommand;
 use crate::args::groups::{
     ContainerAction, ContainerCommand, ImageAction, ImageCommand, SwarmCommand,
 };
 use crate::args::system::SystemCommand;
 use crate::args::{Cli, Command};
 use crate::client::Client;
+use crate::commands::build::build;
 use crate::commands::prune::{Unused, prune};
 use crate::commands::{
     container, context, copy, image, inspect, logs, net, network, node, playground, registry, run,
@@ -57,6 +59,12 @@ async fn on_daemon(client: &Client, command: Command) -> Result<()> {
         Command::Images(args) => on_image(client, ImageCommand::Ls(args)).await,
         Command::Rmi(args) => on_image(client, ImageCommand::Rm(args)).await,
         Command::Image(command) => on_image(client, command).await,
+        Command::Builder(BuilderCommand::Build(args)) => build(client, &args).await,
+        Command::Builder(BuilderCommand::Prune { all, keep_storage, args }) => {
+            let keep_bytes =
+                crate::spec::resources::bytes("--keep-storage", keep_storage.as_deref())?;
+            prune(client, &[Unused::BuildCache { all, keep_bytes }], args).await
+        }
         Command::Search(args) => image::search(client, args).await,
         Command::Login(args) => registry::login(client, args).await,
         Command::Version(args) => system::version(client, args).await,
@@ -118,6 +126,7 @@ async fn on_image(client: &Client, command: ImageCommand) -> Result<()> {
             prune(client, &[Unused::Images { tagged: all }], args).await
         }
         ImageCommand::Action(action) => match action {
+            ImageAction::Build(args) => build(client, &args).await,
             ImageAction::Pull(args) => image::pull(client, args).await,
             ImageAction::Push(args) => image::push(client, args).await,
             ImageAction::Tag(args) => image::tag(client, args).await,

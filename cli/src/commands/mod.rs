@@ -1,5 +1,6 @@
 //! The client commands: parse, one request, render.
 
+mod build;
 mod change;
 pub(crate) mod container;
 mod context;

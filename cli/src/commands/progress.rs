@@ -21,6 +21,12 @@ pub(crate) enum Progress {
 impl Progress {
     /// Sends the request and follows it to its end. Only a terminal sees counts of bytes.
     pub(crate) async fn follow(self, call: Call) -> Result<()> {
+        self.result(call).await.map(drop)
+    }
+
+    /// Like [`Self::follow`]; returns the last message that is meant for programs.
+    pub(crate) async fn result(self, call: Call) -> Result<Value> {
+        let mut result = Value::Null;
         let live = match self {
             Self::Hidden => false,
             Self::Stdout => std::io::stdout().is_terminal(),
@@ -34,6 +40,7 @@ impl Progress {
             {
                 return Err(CliError::Daemon { status: 500, message: message.to_owned() });
             }
+            result = said.get("aux").cloned().unwrap_or(result);
             let about = match text(&said["id"]) {
                 "" => clear.to_owned(),
                 id => format!("{clear}{id}: "),
@@ -52,6 +59,6 @@ impl Progress {
                 Self::Stderr => eprint!("{line}"),
             }
         }
-        Ok(())
+        Ok(result)
     }
 }

@@ -16,6 +16,7 @@ pub(crate) enum Unused {
     Networks,
     Volumes { named: bool },
     Images { tagged: bool },
+    BuildCache { all: bool, keep_bytes: Option<i64> },
 }
 
 impl Unused {
@@ -25,6 +26,7 @@ impl Unused {
             Self::Networks => "Networks",
             Self::Volumes { .. } => "Volumes",
             Self::Images { .. } => "Images",
+            Self::BuildCache { .. } => "Caches",
         }
     }
 
@@ -36,6 +38,8 @@ impl Unused {
                 "anonymous local volumes not used by at least one container"
             }
             Self::Volumes { named: true } => "all local volumes not used by at least one container",
+            Self::BuildCache { all: false, .. } => "unused build cache",
+            Self::BuildCache { all: true, .. } => "all build cache",
             Self::Images { tagged: false } => "all dangling images",
             Self::Images { tagged: true } => {
                 "all images without at least one container associated to them"
@@ -67,7 +71,12 @@ pub(crate) async fn prune(client: &Client, kinds: &[Unused], mut args: PruneArgs
     for kind in kinds {
         let title = kind.title();
         let texts: Vec<_> = args.filters.iter().cloned().chain(kind.filter()).collect();
-        let call = client.post(&[&title.to_lowercase(), "prune"]);
+        let call = match kind {
+            Unused::BuildCache { all, keep_bytes } => client
+                .post(&["build", "prune"])
+                .query(&json!({"all": all, "reserved-space": keep_bytes})),
+            _ => client.post(&[&title.to_lowercase(), "prune"]),
+        };
         let report: Value = call.query(&json!({"filters": filters(&texts)?})).json().await?;
         let line = |gone: &Value| match gone.as_str() {
             Some(name) => format!("{name}\n"),

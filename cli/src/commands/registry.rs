@@ -110,13 +110,21 @@ pub(crate) fn credentials(image: &str) -> Result<Option<AuthConfig>> {
     ConfigFile::load()?.find(&server_of(image))
 }
 
-/// All credentials as settings that need no helper, if there are any.
-pub(crate) fn exported() -> Result<Option<Value>> {
+/// All credentials that can be read, by server.
+pub(crate) fn all() -> Result<std::collections::BTreeMap<String, AuthConfig>> {
     let file = ConfigFile::load()?;
     let maps = ["auths", "credHelpers"].into_iter().filter_map(|key| file.content.get(key));
+    let found = maps.flat_map(crate::json::fields).filter_map(|(server, _)| {
+        let found = file.find(server).inspect_err(|err| eprintln!("WARNING: {err}"));
+        Some((server.clone(), found.ok()??))
+    });
+    Ok(found.collect())
+}
+
+/// All credentials as settings that need no helper, if there are any.
+pub(crate) fn exported() -> Result<Option<Value>> {
     let mut auths = Map::new();
-    for (server, _) in maps.flat_map(crate::json::fields) {
-        let Some(found) = file.find(server)? else { continue };
+    for (server, found) in all()? {
         let pair = [found.username, found.password].map(Option::unwrap_or_default).join(":");
         auths.insert(server.clone(), json!({"auth": STANDARD.encode(pair)}));
     }

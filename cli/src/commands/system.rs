@@ -34,6 +34,7 @@ pub(crate) async fn dispatch(client: &Client, command: SystemCommand) -> Result<
             let mut kinds = vec![Unused::Containers, Unused::Networks];
             kinds.extend(volumes.then_some(Unused::Volumes { named: false }));
             kinds.push(Unused::Images { tagged: all });
+            kinds.push(Unused::BuildCache { all, keep_bytes: None });
             prune(client, &kinds, args).await
         }
     }

@@ -77,7 +77,19 @@ impl IntoResponse for ApiError {
 
 impl From<EngineError> for ApiError {
     fn from(err: EngineError) -> Self {
-        let status = match err.kind() {
+        Self::of_kind(err.kind(), chain(&err))
+    }
+}
+
+impl From<shoal_build::BuildError> for ApiError {
+    fn from(err: shoal_build::BuildError) -> Self {
+        Self::of_kind(err.kind(), chain(&err))
+    }
+}
+
+impl ApiError {
+    fn of_kind(kind: ErrorKind, message: String) -> Self {
+        let status = match kind {
             ErrorKind::NotFound => StatusCode::NOT_FOUND,
             ErrorKind::Conflict => StatusCode::CONFLICT,
             ErrorKind::InvalidArgument => StatusCode::BAD_REQUEST,
@@ -87,7 +99,7 @@ impl From<EngineError> for ApiError {
             ErrorKind::NotImplemented => StatusCode::NOT_IMPLEMENTED,
             ErrorKind::Internal => StatusCode::INTERNAL_SERVER_ERROR,
         };
-        Self::new(status, chain(&err))
+        Self::new(status, message)
     }
 }
 

@@ -58,6 +58,7 @@ impl ApiServer {
         Self {
             listeners: options.listeners,
             api: Api {
+                builder: Arc::new(shoal_build::Builder::new(options.engine.clone())),
                 engine: options.engine,
                 cluster: options.cluster,
                 version: options.version.into(),
@@ -77,6 +78,8 @@ impl ApiServer {
         let router = routes::router(self.api.clone());
         let connections = Connections::new(connections_max());
         let tracker = TaskTracker::new();
+        let builder = Arc::clone(&self.api.builder);
+        tracker.spawn(async move { *builder.recover().await });
         let (admitted, mut clients) = tokio::sync::mpsc::channel(1);
         let admitting = self.listeners.iter().map(|listener| listener.admit(&admitted));
         let admitting = futures_util::future::join_all(admitting);

@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 #[derive(Clone)]
 pub(crate) struct Api {
     pub(crate) engine: EngineHandle,
+    pub(crate) builder: Arc<shoal_build::Builder>,
     pub(crate) cluster: Arc<dyn ClusterOps>,
     pub(crate) version: Arc<str>,
     pub(crate) git_commit: Arc<str>,

@@ -14,7 +14,6 @@ use shoal_image::tree::{Change, Comparison, tar_stream};
 use shoal_image::{Image, NewImage, Reference, ResolveError, Role};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use tokio::sync::mpsc;
 
 /// Mount points that the runtime creates where they are missing.
@@ -63,10 +62,7 @@ impl EngineHandle {
         let lower = env.root_layers(env.lower(&env.image(&info.image_id)?).await?);
         let changes = compare(lower, info.upper_dir.clone(), Vec::new()).await?;
         self.engine.env.publish(info.event("export")).await;
-        Ok(into_stream(tar_stream(move |sink| {
-            changes.pack_whole(sink)?;
-            still_exists(&info)
-        })))
+        Ok(into_stream(tar_stream(move |sink| changes.pack_whole(sink))))
     }
 
     /// Makes an image of a container's files. The future must not be dropped, or the container may stay frozen.
@@ -92,11 +88,10 @@ impl EngineHandle {
                 }
                 paused => paused.is_ok(),
             };
-        let (read, source) = (tokio::sync::oneshot::channel::<()>(), Arc::clone(&info));
+        let (reading, read) = tokio::sync::oneshot::channel::<()>();
         let layer = tar_stream(move |sink| {
-            let _reading = read.0;
-            changes.pack_layer(sink)?;
-            still_exists(&source)
+            let _reading = reading;
+            changes.pack_layer(sink)
         });
         let role = Role::Listed {
             names: commit.name.iter().cloned().collect(),
@@ -110,7 +105,7 @@ impl EngineHandle {
         };
         // The container need not wait for the disk.
         let thaw = async {
-            drop(read.1.await);
+            drop(read.await);
             if frozen && let Err(err) = self.unpause(&id).await {
                 tracing::debug!(container_id = id, %err, "not thawed after a commit");
             }
@@ -188,24 +183,15 @@ async fn compare(lower: Vec<PathBuf>, upper: PathBuf, stubs: Vec<PathBuf>) -> Re
     blocking("image mount", move || {
         let mut layers = Layers { lower, upper: None };
         let old = layers.mount()?;
-        let own = Root::open(&upper).map_err(EngineError::disk("open", &upper))?;
-        layers.lower.insert(0, upper);
+        layers.lower.insert(0, upper.clone());
         Ok(Comparison {
             old,
-            upper: Some(own),
+            upper: Some(upper),
             new: Box::new(move || layers.mount().map_err(io::Error::other)),
             stubs,
         })
     })
     .await
-}
-
-/// A removal renames the directory first. Files that were read before that are complete.
-fn still_exists(info: &ContainerInfo) -> io::Result<()> {
-    match info.upper_dir.exists() {
-        true => Ok(()),
-        false => Err(io::Error::other(format!("container `{}` was removed meanwhile", info.name))),
-    }
 }
 
 fn configuration(parent: &Image, info: &ContainerInfo, commit: &Commit) -> Value {

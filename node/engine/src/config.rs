@@ -363,6 +363,8 @@ pub struct HostConfig {
     pub userns_host: bool,
     /// Set by the engine at creation, from the daemon's `userns-remap`.
     pub id_map: Option<shoal_runtime::IdMap>,
+    /// The daemon has made the sources of all binds for this container, so they are remapped like volumes. No client can set it.
+    pub owns_binds: bool,
     /// The client's name for our runtime.
     pub runtime: String,
     /// Empty or `default`, which mean the same.

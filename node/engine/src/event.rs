@@ -13,6 +13,7 @@ pub enum EventType {
     Volume,
     Network,
     Daemon,
+    Builder,
 }
 
 impl EventType {
@@ -24,6 +25,7 @@ impl EventType {
             Self::Volume => "volume",
             Self::Network => "network",
             Self::Daemon => "daemon",
+            Self::Builder => "builder",
         }
     }
 }

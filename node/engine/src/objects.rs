@@ -44,6 +44,11 @@ fn is_home_made(images: &[Image], reference: &Reference) -> bool {
 }
 
 impl EngineHandle {
+    /// The options that it was started with.
+    pub fn options(&self) -> &crate::options::EngineOptions {
+        &self.engine.env.options
+    }
+
     /// The store itself, for readers.
     pub fn image_store(&self) -> &ImageStore {
         &self.engine.env.images

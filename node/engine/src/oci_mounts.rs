@@ -50,7 +50,7 @@ pub(crate) fn add_own(
     options.extend(idmap);
     let files = etc_files.iter().map(|(source, target)| bind(source, target, &options));
     mounts.extend(files.chain(of_devices.iter().cloned()).filter(is_free));
-    mounts.extend(points.iter().map(|point| user_mount(point, idmap)));
+    mounts.extend(points.iter().map(|point| user_mount(point, idmap, host.owns_binds)));
     // A mount on a directory would hide earlier mounts below it.
     mounts[first_own..].sort_by_key(|mount| mount.destination().components().count());
     if let Some(map) = &host.id_map {
@@ -77,7 +77,7 @@ fn bind(source: &Path, target: &str, options: &[&str]) -> Mount {
     base::mount(target, "bind", &source.to_string_lossy(), options)
 }
 
-fn user_mount(point: &MountPoint, idmap: Option<&str>) -> Mount {
+fn user_mount(point: &MountPoint, idmap: Option<&str>, owns_binds: bool) -> Mount {
     if point.kind == MountPointKind::Tmpfs {
         let mut options = vec!["nosuid", "nodev", "noexec"];
         options.extend(point.mode.split(',').filter(|word| !word.is_empty()));
@@ -94,6 +94,8 @@ fn user_mount(point: &MountPoint, idmap: Option<&str>) -> Mount {
         (point.submounts == Submounts::Writable).then_some(base::WRITABLE_SUBMOUNTS_OPTION),
     );
     // Only the engine's own directories: with any other, the container's root would own files of the host.
-    options.extend(idmap.filter(|_| point.kind == MountPointKind::Volume && !point.has_device));
+    options.extend(
+        idmap.filter(|_| owns_binds || (point.kind == MountPointKind::Volume && !point.has_device)),
+    );
     bind(Path::new(&point.source), &point.target, &options)
 }

@@ -71,6 +71,9 @@ impl ImageStore {
         &self,
         unwanted: impl Fn(&Digest, &Standing) -> bool + Send + 'static,
     ) -> Result<Vec<Removed>, RemoveError> {
+        if !self.inner.index().notes.iter().any(|(id, notes)| unwanted(id, &notes.standing)) {
+            return Ok(Vec::new());
+        }
         self.edit(Box::new(move |remover| {
             for (id, notes) in remover.index.notes.clone() {
                 if unwanted(&id, &notes.standing) {

@@ -46,7 +46,7 @@ pub(crate) fn play(script: &str) {
 }
 
 /// Runs `before`, kills the daemon, starts one with `flags`, and runs `after`. `DIR` in a flag is the scripts' directory.
-fn play_with_restart(before: &str, flags: &str, after: &str) {
+pub(crate) fn play_with_restart(before: &str, flags: &str, after: &str) {
     with_hosts(1, 0, &[], async |test| {
         on_host(test, before).await;
         let flags = flags.replace("DIR", test.dir().to_str().unwrap());

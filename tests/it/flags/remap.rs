@@ -26,6 +26,7 @@ fn root_remapped_container_owns_its_files_and_its_network() {
         echo in > file; shoal cp file box:/; shoal cp file box:/v
         is '0:0 0:0' shoal exec box stat -c %u:%g /file /v/file
         shoal cp box:/new - | tar tv --numeric-owner | grep ' 7/8 '
+        printf 'FROM busybox\nRUN --mount=type=cache,dst=/c touch /c/x' | shoal build -
         shoal commit box saved
         is '7:8 0:0' shoal run --rm --userns host -v vol:/v saved stat -c %u:%g /new /v/file
     "#,

@@ -69,6 +69,7 @@ pub(crate) fn host_config(fields: &mut Fields) -> ApiResult<HostConfig> {
         umask: fields.opt_int("Umask")?,
         userns_host: fields.word("UsernsMode", &[("host", ())])?.is_some(),
         id_map: None,
+        owns_binds: false,
         runtime: fields.string("Runtime")?,
         isolation: fields.string("Isolation")?,
         container_id_file: fields.string("ContainerIDFile")?,

@@ -53,7 +53,8 @@ pub(crate) fn event(event: &Event, version: ApiVersion) -> Option<Value> {
         }
         shoal_engine::EventType::Volume
         | shoal_engine::EventType::Network
-        | shoal_engine::EventType::Daemon => {}
+        | shoal_engine::EventType::Daemon
+        | shoal_engine::EventType::Builder => {}
     }
     Some(out)
 }

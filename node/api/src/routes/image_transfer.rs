@@ -17,7 +17,8 @@ use http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
 use shoal_engine::EngineError;
 use shoal_engine::image::{
-    Import, PROGRESS_EVENTS_MAX, Progress, ProgressSink, Reference, RequestError,
+    Import, PROGRESS_EVENTS_MAX, Progress, ProgressSink, PullError, Reference, RegistryAuth,
+    RequestError,
 };
 use tokio::io::AsyncRead;
 use tokio::sync::mpsc;
@@ -119,19 +120,42 @@ async fn create(
 }
 
 async fn pull(api: &Api, image: &str, params: &Params, headers: &HeaderMap) -> ApiResult {
-    let name = with_tag(image, params);
     let platform = image_in::target_platform(params)?.unwrap_or_default();
     let auth = registry_auth(headers)?;
+    let names = names_to_pull(api, with_tag(image, params), auth.as_ref()).await?;
     let (sink, progress) = mpsc::channel(PROGRESS_EVENTS_MAX);
     let engine = api.engine.clone();
     let work = async move {
-        engine.image_pull(&name, platform, auth, sink).await?;
+        for name in names {
+            engine.image_pull(&name, platform.clone(), auth.clone(), sink.clone()).await?;
+        }
         Ok(Vec::new())
     };
     // A failure before the registry has sent the manifest is reported in the status, not in the stream.
     let mut lines = with_result(progress_lines(progress), work).boxed();
     let first = lines.next().await.transpose()?;
     Ok(json_lines(api, stream::iter(first.map(Ok)).chain(lines)))
+}
+
+/// A repository without a tag stands for all of its tags.
+async fn names_to_pull(
+    api: &Api,
+    name: String,
+    auth: Option<&RegistryAuth>,
+) -> ApiResult<Vec<String>> {
+    let bare = Reference::parse_name(&name)
+        .ok()
+        .filter(|name| name.tag().is_none() && name.digest().is_none());
+    let Some(repository) = bare else { return Ok(vec![name]) };
+    let tags = api.engine.image_store().tags(&repository, auth).await.map_err(PullError::from);
+    let tags = tags.map_err(|err| {
+        if err.is_retryable() {
+            ApiError::unavailable(chain(&err))
+        } else {
+            ApiError::not_found(chain(&err))
+        }
+    })?;
+    Ok(tags.iter().map(|tag| format!("{name}:{tag}")).collect())
 }
 
 fn progress_lines(mut progress: mpsc::Receiver<Progress>) -> BoxStream<'static, Value> {

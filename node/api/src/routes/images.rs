@@ -25,10 +25,6 @@ pub(super) fn routes() -> Router<Api> {
         .route("/images/prune", post(prune))
         .route("/images/", delete(async || blank_name()))
         .route("/images/{*rest}", any(by_name))
-        .route(
-            "/build/prune",
-            post(async || Json(json!({ "CachesDeleted": null, "SpaceReclaimed": 0 }))),
-        )
 }
 
 fn blank_name() -> ApiError {

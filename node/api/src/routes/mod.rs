@@ -2,6 +2,8 @@
 
 mod absent;
 mod archive;
+mod build;
+mod buildkit;
 mod container_io;
 mod container_list;
 mod containers;
@@ -32,6 +34,8 @@ pub(crate) fn router(api: Api) -> Router {
     Router::new()
         .merge(absent::routes())
         .merge(archive::routes())
+        .merge(build::routes())
+        .merge(buildkit::routes())
         .merge(container_io::routes())
         .merge(container_list::routes())
         .merge(containers::routes())

@@ -57,7 +57,7 @@ async fn disk_usage(State(api): State<Api>, params: Params) -> ApiResult {
             "image" => ("Images", "ImageUsage", images(&api, &all, version)),
             "container" => ("Containers", "ContainerUsage", containers(&api, &all, version).await?),
             "volume" => ("Volumes", "VolumeUsage", volumes(&api).await?),
-            "build-cache" => ("BuildCache", "BuildCacheUsage", Usage::default()),
+            "build-cache" => ("BuildCache", "BuildCacheUsage", build_cache(&api).await?),
             other => return Err(ApiError::bad_request(format!("unknown object type: {other}"))),
         };
         if version.since(52) {
@@ -113,6 +113,15 @@ async fn containers(api: &Api, all: &[ContainerInfo], version: ApiVersion) -> Ap
         let is_active = info.state.status.is_active();
         usage.add_bytes(put_size(api, &mut row, info).await?, is_active);
         usage.add_item(row, is_active);
+    }
+    Ok(usage)
+}
+
+async fn build_cache(api: &Api) -> ApiResult<Usage> {
+    let mut usage = Usage::default();
+    for entry in api.builder.usage().await? {
+        usage.add_bytes(entry.bytes, entry.in_use || entry.shared);
+        usage.add_item(super::build::cache_row(&entry), entry.in_use);
     }
     Ok(usage)
 }

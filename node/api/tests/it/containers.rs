@@ -155,6 +155,7 @@ async fn requests_are_taken_as_docker_takes_them() {
     let names = "images --format {{.Repository}}:{{.Tag}} other";
     assert_eq!(run(names).await, "other:1");
     for (line, told) in [
+        ("diff nosuch", "No such container"),
         ("run --health-cmd x --health-interval 1us busybox", "1ms"),
         ("run --network container:nosuch busybox", "No such container"),
         ("run --volumes-from nosuch busybox", "No such container"),

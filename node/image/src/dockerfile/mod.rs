@@ -3,6 +3,7 @@
 
 mod error;
 mod expand;
+mod mode;
 mod parse;
 mod settings;
 #[cfg(test)]
@@ -10,5 +11,6 @@ mod tests;
 
 pub use error::{InstructionError, SyntaxError};
 pub use expand::{Scope, Variables};
+pub use mode::ModeChange;
 pub use parse::{Dockerfile, Heredoc, Instruction, Keyword};
 pub use settings::Settings;

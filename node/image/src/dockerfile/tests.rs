@@ -1,3 +1,5 @@
+//! Tables of Dockerfile syntax and its meaning.
+
 use super::{Dockerfile, Instruction, Keyword, Scope, Settings};
 use serde_json::{Value, json};
 use std::fs;
@@ -93,6 +95,22 @@ fn variables_are_expanded_with_all_modifiers() {
         assert!(scope.word(text).is_err(), "{text}");
     }
     assert_eq!(scope.document("'$E' \"\\n\\$E").unwrap(), "'' \"\\n$E");
+}
+
+#[test]
+fn modes_change_as_with_chmod() {
+    for (text, file, dir) in [
+        ("0751", 0o751, 0o751),
+        ("+x", 0o751, 0o751),
+        ("u=rwX,go=rX", 0o644, 0o755),
+        ("g=u,u-w+s", 0o4460, 0o4460),
+    ] {
+        let change = super::ModeChange::parse(text).unwrap();
+        assert_eq!((change.apply(0o640, false), change.apply(0o640, true)), (file, dir), "{text}");
+    }
+    assert!(
+        ["", "8", "17777", "z+x", "u+z"].iter().all(|text| super::ModeChange::parse(text).is_err())
+    );
 }
 
 #[test]

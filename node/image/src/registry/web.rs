@@ -1,4 +1,4 @@
-//! Requests other than pulls: searching a registry, and downloading a file.
+//! Requests other than pulls: searching a registry, listing tags, and downloading a file.
 
 use super::auth::RegistryAuth;
 use super::connector::{Connector, Trust};
@@ -8,15 +8,14 @@ use crate::content::DOCUMENT_BYTES_MAX;
 use crate::store::ImageStore;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
-use hyper::StatusCode;
+use hyper::header;
 use hyper_util::client::proxy::matcher::Matcher;
 use serde_json::Value;
 use shoal_model::reference::Reference;
 use std::io;
 
-/// A catalogue is read in pages, up to 100,000 names.
-const CATALOGUE_PAGES_MAX: usize = 1000;
-const CATALOGUE_PAGE_NAMES: usize = 100;
+/// Pages of a catalogue or of a list of tags.
+const PAGES_MAX: usize = 1000;
 
 /// The body of a file on a web server.
 pub type Download = BoxStream<'static, io::Result<Bytes>>;
@@ -61,81 +60,93 @@ impl ImageStore {
         limit: usize,
         auth: Option<RegistryAuth>,
     ) -> Result<Vec<SearchResult>, RegistryError> {
+        let term_in_url: String = form_urlencoded::byte_serialize(term.as_bytes()).collect();
+        let result = |row: &Value| SearchResult {
+            name: row["name"].as_str().unwrap_or_default().to_owned(),
+            description: row["description"].as_str().unwrap_or_default().to_owned(),
+            stars: row["star_count"].as_u64().unwrap_or(0),
+            is_official: row["is_official"] == true,
+        };
+        match self
+            .ask(place, auth.as_ref(), &format!("/v1/search?n={limit}&q={term_in_url}"), "results")
+            .await
+        {
+            Err(RegistryError::UnknownImage { .. }) => {}
+            rows => return Ok(rows?.iter().take(limit).map(result).collect()),
+        }
+        let names = self.ask(place, auth.as_ref(), "/v2/_catalog", "repositories").await?;
+        let found =
+            names.iter().filter_map(Value::as_str).filter(|name| name.contains(term)).take(limit);
+        Ok(found
+            .map(|name| SearchResult { name: name.to_owned(), ..SearchResult::default() })
+            .collect())
+    }
+
+    /// The tags of a repository.
+    pub async fn tags(
+        &self,
+        repository: &Reference,
+        auth: Option<&RegistryAuth>,
+    ) -> Result<Vec<String>, RegistryError> {
+        let tags = self
+            .ask(repository, auth, &format!("/v2/{}/tags/list", repository.path()), "tags")
+            .await?;
+        Ok(tags.iter().filter_map(Value::as_str).map(str::to_owned).collect())
+    }
+
+    async fn ask(
+        &self,
+        place: &Reference,
+        auth: Option<&RegistryAuth>,
+        path: &str,
+        field: &str,
+    ) -> Result<Vec<Value>, RegistryError> {
         let (options, host) = (&self.inner.options, place.registry());
-        let server = if host == "docker.io" { "index.docker.io" } else { host };
         let mut failure = RegistryError::Stopped;
         for protocol in protocols(options, host).await {
-            let origin = format!("{protocol}://{server}");
-            let session =
-                Registry::open(options, host, protocol, place, auth.as_ref()).await?.session;
-            let found = match search(&session, &origin, term, limit).await {
-                Err(RequestError::Status { status: StatusCode::NOT_FOUND, .. }) => {
-                    catalogue(&session, &origin, term, limit).await
-                }
-                found => found,
-            };
-            let registry = host.to_owned();
-            match found {
-                Err(err @ RequestError::Connection(_)) => {
-                    failure = RegistryError::Unreachable { registry, err }
-                }
-                found => return found.map_err(|err| RegistryError::Refused { registry, err }),
+            let registry = Registry::open(options, host, protocol, place, auth).await?;
+            let is_hub_search = host == "docker.io" && path.starts_with("/v1/");
+            let origin =
+                if is_hub_search { "https://index.docker.io" } else { &registry.session.origin };
+            match list(&registry.session, origin, path, field)
+                .await
+                .map_err(|err| registry.explain(err))
+            {
+                Err(err @ RegistryError::Unreachable { .. }) => failure = err,
+                found => return found,
             }
         }
         Err(failure)
     }
 }
 
-async fn search(
-    session: &Session,
-    origin: &str,
-    term: &str,
-    limit: usize,
-) -> Result<Vec<SearchResult>, RequestError> {
-    let rows = list(session, &format!("{origin}/v1/search?n={limit}&q="), term, "results").await?;
-    let result = |row: &Value| SearchResult {
-        name: row["name"].as_str().unwrap_or_default().to_owned(),
-        description: row["description"].as_str().unwrap_or_default().to_owned(),
-        stars: row["star_count"].as_u64().unwrap_or(0),
-        is_official: row["is_official"] == true,
-    };
-    Ok(rows.iter().take(limit).map(result).collect())
-}
-
-async fn catalogue(
-    session: &Session,
-    origin: &str,
-    term: &str,
-    limit: usize,
-) -> Result<Vec<SearchResult>, RequestError> {
-    let url = format!("{origin}/v2/_catalog?n={CATALOGUE_PAGE_NAMES}&last=");
-    let (mut found, mut last) = (Vec::new(), String::new());
-    for _ in 0..CATALOGUE_PAGES_MAX {
-        let page = list(session, &url, &last, "repositories").await?;
-        for name in page.iter().filter_map(Value::as_str) {
-            name.clone_into(&mut last);
-            if name.contains(term) && found.len() < limit {
-                found.push(SearchResult { name: name.to_owned(), ..SearchResult::default() });
-            }
-        }
-        if page.len() != CATALOGUE_PAGE_NAMES || found.len() == limit {
-            break;
-        }
-    }
-    Ok(found)
-}
-
-/// The list `field` of the answer to `url` with `value` at its end.
+/// The list `field` of all pages of an answer.
 async fn list(
     session: &Session,
-    url: &str,
-    value: &str,
+    origin: &str,
+    path: &str,
     field: &str,
 ) -> Result<Vec<Value>, RequestError> {
-    let url: String =
-        [url].into_iter().chain(form_urlencoded::byte_serialize(value.as_bytes())).collect();
-    let body = read_body(session.get_url(parse_url(&url)?, &[]).await?, DOCUMENT_BYTES_MAX).await?;
-    let body: Value = serde_json::from_slice(&body)
-        .map_err(|_| RequestError::Invalid("its answer is not JSON"))?;
-    Ok(body[field].as_array().cloned().unwrap_or_default())
+    let (mut url, mut items, mut bytes_left) =
+        (format!("{origin}{path}"), Vec::new(), DOCUMENT_BYTES_MAX);
+    for _ in 0..PAGES_MAX {
+        let response = session.get_url(parse_url(&url)?, &[]).await?;
+        // Only the query of the next page is used, so that credentials stay with the registry.
+        let link = response
+            .headers()
+            .get(header::LINK)
+            .and_then(|link| link.to_str().ok())
+            .filter(|link| link.contains("next") && !path.contains('?'));
+        let next = link
+            .and_then(|link| link.split(['?', '>']).nth(1))
+            .map(|query| format!("{origin}{path}?{query}"));
+        let body = read_body(response, bytes_left).await?;
+        bytes_left -= body.len() as u64;
+        let body: Value = serde_json::from_slice(&body)
+            .map_err(|_| RequestError::Invalid("its answer is not JSON"))?;
+        items.extend(body[field].as_array().into_iter().flatten().cloned());
+        let Some(next) = next else { return Ok(items) };
+        url = next;
+    }
+    Err(RequestError::Invalid("its list has too many pages"))
 }

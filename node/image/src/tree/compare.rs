@@ -22,7 +22,7 @@ pub enum Change {
 pub struct Comparison {
     pub old: Root,
     /// An upper directory on `old`. Without one, all of the new tree is searched.
-    pub upper: Option<Root>,
+    pub upper: Option<PathBuf>,
     /// Mounts the new tree. With `upper` that is needed only where overlayfs left content in a lower layer.
     pub new: Box<dyn Fn() -> io::Result<Root> + Send>,
     /// Absolute paths that the runtime creates for its own use. They are no change while they are empty.
@@ -37,10 +37,15 @@ impl Comparison {
     pub fn changes(&self, report: &mut Report<'_>) -> io::Result<()> {
         let mut search = Search { of: self, new: None, report, waiting: Vec::new() };
         let top = match &self.upper {
-            Some(upper) => upper.top()?,
+            Some(upper) => Root::open(upper)?.top()?,
             None => search.in_new_tree(b"")?,
         };
-        search.directory(b"", &top, Some(&self.old.top()?), self.upper.is_none())
+        search.directory(b"", &top, Some(&self.old.top()?), self.upper.is_none())?;
+        // A container's directory is renamed before its files are removed. If it is still there, none was missed.
+        match self.upper.as_deref().is_none_or(Path::exists) {
+            true => Ok(()),
+            false => Err(io::Error::other("the container was removed meanwhile")),
+        }
     }
 
     /// The changes as the entries of a layer.

@@ -1,6 +1,7 @@
 //! Wildcards, and the rules of `.dockerignore`. Matching never backtracks, so no pattern can make it slow.
 
-use super::root::normal;
+use super::root::{normal, path_of};
+use super::walk::Node;
 use std::io;
 use std::path::Path;
 
@@ -111,6 +112,8 @@ struct Rule {
     exception: Option<String>,
 }
 
+type Visit<'a> = dyn FnMut(&[u8], &Node) -> io::Result<()> + 'a;
+
 impl IgnoreRules {
     /// Reads one pattern per line.
     pub fn parse(text: &str) -> io::Result<Self> {
@@ -147,8 +150,22 @@ impl IgnoreRules {
         last.is_some_and(|rule| rule.exception.is_none())
     }
 
+    /// Visits `top`, what is not excluded below it, and the directories on the way there.
+    pub fn walk(&self, top: &Node, visit: &mut Visit<'_>) -> io::Result<()> {
+        let mut excluded_above: Vec<(Vec<u8>, Node)> = Vec::new();
+        top.walk(&mut |path, node| {
+            excluded_above.retain(|(dir, _)| path_of(path).starts_with(path_of(dir)));
+            if self.excludes(path) {
+                excluded_above.push((path.to_vec(), Node::new(node.fd.try_clone()?)?));
+                return Ok(self.may_include_below(path));
+            }
+            excluded_above.drain(..).try_for_each(|(path, dir)| visit(&path, &dir))?;
+            visit(path, node).map(|()| true)
+        })
+    }
+
     /// Whether an exception could match something in an excluded directory.
-    pub fn may_include_below(&self, dir: &[u8]) -> bool {
+    fn may_include_below(&self, dir: &[u8]) -> bool {
         let mut starts =
             self.0.iter().filter_map(|rule| rule.exception.as_deref()).map(str::as_bytes);
         starts.any(|start| start.starts_with(dir) || dir.starts_with(start))

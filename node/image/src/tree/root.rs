@@ -61,6 +61,13 @@ impl Root {
         Ok(Some(bytes))
     }
 
+    /// Removes a file, or a directory with its content. A link at the end of `path` is not followed.
+    pub fn remove(&self, path: &Path) -> io::Result<()> {
+        let (parent, name) = path.parent().zip(path.file_name()).ok_or(Errno::EINVAL)?;
+        self.follow(parent)?
+            .map_or(Ok(()), |parent| super::remove::remove_tree(&parent.by_descriptor().join(name)))
+    }
+
     /// The absolute name of `path` without links. It is only a name: the tree may have changed since.
     pub fn real_path(&self, path: &Path) -> io::Result<PathBuf> {
         let (mut real, mut links) = (PathBuf::from("/"), 0);

@@ -222,6 +222,25 @@ async fn whiteouts_stay_only_in_merged_directories() {
     assert_eq!(root.join("new").metadata().unwrap().mtime(), 1_000_000_000);
 }
 
+#[tokio::test]
+async fn a_hard_link_reaches_only_visible_files_of_lower_layers() {
+    let fixture = Fixture::new();
+    let (base, top) =
+        (Tar::new().file("d/f", b"x").finish(), Tar::new().hard_link("l", "d/f").finish());
+    let root = top_layer(&fixture, &[base.clone(), top.clone()]).await;
+    assert_eq!(root.join("l").metadata().unwrap().nlink(), 2);
+    for hiding in [".wh.d", "d/.wh.f", "d/.wh..wh..opq"] {
+        let archive = docker_archive(
+            "hidden:1",
+            &[base.clone(), Tar::new().file(hiding, b"").finish(), top.clone()],
+        );
+        assert!(
+            fixture.store.load(Cursor::new(archive), ProgressSink::none()).await.is_err(),
+            "{hiding}"
+        );
+    }
+}
+
 async fn top_layer(fixture: &Fixture, layers: &[Vec<u8>]) -> std::path::PathBuf {
     let archive = docker_archive("layers:1", layers);
     let loaded = fixture.store.load(Cursor::new(archive), ProgressSink::none()).await.unwrap();

@@ -1,0 +1,112 @@
+//! Flags of `build` and `builder`.
+
+use clap::{Args, Subcommand};
+use std::path::PathBuf;
+
+#[derive(Debug, Subcommand)]
+#[command(defer = true)]
+pub(crate) enum BuilderCommand {
+    /// Build an image from a Dockerfile
+    Build(Box<BuildArgs>),
+    /// Remove build cache
+    Prune {
+        /// Also remove the cache of images that still exist
+        #[arg(short, long)]
+        all: bool,
+        /// Amount of disk space to keep for the cache
+        #[arg(long, visible_alias = "reserved-space")]
+        keep_storage: Option<String>,
+        #[command(flatten)]
+        args: super::output::PruneArgs,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct BuildArgs {
+    /// A directory, the URL of a git repository or an archive, or - for an archive or a Dockerfile on standard input
+    pub(crate) context: String,
+    /// Name for the image: NAME[:TAG]
+    #[arg(short, long)]
+    pub(crate) tag: Vec<String>,
+    /// The Dockerfile, or - for standard input (default: CONTEXT/Dockerfile)
+    #[arg(short, long)]
+    pub(crate) file: Option<String>,
+    /// Stage to build (default: the last)
+    #[arg(long)]
+    pub(crate) target: Option<String>,
+    /// Value for an ARG: NAME[=VALUE]
+    #[arg(long)]
+    pub(crate) build_arg: Vec<String>,
+    /// Secret for RUN --mount=type=secret: id=ID[,src=FILE|,env=NAME]
+    #[arg(long)]
+    pub(crate) secret: Vec<String>,
+    /// Label for the image: KEY=VALUE
+    #[arg(long)]
+    pub(crate) label: Vec<String>,
+    /// Platform to build for
+    #[arg(long, env = "DOCKER_DEFAULT_PLATFORM")]
+    pub(crate) platform: Option<String>,
+    /// Always pull base images
+    #[arg(long)]
+    pub(crate) pull: bool,
+    /// Carry out every step, even if its result is cached
+    #[arg(long)]
+    pub(crate) no_cache: bool,
+    /// Local images to use in place of the cache
+    #[arg(long, value_delimiter = ',')]
+    pub(crate) cache_from: Vec<String>,
+    /// Merge the new layers into one
+    #[arg(long)]
+    pub(crate) squash: bool,
+    /// Only print the image ID
+    #[arg(short, long)]
+    pub(crate) quiet: bool,
+    /// Kind of output
+    #[arg(long, value_parser = ["auto", "plain", "quiet"])]
+    pub(crate) progress: Option<String>,
+    /// Write the image ID to a file
+    #[arg(long)]
+    pub(crate) iidfile: Option<PathBuf>,
+    /// Remove the containers of RUN steps; --rm=false keeps them
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) rm: Option<bool>,
+    /// Remove the containers of RUN steps even with --rm=false
+    #[arg(long)]
+    pub(crate) force_rm: bool,
+    /// Network of RUN steps
+    #[arg(long)]
+    pub(crate) network: Option<String>,
+    /// Line for /etc/hosts of RUN steps: HOST:IP
+    #[arg(long)]
+    pub(crate) add_host: Vec<String>,
+    /// Memory limit of RUN steps
+    #[arg(short, long)]
+    pub(crate) memory: Option<String>,
+    /// Limit on memory plus swap (-1 for unlimited swap)
+    #[arg(long, allow_hyphen_values = true)]
+    pub(crate) memory_swap: Option<String>,
+    /// Size of /dev/shm
+    #[arg(long)]
+    pub(crate) shm_size: Option<String>,
+    /// CPU weight of RUN steps
+    #[arg(short, long)]
+    pub(crate) cpu_shares: Option<i64>,
+    /// CPU time of RUN steps per period, in microseconds
+    #[arg(long)]
+    pub(crate) cpu_quota: Option<i64>,
+    /// Length of that period, in microseconds
+    #[arg(long)]
+    pub(crate) cpu_period: Option<i64>,
+    /// CPUs of RUN steps (0-3, 0,1)
+    #[arg(long)]
+    pub(crate) cpuset_cpus: Option<String>,
+    /// Memory nodes of RUN steps (0-3, 0,1)
+    #[arg(long)]
+    pub(crate) cpuset_mems: Option<String>,
+    /// Parent control group of RUN steps
+    #[arg(long)]
+    pub(crate) cgroup_parent: Option<String>,
+    /// Resource limit of RUN steps: NAME=SOFT[:HARD]
+    #[arg(long)]
+    pub(crate) ulimit: Vec<String>,
+}

@@ -1,0 +1,111 @@
+//! Reads the options of `POST /build`.
+
+use super::host_in::host_config;
+use super::image_in::target_platform;
+use crate::error::{ApiError, ApiResult};
+use crate::fields::Fields;
+use crate::request::Params;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use http::HeaderMap;
+use serde_json::{Map, Value, json};
+use shoal_build::{BuildOptions, KeepContainers};
+use shoal_engine::HostConfig;
+use shoal_engine::image::RegistryAuth;
+use shoal_model::reference::registry_of_server;
+use std::collections::BTreeMap;
+
+pub(crate) fn options(params: &Params, headers: &HeaderMap) -> ApiResult<BuildOptions> {
+    if super::image_out::is_set(&json_param(params, "outputs")?) {
+        return Err(ApiError::not_implemented(
+            "`outputs` is not supported: build an image, then `save` it or `cp` from it",
+        ));
+    }
+    let mut args = json_param(params, "buildargs")?;
+    if let Some(args) = args.as_object_mut() {
+        // `--build-arg NAME` without such a variable leaves the default in place.
+        args.retain(|_, value| !value.is_null());
+    }
+    let mut fields = Fields::of(
+        json!({ "buildargs": args, "labels": json_param(params, "labels")?, "cachefrom": json_param(params, "cachefrom")? }),
+    )?;
+    let names = params.all("t").into_iter().filter(|name| !name.is_empty());
+    Ok(BuildOptions {
+        dockerfile: params.get("dockerfile").map(str::to_owned),
+        target: params.get("target").map(str::to_owned),
+        names: names.map(shoal_engine::new_tag).collect::<Result<_, _>>()?,
+        args: fields.labels("buildargs")?,
+        labels: fields.labels("labels")?,
+        platform: target_platform(params)?,
+        pull: params.flag("pull"),
+        no_cache: params.flag("nocache"),
+        cache_from: fields.strings("cachefrom")?,
+        squash: params.flag("squash"),
+        keep: match (
+            params.flag("forcerm") || params.get("version") == Some("2"),
+            params.flag_or("rm", true),
+        ) {
+            (true, _) => KeepContainers::None,
+            (false, true) => KeepContainers::Failed,
+            (false, false) => KeepContainers::All,
+        },
+        host: host(params)?,
+        credentials: credentials(headers),
+        secrets: secrets(headers)?,
+    })
+}
+
+fn json_param(params: &Params, name: &str) -> ApiResult<Value> {
+    serde_json::from_str(params.get(name).unwrap_or("null"))
+        .map_err(|err| ApiError::field(name, err))
+}
+
+/// The parameters are the fields of a container's `HostConfig`, whose names match in any case.
+fn host(params: &Params) -> ApiResult<HostConfig> {
+    let mut host = json!({ "ExtraHosts": params.all("extrahosts"), "MemorySwap": json_param(params, "memswap")? });
+    for name in ["memory", "cpushares", "cpuperiod", "cpuquota", "shmsize", "ulimits"] {
+        host[name] = json_param(params, name)?;
+    }
+    for name in ["cpusetcpus", "cpusetmems", "cgroupparent", "networkmode", "isolation"] {
+        host[name] = params.get(name).into();
+    }
+    host["SecurityOpt"] = params.all("securityopt").into();
+    host_config(&mut Fields::of(host)?)
+}
+
+/// Clients send all credentials that they have. One that can't be used must not fail a build that does not need it.
+fn credentials(headers: &HeaderMap) -> BTreeMap<String, RegistryAuth> {
+    let all = header_object(headers, "x-registry-config").unwrap_or_default();
+    let usable = all.iter().filter_map(|(server, entry)| {
+        let entry: Value = entry
+            .as_object()?
+            .iter()
+            .map(|(key, value)| (key.to_lowercase(), value.clone()))
+            .collect();
+        let auth = RegistryAuth::from_header(&URL_SAFE_NO_PAD.encode(entry.to_string())).ok()??;
+        Some((registry_of_server(server).unwrap_or("docker.io").to_owned(), auth))
+    });
+    usable.collect()
+}
+
+/// Our own header: like `X-Registry-Config`, with the base64 of each secret by its id.
+fn secrets(headers: &HeaderMap) -> ApiResult<BTreeMap<String, Vec<u8>>> {
+    let all = header_object(headers, "x-shoal-secrets");
+    let all = all.and_then(|all| {
+        all.into_iter().map(|(id, value)| Some((id, decode(value.as_str()?)?))).collect()
+    });
+    all.ok_or_else(|| {
+        ApiError::field("X-Shoal-Secrets", "expected base64 of a JSON object with base64 values")
+    })
+}
+
+/// `None`: the header is malformed.
+fn header_object(headers: &HeaderMap, name: &str) -> Option<Map<String, Value>> {
+    let Some(header) = headers.get(name) else { return Some(Map::new()) };
+    serde_json::from_slice::<Value>(&decode(header.to_str().ok()?)?).ok()?.as_object().cloned()
+}
+
+/// Base64 in either alphabet.
+fn decode(text: &str) -> Option<Vec<u8>> {
+    URL_SAFE_NO_PAD.decode(text.trim_end_matches('=').replace('+', "-").replace('/', "_")).ok()
+}

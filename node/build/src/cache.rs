@@ -1,0 +1,201 @@
+//! Results of earlier steps, by a digest of all that went into them; and the directories of `--mount=type=cache`.
+//!
+//! The list is only a hint. Layers are in the image store, and a record whose image is gone is a miss.
+
+use crate::error::{Result, blocking, failed};
+use crate::workspace::private_dir;
+use serde::{Deserialize, Serialize};
+use shoal_atomic_file::{Durability, Staged};
+use shoal_engine::image::{Digest, ImageStore, remove_tree};
+use shoal_model::Timestamp;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+use tokio::sync::{Mutex, RwLock};
+
+/// After each build, the least recently used records go until both limits hold.
+const CACHE_RECORDS_MAX: usize = 4096;
+pub(crate) const CACHE_BYTES_MAX: u64 = 20 << 30;
+/// The number is the version of the format.
+const LIST_FILE: &str = "cache-1.json";
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Record {
+    pub(crate) description: String,
+    pub(crate) created: Timestamp,
+    pub(crate) used: Timestamp,
+    pub(crate) uses: u64,
+    pub(crate) bytes: u64,
+    /// The image with the step's files; `None`: it changed no file.
+    pub(crate) image: Option<Digest>,
+    /// The chain id of the files after the step.
+    pub(crate) top: Option<Digest>,
+    /// Held by the steps that have its directory mounted.
+    #[serde(skip)]
+    pub(crate) lock: Arc<RwLock<()>>,
+}
+
+impl Record {
+    pub(crate) fn new(description: &str) -> Self {
+        let (created, description) = (now(), format!("{description:.200}"));
+        Self {
+            description,
+            created,
+            used: created,
+            uses: 1,
+            bytes: 0,
+            image: None,
+            top: None,
+            lock: Arc::default(),
+        }
+    }
+}
+
+/// One entry of the cache.
+#[derive(Debug)]
+pub struct CacheUsage {
+    pub id: Digest,
+    pub description: String,
+    pub created: Timestamp,
+    pub used: Timestamp,
+    pub uses: u64,
+    pub bytes: u64,
+    /// It is the directory of a cache mount, not the result of a step.
+    pub is_mount: bool,
+    pub in_use: bool,
+    /// A listed image has the same layer, so removing the entry frees nothing.
+    pub shared: bool,
+}
+
+/// What a prune removes.
+pub struct PruneOptions<'a> {
+    pub select: &'a (dyn Fn(&CacheUsage) -> bool + Sync),
+    /// It stops once the cache has no more bytes of its own than this; `None`: never.
+    pub keep_bytes: Option<u64>,
+}
+
+pub(crate) struct Cache {
+    dir: PathBuf,
+    store: ImageStore,
+    records: Mutex<BTreeMap<Digest, Record>>,
+}
+
+pub(crate) fn now() -> Timestamp {
+    std::time::SystemTime::now().into()
+}
+
+impl Cache {
+    /// Blocks.
+    pub(crate) fn open(dir: PathBuf, store: ImageStore) -> Self {
+        let list = std::fs::read(dir.join(LIST_FILE)).unwrap_or_default();
+        let mut records: BTreeMap<Digest, Record> =
+            serde_json::from_slice(&list).unwrap_or_default();
+        for entry in std::fs::read_dir(dir.join("mounts")).into_iter().flatten().flatten() {
+            if let Ok(key) = format!("sha256:{}", entry.file_name().display()).parse() {
+                records.entry(key).or_insert_with(|| Record::new("cached mount"));
+            }
+        }
+        Self { dir, store, records: Mutex::new(records) }
+    }
+
+    /// Finds a record, or else adds `fallback`.
+    pub(crate) async fn touch(&self, key: &Digest, fallback: Option<Record>) -> Option<Record> {
+        let mut records = self.records.lock().await;
+        let Some(record) = records.get_mut(key) else {
+            return fallback.inspect(|record| drop(records.insert(key.clone(), record.clone())));
+        };
+        (record.used, record.uses) = (now(), record.uses + 1);
+        Some(record.clone())
+    }
+
+    pub(crate) async fn insert(&self, key: Digest, record: Record) -> Result<()> {
+        let (mut records, is_dear) = (self.records.lock().await, record.image.is_some());
+        records.insert(key, record);
+        if is_dear { self.save(&records).await } else { Ok(()) }
+    }
+
+    pub(crate) fn mount_dir(&self, key: &Digest) -> PathBuf {
+        self.dir.join("mounts").join(key.hex())
+    }
+
+    pub(crate) async fn measure_mount(&self, key: &Digest) -> Result<()> {
+        let bytes = shoal_engine::tree_bytes(self.mount_dir(key)).await?;
+        self.records.lock().await.entry(key.clone()).and_modify(|record| record.bytes = bytes);
+        Ok(())
+    }
+
+    pub(crate) async fn usage(&self) -> Vec<CacheUsage> {
+        self.describe(&*self.records.lock().await)
+    }
+
+    /// Least recently used first.
+    fn describe(&self, records: &BTreeMap<Digest, Record>) -> Vec<CacheUsage> {
+        let images = self.store.list();
+        let listed: BTreeSet<_> = images
+            .iter()
+            .flat_map(|image| image.layers.iter())
+            .map(|layer| &layer.chain_id)
+            .collect();
+        let describe = |(id, record): (&Digest, &Record)| CacheUsage {
+            id: id.clone(),
+            description: record.description.clone(),
+            created: record.created,
+            used: record.used,
+            uses: record.uses,
+            bytes: record.bytes,
+            is_mount: record.top.is_none() && self.mount_dir(id).exists(),
+            in_use: Arc::strong_count(&record.lock) > 1,
+            shared: record.top.as_ref().is_some_and(|top| listed.contains(top)),
+        };
+        let mut usage: Vec<_> = records.iter().map(describe).collect();
+        usage.sort_unstable_by_key(|entry| entry.used);
+        usage
+    }
+
+    /// Returns the removed entries. The layers of a running build stay until it ends.
+    pub(crate) async fn prune(&self, options: PruneOptions<'_>) -> Result<Vec<CacheUsage>> {
+        let mut records = self.records.lock().await;
+        let (usage, mut removed) = (self.describe(&records), Vec::new());
+        let mut bytes = usage.iter().map(CacheUsage::own_bytes).fold(0, u64::saturating_add);
+        for entry in usage.into_iter().filter(|entry| !entry.in_use) {
+            let too_large = options.keep_bytes.is_none_or(|keep| bytes > keep);
+            if records.len() > CACHE_RECORDS_MAX || (too_large && (options.select)(&entry)) {
+                if entry.is_mount {
+                    // A crash must not leave half of a cache in place.
+                    let (dir, tmp) =
+                        (self.mount_dir(&entry.id), self.dir.join("tmp").join(entry.id.hex()));
+                    blocking("remove a cache mount", move || {
+                        private_dir(&tmp).and_then(|()| std::fs::rename(dir, &tmp))?;
+                        remove_tree(&tmp)
+                    })
+                    .await?;
+                }
+                records.remove(&entry.id);
+                bytes = bytes.saturating_sub(entry.own_bytes());
+                removed.push(entry);
+            }
+        }
+        let swept = self
+            .store
+            .remove_steps(records.values().filter_map(|record| record.image.clone()).collect())
+            .await;
+        swept.map_err(std::io::Error::other).map_err(failed("remove layers of the build cache"))?;
+        self.save(&records).await.map(|()| removed)
+    }
+
+    async fn save(&self, records: &BTreeMap<Digest, Record>) -> Result<()> {
+        let (dir, list) = (self.dir.clone(), serde_json::to_vec(records));
+        blocking("write the list of the build cache", move || {
+            private_dir(&dir)?;
+            Staged::write(&dir.join(LIST_FILE), &list?, 0o600, Durability::Cached)?.commit()
+        })
+        .await
+    }
+}
+
+impl CacheUsage {
+    /// Bytes that no listed image needs.
+    pub fn own_bytes(&self) -> u64 {
+        if self.shared { 0 } else { self.bytes }
+    }
+}

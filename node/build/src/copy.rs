@@ -1,0 +1,266 @@
+//! COPY, ADD and WORKDIR. They write through an overlay on the stage's layers, so its links work as in a container.
+
+use crate::error::{Result, blocking, failed, invalid};
+use crate::fetch;
+use crate::job::{Job, Miss, cancellable};
+use crate::sources::{Source, digest};
+use crate::stage::Stage;
+use crate::workspace::{Scratch, set_access};
+use serde_json::json;
+use shoal_engine::image::dockerfile::{Instruction, Keyword, ModeChange, Scope};
+use shoal_engine::image::tree::{Clash, Entry, Extractor, IgnoreRules, Kind, Root, read_archive};
+use shoal_engine::image::{Algorithm, Digest, Image};
+use std::io::{self, BufRead};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use tokio_util::sync::CancellationToken;
+
+/// Where and how sources are written.
+struct Destination {
+    path: PathBuf,
+    /// It is a directory even if it does not exist yet.
+    is_dir: bool,
+    owner: Option<(u32, u32)>,
+    mode: Option<ModeChange>,
+    parents: bool,
+    excluded: IgnoreRules,
+    cancel: CancellationToken,
+}
+
+/// Carries out a COPY or an ADD.
+pub(crate) async fn copy(
+    job: &Job<'_>,
+    stage: &mut Stage,
+    written: &Instruction,
+    scope: &Scope,
+) -> Result<()> {
+    let mut instruction = written.clone();
+    for flag in &mut instruction.flags {
+        *flag = scope.document(flag)?;
+    }
+    let target = scope.word(&instruction.args.pop().unwrap_or_default())?;
+    let parents = switch(&instruction, "parents")? == Some(true);
+    let (sources, _fetched) = gather(job, stage, &instruction, scope, parents).await?;
+    let to = Arc::new(Destination {
+        path: stage.settings.absolute(&target).into(),
+        is_dir: sources.len() > 1 || matches!(target.rsplit('/').next(), Some("" | "." | "..")),
+        owner: owner(job, stage, instruction.flag("chown")).await?,
+        mode: instruction.flag("chmod").map(ModeChange::parse).transpose()?,
+        parents,
+        excluded: IgnoreRules::parse(&instruction.flag_values("exclude").join("\n"))
+            .map_err(failed("read --exclude"))?,
+        cancel: job.cancel.clone(),
+    });
+    let (read, rules) = (sources.clone(), Arc::clone(&to));
+    let content =
+        blocking("read the sources", move || digest(&read, &rules.excluded, &rules.cancel)).await?;
+    let unpacked: Vec<_> = sources.iter().map(|source| source.unpack).collect();
+    let inputs = json!(["copy", content, unpacked, instruction.flags, to.path.to_str(), to.is_dir]);
+    let Some(miss) = job.reuse(stage, &written.text, inputs).await? else { return Ok(()) };
+    let below = match switch(&instruction, "link")? {
+        Some(true) => job.image("scratch", None, stage.step).await?,
+        _ => stage.files.clone(),
+    };
+    let write = move |root: &Root| sources.iter().try_for_each(|source| to.write(source, root));
+    edit(job, stage, miss, &below, Box::new(write)).await
+}
+
+/// Creates the working directory, for the stage's user.
+pub(crate) async fn workdir(job: &Job<'_>, stage: &mut Stage, text: &str) -> Result<()> {
+    let [path, user] = ["WorkingDir", "User"].map(|key| stage.settings.text(key).to_owned());
+    let Some(miss) = job.reuse(stage, text, json!(["workdir", path, user])).await? else {
+        return Ok(());
+    };
+    let below = stage.files.clone();
+    // The user may be created only later, or be given by a mount.
+    let owner = job.engine.owner_in(&below, &user).await.ok();
+    edit(job, stage, miss, &below, Box::new(move |root| make_dirs(root, Path::new(&path), owner)))
+        .await
+}
+
+type Edit = Box<dyn FnOnce(&Root) -> io::Result<()> + Send>;
+
+async fn edit(
+    job: &Job<'_>,
+    stage: &mut Stage,
+    miss: Miss,
+    below: &Image,
+    write: Edit,
+) -> Result<()> {
+    let scratch = job.workspace.scratch().await?;
+    let root = job.engine.mount_image(below, Some(&scratch.0)).await?;
+    blocking("write the files", move || write(&root)).await?;
+    let mut changes = job.engine.changes_in(&scratch.0.join("upper"), below).await?;
+    changes.stubs.clear();
+    job.record(stage, miss, Some(changes)).await
+}
+
+fn switch(instruction: &Instruction, name: &str) -> Result<Option<bool>> {
+    let value = instruction.flag(name).map(|text| text.to_ascii_lowercase().parse());
+    value.transpose().map_err(|_| invalid(format!("--{name} must be true or false")))
+}
+
+async fn owner(job: &Job<'_>, stage: &Stage, chown: Option<&str>) -> Result<Option<(u32, u32)>> {
+    let Some(text) = chown else { return Ok(None) };
+    let (uid, gid) = job.engine.owner_in(&stage.files, text).await?;
+    Ok(Some((uid, if text.parse::<u32>().is_ok() { uid } else { gid })))
+}
+
+/// The sources, and the directories of those that were fetched.
+async fn gather(
+    job: &Job<'_>,
+    stage: &Stage,
+    instruction: &Instruction,
+    scope: &Scope,
+    parents: bool,
+) -> Result<(Vec<Source>, Vec<Scratch>)> {
+    let (mut sources, mut fetched) = (Vec::new(), Vec::new());
+    let root = job.files(instruction.flag("from"), stage).await?;
+    let is_add = instruction.keyword == Keyword::Add;
+    for word in &instruction.args {
+        let text = scope.word(word)?;
+        if let Some(heredoc) = instruction.heredocs.iter().find(|heredoc| heredoc.marker == *word) {
+            let content = if word.contains(['"', '\'']) {
+                heredoc.content.clone()
+            } else {
+                scope.document(&heredoc.content)?
+            };
+            let scratch = job.workspace.scratch().await?;
+            tokio::fs::write(scratch.0.join(LONE_FILE), content)
+                .await
+                .map_err(failed("write a here-document"))?;
+            sources.push(lone_file(&scratch, &heredoc.name, 0o644)?);
+            fetched.push(scratch);
+        } else if fetch::is_url(&text) || fetch::is_git(&text) {
+            if !is_add {
+                return Err(invalid("source can't be a URL for COPY: use ADD"));
+            }
+            let scratch = job.workspace.scratch().await?;
+            sources.push(job.unless_cancelled(remote(job, instruction, &text, &scratch)).await??);
+            fetched.push(scratch);
+        } else if instruction.flag("checksum").is_some() {
+            return Err(invalid("--checksum needs an HTTP or git source"));
+        } else {
+            let (root, unpack) =
+                (Arc::clone(&root), switch(instruction, "unpack")?.unwrap_or(is_add));
+            sources.extend(
+                blocking("find the sources", move || {
+                    Source::matching(&root, &text, parents, unpack)
+                })
+                .await?,
+            );
+        }
+    }
+    Ok((sources, fetched))
+}
+
+async fn remote(
+    job: &Job<'_>,
+    instruction: &Instruction,
+    url: &str,
+    scratch: &Scratch,
+) -> Result<Source> {
+    let checksum = instruction.flag("checksum");
+    let mismatch = |found: &str| {
+        invalid(format!("digest mismatch: `{url}` has {found}, which is not its --checksum"))
+    };
+    if fetch::is_git(url) {
+        let checkout =
+            fetch::clone(url, &scratch.0, switch(instruction, "keep-git-dir")? == Some(true))
+                .await?;
+        if checksum.is_some_and(|start| !checkout.commit.starts_with(start)) {
+            return Err(mismatch(&checkout.commit));
+        }
+        return Ok(Source {
+            root: Arc::new(checkout.root),
+            path: "/".into(),
+            name: PathBuf::new(),
+            unpack: false,
+        });
+    }
+    let wanted = checksum
+        .map(str::parse::<Digest>)
+        .transpose()
+        .map_err(|err| invalid(format!("--checksum: {err}")))?;
+    let algorithm = wanted.as_ref().map_or(Algorithm::Sha256, Digest::algorithm);
+    let found =
+        fetch::download(job.engine.image_store(), url, &scratch.0.join(LONE_FILE), algorithm)
+            .await?;
+    if wanted.is_some_and(|wanted| wanted != found) {
+        return Err(mismatch(&found.to_string()));
+    }
+    let path = url.split(['?', '#']).next().and_then(|url| url.splitn(4, '/').nth(3));
+    let name = path.and_then(|path| Path::new(path).file_name()?.to_str()).unwrap_or("download");
+    Ok(Source {
+        unpack: switch(instruction, "unpack")? == Some(true),
+        ..lone_file(scratch, name, 0o600)?
+    })
+}
+
+/// The name on the host of a download or here-document. The Dockerfile has no say in it.
+const LONE_FILE: &str = "file";
+
+fn lone_file(scratch: &Scratch, name: &str, mode: u32) -> Result<Source> {
+    let root =
+        set_access(&scratch.0.join(LONE_FILE), (0, 0), mode).and_then(|()| Root::open(&scratch.0));
+    Ok(Source {
+        root: Arc::new(root.map_err(failed("open a source"))?),
+        path: LONE_FILE.into(),
+        name: name.into(),
+        unpack: false,
+    })
+}
+
+impl Destination {
+    fn write(&self, source: &Source, root: &Root) -> io::Result<()> {
+        let node = source.node()?;
+        let is_archive = source.unpack && fetch::holds_archive(&node)?;
+        let is_tree = is_archive || node.is_dir();
+        let is_inside = self.parents
+            || (!is_tree
+                && (self.is_dir || root.follow(&self.path)?.is_some_and(|there| there.is_dir())));
+        let mut base = root.real_path(&self.path)?;
+        if is_inside {
+            base.push(&source.name);
+        }
+        // A directory that exists keeps its owner and mode.
+        let mut name = PathBuf::new();
+        if !is_tree || (!is_archive && root.follow(&base)?.is_none()) {
+            name.extend(base.file_name());
+            base.pop();
+        }
+        make_dirs(root, &base, self.owner)?;
+        let mut extractor = Extractor::new(root, &base, Clash::KeepLinks);
+        let mut sink = |mut entry: Entry, data: &mut dyn BufRead| {
+            (entry.uid, entry.gid) = self.owner.unwrap_or((entry.uid, entry.gid));
+            if let Some(change) = self.mode.as_ref().filter(|_| !is_archive) {
+                entry.mode = change.apply(entry.mode, entry.kind == Kind::Directory);
+            }
+            extractor.put(entry, data)
+        };
+        match is_archive {
+            true => read_archive(
+                &mut fetch::decompressed(node.open()?)?,
+                &mut cancellable(&self.cancel, &mut sink),
+            )?,
+            false => {
+                source.pack(&name, &self.excluded, &mut cancellable(&self.cancel, &mut sink))?
+            }
+        }
+        extractor.finish()
+    }
+}
+
+/// Creates the missing directories of a path.
+fn make_dirs(root: &Root, path: &Path, owner: Option<(u32, u32)>) -> io::Result<()> {
+    let ((uid, gid), mut dir) = (owner.unwrap_or_default(), PathBuf::new());
+    for name in &root.real_path(path)? {
+        dir.push(name);
+        if !root.follow(&dir)?.is_some_and(|there| there.is_dir()) {
+            let entry = Entry::new(dir.as_os_str().as_encoded_bytes(), Kind::Directory, 0o755);
+            let entry = Entry { uid, gid, mtime: (crate::cache::now().seconds(), 0), ..entry };
+            Extractor::new(root, Path::new("/"), Clash::Refuse).put(entry, &mut io::empty())?;
+        }
+    }
+    Ok(())
+}

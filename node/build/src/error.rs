@@ -1,0 +1,85 @@
+//! Why a build failed.
+
+use shoal_engine::image::dockerfile::{InstructionError, SyntaxError};
+use shoal_engine::{EngineError, ErrorKind};
+use std::io;
+
+/// Why a build failed.
+#[derive(Debug, thiserror::Error)]
+pub enum BuildError {
+    #[error(transparent)]
+    Syntax(#[from] SyntaxError),
+    /// The Dockerfile, the context and the options don't fit together.
+    #[error(transparent)]
+    Invalid(#[from] InstructionError),
+    /// Any other error, with its place.
+    #[error("{file}:{line}: {instruction}")]
+    At {
+        file: String,
+        line: usize,
+        instruction: String,
+        #[source]
+        err: Box<BuildError>,
+    },
+    /// `output` is the end of what the command printed, with a line break in front of each line.
+    #[error("The command '{command}' returned a non-zero code: {code}{output}")]
+    Command { command: String, code: i32, output: String },
+    #[error("failed to {action}")]
+    Io {
+        action: String,
+        #[source]
+        err: io::Error,
+    },
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+    #[error("the build was cancelled")]
+    Cancelled,
+}
+
+pub(crate) type Result<T, E = BuildError> = std::result::Result<T, E>;
+
+impl BuildError {
+    /// The class of this error.
+    pub fn kind(&self) -> ErrorKind {
+        match self {
+            Self::Syntax(_) | Self::Invalid(_) | Self::Command { .. } => ErrorKind::InvalidArgument,
+            Self::Io { err, .. } if err.kind() == io::ErrorKind::InvalidData => {
+                ErrorKind::InvalidArgument
+            }
+            Self::Io { .. } => ErrorKind::Internal,
+            Self::At { err, .. } => err.kind(),
+            Self::Engine(err) => err.kind(),
+            Self::Cancelled => ErrorKind::Unavailable,
+        }
+    }
+
+    /// The exit code, if a RUN failed.
+    pub fn exit_code(&self) -> Option<i32> {
+        match self {
+            Self::At { err, .. } => err.exit_code(),
+            Self::Command { code, .. } => Some(*code),
+            _ => None,
+        }
+    }
+}
+
+pub(crate) fn invalid(reason: impl Into<String>) -> BuildError {
+    InstructionError(reason.into()).into()
+}
+
+/// Adapter for `map_err`.
+pub(crate) fn failed(action: &str) -> impl Fn(io::Error) -> BuildError {
+    move |err| BuildError::Io { action: action.to_owned(), err }
+}
+
+/// Works on files, on a blocking thread.
+pub(crate) async fn blocking<T: Send + 'static>(
+    action: &str,
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> Result<T> {
+    let work: Box<dyn FnOnce() -> io::Result<T> + Send> = Box::new(work);
+    tokio::task::spawn_blocking(work)
+        .await
+        .unwrap_or_else(|err| Err(err.into()))
+        .map_err(failed(action))
+}

@@ -1,0 +1,193 @@
+//! The stages of a Dockerfile, and what each starts from. Nothing here does I/O.
+
+use crate::error::{Result, invalid};
+use crate::options::BuildOptions;
+use shoal_engine::image::dockerfile::{
+    Dockerfile, Instruction, InstructionError, Keyword, Scope, SyntaxError, Variables,
+};
+use shoal_model::spec::Platform;
+use std::ops::Range;
+
+/// Build arguments that reach every RUN without an ARG, in either case. They are in no cache key and no history.
+const PROXY_ARGS: [&str; 5] = ["HTTP_PROXY", "HTTPS_PROXY", "FTP_PROXY", "NO_PROXY", "ALL_PROXY"];
+const EPOCH_ARG: &str = "SOURCE_DATE_EPOCH";
+
+pub(crate) struct Plan {
+    pub(crate) instructions: Vec<Instruction>,
+    pub(crate) stages: Vec<StagePlan>,
+    pub(crate) target: usize,
+    /// The predefined arguments, and those before the first FROM.
+    pub(crate) globals: Scope,
+    /// No time in the new layers and the configuration is later than this second.
+    pub(crate) epoch: Option<i64>,
+}
+
+pub(crate) struct StagePlan {
+    /// In lower case.
+    name: Option<String>,
+    /// Its instructions, FROM first.
+    pub(crate) steps: Range<usize>,
+}
+
+impl Plan {
+    pub(crate) fn new(text: &str, options: &BuildOptions) -> Result<Self> {
+        let Dockerfile { escape, syntax, instructions } = Dockerfile::parse(text)?;
+        if let Some(frontend) = syntax.filter(|name| !name.contains("docker/dockerfile")) {
+            return Err(invalid(format!(
+                "the frontend `{frontend}` is not supported: only docker/dockerfile is built in"
+            )));
+        }
+        let globals = Scope { variables: predefined(options), escape };
+        let mut plan =
+            Self { instructions: Vec::new(), stages: Vec::new(), target: 0, globals, epoch: None };
+        for instruction in instructions {
+            plan.add(&instruction, options)
+                .map_err(|reason| SyntaxError { line: instruction.line, reason })?;
+            plan.instructions.push(instruction);
+        }
+        plan.target = match &options.target {
+            Some(name) => plan
+                .named(name)
+                .ok_or_else(|| invalid(format!("target stage \"{name}\" could not be found")))?,
+            None => plan
+                .stages
+                .len()
+                .checked_sub(1)
+                .ok_or_else(|| invalid("the Dockerfile has no FROM instruction"))?,
+        };
+        let epoch = options.args.get(EPOCH_ARG).or(plan.globals.variables.get(EPOCH_ARG));
+        if let Some(text) = epoch.filter(|text| !text.is_empty()) {
+            let seconds = text
+                .parse::<u32>()
+                .map_err(|_| invalid(format!("{EPOCH_ARG}={text} is not a number of seconds")))?;
+            plan.epoch = Some(seconds.into());
+        }
+        Ok(plan)
+    }
+
+    fn add(
+        &mut self,
+        instruction: &Instruction,
+        options: &BuildOptions,
+    ) -> Result<(), InstructionError> {
+        let at = self.instructions.len();
+        match (instruction.keyword, self.stages.last_mut()) {
+            (Keyword::From, _) => {
+                let name = instruction.args.get(2).map(|name| name.to_lowercase());
+                if let Some(name) =
+                    name.as_ref().filter(|name| !is_stage_name(name) || self.named(name).is_some())
+                {
+                    return Err(InstructionError(format!(
+                        "invalid name for build stage: \"{name}\"; it must be unique, start with a letter and contain no symbols"
+                    )));
+                }
+                self.stages.push(StagePlan { name, steps: at..at + 1 });
+            }
+            (_, Some(stage)) => stage.steps.end += 1,
+            (Keyword::Arg, None) => {
+                let declared = self.declare(instruction, self.globals.clone(), options)?;
+                self.globals.variables.extend(declared);
+            }
+            (_, None) => {
+                return Err(InstructionError(
+                    "no build stage in current context: start with FROM".to_owned(),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// The values that an ARG gives: the client's, else its default, else the global one.
+    pub(crate) fn declare(
+        &self,
+        arg: &Instruction,
+        mut scope: Scope,
+        options: &BuildOptions,
+    ) -> Result<Variables, InstructionError> {
+        let mut declared = Variables::new();
+        for word in &arg.args {
+            let (name, default) = word
+                .split_once('=')
+                .map_or((word.as_str(), None), |(name, value)| (name, Some(value)));
+            let value = match (options.args.get(name), default) {
+                _ if name.is_empty() => {
+                    return Err(InstructionError("ARG names can not be blank".to_owned()));
+                }
+                (Some(given), _) => Some(given.clone()),
+                (None, Some(default)) => Some(scope.word(default)?),
+                (None, None) => self.globals.variables.get(name).cloned(),
+            };
+            if let Some(value) = value {
+                scope.variables.insert(name.to_owned(), value.clone());
+                declared.insert(name.to_owned(), value);
+            }
+            if scope.variables.values().map(String::len).sum::<usize>() as u64
+                > shoal_engine::image::DOCUMENT_BYTES_MAX
+            {
+                return Err(InstructionError(
+                    "the build arguments are larger than an image's settings may be".to_owned(),
+                ));
+            }
+        }
+        Ok(declared)
+    }
+
+    pub(crate) fn named(&self, name: &str) -> Option<usize> {
+        self.stages
+            .iter()
+            .position(|stage| stage.name.as_ref().is_some_and(|own| own.eq_ignore_ascii_case(name)))
+    }
+
+    /// The stage that `--from` names in stage `user`; `None`: it names an image. Only earlier stages can be used, so
+    /// stages never wait for each other in a circle.
+    pub(crate) fn source(&self, from: &str, user: usize) -> Result<Option<usize>> {
+        match self.named(from).or(from.parse::<u16>().ok().map(usize::from)) {
+            Some(stage) if stage >= user => Err(invalid(format!(
+                "cannot use stage \"{from}\": it must be defined before the current stage"
+            ))),
+            stage => Ok(stage),
+        }
+    }
+
+    /// The client's arguments that no instruction mentions.
+    pub(crate) fn unused_args<'a>(&self, options: &'a BuildOptions) -> Vec<&'a str> {
+        let is_used = |name: &str| {
+            is_proxy_arg(name)
+                || name == EPOCH_ARG
+                || self.instructions.iter().any(|one| one.text.contains(name))
+        };
+        options.args.keys().map(String::as_str).filter(|name| !is_used(name)).collect()
+    }
+}
+
+pub(crate) fn is_proxy_arg(name: &str) -> bool {
+    PROXY_ARGS.iter().any(|known| known.eq_ignore_ascii_case(name))
+}
+
+fn is_stage_name(name: &str) -> bool {
+    name.starts_with(|c: char| c.is_ascii_lowercase())
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
+}
+
+fn predefined(options: &BuildOptions) -> Variables {
+    let (own, mut variables) = (Platform::of_this_binary(), Variables::new());
+    for (prefix, Platform { os, architecture }) in
+        [("BUILD", &own), ("TARGET", options.platform.as_ref().unwrap_or(&own))]
+    {
+        let variant = if architecture == "arm" { "v7" } else { "" };
+        let platform = format!("{os}/{architecture}/{variant}");
+        for (suffix, value) in [
+            ("PLATFORM", platform.trim_end_matches('/')),
+            ("OS", os),
+            ("ARCH", architecture),
+            ("VARIANT", variant),
+        ] {
+            variables.insert(format!("{prefix}{suffix}"), value.to_owned());
+        }
+    }
+    variables.insert(
+        "TARGETSTAGE".to_owned(),
+        options.target.as_deref().unwrap_or("default").to_owned(),
+    );
+    variables
+}

@@ -1,0 +1,193 @@
+//! RUN: an ordinary container on the stage's layers. What it writes is the next layer.
+
+use crate::error::{BuildError, Result, blocking, invalid};
+use crate::job::{Job, Miss};
+use crate::mounts::{Mount, MountKind, Mounted};
+use crate::options::{KeepContainers, StepEvent};
+use crate::plan::is_proxy_arg;
+use crate::sources::digest;
+use crate::stage::Stage;
+use crate::workspace::remove_container;
+use serde_json::json;
+use shoal_engine::image::Role;
+use shoal_engine::image::dockerfile::{Instruction, Scope};
+use shoal_engine::image::tree::IgnoreRules;
+use shoal_engine::{AttachOptions, ContainerConfig, NetworkMode, WaitCondition};
+use shoal_model::ContainerId;
+
+/// The end of a failed command's output that its error repeats.
+const TAIL_BYTES_MAX: usize = 2048;
+const TAIL_LINES_MAX: usize = 10;
+/// Where a here-document with its own interpreter is mounted.
+const SCRIPT_PATH: &str = "/.shoal-script";
+
+pub(crate) async fn run(
+    job: &Job<'_>,
+    stage: &mut Stage,
+    instruction: &Instruction,
+    scope: &Scope,
+) -> Result<()> {
+    let (mut mounts, mut mount_texts, mut bound) = (Vec::new(), Vec::new(), Vec::new());
+    for text in instruction.flag_values("mount") {
+        let text = scope.document(text)?;
+        let Some(mount) = Mount::parse(job, stage, &text).await? else { continue };
+        if let MountKind::Bind(source) = &mount.kind {
+            bound.push(source.clone());
+        }
+        mounts.push(mount);
+        mount_texts.push(text);
+    }
+    let cancel = job.cancel.clone();
+    let content = blocking("read the mounted files", move || {
+        digest(&bound, &IgnoreRules::default(), &cancel)
+    })
+    .await?;
+    let command = command(stage, instruction, &mut mounts);
+    let mut config = container_config(job, stage, instruction, scope)?;
+    let inputs = json!([
+        "run",
+        command,
+        instruction.script(),
+        instruction.flags,
+        scope.variables,
+        config.user,
+        config.working_dir,
+        mount_texts,
+        content
+    ]);
+    let text = format!("RUN {}", command.join(" "));
+    let Some(miss) = job.reuse(stage, &text, inputs).await? else { return Ok(()) };
+    config.cmd = Some(command);
+    // The base's own entrypoint, volumes and health check must not apply.
+    if stage.files.id == stage.base.id {
+        stage.files =
+            job.create(stage.base.machine(), &stage.base.layers, None, Role::Step).await?;
+    }
+    config.image = stage.files.id.to_string();
+    let mounted = Mounted::prepare(job, mounts, &mut config.host).await?;
+    let _permit = job.unless_cancelled(job.containers.acquire()).await?;
+    let note = job.workspace.container_note().await?;
+    let name = note.0.file_name().map(|name| name.display().to_string());
+    let id = job.engine.create(name, config).await?.id;
+    let outcome = execute(job, stage, id, miss, &mounted).await;
+    let keep = match &outcome {
+        Ok(()) => job.options.keep == KeepContainers::All,
+        Err(err) => job.options.keep != KeepContainers::None && err.exit_code().is_some(),
+    };
+    if !keep && let Err(err) = remove_container(job.engine, &id.to_string()).await {
+        // The note stays for the next daemon.
+        std::mem::forget(note);
+        return outcome.and(Err(err));
+    }
+    for key in mounted.caches.keys() {
+        job.cache.measure_mount(key).await?;
+    }
+    outcome?;
+    if keep { Ok(()) } else { job.tell(stage.step, StepEvent::Removed(id)).await }
+}
+
+/// A here-document that stands alone is the script itself.
+fn command(stage: &Stage, instruction: &Instruction, mounts: &mut Vec<Mount>) -> Vec<String> {
+    let line = instruction.args.concat().replace(['-', '"', '\'', ' '], "");
+    let script = match instruction.heredocs.as_slice() {
+        [only] if line.strip_prefix("<<") == Some(&only.name.replace(['-', ' '], "")) => {
+            only.content.clone()
+        }
+        _ => return stage.settings.command(instruction),
+    };
+    if !script.starts_with("#!") {
+        return stage.settings.in_shell(script);
+    }
+    mounts.push(Mount {
+        kind: MountKind::Script(script),
+        target: SCRIPT_PATH.to_owned(),
+        writable: false,
+        owner: (0, 0),
+        mode: 0o755,
+    });
+    vec![SCRIPT_PATH.to_owned()]
+}
+
+/// A Dockerfile may give up rights, but never take more than the client has granted.
+fn container_config(
+    job: &Job<'_>,
+    stage: &Stage,
+    instruction: &Instruction,
+    scope: &Scope,
+) -> Result<ContainerConfig> {
+    let mut host = job.options.host.clone();
+    match instruction.flag("network") {
+        None | Some("default") => {}
+        Some("none") => host.network_mode = NetworkMode::None,
+        Some("host") if host.network_mode == NetworkMode::Host => {}
+        Some("host") => {
+            return Err(invalid("network.host is not allowed: build with `--network host`"));
+        }
+        Some(other) => {
+            return Err(invalid(format!(
+                "invalid network mode `{other}`: use default, none or host"
+            )));
+        }
+    }
+    if let Some(mode) = instruction.flag("security").filter(|mode| *mode != "sandbox") {
+        return Err(invalid(format!(
+            "security.{mode} is not allowed: use `run --privileged` and `commit`"
+        )));
+    }
+    // The daemon's default driver may send the output to another machine.
+    "json-file".clone_into(&mut host.log.driver);
+    let proxies = job
+        .options
+        .args
+        .iter()
+        .filter(|(name, _)| is_proxy_arg(name) && !scope.variables.contains_key(*name));
+    Ok(ContainerConfig {
+        env: scope
+            .variables
+            .iter()
+            .chain(proxies)
+            .map(|(name, value)| format!("{name}={value}"))
+            .collect(),
+        user: stage.settings.text("User").to_owned(),
+        working_dir: stage.settings.absolute(""),
+        host,
+        ..ContainerConfig::default()
+    })
+}
+
+async fn execute(
+    job: &Job<'_>,
+    stage: &mut Stage,
+    id: ContainerId,
+    miss: Miss,
+    mounted: &Mounted,
+) -> Result<()> {
+    let (engine, name) = (job.engine, id.to_string());
+    job.tell(stage.step, StepEvent::Running(id)).await?;
+    let streams =
+        AttachOptions { stdout: true, stderr: true, stream: true, ..AttachOptions::default() };
+    let mut output = engine.attach(&name, streams).await?.output;
+    let end = engine.wait_begin(&name, WaitCondition::NextExit).await?;
+    engine.start_container(&name).await?;
+    let mut tail = Vec::new();
+    while let Some(chunk) = job.unless_cancelled(output.next()).await?.transpose()? {
+        tail.extend_from_slice(&chunk.bytes);
+        tail.drain(..tail.len().saturating_sub(TAIL_BYTES_MAX));
+        job.tell(stage.step, StepEvent::Output(chunk)).await?;
+    }
+    let code = job.unless_cancelled(end).await?.exit_code;
+    let info = engine.inspect(&name).await?;
+    if code != 0 {
+        let tail = String::from_utf8_lossy(&tail);
+        let lines = tail.lines().skip(tail.lines().count().saturating_sub(TAIL_LINES_MAX));
+        let command = info.config.cmd.as_deref().unwrap_or_default().join(" ");
+        return Err(BuildError::Command {
+            command,
+            code,
+            output: lines.flat_map(|line| ["\n  | ", line]).collect(),
+        });
+    }
+    let mut changes = engine.changes_in(&info.upper_dir, &stage.files).await?;
+    changes.stubs.extend(mounted.targets.iter().flat_map(|target| changes.old.real_path(target)));
+    job.record(stage, miss, Some(changes)).await
+}

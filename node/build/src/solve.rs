@@ -1,0 +1,150 @@
+//! Runs the stages that the target needs, side by side, and the instructions of each in order.
+
+use crate::error::{BuildError, Result, invalid};
+use crate::job::Job;
+use crate::mounts::Options;
+use crate::options::StepEvent;
+use crate::stage::Stage;
+use crate::{copy, run};
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use shoal_engine::image::dockerfile::{Dockerfile, Instruction, Keyword, Settings};
+
+/// Returns the target, or the first error. No step is running any more by then.
+pub(crate) async fn solve(job: &Job<'_>) -> Result<Stage> {
+    let (target, over) = (job.plan.target, &job.cancel.child_token());
+    job.slots[target].wanted.notify_one();
+    let mut stages = FuturesUnordered::new();
+    for index in 0..=target {
+        stages.push(async move {
+            over.run_until_cancelled(job.slots[index].wanted.notified()).await?;
+            Some(Box::pin(build_stage(job, index)).await)
+        });
+    }
+    let mut outcome = None;
+    while let Some(ended) = stages.next().await {
+        match ended {
+            None => {}
+            Some(Ok(stage)) if stage.index != target => {
+                drop(job.slots[stage.index].result.set(stage))
+            }
+            Some(result) => {
+                if result.is_ok() {
+                    over.cancel()
+                } else {
+                    job.cancel.cancel()
+                }
+                outcome.get_or_insert(result);
+            }
+        }
+    }
+    outcome.unwrap_or(Err(BuildError::Cancelled))
+}
+
+async fn build_stage(job: &Job<'_>, index: usize) -> Result<Stage> {
+    let (plan, mut current) = (&job.plan, None);
+    let steps = plan.stages[index].steps.clone();
+    want_sources(job, index, &plan.instructions[steps.clone()]);
+    for at in steps {
+        let (instruction, step) = (&plan.instructions[at], at + 1);
+        let next = match current {
+            None => from(job, index, step).await,
+            Some(stage) => {
+                let mut stage = Stage { step, ..stage };
+                announce(job, step).await?;
+                carry_out(job, &mut stage, instruction, plan.globals.escape).await.map(|()| stage)
+            }
+        };
+        let stage = next.map_err(|err| {
+            located(&job.context.dockerfile_name, instruction.line, instruction, err)
+        })?;
+        job.tell(step, StepEvent::Finished(stage.files.id.clone())).await?;
+        current = Some(stage);
+    }
+    current.ok_or(BuildError::Cancelled)
+}
+
+/// Starts the stages that these instructions will wait for.
+fn want_sources(job: &Job<'_>, user: usize, instructions: &[Instruction]) {
+    for instruction in instructions {
+        let mounted = instruction
+            .flag_values("mount")
+            .into_iter()
+            .filter_map(|text| Options::parse(text).take(&["from"]));
+        for from in mounted.chain(instruction.flag("from").map(str::to_owned)) {
+            if let Ok(Some(stage)) = job.plan.source(&from, user) {
+                job.slots[stage].wanted.notify_one();
+            }
+        }
+    }
+}
+
+async fn announce(job: &Job<'_>, step: usize) -> Result<()> {
+    let (of, instruction) =
+        (job.plan.stages[job.plan.target].steps.end, job.plan.instructions[step - 1].text.clone());
+    job.tell(step, StepEvent::Started { of, instruction }).await
+}
+
+fn located(file: &str, line: usize, instruction: &Instruction, err: BuildError) -> BuildError {
+    BuildError::At {
+        file: file.to_owned(),
+        line,
+        instruction: format!("{:.120}", instruction.text),
+        err: Box::new(err),
+    }
+}
+
+async fn from(job: &Job<'_>, index: usize, step: usize) -> Result<Stage> {
+    let (instruction, globals) = (&job.plan.instructions[step - 1], &job.plan.globals);
+    let name = globals.word(&instruction.args[0])?;
+    if name.is_empty() {
+        return Err(invalid(format!("base name ({}) should not be blank", instruction.args[0])));
+    }
+    let start = if let Some(earlier) = job.plan.named(&name).filter(|earlier| *earlier < index) {
+        let stage = job.stage(earlier).await?.clone();
+        announce(job, step).await?;
+        Stage { settings: Settings::new(&stage.settings.fields.into()), ..stage }
+    } else {
+        let platform = instruction.flag("platform").map(|text| globals.word(text)).transpose()?;
+        let platform = platform
+            .map(|text| {
+                text.parse().map_err(|err| invalid(format!("invalid platform `{text}`: {err}")))
+            })
+            .transpose()?;
+        announce(job, step).await?;
+        Stage::on(job.image(&name, platform.or(job.options.platform.clone()), step).await?)
+    };
+    let mut stage = Stage { index, step, ..start };
+    let triggers = stage.settings.list("OnBuild");
+    stage.settings.fields.remove("OnBuild");
+    for (number, text) in (1..).zip(triggers) {
+        for trigger in Dockerfile::parse(&text)?.instructions {
+            job.tell(step, StepEvent::Trigger(trigger.text.clone())).await?;
+            carry_out(job, &mut stage, &trigger, '\\')
+                .await
+                .map_err(|err| located("ONBUILD", number, &trigger, err))?;
+        }
+    }
+    Ok(stage)
+}
+
+async fn carry_out(
+    job: &Job<'_>,
+    stage: &mut Stage,
+    instruction: &Instruction,
+    escape: char,
+) -> Result<()> {
+    let scope = stage.scope(escape);
+    match instruction.keyword {
+        Keyword::Run => return Box::pin(run::run(job, stage, instruction, &scope)).await,
+        Keyword::Add | Keyword::Copy => {
+            return Box::pin(copy::copy(job, stage, instruction, &scope)).await;
+        }
+        Keyword::Arg => stage.args.extend(job.plan.declare(instruction, scope, &job.options)?),
+        Keyword::Maintainer => stage.author = instruction.args.concat(),
+        _ => stage.settings.apply(instruction, &scope)?,
+    }
+    match instruction.keyword {
+        Keyword::Workdir => copy::workdir(job, stage, &instruction.text).await,
+        _ => job.note(stage, &instruction.text).await,
+    }
+}

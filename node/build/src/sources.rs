@@ -1,0 +1,109 @@
+//! The files that a COPY, an ADD or a bind mount reads, and the digest of their content. Everything here blocks.
+
+use crate::job::cancellable;
+use shoal_engine::image::tree::{
+    Entry, Glob, IgnoreRules, Node, Packer, Root, Sink, TarWriter, join, normal, path_of,
+};
+use shoal_engine::image::{Algorithm, Digest, Hasher};
+use std::io::{self, BufRead};
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use tokio_util::sync::CancellationToken;
+
+/// A file or directory.
+#[derive(Clone)]
+pub(crate) struct Source {
+    pub(crate) root: Arc<Root>,
+    pub(crate) path: PathBuf,
+    /// Its path below the destination. Without `--parents`, a directory's is not used.
+    pub(crate) name: PathBuf,
+    /// Unpack it if it is an archive.
+    pub(crate) unpack: bool,
+}
+
+impl Source {
+    /// The files that a path with wildcards matches. `..` ends at the root.
+    pub(crate) fn matching(
+        root: &Arc<Root>,
+        pattern: &str,
+        parents: bool,
+        unpack: bool,
+    ) -> io::Result<Vec<Self>> {
+        // With `--parents`, directories before `/./` are not kept.
+        let dropped = pattern
+            .split_once("/./")
+            .map_or(1, |(before, _)| normal(Path::new(before)).iter().count());
+        let source = |path: PathBuf| {
+            let name = if parents {
+                path.iter().skip(dropped).collect()
+            } else {
+                path.file_name().unwrap_or_default().into()
+            };
+            Self { root: Arc::clone(root), path, name, unpack }
+        };
+        let path = normal(Path::new(pattern));
+        let is_literal =
+            |part: &&std::ffi::OsStr| !part.as_bytes().iter().any(|byte| b"*?[".contains(byte));
+        let start: PathBuf = path.iter().take_while(is_literal).collect();
+        if start == path {
+            return Ok(vec![source(path)]);
+        }
+        let rest = path.strip_prefix(&start).map_err(io::Error::other)?.to_string_lossy();
+        let rest = if parents { rest.into_owned() } else { rest.replace("**", "*") };
+        let depth = if rest.contains("**") { usize::MAX } else { rest.split('/').count() };
+        let (glob, mut found) = (Glob::for_paths(&rest)?, Vec::new());
+        if let Some(top) = root.follow(&start)? {
+            top.walk(&mut |below, _| {
+                let matches = !below.is_empty() && glob.matches(&String::from_utf8_lossy(below));
+                found.extend(matches.then(|| source(start.join(path_of(below)))));
+                Ok(!matches && path_of(below).iter().count() < depth)
+            })?;
+        }
+        Ok(found)
+    }
+
+    /// A source that is a link stands for its target, inside its own root.
+    pub(crate) fn node(&self) -> io::Result<Node> {
+        let missing = || {
+            format!(
+                "`{}`: file not found in build context, stage or image, or excluded by .dockerignore",
+                self.path.display()
+            )
+        };
+        self.root
+            .follow(&self.path)?
+            .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, missing()))
+    }
+
+    /// Passes it to `sink` under `name`, with all that is below it.
+    pub(crate) fn pack(
+        &self,
+        name: &Path,
+        excluded: &IgnoreRules,
+        sink: &mut Sink<'_>,
+    ) -> io::Result<()> {
+        let (top, mut packer) = (self.node()?, Packer::new(sink));
+        if !top.is_dir() && excluded.excludes(self.name.as_os_str().as_bytes()) {
+            return Ok(());
+        }
+        excluded.walk(&top, &mut |path, node| {
+            packer.add(&join(name.as_os_str().as_bytes(), path), node)
+        })
+    }
+}
+
+/// Covers names, content, owners, modes and attributes, but no times.
+pub(crate) fn digest(
+    sources: &[Source],
+    excluded: &IgnoreRules,
+    cancel: &CancellationToken,
+) -> io::Result<Digest> {
+    let mut tar = TarWriter(Hasher::new(Algorithm::Sha256));
+    for source in sources {
+        let mut sink =
+            |entry, data: &mut dyn BufRead| tar.put(Entry { mtime: (0, 0), ..entry }, data);
+        source.pack(&source.name, excluded, &mut cancellable(cancel, &mut sink))?;
+    }
+    Ok(tar.0.finish())
+}

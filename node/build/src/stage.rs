@@ -1,0 +1,93 @@
+//! The state of a stage between two instructions.
+
+use serde_json::{Value, json};
+use shoal_engine::image::dockerfile::{Scope, Settings, Variables};
+use shoal_engine::image::{Digest, Image};
+use shoal_model::Timestamp;
+
+const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+/// The field of an image's configuration that lists its steps, for `--cache-from`.
+pub(crate) const STEPS_FIELD: &str = "shoal.steps";
+
+#[derive(Clone)]
+pub(crate) struct Stage {
+    /// Its place among the stages.
+    pub(crate) index: usize,
+    /// The number of the current instruction, from one.
+    pub(crate) step: usize,
+    /// The image that the first stage of its line started from.
+    pub(crate) base: Image,
+    /// An image with the layers so far. Its settings mean nothing.
+    pub(crate) files: Image,
+    pub(crate) settings: Settings,
+    pub(crate) args: Variables,
+    pub(crate) author: String,
+    pub(crate) history: Vec<Value>,
+    /// By cache key: the time of each step, and the number of layers after it.
+    pub(crate) steps: serde_json::Map<String, Value>,
+}
+
+impl Stage {
+    pub(crate) fn on(base: Image) -> Self {
+        let mut settings = Settings::new(&base.json["config"]);
+        if !settings.environment().contains_key("PATH") {
+            settings.set_variable("PATH", DEFAULT_PATH);
+        }
+        let (files, history) = (base.clone(), base.history());
+        Self {
+            index: 0,
+            step: 0,
+            base,
+            files,
+            settings,
+            args: Variables::new(),
+            author: String::new(),
+            history,
+            steps: serde_json::Map::new(),
+        }
+    }
+
+    /// ENV wins over ARG.
+    pub(crate) fn scope(&self, escape: char) -> Scope {
+        Scope {
+            variables: self.args.clone().into_iter().chain(self.settings.environment()).collect(),
+            escape,
+        }
+    }
+
+    /// Names the content of all files.
+    pub(crate) fn top(&self) -> Option<&Digest> {
+        self.files.layers.last().map(|layer| &layer.chain_id)
+    }
+
+    /// Adds a step, and the image with its files if it has changed any.
+    pub(crate) fn advance(
+        &mut self,
+        key: &Digest,
+        text: &str,
+        created: Timestamp,
+        files: Option<Image>,
+    ) {
+        let mut line = json!({ "created": created.rfc3339(), "created_by": text });
+        match files.filter(|files| files.layers.len() > self.files.layers.len()) {
+            Some(files) => self.files = files,
+            None => line["empty_layer"] = true.into(),
+        }
+        self.steps.insert(key.hex().to_owned(), json!([line["created"], self.files.layers.len()]));
+        self.history.push(line);
+    }
+
+    pub(crate) fn configuration(&self) -> Value {
+        let mut config = self.base.machine();
+        let times =
+            self.steps.values().filter_map(|step| Timestamp::from_rfc3339(step[0].as_str()?));
+        config["created"] = times.max().map(|time| time.rfc3339()).into();
+        config["config"] = self.settings.fields.clone().into();
+        config["history"] = self.history.clone().into();
+        config[STEPS_FIELD] = self.steps.clone().into();
+        if !self.author.is_empty() {
+            config["author"] = self.author.as_str().into();
+        }
+        config
+    }
+}

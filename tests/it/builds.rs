@@ -1,0 +1,166 @@
+//! Images built from Dockerfiles.
+
+use crate::flags::{play, play_with_restart};
+use crate::harness::with_hosts;
+
+/// * `steps LINE…` writes a Dockerfile on busybox, and `build FLAGS…` builds it as `built`.
+/// * `within 'SCRIPT'` runs a script in that image, and `ran FLAGS…` counts the containers of a build.
+/// * `soon 'CONDITION'` waits for it.
+const PRELUDE: &str = r#"
+mkdir -p context; cd context; umask 022
+steps() { printf '%s\n' 'FROM busybox AS first' "$@" >Dockerfile; }
+build() { shoal build -t built "$@" .; }
+within() { shoal run --rm --entrypoint sh built -ec "$1"; }
+ran() { build "$@" >../said && grep 'Running in' ../said | wc -l; }
+soon() { for i in $(seq 300); do eval "$1" && return; sleep .1; done; echo "never: $1" >&2; exit 1; }
+nothing_left() { test -z "$(shoal ps -aq; ls $(shoal info -f '{{.DockerRootDir}}')/build/tmp)"; }
+"#;
+
+fn scene(script: &str) {
+    play(&format!("{PRELUDE}{script}"));
+}
+
+#[test]
+fn root_docker_builds_an_image_and_its_child() {
+    with_hosts(1, 0, &[], async |test| {
+        let script = r#"
+            export DOCKER_BUILDKIT=0
+            echo page >index.html; touch private; printf 'private\nDockerfile\n.dockerignore\n' >.dockerignore
+            steps 'ARG WHO=nobody' 'ENV GREETING="hello $WHO"' 'VOLUME /data' 'ENTRYPOINT ["echo"]' 'CMD ["default"]' \
+                'ONBUILD COPY . /site/' 'ONBUILD RUN mkdir /data; ls -A /site >/data/list'
+            docker build -t parent --build-arg WHO=you . >&2
+            printf 'FROM parent\nUSER web\nWORKDIR /home\nRUN echo $GREETING $WHO >own\n' >Dockerfile
+            docker build -t child . >&2
+            docker run --rm child; docker run --rm child other
+            docker run --rm --entrypoint cat child /data/list own
+            steps 'RUN exit 7'; docker build . >&2 || echo $?"#;
+        assert_eq!(
+            test.docker_script(&format!("{PRELUDE}{script}")).await,
+            "default\nother\nindex.html\nhello you\n7\n"
+        );
+    });
+}
+
+#[test]
+fn root_copy_and_add_follow_their_options() {
+    scene(
+        r#"
+        mkdir -p src/a/b skip/deep; touch src/a/b/x.c src/a/y.c src/z.md skip/no skip/deep/yes
+        printf 'skip\n!**/yes\n' >.dockerignore; tar czf src.tgz src; tar cJf src.txz src; echo x | gzip >plain.gz
+        steps 'RUN busybox ln -s /var /link' 'COPY --chown=web --chmod=u+x,go= src/z.md /link/new/' \
+            'COPY --parents src/./**/*.c /p/' 'COPY --link --exclude=**/*.c src /e' 'COPY skip optional* /s/' \
+            'ADD src.tgz plain.gz /g/' 'ADD src.txz /x' 'COPY src.tgz /tmp' 'ARG N=3' \
+            "COPY <<one <<'two' /h/" '$N' one '$N' two 'RUN <<END' '#!/bin/sh -e' 'echo $N$N >/h/z' END
+        build
+        is 'web 755 web 700 root 1777' within 'stat -c "%U %a" /var/new /var/new/z.md /tmp'
+        is '/e/z.md /p/a/b/x.c /p/a/y.c /s/deep/yes /tmp/src.tgz' within 'busybox find /p /e /s /tmp -type f | busybox sort'
+        is 'plain.gz src a z.md 3 $N 33' within 'ls /g; ls /x/src; cat /h/*; test ! -e /.shoal-script'
+        steps 'RUN touch /a /b' 'RUN rm /a /bin/wc'; build --squash
+        is 2 shoal inspect built -f '{{len .RootFS.Layers}}'
+        is /b within 'test ! -e /bin/wc; ls /[ab]'
+    "#,
+    );
+}
+
+#[test]
+fn root_only_changed_content_is_built_again() {
+    scene(
+        r#"
+        echo a >input
+        steps 'COPY input /' 'RUN wc -c </input >/size' 'FROM busybox' 'COPY --from=first /size /' 'RUN cat /size >/out' 'CMD x'
+        is 2 ran; id=$(build -q)
+        touch -d 2001-01-01 input; is $id build -q --build-arg http_proxy=x
+        echo b >input; is 1 ran
+        echo cc >input; is 2 ran; is 3 within 'cat /out'
+        shoal builder prune -af; is 1 ran --cache-from built
+        id=$(build -q --build-arg SOURCE_DATE_EPOCH=1000)
+        is $id build -q --no-cache --build-arg SOURCE_DATE_EPOCH=1000
+        is 1000 within 'stat -c %Y /out'
+        shoal system prune -af; is '' ls $(shoal info -f '{{.DockerRootDir}}')/images/snapshots
+    "#,
+    );
+}
+
+#[test]
+fn root_needed_stages_run_side_by_side() {
+    scene(
+        r#"
+        meet() { echo "RUN --mount=type=cache,target=/c touch /c/$1 /$1; until test -e /c/$2; do sleep .05; done"; }
+        steps "$(meet a b)" 'FROM absent AS unused' 'FROM busybox' "$(meet b a)" 'COPY --from=0 /a /'
+        build; is '/a /b' within 'ls -d /[abc]'
+        steps 'RUN sleep 1000' 'FROM busybox' 'RUN echo why; exit 3' 'COPY --from=first /a /'
+        fails "Dockerfile:4: RUN echo why; exit 3: The command '/bin/sh -c echo why; exit 3' returned a non-zero code: 3
+  | why" build -q
+        soon nothing_left
+    "#,
+    );
+}
+
+#[test]
+fn root_mounts_leave_no_trace_in_the_image() {
+    scene(
+        r#"
+        echo one >file; echo classified >../key
+        steps 'RUN --mount=target=/m/src,rw --mount=type=tmpfs,target=/m/t --mount=type=secret,id=key,required \' \
+            '--mount=type=cache,target=/m/c,sharing=locked \' \
+            'cat /m/src/file >>/m/c/all && cat /m/c/all >/out && wc -c </run/secrets/key >>/out && rm /m/src/file' 'COPY file /'
+        fails 'secret `key` was not found' build
+        build --secret id=key,src=../key; echo two >file; build --secret id=key,src=../key
+        is 'one two 11 two' within 'cat /out /file; test ! -e /m; test ! -e /run'
+        fails '' grep -rqs classified $(shoal info -f '{{.DockerRootDir}}')
+        steps 'RUN --network=none test ! -e /sys/class/net/eth0' 'RUN head -c 9000000 /dev/zero | busybox tr "\0" @'
+        is 9000000 eval 'build | grep -v ^Step | tr -dc @ | wc -c'
+    "#,
+    );
+}
+
+#[test]
+fn root_a_hostile_build_reaches_nothing_of_the_host() {
+    scene(
+        r#"
+        host=${PWD%/*}/host; mkdir $host; echo 'FROM classified' >$host/secret
+        ln -s $host out; ln -s ../../../../../../../../..$host up; ln -s loop loop; mkfifo pipe; touch file
+        for line in 'COPY out/secret /' 'COPY up/secret /' "COPY ../../../../../../../..$host /" 'RUN --mount=src=out,dst=/m true'; do
+            steps "$line"; fails 'not found' build
+        done
+        steps 'COPY loop /'; fails Dockerfile:2 build
+        steps 'RUN --network=host true'; fails 'not allowed' build
+        steps 'RUN --security=insecure true'; fails 'not allowed' build
+        tar cf ../evil.tar out --transform 's,^file,out/planted,' file pipe
+        for name in out/secret pipe; do fails 'Cannot locate' shoal build -f $name - <../evil.tar; done
+        cp ../evil.tar .; truncate -s 20G holes
+        steps 'COPY . /' 'COPY file /up/' 'ADD evil.tar /' 'WORKDIR /out/dir'; build
+        is 'dir file planted' within "ls $host"; is secret ls $host
+    "#,
+    );
+}
+
+#[test]
+fn root_contexts_and_sources_come_from_servers() {
+    scene(
+        r#"
+        export GIT_CONFIG_GLOBAL=/dev/null
+        mkdir ../www app; steps 'COPY . /app/'; mv Dockerfile app; touch app/kept app/left; echo left >app/.dockerignore
+        git init -qb topic; git add .; git -c user.name=a -c user.email=a@b commit -qm a
+        git clone -q --bare . ../www/repo.git; git -C ../www/repo.git update-server-info; tar czf ../www/app.tgz -C app .
+        shoal run -d --network host -v $PWD/../www:/www busybox httpd -f -p 8000 -h /www
+        url=http://127.0.0.1:8000; soon "curl --noproxy '*' -sfI $url/app.tgz"
+        shoal build -t built $url/repo.git#topic:app; is 'Dockerfile kept' within 'ls /app'
+        shoal build -t built $url/app.tgz; is 'Dockerfile kept left' within 'ls /app'
+        steps "ADD --checksum=sha256:$(sha256sum <../www/app.tgz | head -c 64) $url/app.tgz /d/" "ADD $url/repo.git /d/"
+        cp Dockerfile ../www; shoal build -t built $url/Dockerfile; is 'app app.tgz' within 'ls -A /d'
+        echo >>../www/app.tgz; fails 'digest mismatch' build
+    "#,
+    );
+}
+
+#[test]
+fn root_an_interrupted_build_leaves_nothing_and_is_taken_up_again() {
+    let before = r#"
+        steps 'RUN touch /done' 'RUN echo waiting; sleep 1000'
+        begin() { rm -f ../said; "$0" build . >../said 2>&1 & soon 'grep -q ^waiting ../said'; }
+        begin; kill $!; soon nothing_left
+        steps 'RUN touch /other' 'RUN echo waiting; sleep 1000'; begin"#;
+    let after = "soon nothing_left; steps 'RUN touch /other'; is 0 ran";
+    play_with_restart(&format!("{PRELUDE}{before}"), "", &format!("{PRELUDE}{after}"));
+}
