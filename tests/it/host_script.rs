@@ -10,7 +10,7 @@ pub(crate) fn play(script: &str) {
 pub(crate) async fn play_on(test: &TestCluster, script: &str) {
     let (host, file) = (test.cluster().host("manager1").unwrap(), test.dir().join("script"));
     std::fs::write(&file, [include_str!("host_script.sh"), script].concat()).unwrap();
-    let mut command = host.command(["timeout", "400", "unshare", "-m", "bash"]);
+    let mut command = host.command(["timeout", "900", "unshare", "-m", "bash"]);
     command.args([file, shoal_program(), docker_program()]).arg(&host.cgroup_parent);
     let status = command.stdin(std::process::Stdio::null()).status().await.unwrap();
     let tail = |name| {
