@@ -211,7 +211,7 @@ fn import_blocking(tar: Vec<u8>) -> Result<(), CreateError> {
     let mut dirs = crate::fixture::names(&fixture.root());
     dirs.retain(|name| !name.starts_with("index.json"));
     assert_eq!(dirs, ["blobs", "empty", "l", "lock", "snapshots", "tmp"]);
-    assert!(names(&fixture.root().join("empty")).is_empty());
+    assert!(crate::fixture::names(&fixture.root().join("empty")).is_empty());
     if result.is_err() {
         fixture.assert_empty();
     }
