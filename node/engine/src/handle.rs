@@ -349,7 +349,10 @@ impl EngineHandle {
         };
         let tty = entry.info().config.tty;
         let mut live = if options.stream {
-            entry.ask(Attach(options)).await?
+            let reported = entry.next_exit();
+            let mut live = entry.ask(Attach(options)).await?;
+            live.output.reported = Some(reported);
+            live
         } else {
             AttachStreams { stdin: None, output: Output::default(), tty }
         };

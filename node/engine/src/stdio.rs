@@ -17,6 +17,9 @@ use std::io;
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::oneshot;
 
+/// Output can also end while its container runs on.
+const REPORT_WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(2);
+
 /// An attached client's two directions.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct AttachStreams {
@@ -108,6 +111,9 @@ pub struct Output {
     #[serde(skip)]
     pub(crate) pending: Option<oneshot::Receiver<Result<AttachOutput>>>,
     pub(crate) live: Option<AttachOutput>,
+    /// Closes when the engine has reported the end of the run. Clients inspect the container as soon as `live` ends.
+    #[serde(skip)]
+    pub(crate) reported: Option<oneshot::Receiver<()>>,
     pub(crate) exec: Option<ExecOutput>,
 }
 
@@ -139,14 +145,22 @@ impl Output {
             }
         }
         if let Some(live) = &mut self.live {
-            let err = match live.next().await.transpose()? {
-                Ok((kind, bytes)) => return Some(Ok(OutputChunk { stream: named(kind), bytes })),
-                Err(err) => err,
+            let err = match live.next().await {
+                Ok(Some((kind, bytes))) => {
+                    return Some(Ok(OutputChunk { stream: named(kind), bytes }));
+                }
+                ended => ended.err(),
             };
             self.live = None;
-            let message = format!("the container's output was interrupted: {err}");
-            return (err.kind() != io::ErrorKind::UnexpectedEof)
-                .then(|| Err(EngineError::conflict(message)));
+            if let Some(err) = err.filter(|err| err.kind() != io::ErrorKind::UnexpectedEof) {
+                return Some(Err(EngineError::conflict(format!(
+                    "the container's output was interrupted: {err}"
+                ))));
+            }
+        }
+        if let Some(reported) = &mut self.reported {
+            drop(tokio::time::timeout(REPORT_WAIT_MAX, reported).await);
+            self.reported = None;
         }
         self.exec.as_mut()?.next().await.map(Ok)
     }

@@ -34,6 +34,19 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
+    /// Closes when the next end of a run is published, or the container is gone.
+    pub(crate) fn next_exit(&self) -> tokio::sync::oneshot::Receiver<()> {
+        let (mut sender, receiver) = tokio::sync::oneshot::channel();
+        let (mut snapshots, exits) = (self.snapshots.clone(), self.snapshots.borrow().exits);
+        tokio::spawn(async move {
+            tokio::select! {
+                _ = snapshots.wait_for(|now| now.exits > exits) => {}
+                () = sender.closed() => {}
+            }
+        });
+        receiver
+    }
+
     /// The container's current state.
     pub(crate) fn info(&self) -> Arc<ContainerInfo> {
         Arc::clone(&self.snapshots.borrow().info)

@@ -16,13 +16,13 @@ impl LocalNet {
     /// A refused request names the bridge.
     pub async fn ensure_bridge(&self, bridge: &BridgeSpec) -> Result<(), LocalNetError> {
         let name = bridge.name.as_str();
+        let mut message =
+            LinkBridge::new(name).down().mtu(bridge.mtu).link_group(self.tag.link_group());
         // Without an address of its own a bridge borrows one from its ports, and changes it when they come and go.
-        let mac = [&[0x02, 0x53][..], &rand::random::<[u8; 4]>()].concat();
-        let message = LinkBridge::new(name)
-            .down()
-            .address(mac)
-            .mtu(bridge.mtu)
-            .link_group(self.tag.link_group());
+        // With one, it has no carrier while it has no ports, and one that stands in for a parent never has any.
+        if !bridge.subnets.is_empty() {
+            message = message.address([&[0x02, 0x53][..], &rand::random::<[u8; 4]>()].concat());
+        }
         self.create(name, message.build()).await?;
         let link = links::get(&self.netlink, name).await?;
         if link.kind != Some(InfoKind::Bridge) {

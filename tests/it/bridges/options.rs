@@ -16,6 +16,7 @@ fn root_addresses_come_from_the_range_and_fixed_ones_are_kept() {
         fails 'no configured subnet' inside true --network net --ip 10.6.0.9
         fails 'user defined networks only' inside true --ip 172.17.0.9
         fails 'only supported for user-defined' docker network connect --alias x bridge one
+        fails 'network nope not found' inside true --network nope; fails 'not found' docker network connect nope one
         fails 'Pool overlaps' docker network create --subnet 10.5.0.0/16 other
         fails 'is not a bridge' docker network create -o com.docker.network.bridge.name=eth0 other
         # The next holder of an address answers at once, whatever its hardware address.
@@ -43,6 +44,7 @@ fn root_gateway_modes_decide_who_enters_and_how_containers_leave() {
         has 192.0.2.7 get insnat 192.0.2.2/cgi-bin/who
         is inrouted get wan 10.4.0.2; is inrouted get wan [fd04::2]; is inopen get wan 10.5.0.2; is insnat get wan 10.7.0.2
         for address in 10.3.0.2 [fd03::2] 10.4.0.3 10.6.0.2; do silent wan $address; done
+        docker network connect routed innat; is innat get wan $(end innat routed)
         is ininner get host 10.6.0.2; is '' docker port ininner
         at ininner ip route add default via 10.6.0.1
         silent ininner 192.0.2.2; silent ininner 10.5.0.2

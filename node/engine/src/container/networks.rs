@@ -140,6 +140,7 @@ impl Change {
         if let Some(reason) = apart {
             return Err(EngineError::invalid(format!("network for container {name}"), reason));
         }
+        request::find_local(&self.env.networks, &self.env.overlay, &wish.network)?;
         let wish = request::resolve(&self.env.networks, &self.env.overlay, wish)?;
         match self.find(std::slice::from_ref(&wish.network)) {
             Some(_) if self.lease.is_some() => {

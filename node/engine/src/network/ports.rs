@@ -183,17 +183,22 @@ impl Wiring<'_> {
     pub(super) fn rules(&self, lease: &Lease) -> ContainerRules {
         let mut rules = ContainerRules { ports: self.forwards(lease), ..ContainerRules::default() };
         rules.ports.retain(|port| port.host.is_ipv4() == port.target.is_ipv4());
-        for end in lease.local().filter(|end| end.driver == Driver::Bridge) {
+        let bridged = || lease.local().filter(|end| end.driver == Driver::Bridge);
+        for end in bridged() {
             for port in lease.ports.iter().filter(|port| !port.host_ip.is_loopback()) {
                 let own = end.net(port.host_ip.is_ipv6());
                 rules.open.extend(own.map(|own| {
                     (port.container.protocol, (own.addr(), port.container.port).into())
                 }));
             }
-            if !end.is_plain()
+            // Answers from any of its addresses leave by the default route, wherever the request came in.
+            if (!end.is_plain() || bridged().count() > 1)
                 && let Ok(Mac(mac)) = end.mac.parse()
             {
-                let addresses = end.addresses().chain(end.wish.link_local.clone()).collect();
+                let addresses = bridged()
+                    .flat_map(Endpoint::addresses)
+                    .chain(end.wish.link_local.clone())
+                    .collect();
                 rules.senders.push(Sender { host_link: end.host_link.clone(), mac, addresses });
             }
             let apart = end.network == DEFAULT_NETWORK

@@ -111,12 +111,15 @@ pub(crate) fn resolve(
     overlay: &Overlay,
     mut wish: NetworkWish,
 ) -> Result<NetworkWish> {
-    let network = if matches!(wish.network.as_str(), DEFAULT_NETWORK | "default") {
-        Some(networks.find(DEFAULT_NETWORK).unwrap_or_else(|_| {
-            Network { name: DEFAULT_NETWORK.to_owned(), ..Network::default() }.into()
-        }))
-    } else {
-        find_local(networks, overlay, &wish.network)?
+    if wish.network == "default" {
+        DEFAULT_NETWORK.clone_into(&mut wish.network);
+    }
+    // The start looks for it again. Clients take "not found" from `create` for a missing image, and pull it.
+    let missing = || Some(Network { name: wish.network.clone(), ..Network::default() }.into());
+    let network = match find_local(networks, overlay, &wish.network) {
+        Err(EngineError::NoNetwork { .. }) => missing(),
+        Ok(None) if wish.is_default_bridge() => missing(),
+        found => found?,
     };
     let objection = match &network {
         Some(network) if network.config_only => {
@@ -166,9 +169,9 @@ fn local_objection(network: &Network, wish: &NetworkWish) -> Option<String> {
         "user specified IP address is supported on user defined networks only".to_owned()
     } else if network.is_predefined() && !wish.aliases.is_empty() {
         "network-scoped aliases are only supported for user-defined networks".to_owned()
-    } else if let Some(address) =
-        fixed.find(|address| !network.pools.iter().any(|pool| pool.subnet.contains(address)))
-    {
+    } else if let Some(address) = fixed.find(|address| {
+        !network.id.is_empty() && !network.pools.iter().any(|pool| pool.subnet.contains(address))
+    }) {
         format!("no configured subnet contains IP address {address}")
     } else if let Some(address) = wish.link_local.iter().find(|address| !is_link_local(**address)) {
         format!("invalid link-local IP address: {address}")

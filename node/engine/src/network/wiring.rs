@@ -241,7 +241,9 @@ impl Wiring<'_> {
                 empty => empty.insert(Inside::enter(netns).await?),
             };
             // The overlay passes over its internal networks, so any of its interfaces may have the route.
-            let holders: Vec<_> = before.into_iter().chain(old.overlay()).collect();
+            // If this undoes a failed change, the route may never have moved.
+            let holders: Vec<_> =
+                before.into_iter().chain(old.overlay()).chain(before.and(local)).collect();
             for end in holders {
                 inside.remove_default_route(ipv6, &end.interface).await?;
             }
