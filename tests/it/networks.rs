@@ -299,7 +299,8 @@ fn root_published_port_answers_on_every_node_and_shows_the_clients_address() {
 #[test]
 fn root_networks_are_apart_and_internal_ones_have_no_way_out() {
     with_cluster(1, 1, async |test| {
-        for line in ["network create -d overlay front", "network create --internal back"] {
+        for line in ["network create -d overlay front", "network create -d overlay --internal back"]
+        {
             test.shoal("manager1", line).await;
         }
         let on = |node: &str| format!("node.hostname=={node}");
@@ -355,7 +356,7 @@ fn root_containers_are_attached_by_name_with_address_and_aliases() {
     with_cluster(1, 1, async |test| {
         for line in [
             "network create -d overlay --attachable --subnet 10.77.0.0/24 open",
-            "network create closed",
+            "network create -d overlay closed",
         ] {
             test.shoal("manager1", line).await;
         }
