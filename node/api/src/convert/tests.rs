@@ -385,8 +385,6 @@ pub(super) fn container() -> ContainerInfo {
                 mac: "02:42:ac:11:00:02".into(),
                 ..Endpoint::default()
             }],
-            overlay_interfaces: Vec::new(),
-            overlay: Vec::new(),
             ports: vec![PublishedPort {
                 container: "80/tcp".parse().unwrap(),
                 host_ip: [0, 0, 0, 0].into(),
