@@ -236,7 +236,8 @@ fn conflicts() {
         );
         let mut config = shell("true");
         config.host.network_mode = NetworkMode::Named("front".to_owned());
-        assert_eq!(engine.create(None, config).await.unwrap_err().kind(), ErrorKind::NotFound);
+        let lost = engine.create(None, config).await.unwrap().id.to_string();
+        assert_eq!(engine.start_container(&lost).await.unwrap_err().kind(), ErrorKind::NotFound);
         site.close(engine).await;
     });
 }
