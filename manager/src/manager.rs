@@ -326,6 +326,7 @@ impl ManagerHandle {
             if let Some(cluster) = self.store().view().cluster() {
                 let entries = cluster.spec.snapshot_interval_entries;
                 self.parts.raft.set_snapshot_interval(entries);
+                self.parts.raft.set_entries_kept(cluster.spec.log_entries_kept);
             }
             tokio::select! {
                 item = watcher.next() => if item.is_none() { return },

@@ -1,5 +1,6 @@
 //! The cluster object: settings, certificate authority, join tokens.
 
+use crate::codec::Setting;
 use crate::{ClusterId, Labels, Meta, Timestamp};
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
@@ -33,6 +34,9 @@ pub struct ClusterSpec {
     pub mesh_pool: Ipv4Net,
     /// Seconds after which a node changes its WireGuard key; at least 3600.
     pub key_rotation_s: u64,
+    /// Raft entries that stay in the log after a snapshot; zero: the default.
+    #[serde(default, with = "Setting::<2, 29>")]
+    pub log_entries_kept: u64,
 }
 
 /// A `stop` task may overrun its lease by this, in milliseconds, before its replacement starts.
@@ -61,6 +65,7 @@ impl Default for ClusterSpec {
             subnet_prefix_len: 24,
             mesh_pool: DEFAULT_MESH_POOL,
             key_rotation_s: 7 * 24 * 3600,
+            log_entries_kept: 0,
         }
     }
 }

@@ -150,6 +150,10 @@ object_id!(
 object_id!(ServiceId);
 object_id!(TaskId);
 object_id!(
+    /// A secret or a config.
+    SecretId
+);
+object_id!(
     /// A volume: one object per (name, node).
     VolumeId
 );

@@ -11,6 +11,9 @@ pub const ALL_PLACEMENT_RULES: u32 = 2;
 /// From this level on, an announced restart extends the lease of the node, and only the node ends its hold.
 pub const HELD_LEASES: u32 = 2;
 
+/// From this level on, there are secrets and configs.
+pub const SECRETS: u32 = 2;
+
 /// The level does not rise while any node has this label, whatever its value.
 pub const HOLD_LABEL: &str = "shoal.hold-feature-level";
 

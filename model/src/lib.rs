@@ -23,6 +23,7 @@ pub mod platform;
 pub mod reference;
 pub mod resources;
 pub mod rpc;
+pub mod secret;
 pub mod service;
 pub mod session;
 pub mod spec;
@@ -34,13 +35,15 @@ pub mod volume;
 
 pub use cluster::{Cluster, ClusterSpec};
 pub use id::{
-    ClusterId, ContainerId, NetworkId, NodeId, RaftNodeId, ServiceId, SessionId, TaskId, VolumeId,
+    ClusterId, ContainerId, NetworkId, NodeId, RaftNodeId, SecretId, ServiceId, SessionId, TaskId,
+    VolumeId,
 };
 pub use meta::{Labels, Meta, Version};
 pub use netstate::NetState;
 pub use network::{AddressLease, Attachment, Endpoint, Network, NetworkSpec};
 pub use node::{Availability, Node, NodeDescription, NodeRole, NodeSpec, NodeState, NodeStatus};
 pub use resources::Resources;
+pub use secret::Secret;
 pub use service::Service;
 pub use spec::{ContainerSpec, ServiceMode, ServiceSpec, TaskSpec};
 pub use task::{Task, TaskState, TaskStatus};

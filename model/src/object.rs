@@ -21,6 +21,7 @@ macro_rules! with_object_kinds {
             Network(id: $crate::NetworkId) = $crate::Network, network, networks;
             Lease(network_id: $crate::NetworkId, node_id: $crate::NodeId) = $crate::AddressLease, lease, leases;
             Attachment(container_id: $crate::ContainerId) = $crate::Attachment, attachment, attachments;
+            Secret(id: $crate::SecretId) = $crate::Secret, secret, secrets;
         }
     };
 }
@@ -37,6 +38,7 @@ impl ObjectKey {
             | Self::Network(..)
             | Self::Lease { .. }
             | Self::Attachment(..) => 1,
+            Self::Secret(..) => crate::level::SECRETS,
         }
     }
 }

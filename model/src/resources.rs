@@ -1,5 +1,6 @@
 //! Resources that tasks ask for and nodes have.
 
+use crate::codec::Setting;
 use serde::{Deserialize, Serialize};
 
 /// An amount of CPU and memory.
@@ -21,4 +22,10 @@ pub struct ResourceRequirements {
     pub pids_limit: i64,
     /// Counted by the scheduler.
     pub reservations: Resources,
+    /// Swap on top of the memory limit; -1: unlimited; `None`: as much as that limit.
+    #[serde(default, with = "Setting::<2, 24>")]
+    pub swap_bytes: Option<i64>,
+    /// 0 to 100; `None`: the node's.
+    #[serde(default, with = "Setting::<2, 25>")]
+    pub swappiness: Option<i64>,
 }

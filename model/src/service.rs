@@ -1,7 +1,8 @@
 //! Services as they are stored.
 
+use crate::codec::Added;
 use crate::network::ServiceVip;
-use crate::spec::PortConfig;
+use crate::spec::{PortConfig, UpdateConfig, UpdateOrder};
 use crate::{Meta, ServiceId, ServiceSpec, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -100,4 +101,26 @@ pub struct Service {
     pub ports: Vec<PortConfig>,
     /// Being removed: tasks are stopped first, then the object goes.
     pub pending_delete: bool,
+    /// When a job was last run again.
+    #[serde(default, with = "Added::<2, 26>")]
+    pub rerun_at: Option<Timestamp>,
+}
+
+impl Service {
+    /// The settings of the update or rollback in progress.
+    pub fn rollout(&self) -> &UpdateConfig {
+        let rolls_back = self.update_status.as_ref().is_some_and(|it| it.state.is_rollback());
+        if rolls_back && self.spec.has_rollback { &self.spec.rollback } else { &self.spec.update }
+    }
+
+    /// A new task starts beside the old one. A named volume rules that out.
+    pub fn starts_first(&self) -> bool {
+        self.rollout().order == UpdateOrder::StartFirst
+            && self.spec.task.named_volumes().next().is_none()
+    }
+
+    /// Its spec, and the one that a rollback would restore.
+    pub fn specs(&self) -> impl Iterator<Item = &ServiceSpec> {
+        std::iter::once(&self.spec).chain(self.previous_spec.as_deref())
+    }
 }

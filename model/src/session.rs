@@ -134,7 +134,7 @@ pub enum AssignmentsKind {
     Incremental,
 }
 
-/// One change. Secrets, configs and networks will be additional variants.
+/// One change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AssignmentChange {
     /// The node runs this task, or its desired state has changed.
@@ -147,4 +147,6 @@ pub enum AssignmentChange {
         /// As [`crate::ServiceSpec::registry_auth`].
         auth: Redacted<String>,
     },
+    /// The secrets and configs of these tasks, which follow. Only tasks from [`crate::level::SECRETS`] on have any.
+    Files { task_ids: Vec<TaskId>, files: crate::secret::TaskFiles },
 }

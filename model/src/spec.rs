@@ -1,11 +1,14 @@
-//! User declarations: services and the tasks they are made of. Specs are written by users and never edited by us.
+//! User declarations: services and the tasks they are made of. Specs are written by users; we only pin the
+//! revisions of their secrets.
 //!
 //! Field by field these follow Docker's `ServiceSpec` (Engine API 1.51); durations are in nanoseconds, as there.
 
-use crate::Labels;
 use crate::cluster::Redacted;
+use crate::codec::Setting;
 use crate::network::NetworkAttachment;
 use crate::resources::ResourceRequirements;
+use crate::secret::{SecretKind, SecretRef};
+use crate::{Labels, SecretId};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -35,9 +38,22 @@ pub struct ServiceSpec {
     /// Credentials for the registry of the image, as clients send them (`X-Registry-Auth`). They travel to the nodes of
     /// the service's tasks, are kept on no disk but encrypted in Raft's, and are never shown.
     pub registry_auth: Option<Redacted<String>>,
+    /// The user has set [`Self::rollback`]. Otherwise rollbacks go by [`Self::update`].
+    #[serde(default, with = "Setting::<2, 22>")]
+    pub has_rollback: bool,
+    /// Each place of [`Self::mode`] runs to completion once.
+    #[serde(default, with = "Setting::<2, 23>")]
+    pub job: Option<Job>,
     #[cfg(feature = "next-version")]
     #[serde(default, with = "crate::codec::Setting::<{ crate::level::FEATURE_LEVEL }, 1>")]
     pub owner: String,
+}
+
+/// The settings of a job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Job {
+    /// Tasks at a time. A global job has no limit.
+    pub max_concurrent: u64,
 }
 
 /// How many tasks a service has.
@@ -128,6 +144,12 @@ pub struct ContainerSpec {
     /// -1000 to 1000.
     pub oom_score_adj: i64,
     pub no_new_privileges: bool,
+    /// Secrets and configs.
+    #[serde(default, with = "Setting::<2, 20>")]
+    pub secrets: Vec<SecretRef>,
+    /// As `--security-opt`: `seccomp=…`, `apparmor=unconfined`, `label=disable`.
+    #[serde(default, with = "Setting::<2, 21>")]
+    pub security_options: Vec<String>,
 }
 
 /// A process limit, see setrlimit(2).
@@ -420,7 +442,20 @@ impl RestartPolicy {
     }
 }
 
+impl ContainerSpec {
+    /// The secret or config with that target.
+    pub fn file_at(&self, kind: SecretKind, target: &str) -> Option<&SecretRef> {
+        let path = kind.path_of(target);
+        self.secrets.iter().find(|used| used.kind == kind && used.path() == path)
+    }
+}
+
 impl TaskSpec {
+    /// The revision that it pins, if it uses the secret.
+    pub fn revision_of(&self, id: SecretId) -> Option<u64> {
+        self.container.secrets.iter().find(|used| used.id == id).map(|used| used.revision)
+    }
+
     /// The spec itself names a health check. Only the nodes know whether the image has one.
     pub fn has_health_check(&self) -> bool {
         let kind = self.container.healthcheck.as_ref().and_then(|check| check.test.first());
@@ -437,9 +472,14 @@ impl TaskSpec {
 }
 
 impl ServiceSpec {
-    /// Updates start a new task beside the old one. A named volume rules that out.
-    pub fn starts_first(&self) -> bool {
-        self.update.order == UpdateOrder::StartFirst && self.task.named_volumes().next().is_none()
+    /// The mode in Docker's words.
+    pub const fn mode_name(&self) -> &'static str {
+        match (&self.mode, self.job) {
+            (ServiceMode::Replicated { .. }, None) => "replicated",
+            (ServiceMode::Replicated { .. }, Some(_)) => "replicated-job",
+            (ServiceMode::Global, None) => "global",
+            (ServiceMode::Global, Some(_)) => "global-job",
+        }
     }
 
     /// The effective partition policy: `stop` when a task has a named volume, unless the user set one.

@@ -1,5 +1,6 @@
 //! Tasks: one unit of a service, bound to one node.
 
+use crate::codec::Added;
 use crate::network::Endpoint;
 use crate::spec::{OnPartition, PortConfig, PublishMode};
 use crate::{ContainerId, Meta, NodeId, ServiceId, TaskId, TaskSpec, Timestamp, VolumeId};
@@ -269,6 +270,9 @@ pub struct Task {
     pub monitor_ns: Option<u64>,
     /// Not started before this time: the delay of the restart policy.
     pub not_before: Option<Timestamp>,
+    /// Its service is a job, and [`Self::spec_version`] is the run.
+    #[serde(default, with = "Added::<2, 27>")]
+    pub of_job: bool,
     #[cfg(feature = "next-version")]
     #[serde(default, with = "crate::codec::Added::<{ crate::level::FEATURE_LEVEL }, 2>")]
     pub owner: String,

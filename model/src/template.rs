@@ -1,5 +1,6 @@
 //! Placeholders in the environment, the host name and the mounts of a service: `{{.Task.Slot}}`, in Docker's words.
 
+use crate::secret::{SecretKind, TASK_FILES_BYTES_MAX};
 use crate::spec::{Mount, MountKind};
 use crate::{ContainerSpec, Node, Service, Task};
 use std::fmt;
@@ -32,6 +33,16 @@ pub enum Placeholder<'a> {
     TaskSlot,
 }
 
+/// A placeholder in a secret or a config.
+#[derive(Debug, Clone, Copy)]
+pub enum FileField<'a> {
+    Task(Placeholder<'a>),
+    /// `env "NAME"`
+    Env(&'a str),
+    /// `secret "TARGET"`, `config "TARGET"`
+    File(SecretKind, &'a str),
+}
+
 /// A placeholder that nothing is known for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnknownPlaceholder(pub String);
@@ -54,6 +65,11 @@ impl std::error::Error for UnknownPlaceholder {}
 impl<'a> Placeholder<'a> {
     fn parse(text: &'a str) -> Option<Self> {
         let label = || {
+            if let Some(key) = text.strip_prefix(".Service.Labels.") {
+                let is_name =
+                    !key.is_empty() && key.chars().all(|it| it.is_alphanumeric() || it == '_');
+                return is_name.then_some(Self::ServiceLabel(key));
+            }
             let key = text.strip_prefix("index")?.trim_start().strip_prefix(".Service.Labels")?;
             let key = key.trim().strip_prefix('"')?.strip_suffix('"')?;
             Some(Self::ServiceLabel(key))
@@ -70,6 +86,38 @@ impl<'a> Placeholder<'a> {
             ".Task.Slot" => Self::TaskSlot,
             _ => return label(),
         })
+    }
+
+    /// The value, unless it depends on the node.
+    pub fn of_task(self, service: &Service, task: &Task) -> Option<String> {
+        Some(match self {
+            Self::ServiceId => service.id.to_string(),
+            Self::ServiceName => service.spec.name.clone(),
+            Self::ServiceLabel(key) => service.spec.labels.get(key).cloned().unwrap_or_default(),
+            Self::TaskId => task.id.to_string(),
+            Self::TaskName => format!("{}.{}", task.name(), task.id),
+            Self::TaskSlot => task.slot.to_string(),
+            Self::NodeId | Self::NodeHostname | Self::NodeOs | Self::NodeArchitecture => {
+                return None;
+            }
+        })
+    }
+
+    /// The value, if it depends on the node.
+    pub fn of_node(self, node: &Node) -> Option<String> {
+        let described = node.description.clone().unwrap_or_default();
+        match self {
+            Self::NodeId => Some(node.id.to_string()),
+            Self::NodeHostname => Some(described.hostname),
+            Self::NodeOs => Some(described.os),
+            Self::NodeArchitecture => Some(described.architecture),
+            Self::ServiceId
+            | Self::ServiceName
+            | Self::ServiceLabel(_)
+            | Self::TaskId
+            | Self::TaskName
+            | Self::TaskSlot => None,
+        }
     }
 
     /// Known before the task has a node.
@@ -107,41 +155,71 @@ pub fn expand(
 
 /// Fills in the values that are known before a task has a node; `None`: there is nothing to fill in.
 pub fn for_task(service: &Service, task: &Task) -> Option<ContainerSpec> {
-    let value = |placeholder: Placeholder<'_>| {
-        Some(match placeholder {
-            Placeholder::ServiceId => service.id.to_string(),
-            Placeholder::ServiceName => service.spec.name.clone(),
-            Placeholder::ServiceLabel(key) => {
-                service.spec.labels.get(key).cloned().unwrap_or_default()
-            }
-            Placeholder::TaskId => task.id.to_string(),
-            Placeholder::TaskName => format!("{}.{}", task.name(), task.id),
-            Placeholder::TaskSlot => task.slot.to_string(),
-            Placeholder::NodeId
-            | Placeholder::NodeHostname
-            | Placeholder::NodeOs
-            | Placeholder::NodeArchitecture => return None,
-        })
-    };
-    filled(&task.spec.container, value)
+    filled(&task.spec.container, |it| it.of_task(service, task))
 }
 
 /// Fills in the values that are known once a task has its node; `None`: there is nothing to fill in.
 pub fn for_node(spec: &ContainerSpec, node: &Node) -> Option<ContainerSpec> {
-    let described = node.description.clone().unwrap_or_default();
-    let value = |placeholder: Placeholder<'_>| match placeholder {
-        Placeholder::NodeId => Some(node.id.to_string()),
-        Placeholder::NodeHostname => Some(described.hostname.clone()),
-        Placeholder::NodeOs => Some(described.os.clone()),
-        Placeholder::NodeArchitecture => Some(described.architecture.clone()),
-        Placeholder::ServiceId
-        | Placeholder::ServiceName
-        | Placeholder::ServiceLabel(_)
-        | Placeholder::TaskId
-        | Placeholder::TaskName
-        | Placeholder::TaskSlot => None,
+    filled(spec, |it| it.of_node(node))
+}
+
+/// The data of a secret or config with the values of its placeholders. As in Go, `{{- ` and ` -}}` trim the text
+/// beside them, `{{/* … */}}` is a comment, and `{{"{{"}}` is literal text.
+///
+/// # Errors
+/// The line and what is wrong there. The data is never quoted.
+pub fn for_file(
+    data: &[u8],
+    value: &dyn Fn(FileField<'_>) -> Option<Vec<u8>>,
+) -> Result<Vec<u8>, String> {
+    let text = std::str::from_utf8(data).map_err(|_| "a template must be UTF-8 text")?;
+    let (mut out, mut rest) = (Vec::new(), text);
+    while let Some((mut before, from)) = rest.split_once(OPEN) {
+        let refuse = |why: &str| {
+            let line = text[..text.len() - from.len()].lines().count();
+            format!("line {line} of the template: {why}")
+        };
+        let (mut inner, after) = from.split_once(CLOSE).ok_or_else(|| refuse("`}}` is missing"))?;
+        rest = after;
+        if let Some(shorter) = inner.strip_prefix("- ") {
+            (inner, before) = (shorter, before.trim_ascii_end());
+        }
+        if let Some(shorter) = inner.strip_suffix(" -") {
+            (inner, rest) = (shorter, rest.trim_ascii_start());
+        }
+        out.extend(before.as_bytes());
+        out.extend(action(inner.trim(), value).map_err(refuse)?);
+        if out.len() > TASK_FILES_BYTES_MAX {
+            return Err(refuse("the result is too large"));
+        }
+    }
+    out.extend(rest.as_bytes());
+    Ok(out)
+}
+
+fn action(
+    text: &str,
+    value: &dyn Fn(FileField<'_>) -> Option<Vec<u8>>,
+) -> Result<Vec<u8>, &'static str> {
+    let argument = |function: &str| {
+        let quoted = text.strip_prefix(function)?.trim_start();
+        let inner = ['"', '`'].into_iter().find_map(|it| quoted.strip_prefix(it)?.strip_suffix(it));
+        inner.filter(|inner| !inner.contains(['"', '`', '\\']))
     };
-    filled(spec, value)
+    let is_comment = text.starts_with("/*") && text.ends_with("*/");
+    if let Some(literal) = argument("").or(is_comment.then_some("")) {
+        return Ok(literal.into());
+    }
+    let file = |kind: SecretKind| Some(FileField::File(kind, argument(kind.as_str())?));
+    let field = argument("env")
+        .map(FileField::Env)
+        .or_else(|| file(SecretKind::Secret))
+        .or_else(|| file(SecretKind::Config))
+        .or_else(|| Placeholder::parse(text).map(FileField::Task))
+        .ok_or(
+            "use env, secret or config with a quoted name, or a field of .Service, .Node or .Task",
+        )?;
+    value(field).ok_or("the service has no secret or config with that target")
 }
 
 /// The spec with an example for each placeholder, for validating the expanded texts.
@@ -221,6 +299,21 @@ fn texts_mut(spec: &mut ContainerSpec) -> impl Iterator<Item = &mut String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn files_are_filled_in_and_errors_do_not_quote_them() {
+        let value = |field: FileField<'_>| match field {
+            FileField::Env(name) | FileField::File(SecretKind::Secret, name) => Some(name.into()),
+            FileField::Task(_) => Some(b"{{3}}".into()),
+            FileField::File(..) => None,
+        };
+        let text = b"a \n{{- env \"B\" -}} {{secret `c`}}{{/* d */}} {{\"{{\"}} {{.Task.Slot}}";
+        assert_eq!(for_file(text, &value).unwrap(), b"aBc {{ {{3}}");
+        for text in ["\n{{hunter2", "\n{{hunter2}}", "\n{{config \"hunter2\"}}"] {
+            let why = for_file(text.as_bytes(), &value).unwrap_err();
+            assert!(why.starts_with("line 2 ") && !why.contains("hunter2"), "{why}");
+        }
+    }
 
     #[test]
     fn placeholders_are_replaced_kept_or_refused_by_name() {

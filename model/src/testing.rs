@@ -61,6 +61,7 @@ pub fn service(id: ServiceId, spec: ServiceSpec) -> Service {
         vips: Vec::new(),
         ports: Vec::new(),
         pending_delete: false,
+        rerun_at: None,
     }
 }
 
@@ -89,6 +90,7 @@ pub fn task_of(id: TaskId, service: &Service) -> Task {
         endpoints: Vec::new(),
         monitor_ns: None,
         not_before: None,
+        of_job: service.spec.job.is_some(),
         #[cfg(feature = "next-version")]
         owner: String::new(),
     }

@@ -17,6 +17,7 @@ pub(crate) mod network;
 mod output;
 pub(crate) mod playground;
 pub(crate) mod resources;
+pub(crate) mod secret;
 pub(crate) mod service;
 pub(crate) mod system;
 
@@ -45,6 +46,12 @@ pub(crate) enum Command {
     /// Manage services
     #[command(visible_alias = "svc", subcommand)]
     Service(service::ServiceCommand),
+    /// Manage secrets
+    #[command(subcommand)]
+    Secret(secret::SecretCommand),
+    /// Manage configs
+    #[command(subcommand)]
+    Config(secret::SecretCommand),
     /// Manage nodes
     #[command(subcommand)]
     Node(cluster::NodeCommand),

@@ -57,6 +57,8 @@ pub(crate) enum Mode {
     Replicated,
     /// One task on every eligible node
     Global,
+    ReplicatedJob,
+    GlobalJob,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -81,6 +83,9 @@ pub(crate) struct SpecFlags {
     /// Number of tasks
     #[arg(long)]
     pub(crate) replicas: Option<u64>,
+    /// Tasks of a replicated job that run at a time (default: all)
+    #[arg(long)]
+    pub(crate) max_concurrent: Option<u64>,
     /// Override the image's default entrypoint (one argument, split with shell quoting rules)
     #[arg(long, allow_hyphen_values = true)]
     pub(crate) entrypoint: Option<String>,
@@ -114,6 +119,12 @@ pub(crate) struct SpecFlags {
     /// Memory limit per task
     #[arg(long)]
     pub(crate) limit_memory: Option<String>,
+    /// Swap on top of the memory limit; -1: unlimited
+    #[arg(long, allow_hyphen_values = true)]
+    pub(crate) memory_swap: Option<String>,
+    /// Readiness to swap, from 0 to 100; -1: the node's
+    #[arg(long, allow_hyphen_values = true)]
+    pub(crate) memory_swappiness: Option<i64>,
     /// Maximum number of processes per task (0 for unlimited)
     #[arg(long)]
     pub(crate) limit_pids: Option<i64>,
@@ -148,14 +159,32 @@ pub(crate) struct SpecFlags {
     #[arg(long)]
     pub(crate) update_monitor: Option<String>,
     /// Action on update failure: pause, continue, rollback
-    #[arg(long)]
+    #[arg(long, value_parser = ["pause", "continue", "rollback"], hide_possible_values = true)]
     pub(crate) update_failure_action: Option<String>,
     /// Fraction of tasks allowed to fail during an update
     #[arg(long)]
     pub(crate) update_max_failure_ratio: Option<f64>,
     /// Update order: stop-first or start-first
-    #[arg(long)]
+    #[arg(long, value_parser = ["stop-first", "start-first"], hide_possible_values = true)]
     pub(crate) update_order: Option<String>,
+    /// Tasks rolled back at a time; 0: all. Without any --rollback-* flag, rollbacks go by --update-*
+    #[arg(long)]
+    pub(crate) rollback_parallelism: Option<i64>,
+    /// Delay between the batches of a rollback
+    #[arg(long)]
+    pub(crate) rollback_delay: Option<String>,
+    /// How long each task of a rollback is watched for failure
+    #[arg(long)]
+    pub(crate) rollback_monitor: Option<String>,
+    /// When a rollback fails: pause, continue
+    #[arg(long, value_parser = ["pause", "continue"], hide_possible_values = true)]
+    pub(crate) rollback_failure_action: Option<String>,
+    /// Share of the tasks that may fail in a rollback
+    #[arg(long)]
+    pub(crate) rollback_max_failure_ratio: Option<f64>,
+    /// Order of a rollback: stop-first, start-first
+    #[arg(long, value_parser = ["stop-first", "start-first"], hide_possible_values = true)]
+    pub(crate) rollback_order: Option<String>,
     #[command(flatten)]
     pub(crate) health: super::container::HealthFlags,
     /// Log driver: json-file, local, journald, syslog, gelf, fluentd or none
@@ -261,6 +290,12 @@ pub(crate) struct CreateArgs {
     /// Add a supplementary group
     #[arg(long = "group")]
     pub(crate) groups: Vec<String>,
+    /// Mount a secret: NAME, or source=NAME,target=PATH,uid=N,gid=N,mode=OCTAL
+    #[arg(long = "secret")]
+    pub(crate) secrets: Vec<String>,
+    /// Mount a config, written like --secret
+    #[arg(long = "config")]
+    pub(crate) configs: Vec<String>,
     /// Name of the image
     pub(crate) image: String,
     /// Command and arguments
@@ -380,6 +415,18 @@ pub(crate) struct UpdateArgs {
     /// Remove a ulimit by name
     #[arg(long)]
     pub(crate) ulimit_rm: Vec<String>,
+    /// Add a secret
+    #[arg(long)]
+    pub(crate) secret_add: Vec<String>,
+    /// Remove a secret by its name
+    #[arg(long)]
+    pub(crate) secret_rm: Vec<String>,
+    /// Add a config
+    #[arg(long)]
+    pub(crate) config_add: Vec<String>,
+    /// Remove a config by its name
+    #[arg(long)]
+    pub(crate) config_rm: Vec<String>,
     /// Name or ID
     pub(crate) service: String,
 }

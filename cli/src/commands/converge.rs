@@ -110,6 +110,8 @@ struct Progress {
     running: u64,
     done: bool,
     failed: Option<String>,
+    /// Counts only if it lasts: the managers may be about to replace the tasks.
+    job_failure: Option<String>,
     slots: BTreeMap<String, String>,
     /// Of each task: how many containers have ended, and when the last one did.
     ends: BTreeMap<String, (usize, Option<String>)>,
@@ -168,6 +170,9 @@ async fn wait_on(client: &Client, service: &str, goal: Goal, quiet: bool) -> Res
         }
         let unstable = STABLE_FOR.saturating_sub(changed.elapsed());
         if progress.done && unstable.is_zero() {
+            if let Some(reason) = progress.job_failure {
+                return Err(CliError::NotConverged(format!("job {service}: {reason}")));
+            }
             return display.finish();
         }
         if !told && advanced.elapsed() > SHOW_REASONS_AFTER && !quiet {
@@ -197,16 +202,14 @@ async fn look(client: &Client, service: &str, goal: Goal) -> Result<Progress> {
     let id = object.id.clone().unwrap_or_default();
     let filter = HashMap::from([("service".to_owned(), vec![id])]);
     let tasks = tasks::fetch(client, &filter).await?;
-    let spec = object.spec.unwrap_or_default();
-    let global = spec.mode.as_ref().is_some_and(|mode| mode.global.is_some());
-    let replicas = spec
-        .mode
-        .and_then(|mode| mode.replicated)
-        .and_then(|replicated| replicated.replicas)
-        .map_or(1, |replicas| replicas.unsigned_abs());
+    let (_, replicas) = crate::spec::mode::of(&object.spec.unwrap_or_default());
+    let run = object.job_status.and_then(|job| job.job_iteration);
+    let aim = Some(if run.is_some() { TaskState::COMPLETE } else { TaskState::RUNNING });
     let (updating, failed) = update_of(object.update_status.unwrap_or_default(), goal);
-    let wanted: Vec<&TaskWithHistory> =
-        tasks.iter().filter(|found| found.task.desired_state == Some(TaskState::RUNNING)).collect();
+    let wanted: Vec<&TaskWithHistory> = tasks
+        .iter()
+        .filter(|found| found.task.desired_state == aim && found.task.job_iteration == run)
+        .collect();
     let ends = wanted.iter().map(|found| {
         let (count, last) = found.ends();
         let id = found.task.id.clone().unwrap_or_default();
@@ -215,8 +218,17 @@ async fn look(client: &Client, service: &str, goal: Goal) -> Result<Progress> {
     let ends = ends.collect();
     let wanted: Vec<&Task> = wanted.iter().map(|found| &found.task).collect();
     let state = |task: &Task| task.status.as_ref().and_then(|status| status.state);
-    let running = wanted.iter().filter(|task| state(task) == Some(TaskState::RUNNING)).count();
-    let desired = if global { wanted.len() as u64 } else { replicas };
+    let running = wanted.iter().filter(|task| state(task) == aim).count();
+    let desired = replicas.unwrap_or(wanted.len() as u64);
+    let lost: Vec<_> = wanted
+        .iter()
+        .filter(|task| matches!(state(task), Some(TaskState::FAILED | TaskState::REJECTED)))
+        .collect();
+    let is_over = run.is_some() && (running + lost.len()) as u64 == desired;
+    let job_failure = lost.first().filter(|_| is_over).map(|task| {
+        let why = task.status.as_ref().and_then(|status| status.err.as_deref());
+        format!("{} of {desired} tasks failed: {}", lost.len(), why.unwrap_or_default())
+    });
     let slots = wanted
         .iter()
         .map(|task| {
@@ -228,7 +240,8 @@ async fn look(client: &Client, service: &str, goal: Goal) -> Result<Progress> {
     Ok(Progress {
         desired,
         running: running as u64,
-        done: complete && !updating,
+        done: is_over || (complete && !updating),
+        job_failure,
         failed,
         slots,
         ends,

@@ -11,11 +11,12 @@ use crate::commands::build::build;
 use crate::commands::prune::{Unused, prune};
 use crate::commands::{
     container, context, copy, image, inspect, logs, net, network, node, playground, registry, run,
-    service, stats, swarm, system, until_interrupted, volume,
+    secret, service, stats, swarm, system, until_interrupted, volume,
 };
 use crate::connection::config;
 use crate::error::{CliError, Result};
 use serde_json::{Value, json};
+use shoal_model::secret::SecretKind;
 
 /// Runs a client command.
 pub(crate) async fn dispatch(Cli { flags, command, .. }: Cli) -> Result<()> {
@@ -32,6 +33,8 @@ pub(crate) async fn dispatch(Cli { flags, command, .. }: Cli) -> Result<()> {
 async fn on_daemon(client: &Client, command: Command) -> Result<()> {
     match command {
         Command::Service(command) => service::dispatch(client, command).await,
+        Command::Secret(command) => secret::dispatch(client, SecretKind::Secret, command).await,
+        Command::Config(command) => secret::dispatch(client, SecretKind::Config, command).await,
         Command::Node(command) => node::dispatch(client, command).await,
         Command::Swarm(command) | Command::Membership(command) => match command {
             SwarmCommand::Init(args) => swarm::init(client, args).await,

@@ -20,6 +20,7 @@ mod progress;
 mod prune;
 pub(crate) mod registry;
 pub(crate) mod run;
+mod secret;
 pub(crate) mod service;
 mod stats;
 pub(crate) mod swarm;

@@ -9,7 +9,7 @@ use crate::commands::change::{Attempt, until_current, version_of};
 use crate::commands::converge::Goal;
 use crate::commands::pin::Pin;
 use crate::commands::{
-    converge, filters, for_each, logs, print, print_objects, registry, short_id, tasks,
+    converge, filters, for_each, logs, print, print_objects, registry, secret, short_id, tasks,
     until_interrupted,
 };
 use crate::error::{CliError, Result};
@@ -23,6 +23,7 @@ use bollard_stubs::query_parameters::{InspectNetworkOptions, ListServicesOptions
 use futures_util::StreamExt;
 use hyper::Method;
 use serde_json::json;
+use shoal_model::secret::SecretKind;
 use std::collections::BTreeMap;
 
 const COLUMNS: &[Column] = &[
@@ -82,6 +83,8 @@ async fn inspect_one(client: &Client, name: &str) -> Result<Service> {
 
 async fn create(client: &Client, args: CreateArgs) -> Result<()> {
     let mut spec = spec::service::create(&args)?;
+    secret::resolve(client, SecretKind::Secret, &args.secrets, &[]).await?.apply(&mut spec)?;
+    secret::resolve(client, SecretKind::Config, &args.configs, &[]).await?.apply(&mut spec)?;
     let auth = match args.flags.with_registry_auth {
         true => registry::credentials(&args.image)?,
         false => None,
@@ -125,12 +128,17 @@ async fn ls(client: &Client, args: ListArgs) -> Result<()> {
 fn row(service: &Service, no_trunc: bool) -> serde_json::Value {
     let id = service.id.clone().unwrap_or_default();
     let spec = service.spec.clone().unwrap_or_default();
-    let global = spec.mode.as_ref().is_some_and(|mode| mode.global.is_some());
+    let (mode, total) = spec::mode::of(&spec);
     let status = service.service_status.clone().unwrap_or_default();
     let task = spec.task_template.unwrap_or_default();
     let max = task.placement.and_then(|placement| placement.max_replicas).unwrap_or(0);
     let mut replicas =
         format!("{}/{}", status.running_tasks.unwrap_or(0), status.desired_tasks.unwrap_or(0));
+    if service.job_status.is_some() {
+        let completed = status.completed_tasks.unwrap_or(0);
+        let total = total.unwrap_or(completed + status.desired_tasks.unwrap_or(0));
+        replicas.push_str(&format!(" ({completed}/{total} completed)"));
+    }
     if max > 0 {
         replicas.push_str(&format!(" (max {max} per node)"));
     }
@@ -141,7 +149,7 @@ fn row(service: &Service, no_trunc: bool) -> serde_json::Value {
     json!({
         "ID": if no_trunc { id } else { short_id(&id) },
         "Name": spec.name.unwrap_or_default(),
-        "Mode": if global { "global" } else { "replicated" },
+        "Mode": mode.to_lowercase(),
         "Replicas": replicas,
         "Image": tasks::without_digest(&image),
         "Ports": spec::endpoint::shown_ports(&ports),
@@ -162,6 +170,7 @@ async fn inspect(client: &Client, args: InspectArgs) -> Result<()> {
 /// The short form for people.
 fn pretty(service: &Service) -> String {
     let spec = service.spec.clone().unwrap_or_default();
+    let (mode, replicas) = spec::mode::of(&spec);
     let task = spec.task_template.unwrap_or_default();
     let container = task.container_spec.unwrap_or_default();
     let mut text = String::new();
@@ -175,13 +184,8 @@ fn pretty(service: &Service) -> String {
     for (key, value) in spec.labels.unwrap_or_default() {
         line("Label", format!("{key}={value}"));
     }
-    match spec.mode.and_then(|mode| mode.replicated) {
-        Some(replicated) => {
-            line("Service Mode", "Replicated".to_owned());
-            line(" Replicas", replicated.replicas.unwrap_or(1).to_string());
-        }
-        None => line("Service Mode", "Global".to_owned()),
-    }
+    line("Service Mode", mode.to_owned());
+    line(" Replicas", replicas.map(|count| count.to_string()).unwrap_or_default());
     if let Some(update) = &service.update_status {
         line("Update State", update.state.as_ref().map(|s| s.to_string()).unwrap_or_default());
         line(" Message", update.message.clone().unwrap_or_default());
@@ -243,8 +247,7 @@ async fn scale(client: &Client, args: ScaleArgs) -> Result<()> {
     let mut scaled = Vec::new();
     let all = for_each(&names, async |name| {
         let replicas = wanted[name];
-        change(client, name, Sending::default(), |spec| spec::service::scale(spec, replicas))
-            .await?;
+        change(client, name, Sending::default(), |spec| spec::mode::scale(spec, replicas)).await?;
         scaled.push(name.to_owned());
         print(&format!("{name} scaled to {replicas}\n"))
     });
@@ -317,6 +320,10 @@ async fn update(client: &Client, args: UpdateArgs) -> Result<()> {
     let how = Sending { rollback: args.rollback, with_auth: args.flags.with_registry_auth };
     // Whatever takes time comes before the service is read: it must not change meanwhile.
     let ids = network_ids(client, &args).await?;
+    let secrets =
+        secret::resolve(client, SecretKind::Secret, &args.secret_add, &args.secret_rm).await?;
+    let configs =
+        secret::resolve(client, SecretKind::Config, &args.config_add, &args.config_rm).await?;
     let pin = match &args.image {
         Some(image) if !args.flags.no_resolve_image => {
             let own = registry::credentials(image).unwrap_or_default();
@@ -327,6 +334,8 @@ async fn update(client: &Client, args: UpdateArgs) -> Result<()> {
     change(client, &args.service, how, |spec| {
         if !args.rollback {
             spec::service::update(spec, &args, &ids)?;
+            secrets.apply(spec)?;
+            configs.apply(spec)?;
         }
         if let Some(pin) = &pin {
             pin.apply(spec);

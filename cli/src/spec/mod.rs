@@ -2,8 +2,10 @@
 
 pub(crate) mod container;
 pub(crate) mod endpoint;
+pub(crate) mod mode;
 pub(crate) mod mount;
 pub(crate) mod network;
 pub(crate) mod parse;
 pub(crate) mod resources;
+pub(crate) mod secret;
 pub(crate) mod service;

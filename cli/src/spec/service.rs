@@ -1,14 +1,13 @@
 //! From the flags of `service create` and `service update` to a spec.
 
 use super::endpoint::{self, NetworkIds};
-use super::parse;
+use super::{mode, parse};
 use crate::args::container::HealthFlags;
-use crate::args::service::{CreateArgs, Mode, OnPartition, SpecFlags, UpdateArgs};
+use crate::args::service::{CreateArgs, OnPartition, SpecFlags, UpdateArgs};
 use crate::error::{CliError, Result};
 use bollard_stubs::models::{
-    EndpointSpec, HealthConfig, Limit, ResourceObject, ServiceSpec, ServiceSpecMode,
-    ServiceSpecModeReplicated, ServiceSpecUpdateConfig, TaskSpec, TaskSpecContainerSpec,
-    TaskSpecContainerSpecDnsConfig, TaskSpecLogDriver, TaskSpecPlacement,
+    EndpointSpec, HealthConfig, Limit, ResourceObject, ServiceSpec, TaskSpec,
+    TaskSpecContainerSpec, TaskSpecContainerSpecDnsConfig, TaskSpecLogDriver, TaskSpecPlacement,
     TaskSpecPlacementPreferences, TaskSpecPlacementSpread, TaskSpecResources,
     TaskSpecRestartPolicy,
 };
@@ -41,32 +40,17 @@ pub(crate) fn create(args: &CreateArgs) -> Result<ServiceSpec> {
         placement: Some(placement),
         ..TaskSpec::default()
     };
-    let mode = match (args.mode, args.flags.replicas) {
-        (Mode::Global, Some(_)) => {
-            let text = "--replicas can only be used with replicated mode";
-            return Err(CliError::Usage(text.to_owned()));
-        }
-        (Mode::Global, None) => {
-            ServiceSpecMode { global: Some(HashMap::new()), ..ServiceSpecMode::default() }
-        }
-        (Mode::Replicated, _) => replicated(1),
-    };
     let mut spec = ServiceSpec {
         name: args.name.clone(),
         labels: Some(parse::pairs(&args.labels)),
         task_template: Some(task),
-        mode: Some(mode),
+        mode: Some(mode::first(args.mode, args.flags.replicas)?),
         endpoint_spec: Some(EndpointSpec::default()),
         ..ServiceSpec::default()
     };
     endpoint::create(&mut spec, args)?;
     apply_flags(&mut spec, &args.flags)?;
     Ok(spec)
-}
-
-fn replicated(replicas: i64) -> ServiceSpecMode {
-    let replicated = ServiceSpecModeReplicated { replicas: Some(replicas) };
-    ServiceSpecMode { replicated: Some(replicated), ..ServiceSpecMode::default() }
 }
 
 fn container(args: &CreateArgs) -> Result<TaskSpecContainerSpec> {
@@ -238,9 +222,7 @@ fn change_environment(container: &mut TaskSpecContainerSpec, args: &UpdateArgs) 
 
 /// The flags that mean the same in `create` and `update`; an absent one changes nothing.
 fn apply_flags(spec: &mut ServiceSpec, flags: &SpecFlags) -> Result<()> {
-    if let Some(replicas) = flags.replicas {
-        scale(spec, replicas)?;
-    }
+    mode::apply_flags(spec, flags)?;
     let labels = spec.labels.get_or_insert_default();
     if let Some(choice) = flags.on_partition {
         let word = match choice {
@@ -254,7 +236,6 @@ fn apply_flags(spec: &mut ServiceSpec, flags: &SpecFlags) -> Result<()> {
         labels.insert(LABEL_DOWN_LIMIT.to_owned(), limit.clone());
     }
     endpoint::apply_flags(spec, flags)?;
-    apply_rollout(spec, flags)?;
     let task = spec.task_template.get_or_insert_default();
     apply_container(task.container_spec.get_or_insert_default(), flags)?;
     apply_resources(task, flags)?;
@@ -267,18 +248,6 @@ fn apply_flags(spec: &mut ServiceSpec, flags: &SpecFlags) -> Result<()> {
         driver.name = flags.log_driver.clone().or(driver.name.take());
         driver.options.get_or_insert_default().extend(parse::pairs(&flags.log_opts));
     }
-    Ok(())
-}
-
-/// Changes the number of replicas.
-pub(crate) fn scale(spec: &mut ServiceSpec, replicas: u64) -> Result<()> {
-    if spec.mode.as_ref().is_some_and(|mode| mode.global.is_some()) {
-        let text = "scale can only be used with replicated or replicated-job mode";
-        return Err(CliError::Usage(text.to_owned()));
-    }
-    let replicas = i64::try_from(replicas)
-        .map_err(|_| CliError::Usage(format!("too many replicas: {replicas}")))?;
-    spec.mode = Some(replicated(replicas));
     Ok(())
 }
 
@@ -360,6 +329,15 @@ fn apply_resources(task: &mut TaskSpec, flags: &SpecFlags) -> Result<()> {
         limits.memory_bytes = limit_memory.or(limits.memory_bytes);
         limits.pids = flags.limit_pids.or(limits.pids);
     }
+    let swap = match flags.memory_swap.as_deref() {
+        Some("-1") => Some(-1),
+        _ => bytes("--memory-swap", &flags.memory_swap)?,
+    };
+    if swap.or(flags.memory_swappiness).is_some() {
+        let resources = task.resources.get_or_insert_default();
+        resources.swap_bytes = swap.or(resources.swap_bytes);
+        resources.memory_swappiness = flags.memory_swappiness.or(resources.memory_swappiness);
+    }
     if reserve_cpu.or(reserve_memory).is_some() {
         let resources = task.resources.get_or_insert_with(TaskSpecResources::default);
         let kept = resources.reservations.get_or_insert_with(ResourceObject::default);
@@ -389,40 +367,5 @@ fn apply_restart(task: &mut TaskSpec, flags: &SpecFlags) -> Result<()> {
         policy.window = Some(parse::duration("--restart-window", text)?);
     }
     policy.max_attempts = flags.restart_max_attempts.or(policy.max_attempts);
-    Ok(())
-}
-
-fn apply_rollout(spec: &mut ServiceSpec, flags: &SpecFlags) -> Result<()> {
-    let words = [
-        &flags.update_delay,
-        &flags.update_monitor,
-        &flags.update_failure_action,
-        &flags.update_order,
-    ];
-    let given = flags.update_parallelism.is_some()
-        || flags.update_max_failure_ratio.is_some()
-        || words.iter().any(|word| word.is_some());
-    if !given {
-        return Ok(());
-    }
-    let first =
-        || ServiceSpecUpdateConfig { parallelism: Some(1), ..ServiceSpecUpdateConfig::default() };
-    let config = spec.update_config.get_or_insert_with(first);
-    config.parallelism = flags.update_parallelism.or(config.parallelism);
-    config.max_failure_ratio = flags.update_max_failure_ratio.or(config.max_failure_ratio);
-    if let Some(text) = &flags.update_delay {
-        config.delay = Some(parse::duration("--update-delay", text)?);
-    }
-    if let Some(text) = &flags.update_monitor {
-        config.monitor = Some(parse::duration("--update-monitor", text)?);
-    }
-    if let Some(text) = &flags.update_failure_action {
-        let expected = "pause, continue or rollback";
-        config.failure_action = Some(choice("--update-failure-action", text, expected)?);
-    }
-    if let Some(text) = &flags.update_order {
-        let expected = "stop-first or start-first";
-        config.order = Some(choice("--update-order", text, expected)?);
-    }
     Ok(())
 }

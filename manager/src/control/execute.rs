@@ -42,6 +42,10 @@ impl Context {
             ControlRequest::DetachContainer(it) => it.handle(call).await?.into_frames(),
             ControlRequest::NetworkCheck(it) => it.handle(call).await?.into_frames(),
             ControlRequest::RotateNetworkKeys(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::ListSecrets(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::CreateSecret(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::UpdateSecret(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::RemoveSecret(it) => it.handle(call).await?.into_frames(),
         };
         Ok(Answer::Local(frames.into_iter()))
     }

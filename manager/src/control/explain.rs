@@ -83,7 +83,7 @@ fn explain_update(
         Some(Obstacle::OnProbation(task)) => format!(
             "the update is waiting until `{}` has served for {:?} (--update-monitor)",
             task.name(),
-            service.spec.update.probation()
+            service.rollout().probation()
         ),
         None => "the update is waiting for --update-delay or --update-monitor to pass".to_owned(),
     })
@@ -96,6 +96,10 @@ fn summary(state: &State, service: &Service, misplaced: usize) -> String {
         .filter(|task| task.desired == TaskState::Running && serves(state, task))
         .count();
     let wanted = match service.spec.mode {
+        _ if service.spec.job.is_some() => {
+            let completed = super::service::view(state, service).completed_tasks;
+            format!("{running} tasks running, {completed} completed")
+        }
         ServiceMode::Replicated { replicas } => format!("{running} of {replicas} tasks running"),
         ServiceMode::Global => format!("{running} tasks running, one per eligible node"),
     };
@@ -129,7 +133,8 @@ fn newest_of_slots<'a>(state: &'a State, service: &Service) -> Vec<&'a Task> {
 /// Runs as wanted, or has ended as wanted.
 fn is_fine(state: &State, task: &Task) -> bool {
     let unwanted = task.desired > TaskState::Running;
-    (!unwanted && serves(state, task)) || (unwanted && task.status.state.is_terminal())
+    let is_done = task.of_job && task.status.state == TaskState::Complete;
+    is_done || (!unwanted && serves(state, task)) || (unwanted && task.status.state.is_terminal())
 }
 
 /// Why a global service has no task at all: no node fits, so that there is none to explain.

@@ -6,7 +6,8 @@ use crate::consensus::Leadership;
 use crate::context::Context;
 use crate::store::{State, role_now};
 use shoal_model::codec::{self, CodecError};
-use shoal_model::control::{ControlRequest, ControlResponse, ForwardedRequest};
+use shoal_model::control::request::ListNodes;
+use shoal_model::control::{ControlRequest, ControlResponse, ForwardedRequest, NodeView, Response};
 use shoal_model::level::{self, FEATURE_LEVEL};
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_model::session::ManagerPeer;
@@ -54,7 +55,25 @@ impl ControlApi {
         caller: NodeId,
         request: ControlRequest,
     ) -> Result<Answer, RpcError> {
+        let needed = request.feature_level();
+        if needed > self.context.store.view().feature_level() {
+            // This manager may only be behind, so the leader's word counts.
+            let frames = self.send(caller, ListNodes.into()).await?.collect().await?;
+            let nodes: Vec<NodeView> = Response::from_frames(frames)?;
+            if nodes.iter().all(|node| node.cluster_level < needed) {
+                return match request {
+                    ControlRequest::ListSecrets(_) => {
+                        Ok(Answer::Local(vec![ControlResponse::End].into_iter()))
+                    }
+                    _ => Err(level_refusal(&self.context.store.view(), needed)),
+                };
+            }
+        }
         check_level(&self.context.store.view(), &request)?;
+        self.send(caller, request).await
+    }
+
+    async fn send(&self, caller: NodeId, request: ControlRequest) -> Result<Answer, RpcError> {
         let deadline = Instant::now() + LEADER_WAIT_MAX;
         let mut leadership = self.context.consensus.leadership();
         let mut repeated = false;
@@ -155,14 +174,18 @@ fn check_level(state: &State, request: &ControlRequest) -> Result<(), RpcError> 
     if agreed < FEATURE_LEVEL
         && let Err(CodecError::NeedsLevel { level }) = codec::encode_at(agreed, request)
     {
-        let nodes: Vec<&Node> = state.nodes().map(|node| &**node).collect();
-        let step = level::next_step(&nodes, level).unwrap_or_else(|| "try again".to_owned());
-        let message = format!(
-            "a setting needs feature level {level}, but the cluster is at {agreed}: {step}"
-        );
-        return Err(RpcError::new(ErrorCode::FailedPrecondition, message));
+        return Err(level_refusal(state, level));
     }
     Ok(())
+}
+
+fn level_refusal(state: &State, level: u32) -> RpcError {
+    let agreed = state.feature_level();
+    let nodes: Vec<&Node> = state.nodes().map(|node| &**node).collect();
+    let step = level::next_step(&nodes, level).unwrap_or_else(|| "try again".to_owned());
+    let message =
+        format!("a setting needs feature level {level}, but the cluster is at {agreed}: {step}");
+    RpcError::new(ErrorCode::FailedPrecondition, message)
 }
 
 /// Requests that any node may make, about itself only ([`Method::Attach`]).

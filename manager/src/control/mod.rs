@@ -16,6 +16,7 @@ mod network;
 mod node;
 mod propose;
 mod quorum;
+mod secret;
 mod server;
 mod service;
 mod task;

@@ -62,8 +62,14 @@ impl Handler for UpdateService {
                 let is_current =
                     context.store.same_spec(ObjectKey::Service(id), version, stored.meta.version);
                 let has_effect = match rollback {
-                    false => *spec == stored.spec,
-                    true => !is_current && stored.previous_spec.as_ref() == Some(&spec),
+                    false => pinned(state, &spec, Some(&stored.spec)) == stored.spec,
+                    true => {
+                        !is_current
+                            && stored
+                                .previous_spec
+                                .as_deref()
+                                .is_some_and(|old| pinned(state, &spec, Some(old)) == *old)
+                    }
                 };
                 if repeated && has_effect {
                     return Ok((Vec::new(), ()));
@@ -71,11 +77,15 @@ impl Handler for UpdateService {
                 if !is_current {
                     return Err(Failure::out_of_date("service", &stored.spec.name));
                 }
-                let spec =
-                    if rollback { previous_spec(stored)? } else { ServiceSpec::clone(&spec) };
+                let spec = if rollback {
+                    previous_spec(stored)?
+                } else {
+                    pinned(state, &spec, Some(&stored.spec))
+                };
                 validate::service(&spec, down_limit_min(state))?;
                 check_change(&stored.spec, &spec)?;
                 check_networks(state, &spec)?;
+                validate::task_files(state, &spec, None)?;
                 let mut service = changed(stored, spec, context.clock.now());
                 if rollback {
                     mark_rollback(&mut service);
@@ -118,7 +128,7 @@ impl Handler for RemoveService {
 /// The actions that create a service; none if it already exists.
 fn creation(state: &State, id: ServiceId, spec: &ServiceSpec) -> Result<Vec<StoreAction>, Failure> {
     if let Some(stored) = state.service(id) {
-        if stored.spec == *spec && !stored.pending_delete {
+        if stored.spec == pinned(state, spec, Some(&stored.spec)) && !stored.pending_delete {
             return Ok(Vec::new());
         }
         let message = format!("service id `{id}` belongs to service `{}`", stored.spec.name);
@@ -127,20 +137,42 @@ fn creation(state: &State, id: ServiceId, spec: &ServiceSpec) -> Result<Vec<Stor
     validate::service(spec, down_limit_min(state))?;
     refuse_taken_name(state, id, &spec.name)?;
     check_networks(state, spec)?;
+    let spec = pinned(state, spec, None);
+    validate::task_files(state, &spec, None)?;
     let mut service = Service {
         id,
         meta: Meta::default(),
-        spec: spec.clone(),
+        spec,
         previous_spec: None,
         vips: Vec::new(),
         ports: Vec::new(),
         spec_version: 1,
         update_status: None,
         pending_delete: false,
+        rerun_at: None,
     };
     let mut actions = allocator::service::fill(state, &mut service)?;
     actions.push(StoreAction::Create(Object::Service(Box::new(service))));
     Ok(actions)
+}
+
+/// The spec with a revision for each secret. Those of `before` stay, so that scaling does not undo a rollback.
+/// `--force` and a new run of a job take the newest.
+fn pinned(state: &State, spec: &ServiceSpec, before: Option<&ServiceSpec>) -> ServiceSpec {
+    let pin = |kept: Option<&ServiceSpec>| {
+        let mut spec = spec.clone();
+        for used in &mut spec.task.container.secrets {
+            let newest = state.secret(used.id).map_or(0, |secret| secret.newest.number);
+            used.revision = kept.and_then(|it| it.task.revision_of(used.id)).unwrap_or(newest);
+        }
+        spec
+    };
+    let kept = pin(before);
+    let renews = before.is_some_and(|old| {
+        old.task.force_update < spec.task.force_update
+            || (spec.job.is_some() && replaces_tasks(old, &kept))
+    });
+    if renews { pin(None) } else { kept }
 }
 
 /// The networks are there, and are the user's.
@@ -175,7 +207,7 @@ fn refuse_taken_name(state: &State, id: ServiceId, name: &str) -> Result<(), Fai
         Some(holder) if holder.id != id => Err(Failure::new(
             ErrorCode::AlreadyExists,
             format!(
-                "`Name`: `{name}` is in use by service `{}`: choose another, or update or remove that service",
+                "`Name`: service {name} already exists, as `{}`: choose another, or update or remove that service",
                 holder.id
             ),
         )),
@@ -205,28 +237,36 @@ fn check_change(old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Failure> {
             new.name, old.name
         )));
     }
-    match (&old.mode, &new.mode) {
-        (ServiceMode::Replicated { .. }, ServiceMode::Replicated { .. })
-        | (ServiceMode::Global, ServiceMode::Global) => Ok(()),
-        (ServiceMode::Replicated { .. } | ServiceMode::Global, _) => Err(Failure::invalid(
-            "`Mode`: a service can't change between replicated and global: create a new one",
-        )),
+    let (old, new) = (old.mode_name(), new.mode_name());
+    if old != new {
+        return Err(Failure::invalid(format!(
+            "`Mode`: a service can't change between {old} and {new}: create a new one"
+        )));
     }
+    Ok(())
 }
 
-/// The service with its new spec. The count of task versions moves only when running tasks are out of date: their
-/// spec, the ports that they publish, or what their node does without managers.
-fn changed(stored: &Service, spec: ServiceSpec, now: Timestamp) -> Service {
-    let replaces_tasks = stored.spec.task != spec.task
-        || stored.spec.endpoint.ports != spec.endpoint.ports
-        || stored.spec.effective_on_partition() != spec.effective_on_partition();
+/// Running tasks are out of date: their spec, the ports that they publish, or what their node does without managers.
+/// A job also runs again when it is scaled.
+fn replaces_tasks(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    old.task != new.task
+        || old.endpoint.ports != new.endpoint.ports
+        || old.effective_on_partition() != new.effective_on_partition()
+        || (new.job.is_some() && old.mode != new.mode)
+}
+
+/// The service with its new spec. The count of task versions moves only when tasks are replaced.
+pub(super) fn changed(stored: &Service, spec: ServiceSpec, now: Timestamp) -> Service {
+    let replaces_tasks = replaces_tasks(&stored.spec, &spec);
     let mut service = stored.clone();
     if stored.spec != spec {
         service.previous_spec = Some(Box::new(std::mem::replace(&mut service.spec, spec)));
     }
     // Any change lets an update go on that has paused, and forgets how an earlier one ended.
     let is_paused = |status: &UpdateStatus| status.state.is_paused();
-    if replaces_tasks || stored.update_status.as_ref().is_some_and(is_paused) {
+    if replaces_tasks && service.spec.job.is_some() {
+        service.rerun_at = Some(now);
+    } else if replaces_tasks || stored.update_status.as_ref().is_some_and(is_paused) {
         service.update_status = Some(UpdateStatus::updating(now));
     } else {
         service.update_status.take_if(|status| !status.state.is_moving());
@@ -260,21 +300,27 @@ pub(super) fn serves(state: &State, task: &Task) -> bool {
         && node.is_none_or(|node| node.status.state != NodeState::Down)
 }
 
-fn view(state: &State, service: &Service) -> ServiceView {
+pub(super) fn view(state: &State, service: &Service) -> ServiceView {
     let mut running_tasks = 0;
     let mut wanted_tasks = 0;
+    let mut completed_tasks = 0;
     for task in state.tasks_by_service(service.id) {
         if task.desired == TaskState::Running {
             // A job of a global service that ended well is not missing.
             wanted_tasks += u64::from(task.status.state <= TaskState::Running);
             running_tasks += u64::from(serves(state, task));
+            let of_run = task.of_job && task.spec_version == service.spec_version;
+            completed_tasks += u64::from(of_run && task.status.state == TaskState::Complete);
         }
     }
     ServiceView {
         service: service.clone(),
         running_tasks,
+        completed_tasks,
         desired_tasks: match service.spec.mode {
-            ServiceMode::Replicated { replicas } => replicas,
+            ServiceMode::Replicated { replicas } => service.spec.job.map_or(replicas, |job| {
+                job.max_concurrent.min(replicas.saturating_sub(completed_tasks))
+            }),
             ServiceMode::Global => wanted_tasks,
         },
     }

@@ -1,5 +1,6 @@
 //! Which tasks a node must receive, and when it must be notified of a change.
 
+use super::files;
 use crate::store::{Change, Entity, State};
 use shoal_model::command::ObjectKey;
 use shoal_model::session::{
@@ -94,10 +95,9 @@ pub fn complete(
     sequence: u64,
     holds: Holds<'_>,
 ) -> Vec<AssignmentsMessage> {
-    let changes = state
-        .tasks_by_node(node_id)
-        .filter(|task| belongs(task, node_id))
-        .flat_map(|task| told(state, task, holds));
+    let tasks = || state.tasks_by_node(node_id).map(|it| &**it).filter(|it| belongs(it, node_id));
+    let files = files::of_tasks(state, tasks());
+    let changes = files.into_iter().chain(tasks().flat_map(|task| told(state, task, holds)));
     messages(AssignmentsKind::Complete, changes, sequence)
 }
 
@@ -109,8 +109,11 @@ pub fn incremental(
     sequence: u64,
     holds: Holds<'_>,
 ) -> Vec<AssignmentsMessage> {
+    let tasks: Vec<_> = tasks.into_iter().collect();
+    let stored = tasks.iter().filter_map(|id| state.task(*id)).map(|task| &**task);
+    let files = files::of_tasks(state, stored.filter(|task| belongs(task, node_id)));
     let changes = tasks.into_iter().flat_map(|id| changes_of(state, node_id, id, holds));
-    messages(AssignmentsKind::Incremental, changes, sequence)
+    messages(AssignmentsKind::Incremental, files.into_iter().chain(changes), sequence)
 }
 
 fn messages(
@@ -168,6 +171,11 @@ impl Weights {
             }
             AssignmentChange::RemoveTask(_) => size_of::<TaskId>(),
             AssignmentChange::RegistryAuth { auth, .. } => size_of::<TaskId>() + auth.0.len(),
+            AssignmentChange::Files { task_ids, files } => {
+                let data: usize =
+                    files.iter().flatten().map(|file| file.content.data.0.len()).sum();
+                data + size_of_val(task_ids.as_slice())
+            }
         }
     }
 }

@@ -14,6 +14,7 @@
 //! * `session`: one node's stream.
 
 pub mod assignments;
+mod files;
 mod gate;
 mod leases;
 pub mod liveness;

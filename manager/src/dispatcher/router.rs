@@ -4,7 +4,9 @@ use super::assignments::node_concerned;
 use super::outbox::Outbox;
 use super::{Term, gate, lock};
 use crate::role_manager::manager_peers;
-use crate::store::{Change, ChangeBatch, Entity, WatchItem, Watcher, role_now};
+use crate::store::{
+    Change, ChangeBatch, ChangeKind, Entity, WatchItem, Watcher, holds_node, role_now,
+};
 use shoal_model::command::ObjectKey;
 use shoal_model::session::ManagerPeer;
 use shoal_model::{ClusterSpec, Node, NodeId};
@@ -62,6 +64,16 @@ fn route(term: &Term, batch: &ChangeBatch, known: &mut Vec<ManagerPeer>) {
                     if now != *known {
                         *known = now;
                         live.sessions.values().for_each(|s| s.outbox.managers());
+                    }
+                }
+            }
+            ObjectKey::Secret(id) if change.kind() == ChangeKind::Updated => {
+                for task in state.tasks().filter(|task| task.spec.revision_of(id).is_some()) {
+                    if let Some(node_id) = task.node_id.filter(|_| holds_node(task))
+                        && let Some(session) = live.sessions.get(&node_id)
+                    {
+                        session.outbox.task_quietly(task.id);
+                        filled.insert(node_id, Arc::clone(&session.outbox));
                     }
                 }
             }

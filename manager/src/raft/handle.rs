@@ -112,6 +112,7 @@ pub(crate) struct Inner {
     stop: StopCause,
     leadership: watch::Receiver<Leadership>,
     snapshot_interval: Arc<AtomicU64>,
+    entries_kept: Arc<AtomicU64>,
     cancel: CancellationToken,
     intake: Intake,
     reads: ReadRounds,
@@ -152,6 +153,7 @@ impl RaftHandle {
         })?;
         let (sender, leadership) = watch::channel(Leadership::Follower { leader: None });
         let snapshot_interval = Arc::new(options.snapshot_interval_entries.into());
+        let entries_kept = Arc::default();
         let cancel = CancellationToken::new();
         let watcher = Watcher {
             raft: raft.clone(),
@@ -162,6 +164,7 @@ impl RaftHandle {
             book,
             stop: stop.clone(),
             snapshot_interval: Arc::clone(&snapshot_interval),
+            entries_kept: Arc::clone(&entries_kept),
             leadership: sender,
             cancel: cancel.clone(),
         };
@@ -180,6 +183,7 @@ impl RaftHandle {
             stop,
             leadership,
             snapshot_interval,
+            entries_kept,
             cancel,
             intake: Intake::default(),
             reads: ReadRounds::default(),
@@ -241,6 +245,11 @@ impl RaftHandle {
             }
             Err(err) => tracing::debug!(%err, "a Raft stream was closed by shutdown"),
         }
+    }
+
+    /// How many entries stay in the log after a snapshot from now on; zero: the default.
+    pub fn set_entries_kept(&self, entries: u64) {
+        self.inner.entries_kept.store(entries, Ordering::Relaxed);
     }
 
     /// How many entries lie between two snapshots from now on.

@@ -3,7 +3,9 @@
 use super::Raft;
 use super::log_store::LogStore;
 use super::network::AddressBook;
-use super::options::{LOG_BYTES_BEFORE_SNAPSHOT, LOG_BYTES_KEPT, SNAPSHOT_SPACING, Timing};
+use super::options::{
+    LOG_BYTES_BEFORE_SNAPSHOT, LOG_BYTES_KEPT, LOG_ENTRIES_KEPT, SNAPSHOT_SPACING, Timing,
+};
 use super::state_machine::Files;
 use super::stop::StopCause;
 use super::types::TypeConfig;
@@ -58,6 +60,7 @@ pub(crate) struct Watcher {
     pub(crate) book: AddressBook,
     pub(crate) stop: StopCause,
     pub(crate) snapshot_interval: Arc<AtomicU64>,
+    pub(crate) entries_kept: Arc<AtomicU64>,
     pub(crate) leadership: watch::Sender<Leadership>,
     pub(crate) cancel: CancellationToken,
 }
@@ -66,6 +69,7 @@ impl Watcher {
     /// Runs until Raft has stopped.
     pub(crate) async fn run(self) {
         let mut metrics = self.raft.metrics();
+        let mut purge_asked = None;
         let mut snapshot_asked = None;
         loop {
             let now = metrics.borrow_and_update().clone();
@@ -84,7 +88,7 @@ impl Watcher {
             let settling = now.state == ServerState::Leader && !leadership.is_leader();
             self.publish(leadership);
             self.snapshot_if_due(&now, &mut snapshot_asked).await;
-            self.purge_surplus(&now).await;
+            self.purge_surplus(&now, &mut purge_asked).await;
             let changed = async {
                 if settling {
                     // Every applied entry counts while a new leader waits for its own first one.
@@ -180,13 +184,19 @@ impl Watcher {
     }
 
     /// Drops entries that a snapshot covers beyond those kept for lagging members.
-    async fn purge_surplus(&self, metrics: &RaftMetrics<TypeConfig>) {
+    async fn purge_surplus(&self, metrics: &RaftMetrics<TypeConfig>, asked: &mut Option<u64>) {
         let surplus = self.log.image().surplus(LOG_BYTES_KEPT);
         let covered = metrics.snapshot.map(|id| id.index);
-        let Some(upto) = surplus.min(covered) else {
+        let kept = match self.entries_kept.load(Ordering::Relaxed) {
+            0 => LOG_ENTRIES_KEPT,
+            set => set,
+        };
+        let by_count = covered.and_then(|index| index.checked_sub(kept));
+        let Some(upto) = surplus.min(covered).max(by_count) else {
             return;
         };
         if metrics.purged.is_none_or(|purged| purged.index < upto)
+            && asked.replace(upto) != Some(upto)
             && let Err(err) = self.raft.trigger().purge_log(upto).await
         {
             tracing::debug!(%err, "no purge of the log: Raft has stopped");

@@ -22,6 +22,8 @@ pub(crate) const LOG_BYTES_BEFORE_SNAPSHOT: usize = 32 << 20;
 
 /// Bytes of commands that are kept although a snapshot covers them, for members that lag a little: 8 MiB.
 pub(crate) const LOG_BYTES_KEPT: usize = 8 << 20;
+/// Entries that stay in the log after a snapshot, unless the cluster sets another number.
+pub(crate) const LOG_ENTRIES_KEPT: u64 = 1_000;
 
 /// Shortest time between two snapshots, unless [`LOG_BYTES_BEFORE_SNAPSHOT`] is passed: under a load of writes they
 /// would cost more than the writes.
@@ -71,7 +73,8 @@ impl Timing {
             snapshot_policy: openraft::SnapshotPolicy::Never,
             // A member that lags gets entries as long as they are there, a snapshot otherwise.
             replication_lag_threshold: u64::MAX,
-            max_in_snapshot_log_to_keep: 1_000,
+            // The leadership watcher purges the log, by a setting that can change.
+            max_in_snapshot_log_to_keep: u64::MAX,
             purge_batch_size: 256,
             max_payload_entries: 1_024,
             enable_pre_vote: Some(true),

@@ -10,7 +10,7 @@ use shoal_scheduler::{constraint, platform_matches};
 
 /// The task that will stop before `task` starts. It does not count against the limit per node for `task`.
 pub(crate) fn predecessor<'a>(state: &'a State, task: &'a Task) -> Option<&'a Task> {
-    if task.desired != TaskState::Ready || state.service(task.service_id)?.spec.starts_first() {
+    if task.desired != TaskState::Ready || state.service(task.service_id)?.starts_first() {
         return None;
     }
     state.tasks_beside(task).find(|old| stays(old))

@@ -4,6 +4,7 @@ use super::indexes::Indexes;
 use imbl::OrdMap;
 use shoal_model::NodeId;
 use shoal_model::object::{ObjectKey, StoreObject};
+use shoal_model::secret::SecretKind;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -28,22 +29,32 @@ pub(super) trait Indexed: StoreObject {
 /// A name, with the scope in which it is unique.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Name<'a> {
-    /// `None`: the whole cluster.
-    node: Option<NodeId>,
+    scope: Scope,
     pub(super) text: &'a str,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Scope {
+    Cluster,
+    Node(NodeId),
+    Kind(SecretKind),
 }
 
 impl<'a> Name<'a> {
     pub(super) const fn in_cluster(text: &'a str) -> Self {
-        Self { node: None, text }
+        Self { scope: Scope::Cluster, text }
     }
 
     pub(super) const fn on_node(node: NodeId, text: &'a str) -> Self {
-        Self { node: Some(node), text }
+        Self { scope: Scope::Node(node), text }
     }
 
-    fn to_key(self) -> (Option<NodeId>, String) {
-        (self.node, self.text.to_owned())
+    pub(super) const fn among(kind: SecretKind, text: &'a str) -> Self {
+        Self { scope: Scope::Kind(kind), text }
+    }
+
+    fn to_key(self) -> (Scope, String) {
+        (self.scope, self.text.to_owned())
     }
 }
 
@@ -52,7 +63,7 @@ impl<'a> Name<'a> {
 pub(super) struct Table<T: Indexed> {
     objects: OrdMap<T::Id, Arc<T>>,
     /// Holds keys instead of ids, so that all kinds share the code of one map type.
-    names: OrdMap<(Option<NodeId>, String), ObjectKey>,
+    names: OrdMap<(Scope, String), ObjectKey>,
 }
 
 impl<T: Indexed> Default for Table<T> {
@@ -78,7 +89,7 @@ impl<T: Indexed> Table<T> {
     pub(super) fn named_on(&self, node: NodeId) -> impl Iterator<Item = &Arc<T>> {
         self.names
             .range(Name::on_node(node, "").to_key()..)
-            .take_while(move |((scope, _), _)| *scope == Some(node))
+            .take_while(move |((scope, _), _)| *scope == Scope::Node(node))
             .filter_map(|(_, key)| self.by_key(*key))
     }
 

@@ -2,12 +2,14 @@
 
 use super::response::Response;
 use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, ServiceView};
+use crate::cluster::Redacted;
 use crate::network::{Attachment, AttachmentWish, NetworkSpec};
 use crate::node::NodeSpec;
+use crate::secret::SecretSpec;
 use crate::volume::SlotKey;
 use crate::{
-    Cluster, ClusterSpec, ContainerId, NetworkId, NodeId, ServiceId, ServiceSpec, Task, TaskId,
-    Timestamp, Version, Volume, VolumeId,
+    Cluster, ClusterSpec, ContainerId, NetworkId, NodeId, Secret, SecretId, ServiceId, ServiceSpec,
+    Task, TaskId, Timestamp, Version, Volume, VolumeId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -156,6 +158,44 @@ requests! {
         /// Only this one.
         node_id: Option<NodeId>,
     } -> ();
+    /// Secrets and configs, without older revisions, and never with the data of a secret.
+    ListSecrets {
+        /// Only this one.
+        id: Option<SecretId>,
+        /// With the data of configs.
+        config_data: bool,
+    } -> Vec<Secret>;
+    CreateSecret {
+        /// Its id, made by the caller so that a repeated request makes one secret.
+        id: SecretId,
+        spec: Box<SecretSpec>,
+        data: Redacted<Vec<u8>>,
+    } -> ();
+    UpdateSecret {
+        id: SecretId,
+        /// Version that the change was made from.
+        version: Version,
+        spec: Box<SecretSpec>,
+        data: Option<Redacted<Vec<u8>>>,
+        /// Changed data makes a new revision. Otherwise it is refused, as by Docker.
+        new_revision: bool,
+    } -> ();
+    /// Remove a secret or config that no service uses.
+    RemoveSecret(SecretId) -> ();
+}
+
+impl ControlRequest {
+    /// The feature level that a leader needs to read it.
+    pub const fn feature_level(&self) -> u32 {
+        let of_secrets = matches!(
+            self,
+            Self::ListSecrets(_)
+                | Self::CreateSecret(_)
+                | Self::UpdateSecret(_)
+                | Self::RemoveSecret(_)
+        );
+        if of_secrets { crate::level::SECRETS } else { 1 }
+    }
 }
 
 #[cfg(test)]

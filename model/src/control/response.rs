@@ -3,7 +3,7 @@
 use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, ServiceView};
 use crate::codec;
 use crate::rpc::{ErrorCode, RpcError};
-use crate::{Attachment, Cluster, NetworkId, ServiceId, Task, Volume};
+use crate::{Attachment, Cluster, NetworkId, Secret, ServiceId, Task, Volume};
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of items in one frame of a list.
@@ -40,6 +40,8 @@ pub enum ControlResponse {
     Attached(Box<Attachment>),
     /// The leader's view of each node's networks.
     NetworkCheck(Vec<NodeNetworkView>),
+    /// Part of a list of secrets and configs.
+    Secrets(Vec<Secret>),
 }
 
 /// A value that answers a request.
@@ -126,6 +128,7 @@ response!(Networks(Vec<NetworkView>));
 response!(NetworkCreated(NetworkId));
 response!(Attached(Box<Attachment>));
 response!(NetworkCheck(Vec<NodeNetworkView>));
+response!(Secrets(Vec<Secret>));
 
 fn pages<T: Serialize>(items: Vec<T>, page: fn(Vec<T>) -> ControlResponse) -> Vec<ControlResponse> {
     let mut frames = Vec::new();

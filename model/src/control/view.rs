@@ -54,6 +54,9 @@ pub struct ServiceView {
     pub running_tasks: u64,
     /// Tasks that should.
     pub desired_tasks: u64,
+    /// Tasks of a job's last run that have completed.
+    #[serde(default, with = "Added::<2, 28>")]
+    pub completed_tasks: u64,
 }
 
 /// Why a service is as it is.

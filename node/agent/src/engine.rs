@@ -1,5 +1,6 @@
 //! The container runtime of production: the engine.
 
+use crate::files::{self, FileDir};
 use crate::runtime::{
     ContainerChange, ContainerPhase, Exit, Found, Health, Running, RuntimeError, TaskRuntime,
 };
@@ -14,9 +15,11 @@ use shoal_engine::{
 };
 use shoal_model::cluster::Redacted;
 use shoal_model::error::chain;
+use shoal_model::secret::TaskFile;
 use shoal_model::spec::{ContainerSpec, Platform, PortConfig, Protocol, PublishMode};
-use shoal_model::{ContainerId, Task, Timestamp};
+use shoal_model::{ContainerId, Task, TaskId, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 use tokio::sync::mpsc;
 
 /// Names the task of a container, as Docker does.
@@ -34,12 +37,39 @@ const REMOVED_EXIT_CODE: i32 = 137;
 #[derive(Debug, Clone)]
 pub struct EngineRuntime {
     engine: EngineHandle,
+    files_root: PathBuf,
 }
 
 impl EngineRuntime {
-    /// Runs tasks on `engine`.
-    pub const fn new(engine: EngineHandle) -> Self {
-        Self { engine }
+    /// Runs tasks on `engine`. Their secrets and configs are mounted under `run_root`.
+    pub fn new(engine: EngineHandle, run_root: &Path) -> Self {
+        Self { engine, files_root: run_root.join("secrets") }
+    }
+
+    async fn with_files<T: Send + 'static>(
+        &self,
+        task_id: TaskId,
+        work: impl FnOnce(FileDir) -> std::io::Result<T> + Send + 'static,
+    ) -> Result<T, RuntimeError> {
+        let dir = FileDir::new(&self.files_root, task_id);
+        let done = tokio::task::spawn_blocking(move || work(dir)).await;
+        done.unwrap_or_else(|err| Err(err.into())).map_err(|err| RuntimeError::Unavailable {
+            reason: format!("failed to change the files in `{}`: {err}", self.files_root.display()),
+        })
+    }
+
+    /// Gives the task's files the owners and modes that the container is to see.
+    async fn hand_over(&self, task: &Task, host: &HostConfig) -> Result<(), RuntimeError> {
+        let mut references = task.spec.container.secrets.clone();
+        if let Some(map) = &host.id_map {
+            for used in &mut references {
+                let ids = map.users.to_host(used.uid).zip(map.groups.to_host(used.gid));
+                (used.uid, used.gid) = ids.ok_or_else(|| RuntimeError::Rejected {
+                    reason: format!("the owner of `{}` is outside of userns-remap", used.name),
+                })?;
+            }
+        }
+        self.with_files(task.id, move |dir| dir.hand_over(&references)).await
     }
 
     async fn pull(&self, image: &str, auth: Option<RegistryAuth>) -> Result<(), RuntimeError> {
@@ -118,9 +148,51 @@ impl TaskRuntime for EngineRuntime {
                 Ok(_) | Err(_) => break name,
             }
         };
-        let config = config(task, deadline)?;
+        let mut config = config(task, deadline)?;
+        let files = FileDir::new(&self.files_root, task.id).mounts(&task.spec.container.secrets);
+        config.host.mounts.extend(files.into_iter().map(Into::into));
         let created = self.engine.create(Some(name), config).await.map_err(error)?;
         Ok(created.id)
+    }
+
+    async fn put_files(
+        &self,
+        task: &Task,
+        files: &[TaskFile],
+        container: Option<ContainerId>,
+    ) -> Result<bool, RuntimeError> {
+        let files = files.to_vec();
+        let written =
+            self.with_files(task.id, |dir| Ok((dir.write(&files)?, dir.is_filled(), files)));
+        let (signals, was_filled, files) = written.await?;
+        if signals.is_none() && !was_filled {
+            return Ok(false);
+        }
+        if let Some(id) = container
+            && let Some(info) = self.inspect(id).await?
+        {
+            if info.state.status.is_running() {
+                for signal in signals.iter().flatten() {
+                    self.engine.kill(&id.to_string(), signal).await.map_err(error)?;
+                }
+            } else {
+                self.hand_over(task, &info.config.host).await?;
+            }
+        }
+        if signals.is_some() {
+            self.with_files(task.id, move |dir| dir.commit(&files)).await?;
+        }
+        Ok(true)
+    }
+
+    async fn drop_files(&self, task_id: TaskId) {
+        if let Err(err) = self.with_files(task_id, |dir| dir.remove()).await {
+            tracing::warn!(%task_id, %err, "failed to remove the secrets and configs of a task");
+        }
+    }
+
+    fn file_holders(&self) -> Vec<TaskId> {
+        files::holders(&self.files_root)
     }
 
     async fn start(&self, id: ContainerId) -> Result<Running, RuntimeError> {
@@ -383,11 +455,12 @@ fn host(task: &Task, spec: &ContainerSpec) -> Result<HostConfig, RuntimeError> {
         port_bindings: port_bindings(&task.ports),
         cap_add: spec.cap_add.clone(),
         cap_drop: spec.cap_drop.clone(),
-        security_opt: if spec.no_new_privileges {
-            vec!["no-new-privileges".to_owned()]
-        } else {
-            Vec::new()
-        },
+        security_opt: spec
+            .security_options
+            .iter()
+            .cloned()
+            .chain(spec.no_new_privileges.then(|| "no-new-privileges".to_owned()))
+            .collect(),
         read_only_rootfs: spec.read_only,
         dns: spec.dns.nameservers.clone(),
         dns_search: spec.dns.search.clone(),
@@ -398,6 +471,12 @@ fn host(task: &Task, spec: &ContainerSpec) -> Result<HostConfig, RuntimeError> {
             memory_reservation_bytes: resources.reservations.memory_bytes,
             nano_cpus: resources.limits.nano_cpus,
             pids_limit: resources.pids_limit,
+            memory_swap_bytes: match resources.swap_bytes {
+                None => 0,
+                Some(-1) => -1,
+                Some(swap) => resources.limits.memory_bytes.saturating_add(swap),
+            },
+            memory_swappiness: resources.swappiness,
             ..ResourceLimits::default()
         },
         oom_score_adj,

@@ -17,6 +17,7 @@ pub mod agent;
 mod clock;
 pub mod disk;
 pub mod engine;
+mod files;
 pub mod lease;
 mod netfeed;
 pub mod network;

@@ -2,6 +2,7 @@
 
 use async_trait::async_trait;
 use shoal_model::cluster::Redacted;
+use shoal_model::secret::TaskFile;
 use shoal_model::spec::PortConfig;
 use shoal_model::{ContainerId, Task, TaskId, Timestamp};
 
@@ -112,6 +113,26 @@ pub trait TaskRuntime: Send + Sync + 'static {
         attempt: u32,
         deadline: Option<u64>,
     ) -> Result<ContainerId, RuntimeError>;
+
+    /// Keeps the task's secrets and configs for its containers, unless it has these revisions already. A running
+    /// `container` gets the signals of a change, and a new one becomes their owner. Returns whether the task has files
+    /// now, perhaps from before.
+    async fn put_files(
+        &self,
+        _task: &Task,
+        _files: &[TaskFile],
+        _container: Option<ContainerId>,
+    ) -> Result<bool, RuntimeError> {
+        Err(RuntimeError::Rejected { reason: "this runtime has no secrets or configs".to_owned() })
+    }
+
+    /// Forgets the task's files, if it has any.
+    async fn drop_files(&self, _task_id: TaskId) {}
+
+    /// The tasks that have files.
+    fn file_holders(&self) -> Vec<TaskId> {
+        Vec::new()
+    }
 
     /// Starts it.
     async fn start(&self, id: ContainerId) -> Result<Running, RuntimeError>;

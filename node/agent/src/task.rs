@@ -9,6 +9,7 @@ use crate::runtime::{
 };
 use crate::step::{self, Action, Phase, Situation, Wanted};
 use shoal_model::cluster::Redacted;
+use shoal_model::secret::TaskFiles;
 use shoal_model::spec::OnPartition;
 use shoal_model::task::{ContainerStatus, EXITS_KEPT_MAX, ExitRecord};
 use shoal_model::{ContainerId, Task, TaskId, TaskState, TaskStatus, Timestamp};
@@ -35,6 +36,8 @@ pub(crate) struct Assignment {
     pub(crate) forgotten: bool,
     /// Credentials for the registry of its image.
     pub(crate) registry_auth: Option<Redacted<String>>,
+    /// Its secrets and configs, if this daemon has received them.
+    pub(crate) files: Option<Arc<TaskFiles>>,
 }
 
 impl Assignment {
@@ -184,6 +187,11 @@ impl Driver {
             self.renewals.mark_unchanged();
             let situation = self.situation(&assignment);
             let action = step::next(&situation);
+            let is_over = action == Action::Forget
+                || (action == Action::Wait && situation.observed.is_terminal());
+            if is_over && !assignment.task.spec.container.secrets.is_empty() {
+                self.shared.runtime.drop_files(self.id).await;
+            }
             if action == Action::Forget {
                 if may_forget(self.id) {
                     return;
@@ -223,6 +231,10 @@ impl Driver {
     /// One step. False: the agent is ending.
     async fn act(&mut self, action: Action, assignment: &Assignment) -> Result<bool, RuntimeError> {
         let task = &assignment.task;
+        if !task.spec.container.secrets.is_empty() && !self.put_files(action, assignment).await? {
+            self.report(self.status.state, "waiting for its secrets and configs", None);
+            return Ok(self.assignment.changed().await.is_ok());
+        }
         match action {
             Action::Wait => return Ok(self.assignment.changed().await.is_ok()),
             Action::AwaitLease => return Ok(self.await_lease().await),
@@ -237,6 +249,37 @@ impl Driver {
             Action::Forget => {}
         }
         Ok(true)
+    }
+
+    /// Brings the task's files up to date for `action`. False: a reboot took them, and no manager has sent them yet.
+    async fn put_files(
+        &self,
+        action: Action,
+        assignment: &Assignment,
+    ) -> Result<bool, RuntimeError> {
+        let received = assignment.files.as_deref();
+        let files = received.and_then(|files| files.as_deref().ok()).unwrap_or_default();
+        let runtime = &self.shared.runtime;
+        let (task, container) = (&assignment.task, self.held.as_ref().map(|held| held.id));
+        match (action, container) {
+            (Action::Prepare | Action::Create | Action::Start, _) => {
+                match (runtime.put_files(task, files, container).await?, received) {
+                    (false, Some(Err(reason))) => {
+                        Err(RuntimeError::Rejected { reason: reason.clone() })
+                    }
+                    (has_files, _) => Ok(has_files),
+                }
+            }
+            (Action::Follow, Some(id)) => {
+                let put = runtime.put_files(task, files, container);
+                // A failure must not keep the container from being followed, or from its lease.
+                if let Err(err) = self.shared.leased(task, id, put).await {
+                    warn!(task_id = %self.id, %err, "failed to pass on a new secret or config");
+                }
+                Ok(true)
+            }
+            _ => Ok(true),
+        }
     }
 
     /// Waits for a new assignment or a renewed lease. False: the agent is ending.

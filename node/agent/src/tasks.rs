@@ -4,6 +4,7 @@ use crate::disk::{AgentDisk, AgentRecord, TaskRecord};
 use crate::runtime::{ContainerPhase, Found, RuntimeError};
 use crate::task::{Assignment, Driver, Shared, first_status};
 use shoal_model::cluster::Redacted;
+use shoal_model::secret::TaskFiles;
 use shoal_model::session::{
     AssignmentChange, AssignmentsKind, AssignmentsMessage, HELD_LEASE, ManagerPeer, NodeVolumes,
 };
@@ -49,6 +50,8 @@ struct State {
     volumes_seen: BTreeSet<String>,
     /// For the registries of tasks' images; in memory only.
     credentials: BTreeMap<TaskId, Redacted<String>>,
+    /// Secrets and configs of tasks that are about to follow.
+    files: BTreeMap<TaskId, Arc<TaskFiles>>,
     /// A container may still have the long deadline of the previous daemon's hold.
     inherited_deadlines: bool,
     sequence: u64,
@@ -86,6 +89,9 @@ impl Tasks {
             let replace = self.clone().replace_inherited_deadlines();
             self.0.tracker.spawn(self.0.cancel.clone().run_until_cancelled_owned(replace));
         }
+        for task_id in self.0.shared.runtime.file_holders() {
+            by_task.entry(task_id).or_default();
+        }
         state.managers = record.managers;
         for kept in record.tasks {
             let found = by_task.remove(&kept.task.id).unwrap_or_default();
@@ -94,6 +100,7 @@ impl Tasks {
                 task: Arc::new(kept.task),
                 forgotten: kept.forgotten,
                 registry_auth: None,
+                files: None,
             };
             self.spawn(&mut state, assignment, Some(kept.status), found);
         }
@@ -175,7 +182,9 @@ impl Tasks {
 
     /// A new session begins: its first message is a complete set.
     pub(crate) fn begin_session(&self) {
-        self.lock().gathering = None;
+        let mut state = self.lock();
+        state.gathering = None;
+        state.files.clear();
     }
 
     /// Takes a message. True: a complete set has ended with it.
@@ -200,6 +209,10 @@ impl Tasks {
                     self.update(&mut state, *task);
                 }
                 AssignmentChange::RemoveTask(id) => forget(&state, id),
+                AssignmentChange::Files { task_ids, files } => {
+                    let files = Arc::new(files);
+                    state.files.extend(task_ids.into_iter().map(|id| (id, Arc::clone(&files))));
+                }
                 AssignmentChange::RegistryAuth { task_id, auth } => {
                     state.credentials.insert(task_id, auth);
                 }
@@ -232,6 +245,7 @@ impl Tasks {
             task: Arc::new(task),
             forgotten: false,
             registry_auth: state.credentials.get(&id).cloned(),
+            files: state.files.remove(&id),
         };
         match state.tasks.get(&id) {
             Some(sender) => {
@@ -252,6 +266,8 @@ impl Tasks {
             forget(state, id);
         }
         for (task_id, containers) in std::mem::take(&mut state.unclaimed) {
+            let runtime = Arc::clone(&self.0.shared.runtime);
+            self.0.tracker.spawn(async move { runtime.drop_files(task_id).await });
             for found in containers {
                 warn!(%task_id, container_id = %found.container_id, "removing an orphaned container");
                 self.discard(found.container_id);

@@ -5,14 +5,15 @@ use crate::ops::LocalState;
 use crate::state::Api;
 use futures_util::TryStreamExt;
 use shoal_model::control::request::{
-    GetCluster, GetNetwork, GetNode, GetService, GetTask, ListNetworks, ListNodes, ListServices,
-    ListTasks, ListVolumes,
+    GetCluster, GetNetwork, GetNode, GetService, GetTask, ListNetworks, ListNodes, ListSecrets,
+    ListServices, ListTasks, ListVolumes,
 };
 use shoal_model::control::{
     ControlRequest, ControlResponse, NetworkView, NodeView, Request, Response, ServiceView,
 };
 use shoal_model::rpc::{ErrorCode, RpcError};
-use shoal_model::{Cluster, NetworkId, NodeId, ServiceId, Task, TaskId, Volume};
+use shoal_model::secret::SecretKind;
+use shoal_model::{Cluster, NetworkId, NodeId, SecretId, ServiceId, Task, TaskId, Volume};
 use std::fmt::Display;
 use std::str::FromStr;
 
@@ -169,6 +170,13 @@ pub(crate) async fn task(api: &Api, text: &str) -> ApiResult<Task> {
 pub(crate) async fn volume(api: &Api, text: &str) -> ApiResult<Volume> {
     let volumes = volumes(api).await?;
     find("volume", text, volumes, |volume| volume.id, |volume| volume.name.clone())
+}
+
+/// A secret or config by id, name, or unique prefix of an id.
+pub(crate) async fn secret_id(api: &Api, kind: SecretKind, text: &str) -> ApiResult<SecretId> {
+    let mut all = ask(api, ListSecrets { id: None, config_data: false }).await?;
+    all.retain(|secret| secret.spec.kind == kind);
+    Ok(find(kind.as_str(), text, all, |it| it.id, |it| it.spec.name.clone())?.id)
 }
 
 /// Docker's order: the whole id, then the name, then a prefix of the id.

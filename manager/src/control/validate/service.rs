@@ -47,9 +47,13 @@ pub fn service(spec: &ServiceSpec, down_limit_ms_min: u64) -> Result<(), Invalid
     }
     task(&spec.task)?;
     update_config("UpdateConfig", &spec.update)?;
-    ensure(spec.rollback == UpdateConfig::default(), "RollbackConfig", || {
-        "not supported yet: rollbacks use UpdateConfig".to_owned()
-    })?;
+    update_config("RollbackConfig", &spec.rollback)?;
+    ensure(
+        spec.rollback.failure_action != FailureAction::Rollback,
+        "RollbackConfig.FailureAction",
+        || "a rollback can't be rolled back: use `pause` or `continue`".to_owned(),
+    )?;
+    job(spec)?;
     ports::endpoint(&spec.endpoint)?;
     if let Some(limit) = spec.down_limit_ms {
         let range = down_limit_ms_min..=DOWN_LIMIT_MS_MAX;
@@ -70,6 +74,19 @@ pub fn service(spec: &ServiceSpec, down_limit_ms_min: u64) -> Result<(), Invalid
     })
 }
 
+fn job(spec: &ServiceSpec) -> Result<(), Invalid> {
+    let Some(job) = spec.job else { return Ok(()) };
+    let is_empty = spec.mode == ServiceMode::Replicated { replicas: 0 };
+    ensure(job.max_concurrent > 0 || is_empty, "Mode.ReplicatedJob.MaxConcurrent", || {
+        "with 0 no task would ever run: use at least 1".to_owned()
+    })?;
+    let unset = UpdateConfig { monitor_ns: spec.update.monitor_ns, ..UpdateConfig::default() };
+    ensure(spec.update == unset && !spec.has_rollback, "UpdateConfig", || {
+        "jobs may not have an update config or a rollback config: a change runs them again"
+            .to_owned()
+    })
+}
+
 fn task(spec: &TaskSpec) -> Result<(), Invalid> {
     container::container(&spec.container)?;
     resources(&spec.resources)?;
@@ -82,6 +99,17 @@ fn task(spec: &TaskSpec) -> Result<(), Invalid> {
 fn resources(wanted: &ResourceRequirements) -> Result<(), Invalid> {
     amount("TaskTemplate.Resources.Limits", &wanted.limits)?;
     amount("TaskTemplate.Resources.Reservations", &wanted.reservations)?;
+    if let Some(bytes) = wanted.swap_bytes {
+        let field = "TaskTemplate.Resources.SwapBytes";
+        ensure(bytes >= -1, field, || format!("{bytes}: use a size, or -1 for no limit"))?;
+        ensure(wanted.limits.memory_bytes > 0, field, || {
+            "memory swap provided, but no memory-limit was set: add --limit-memory".to_owned()
+        })?;
+    }
+    let percent = wanted.swappiness.unwrap_or(0);
+    ensure((0..=100).contains(&percent), "TaskTemplate.Resources.MemorySwappiness", || {
+        format!("{percent}: must be between 0 and 100")
+    })?;
     ensure(wanted.pids_limit >= 0, "TaskTemplate.Resources.Limits.Pids", || {
         format!("{}: use a positive number, or 0 for no limit", wanted.pids_limit)
     })

@@ -251,6 +251,7 @@ fn desired_of(message: &ManagerMessage) -> Option<TaskState> {
         AssignmentChange::UpdateTask(task) if task.id == TASK => Some(task.desired),
         AssignmentChange::UpdateTask(_)
         | AssignmentChange::RemoveTask(_)
+        | AssignmentChange::Files { .. }
         | AssignmentChange::RegistryAuth { .. } => None,
     })
 }

@@ -19,7 +19,10 @@ pub(super) fn plan(scene: &Scene<'_>) -> Pass {
             Place::Slot(_) => None,
         };
         if !node.is_some_and(|node| placement_admits(node, placement)) {
-            let ends = tasks.wanted().map(|task| end(task, TaskState::Shutdown));
+            // A job that is done here must not run again when the node fits again.
+            let open =
+                tasks.wanted().filter(|it| !(it.of_job && it.status.state == TaskState::Complete));
+            let ends = open.map(|task| end(task, TaskState::Shutdown));
             pass.actions.extend(ends);
             continue;
         }

@@ -5,6 +5,7 @@
 //! must be (`replicated`, `global`), and which are out of date (`updater`).
 
 mod global;
+mod job;
 mod new_task;
 mod places;
 mod progress;
@@ -51,12 +52,16 @@ pub fn plan_service(
         ids,
         silence: Silence::new(state, service, now.wall, down_for),
     };
+    let ends = service.spec.job.map(|_| job::end_earlier_runs(&scene)).unwrap_or_default();
+    if !ends.is_empty() {
+        return Pass { actions: ends, wake_after: None };
+    }
     let mut pass = match service.spec.mode {
         ServiceMode::Replicated { replicas } => replicated::plan(&scene, replicas),
         ServiceMode::Global => global::plan(&scene),
     };
     // An update only advances from a settled state; the decisions above show up in the next pass.
-    if pass.actions.is_empty() {
+    if pass.actions.is_empty() && service.spec.job.is_none() {
         updater::plan(&scene, &mut pass);
     }
     pass

@@ -3,6 +3,7 @@
 use super::places::Place;
 use super::scene::Scene;
 use shoal_model::command::{Object, StoreAction};
+use shoal_model::spec::RestartCondition;
 use shoal_model::{Meta, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, template};
 use std::sync::Arc;
 
@@ -14,7 +15,11 @@ pub(crate) struct Maker<'a> {
 
 impl<'a> Maker<'a> {
     pub(crate) fn new(scene: &'a Scene<'a>) -> Self {
-        Self { scene, spec: Arc::new(scene.service.spec.task.clone()) }
+        let mut spec = scene.service.spec.task.clone();
+        if scene.service.spec.job.is_some() && spec.restart.condition == RestartCondition::Any {
+            spec.restart.condition = RestartCondition::OnFailure;
+        }
+        Self { scene, spec: Arc::new(spec) }
     }
 
     /// The creation of a task in `place`; nothing is left to allocate, so that it is pending at once.
@@ -55,9 +60,10 @@ impl<'a> Maker<'a> {
                 ..TaskStatus::default()
             },
             volumes: Vec::new(),
-            monitor_ns: updating.then_some(service.spec.update.window_ns()),
+            monitor_ns: updating.then_some(service.rollout().window_ns()),
             endpoints: Vec::new(),
             not_before,
+            of_job: service.spec.job.is_some(),
             #[cfg(feature = "next-version")]
             owner: service.spec.owner.clone(),
         };

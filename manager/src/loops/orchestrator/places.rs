@@ -99,7 +99,7 @@ pub(crate) fn probation_left(
     now: Timestamp,
 ) -> Option<Duration> {
     let serves = is_serving(task) && !is_lost(state.node(task.node_id?)?);
-    serves.then(|| service.spec.update.probation().saturating_sub(now.since(task.meta.updated_at)))
+    serves.then(|| service.rollout().probation().saturating_sub(now.since(task.meta.updated_at)))
 }
 
 pub(crate) fn end(task: &Task, desired: TaskState) -> StoreAction {

@@ -88,7 +88,7 @@ impl<'a> Progress<'a> {
     pub(super) fn last_good(&self) -> Option<Place> {
         let mut new = self.steps.iter().filter_map(|step| step.new);
         let has_lasted = |task: &Task| self.window_left(task) == Some(Duration::ZERO);
-        if self.service.spec.update.parallelism == 0 || new.any(has_lasted) {
+        if self.service.rollout().parallelism == 0 || new.any(has_lasted) {
             return None;
         }
         let last = self.steps.last().filter(|step| step.old.iter().any(|old| self.serves(old)))?;
@@ -105,14 +105,14 @@ impl<'a> Progress<'a> {
 
     /// The rest of the monitor window, which is longer than the default probation. `None` if the task does not serve.
     pub(super) fn window_left(&self, task: &Task) -> Option<Duration> {
-        let window = Duration::from_nanos(self.service.spec.update.window_ns());
+        let window = Duration::from_nanos(self.service.rollout().window_ns());
         self.serves(task).then(|| window.saturating_sub(self.now.since(task.meta.updated_at)))
     }
 
     /// A volume has one user at a time, and a job that runs to completion never takes over from a running task.
     pub(super) fn starts_first(&self, step: &Step<'_>) -> bool {
         let completed = |task: &Task| task.status.state == TaskState::Complete && self.is_own(task);
-        self.service.spec.starts_first()
+        self.service.starts_first()
             && step.old.iter().all(|task| task.volumes.is_empty())
             && !step.tasks.tasks.iter().any(|task| completed(task))
     }
@@ -188,7 +188,7 @@ impl<'a> Progress<'a> {
 
     /// Outside a monitor window a crashing task is restarted by its node and never reported as failed.
     fn is_written_off(&self, task: &Task) -> bool {
-        self.service.spec.update.failure_action == FailureAction::Continue
+        self.service.rollout().failure_action == FailureAction::Continue
             && task.status.exits.len() >= ATTEMPTS_PER_PLACE
     }
 

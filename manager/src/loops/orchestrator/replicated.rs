@@ -35,7 +35,11 @@ pub(super) fn plan(scene: &Scene<'_>, replicas: u64) -> Pass {
     if count > replicas {
         shrink(&taken, count - replicas, &mut pass);
     } else {
-        fill(scene, &taken, holes, replicas - count, &mut pass);
+        let room = scene.service.spec.job.map_or(u64::MAX, |job| {
+            let active = taken.values().filter(|place| place.best().is_some()).count();
+            job.max_concurrent.saturating_sub((active + holes.closing.len()) as u64)
+        });
+        fill(scene, &taken, holes, room.min(replicas - count), &mut pass);
     }
     pass
 }

@@ -62,7 +62,7 @@ pub(super) fn plan(scene: &Scene<'_>, pass: &mut Pass) {
 }
 
 fn advance(scene: &Scene<'_>, progress: &Progress<'_>, status: &UpdateStatus, pass: &mut Pass) {
-    let config = &scene.service.spec.update;
+    let config = scene.service.rollout();
     let failed = progress.steps.iter().filter(|step| !step.failures.is_empty()).count() as u64;
     let tolerated = progress.steps.len() as u64 * u64::from(config.max_failure_permille) / 1_000;
     if failed > tolerated && config.failure_action != FailureAction::Continue {
@@ -86,7 +86,7 @@ fn advance(scene: &Scene<'_>, progress: &Progress<'_>, status: &UpdateStatus, pa
     let queued = progress.at(&QUEUED).filter(|step| Some(step.place) != last_good).count()
         + progress.at(&[Stage::Blocked]).skip(BLOCKED_SKIPPED_MAX).count();
     // Stop-first pulls the images of the next batch early. With start-first that would take this batch's spare room.
-    let batch = if scene.service.spec.starts_first() { room } else { at_once };
+    let batch = if scene.service.starts_first() { room } else { at_once };
     let mut ahead = batch.saturating_sub(queued);
     room = switch_over(progress, room, pass);
     for step in progress.at(&[Stage::Outdated]) {
@@ -143,7 +143,7 @@ fn successor(scene: &Scene<'_>, step: &Step<'_>) -> StoreAction {
 
 /// The rest of `--update-delay` after the last batch.
 fn delay_left(scene: &Scene<'_>, progress: &Progress<'_>) -> Option<Duration> {
-    let delay = Duration::from_nanos(scene.service.spec.update.delay_ns);
+    let delay = Duration::from_nanos(scene.service.rollout().delay_ns);
     // A task that crashes again and again must not restart the delay each time.
     let started = progress.at(&[Stage::Moving, Stage::Overlapping, Stage::Done]);
     let started = started.filter_map(|step| step.new).filter(|task| task.status.restarts == 0);
@@ -208,8 +208,13 @@ fn count(tasks: usize) -> String {
 fn fail(scene: &Scene<'_>, status: &UpdateStatus, why: &str) -> Vec<StoreAction> {
     let service = scene.service;
     // A rollback already targets the last spec that is known to work.
-    let rolls_back = service.spec.update.failure_action == FailureAction::Rollback
-        && !status.state.is_rollback();
+    let rolls_back =
+        service.rollout().failure_action == FailureAction::Rollback && !status.state.is_rollback();
+    let missing = service.previous_spec.as_ref().and_then(|spec| scene.state.missing_secret(spec));
+    if let Some(used) = missing.filter(|_| rolls_back) {
+        let why = format!("{why}, and can't roll back: {} `{}` was removed", used.kind, used.name);
+        return vec![paused(service, status, &why)];
+    }
     match &service.previous_spec {
         Some(previous) if rolls_back => rolled_back(scene, previous, why).unwrap_or_else(|err| {
             vec![paused(service, status, &format!("{why}, and can't roll back: {err}"))]

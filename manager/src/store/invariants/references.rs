@@ -1,4 +1,4 @@
-//! A task belongs to an existing service, and its resources are on an existing node.
+//! A task belongs to an existing service, and its resources are on an existing node. A service's secrets exist.
 
 use crate::store::state::State;
 use crate::store::tasks::holds_node;
@@ -12,6 +12,11 @@ pub(super) fn check(state: &State) -> Vec<String> {
         let node = task.node_id.and_then(|id| state.node(id));
         if holds_node(task) && node.is_none() {
             broken.push(format!("task `{}` holds a node that has left", task.id));
+        }
+    }
+    for service in state.services().filter(|service| !service.pending_delete) {
+        if let Some(used) = state.missing_secret(&service.spec) {
+            broken.push(format!("service `{}` has lost {} `{}`", service.id, used.kind, used.name));
         }
     }
     broken

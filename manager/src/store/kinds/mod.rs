@@ -5,6 +5,7 @@ mod cluster;
 mod lease;
 mod network;
 mod node;
+mod secret;
 mod service;
 mod task;
 mod volume;

@@ -61,6 +61,7 @@ impl Rules for Service {
     fn check(&self, state: &State, before: Option<&Self>) -> Result<(), Rejection> {
         let key = ObjectKey::Service(self.id);
         check_service_addresses(state, self)?;
+        super::secret::check_references(state, self, before)?;
         within(key, bounds::service_spec_bytes(&self.spec), SERVICE_SPEC_BYTES_MAX)?;
         if before.is_some_and(|before| before.pending_delete) && !self.pending_delete {
             return Err(invalid(key, "the service is being removed"));

@@ -19,6 +19,7 @@ impl Site {
     pub(crate) async fn new(subnet: u8) -> (Self, EngineHandle, EngineRuntime) {
         let dir = tempfile::tempdir().unwrap();
         let options = options(dir.path(), &format!("10.214.{subnet}.1/24"));
+        let run_root = options.run_root.clone();
         let site = Self { _leavings: Leavings(options.clone()), _dir: dir };
         let engine = EngineHandle::start(options).await.unwrap();
         let changes = ["CMD [\"sh\"]".to_owned(), "ENV PATH=/bin".to_owned()];
@@ -27,7 +28,7 @@ impl Site {
         let import =
             shoal_engine::image::Import { name, changes: changes.into(), ..Default::default() };
         engine.image_import(tar, import).await.unwrap();
-        let runtime = EngineRuntime::new(engine.clone());
+        let runtime = EngineRuntime::new(engine.clone(), &run_root);
         (site, engine, runtime)
     }
 }

@@ -54,9 +54,9 @@ pub(crate) fn cluster_spec(mut body: Fields, base: &ClusterSpec) -> ApiResult<Cl
     orchestration.done()?;
     let mut raft = body.object_or_empty("Raft")?;
     non_zero(raft.int("SnapshotInterval")?, &mut spec.snapshot_interval_entries);
+    non_zero(raft.int("LogEntriesForSlowFollowers")?, &mut spec.log_entries_kept);
     raft.refuse(&[
         ("KeepOldSnapshots", "only one snapshot is kept"),
-        ("LogEntriesForSlowFollowers", "it is derived from the snapshot interval"),
         ("ElectionTick", "Shoal does not measure elections in ticks"),
         ("HeartbeatTick", "Shoal does not measure elections in ticks"),
     ])?;
@@ -145,7 +145,7 @@ fn spec(spec: &ClusterSpec) -> Value {
         "Orchestration": { "TaskHistoryRetentionLimit": spec.task_history_max },
         "Raft": {
             "SnapshotInterval": spec.snapshot_interval_entries,
-            "LogEntriesForSlowFollowers": 0,
+            "LogEntriesForSlowFollowers": spec.log_entries_kept,
             "ElectionTick": 0,
             "HeartbeatTick": 0,
         },

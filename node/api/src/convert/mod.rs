@@ -18,6 +18,7 @@ mod mount;
 pub(crate) mod network_in;
 pub(crate) mod network_out;
 pub(crate) mod node;
+pub(crate) mod secret;
 pub(crate) mod service_in;
 pub(crate) mod service_out;
 pub(crate) mod stats_out;

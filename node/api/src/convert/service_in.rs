@@ -2,13 +2,13 @@
 //!
 //! Reads the output of [`super::service_out`] back to the same spec, so that a client may read, modify and write.
 
-use super::common;
 use super::network_in::{self, NamedNetwork};
+use super::{common, secret};
 use crate::error::ApiResult;
 use crate::fields::Fields;
 use shoal_model::resources::ResourceRequirements;
 use shoal_model::spec::{
-    DnsConfig, EndpointMode, EndpointSpec, FailureAction, Healthcheck, LogDriver, OnPartition,
+    DnsConfig, EndpointMode, EndpointSpec, FailureAction, Healthcheck, Job, LogDriver, OnPartition,
     Placement, Platform, PortConfig, Protocol, PublishMode, RestartCondition, RestartPolicy,
     UpdateConfig, UpdateOrder,
 };
@@ -30,8 +30,6 @@ pub(crate) const PUBLISH_ADDR: &str = ".addr";
 pub(crate) const PUBLISH_ALLOW: &str = ".allow";
 
 const MS_PER_S: u64 = 1_000;
-
-const NO_SECRETS: &str = "secrets and configs are not supported yet";
 
 /// Words of `FailureAction`.
 pub(crate) const FAILURE_ACTIONS: [(&str, FailureAction); 3] = [
@@ -87,16 +85,20 @@ pub(crate) fn service_spec(mut body: Fields) -> ApiResult<ReadSpec> {
     if networks.is_empty() {
         networks = old_place;
     }
+    let (mode, job) = mode(body.object_or_empty("Mode")?)?;
+    let rollback = body.object("RollbackConfig")?;
     let spec = ServiceSpec {
         name: body.string("Name")?,
         labels,
         task,
-        mode: mode(body.object_or_empty("Mode")?)?,
+        mode,
+        job,
         update: update_config(
             body.object("UpdateConfig")?,
             UpdateConfig { monitor_ns: 0, ..UpdateConfig::default() },
         )?,
-        rollback: update_config(body.object("RollbackConfig")?, UpdateConfig::default())?,
+        has_rollback: rollback.is_some(),
+        rollback: update_config(rollback, UpdateConfig::default())?,
         endpoint,
         on_partition,
         down_limit_ms,
@@ -197,31 +199,30 @@ pub(crate) fn take_ms(body: &Fields, labels: &mut Labels, name: &str) -> ApiResu
         })
 }
 
-fn mode(mut fields: Fields) -> ApiResult<ServiceMode> {
-    let replicated = fields.object("Replicated")?;
-    let global = fields.object("Global")?;
-    for name in ["ReplicatedJob", "GlobalJob"] {
-        if fields.object(name)?.is_some() {
-            return Err(fields.error(name, "jobs are not supported yet"));
+fn mode(mut fields: Fields) -> ApiResult<(ServiceMode, Option<Job>)> {
+    let mut chosen = None;
+    for name in ["Replicated", "Global", "ReplicatedJob", "GlobalJob"] {
+        let Some(mut inner) = fields.object(name)? else { continue };
+        let mode = match name {
+            "Replicated" => {
+                let replicas = inner.opt_int("Replicas")?.unwrap_or(1);
+                (ServiceMode::Replicated { replicas }, None)
+            }
+            "ReplicatedJob" => {
+                let max_concurrent = inner.opt_int("MaxConcurrent")?.unwrap_or(1);
+                let replicas = inner.opt_int("TotalCompletions")?.unwrap_or(max_concurrent);
+                (ServiceMode::Replicated { replicas }, Some(Job { max_concurrent }))
+            }
+            "GlobalJob" => (ServiceMode::Global, Some(Job { max_concurrent: u64::MAX })),
+            _ => (ServiceMode::Global, None),
+        };
+        inner.done()?;
+        if chosen.replace(mode).is_some() {
+            return Err(fields.error(name, "must specify only one service mode"));
         }
     }
-    let mode = match (replicated, global) {
-        (Some(_), Some(_)) => {
-            return Err(fields.error("Global", "must specify only one service mode"));
-        }
-        (Some(mut inner), None) => {
-            let replicas = inner.opt_int("Replicas")?.unwrap_or(1);
-            inner.done()?;
-            ServiceMode::Replicated { replicas }
-        }
-        (None, Some(inner)) => {
-            inner.done()?;
-            ServiceMode::Global
-        }
-        (None, None) => ServiceMode::default(),
-    };
     fields.done()?;
-    Ok(mode)
+    Ok(chosen.unwrap_or_default())
 }
 
 fn task_spec(mut fields: Fields) -> ApiResult<(TaskSpec, Vec<NamedNetwork>)> {
@@ -261,7 +262,7 @@ fn container_spec(mut fields: Fields) -> ApiResult<ContainerSpec> {
     if !matches!(isolation.to_ascii_lowercase().as_str(), "" | "default") {
         return Err(fields.error("Isolation", format!("`{isolation}` only applies to Windows")));
     }
-    let no_new_privileges = privileges(fields.object_or_empty("Privileges")?)?;
+    let (no_new_privileges, security_options) = privileges(fields.object_or_empty("Privileges")?)?;
     let spec = ContainerSpec {
         image: fields.string("Image")?,
         labels: fields.labels("Labels")?,
@@ -288,11 +289,12 @@ fn container_spec(mut fields: Fields) -> ApiResult<ContainerSpec> {
         ulimits: common::ulimits(&mut fields)?,
         oom_score_adj: fields.int("OomScoreAdj")?,
         no_new_privileges,
+        security_options,
+        secrets: secret::read_references(&mut fields)?,
     };
     if spec.image.is_empty() {
         return Err(fields.error("Image", "no image specified"));
     }
-    fields.refuse(&[("Secrets", NO_SECRETS), ("Configs", NO_SECRETS)])?;
     fields.done()?;
     Ok(spec)
 }
@@ -309,29 +311,39 @@ fn healthcheck(fields: &mut Fields) -> ApiResult<Option<Healthcheck>> {
     }
 }
 
-fn privileges(mut fields: Fields) -> ApiResult<bool> {
+/// Reads `NoNewPrivileges`, and the rest as security options.
+fn privileges(mut fields: Fields) -> ApiResult<(bool, Vec<String>)> {
     let no_new_privileges = fields.bool("NoNewPrivileges")?;
-    if let Some(mut seccomp) = fields.object("Seccomp")? {
-        let mode = seccomp.string("Mode")?;
-        if !matches!(mode.as_str(), "" | "default") {
-            return Err(seccomp.error("Mode", "only `default` is supported so far"));
+    let mut options = Vec::new();
+    let mut seccomp = fields.object_or_empty("Seccomp")?;
+    match seccomp.string("Mode")?.as_str() {
+        "" | "default" => {}
+        "unconfined" => options.push("seccomp=unconfined".to_owned()),
+        "custom" => {
+            let profile = secret::bytes(&mut seccomp, "Profile")?;
+            if !serde_json::from_slice::<serde_json::Value>(&profile).is_ok_and(|it| it.is_object())
+            {
+                return Err(seccomp.error("Profile", "expected a profile in JSON"));
+            }
+            options.push(format!("seccomp={}", String::from_utf8_lossy(&profile)));
         }
-        seccomp.refuse(&[("Profile", "tasks use the default profile")])?;
-        seccomp.done()?;
+        _ => return Err(seccomp.error("Mode", "expected default, unconfined or custom")),
     }
-    if let Some(mut apparmor) = fields.object("AppArmor")? {
-        let mode = apparmor.string("Mode")?;
-        if !matches!(mode.as_str(), "" | "default") {
-            return Err(apparmor.error("Mode", "only `default` is supported"));
-        }
-        apparmor.done()?;
+    seccomp.refuse(&[("Profile", "it needs the mode `custom`")])?;
+    seccomp.done()?;
+    let mut apparmor = fields.object_or_empty("AppArmor")?;
+    if apparmor.word("Mode", &[("default", false), ("disabled", true)])? == Some(true) {
+        options.push("apparmor=unconfined".to_owned());
     }
-    fields.refuse(&[
-        ("CredentialSpec", "it only applies to Windows"),
-        ("SELinuxContext", "SELinux is not supported"),
-    ])?;
+    apparmor.done()?;
+    let mut selinux = fields.object_or_empty("SELinuxContext")?;
+    if selinux.bool("Disable")? {
+        options.push("label=disable".to_owned());
+    }
+    selinux.refuse_rest("SELinux is not supported")?;
+    fields.refuse(&[("CredentialSpec", "it only applies to Windows")])?;
     fields.done()?;
-    Ok(no_new_privileges)
+    Ok((no_new_privileges, options))
 }
 
 fn dns(mut fields: Fields) -> ApiResult<DnsConfig> {
@@ -345,13 +357,6 @@ fn dns(mut fields: Fields) -> ApiResult<DnsConfig> {
 }
 
 fn resources(mut fields: Fields) -> ApiResult<ResourceRequirements> {
-    // Zero is a wish here: no swap.
-    if fields.opt_int::<i64>("SwapBytes")?.is_some() {
-        return Err(fields.error("SwapBytes", "not supported for services yet"));
-    }
-    if fields.opt_int::<i64>("MemorySwappiness")?.is_some_and(|percent| percent != -1) {
-        return Err(fields.error("MemorySwappiness", "not supported for services yet"));
-    }
     let mut limits = fields.object_or_empty("Limits")?;
     let mut reservations = fields.object_or_empty("Reservations")?;
     let amount = |inner: &mut Fields| -> ApiResult<Resources> {
@@ -361,6 +366,8 @@ fn resources(mut fields: Fields) -> ApiResult<ResourceRequirements> {
         limits: amount(&mut limits)?,
         pids_limit: limits.int("Pids")?,
         reservations: amount(&mut reservations)?,
+        swap_bytes: fields.opt_int("SwapBytes")?,
+        swappiness: fields.opt_int("MemorySwappiness")?.filter(|percent| *percent != -1),
     };
     reservations.refuse(&[("GenericResources", "generic resources are not supported yet")])?;
     limits.done()?;

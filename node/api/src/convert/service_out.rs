@@ -1,17 +1,18 @@
 //! Writes services.
 
-use super::common;
 use super::service_in::{
     ENDPOINT_MODES, FAILURE_ACTIONS, LABEL_DOWN_LIMIT, LABEL_ON_PARTITION, LABEL_PUBLISH,
     LABEL_STICKY, PUBLISH_ADDR, PUBLISH_ALLOW, RESTART_CONDITIONS, UPDATE_ORDERS, port_key,
 };
+use super::{common, secret};
 use crate::time::rfc3339;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
 use shoal_model::control::ServiceView;
 use shoal_model::network::{NetworkAttachment, ServiceVip};
 use shoal_model::service::UpdateStatus;
 use shoal_model::spec::{
-    OnPartition, Placement, PortConfig, PublishMode, RestartPolicy, UpdateConfig,
+    FailureAction, OnPartition, Placement, PortConfig, PublishMode, RestartPolicy, UpdateConfig,
 };
 use shoal_model::{ContainerSpec, Labels, Resources, ServiceMode, ServiceSpec, TaskSpec};
 
@@ -33,6 +34,13 @@ pub(crate) fn service(view: &ServiceView, detail: ServiceDetail) -> Value {
     let mut spec = service_spec(&service.spec);
     if detail.defaults && service.spec.task.container.stop_grace_period_ns.is_none() {
         spec["TaskTemplate"]["ContainerSpec"]["StopGracePeriod"] = json!(STOP_GRACE_DEFAULT_NS);
+    }
+    if detail.defaults && !service.spec.has_rollback && service.spec.job.is_none() {
+        let mut config = service.spec.update;
+        if config.failure_action == FailureAction::Rollback {
+            config.failure_action = FailureAction::Pause;
+        }
+        spec["RollbackConfig"] = update_config(&config);
     }
     let mut endpoint = json!({ "Spec": spec["EndpointSpec"] });
     // Those of the object have the numbers that were chosen.
@@ -56,11 +64,17 @@ pub(crate) fn service(view: &ServiceView, detail: ServiceDetail) -> Value {
     if let Some(status) = &service.update_status {
         out["UpdateStatus"] = update_status(status);
     }
+    if service.spec.job.is_some() {
+        out["JobStatus"] = json!({
+            "JobIteration": { "Index": service.spec_version },
+            "LastExecution": rfc3339(service.rerun_at.unwrap_or(service.meta.created_at)),
+        });
+    }
     if detail.status {
         out["ServiceStatus"] = json!({
             "RunningTasks": view.running_tasks,
             "DesiredTasks": view.desired_tasks,
-            "CompletedTasks": 0,
+            "CompletedTasks": view.completed_tasks,
         });
     }
     out
@@ -90,23 +104,34 @@ fn update_status(status: &UpdateStatus) -> Value {
 
 /// Writes the spec of a service. Each field that the user set is there, so that it survives read-modify-write.
 pub(crate) fn service_spec(spec: &ServiceSpec) -> Value {
-    let mode = match spec.mode {
-        ServiceMode::Replicated { replicas } => json!({ "Replicated": { "Replicas": replicas } }),
-        ServiceMode::Global => json!({ "Global": {} }),
+    let mode = match (&spec.mode, spec.job) {
+        (ServiceMode::Replicated { replicas }, None) => {
+            json!({ "Replicated": { "Replicas": replicas } })
+        }
+        (ServiceMode::Replicated { replicas }, Some(job)) => json!({
+            "ReplicatedJob": { "MaxConcurrent": job.max_concurrent, "TotalCompletions": replicas },
+        }),
+        (ServiceMode::Global, None) => json!({ "Global": {} }),
+        (ServiceMode::Global, Some(_)) => json!({ "GlobalJob": {} }),
     };
     let mut endpoint = json!({ "Mode": word(&ENDPOINT_MODES, spec.endpoint.mode) });
     if !spec.endpoint.ports.is_empty() {
         endpoint["Ports"] = ports(&spec.endpoint.ports);
     }
-    json!({
+    let mut out = json!({
         "Name": spec.name,
         "Labels": service_labels(spec),
         "TaskTemplate": task_spec(&spec.task),
         "Mode": mode,
-        "UpdateConfig": update_config(&spec.update),
-        "RollbackConfig": update_config(&spec.rollback),
         "EndpointSpec": endpoint,
-    })
+    });
+    if spec.job.is_none() {
+        out["UpdateConfig"] = update_config(&spec.update);
+    }
+    if spec.has_rollback {
+        out["RollbackConfig"] = update_config(&spec.rollback);
+    }
+    out
 }
 
 fn service_labels(spec: &ServiceSpec) -> Labels {
@@ -155,6 +180,12 @@ pub(crate) fn task_spec(spec: &TaskSpec) -> Value {
     });
     if spec.resources.pids_limit != 0 {
         out["Resources"]["Limits"]["Pids"] = json!(spec.resources.pids_limit);
+    }
+    if let Some(bytes) = spec.resources.swap_bytes {
+        out["Resources"]["SwapBytes"] = json!(bytes);
+    }
+    if let Some(percent) = spec.resources.swappiness {
+        out["Resources"]["MemorySwappiness"] = json!(percent);
     }
     if !spec.networks.is_empty() {
         out["Networks"] = spec.networks.iter().map(network).collect();
@@ -263,13 +294,37 @@ fn container_spec(spec: &ContainerSpec) -> Value {
         !spec.mounts.is_empty(),
     );
     put("Ulimits", common::ulimits_json(&spec.ulimits), !spec.ulimits.is_empty());
-    put("Privileges", json!({ "NoNewPrivileges": true }), spec.no_new_privileges);
+    put(
+        "Privileges",
+        privileges(spec),
+        spec.no_new_privileges || !spec.security_options.is_empty(),
+    );
+    for kind in secret::KINDS {
+        let references = secret::write_references(kind, &spec.secrets);
+        put(&format!("{}s", kind.field()), json!(references), !references.is_empty());
+    }
     if let Some(check) = &spec.healthcheck {
         // Docker's daemon writes the first name, its published schema has the second: clients read the one or the other.
         put("Healthcheck", common::healthcheck_json(check), true);
         put("HealthCheck", common::healthcheck_json(check), true);
     }
     put("DNSConfig", dns(spec), true);
+    out
+}
+
+fn privileges(spec: &ContainerSpec) -> Value {
+    let mut out = json!({ "NoNewPrivileges": spec.no_new_privileges });
+    for option in spec.security_options.iter().filter_map(|option| option.split_once('=')) {
+        let (name, value) = match option {
+            ("label", _) => ("SELinuxContext", json!({ "Disable": true })),
+            ("apparmor", _) => ("AppArmor", json!({ "Mode": "disabled" })),
+            (_, "unconfined") => ("Seccomp", json!({ "Mode": "unconfined" })),
+            (_, text) => {
+                ("Seccomp", json!({ "Mode": "custom", "Profile": BASE64_STANDARD.encode(text) }))
+            }
+        };
+        out[name] = value;
+    }
     out
 }
 

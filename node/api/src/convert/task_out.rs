@@ -18,7 +18,7 @@ pub(crate) fn task(task: &Task, networks: &BTreeMap<NetworkId, Network>) -> Valu
         "Spec": service_out::task_spec(&task.spec),
         "ServiceID": task.service_id.to_string(),
         "Status": status(task),
-        "DesiredState": task.desired.as_str(),
+        "DesiredState": desired_state(task).as_str(),
         "Shoal": {
             "Ready": task.status.ready,
             "Restarts": task.status.restarts,
@@ -31,7 +31,11 @@ pub(crate) fn task(task: &Task, networks: &BTreeMap<NetworkId, Network>) -> Valu
         out["Shoal"]["Note"] = json!(task.status.note);
     }
     if task.slot != 0 {
-        out["Slot"] = json!(task.slot);
+        // Docker counts the slots of a job from 0, and its client waits for exactly those.
+        out["Slot"] = json!(task.slot - u64::from(task.of_job));
+    }
+    if task.of_job {
+        out["JobIteration"] = json!({ "Index": task.spec_version });
     }
     if let Some(node_id) = task.node_id {
         out["NodeID"] = json!(node_id.to_string());
@@ -40,6 +44,15 @@ pub(crate) fn task(task: &Task, networks: &BTreeMap<NetworkId, Network>) -> Valu
         out["NetworksAttachments"] = network_out::attachments(&task.endpoints, networks);
     }
     out
+}
+
+/// The desired state in Docker's terms.
+pub(crate) fn desired_state(task: &Task) -> TaskState {
+    if task.of_job && task.desired == TaskState::Running {
+        TaskState::Complete
+    } else {
+        task.desired
+    }
 }
 
 fn status(task: &Task) -> Value {

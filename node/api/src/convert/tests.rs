@@ -154,6 +154,7 @@ fn full_service() -> ServiceSpec {
     let mut spec = service_spec(body);
     spec.on_partition = Some(OnPartition::Stop);
     spec.down_limit_ms = Some(4_500);
+    spec.has_rollback = true;
     spec.rollback.order = UpdateOrder::StartFirst;
     spec.rollback.parallelism = 0;
     spec.update.max_failure_permille = 125;
@@ -255,12 +256,12 @@ fn what_is_not_understood_is_refused_by_name() {
     for (body, expected) in [
         (
             with(&[container[0], container[1], "Secrets"], json!([{"SecretID": "x"}])),
-            "field `TaskTemplate.ContainerSpec.Secrets` is not supported: secrets and configs are not supported yet",
+            "invalid `TaskTemplate.ContainerSpec.Secrets[0].SecretID`: secret not found: x",
         ),
         (with(&["TaskTemplate", "Networks"], json!([{"Target": "n"}])), "network n not found"),
         (
-            with(&["Mode"], json!({"ReplicatedJob": {}})),
-            "invalid `Mode.ReplicatedJob`: jobs are not supported yet",
+            with(&["Mode"], json!({"Global": {}, "ReplicatedJob": {}})),
+            "invalid `Mode.ReplicatedJob`: must specify only one service mode",
         ),
         (
             with(&["TaskTemplate", "Networks"], json!([{"Target": "host"}])),
@@ -441,6 +442,7 @@ fn services_are_written_in_dockers_types() {
             ..testing::service(shoal_model::ServiceId::from_bits(1), spec)
         },
         running_tasks: 2,
+        completed_tasks: 0,
         desired_tasks: 3,
     };
     let detail = service_out::ServiceDetail { status: true, defaults: true };

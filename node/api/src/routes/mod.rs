@@ -16,6 +16,7 @@ mod logs;
 mod networks;
 mod nodes;
 mod observe;
+mod secrets;
 mod service_events;
 mod services;
 mod shoal;
@@ -46,6 +47,7 @@ pub(crate) fn router(api: Api) -> Router {
         .merge(networks::routes())
         .merge(nodes::routes())
         .merge(observe::routes())
+        .merge(secrets::routes())
         .merge(services::routes())
         .merge(shoal::routes())
         .merge(swarm::routes())

@@ -1,4 +1,5 @@
-//! Events of services. They need a watch on the managers, so only clients that filter for them receive them.
+//! Events of services, secrets and configs. They need a watch on the managers, so only clients that filter for them
+//! receive them.
 
 use crate::cluster;
 use crate::error::{ApiError, ApiResult};
@@ -9,12 +10,23 @@ use futures_util::{StreamExt, TryStreamExt};
 use serde_json::{Value, json};
 use shoal_engine::EventFilter;
 use shoal_model::control::WatchRequest;
-use shoal_model::{ServiceId, ServiceSpec};
+use shoal_model::control::request::ListSecrets;
+use shoal_model::{ServiceSpec, Version};
 use std::collections::BTreeMap;
 
-type Known = BTreeMap<ServiceId, ServiceSpec>;
+const TYPES: [&str; 3] = ["service", "secret", "config"];
 
-/// Changes of services from now on; none unless `filter` names their type, their scope or a service.
+/// Objects by their type and id.
+type Known = BTreeMap<(&'static str, String), Seen>;
+
+/// What an update changes.
+#[derive(PartialEq)]
+enum Seen {
+    Service(Box<ServiceSpec>),
+    Secret { name: String, version: Version },
+}
+
+/// Changes from now on; none unless `filter` names their type, their scope or one of the objects.
 pub(super) async fn follow(
     api: &Api,
     filter: &EventFilter,
@@ -22,8 +34,11 @@ pub(super) async fn follow(
     let names = |key: &str, word: &str| {
         filter.filters.get(key).is_some_and(|values| values.iter().any(|it| it == word))
     };
-    let implied = names("scope", "swarm") || filter.filters.contains_key("service");
-    if !(names("type", "service") || (implied && api.cluster.local().control_available)) {
+    let implied =
+        names("scope", "swarm") || TYPES.iter().any(|it| filter.filters.contains_key(*it));
+    if !(TYPES.iter().any(|it| names("type", it))
+        || (implied && api.cluster.local().control_available))
+    {
         return Ok(stream::empty().boxed());
     }
     cluster::require_manager(api)?;
@@ -41,14 +56,16 @@ pub(super) async fn follow(
     let filters = filter.filters.clone();
     let wanted = move |event: &Value| {
         let text = |path: &str| event.pointer(path).and_then(Value::as_str).unwrap_or_default();
-        let is_service = |value: &str| {
+        let is_object = |value: &str| {
             text("/Actor/ID").starts_with(value)
                 || text("/Actor/Attributes/name").starts_with(value)
         };
         let mut exact = [("event", "/Action"), ("type", "/Type"), ("scope", "/scope")].into_iter();
         std::future::ready(
             exact.all(|(key, path)| passes(&filters, key, |value| value == text(path)))
-                && passes(&filters, "service", is_service),
+                && TYPES.iter().all(|kind| {
+                    passes(&filters, kind, |it| text("/Type") == *kind && is_object(it))
+                }),
         )
     };
     let events = changes.try_flatten().try_filter(wanted);
@@ -63,26 +80,38 @@ pub(super) async fn follow(
 
 async fn known(api: &Api) -> ApiResult<Known> {
     let services = cluster::services(api).await?.into_iter();
-    Ok(services.map(|view| (view.service.id, view.service.spec)).collect())
+    let services = services
+        .map(|view| view.service)
+        .map(|it| (("service", it.id.to_string()), Seen::Service(Box::new(it.spec))));
+    let secrets = cluster::ask(api, ListSecrets { id: None, config_data: false }).await?;
+    let secrets = secrets.into_iter().map(|it| {
+        let seen = Seen::Secret { name: it.spec.name, version: it.meta.version };
+        ((it.spec.kind.as_str(), it.id.to_string()), seen)
+    });
+    Ok(services.chain(secrets).collect())
 }
 
 fn differences(before: &Known, now: &Known) -> Vec<Value> {
     let removed = before.iter().filter(|(id, _)| !now.contains_key(id));
-    let removed = removed.map(|(id, spec)| event("remove", *id, spec));
+    let removed = removed.map(|(id, spec)| event("remove", id, spec));
     let changed = now.iter().filter_map(|(id, spec)| match before.get(id) {
-        None => Some(event("create", *id, spec)),
-        Some(old) if old != spec => Some(event("update", *id, spec)),
+        None => Some(event("create", id, spec)),
+        Some(old) if old != spec => Some(event("update", id, spec)),
         Some(_) => None,
     });
     removed.chain(changed).collect()
 }
 
-fn event(action: &str, id: ServiceId, spec: &ServiceSpec) -> Value {
+fn event(action: &str, (kind, id): &(&str, String), seen: &Seen) -> Value {
+    let name = match seen {
+        Seen::Service(spec) => &spec.name,
+        Seen::Secret { name, .. } => name,
+    };
     let now = crate::time::now();
     json!({
-        "Type": "service",
+        "Type": kind,
         "Action": action,
-        "Actor": { "ID": id.to_string(), "Attributes": { "name": spec.name } },
+        "Actor": { "ID": id, "Attributes": { "name": name } },
         "scope": "swarm",
         "time": crate::time::unix_seconds(now),
         "timeNano": now.0,
@@ -98,9 +127,9 @@ mod tests {
         let spec = |name: &str, force_update: u64| {
             let mut spec = ServiceSpec { name: name.to_owned(), ..ServiceSpec::default() };
             spec.task.force_update = force_update;
-            spec
+            Seen::Service(Box::new(spec))
         };
-        let id = ServiceId::from_bits;
+        let id = |number: u8| ("service", number.to_string());
         let before = Known::from([
             (id(1), spec("same", 0)),
             (id(2), spec("gone", 0)),

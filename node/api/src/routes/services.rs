@@ -18,7 +18,7 @@ use shoal_engine::image::RegistryAuth;
 use shoal_model::cluster::Redacted;
 use shoal_model::control::ServiceView;
 use shoal_model::control::request::{CreateService, RemoveService, UpdateService};
-use shoal_model::{ServiceId, ServiceMode, ServiceSpec};
+use shoal_model::{ServiceId, ServiceSpec};
 
 /// Maximum bytes of the credentials of a service.
 const REGISTRY_AUTH_BYTES_MAX: usize = 16 << 10;
@@ -48,10 +48,7 @@ async fn list(State(api): State<Api>, params: Params) -> ApiResult {
 fn matches(view: &ServiceView, filters: &Filters) -> bool {
     let service = &view.service;
     let id = service.id.to_string();
-    let mode = match service.spec.mode {
-        ServiceMode::Replicated { .. } => "replicated",
-        ServiceMode::Global => "global",
-    };
+    let mode = service.spec.mode_name();
     passes(filters, "id", |value| id.starts_with(value))
         && passes(filters, "name", |value| service.spec.name.starts_with(value))
         && passes(filters, "mode", |value| mode == value)

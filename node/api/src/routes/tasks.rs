@@ -120,7 +120,7 @@ fn matches(task: &Task, filters: &Filters) -> bool {
     let (id, name) = (task.id.to_string(), task.name());
     let desired = |value: &str| match value.to_ascii_lowercase().as_str() {
         "accepted" => task.desired == TaskState::Ready,
-        state => task.desired.as_str() == state,
+        state => task_out::desired_state(task).as_str() == state,
     };
     passes(filters, "id", |value| id.starts_with(value))
         && passes(filters, "name", |value| name.starts_with(value))

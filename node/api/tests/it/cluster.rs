@@ -155,6 +155,7 @@ impl State {
         let view = |service: &Service| ServiceView {
             service: service.clone(),
             running_tasks: 0,
+            completed_tasks: 0,
             desired_tasks: 1,
         };
         let none = || error(ErrorCode::NotFound, "no such object");
@@ -239,6 +240,7 @@ impl State {
             }
             ControlRequest::ListTasks(_) => ControlResponse::Tasks(Vec::new()),
             ControlRequest::ListVolumes(_) => ControlResponse::Volumes(Vec::new()),
+            ControlRequest::ListSecrets(_) => ControlResponse::Secrets(Vec::new()),
             _ => return Err(none()),
         }])
     }

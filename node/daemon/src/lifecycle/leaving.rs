@@ -44,6 +44,9 @@ pub(super) async fn remove_tasks(node: &Context) {
             tracing::error!(%container_id, err = %chain(&err), "failed to remove the container of a task");
         }
     }
+    for task_id in runtime.file_holders() {
+        runtime.drop_files(task_id).await;
+    }
     if let Err(err) = node.machine.clear_agent_disks(&node.files.agent_folder())
         && err.kind() != std::io::ErrorKind::NotFound
     {

@@ -37,7 +37,7 @@ impl Machine for LinuxMachine {
     }
 
     fn runtime(&self) -> Arc<dyn TaskRuntime> {
-        Arc::new(EngineRuntime::new(self.engine.clone()))
+        Arc::new(EngineRuntime::new(self.engine.clone(), &self.overlay.run_root))
     }
 
     async fn resources(&self) -> Resources {

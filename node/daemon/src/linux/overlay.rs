@@ -38,7 +38,7 @@ const ATTACH_DEADLINE: Duration = Duration::from_secs(5);
 pub(crate) struct OverlaySettings {
     instance: InstanceTag,
     data_root: PathBuf,
-    run_root: PathBuf,
+    pub(super) run_root: PathBuf,
     exe: PathBuf,
     wireguard: WireGuardChoice,
     wireguard_port: u16,

@@ -1,0 +1,149 @@
+//! `shoal secret …` and `shoal config …`
+
+use crate::args::ListArgs;
+use crate::args::secret::{SecretCommand, UpdateArgs};
+use crate::client::Client;
+use crate::commands::change::{Attempt, until_current};
+use crate::commands::{filters, for_each, inspect_each, print, style};
+use crate::error::{CliError, Result};
+use crate::json::{number, text};
+use crate::render::human;
+use crate::render::list::{self, Column};
+use crate::spec::parse;
+use crate::spec::secret::FileChanges;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use hyper::Method;
+use serde_json::{Value, json};
+use shoal_model::secret::{OnChange, SecretKind};
+use std::collections::HashMap;
+use std::io::Read;
+use std::path::Path;
+
+const COLUMNS: [Column; 5] = [
+    ("ID", "ID"),
+    ("NAME", "Name"),
+    ("DRIVER", "Driver"),
+    ("CREATED", "CreatedAt"),
+    ("UPDATED", "UpdatedAt"),
+];
+
+pub(super) async fn dispatch(
+    client: &Client,
+    kind: SecretKind,
+    command: SecretCommand,
+) -> Result<()> {
+    let path = &format!("{kind}s");
+    match command {
+        SecretCommand::Create { labels, template_driver, on_change, name, file } => {
+            let spec = json!({
+                "Name": name,
+                "Labels": with_on_change(&labels, on_change.as_ref()),
+                "Data": data(kind, &file)?,
+                "Templating": template_driver.map(|name| json!({ "Name": name })),
+            });
+            let made: Value = client.post(&[path, "create"]).body(&spec).json().await?;
+            print(&format!("{}\n", text(&made["ID"])))
+        }
+        SecretCommand::Update(args) => update(client, kind, &args).await,
+        SecretCommand::Ls(args) => ls(client, kind, &args).await,
+        SecretCommand::Inspect { format, names } => {
+            inspect_each(&names, &format, async |name| find(client, kind, name).await).await
+        }
+        SecretCommand::Rm { names } => {
+            for_each(&names, async |name| {
+                client.delete(&[path, name]).send().await?;
+                print(&format!("{name}\n"))
+            })
+            .await
+        }
+    }
+}
+
+/// Finds what `--secret` or `--config`, or their `-add` and `-rm`, name.
+pub(super) async fn resolve<'a>(
+    client: &Client,
+    kind: SecretKind,
+    add: &[String],
+    remove: &'a [String],
+) -> Result<FileChanges<'a>> {
+    let mut added = Vec::new();
+    for flag in add {
+        let (source, file) = crate::spec::secret::file(kind, flag)?;
+        let found = find(client, kind, &source).await?;
+        let (id, name) = (format!("{}ID", kind.field()), format!("{}Name", kind.field()));
+        added.push(json!({ "File": file, id: found["ID"], name: found["Spec"]["Name"] }));
+    }
+    Ok(FileChanges { kind, added, removed: remove })
+}
+
+async fn find(client: &Client, kind: SecretKind, name: &str) -> Result<Value> {
+    client.get(&[&format!("{kind}s"), name]).json().await
+}
+
+async fn update(client: &Client, kind: SecretKind, args: &UpdateArgs) -> Result<()> {
+    let data = args.file.as_deref().map(|file| data(kind, file)).transpose()?;
+    until_current(async || {
+        let mut found = find(client, kind, &args.name).await?;
+        let mut spec = found["Spec"].take();
+        spec["Data"] = json!(data);
+        if let Some(labels) = spec["Labels"].as_object_mut() {
+            labels.retain(|key, _| !args.label_rm.contains(key));
+        }
+        for (key, value) in with_on_change(&args.label_add, args.on_change.as_ref()) {
+            spec["Labels"][key] = value.into();
+        }
+        let version = number(&found["Version"]["Index"]);
+        let path = format!("/{kind}s/{}/update?version={version}", text(&found["ID"]));
+        Attempt::of(version, client.own(Method::POST, &path).body(&spec).send().await)
+    })
+    .await?;
+    print(&format!("{}\n", args.name))
+}
+
+async fn ls(client: &Client, kind: SecretKind, args: &ListArgs) -> Result<()> {
+    let query = json!({ "filters": filters(&args.filters)?.map(|it| json!(it).to_string()) });
+    let mut all: Vec<Value> = client.get(&[&format!("{kind}s")]).query(&query).json().await?;
+    all.sort_by_cached_key(|one| human::natural_order(text(&one["Spec"]["Name"])));
+    let ago =
+        |at: &Value| human::parse(text(at)).map(|at| human::since(at, jiff::Timestamp::now()));
+    let rows = list::rows(all.iter().map(|one| {
+        json!({
+            "ID": one["ID"],
+            "Name": one["Spec"]["Name"],
+            "Driver": text(&one["Spec"]["Driver"]["Name"]),
+            "Labels": one["Spec"]["Labels"],
+            "Revision": one["Shoal"]["Revision"],
+            "CreatedAt": ago(&one["CreatedAt"]),
+            "UpdatedAt": ago(&one["UpdatedAt"]),
+        })
+    }));
+    let mut columns = COLUMNS.to_vec();
+    columns.retain(|(_, field)| kind == SecretKind::Secret || *field != "Driver");
+    print(&list::render(&rows, &columns, &[], &style(args, &format!("{kind}Format"), "ID"))?)
+}
+
+fn with_on_change(labels: &[String], on_change: Option<&OnChange>) -> HashMap<String, String> {
+    let mut labels = parse::pairs(labels);
+    labels.extend(on_change.map(|it| (OnChange::LABEL.to_owned(), it.to_string())));
+    labels
+}
+
+/// The file in base64. Of one that is too large, just enough for the daemon to refuse it.
+fn data(kind: SecretKind, file: &Path) -> Result<String> {
+    let source: Box<dyn Read> = match file.to_str() {
+        Some("-") => Box::new(std::io::stdin()),
+        _ => Box::new(std::fs::File::open(file).map_err(CliError::file("open", file))?),
+    };
+    let mut bytes = Vec::new();
+    source
+        .take(kind.bytes_max() as u64 + 1)
+        .read_to_end(&mut bytes)
+        .map_err(CliError::file("read", file))?;
+    if bytes.is_empty() {
+        return Err(CliError::Usage(format!(
+            "error reading from {}: data is empty",
+            file.display()
+        )));
+    }
+    Ok(BASE64_STANDARD.encode(bytes))
+}

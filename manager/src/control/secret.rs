@@ -1,0 +1,136 @@
+//! Secrets and configs: create, update, remove, list. No answer holds the data of a secret.
+
+use super::error::Failure;
+use super::handler::{Call, Handler};
+use super::{service, validate};
+use crate::store::State;
+use shoal_model::cluster::Redacted;
+use shoal_model::command::{Object, ObjectKey, StoreAction};
+use shoal_model::control::request::{CreateSecret, ListSecrets, RemoveSecret, UpdateSecret};
+use shoal_model::rpc::ErrorCode;
+use shoal_model::secret::{OnChange, Revision, SecretKind};
+use shoal_model::{Meta, Secret, Service, TaskState, Timestamp};
+use std::collections::BTreeSet;
+
+impl Handler for ListSecrets {
+    async fn handle(self, call: Call<'_>) -> Result<Vec<Secret>, Failure> {
+        let chosen = call.state.secrets().filter(|it| self.id.is_none_or(|id| id == it.id));
+        let shown = chosen.map(|secret| {
+            let is_shown = self.config_data && secret.spec.kind == SecretKind::Config;
+            let data = if is_shown { secret.newest.data.clone() } else { Redacted(Vec::new()) };
+            let newest = Revision { number: secret.newest.number, data };
+            Secret { spec: secret.spec.clone(), newest, older: Vec::new(), ..**secret }
+        });
+        Ok(shown.collect())
+    }
+}
+
+impl Handler for CreateSecret {
+    async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+        let Self { id, spec, data } = self;
+        validate::secret(&spec, &data.0)?;
+        let newest = Revision { number: 1, data };
+        let secret = Secret { id, meta: Meta::default(), spec: *spec, newest, older: Vec::new() };
+        let (kind, name) = (secret.spec.kind, &secret.spec.name);
+        let decide = |state: &State| match state.secret_by_name(kind, name) {
+            None => Ok((vec![StoreAction::Create(Object::Secret(Box::new(secret.clone())))], ())),
+            Some(holder) if holder.id == id => Ok((Vec::new(), ())),
+            Some(_) => Err(Failure::new(
+                ErrorCode::AlreadyExists,
+                format!("{kind} {name} already exists: `shoal {kind} update` gives it new data"),
+            )),
+        };
+        call.context.propose_decided(call.state, decide).await
+    }
+}
+
+impl Handler for UpdateSecret {
+    async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+        let decide = |state: &State| Ok((update(&self, Call { state, ..call })?, ()));
+        call.context.propose_decided(call.state, decide).await
+    }
+}
+
+impl Handler for RemoveSecret {
+    async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+        let Self(id) = self;
+        let Some(secret) = call.state.secret(id) else {
+            return if call.repeated { Ok(()) } else { Err(Failure::not_found("secret", id)) };
+        };
+        let users: Vec<_> = call.state.secret_users(id).map(|it| it.spec.name.as_str()).collect();
+        if !users.is_empty() {
+            let (kind, name) = (secret.spec.kind, &secret.spec.name);
+            return Err(Failure::precondition(format!(
+                "{kind} '{name}' is in use by the following service{}: {}; take it away with `--{kind}-rm` first",
+                if users.len() == 1 { "" } else { "s" },
+                users.join(", ")
+            )));
+        }
+        let key = ObjectKey::Secret(id);
+        call.context.propose(vec![StoreAction::Remove { key, version: None }]).await
+    }
+}
+
+fn update(request: &UpdateSecret, call: Call<'_>) -> Result<Vec<StoreAction>, Failure> {
+    let UpdateSecret { id, version, spec, data, new_revision } = request;
+    let kind = spec.kind.as_str();
+    let stored = call.state.secret(*id).ok_or_else(|| Failure::not_found(kind, id))?;
+    let data = data.as_ref().filter(|data| **data != stored.newest.data);
+    let same_nature = (&spec.name, spec.templated) == (&stored.spec.name, stored.spec.templated);
+    if !same_nature || (data.is_some() && !new_revision) {
+        return Err(Failure::invalid(format!(
+            "{kind} `{}`: only updates to Labels are allowed; `shoal {kind} update` gives it new data",
+            stored.spec.name
+        )));
+    }
+    let is_current = stored.meta.version == *version;
+    if data.is_none() && **spec == stored.spec && (is_current || call.repeated) {
+        return Ok(Vec::new());
+    }
+    if !is_current {
+        return Err(Failure::out_of_date(kind, &spec.name));
+    }
+    validate::secret(spec, &data.unwrap_or(&stored.newest.data).0)?;
+    let mut secret = Secret { spec: (**spec).clone(), ..Secret::clone(stored) };
+    let mut services = Vec::new();
+    if let Some(data) = data {
+        let next = Revision { number: stored.newest.number + 1, data: data.clone() };
+        secret.older.push(std::mem::replace(&mut secret.newest, next));
+        for user in call.state.secret_users(*id) {
+            validate::task_files(call.state, &user.spec, Some(&secret))?;
+        }
+        if spec.on_change == OnChange::Restart {
+            services = rolled(call.state, &secret, call.context.clock.now());
+            let needed = needed_revisions(call.state, &secret, &services);
+            secret.older.retain(|revision| needed.contains(&revision.number));
+        } else {
+            secret.older.clear();
+        }
+    }
+    // Services first: the store checks that none of them is left behind.
+    let services = services.into_iter().map(|service| Object::Service(Box::new(service)));
+    Ok(services.chain([Object::Secret(Box::new(secret))]).map(StoreAction::Update).collect())
+}
+
+/// The users of the secret, updated to its newest revision. A job gets it when the user runs the job again.
+fn rolled(state: &State, secret: &Secret, now: Timestamp) -> Vec<Service> {
+    let users = state.secret_users(secret.id).filter(|user| user.spec.job.is_none());
+    let updated = users.map(|user| {
+        let mut spec = user.spec.clone();
+        for used in spec.task.container.secrets.iter_mut().filter(|used| used.id == secret.id) {
+            used.revision = secret.newest.number;
+        }
+        service::changed(user, spec, now)
+    });
+    updated.collect()
+}
+
+/// The revisions that a wanted task, a service or its rollback gets once `updated` is in the store.
+fn needed_revisions(state: &State, secret: &Secret, updated: &[Service]) -> BTreeSet<u64> {
+    let services =
+        state.services().map(|old| updated.iter().find(|it| it.id == old.id).unwrap_or(old));
+    let of_services = services.flat_map(Service::specs).map(|spec| &spec.task);
+    let of_tasks = state.tasks().filter(|it| it.desired <= TaskState::Running).map(|it| &*it.spec);
+    let pins = of_services.chain(of_tasks).filter_map(|spec| spec.revision_of(secret.id));
+    pins.map(|pin| secret.revision(pin).number).collect()
+}

@@ -1,0 +1,94 @@
+//! Secrets and configs, and the references of services to them. No refusal quotes data.
+
+use super::{Invalid, ensure, labels, list_bound, no_nul};
+use crate::store::State;
+use shoal_model::secret::{SecretKind, SecretSpec, TASK_FILES_BYTES_MAX};
+use shoal_model::{ContainerSpec, Secret, ServiceSpec, template};
+use std::collections::BTreeSet;
+
+const FIELD: &str = "TaskTemplate.ContainerSpec";
+const NAME_CHARS_MAX: usize = 64;
+
+pub(crate) fn secret(spec: &SecretSpec, data: &[u8]) -> Result<(), Invalid> {
+    let SecretSpec { kind, name, .. } = spec;
+    let is_edge = |letter: char| letter.is_ascii_alphanumeric();
+    let well_formed = name.chars().all(|letter| is_edge(letter) || "-_.".contains(letter))
+        && name.starts_with(is_edge)
+        && name.ends_with(is_edge);
+    ensure(well_formed && name.len() <= NAME_CHARS_MAX, "Name", || {
+        format!(
+            "`{}` is an invalid name for a {kind}: use at most {NAME_CHARS_MAX} letters, digits, `-`, `_` and `.`, \
+             beginning and ending with a letter or digit",
+            name.escape_debug()
+        )
+    })?;
+    labels("Labels", &spec.labels)?;
+    ensure((1..kind.bytes_max()).contains(&data.len()), "Data", || {
+        format!("{kind} data must be larger than 0 and less than {} bytes", kind.bytes_max())
+    })?;
+    if spec.templated {
+        template::for_file(data, &|_| Some(Vec::new())).map_err(|why| Invalid::new("Data", why))?;
+    }
+    Ok(())
+}
+
+/// Each file has a place of its own.
+pub(super) fn targets(spec: &ContainerSpec) -> Result<(), Invalid> {
+    list_bound(&format!("{FIELD}.Secrets"), &spec.secrets)?;
+    let mut taken: BTreeSet<_> =
+        spec.mounts.iter().map(|mount| SecretKind::Config.path_of(&mount.target)).collect();
+    for used in &spec.secrets {
+        let field = format!("{FIELD}.{}s.File", used.kind.field());
+        let target = &used.target;
+        no_nul(&field, target)?;
+        let is_file = !matches!(target.rsplit('/').next(), Some("" | "."));
+        ensure(is_file && target.split('/').all(|part| part != ".."), &field, || {
+            format!("`{}`: use the name or path of a file, without `..`", target.escape_debug())
+        })?;
+        ensure(used.mode <= 0o777, &field, || {
+            format!("mode {:#o}: use permission bits only, such as 0440", used.mode)
+        })?;
+        ensure(taken.insert(used.path()), &field, || {
+            format!("`{}` has a conflicting target: `{}` is used twice", used.name, used.path())
+        })?;
+    }
+    Ok(())
+}
+
+/// The tasks of the service could have their files, with the newest revision of `changed`.
+pub(crate) fn task_files(
+    state: &State,
+    spec: &ServiceSpec,
+    changed: Option<&Secret>,
+) -> Result<(), Invalid> {
+    if let Some(used) = state.missing_secret(spec) {
+        let problem = format!("{} not found: {} (id {})", used.kind, used.name, used.id);
+        return Err(Invalid::new(format!("{FIELD}.{}s", used.kind.field()), problem));
+    }
+    let container = &spec.task.container;
+    let known = |field: template::FileField<'_>| match field {
+        template::FileField::File(kind, target) => {
+            container.file_at(kind, target).map(|_| Vec::new())
+        }
+        template::FileField::Env(_) | template::FileField::Task(_) => Some(Vec::new()),
+    };
+    let mut bytes = 0;
+    for used in &container.secrets {
+        let Some(secret) = state.secret(used.id) else { continue };
+        let newer = changed.filter(|it| it.id == used.id).map(|it| &it.newest);
+        let data = &newer.unwrap_or(secret.revision(used.revision)).data.0;
+        bytes += data.len();
+        if secret.spec.templated {
+            template::for_file(data, &known).map_err(|why| {
+                let place = format!("{} `{}` in service `{}`", used.kind, used.name, spec.name);
+                Invalid::new(FIELD, format!("{place}: {why}"))
+            })?;
+        }
+    }
+    ensure(bytes <= TASK_FILES_BYTES_MAX, FIELD, || {
+        let name = &spec.name;
+        format!(
+            "the secrets and configs of `{name}` have over {TASK_FILES_BYTES_MAX} bytes: use a volume"
+        )
+    })
+}

@@ -1,0 +1,77 @@
+//! Secrets and configs. A service only names existing ones, and no service misses a new revision by a race.
+
+use crate::store::rules::{Rules, invalid};
+use crate::store::state::State;
+use crate::store::table::{Indexed, Name};
+use shoal_model::command::{ObjectKey, Rejection};
+use shoal_model::secret::{OnChange, SecretKind, SecretRef};
+use shoal_model::{Secret, SecretId, Service, ServiceSpec};
+
+impl Indexed for Secret {
+    fn unique_name(&self) -> Option<Name<'_>> {
+        Some(Name::among(self.spec.kind, &self.spec.name))
+    }
+}
+
+impl Rules for Secret {
+    fn forbidden_change(&self, before: &Self) -> Option<&'static str> {
+        let same = self.spec.kind == before.spec.kind && self.spec.name == before.spec.name;
+        (!same).then_some("its kind and name can't change")
+    }
+
+    fn check(&self, state: &State, before: Option<&Self>) -> Result<(), Rejection> {
+        let rolls = self.spec.on_change == OnChange::Restart
+            && before.is_some_and(|before| before.newest.number < self.newest.number);
+        let is_behind = |service: &Service| {
+            service.spec.job.is_none()
+                && service.spec.task.revision_of(self.id) < Some(self.newest.number)
+        };
+        if rolls && state.secret_users(self.id).any(is_behind) {
+            return Err(invalid(
+                ObjectKey::Secret(self.id),
+                "a service would miss the new version",
+            ));
+        }
+        Ok(())
+    }
+
+    fn removal_obstacle(&self, state: &State) -> Option<&'static str> {
+        state.secret_users(self.id).next().map(|_| "a service uses it")
+    }
+}
+
+/// The secrets of a service exist, and those that are new to it are pinned to their newest revision.
+pub(super) fn check_references(
+    state: &State,
+    service: &Service,
+    before: Option<&Service>,
+) -> Result<(), Rejection> {
+    for used in service.spec.task.container.secrets.iter().filter(|_| !service.pending_delete) {
+        let key = ObjectKey::Secret(used.id);
+        let secret = state.secret(used.id).ok_or(Rejection::NotFound(key))?;
+        let mut earlier = before.into_iter().flat_map(Service::specs);
+        let is_kept = earlier.any(|spec| spec.task.revision_of(used.id) == Some(used.revision));
+        if !is_kept && used.revision < secret.newest.number {
+            return Err(invalid(key, "it has a newer version"));
+        }
+    }
+    Ok(())
+}
+
+impl State {
+    pub(crate) fn secret_by_name(&self, kind: SecretKind, name: &str) -> Option<&Secret> {
+        self.tables.secrets.by_name(Name::among(kind, name)).map(|secret| &**secret)
+    }
+
+    /// The services that name the secret, except for those that are being removed.
+    pub(crate) fn secret_users(&self, id: SecretId) -> impl Iterator<Item = &Service> {
+        let services = self.services().map(|service| &**service);
+        services.filter(move |it| !it.pending_delete && it.spec.task.revision_of(id).is_some())
+    }
+
+    /// The first reference of `spec` that matches no secret.
+    pub(crate) fn missing_secret<'a>(&self, spec: &'a ServiceSpec) -> Option<&'a SecretRef> {
+        let found = |used: &SecretRef| self.secret_by_name(used.kind, &used.name).map(|it| it.id);
+        spec.task.container.secrets.iter().find(|used| found(used) != Some(used.id))
+    }
+}

@@ -1,0 +1,171 @@
+//! Secrets and configs: files that the cluster keeps for tasks. A config is a secret that users may read back.
+
+use crate::cluster::Redacted;
+use crate::container::Signal;
+use crate::{Labels, Meta, SecretId};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// Maximum bytes of all files of one task. They travel in one message.
+pub const TASK_FILES_BYTES_MAX: usize = 4 << 20;
+
+/// Each kind has names of its own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum SecretKind {
+    Secret,
+    Config,
+}
+
+/// How running tasks get a new version.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum OnChange {
+    /// By a rolling update of their services.
+    #[default]
+    Restart,
+    /// The file is rewritten, and then the container gets this signal.
+    Signal(String),
+    /// The file is rewritten.
+    Nothing,
+}
+
+/// Everything that the user declares, except for the data.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SecretSpec {
+    pub kind: SecretKind,
+    pub name: String,
+    pub labels: Labels,
+    /// The data has placeholders, see [`crate::template::for_file`].
+    pub templated: bool,
+    pub on_change: OnChange,
+}
+
+/// One version of the data.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Revision {
+    /// Counts from 1.
+    pub number: u64,
+    pub data: Redacted<Vec<u8>>,
+}
+
+/// A secret or a config.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Secret {
+    pub id: SecretId,
+    pub meta: Meta,
+    pub spec: SecretSpec,
+    pub newest: Revision,
+    /// Those that a task or a rollback may need, oldest first.
+    pub older: Vec<Revision>,
+}
+
+/// A secret or a config as a file in a container.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SecretRef {
+    pub kind: SecretKind,
+    pub id: SecretId,
+    pub name: String,
+    /// As the user wrote it, see [`Self::path`].
+    pub target: String,
+    pub uid: u32,
+    pub gid: u32,
+    pub mode: u32,
+    /// Pinned by the leader, see [`Secret::revision`].
+    pub revision: u64,
+}
+
+/// What a node gets for one [`SecretRef`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TaskFile {
+    /// With its placeholders filled in.
+    pub content: Revision,
+    /// For a container that has an older revision.
+    pub signal: Option<String>,
+}
+
+/// A task's files in the order of its references, or why it can't have them.
+pub type TaskFiles = Result<Vec<TaskFile>, String>;
+
+impl SecretKind {
+    /// The word in messages and in Docker's API.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Secret => "secret",
+            Self::Config => "config",
+        }
+    }
+
+    /// The word in the names of Docker's fields: `Secrets`, `SecretID`.
+    pub const fn field(self) -> &'static str {
+        match self {
+            Self::Secret => "Secret",
+            Self::Config => "Config",
+        }
+    }
+
+    /// Maximum bytes of the data, as in Docker.
+    pub const fn bytes_max(self) -> usize {
+        match self {
+            Self::Secret => 500 << 10,
+            Self::Config => 1_000 << 10,
+        }
+    }
+
+    /// Where a target is in the container.
+    pub fn path_of(self, target: &str) -> String {
+        let is_below = self == Self::Secret && !target.starts_with('/');
+        let base = if is_below { "/run/secrets" } else { "" };
+        let parts = target.split('/').filter(|part| !matches!(*part, "" | "."));
+        parts.fold(base.to_owned(), |path, part| path + "/" + part)
+    }
+}
+
+impl fmt::Display for SecretKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.as_str())
+    }
+}
+
+impl OnChange {
+    /// The label that carries it in Docker's API.
+    pub const LABEL: &str = "shoal.on-change";
+}
+
+impl std::str::FromStr for OnChange {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match (text, text.strip_prefix("signal=")) {
+            ("restart", _) => Ok(Self::Restart),
+            ("none", _) => Ok(Self::Nothing),
+            (_, Some(name)) => {
+                name.parse::<Signal>().map_err(|err| err.to_string())?;
+                Ok(Self::Signal(name.to_owned()))
+            }
+            (_, None) => Err(format!("`{text}`: expected restart, signal=NAME or none")),
+        }
+    }
+}
+
+impl fmt::Display for OnChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Restart => f.write_str("restart"),
+            Self::Signal(name) => write!(f, "signal={name}"),
+            Self::Nothing => f.write_str("none"),
+        }
+    }
+}
+
+impl Secret {
+    /// The pinned revision, or the next one that is kept. A change in place keeps no older one, so it reaches all tasks.
+    pub fn revision(&self, pinned: u64) -> &Revision {
+        self.older.iter().find(|revision| revision.number >= pinned).unwrap_or(&self.newest)
+    }
+}
+
+impl SecretRef {
+    /// The absolute path in the container.
+    pub fn path(&self) -> String {
+        self.kind.path_of(&self.target)
+    }
+}

@@ -1,0 +1,88 @@
+//! Secrets and configs.
+
+use crate::cluster::{self, ask};
+use crate::convert::secret as convert;
+use crate::error::{ApiError, ApiResult};
+use crate::json::Json;
+use crate::request::{JsonBody, Params, labels_match, passes};
+use crate::state::Api;
+use axum::Router;
+use axum::extract::{Path, State};
+use axum::response::IntoResponse;
+use axum::routing::{get, post};
+use http::{StatusCode, Uri};
+use serde_json::{Value, json};
+use shoal_model::control::request::{CreateSecret, ListSecrets, RemoveSecret, UpdateSecret};
+use shoal_model::secret::SecretKind;
+use shoal_model::{Secret, SecretId};
+
+/// An update under this prefix may bring new data. Docker's may not.
+const OWN: &str = "/shoal/v1";
+
+pub(super) fn routes() -> Router<Api> {
+    convert::KINDS.into_iter().fold(Router::new(), |router, kind| {
+        router
+            .route(&format!("/{kind}s"), get(list))
+            .route(&format!("/{kind}s/create"), post(create))
+            .route(&format!("/{kind}s/{{id}}"), get(inspect).delete(remove))
+            .route(&format!("/{kind}s/{{id}}/update"), post(update))
+            .route(&format!("{OWN}/{kind}s/{{id}}/update"), post(update))
+    })
+}
+
+async fn list(State(api): State<Api>, uri: Uri, params: Params) -> ApiResult {
+    let filters = params.filters(&["id", "label", "name", "names"])?;
+    let kind = kind_of(&uri);
+    let mut all =
+        ask(&api, ListSecrets { id: None, config_data: kind == SecretKind::Config }).await?;
+    all.retain(|Secret { id, spec, .. }| {
+        spec.kind == kind
+            && passes(&filters, "id", |value| id.to_string().starts_with(value))
+            && passes(&filters, "name", |value| spec.name.starts_with(value))
+            && passes(&filters, "names", |value| spec.name == value)
+            && labels_match(&convert::labels(spec), filters.get("label"))
+    });
+    Ok(Json(all.iter().map(convert::write).collect::<Value>()).into_response())
+}
+
+async fn create(State(api): State<Api>, uri: Uri, JsonBody(body): JsonBody) -> ApiResult {
+    let (spec, data) = convert::read(kind_of(&uri), body)?;
+    let id = SecretId::from_bits(rand::random());
+    ask(&api, CreateSecret { id, spec, data }).await?;
+    Ok((StatusCode::CREATED, Json(json!({ "ID": id.to_string() }))).into_response())
+}
+
+async fn inspect(State(api): State<Api>, uri: Uri, Path(text): Path<String>) -> ApiResult {
+    let kind = kind_of(&uri);
+    let id = Some(cluster::secret_id(&api, kind, &text).await?);
+    let found = ask(&api, ListSecrets { id, config_data: true }).await?.pop();
+    let found = found.ok_or_else(|| ApiError::not_found(format!("{kind} {text} not found")))?;
+    Ok(Json(convert::write(&found)).into_response())
+}
+
+async fn update(
+    State(api): State<Api>,
+    uri: Uri,
+    Path(text): Path<String>,
+    params: Params,
+    JsonBody(body): JsonBody,
+) -> ApiResult {
+    let version = super::swarm::version(&params)?;
+    let (spec, data) = convert::read(kind_of(&uri), body)?;
+    let id = cluster::secret_id(&api, spec.kind, &text).await?;
+    let data = Some(data).filter(|data| !data.0.is_empty());
+    let new_revision = uri.path().starts_with(OWN);
+    ask(&api, UpdateSecret { id, version, spec, data, new_revision }).await?;
+    Ok(StatusCode::OK.into_response())
+}
+
+async fn remove(State(api): State<Api>, uri: Uri, Path(text): Path<String>) -> ApiResult {
+    let id = cluster::secret_id(&api, kind_of(&uri), &text).await?;
+    ask(&api, RemoveSecret(id)).await?;
+    Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+fn kind_of(uri: &Uri) -> SecretKind {
+    let is_config = uri.path().trim_start_matches(OWN).starts_with("/configs");
+    if is_config { SecretKind::Config } else { SecretKind::Secret }
+}
