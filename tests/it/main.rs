@@ -53,6 +53,7 @@ mod services;
 mod soak;
 mod socket;
 mod spaces;
+mod stacks;
 mod stubborn;
 mod terminals;
 mod updates;

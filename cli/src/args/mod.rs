@@ -90,7 +90,7 @@ pub(crate) enum Command {
     OnContainer(groups::ContainerAction),
     /// Show objects of any kind as JSON
     Inspect {
-        /// Object type: container, image, network, volume, service, task, node
+        /// Object type: container, image, network, volume, service, task, node, secret, config
         #[arg(long = "type")]
         kind: Option<String>,
         #[command(flatten)]

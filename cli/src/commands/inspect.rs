@@ -7,7 +7,8 @@ use crate::error::{CliError, Result};
 use serde_json::{Value, json};
 
 /// In docker's order.
-const KINDS: [&str; 7] = ["container", "image", "network", "volume", "service", "task", "node"];
+const KINDS: [&str; 9] =
+    ["container", "image", "network", "volume", "service", "task", "node", "secret", "config"];
 
 pub(crate) async fn any(client: &Client, args: InspectArgs, kind: Option<&str>) -> Result<()> {
     if let Some(kind) = kind.filter(|kind| !KINDS.contains(kind)) {

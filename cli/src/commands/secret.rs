@@ -104,8 +104,10 @@ async fn ls(client: &Client, kind: SecretKind, args: &ListArgs) -> Result<()> {
     let query = json!({ "filters": filters(&args.filters)?.map(|it| json!(it).to_string()) });
     let mut all: Vec<Value> = client.get(&[&format!("{kind}s")]).query(&query).json().await?;
     all.sort_by_cached_key(|one| human::natural_order(text(&one["Spec"]["Name"])));
-    let ago =
-        |at: &Value| human::parse(text(at)).map(|at| human::since(at, jiff::Timestamp::now()));
+    let ago = |at: &Value| {
+        human::parse(text(at))
+            .map(|at| human::since(at, std::time::SystemTime::now().into()) + " ago")
+    };
     let rows = list::rows(all.iter().map(|one| {
         json!({
             "ID": one["ID"],

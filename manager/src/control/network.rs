@@ -17,9 +17,13 @@ use shoal_model::rpc::ErrorCode;
 use shoal_model::{ContainerId, Meta, Network, NetworkId, NodeId, NodeState, Service};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Users of a network that a refusal names before it says "and n more".
 const NAMES_MAX: usize = 3;
+
+/// How long the removal of a network waits for stopping tasks: their default grace and a margin.
+const EMPTYING_WAIT_MAX: Duration = Duration::from_secs(15);
 
 impl Handler for ListNetworks {
     async fn handle(self, call: Call<'_>) -> Result<Vec<NetworkView>, Failure> {
@@ -63,6 +67,15 @@ impl Handler for RemoveNetwork {
         if state.network(id).is_none() && repeated {
             return Ok(());
         }
+        // `docker stack rm` removes networks right after their services.
+        let mut changes = context.store.watch();
+        let emptied = async {
+            while is_emptying(&context.store.view(), id) && changes.next().await.is_some() {}
+        };
+        if tokio::time::timeout(EMPTYING_WAIT_MAX, emptied).await.is_err() {
+            tracing::debug!(network_id = %id, "tasks in the network are still stopping");
+        }
+        let state = &*context.store.view();
         // Leases that don't fit in one entry are removed first. They are unused, so this is safe whatever happens to
         // the rest.
         let surplus = idle_leases(state, removable(state, id)?).skip(ACTIONS_PER_COMMAND_MAX - 1);
@@ -186,6 +199,16 @@ fn removable(state: &State, id: NetworkId) -> Result<&Network, Failure> {
         return refuse(format!("{names}, still being removed: try again"));
     }
     Ok(network)
+}
+
+/// Only removed services use the network, and their nodes can report the end of their tasks.
+fn is_emptying(state: &State, id: NetworkId) -> bool {
+    let Some(network) = state.network(id) else { return false };
+    let will_go =
+        |holder| matches!(holder, EndpointId::Task(_)) && silent_node(state, holder).is_none();
+    state.services_in(id).next().is_some()
+        && state.services_in(id).all(|service| service.pending_delete)
+        && state.endpoints_in(id, network.subnets.ipv4).all(|(_, holder)| will_go(holder))
 }
 
 /// The name of the node of a task, if nothing is heard of the node.

@@ -1,6 +1,7 @@
 //! Tests of the control API over a consensus in memory.
 
 mod networks;
+mod secrets;
 
 use super::ControlApi;
 use crate::consensus::{Consensus, Leadership, ProposeError};

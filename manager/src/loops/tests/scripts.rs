@@ -4,7 +4,7 @@ use super::world::{Host, World};
 use shoal_model::network::NetworkAttachment;
 use shoal_model::service::UpdateStatus;
 use shoal_model::spec::{
-    FailureAction, Healthcheck, Mount, MountKind, OnPartition, PortConfig, PublishMode,
+    FailureAction, Healthcheck, Job, Mount, MountKind, OnPartition, PortConfig, PublishMode,
     RestartCondition, UpdateOrder,
 };
 use shoal_model::{
@@ -191,6 +191,11 @@ fn set(spec: &mut ServiceSpec, options: &[&str]) {
                 ..PortConfig::default()
             }),
             ("net", _) => {}
+            ("job", most) => spec.job = Some(Job { max_concurrent: number(most) }),
+            ("rollback-delay", seconds) => {
+                spec.has_rollback = true;
+                spec.rollback.delay_ns = number(seconds) * 1_000_000_000;
+            }
             ("run", word) => spec.task.container.args = vec![word.to_owned()],
             ("checked", _) => {
                 let test = vec!["CMD".to_owned(), "true".to_owned()];

@@ -2,6 +2,7 @@
 
 use super::scripts::{check, step};
 use super::world::World;
+use shoal_model::service::UpdateStatus;
 use std::time::Duration;
 
 /// Every combination of order, parallelism, failure action and shortage, as `service` lines for three nodes.
@@ -223,4 +224,20 @@ fn the_last_good_task_stays_for_the_whole_default_window() {
          state web paused
          = web.1@a/2 web.2@a",
     );
+}
+
+#[test]
+fn a_rollback_goes_by_its_own_settings_if_it_has_any() {
+    for (options, replaced) in [("", 3), ("rollback-delay=100", 1)] {
+        let mut world = World::new();
+        for line in ["node a", &format!("service web 3 {options}")] {
+            step(&mut world, line);
+            world.settle();
+        }
+        step(&mut world, "update web");
+        let status = UpdateStatus::rolling_back(world.wall(), String::new());
+        world.change_service("web", |service| service.update_status = Some(status));
+        step(&mut world, "wait 30");
+        assert_eq!(world.running().filter(|task| task.spec_version == 2).count(), replaced);
+    }
 }

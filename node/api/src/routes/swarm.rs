@@ -16,6 +16,7 @@ use axum::routing::{get, post};
 use http::StatusCode;
 use shoal_model::cluster::Redacted;
 use shoal_model::control::request::UpdateCluster;
+use shoal_model::rpc::ErrorCode;
 use shoal_model::{ClusterSpec, NodeRole, Version};
 
 /// The port that Docker keeps for the data path; ours is WireGuard's.
@@ -124,7 +125,10 @@ async fn leave(State(api): State<Api>, params: Params) -> ApiResult {
     if api.cluster.local().state == LocalState::Inactive {
         return Err(ApiError::unavailable("This node is not part of a swarm"));
     }
-    api.cluster.leave(params.flag("force")).await?;
+    api.cluster.leave(params.flag("force")).await.map_err(|err| match err.code {
+        ErrorCode::FailedPrecondition => ApiError::unavailable(err.message),
+        _ => err.into(),
+    })?;
     Ok(StatusCode::OK.into_response())
 }
 

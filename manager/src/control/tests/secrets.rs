@@ -1,0 +1,83 @@
+//! Secrets: what answers hold, which revisions are kept, and what the store refuses.
+
+use super::{World, spec};
+use crate::consensus::Consensus as _;
+use shoal_model::cluster::Redacted;
+use shoal_model::command::{Object, ObjectKey, StoreAction};
+use shoal_model::control::request::{CreateSecret, ListSecrets, UpdateSecret};
+use shoal_model::secret::{OnChange, SecretKind, SecretRef, SecretSpec};
+use shoal_model::{Labels, Secret, SecretId, level};
+
+const ID: SecretId = SecretId::from_bits(9);
+const LIST: ListSecrets = ListSecrets { id: None, config_data: true };
+
+#[tokio::test]
+async fn a_cluster_of_level_1_has_no_secrets() {
+    let world = World::new();
+    assert_eq!(world.ask(LIST).await.unwrap(), []);
+    assert!(world.ask(creation()).await.unwrap_err().message.contains("feature level 2"));
+}
+
+#[tokio::test]
+async fn only_needed_revisions_are_kept_and_none_is_shown() {
+    let world = with_user().await;
+    for byte in 2..=4 {
+        let (version, data) = (stored(&world).meta.version, Some(Redacted(vec![byte])));
+        let update =
+            UpdateSecret { id: ID, version, spec: creation().spec, data, new_revision: true };
+        world.ask(update).await.unwrap();
+    }
+    let (secret, service) = (stored(&world), world.service().await.service);
+    let data =
+        service.specs().map(|it| secret.revision(it.task.revision_of(ID).unwrap()).data.0[0]);
+    assert_eq!((data.collect(), secret.older.len()), (vec![4, 3], 1));
+    let shown = world.ask(LIST).await.unwrap().remove(0);
+    assert!(shown.newest.data.0.is_empty() && shown.older.is_empty());
+}
+
+#[tokio::test]
+async fn the_store_refuses_decisions_that_overlooked_a_service() {
+    let world = with_user().await;
+    let mut newer = stored(&world);
+    newer.newest.number += 1;
+    for action in [
+        StoreAction::Update(Object::Secret(Box::new(newer))),
+        StoreAction::Remove { key: ObjectKey::Secret(ID), version: None },
+    ] {
+        world.consensus.propose(vec![action]).await.unwrap_err();
+    }
+}
+
+fn creation() -> CreateSecret {
+    let spec = SecretSpec {
+        kind: SecretKind::Secret,
+        name: "pw".to_owned(),
+        labels: Labels::new(),
+        templated: false,
+        on_change: OnChange::Restart,
+    };
+    CreateSecret { id: ID, spec: Box::new(spec), data: Redacted(vec![1]) }
+}
+
+fn stored(world: &World) -> Secret {
+    Secret::clone(world.store.view().secret(ID).unwrap())
+}
+
+async fn with_user() -> World {
+    let world = World::new();
+    world.consensus.propose(vec![StoreAction::RaiseFeatureLevel(level::SECRETS)]).await.unwrap();
+    world.ask(creation()).await.unwrap();
+    let mut spec = spec("web");
+    spec.task.container.secrets.push(SecretRef {
+        kind: SecretKind::Secret,
+        id: ID,
+        name: "pw".to_owned(),
+        target: "pw".to_owned(),
+        uid: 0,
+        gid: 0,
+        mode: 0o400,
+        revision: 0,
+    });
+    world.create(spec).await.unwrap();
+    world
+}

@@ -1,0 +1,151 @@
+//! Secrets, configs and jobs, and the stacks that are made of them.
+
+use crate::flags::on_host;
+use crate::harness::{TestCluster, eventually, with_cluster};
+use shoal_playground::DaemonOptions;
+
+/// `soon CHECK…` repeats a check until it holds. `within SERVICE COMMAND…` runs in the service's newest container.
+const PRELUDE: &str = r#"
+soon() { for _ in $(seq 200); do ("$@") 2>/dev/null && return; sleep 0.1; done; "$@"; }
+within() { name=$1; shift; shoal exec "$(shoal ps -q -f name=$name | head -1)" "$@"; }
+service() { shoal svc create -q --no-resolve-image --stop-signal KILL --name "$@"; }
+"#;
+
+#[test]
+fn root_secret_stays_in_the_memory_of_its_node_and_outlives_the_daemon() {
+    with_cluster(1, 1, async |test| {
+        let script = r#"
+            printf hunter2 | shoal secret create pw -
+            service db --constraint node.role==worker --secret src=pw,uid=7,gid=8,mode=0460 busybox sleep 1000
+            fails 'in use by the following service: db' shoal secret rm pw
+            is '{"Labels":{},"Name":"pw"}' shoal secret inspect -f '{{json .Spec}}' pw
+            fails '' grep /secrets/ /proc/mounts"#;
+        play(test, script).await;
+        let first = reader(test, "").await;
+        let worker = test.cluster().host("worker1").unwrap();
+        let leaks =
+            "! find \"$0\" -xdev -type f -exec grep -lE 'hunter2|aHVudGVyMg' {} + | grep . >&2";
+        worker.run(["sh", "-c", leaks, test.dir().to_str().unwrap()]).await.unwrap();
+
+        // A local repair by a daemon that has never heard from a manager.
+        let options = DaemonOptions { args: Vec::new() };
+        test.cluster_mut().host_mut("manager1").unwrap().kill_daemon().await.unwrap();
+        let worker = test.cluster_mut().host_mut("worker1").unwrap();
+        worker.kill_daemon().await.unwrap();
+        worker.start_daemon(&options).await.unwrap();
+        worker.shoal(["kill", &first]).await.unwrap();
+        let second = reader(test, &first).await;
+
+        // A reboot takes the files, so the task waits for a manager.
+        let worker = test.cluster_mut().host_mut("worker1").unwrap();
+        worker.kill().await.unwrap();
+        worker.start(&options).await.unwrap();
+        test.cluster_mut().host_mut("manager1").unwrap().start_daemon(&options).await.unwrap();
+        reader(test, &second).await;
+
+        play(test, "shoal svc rm db; shoal secret rm pw").await;
+        let worker = test.cluster().host("worker1").unwrap();
+        eventually("the files are gone", async || {
+            let gone = worker.run(["sh", "-c", "! grep /secrets/ /proc/mounts"]).await;
+            gone.map_err(|err| err.to_string())
+        })
+        .await;
+    });
+}
+
+#[test]
+fn root_new_versions_roll_roll_back_or_arrive_in_place() {
+    let script = r#"
+        echo one | shoal secret create pw -
+        echo '{{.Service.Name}}.{{.Task.Slot}} {{secret "pw"}}' | shoal config create --template-driver golang pw -
+        fails 'no secret or config with that target' service web --config pw busybox true
+        service web --secret pw --config pw --read-only --update-monitor 1s --update-failure-action rollback \
+            busybox sh -c 'grep bad /pw && exit 1; trap "cat /pw >>/dev/shm/seen" HUP; while sleep 0.1; do :; done'
+        state() { shoal svc inspect -f '{{.UpdateStatus.State}}' web; }
+        is 'web.1 one' within web cat /pw
+        echo two | shoal secret update pw -
+        soon is completed state
+        is 'web.1 two' within web cat /pw
+        echo bad | shoal secret update pw -
+        soon is rollback_completed state
+        shoal svc update -d --label-add a=b web
+        is 'web.1 two' within web cat /pw
+        before=$(shoal ps -q)
+        echo 4 | shoal secret update --on-change signal=HUP pw -
+        soon is 'web.1 4' within web cat /dev/shm/seen
+        echo five | shoal secret update --on-change none pw -
+        soon is 'five web.1 4' within web cat /run/secrets/pw /dev/shm/seen
+        is $before shoal ps -q
+        is 'pw 5' shoal secret ls -f name=p --format '{{.Name}} {{.Revision}}'
+        shoal svc update -d --config-rm pw web
+        shoal config rm pw
+        fails 'config not found: pw' shoal svc rollback web"#;
+    with_cluster(1, 0, async |test| play(test, script).await);
+}
+
+#[test]
+fn root_jobs_complete_run_again_and_fail() {
+    let script = r#"
+        mkdir out
+        service work --mode replicated-job --replicas 3 --max-concurrent 1 --mount type=bind,src=$PWD/out,dst=/out \
+            -e 'N={{.Task.Slot}}' busybox sh -c 'echo $N >>/out/log'
+        is 'replicated job 0/0 (3/3 completed)' shoal svc ls --format '{{.Mode}} {{.Replicas}}'
+        shoal svc update --label-add a=b work
+        shoal svc update --force work
+        is '1 2 3 1 2 3' cat out/log
+        fails '1 of 1 tasks failed' service bad --mode global-job --restart-condition none busybox false"#;
+    with_cluster(1, 0, async |test| {
+        play(test, script).await;
+        let told = test.docker_script("docker service update --force work").await;
+        assert!(told.contains("job complete"), "{told}");
+    });
+}
+
+#[test]
+fn root_docker_deploys_a_stack_twice_and_removes_it() {
+    let stack = r#"
+version: "3.8"
+services:
+  web:
+    image: busybox
+    command: sleep 1000
+    stop_signal: SIGKILL
+    secrets: [key]
+    configs: [{source: page, target: /www/page}]
+    deploy: {rollback_config: {parallelism: 0}}
+secrets: {key: {file: ./key}}
+configs: {page: {file: ./page}}
+"#;
+    with_cluster(1, 0, async |test| {
+        for (name, text) in [("stack.yml", stack), ("key", "a"), ("page", "b")] {
+            std::fs::write(test.dir().join(name), text).unwrap();
+        }
+        let deploy = "docker stack deploy --resolve-image never -c stack.yml shop";
+        test.docker_script(deploy).await;
+        play(test, "soon is ab within shop_web cat /run/secrets/key /www/page").await;
+        test.docker_script(deploy).await;
+        let lists =
+            "for it in ls 'services shop' 'ps shop'; do docker stack $it --format {{.Name}}; done";
+        assert_eq!(test.docker_script(lists).await, "shop\nshop_web\nshop_web.1\n");
+        test.docker_script("docker stack rm shop").await;
+        let left = "docker secret ls -q; docker config ls -q; docker network ls -qf name=shop";
+        assert_eq!(test.docker_script(left).await, "");
+    });
+}
+
+async fn play(test: &TestCluster, script: &str) {
+    on_host(test, &format!("{PRELUDE}{script}")).await;
+}
+
+/// Waits for a container on the worker other than `former`, and checks its secret.
+async fn reader(test: &TestCluster, former: &str) -> String {
+    let id = eventually("a new container runs", async || {
+        let id = test.shoal("worker1", "ps -q").await.trim().to_owned();
+        if id.is_empty() || id == former { Err(id) } else { Ok(id) }
+    })
+    .await;
+    let look = "cd /run/secrets; stat -c %u:%g:%a pw; stat -fc %T pw; echo x >pw || cat pw";
+    let seen = test.cluster().host("worker1").unwrap().shoal(["exec", &id, "sh", "-c", look]).await;
+    assert_eq!(seen.unwrap(), "7:8:460\ntmpfs\nhunter2");
+    id
+}
