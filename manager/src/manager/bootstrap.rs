@@ -6,6 +6,7 @@ use crate::control::validate::{self, Invalid};
 use shoal_model::cluster::{JoinSecret, Redacted};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::CertificateResponse;
+use shoal_model::level::FEATURE_LEVEL;
 use shoal_model::node::ManagerStatus;
 use shoal_model::session::ManagerPeer;
 use shoal_model::{
@@ -102,10 +103,14 @@ pub fn found(
         last_raft_id: FIRST_RAFT_ID.0,
         former_lease: None,
     };
-    let first = vec![vec![
-        StoreAction::Create(Object::Cluster(Box::new(cluster))),
-        StoreAction::Create(Object::Node(Box::new(node))),
-    ]];
+    // The level comes first: the settings, and a request right after `init`, may need it.
+    let first = vec![
+        vec![StoreAction::RaiseFeatureLevel(FEATURE_LEVEL)],
+        vec![
+            StoreAction::Create(Object::Cluster(Box::new(cluster))),
+            StoreAction::Create(Object::Node(Box::new(node))),
+        ],
+    ];
     Ok(Founding { certificate, first })
 }
 

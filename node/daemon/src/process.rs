@@ -198,6 +198,11 @@ async fn stop_containers(daemon: &Daemon, options: &DaemonOptions) {
     let patience = options.shutdown_timeout_s.try_into().map_or(Duration::MAX, Duration::from_secs);
     if let Err(err) = daemon.engine.stop_all(patience).await {
         tracing::error!(err = chain(&err), "failed to stop the containers");
+    } else if let Some(overlay) = daemon.engine.overlay()
+        && let Err(err) = overlay.leave().await
+    {
+        // The next start builds it again, as after a reboot.
+        tracing::error!(err = chain(&err), "failed to take the cluster's networks down");
     }
 }
 

@@ -50,7 +50,7 @@ pub(crate) fn network_spec(mut body: Fields) -> ApiResult<NetworkSpec> {
         return Err(body.error("Ingress", reason));
     }
     if body.opt_bool("EnableIPv4")? == Some(false) {
-        return Err(body.error("EnableIPv4", "IPv4 can't be disabled"));
+        return Err(body.error("EnableIPv4", "IPv4 cannot be disabled in a Swarm scoped network"));
     }
     body.refuse(&[
         ("ConfigOnly", "networks without a driver are not supported"),

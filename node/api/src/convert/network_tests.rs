@@ -92,7 +92,10 @@ fn what_a_network_can_not_be_is_refused_by_name() {
             with("Ingress", json!(true)),
             "invalid `Ingress`: the cluster's ingress network is built in",
         ),
-        (with("EnableIPv4", json!(false)), "invalid `EnableIPv4`: IPv4 can't be disabled"),
+        (
+            with("EnableIPv4", json!(false)),
+            "invalid `EnableIPv4`: IPv4 cannot be disabled in a Swarm scoped network",
+        ),
         (
             with("ConfigOnly", json!(true)),
             "field `ConfigOnly` is not supported: networks without a driver are not supported",

@@ -299,16 +299,14 @@ fn container_spec(mut fields: Fields) -> ApiResult<ContainerSpec> {
     Ok(spec)
 }
 
-/// The field has two names, see [`super::service_out`]: a client that sends both must mean the same by them.
+/// The field has two names, see [`super::service_out`]: a client that sends both has edited Docker's, the first.
 fn healthcheck(fields: &mut Fields) -> ApiResult<Option<Healthcheck>> {
     let first = common::healthcheck(fields, "Healthcheck")?;
     let second = common::healthcheck(fields, "HealthCheck")?;
-    match (first, second) {
-        (Some(first), Some(second)) if first != second => {
-            Err(fields.error("Healthcheck", "contradicts `HealthCheck`"))
-        }
-        (first, second) => Ok(first.or(second)),
+    if first.is_some() && second.is_some() && first != second {
+        fields.warn("`HealthCheck` was ignored: it contradicts `Healthcheck`");
     }
+    Ok(first.or(second))
 }
 
 /// Reads `NoNewPrivileges`, and the rest as security options.

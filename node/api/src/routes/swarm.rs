@@ -17,10 +17,14 @@ use http::StatusCode;
 use shoal_model::cluster::Redacted;
 use shoal_model::control::request::UpdateCluster;
 use shoal_model::rpc::ErrorCode;
-use shoal_model::{ClusterSpec, NodeRole, Version};
+use shoal_model::{ClusterSpec, NodeRole, NodeState, Version};
+use std::time::Duration;
 
 /// The port that Docker keeps for the data path; ours is WireGuard's.
 const DATA_PATH_PORT_DOCKER: u32 = 4789;
+/// How long `init` waits for the node to be ready, and how often it looks.
+const READY_WAIT_MAX: Duration = Duration::from_secs(2);
+const READY_PERIOD: Duration = Duration::from_millis(5);
 
 pub(super) fn routes() -> Router<Api> {
     Router::new()
@@ -94,6 +98,19 @@ async fn init(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult
         require_no_cluster(&api)?;
     }
     let node_id = api.cluster.init(options).await?;
+    // Scripts inspect the node, or create a global service, right away.
+    let ready = async {
+        while let Ok(view) = cluster::node(&api, "self").await
+            && (view.node.status.state != NodeState::Ready
+                || (view.node.mesh.is_none()
+                    && view.node.description.is_some_and(|it| it.wireguard.is_some())))
+        {
+            tokio::time::sleep(READY_PERIOD).await;
+        }
+    };
+    if tokio::time::timeout(READY_WAIT_MAX, ready).await.is_err() {
+        tracing::debug!("the first node is not ready yet");
+    }
     Ok(Json(node_id.to_string()).into_response())
 }
 
