@@ -21,7 +21,7 @@ fn a_job_keeps_to_its_concurrency_and_repeats_nothing_that_completed() {
          wait 10
          containers 0
          update work
-         = work.1@b work.2@b",
+         = work.1@b/2 work.2@b/2",
     );
 }
 
@@ -35,7 +35,7 @@ fn a_new_run_waits_for_the_tasks_of_the_last_one() {
          update work
          containers 1
          unstuck a
-         = work.1@a",
+         = work.1@a/2",
     );
 }
 
