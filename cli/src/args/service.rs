@@ -57,7 +57,9 @@ pub(crate) enum Mode {
     Replicated,
     /// One task on every eligible node
     Global,
+    /// A fixed number of tasks that run to completion
     ReplicatedJob,
+    /// One task to completion on every eligible node
     GlobalJob,
 }
 
