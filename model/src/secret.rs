@@ -1,7 +1,6 @@
 //! Secrets and configs: files that the cluster keeps for tasks. A config is a secret that users may read back.
 
 use crate::cluster::Redacted;
-use crate::container::Signal;
 use crate::{Labels, Meta, SecretId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -137,10 +136,7 @@ impl std::str::FromStr for OnChange {
         match (text, text.strip_prefix("signal=")) {
             ("restart", _) => Ok(Self::Restart),
             ("none", _) => Ok(Self::Nothing),
-            (_, Some(name)) => {
-                name.parse::<Signal>().map_err(|err| err.to_string())?;
-                Ok(Self::Signal(name.to_owned()))
-            }
+            (_, Some(name)) => Ok(Self::Signal(name.to_owned())),
             (_, None) => Err(format!("`{text}`: expected restart, signal=NAME or none")),
         }
     }

@@ -2,7 +2,8 @@
 
 use super::{Invalid, ensure, labels, list_bound, no_nul};
 use crate::store::State;
-use shoal_model::secret::{SecretKind, SecretSpec, TASK_FILES_BYTES_MAX};
+use shoal_model::container::Signal;
+use shoal_model::secret::{OnChange, SecretKind, SecretSpec, TASK_FILES_BYTES_MAX};
 use shoal_model::{ContainerSpec, Secret, ServiceSpec, template};
 use std::collections::BTreeSet;
 
@@ -23,6 +24,9 @@ pub(crate) fn secret(spec: &SecretSpec, data: &[u8]) -> Result<(), Invalid> {
         )
     })?;
     labels("Labels", &spec.labels)?;
+    if let OnChange::Signal(name) = &spec.on_change {
+        name.parse::<Signal>().map_err(|err| Invalid::new(OnChange::LABEL, err.to_string()))?;
+    }
     ensure((1..kind.bytes_max()).contains(&data.len()), "Data", || {
         format!("{kind} data must be larger than 0 and less than {} bytes", kind.bytes_max())
     })?;
