@@ -22,6 +22,18 @@ const SYSTEM_PLUGIN_DIRS: [&str; 4] = [
 pub(crate) fn parse() -> std::result::Result<Cli, ExitCode> {
     let mut words: Vec<OsString> = std::env::args_os().collect();
     parse_words(&mut words).map_err(|refusal| match become_plugin(&words, &refusal) {
+        // Tools read this line to choose their flags.
+        Ok(())
+            if refusal.kind() == ErrorKind::DisplayVersion
+                && config::program_name() == "docker" =>
+        {
+            println!(
+                "Docker version {}, build {}",
+                shoal_daemon::SERVER_VERSION,
+                env!("CARGO_PKG_VERSION")
+            );
+            ExitCode::SUCCESS
+        }
         Ok(()) => error::usage(&refusal),
         Err(error) => error.report(),
     })

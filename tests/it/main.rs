@@ -48,6 +48,7 @@ mod reach;
 mod recreate;
 mod redis;
 mod registry;
+mod scenes;
 mod service_logs;
 mod services;
 mod soak;

@@ -283,10 +283,10 @@ mod tests {
         assert!(good, "{text}");
         assert_eq!(
             text,
-            "NODE   PEER   PATH      ENDPOINT          LATENCY   HANDSHAKE   MTU    APPLIED   STATE\n\
-             a      b      direct    192.0.2.2:51820   412µs     1m1s ago    1420   7         ok\n\
-             b      a      relay c   192.0.2.2:51820   12.3ms    5s ago      1420   7         ok\n\
-             c      -      -         -                 -         -           -      -         ok\n"
+            "NODE      PEER      PATH      ENDPOINT          LATENCY   HANDSHAKE   MTU       APPLIED   STATE\n\
+             a         b         direct    192.0.2.2:51820   412µs     1m1s ago    1420      7         ok\n\
+             b         a         relay c   192.0.2.2:51820   12.3ms    5s ago      1420      7         ok\n\
+             c         -         -         -                 -         -           -         -         ok\n"
         );
     }
 

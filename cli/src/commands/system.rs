@@ -88,7 +88,8 @@ fn show(value: &Value, format: Option<&str>, text: impl FnOnce() -> String) -> R
 
 pub(crate) async fn version(client: &Client, args: FormatArgs) -> Result<()> {
     let own = json!({
-        "Version": env!("CARGO_PKG_VERSION"),
+        "Version": shoal_daemon::SERVER_VERSION,
+        "ShoalVersion": env!("CARGO_PKG_VERSION"),
         "ApiVersion": client.api_version,
         "Context": client.context,
         "Os": std::env::consts::OS,
@@ -113,6 +114,7 @@ fn version_lines(value: &Value) -> String {
     let mut text = String::new();
     let lines = [
         ("Version", field("Version")),
+        ("Shoal version", field("ShoalVersion")),
         ("API version", field("ApiVersion")),
         ("Minimum API", field("MinAPIVersion")),
         ("OS/Arch", format!("{}/{}", field("Os"), field("Arch"))),
@@ -150,6 +152,7 @@ fn info_text(info: &Value) -> String {
         (" Stopped", field("ContainersStopped")),
         ("Images", field("Images")),
         ("Server Version", field("ServerVersion")),
+        ("Shoal Version", field("ShoalVersion")),
         ("Storage Driver", field("Driver")),
         ("Logging Driver", field("LoggingDriver")),
         ("Cgroup Driver", field("CgroupDriver")),

@@ -58,7 +58,11 @@ impl Dialer {
                 Way::Tcp {
                     name: if name.is_empty() { "localhost" } else { name }.to_owned(),
                     port: port.unwrap_or(if tls.is_some() { 2376 } else { 2375 }),
-                    tls: tls.map(|config| Arc::new(config).into()),
+                    tls: tls.map(|mut config| {
+                        // Proxies with OpenSSL often fail to resume a session that has a client certificate.
+                        config.resumption = rustls::client::Resumption::disabled();
+                        Arc::new(config).into()
+                    }),
                 }
             }
             _ => return Err(invalid()),

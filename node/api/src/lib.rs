@@ -43,4 +43,5 @@ pub use metrics::{MetricsBindError, MetricsServer};
 pub use ops::{ClusterOps, ControlFrames, InitOptions, JoinOptions, LocalNode, LocalState};
 pub use server::{ApiOptions, ApiServer};
 pub use settings::DaemonSettings;
+pub use version::SERVER_VERSION;
 pub use version::{API_VERSION, API_VERSION_MIN};

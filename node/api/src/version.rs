@@ -13,7 +13,7 @@ pub const API_VERSION_MIN: &str = "1.24";
 
 /// What `Version` and `ServerVersion` say: the release of Docker whose behaviour clients may expect. Tools compare
 /// these numbers, and some refuse a text with a second version in it.
-pub(crate) const SERVER_VERSION: &str = "29.0.0+shoal";
+pub const SERVER_VERSION: &str = "29.0.0+shoal";
 
 const MINOR_MAX: u32 = 57;
 const MINOR_MIN: u32 = 24;

@@ -1,6 +1,7 @@
 //! Every chore of the project behind one command: `cargo xtask …`.
 
 mod build_times;
+mod clients;
 mod suite;
 mod upgrade;
 
@@ -14,6 +15,9 @@ usage: cargo xtask COMMAND
 
   test [FILTER…]   install what the tests need, build, run every test; a test that can't run is a failure
   long [FILTER…]   the tests across hosts that take minutes, which `test` leaves out
+  clients [FILTER…]
+                   the scenes of tests/it/scenes with today's Docker client, Compose and libraries (needs Go, or
+                   ready programs in SHOAL_DOCKER and SHOAL_COMPOSE)
   escape           attack the container boundary (docs/security.md); also part of `test`
   soak [MINUTES] [SEED]
                    random faults on four hosts, for 15 minutes by default; a failure keeps the seed and the logs
@@ -52,13 +56,21 @@ const PACKAGES: &[(&str, &str)] = &[
     ("iproute2", "ip"),
     ("util-linux", "nsenter"),
     ("e2fsprogs", "mkfs.ext4"),
+    ("nginx", "nginx"),
+    ("socat", "socat"),
     ("procps", "sysctl"),
 ];
 /// What the machine of `guest` is made with.
 const GUEST_PACKAGES: &[(&str, &str)] =
     &[("qemu-system-x86", "qemu-system-x86_64"), ("kmod", "depmod")];
 /// What only the long tests need.
-const LONG_PACKAGES: &[(&str, &str)] = &[("redis-server", "redis-server")];
+const LONG_PACKAGES: &[(&str, &str)] = &[
+    ("postgresql", "pg_ctlcluster"),
+    ("docker-compose", "docker-compose"),
+    ("redis-server", "redis-server"),
+];
+/// What installs the libraries of `clients`.
+const CLIENT_PACKAGES: &[(&str, &str)] = &[("virtualenv", "virtualenv"), ("npm", "npm")];
 /// The client of Docker, wherever it comes from.
 const DOCKER_PACKAGE: (&str, &str) = ("docker.io", "docker");
 
@@ -72,6 +84,7 @@ fn main() -> ExitCode {
     let outcome = match words.as_slice() {
         ["test", filters @ ..] => test(filters),
         ["long", filters @ ..] => long(filters),
+        ["clients", filters @ ..] => clients(filters),
         ["fast", filters @ ..] => fast(filters),
         ["escape"] => test(&["escape::"]),
         ["soak", numbers @ ..] if numbers.len() <= 2 => soak(numbers),
@@ -168,7 +181,16 @@ fn long(filters: &[&str]) -> Result<()> {
     install_packages(LONG_PACKAGES)?;
     let mut command = Suite::build()?.multi_host();
     command.args(["--test-threads=1", "--ignored", "--nocapture", "--skip", "soak::"]);
-    run(command.args(["--skip", "upgrade::"]).args(filters))
+    run(command.args(["--skip", "upgrade::", "--skip", "scenes::root_libraries"]).args(filters))
+}
+
+fn clients(filters: &[&str]) -> Result<()> {
+    require_root()?;
+    install_packages(&[LONG_PACKAGES, CLIENT_PACKAGES].concat())?;
+    let installed = clients::install(&root().join("target/clients"), run)?;
+    let mut command = Suite::build()?.multi_host();
+    command.envs(installed).args(["--test-threads=1", "--include-ignored"]);
+    run(command.args(if filters.is_empty() { &["scenes::", "docker::"] } else { filters }))
 }
 
 fn upgrade(commit: &str, filters: &[&str]) -> Result<()> {

@@ -1,0 +1,104 @@
+//! A day with one engine, as people type it: the scripts in `scenes/`, each on a host of its own.
+
+use crate::harness::{docker_program, shoal_program, with_hosts};
+use std::os::unix::fs::symlink;
+use std::process::Stdio;
+
+/// Ends a scene that hangs.
+const SCENE_SECONDS_MAX: &str = "600";
+
+#[test]
+fn root_a_web_server_is_published_edited_and_followed() {
+    play("web");
+}
+
+#[test]
+#[ignore = "long: run by `cargo xtask long`"]
+fn root_a_database_outlives_its_container() {
+    play("database");
+}
+
+#[test]
+fn root_shared_volumes_outlive_their_first_container() {
+    play("volumes");
+}
+
+#[test]
+fn root_a_container_manages_the_engine_through_its_socket() {
+    play("management");
+}
+
+#[test]
+#[ignore = "long: run by `cargo xtask long`"]
+fn root_compose_runs_the_examples_and_leaves_nothing() {
+    play("compose");
+}
+
+#[test]
+#[ignore = "long: run by `cargo xtask long`"]
+fn root_commands_cope_with_300_containers() {
+    play("crowd");
+}
+
+#[test]
+#[ignore = "needs PyPI and npm: run by `cargo xtask clients`"]
+fn root_libraries_drive_the_engine() {
+    play("libraries");
+}
+
+#[test]
+fn root_shoal_prints_what_docker_prints() {
+    play("same_output");
+}
+
+#[test]
+fn root_shoal_copies_what_docker_copies() {
+    play("same_copies");
+}
+
+#[test]
+fn root_shoal_has_the_flags_of_docker() {
+    play("same_flags");
+}
+
+#[test]
+fn root_attach_ends_with_the_container_or_the_detach_keys() {
+    play("attach");
+}
+
+#[test]
+fn root_the_daemon_is_reached_by_context_ssh_and_tls() {
+    play("hosts");
+}
+
+fn play(scene: &str) {
+    with_hosts(1, 0, &[], async |test| {
+        let host = test.cluster().host("manager1").unwrap();
+        let bin = test.dir().join("bin");
+        std::fs::create_dir(&bin).unwrap();
+        symlink(shoal_program(), bin.join("shoal")).unwrap();
+        if docker_program().is_absolute() {
+            symlink(docker_program(), bin.join("docker")).unwrap();
+        }
+        let socket = format!("unix://{}", host.socket().display());
+        let script = r#". "$0/prelude.sh"; PATH=$2/bin:$PATH; mkdir "$2/scene"; cd "$2/scene"; . "$0/$1.sh""#;
+        // A file, since what a failed scene leaves running would keep a pipe open.
+        let log = test.dir().join("scene.log");
+        let mut command = host.command(["timeout", SCENE_SECONDS_MAX, "bash", "-c", script]);
+        command.args([concat!(env!("CARGO_MANIFEST_DIR"), "/it/scenes"), scene]).arg(test.dir());
+        command.envs([
+            ("DOCKER_HOST", socket.as_str()),
+            ("SHOAL_HOST", &socket),
+            ("no_proxy", "*"),
+        ]);
+        command.env("DOCKER_CONFIG", test.dir().join("docker-config"));
+        command
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(std::fs::File::create(&log).unwrap());
+        let status = command.status().await.unwrap();
+        let said = String::from_utf8_lossy(&std::fs::read(log).unwrap()).into_owned();
+        assert!(status.success(), "{scene}.sh ended with {status}:\n{said}");
+        print!("{said}");
+    });
+}

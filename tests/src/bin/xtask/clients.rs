@@ -1,0 +1,58 @@
+//! Installs today's clients of the Engine API.
+
+use anyhow::{Context, Result, bail};
+use serde_json::Value;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// The variable that names a program to the tests, its Go module, and the package of its command.
+const PROGRAMS: [(&str, &str, &str); 2] = [
+    ("SHOAL_DOCKER", "github.com/docker/cli@v29.5.2+incompatible", "./cmd/docker"),
+    ("SHOAL_COMPOSE", "github.com/docker/compose/v5@v5.5.1", "./cmd"),
+];
+const PYTHON_PACKAGES: [&str; 3] = ["docker==7.2.0", "testcontainers==4.15.0", "ansible==12.3.0"];
+const NODE_PACKAGE: &str = "dockerode@5.0.1";
+
+type Run = fn(&mut Command) -> Result<()>;
+
+/// Installs into `dir` what the environment does not name yet. Returns the variables for the tests.
+pub(crate) fn install(dir: &Path, run: Run) -> Result<Vec<(&'static str, PathBuf)>> {
+    std::fs::create_dir_all(dir)?;
+    let mut variables = vec![("SHOAL_LIBRARIES", dir.to_owned())];
+    for (variable, module, package) in PROGRAMS {
+        let program = match std::env::var_os(variable) {
+            Some(ready) => std::fs::canonicalize(ready).context(variable)?,
+            None => build(dir, module, package, run).with_context(|| {
+                format!("failed to build `{module}`: install Go, or name the program in {variable}")
+            })?,
+        };
+        variables.push((variable, program));
+    }
+    let pip = dir.join("python/bin/pip");
+    if !pip.exists() {
+        run(Command::new("virtualenv").arg(dir.join("python")))?;
+    }
+    run(Command::new(pip).args(["install", "--quiet", "--no-compile"]).args(PYTHON_PACKAGES))?;
+    run(Command::new("npm")
+        .args(["install", "--ignore-scripts", NODE_PACKAGE, "--prefix"])
+        .arg(dir))?;
+    Ok(variables)
+}
+
+/// Builds a copy of the module. `go install` takes neither of them: Compose excludes versions, and the client calls
+/// its `go.mod` `vendor.mod`.
+fn build(dir: &Path, module: &str, package: &str, run: Run) -> Result<PathBuf> {
+    let copy = dir.join(module.replace(['/', '@'], "-"));
+    let output = Command::new("go").args(["mod", "download", "-json", module]).output()?;
+    let found: Value = serde_json::from_slice(&output.stdout)?;
+    let Some(source) = found["Dir"].as_str() else { bail!("{}", found["Error"]) };
+    run(Command::new("cp").args(["-RT", "--no-preserve=mode", source]).arg(&copy))?;
+    if copy.join("vendor.mod").exists() {
+        std::fs::rename(copy.join("vendor.mod"), copy.join("go.mod"))?;
+        std::fs::rename(copy.join("vendor.sum"), copy.join("go.sum"))?;
+    }
+    let mut go = Command::new("go");
+    go.args(["build", "-mod=readonly", "-buildvcs=false", "-o", "program", package]);
+    run(go.env("CGO_ENABLED", "0").current_dir(&copy))?;
+    Ok(copy.join("program"))
+}
