@@ -41,6 +41,8 @@ pub enum Method {
     TaskLogs = 60,
     /// The node's report on the paths to its peers.
     NetCheck = 61,
+    /// Counters of the node and its containers, as JSON text. An older node refuses the call.
+    Usage = 62,
 }
 
 /// The callers that a method allows.
@@ -55,7 +57,7 @@ pub enum Access {
 
 impl Method {
     /// All methods.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 19] = [
         Self::Join,
         Self::Readmit,
         Self::RenewCertificate,
@@ -74,6 +76,7 @@ impl Method {
         Self::ControlForward,
         Self::TaskLogs,
         Self::NetCheck,
+        Self::Usage,
     ];
 
     /// The one table of who may call what.
@@ -93,7 +96,8 @@ impl Method {
             | Self::ControlWatch
             | Self::ControlForward
             | Self::TaskLogs
-            | Self::NetCheck => Access::Manager,
+            | Self::NetCheck
+            | Self::Usage => Access::Manager,
         }
     }
 

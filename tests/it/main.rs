@@ -59,4 +59,5 @@ mod stubborn;
 mod terminals;
 mod updates;
 mod upgrade;
+mod usage;
 mod volumes;

@@ -40,7 +40,7 @@ impl RpcHandler for ManagerHandle {
             | Method::ControlWatch
             | Method::ControlForward
             | Method::TaskLogs
-            | Method::NetCheck => {}
+            | Method::NetCheck | Method::Usage => {}
         }
         let leads = self.parts.context.consensus.leadership().borrow().is_leader();
         let view = self.store().view();
@@ -96,7 +96,7 @@ impl ManagerHandle {
                 parts.context.netfeeds.handle(peer, stream).await;
                 Ok(())
             }
-            (Method::TaskLogs | Method::NetCheck, _) => {
+            (Method::TaskLogs | Method::NetCheck | Method::Usage, _) => {
                 let error = RpcError::new(
                     ErrorCode::InvalidArgument,
                     "logs are served by the node that runs the task, not by its managers",

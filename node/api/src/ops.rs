@@ -133,6 +133,9 @@ pub trait ClusterOps: Send + Sync + 'static {
     /// Queries the node at `addr` (its bulk port) for its paths to its peers and the rest of its network report.
     async fn net_check(&self, node_id: NodeId, addr: SocketAddr) -> Result<NodeNetCheck, RpcError>;
 
+    /// Queries the node at `addr` (its bulk port) for its counters and those of its containers: a JSON object.
+    async fn usage(&self, node_id: NodeId, addr: SocketAddr) -> Result<String, RpcError>;
+
     /// The text of a join token: digest of the cluster's root certificate and the role's secret.
     fn join_token(&self, cluster: &Cluster, role: NodeRole) -> String;
 

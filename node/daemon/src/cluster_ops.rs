@@ -1,7 +1,7 @@
 //! The daemon as the API sees it: each request goes to the lifecycle, the local manager or another node.
 
 use crate::lifecycle::{Lifecycle, join_token};
-use crate::linux::{bulk_port, task_logs};
+use crate::linux::{bulk_port, task_logs, usage};
 use crate::{calls, metrics};
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
@@ -17,8 +17,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// Timeout for a node's report on its paths to its peers.
-const NET_CHECK_MAX: Duration = Duration::from_secs(3);
+/// Timeout for a node's report on its paths or its load.
+const REPORT_MAX: Duration = Duration::from_secs(3);
 
 pub(crate) struct Daemon {
     pub(crate) lifecycle: Lifecycle,
@@ -95,18 +95,14 @@ impl ClusterOps for Daemon {
         if node_id == member.node_id {
             return bulk_port::net_check(&self.engine).await;
         }
-        let mut failure = String::new();
-        for place in places(&self.engine, node_id, addr) {
-            let (calls, expect) = (member.ports.calls(), Expect::Node(node_id));
-            let asked = call(&*calls, place, expect, Method::NetCheck, &(), NET_CHECK_MAX);
-            match asked.await {
-                Ok(said) => return Ok(said),
-                Err(CallError::Remote(err)) => return Err(err),
-                Err(err) => failure = chain(&err),
-            }
+        self.report(node_id, addr, Method::NetCheck).await
+    }
+
+    async fn usage(&self, node_id: NodeId, addr: SocketAddr) -> Result<String, RpcError> {
+        if node_id == self.lifecycle.state().require_member()?.node_id {
+            return usage::read(&self.engine).await;
         }
-        let text = format!("node `{node_id}` does not answer: {failure}");
-        Err(RpcError::new(ErrorCode::Unavailable, text))
+        self.report(node_id, addr, Method::Usage).await
     }
 
     fn join_token(&self, cluster: &Cluster, role: NodeRole) -> String {
@@ -124,6 +120,30 @@ impl ClusterOps for Daemon {
             "role": local.role.as_str(),
             "manager": local.control_available,
         })
+    }
+}
+
+impl Daemon {
+    /// Asks another node's bulk port for a report.
+    async fn report<T: serde::de::DeserializeOwned + Send>(
+        &self,
+        node_id: NodeId,
+        addr: SocketAddr,
+        method: Method,
+    ) -> Result<T, RpcError> {
+        let member = self.lifecycle.state().require_member()?;
+        let mut failure = String::new();
+        for place in places(&self.engine, node_id, addr) {
+            let (calls, expect) = (member.ports.calls(), Expect::Node(node_id));
+            let asked = call(&*calls, place, expect, method, &(), REPORT_MAX);
+            match asked.await {
+                Ok(said) => return Ok(said),
+                Err(CallError::Remote(err)) => return Err(err),
+                Err(err) => failure = chain(&err),
+            }
+        }
+        let text = format!("node `{node_id}` does not answer: {failure}");
+        Err(RpcError::new(ErrorCode::Unavailable, text))
     }
 }
 

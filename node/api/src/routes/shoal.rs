@@ -12,14 +12,14 @@ use axum::response::IntoResponse;
 use axum::routing::{delete, get, post};
 use futures_util::{StreamExt, future};
 use http::StatusCode;
-use serde_json::json;
-use shoal_model::NodeRole;
+use serde_json::{Value, json};
 use shoal_model::cluster::JoinSecret;
 use shoal_model::control::request::{
     ExplainService, NetworkCheck, RebindVolume, RemoveVolume, RotateNetworkKeys, UpdateCluster,
 };
 use shoal_model::control::{WatchEvent, WatchRequest};
 use shoal_model::volume::SlotKey;
+use shoal_model::{NodeRole, NodeState};
 use shoal_overlay_net::NodeNetCheck;
 use std::time::Duration;
 
@@ -31,6 +31,7 @@ pub(super) fn routes() -> Router<Api> {
         .route("/shoal/v1/volumes/{id}", delete(remove_volume))
         .route("/shoal/v1/tokens", get(tokens))
         .route("/shoal/v1/tokens/rotate", post(rotate_token))
+        .route("/shoal/v1/usage", get(usage))
         .route("/shoal/v1/watch", get(watch))
         .route("/shoal/v1/net/check", get(net_check))
         .route("/shoal/v1/net/rotate-keys", post(rotate_keys))
@@ -150,6 +151,29 @@ async fn net_check(State(api): State<Api>) -> ApiResult {
     });
     let checks = future::join_all(asked).await;
     Ok(Json(json!({ "Nodes": known, "Checks": checks })).into_response())
+}
+
+/// One reading of every node and its containers. A node that gives none has an `error`.
+async fn usage(State(api): State<Api>) -> ApiResult {
+    let mut nodes = cluster::nodes(&api).await?;
+    nodes.sort_by_cached_key(|view| view.node.display_name());
+    let asked = nodes.iter().map(async |view| {
+        let node = &view.node;
+        let answer = match node.description.as_ref().and_then(|description| description.bulk_addr) {
+            // Waiting for it would hold up every reading.
+            _ if node.status.state == NodeState::Down => Err("it is down".to_owned()),
+            Some(addr) => api.cluster.usage(node.id, addr).await.map_err(|err| err.message),
+            None => Err("its address is not known".to_owned()),
+        };
+        let said =
+            answer.and_then(|text| serde_json::from_str(&text).map_err(|err| err.to_string()));
+        let mut said = said.map_or_else(|error| json!({"error": error}), Value::Object);
+        said["id"] = json!(node.id);
+        said["name"] = json!(node.display_name());
+        said["state"] = json!(node.status.state.as_str());
+        said
+    });
+    Ok(Json(Value::Array(future::join_all(asked).await)).into_response())
 }
 
 /// New WireGuard keys on every node, or on the one that `node` names.

@@ -341,6 +341,10 @@ impl ClusterOps for FakeCluster {
         Err(error(ErrorCode::Unavailable, "not reachable"))
     }
 
+    async fn usage(&self, _: NodeId, _: SocketAddr) -> Result<String, RpcError> {
+        Err(error(ErrorCode::Unavailable, "not reachable"))
+    }
+
     fn join_token(&self, cluster: &Cluster, role: NodeRole) -> String {
         match role {
             NodeRole::Worker => cluster.worker_secret.secret.0.clone(),

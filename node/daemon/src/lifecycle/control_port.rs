@@ -41,7 +41,8 @@ impl RpcHandler for ControlHandler {
             | Method::ControlWatch
             | Method::ControlForward
             | Method::TaskLogs
-            | Method::NetCheck => {
+            | Method::NetCheck
+            | Method::Usage => {
                 let work = async move { manager.handle(peer, method, stream).await };
                 if self.ordinary.spawn(work).await.is_err() {
                     tracing::debug!(?method, "a call was cancelled by shutdown");

@@ -1,4 +1,4 @@
-//! Serves the bulk port: managers read the logs of this node's tasks, and its paths to its peers.
+//! Serves the bulk port: managers read the logs of this node's tasks, its load, and its paths to its peers.
 
 use super::task_logs::{Lines, read};
 use crate::lifecycle::refuse;
@@ -77,6 +77,7 @@ impl RpcHandler for BulkHandler {
     async fn handle(&self, peer: Peer, method: Method, mut stream: RpcStream) {
         let served = match method {
             Method::TaskLogs => self.serve(stream).await,
+            Method::Usage => stream.reply(&super::usage::read(&self.engine).await).await,
             Method::NetCheck => stream.reply(&net_check(&self.engine).await).await,
             _ => {
                 return refuse(stream, "this port only serves bulk transfers").await;

@@ -6,6 +6,7 @@ mod overlay;
 pub(crate) mod ports;
 mod priority;
 pub(crate) mod task_logs;
+pub(crate) mod usage;
 
 pub(crate) use machine::LinuxMachine;
 pub(crate) use overlay::OverlaySettings;

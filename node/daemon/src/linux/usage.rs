@@ -1,0 +1,74 @@
+//! One reading of this node and its running containers, for `shoal top` and `shoal stats --cluster`.
+//!
+//! Nothing is sampled or kept: the client compares two readings. They are JSON, so any version may add a counter.
+
+use futures_util::{StreamExt, stream};
+use serde_json::{Value, json};
+use shoal_engine::{ContainerInfo, EngineHandle, ListFilter};
+use shoal_model::error::chain;
+use shoal_model::rpc::{ErrorCode, RpcError};
+use std::time::Duration;
+
+const READS_AT_ONCE_MAX: usize = 16;
+/// One shim that hangs must not hide the node.
+const READ_MAX: Duration = Duration::from_secs(1);
+
+pub(crate) async fn read(engine: &EngineHandle) -> Result<String, RpcError> {
+    let failed = |err: &dyn std::error::Error| RpcError::new(ErrorCode::Internal, chain(err));
+    let running = engine.list(ListFilter::default()).await.map_err(|err| failed(&err))?;
+    let reads = stream::iter(running).map(|info| container(engine, info));
+    let containers: Vec<_> = reads.buffered(READS_AT_ONCE_MAX).collect().await;
+    let file = |path| std::fs::read_to_string(path).map_err(|err| failed(&err));
+    let mut node = machine(&file("/proc/stat")?, &file("/proc/meminfo")?);
+    node["containers"] = containers.into_iter().flatten().collect();
+    Ok(node.to_string())
+}
+
+fn machine(stat: &str, meminfo: &str) -> Value {
+    // Guest time, which follows, is part of the user's.
+    let ticks @ [_user, _nice, _system, idle, iowait, _irq, _softirq, _steal] =
+        numbers(stat, "cpu ");
+    let ticks: u64 = ticks.iter().sum();
+    let ([total_kib], [free_kib]) =
+        (numbers(meminfo, "MemTotal:"), numbers(meminfo, "MemAvailable:"));
+    json!({
+        "cpus": stat.lines().skip(1).filter(|line| line.starts_with("cpu")).count(),
+        "cpu_busy_ticks": ticks - idle - iowait,
+        "cpu_total_ticks": ticks,
+        "memory_bytes": total_kib.saturating_sub(free_kib) << 10,
+        "memory_total_bytes": total_kib << 10,
+    })
+}
+
+/// The first numbers of the line that begins with `key`.
+fn numbers<const N: usize>(text: &str, key: &str) -> [u64; N] {
+    let line = text.lines().find_map(|line| line.strip_prefix(key));
+    let mut words = line.unwrap_or_default().split_whitespace();
+    std::array::from_fn(|_| words.next().and_then(|word| word.parse().ok()).unwrap_or(0))
+}
+
+/// Nothing for a container that has ended meanwhile.
+async fn container(engine: &EngineHandle, info: ContainerInfo) -> Option<Value> {
+    let id = info.id.to_string();
+    let stats = tokio::time::timeout(READ_MAX, engine.stats(&id)).await.ok()?.ok()?;
+    let net = stats
+        .networks
+        .iter()
+        .fold([0, 0], |[rx, tx], (_, one)| [rx + one.rx_bytes, tx + one.tx_bytes]);
+    let block = stats
+        .block_devices
+        .iter()
+        .fold([0, 0], |[read, written], one| [read + one.read_bytes, written + one.write_bytes]);
+    Some(json!({
+        "id": id,
+        "name": info.name,
+        "service": info.config.labels.get("com.docker.swarm.service.name"),
+        "read_ns": stats.read.0,
+        "cpu_ns": stats.cpu_total_ns,
+        "memory_bytes": stats.memory_usage_bytes.saturating_sub(stats.memory_inactive_file_bytes),
+        "memory_limit_bytes": stats.memory_limit_bytes,
+        "net_bytes": net,
+        "block_bytes": block,
+        "pids": stats.pids,
+    }))
+}
