@@ -196,7 +196,14 @@ impl Call {
             // Ends with the response or with the peer; its error reaches the request that is under way.
             tokio::spawn(connection.with_upgrades());
             // No deadline: `stop -t -1` or a large `cp` is answered when it is done.
-            let response = sender.send_request(request).await.map_err(protocol)?;
+            let response =
+                sender.send_request(request).await.map_err(
+                    |err| match std::error::Error::source(&err) {
+                        // Our own files could not be read.
+                        Some(cause) if err.is_user() => CliError::Refused(chain(cause)),
+                        _ => protocol(err),
+                    },
+                )?;
             match response.status() {
                 status if status >= StatusCode::BAD_REQUEST => Err(refused(status, response).await),
                 _ => Ok(response),

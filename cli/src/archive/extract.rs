@@ -2,6 +2,7 @@
 //!
 //! Nothing is written outside the one name that the user asked for. No symbolic link is followed, whether it is from the
 //! archive or was there before, and no existing file is written to: it is replaced. Devices are never made.
+//! The engine's extractor does not fit: it follows links inside its root, and here the root holds the user's files.
 
 use crate::error::{CliError, Result};
 use nix::errno::Errno;
@@ -9,12 +10,12 @@ use nix::fcntl::{AtFlags, OFlag, openat, renameat};
 use nix::sys::stat::{Mode, fchmod, futimens, mkdirat};
 use nix::sys::time::TimeSpec;
 use nix::unistd::{UnlinkatFlags, fchownat, linkat, mkfifoat, symlinkat, unlinkat};
+use shoal_engine::image::tree::{Entry, Kind, path_of, read_archive};
 use std::collections::HashSet;
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, BufRead, Read, Seek, SeekFrom};
 use std::os::fd::OwnedFd;
 use std::path::{Component, Path, PathBuf};
-use tar::{EntryType, Header};
 
 /// Where an archive goes.
 pub(crate) struct Extraction {
@@ -28,37 +29,37 @@ pub(crate) struct Extraction {
     pub(crate) owners: bool,
 }
 
-type Entry<'a, 'r> = tar::Entry<'a, &'r mut dyn Read>;
-
 impl Extraction {
-    pub(crate) fn run(&self, input: &mut dyn Read) -> Result<()> {
-        let unreadable = || CliError::io("read the archive");
+    pub(crate) fn run(&self, input: &mut dyn BufRead) -> Result<()> {
         let (mut files, mut dirs) = (HashSet::new(), Vec::new());
-        for entry in tar::Archive::new(input).entries().map_err(unreadable())? {
-            let mut entry = entry.map_err(unreadable())?;
-            let path = entry.path().and_then(|path| self.place(&path)).map_err(unreadable())?;
-            let failed = CliError::io(format!("write {:?}", self.dir.join(&path)));
-            match entry.header().entry_type() {
+        let read = read_archive(input, &mut |mut entry, data| {
+            let path = self.place(path_of(&entry.path))?;
+            let failed = |err| io::Error::other(format!("cannot write {path:?}: {err}"));
+            match entry.kind {
                 // The user's own directory keeps its mode.
-                EntryType::Directory if path.as_os_str().is_empty() => {}
-                EntryType::Directory => {
+                Kind::Directory if path.as_os_str().is_empty() => {}
+                Kind::Directory => {
                     self.open_dir(&path).map_err(failed)?;
-                    dirs.push((path, entry.header().clone()));
+                    entry.xattrs = Vec::new();
+                    dirs.push((path, entry));
                 }
-                EntryType::Char | EntryType::Block => {
+                Kind::CharDevice | Kind::BlockDevice => {
                     eprintln!("WARNING: skipped the device {path:?}")
                 }
-                _ => {
-                    self.replace(&path, &mut entry, &files).map_err(failed)?;
+                Kind::File | Kind::HardLink | Kind::Symlink | Kind::Fifo => {
+                    self.replace(&path, |dir, name| self.make(dir, name, &entry, data, &files))
+                        .map_err(failed)?;
                     files.insert(path);
                 }
             }
-        }
+            Ok(())
+        });
         // Last, since a directory may be read-only, and its entries change its time.
-        dirs.iter().rev().try_for_each(|(path, header)| {
-            let set = self.open_dir(path).and_then(|dir| self.set_attributes(&dir.into(), header));
-            set.map_err(CliError::io(format!("write {:?}", self.dir.join(path))))
-        })
+        let finish = |(path, entry): &(PathBuf, Entry)| {
+            self.set_attributes(&self.open_dir(path)?.into(), entry)
+        };
+        read.and_then(|()| dirs.iter().rev().try_for_each(finish))
+            .map_err(CliError::file("copy into", &self.dir))
     }
 
     /// The path of an entry below `dir`.
@@ -94,10 +95,14 @@ impl Extraction {
     }
 
     /// Makes the entry under another name first, so that a broken transfer leaves the old file whole.
-    fn replace(&self, path: &Path, entry: &mut Entry, files: &HashSet<PathBuf>) -> io::Result<()> {
+    fn replace(
+        &self,
+        path: &Path,
+        make: impl FnOnce(&OwnedFd, &str) -> io::Result<()>,
+    ) -> io::Result<()> {
         let (dir, name) = self.parent_and_name(path)?;
         let partial = format!(".shoal-partial-{}", std::process::id());
-        let made = self.make(&dir, &partial, entry, files);
+        let made = make(&dir, &partial);
         made.and_then(|()| Ok(renameat(&dir, partial.as_str(), &dir, name)?)).inspect_err(|_| {
             // The first error is the one to report.
             unlinkat(&dir, partial.as_str(), UnlinkatFlags::NoRemoveDir).unwrap_or_default();
@@ -108,67 +113,62 @@ impl Extraction {
         &self,
         dir: &OwnedFd,
         name: &str,
-        entry: &mut Entry,
+        entry: &Entry,
+        data: &mut dyn BufRead,
         files: &HashSet<PathBuf>,
     ) -> io::Result<()> {
-        let header = entry.header().clone();
-        let target = entry.link_name()?.unwrap_or_default().into_owned();
-        match header.entry_type() {
-            EntryType::Regular | EntryType::Continuous => {
-                let flags = OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_CLOEXEC;
-                let mut file = File::from(openat(dir, name, flags, Mode::S_IRUSR)?);
-                if io::copy(entry, &mut file)? != entry.size() {
-                    return Err(io::ErrorKind::UnexpectedEof.into());
-                }
-                return self.set_attributes(&file, &header);
-            }
-            EntryType::Link => {
-                let target = files.get(&self.place(&target)?).ok_or(Errno::ENOENT)?;
+        match entry.kind {
+            Kind::Symlink => symlinkat(path_of(&entry.link), dir, name)?,
+            Kind::Fifo => mkfifoat(dir, name, Mode::from_bits_truncate(entry.mode & 0o777))?,
+            Kind::HardLink => {
+                let target = files.get(&self.place(path_of(&entry.link))?).ok_or(Errno::ENOENT)?;
                 let (from, first) = self.parent_and_name(target)?;
                 return Ok(linkat(&from, first, dir, name, AtFlags::empty())?);
             }
-            EntryType::Symlink => symlinkat(&target, dir, name)?,
-            EntryType::Fifo => {
-                mkfifoat(dir, name, Mode::from_bits_truncate(header.mode()? & 0o777))?
-            }
-            other => {
-                return Err(io::Error::other(format!(
-                    "entries of type {other:?} are not supported"
-                )));
+            _ => {
+                let flags = OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_CLOEXEC;
+                let mut file = File::from(openat(dir, name, flags, Mode::S_IRUSR)?);
+                fill(&mut file, entry, data)?;
+                return self.set_attributes(&file, entry);
             }
         }
         if self.owners {
-            let (uid, gid) = owner(&header)?;
-            fchownat(dir, name, Some(uid.into()), Some(gid.into()), AtFlags::AT_SYMLINK_NOFOLLOW)?;
+            let (uid, gid) = (Some(entry.uid.into()), Some(entry.gid.into()));
+            fchownat(dir, name, uid, gid, AtFlags::AT_SYMLINK_NOFOLLOW)?;
         }
         Ok(())
     }
 
-    fn set_attributes(&self, file: &File, header: &Header) -> io::Result<()> {
+    fn set_attributes(&self, file: &File, entry: &Entry) -> io::Result<()> {
         if self.owners {
-            let (uid, gid) = owner(header)?;
-            std::os::unix::fs::fchown(file, Some(uid), Some(gid))?;
+            std::os::unix::fs::fchown(file, Some(entry.uid), Some(entry.gid))?;
         }
         let kept = if self.owners { 0o7777 } else { 0o1777 };
-        fchmod(file, Mode::from_bits_truncate(header.mode()? & kept))?;
-        let time = TimeSpec::new(header.mtime()?.try_into().unwrap_or_default(), 0);
+        fchmod(file, Mode::from_bits_truncate(entry.mode & kept))?;
+        let time = TimeSpec::new(entry.mtime.0, entry.mtime.1.into());
         Ok(futimens(file, &time, &time)?)
     }
 }
 
-fn owner(header: &Header) -> io::Result<(u32, u32)> {
-    let id = |number: u64| u32::try_from(number).map_err(io::Error::other);
-    Ok((id(header.uid()?)?, id(header.gid()?)?))
+fn fill(file: &mut File, entry: &Entry, data: &mut dyn BufRead) -> io::Result<()> {
+    for &(offset, length) in entry.sparse.as_deref().unwrap_or(&[(0, entry.size)]) {
+        file.seek(SeekFrom::Start(offset))?;
+        if io::copy(&mut (&mut *data).take(length), file)? != length {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+    file.set_len(entry.size)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use EntryType::{Char, Directory, Link, Regular, Symlink};
+    use Kind::{CharDevice, Directory, File, HardLink, Symlink};
+    use shoal_engine::image::tree::TarWriter;
     use std::os::unix::fs::MetadataExt;
 
     /// Copies `a` to `out`, beside a file that must stay as it is. Returns the mode of `out/x`, if it was made.
-    fn extract(entries: &[(EntryType, &str, &str)]) -> Result<Option<u32>> {
+    fn extract(entries: &[(Kind, &str, &str)]) -> Result<Option<u32>> {
         let dir = tempfile::tempdir().unwrap();
         let victim = dir.path().join("victim");
         std::fs::write(&victim, "mine").unwrap();
@@ -177,24 +177,20 @@ mod tests {
             (file.len(), file.mode(), file.nlink(), dir.mode())
         };
         let before = state();
-        let mut archive = tar::Builder::new(Vec::new());
-        for (kind, name, target) in entries {
-            let mut header = Header::new_gnu();
-            header.as_old_mut().name[..name.len()].copy_from_slice(name.as_bytes());
-            header.set_link_name_literal(target).unwrap();
-            header.set_entry_type(*kind);
-            header.set_mode(0o6777);
-            header.set_size(0);
-            header.set_cksum();
-            archive.append(&header, io::empty()).unwrap();
+        let mut bytes = Vec::new();
+        let mut archive = TarWriter(&mut bytes);
+        for &(kind, name, target) in entries {
+            let entry = Entry { link: target.into(), ..Entry::new(name, kind, 0o6777) };
+            archive.put(entry, &mut io::empty()).unwrap();
         }
+        archive.finish().unwrap();
         let extraction = Extraction {
             dir: dir.path().into(),
             from: "a".into(),
             to: "out".into(),
             owners: false,
         };
-        let outcome = extraction.run(&mut archive.into_inner().unwrap().as_slice());
+        let outcome = extraction.run(&mut bytes.as_slice());
         assert_eq!(state(), before, "{entries:?}");
         outcome.map(|()| dir.path().join("out/x").symlink_metadata().ok().map(|x| x.mode()))
     }
@@ -202,14 +198,14 @@ mod tests {
     #[test]
     fn hostile_archives_stay_inside_their_name() {
         let attacks: [&[_]; 8] = [
-            &[(Regular, "victim", "")],
-            &[(Regular, "a/../victim", "")],
-            &[(Symlink, "a", "."), (Regular, "a/victim", "")],
-            &[(Symlink, "a/x", ".."), (Regular, "a/x/victim", "")],
+            &[(File, "victim", "")],
+            &[(File, "a/../victim", "")],
+            &[(Symlink, "a", "."), (File, "a/victim", "")],
+            &[(Symlink, "a/x", ".."), (File, "a/x/victim", "")],
             &[(Symlink, "a/x", ".."), (Directory, "a/x", "")],
             &[(Directory, "a/x", ""), (Symlink, "a/x", "..")],
-            &[(Link, "a/x", "victim")],
-            &[(Symlink, "a/up", ".."), (Link, "a/x", "a/up/victim")],
+            &[(HardLink, "a/x", "victim")],
+            &[(Symlink, "a/up", ".."), (HardLink, "a/x", "a/up/victim")],
         ];
         for entries in attacks {
             assert!(extract(entries).is_err(), "{entries:?}");
@@ -218,8 +214,8 @@ mod tests {
 
     #[test]
     fn links_are_replaced_and_privileges_dropped() {
-        let through_link = [(Symlink, "a/x", "../victim"), (Regular, "a/x", "")];
+        let through_link = [(Symlink, "a/x", "../victim"), (File, "a/x", "")];
         assert_eq!(extract(&through_link).unwrap(), Some(libc::S_IFREG | 0o777));
-        assert_eq!(extract(&[(Char, "a/x", "")]).unwrap(), None);
+        assert_eq!(extract(&[(CharDevice, "a/x", "")]).unwrap(), None);
     }
 }

@@ -1,5 +1,6 @@
 //! `shoal context …`
 
+use crate::archive::{self, pack};
 use crate::args::GlobalFlags;
 use crate::args::system::{ContextCommand, ContextFlags};
 use crate::commands::{for_each, inspect_each, print};
@@ -13,9 +14,10 @@ use crate::json::text;
 use crate::render::list::{self, ListStyle};
 use crate::spec::parse;
 use serde_json::{Value, json};
+use shoal_engine::image::tree::read_archive;
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::os::unix::fs::OpenOptionsExt;
 
 /// An imported context holds a few certificates.
@@ -55,7 +57,7 @@ pub(crate) async fn dispatch(flags: &GlobalFlags, command: ContextCommand) -> Re
         }
         ContextCommand::Export { name, file } => {
             let file = file.unwrap_or_else(|| format!("{name}.dockercontext"));
-            export(load(flags, &name)?, &file).map_err(CliError::file("write", file.as_ref()))
+            export(load(flags, &name)?, &file).await
         }
         ContextCommand::Import { name, file } => {
             check_free(&name)?;
@@ -187,18 +189,16 @@ fn details(name: &str, Context { mut meta, files }: Context) -> Value {
     meta
 }
 
-fn export(context: Context, file: &str) -> io::Result<()> {
-    let mut out: Box<dyn Write> = match file {
-        "-" => Box::new(io::stdout()),
-        _ => Box::new(File::options().write(true).create_new(true).mode(0o600).open(file)?),
-    };
+async fn export(context: Context, file: &str) -> Result<()> {
     let meta = ("meta.json".to_owned(), context.meta.to_string().into_bytes());
     let files =
         context.files.into_iter().map(|(name, bytes)| (format!("tls/docker/{name}"), bytes));
-    out.write_all(&crate::archive::pack::private_files(
-        [meta].into_iter().chain(files).collect(),
-    )?)?;
-    out.flush()
+    let chunks = pack::private_files([meta].into_iter().chain(files).collect());
+    if file == "-" {
+        return archive::write_all(chunks, &mut io::stdout()).await;
+    }
+    let created = File::options().write(true).create_new(true).mode(0o600).open(file);
+    archive::write_all(chunks, &mut created.map_err(CliError::file("write", file.as_ref()))?).await
 }
 
 /// Takes only the files that a context has: no name in the archive becomes a path.
@@ -206,17 +206,16 @@ fn import(file: &str) -> io::Result<Context> {
     let input: Box<dyn Read> =
         if file == "-" { Box::new(io::stdin()) } else { Box::new(File::open(file)?) };
     let (mut meta, mut files) = (Vec::new(), BTreeMap::new());
-    for entry in tar::Archive::new(input.take(IMPORT_BYTES_MAX)).entries()? {
-        let entry = entry?;
-        let path = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
+    read_archive(&mut io::BufReader::new(input.take(IMPORT_BYTES_MAX)), &mut |entry, data| {
+        let path = String::from_utf8_lossy(&entry.path);
         let known = tls::FILES.into_iter().find(|name| path == format!("tls/docker/{name}"));
         let bytes = match known {
             Some(name) => files.entry(name).or_default(),
             None if path == "meta.json" => &mut meta,
-            None => continue,
+            None => return Ok(()),
         };
         bytes.clear();
-        entry.take(IMPORT_BYTES_MAX).read_to_end(bytes)?;
-    }
+        data.take(IMPORT_BYTES_MAX).read_to_end(bytes).map(drop)
+    })?;
     Ok(Context { meta: context::parse_meta(&meta)?, files })
 }

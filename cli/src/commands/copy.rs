@@ -147,8 +147,6 @@ impl Container<'_> {
         let is_dir = source.symlink_metadata().map_err(failed())?.is_dir();
         let source_kind = if is_dir { Kind::Directory } else { Kind::Other };
         let (dir, name) = target((&args.source, source_kind), (&path, kind))?;
-        let (chunks, packing) = pack::pack(source, name)?;
-        put(&dir.to_string_lossy(), chunks).await?;
-        packing.await.map_err(protocol)?
+        put(&dir.to_string_lossy(), pack::pack(source, name)).await
     }
 }

@@ -9,7 +9,6 @@ use crate::error::{CliError, Result};
 use crate::json::text;
 use crate::spec::{self, container::Attach};
 use bollard_stubs::models::{ContainerCreateBody, Mount, MountType};
-use futures_util::{StreamExt, stream};
 use hyper::Method;
 use serde_json::Value;
 
@@ -112,7 +111,7 @@ fn add_api_socket(client: &Client, body: &mut ContainerCreateBody) -> Result<Opt
 
 async fn copy_settings(client: &Client, id: &str, settings: &Value) -> Result<()> {
     let file = (format!("{CONFIG_INSIDE}/config.json"), settings.to_string().into_bytes());
-    let archive = crate::archive::pack::private_files(vec![file]).map(Into::into);
+    let archive = crate::archive::pack::private_files(vec![file]);
     let call = client.docker(Method::PUT, &["containers", id, "archive"]).query(&[("path", "/")]);
-    call.archive(stream::iter([archive]).boxed()).send().await
+    call.archive(archive).send().await
 }

@@ -5,7 +5,7 @@ use crate::args::image::{
     CommitArgs, HistoryArgs, ImagesArgs, ImportArgs, InspectArgs, LoadArgs, RmiArgs, SaveArgs,
     SearchArgs, TagArgs, TransferArgs,
 };
-use crate::client::{Call, Client, protocol};
+use crate::client::{Call, Client};
 use crate::commands::progress::Progress;
 use crate::commands::registry::credentials;
 use crate::commands::{filters, for_each, inspect_each, print, style};
@@ -235,11 +235,7 @@ async fn upload(call: Call, path: Option<&Path>) -> Result<()> {
     let send = |chunks| Progress::Stdout.follow(call.archive(chunks));
     match path {
         None => send(pack::pieces(Box::new(tokio::io::stdin()))).await,
-        Some(dir) if dir.is_dir() => {
-            let (chunks, packing) = pack::pack(dir.join("."), PathBuf::new())?;
-            send(chunks).await?;
-            packing.await.map_err(protocol)?
-        }
+        Some(dir) if dir.is_dir() => send(pack::pack(dir.join("."), PathBuf::new())).await,
         Some(path) => {
             let file = tokio::fs::File::open(path).await.map_err(CliError::file("open", path))?;
             send(pack::pieces(Box::new(file))).await

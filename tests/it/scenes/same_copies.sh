@@ -1,7 +1,6 @@
 # Every form of `cp` leaves the same files as with Docker's client, or fails as it does.
-prepare='mkdir -p from/dir/sub; echo a >from/file; echo b >from/dir/sub/b; chmod 750 from/dir/sub
-    busybox ln from/dir/sub/b from/dir/hard; busybox ln -s file from/link; busybox ln -s dir from/way'
-sh -c "$prepare"
+mkdir -p from/dir/sub; echo a >from/file; echo b >from/dir/sub/b; chmod 750 from/dir/sub
+ln from/dir/sub/b from/dir/hard; ln -s file from/link; ln -s dir from/way
 docker run -d --name box -v "$PWD:/here" busybox sleep 1000
 for client in docker shoal; do
     count=0
@@ -21,6 +20,13 @@ prints b cat shoal/7/out/dir/sub/b
 shoal cp box:/here/from/file - | shoal cp - box:/tmp
 shoal cp box:tmp/file .
 prints a cat file
+
+# Large holes travel as sparse entries.
+echo data | dd of=holes bs=1M seek=70 status=none
+truncate -s 80M holes
+shoal cp holes box:/tmp
+shoal cp box:/tmp/holes back
+cmp holes back
 
 # A link that one copy has left does not lead the next one.
 shoal cp box:/here/from/link planted
