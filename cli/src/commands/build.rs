@@ -1,5 +1,6 @@
 //! `build`: packs the context and follows the daemon's builder. Hanging up cancels the build.
 
+use crate::archive::pack::chunks;
 use crate::args::build::BuildArgs;
 use crate::client::{Chunks, Client};
 use crate::commands::progress::Progress;
@@ -8,11 +9,8 @@ use crate::error::{CliError, Result};
 use crate::spec::{parse, resources::bytes};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
-use futures_util::stream::{self, StreamExt as _};
 use serde_json::{Value, json};
-use shoal_engine::image::tree::{
-    Entry, IgnoreRules, Kind, Packer, Root, Sink, is_archive, read_archive, tar_stream,
-};
+use shoal_engine::image::tree::{Entry, IgnoreRules, Kind, Packer, Root, is_archive, read_archive};
 use std::io::{self, Read as _};
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
@@ -175,11 +173,6 @@ fn with_dockerfile(path: &Path, dockerfile: Vec<u8>, files: Option<(Root, Ignore
         sink(entry, &mut dockerfile.as_slice())
     });
     (Some(name), tar)
-}
-
-fn chunks(fill: impl FnOnce(&mut Sink<'_>) -> io::Result<()> + Send + 'static) -> Chunks {
-    let mut tar = tar_stream(fill);
-    stream::poll_fn(move |cx| tar.poll_recv(cx)).boxed()
 }
 
 fn read_input(bytes_max: u64) -> Result<Vec<u8>> {
