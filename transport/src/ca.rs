@@ -5,15 +5,15 @@
 
 pub use crate::x509::sha256;
 use crate::x509::{self, KeyPair, PublicKey, SIGNATURE_ALGORITHM, X509Error};
+use der::asn1::{OctetString, UtcTime};
+use der::oid::AssociatedOid;
+use der::oid::db::rfc4519::{CN, O, OU};
+use der::oid::db::rfc5280::{ID_KP_CLIENT_AUTH, ID_KP_SERVER_AUTH};
+use der::{DateTime, Decode, Encode};
 use ring::rand::{SecureRandom, SystemRandom};
 use shoal_model::cluster::{Redacted, RootCa};
 use shoal_model::{ClusterId, NodeId, NodeRole, Timestamp};
 use std::time::Duration;
-use x509_cert::der::asn1::{OctetString, UtcTime};
-use x509_cert::der::oid::AssociatedOid;
-use x509_cert::der::oid::db::rfc4519::{CN, O, OU};
-use x509_cert::der::oid::db::rfc5280::{ID_KP_CLIENT_AUTH, ID_KP_SERVER_AUTH};
-use x509_cert::der::{self, DateTime, Decode, Encode};
 use x509_cert::ext::Extension;
 use x509_cert::ext::pkix::{
     AuthorityKeyIdentifier, BasicConstraints, ExtendedKeyUsage, KeyUsage, KeyUsages,

@@ -2,6 +2,8 @@
 
 use crate::ca::{BACKDATE, sha256};
 use crate::x509::{self, KeyPair, PublicKey, SIGNATURE_ALGORITHM, X509Error};
+use der::oid::db::rfc4519::{CN, O, OU};
+use der::{Decode, Encode};
 use ring::hmac;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use shoal_model::control::CertificateResponse;
@@ -9,8 +11,6 @@ use shoal_model::{ClusterId, NodeId, NodeRole, Timestamp};
 use std::sync::Arc;
 use tokio::sync::watch;
 use x509_cert::Certificate;
-use x509_cert::der::oid::db::rfc4519::{CN, O, OU};
-use x509_cert::der::{Decode, Encode};
 use x509_cert::request::{CertReq, CertReqInfo, Version};
 
 /// Why a key or a certificate can't be used.

@@ -2,16 +2,16 @@
 //!
 //! This module never decides whether a peer is trusted: rustls verifies the chain at each handshake.
 
+use der::asn1::{BitString, SetOfVec};
+use der::oid::ObjectIdentifier;
+use der::oid::db::rfc5912::{ECDSA_WITH_SHA_256, ID_EC_PUBLIC_KEY, SECP_256_R_1};
+use der::{Any, Encode, Tag};
 use ring::rand::SystemRandom;
 use ring::signature::{
     ECDSA_P256_SHA256_ASN1, ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, KeyPair as _,
     UnparsedPublicKey,
 };
 use x509_cert::attr::AttributeTypeAndValue;
-use x509_cert::der::asn1::{BitString, SetOfVec};
-use x509_cert::der::oid::ObjectIdentifier;
-use x509_cert::der::oid::db::rfc5912::{ECDSA_WITH_SHA_256, ID_EC_PUBLIC_KEY, SECP_256_R_1};
-use x509_cert::der::{self, Any, Encode, Tag};
 use x509_cert::name::{Name, RdnSequence, RelativeDistinguishedName};
 use x509_cert::spki::{AlgorithmIdentifierOwned, SubjectPublicKeyInfoOwned};
 

@@ -116,11 +116,15 @@ impl Service<Uri> for Connector {
     }
 }
 
-/// The certificates where OpenSSL would look, `SSL_CERT_FILE` and `SSL_CERT_DIR` included. Other files are skipped.
+/// The system's certificates, and those in `SSL_CERT_FILE` and `SSL_CERT_DIR`. Other files are skipped.
 fn system_authorities() -> impl Iterator<Item = CertificateDer<'static>> {
-    let found = openssl_probe::probe();
-    let entries = found.cert_dir.into_iter().flat_map(std::fs::read_dir).flatten().flatten();
-    let files = entries.map(|entry| entry.path()).chain(found.cert_file);
+    // Debian, SUSE, Arch and Alpine; Red Hat; Fedora since it dropped its bundle from the second.
+    const DIRS: [&str; 2] = ["/etc/ssl/certs", "/etc/pki/tls/certs"];
+    const BUNDLE: &str = "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem";
+    let dirs = DIRS.map(Into::into).into_iter().chain(std::env::var_os("SSL_CERT_DIR"));
+    let bundle = std::env::var_os("SSL_CERT_FILE").unwrap_or_else(|| BUNDLE.into());
+    let entries = dirs.flat_map(std::fs::read_dir::<std::ffi::OsString>).flatten().flatten();
+    let files = entries.map(|entry| entry.path()).chain([bundle.into()]);
     files.flat_map(std::fs::read).flat_map(|text| {
         CertificateDer::pem_slice_iter(&text).map_while(Result::ok).collect::<Vec<_>>()
     })
