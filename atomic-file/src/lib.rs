@@ -1,9 +1,10 @@
 //! Replaces a file so that readers find the old content or the new, never a part.
 //!
 //! The new content is written to `PATH.tmp`, so a path must have one writer at a time. A failure removes that file,
-//! and the next write removes one that a crash left. The shim uses this crate: no threads, no dependencies.
+//! and the next write removes one that a crash left. The shim uses this crate: no threads.
 #![forbid(unsafe_code)]
 
+use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -16,6 +17,8 @@ pub enum Durability {
     Synced,
     /// Survives the process, not the machine: for data that a reboot makes worthless anyway.
     Cached,
+    /// Like `Cached`, for a file that is deleted soon and should never reach the disk. A power cut may leave it empty.
+    Volatile,
 }
 
 /// Creates or replaces `path` in an existing directory. The umask applies to `mode`.
@@ -78,11 +81,19 @@ impl<'a> Staged<'a> {
     /// # Errors
     /// Any error from the file system.
     pub fn commit(mut self) -> io::Result<()> {
+        // ext4 and btrfs write a file out when it is renamed over another, but not when the two are exchanged.
+        let flags = RenameFlags::RENAME_EXCHANGE;
+        if self.durability == Durability::Volatile
+            && renameat2(AT_FDCWD, &self.temporary, AT_FDCWD, self.path, flags).is_ok()
+        {
+            // Dropping `self` removes the old content.
+            return Ok(());
+        }
         fs::rename(&self.temporary, self.path)?;
         self.renamed = true;
         match self.durability {
             Durability::Synced => sync_dir(&self.path.with_file_name(".")),
-            Durability::Cached => Ok(()),
+            Durability::Cached | Durability::Volatile => Ok(()),
         }
     }
 }
@@ -100,6 +111,17 @@ impl Drop for Staged<'_> {
 mod tests {
     use super::*;
     use std::os::unix::fs::{MetadataExt, symlink};
+
+    #[test]
+    fn a_volatile_file_is_created_and_replaced_without_a_leftover() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("record");
+        for bytes in [b"old", b"new"] {
+            replace(&path, bytes, 0o600, Durability::Volatile).unwrap();
+            assert_eq!(fs::read(&path).unwrap(), bytes);
+            assert_eq!(dir.path().read_dir().unwrap().count(), 1);
+        }
+    }
 
     #[test]
     fn an_open_reader_keeps_the_old_content() {

@@ -40,6 +40,10 @@ pub struct ShimSpec {
     /// Run in the user namespace that owns the network namespace. It must have these ids.
     #[serde(default)]
     pub remap: Option<crate::IdMap>,
+    /// The writable layer and the bundle are discarded after a power cut, so nothing of them is synced. Otherwise the
+    /// container's end waits until the whole file system of the layer is.
+    #[serde(default)]
+    pub volatile: bool,
 }
 
 impl ShimSpec {
@@ -54,6 +58,7 @@ impl ShimSpec {
             fencing_deadline_ns: None,
             init: false,
             remap: None,
+            volatile: false,
         }
     }
 }
@@ -227,8 +232,8 @@ impl Bundle {
     /// # Errors
     /// [`BundleError::Write`] when the disk refuses.
     pub fn write(&self, spec: &Spec, shim: &ShimSpec) -> Result<(), BundleError> {
-        write_json(&self.config_path(), spec)?;
-        write_json(&self.shim_spec_path(), shim)
+        write_json(&self.config_path(), spec, Durability::Cached)?;
+        write_json(&self.shim_spec_path(), shim, Durability::Cached)
     }
 
     /// Reads the OCI configuration.
@@ -281,7 +286,7 @@ impl Bundle {
 
     pub(crate) fn write_exit(&self, exit: Exit) -> Result<(), BundleError> {
         let record = ExitRecord { version: RECORD_VERSION, exit };
-        write_json(&self.exit_path(), &record)
+        write_json(&self.exit_path(), &record, Durability::Cached)
     }
 
     pub(crate) fn read_state(&self) -> Result<Option<StateRecord>, BundleError> {
@@ -301,8 +306,13 @@ impl Bundle {
         Ok(self.read_state()?.map(|state| state.cgroups).unwrap_or_default())
     }
 
-    pub(crate) fn write_state(&self, state: &StateRecord) -> Result<(), BundleError> {
-        write_json(&self.state_path(), state)
+    pub(crate) fn write_state(
+        &self,
+        state: &StateRecord,
+        shim: &ShimSpec,
+    ) -> Result<(), BundleError> {
+        let durability = if shim.volatile { Durability::Volatile } else { Durability::Cached };
+        write_json(&self.state_path(), state, durability)
     }
 
     /// Removes the files that a shim leaves behind: state, exit record and socket.
@@ -347,10 +357,14 @@ fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T, BundleError> {
 
 /// Writes to a temporary name and renames. Not synced: these records only identify processes within one boot, and no
 /// process survives a reboot.
-fn write_json<T: Serialize>(path: &Path, value: &T) -> Result<(), BundleError> {
+fn write_json<T: Serialize>(
+    path: &Path,
+    value: &T,
+    durability: Durability,
+) -> Result<(), BundleError> {
     let failed = |source| BundleError::Write { path: path.to_owned(), source };
     let bytes = serde_json::to_vec(value).map_err(|e| failed(e.into()))?;
-    shoal_atomic_file::replace(path, &bytes, 0o600, Durability::Cached).map_err(failed)
+    shoal_atomic_file::replace(path, &bytes, 0o600, durability).map_err(failed)
 }
 
 #[cfg(test)]

@@ -140,7 +140,7 @@ async fn write(env: &Arc<Env>, record: ContainerRecord) -> Result<(ContainerDir,
                 .map_err(EngineError::disk("create", dir.path()))?;
             match record.durability() {
                 Durability::Synced => disk::sync_dir(&containers),
-                Durability::Cached => Ok(()),
+                Durability::Cached | Durability::Volatile => Ok(()),
             }
         });
         if let Err(err) = made {

@@ -86,7 +86,7 @@ async fn steps(input: &StartInput, made: &mut Made) -> Result<Started> {
     let mut state = input.state.clone();
     state.phase = Phase::Starting;
     state.lease = Lease::default();
-    write_state(dir, &state, Durability::Cached).await?;
+    write_state(input, &state).await?;
 
     let (prepared, network) =
         tokio::join!(prepare(input), make_network(env, record, &mut made.lease));
@@ -122,7 +122,7 @@ async fn steps(input: &StartInput, made: &mut Made) -> Result<Started> {
     state.error = String::new();
     state.oom_killed = false;
     state.exit_code = 0;
-    write_state(dir, &state, Durability::Cached).await?;
+    write_state(input, &state).await?;
     connect::announce(env, record.id, &nothing, &state.lease).await;
     Ok(Started { shim, state, _layer_lock: layer_lock })
 }
@@ -139,12 +139,10 @@ pub(crate) fn runtime_error(
     move |err| EngineError::Runtime { action, id, reason: chain(err) }
 }
 
-async fn write_state(
-    dir: &ContainerDir,
-    state: &StateRecord,
-    durability: Durability,
-) -> Result<()> {
-    let (dir, state) = (dir.clone(), state.clone());
+async fn write_state(input: &StartInput, state: &StateRecord) -> Result<()> {
+    let (dir, state) = (input.dir.clone(), state.clone());
+    let auto_remove = input.record.config.host.auto_remove;
+    let durability = if auto_remove { Durability::Volatile } else { Durability::Cached };
     blocking("state record", move || dir.write_state(&state, durability)).await
 }
 
@@ -311,6 +309,7 @@ async fn write_bundle(
         StdioSpec { open_stdin: record.config.open_stdin, stdin_once: record.config.stdin_once };
     shim.fencing_deadline_ns = record.config.fencing.map(|fencing| fencing.deadline_boottime_ns);
     shim.init = env.policy().wants_init(&record.config.host);
+    shim.volatile = record.config.host.auto_remove;
     shim.remap.clone_from(&record.config.host.id_map);
     blocking("bundle", move || {
         shim.log = super::logs::prepare(&env.options, &record, &dir)?;

@@ -232,7 +232,7 @@ fn build_root(
     if let Some(remap) = remap {
         remap.shift_layers(&context.shim.rootfs)?;
     }
-    rootfs::mount_root(&context.shim.rootfs, &root)?;
+    rootfs::mount_root(context.shim, &root)?;
     rootfs::pivot(&root)?;
     let mut system = mounts::mount_all(prepared, &mut wait_placed)?;
     wait_placed()?;

@@ -1,7 +1,7 @@
 //! The root file system: mounted in the container's own mount namespace, then made the root.
 
 use super::sys::mount_setattr;
-use crate::{Failure, Rootfs, Stage};
+use crate::{Failure, Rootfs, ShimSpec, Stage};
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, open};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
@@ -58,8 +58,8 @@ fn mount_point_of(path: &Path) -> Result<PathBuf, Failure> {
 }
 
 /// Mounts the root file system at `target`, which is made if it is missing.
-pub(super) fn mount_root(rootfs: &Rootfs, target: &Path) -> Result<(), Failure> {
-    match rootfs {
+pub(super) fn mount_root(shim: &ShimSpec, target: &Path) -> Result<(), Failure> {
+    match &shim.rootfs {
         Rootfs::Directory => {
             // pivot_root(2) wants a mount point.
             let flags = MsFlags::MS_BIND | MsFlags::MS_REC;
@@ -75,15 +75,34 @@ pub(super) fn mount_root(rootfs: &Rootfs, target: &Path) -> Result<(), Failure> 
                     return Err(failed(format!("create `{}`", target.display()), errno));
                 }
             }
-            mount_overlay(lower, upper, work, target).map_err(|errno| {
+            let prefix = if shim.volatile { "volatile," } else { "" };
+            mount_overlay(prefix, lower, upper, work, target).map_err(|errno| {
                 failed(format!("mount the overlay of {} layers", lower.len()), errno)
-            })
+            })?;
+            if shim.volatile { allow_next_mount(work) } else { Ok(()) }
         }
     }
 }
 
-fn mount_overlay(lower: &[PathBuf], upper: &Path, work: &Path, target: &Path) -> Result<(), Errno> {
-    let mut options = OsString::from("lowerdir=");
+/// A volatile mount leaves a mark that forbids further mounts, such as that of a restart. The kernel's overlayfs.rst
+/// allows its removal where the layer is not used after a crash.
+fn allow_next_mount(work: &Path) -> Result<(), Failure> {
+    let mark = work.join("work/incompat/volatile");
+    fs::remove_file(mark.join("dirty")).and_then(|()| fs::remove_dir(&mark)).map_err(|error| {
+        let errno = Errno::from_raw(error.raw_os_error().unwrap_or(0));
+        failed(format!("remove `{}`", mark.display()), errno)
+    })
+}
+
+/// `prefix` holds further options, each followed by a comma.
+fn mount_overlay(
+    prefix: &str,
+    lower: &[PathBuf],
+    upper: &Path,
+    work: &Path,
+    target: &Path,
+) -> Result<(), Errno> {
+    let mut options = OsString::from(format!("{prefix}lowerdir="));
     for (index, layer) in lower.iter().enumerate() {
         if index > 0 {
             options.push(":");
@@ -103,11 +122,12 @@ fn mount_overlay(lower: &[PathBuf], upper: &Path, work: &Path, target: &Path) ->
         let kind = Some(OsStr::new("overlay"));
         return mount(kind, target, kind, MsFlags::empty(), Some(options.as_os_str()));
     }
-    mount_overlay_by_descriptors(lower, upper, work, target)
+    mount_overlay_by_descriptors(prefix, lower, upper, work, target)
 }
 
 /// Names the layers by descriptors: those are short and have no separators. Only newer kernels take layer after layer.
 fn mount_overlay_by_descriptors(
+    prefix: &str,
     lower: &[PathBuf],
     upper: &Path,
     work: &Path,
@@ -122,7 +142,7 @@ fn mount_overlay_by_descriptors(
         return Err(Errno::EINVAL);
     };
     let lower = lower.join(":");
-    let options = format!("lowerdir={lower},upperdir={upper},workdir={work}");
+    let options = format!("{prefix}lowerdir={lower},upperdir={upper},workdir={work}");
     let kind = Some("overlay");
     let here = open(".", flags, Mode::empty())?;
     nix::unistd::chdir("/proc/self/fd")?;

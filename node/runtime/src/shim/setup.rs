@@ -141,7 +141,7 @@ fn build(bundle: Bundle) -> Result<Shim, Failure> {
         cgroups: plan.cgroup.dirs(),
     };
     // Before anything of the kernel's is made, so that it can be found whenever we are killed.
-    bundle.write_state(&state).map_err(|e| bundle_failure(&e))?;
+    bundle.write_state(&state, &plan.shim).map_err(|e| bundle_failure(&e))?;
     let dirs = plan.cgroup.dirs();
     let made = make(&bundle, plan, &mut state);
     if made.is_err() {
@@ -187,7 +187,7 @@ fn make(bundle: &Bundle, plan: Plan, state: &mut StateRecord) -> Result<Shim, Fa
     let armed = deadline
         .set(shim.fencing_deadline_ns)
         .map_err(|e| stdio_failed("set the fencing deadline", &e.into()));
-    let written = bundle.write_state(state).map_err(|e| bundle_failure(&e));
+    let written = bundle.write_state(state, &shim).map_err(|e| bundle_failure(&e));
     armed.and(written).map_err(|e| abandon(&child, e))?;
     let users = if shim.remap.is_some() { libc::CLONE_NEWUSER } else { 0 };
     let namespaces = container::own_namespaces(linux) | users;
