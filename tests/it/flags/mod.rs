@@ -76,3 +76,17 @@ fn root_inspected_host_config_makes_the_same_container() {
     "#,
     );
 }
+
+#[test]
+fn root_only_a_layer_with_rm_is_volatile_and_it_survives_a_restart() {
+    play(
+        r#"
+        idle kept; idle brief --rm
+        fails 0 shoal exec kept grep -c volatile /proc/mounts
+        is 1 shoal exec brief grep -c volatile /proc/mounts
+        shoal exec brief sh -c 'echo written >/file'
+        shoal restart -t 0 brief
+        is written shoal exec brief cat /file
+    "#,
+    );
+}
