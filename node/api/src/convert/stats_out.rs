@@ -2,12 +2,12 @@
 
 use crate::time::rfc3339_or_never;
 use serde_json::{Map, Value, json};
-use shoal_engine::ContainerInfo;
 use shoal_engine::info::{ContainerStats, InterfaceStats};
+use shoal_model::ContainerId;
 
 /// Writes one sample with the one before it, which the client takes rates from. A container that does not run has none.
 pub(crate) fn stats(
-    info: &ContainerInfo,
+    (id, name): (ContainerId, &str),
     sample: Option<&ContainerStats>,
     before: Option<&ContainerStats>,
 ) -> Value {
@@ -15,8 +15,8 @@ pub(crate) fn stats(
     let now = sample.unwrap_or(&zero);
     let networks = now.networks.iter().map(|(name, counters)| (name.clone(), interface(counters)));
     let mut out = json!({
-        "id": info.id.to_string(),
-        "name": format!("/{}", info.name),
+        "id": id.to_string(),
+        "name": format!("/{name}"),
         "os_type": "linux",
         "read": rfc3339_or_never(sample.map(|it| it.read)),
         "preread": rfc3339_or_never(before.map(|it| it.read)),

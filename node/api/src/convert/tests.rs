@@ -569,13 +569,19 @@ fn samples_and_events_are_written_in_dockers_types() {
         networks: vec![("eth0".into(), shoal_engine::info::InterfaceStats::default())],
         ..shoal_engine::info::ContainerStats::default()
     };
-    conforms::<docker::ContainerStatsResponse>(&local_out::stats("id", "n", &sample, None));
+    let id = "ab".repeat(32).parse().unwrap();
+    conforms::<docker::ContainerStatsResponse>(&super::stats_out::stats(
+        (id, "n"),
+        Some(&sample),
+        None,
+    ));
     let event = shoal_engine::Event::new(
         shoal_engine::EventType::Volume,
         "create",
         "v",
         Timestamp(1_500_000_000),
     );
-    conforms::<docker::EventMessage>(&local_out::event(&event));
-    assert_eq!(local_out::event(&event)["time"], 1);
+    let written = local_out::event(&event, Default::default()).unwrap();
+    conforms::<docker::EventMessage>(&written);
+    assert_eq!(written["time"], 1);
 }

@@ -30,11 +30,15 @@ async fn stats(State(api): State<Api>, Path(id): Path<String>, params: Params) -
     let info = api.engine.inspect(&id).await?;
     let id = info.id.to_string();
     let first = sample(&api, &id).await?;
-    let mut line = stats_out::stats(&info, first.as_ref(), None);
+    let mut line = stats_out::stats((info.id, &info.name), first.as_ref(), None);
     if !params.flag_or("stream", true) {
         if first.is_some() && !params.flag("one-shot") {
             tokio::time::sleep(STATS_PERIOD).await;
-            line = stats_out::stats(&info, sample(&api, &id).await?.as_ref(), first.as_ref());
+            line = stats_out::stats(
+                (info.id, &info.name),
+                sample(&api, &id).await?.as_ref(),
+                first.as_ref(),
+            );
         }
         return Ok(Json(line).into_response());
     }
@@ -43,7 +47,10 @@ async fn stats(State(api): State<Api>, Path(id): Path<String>, params: Params) -
         tokio::time::sleep(STATS_PERIOD).await;
         let Ok(info) = api.engine.inspect(&id).await else { return Ok(None) };
         let now = sample(&api, &id).await?;
-        Ok(Some((stats_out::stats(&info, now.as_ref(), before.as_ref()), (api, id, now))))
+        Ok(Some((
+            stats_out::stats((info.id, &info.name), now.as_ref(), before.as_ref()),
+            (api, id, now),
+        )))
     });
     Ok(json_records(&api, JSON, stream::iter([Ok(line)]).chain(later).boxed()))
 }

@@ -373,7 +373,7 @@ fn pause_rename() {
 
 /// The names in an archive as they are written, sorted.
 async fn entry_names(
-    stream: impl futures_util::Stream<Item = Result<bytes::Bytes, shoal_engine::EngineError>>,
+    stream: impl futures_util::Stream<Item = std::io::Result<bytes::Bytes>>,
 ) -> Vec<String> {
     let bytes: Vec<_> = stream.map(|piece| piece.unwrap()).collect().await;
     let bytes = bytes.concat();
