@@ -88,7 +88,8 @@ impl Handler for RemoveNode {
         let in_raft = context.consensus.members().iter().any(|m| m.node_id == id);
         if node.manager.is_some() || node.spec.role == NodeRole::Manager || in_raft {
             return Err(Failure::precondition(format!(
-                "node `{name}` is a manager: demote it first (`shoal node demote {name}`)"
+                "node `{name}` is a cluster manager and is a member of the raft cluster: demote it first \
+                 (`shoal node demote {name}`)"
             )));
         }
         let up = matches!(node.status.state, NodeState::Ready | NodeState::Unknown);

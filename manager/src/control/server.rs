@@ -63,7 +63,7 @@ impl ControlApi {
         reply(self.answer_forwarded(request).await, stream).await
     }
 
-    /// Serves one watch: an event at once, then one for every change, until the caller is gone.
+    /// Serves one watch: an event at once, then one for every change, until the caller or the manager is gone.
     ///
     /// # Errors
     /// The stream broke.
@@ -80,6 +80,8 @@ impl ControlApi {
             loop {
                 let item = tokio::select! {
                     item = watcher.next() => item,
+                    // A watch that outlived its manager would keep the control port bound.
+                    () = self.context.cancel.cancelled() => None,
                     // Finds out, at the latest, that a caller who has ended its own side is gone.
                     () = tokio::time::sleep(WATCH_REFRESH) => Some(WatchItem::Resync),
                     end = receiver.recv::<WatchRequest>(), if caller_sends => {

@@ -77,7 +77,12 @@ impl IntoResponse for ApiError {
 
 impl From<EngineError> for ApiError {
     fn from(err: EngineError) -> Self {
-        Self::of_kind(err.kind(), chain(&err))
+        let kind = match err {
+            // To clients, 503 says that the daemon or its cluster is away, not a registry.
+            EngineError::Image { kind: ErrorKind::Unavailable, .. } => ErrorKind::Internal,
+            _ => err.kind(),
+        };
+        Self::of_kind(kind, chain(&err))
     }
 }
 

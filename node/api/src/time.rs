@@ -33,6 +33,7 @@ pub(crate) fn parse_time(field: &str, text: &str, now: Timestamp) -> ApiResult<O
     if text.is_empty() || text == "0" {
         return Ok(None);
     }
+    let text = cut_to_nanoseconds(text);
     if let Some(at) = Timestamp::parse(text, now).or_else(|| parse_date(text, local_offset_s())) {
         return Ok(Some(at));
     }
@@ -40,6 +41,16 @@ pub(crate) fn parse_time(field: &str, text: &str, now: Timestamp) -> ApiResult<O
         field,
         format!("`{text}` is not a Unix timestamp, an RFC 3339 time or a duration such as 10m"),
     ))
+}
+
+/// Unix seconds may have more decimals than a timestamp holds.
+fn cut_to_nanoseconds(text: &str) -> &str {
+    match text.split_once('.') {
+        Some((whole, decimals)) if decimals.bytes().all(|byte| byte.is_ascii_digit()) => {
+            text.get(..whole.len() + ".123456789".len()).unwrap_or(text)
+        }
+        _ => text,
+    }
 }
 
 /// Reads `2026-01-02[T03[:04[:05]]]` with an optional zone. Without one, the time is `offset_s` ahead of UTC.
@@ -73,6 +84,7 @@ mod tests {
             ("", None),
             ("0", None),
             ("12", Some(12_000_000_000)),
+            ("12.0000000019999999999", Some(12_000_000_001)),
             ("12.5", Some(12_500_000_000)),
             ("12.000000001", Some(12_000_000_001)),
             ("1970-01-01T00:00:02Z", Some(2_000_000_000)),

@@ -191,7 +191,7 @@ impl EngineHandle {
     /// # Errors
     /// When it does not run or is frozen.
     pub async fn pause(&self, name: &str) -> Result<()> {
-        self.controllable(name, "pause").await?.ask(Freeze(true)).await
+        self.controllable(name, "pause").await?.ask(Freeze::On).await
     }
 
     /// Thaws it.
@@ -199,7 +199,7 @@ impl EngineHandle {
     /// # Errors
     /// When it is not frozen.
     pub async fn unpause(&self, name: &str) -> Result<()> {
-        self.controllable(name, "unpause").await?.ask(Freeze(false)).await
+        self.controllable(name, "unpause").await?.ask(Freeze::Off).await
     }
 
     /// Gives it another name.
@@ -252,7 +252,10 @@ impl EngineHandle {
             // Without a sender the actor has ended: the last snapshot is the last word.
             drop(snapshots.wait_for(holds).await);
             let last = snapshots.borrow();
-            WaitResult { exit_code: last.last_exit_code, error: last.info.state.error.clone() }
+            // Whoever started it has heard why that failed. Clients would print it twice.
+            let removed = last.gone && matches!(condition, WaitCondition::Removed);
+            let error = if removed { String::new() } else { last.info.state.error.clone() };
+            WaitResult { exit_code: last.last_exit_code, error }
         })
     }
 

@@ -65,7 +65,7 @@ pub(crate) fn target_platform(params: &Params) -> ApiResult<Option<Platform>> {
     } else if OTHER_SYSTEMS.contains(&first) || platform.os != "linux" {
         "operating system is not supported; use linux".to_owned()
     } else if first != "linux" && !ARCHITECTURES.contains(&platform.architecture.as_str()) {
-        "unknown operating system or architecture".to_owned()
+        "unknown operating system or architecture: invalid argument".to_owned()
     } else {
         return Ok(Some(platform));
     };

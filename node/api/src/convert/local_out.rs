@@ -8,6 +8,9 @@ use shoal_engine::info::VolumeInfo;
 use shoal_engine::{EngineInfo, Event};
 use shoal_model::Timestamp;
 
+pub(super) const NETWORK_DRIVERS: [&str; 6] =
+    ["bridge", "host", "ipvlan", "macvlan", "null", "overlay"];
+
 /// Writes a volume.
 pub(crate) fn volume(info: &VolumeInfo) -> Value {
     let options = if info.options.is_empty() { Value::Null } else { json!(info.options) };
@@ -89,7 +92,7 @@ pub(crate) fn info(info: &EngineInfo, local: &LocalNode, version: &str, now: Tim
         "DriverStatus": [["Backing", "overlayfs"]],
         "Plugins": {
             "Volume": ["local"],
-            "Network": ["bridge", "host", "ipvlan", "macvlan", "null", "overlay"],
+            "Network": NETWORK_DRIVERS,
             "Authorization": null,
             "Log": shoal_engine::LOG_DRIVERS,
         },

@@ -1,9 +1,11 @@
 //! Reads and writes machines of the cluster.
 
 use super::common;
+use super::local_out::NETWORK_DRIVERS;
 use crate::error::ApiResult;
 use crate::fields::Fields;
 use serde_json::{Value, json};
+use shoal_engine::LOG_DRIVERS;
 use shoal_model::control::NodeView;
 use shoal_model::node::NodeDescription;
 use shoal_model::platform::kernel_architecture;
@@ -65,15 +67,14 @@ pub(crate) fn node(view: &NodeView) -> Value {
 fn description(description: &NodeDescription) -> Value {
     // Swarm shows the kernel's name of the machine here, not the OCI's.
     let architecture = kernel_architecture(&description.architecture);
+    let kinds =
+        [("Log", &LOG_DRIVERS[..]), ("Network", &NETWORK_DRIVERS[..]), ("Volume", &["local"][..])];
+    let plugins = kinds.into_iter().flat_map(|(kind, names)| {
+        names.iter().map(move |name| json!({ "Type": kind, "Name": name }))
+    });
     let mut engine = json!({
         "EngineVersion": description.engine_version,
-        "Plugins": [
-            { "Type": "Log", "Name": "json-file" },
-            { "Type": "Network", "Name": "bridge" },
-            { "Type": "Network", "Name": "host" },
-            { "Type": "Network", "Name": "null" },
-            { "Type": "Volume", "Name": "local" },
-        ],
+        "Plugins": plugins.collect::<Value>(),
     });
     if !description.engine_labels.is_empty() {
         engine["Labels"] = json!(description.engine_labels);

@@ -33,7 +33,13 @@ pub(crate) fn read(
 /// Reads base64. The decoder's error would quote a part of it.
 pub(super) fn bytes(fields: &mut Fields, name: &str) -> ApiResult<Vec<u8>> {
     let text = fields.string(name)?.replace(['\r', '\n'], "");
-    BASE64_STANDARD.decode(text).map_err(|_| fields.error(name, "expected base64"))
+    BASE64_STANDARD.decode(&text).map_err(|err| {
+        let at = match err {
+            base64::DecodeError::InvalidByte(at, _) => at,
+            _ => text.len(),
+        };
+        fields.error(name, format!("illegal base64 data at input byte {at}"))
+    })
 }
 
 /// The labels as clients see them.

@@ -116,7 +116,7 @@ async fn exec_start(
     let streams = match api.engine.exec_start(&id, detach).await {
         Ok(_) if detach => return Ok(StatusCode::OK.into_response()),
         Ok(streams) => AttachStreams { tty: raw, ..streams },
-        Err(err @ EngineError::Start { .. }) if !detach => failure_streams(&err, raw),
+        Err(EngineError::Start { reason, .. }) if !detach => failure_streams(&reason, raw),
         Err(err) => return Err(err.into()),
     };
     let (engine, container) = (api.engine.clone(), exec.container_id);
@@ -125,10 +125,10 @@ async fn exec_start(
 }
 
 /// A program that can't be executed: clients read why as its output and then, with [`exec_inspect`], code 126 or 127.
-fn failure_streams(err: &EngineError, tty: bool) -> AttachStreams {
+fn failure_streams(reason: &str, tty: bool) -> AttachStreams {
     let chunk = OutputChunk {
         stream: if tty { StdStream::Stdout } else { StdStream::Stderr },
-        bytes: format!("{err}\r\n").into(),
+        bytes: format!("OCI runtime exec failed: {reason}\r\n").into(),
     };
     AttachStreams { stdin: None, output: Output::message(chunk), tty }
 }

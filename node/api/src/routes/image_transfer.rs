@@ -150,7 +150,7 @@ async fn names_to_pull(
     let tags = api.engine.image_store().tags(&repository, auth).await.map_err(PullError::from);
     let tags = tags.map_err(|err| {
         if err.is_retryable() {
-            ApiError::unavailable(chain(&err))
+            ApiError::internal(chain(&err))
         } else {
             ApiError::not_found(chain(&err))
         }

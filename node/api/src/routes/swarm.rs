@@ -18,6 +18,7 @@ use shoal_model::cluster::Redacted;
 use shoal_model::control::request::UpdateCluster;
 use shoal_model::rpc::ErrorCode;
 use shoal_model::{ClusterSpec, NodeRole, NodeState, Version};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 /// The port that Docker keeps for the data path; ours is WireGuard's.
@@ -33,8 +34,14 @@ pub(super) fn routes() -> Router<Api> {
         .route("/swarm/join", post(join))
         .route("/swarm/leave", post(leave))
         .route("/swarm/update", post(update))
-        .route("/swarm/unlockkey", get(no_autolock))
+        .route("/swarm/unlockkey", get(unlock_key))
         .route("/swarm/unlock", post(no_autolock))
+}
+
+/// A cluster without autolock has no key. Tools ask in order to find that out.
+async fn unlock_key(State(api): State<Api>) -> ApiResult {
+    require_manager(&api)?;
+    Ok(Json(serde_json::json!({ "UnlockKey": "" })).into_response())
 }
 
 async fn no_autolock() -> ApiError {
@@ -68,27 +75,32 @@ fn require_no_cluster(api: &Api) -> ApiResult<()> {
     }
 }
 
-/// Refuses a data path of its own: traffic between containers goes through WireGuard on the advertised address.
-fn refuse_data_path(body: &mut Fields) -> ApiResult<()> {
-    body.refuse(&[("DataPathAddr", "container traffic uses the advertised address")])?;
+/// Reads the advertised address. Traffic between containers goes through WireGuard there, and on no other path.
+fn advertise_addr(body: &mut Fields) -> ApiResult<String> {
+    let advertised = body.string("AdvertiseAddr")?;
+    let host = advertised.parse().map_or(advertised.clone(), |it: SocketAddr| it.ip().to_string());
+    let data_path = body.string("DataPathAddr")?;
+    if !data_path.is_empty() && data_path != host {
+        let reason = "container traffic uses the advertised address: give the same, or none";
+        return Err(body.error("DataPathAddr", reason));
+    }
     let port: u32 = body.int("DataPathPort")?;
     if !matches!(port, 0 | DATA_PATH_PORT_DOCKER) {
         return Err(
             body.error("DataPathPort", "not supported: set the WireGuard port of the daemon")
         );
     }
-    Ok(())
+    Ok(advertised)
 }
 
 async fn init(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult {
-    refuse_data_path(&mut body)?;
     let mut base = ClusterSpec::default();
     convert::address_pools(&mut body, &mut base)?;
     body.refuse(&[("AutoLockManagers", "autolock is not supported yet")])?;
     let spec = body.object_or_empty("Spec")?;
     let options = InitOptions {
         listen_addr: body.string("ListenAddr")?,
-        advertise_addr: body.string("AdvertiseAddr")?,
+        advertise_addr: advertise_addr(&mut body)?,
         force_new_cluster: body.bool("ForceNewCluster")?,
         spec: convert::cluster_spec(spec, &base)?,
         availability: body.word("Availability", &AVAILABILITIES)?.unwrap_or_default(),
@@ -115,10 +127,9 @@ async fn init(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult
 }
 
 async fn join(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult {
-    refuse_data_path(&mut body)?;
     let options = JoinOptions {
         listen_addr: body.string("ListenAddr")?,
-        advertise_addr: body.string("AdvertiseAddr")?,
+        advertise_addr: advertise_addr(&mut body)?,
         remote_addrs: body.strings("RemoteAddrs")?,
         token: Redacted(body.string("JoinToken")?),
         availability: body.word("Availability", &AVAILABILITIES)?.unwrap_or_default(),

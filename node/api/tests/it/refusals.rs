@@ -78,7 +78,10 @@ async fn bad_requests_get_clear_answers() {
         ("GET", "/services", "", 503, "This node is not a swarm manager."),
         ("POST", "/swarm/leave", "", 503, "This node is not part of a swarm"),
         ("POST", "/swarm/join", r#"{"JoinToken":"t"}"#, 400, "`RemoteAddrs`"),
-        ("GET", "/swarm/unlockkey", "", 501, "autolock"),
+        ("POST", "/swarm/init", r#"{"DataPathAddr":"192.0.2.1"}"#, 400, "`DataPathAddr`"),
+        ("GET", "/swarm/unlockkey", "", 503, "This node is not a swarm manager."),
+        ("POST", "/swarm/unlock", "", 501, "autolock"),
+        ("POST", "/images/create?fromImage=127.0.0.1:1/a:b", "", 500, "failed to reach"),
     ] {
         let (found, value) = server.request(method, path, body).await;
         let message = value["message"].as_str().unwrap_or_default();

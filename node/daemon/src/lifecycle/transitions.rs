@@ -23,8 +23,8 @@ use std::time::Duration;
 const JOIN_DEADLINE: Duration = Duration::from_secs(20);
 
 pub(super) async fn init(node: &Arc<Context>, options: InitOptions) -> Result<NodeId, RpcError> {
-    if options.force_new_cluster {
-        let text = "ForceNewCluster is not supported yet";
+    if options.force_new_cluster && !matches!(*node.state.get(), State::Alone) {
+        let text = "ForceNewCluster is not supported yet on a member of a cluster";
         return Err(RpcError::new(ErrorCode::InvalidArgument, text));
     }
     if !matches!(*node.state.get(), State::Alone) {

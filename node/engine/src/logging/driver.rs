@@ -4,7 +4,7 @@ use super::collector::Collector;
 use super::options::{Options, invalid};
 use super::subject::Selection;
 use crate::config::LogConfig;
-use crate::error::{EngineError, Result};
+use crate::error::{EngineError, ErrorKind, Result};
 use crate::options::EngineOptions;
 
 /// The drivers, apart from `none`.
@@ -66,10 +66,9 @@ impl LogConfig {
             "gelf" => (cache, Some(Collector::gelf(options)?)),
             "fluentd" => (cache, Some(Collector::fluentd(options)?)),
             _ => {
-                let known = LOG_DRIVERS.join(", ");
-                let reason =
-                    format!("no log driver named '{name}' is registered: use {known} or none");
-                return Err(EngineError::invalid("log driver", reason));
+                // Clients compare the whole text. `info` lists the drivers.
+                let message = format!("logger: no log driver named '{name}' is registered");
+                return Err(EngineError::refused(ErrorKind::InvalidArgument, message));
             }
         };
         let uncached = options.switch("cache-disabled")? == Some(true);
