@@ -263,7 +263,12 @@ impl Cgroup {
 
     /// Whether the out-of-memory killer took a process of the container.
     pub(crate) fn oom_killed(&self) -> bool {
-        self.stats().is_ok_and(|stats| stats.memory.oom_kills > 0)
+        let file = match self.layout {
+            Layout::V1(_) => "memory.oom_control",
+            Layout::V2(_) => "memory.events",
+        };
+        let events = self.dir("memory").map(|dir| files::read_text(&dir.join(file)));
+        events.is_some_and(|events| files::value_of(&events, "oom_kill") > 0)
     }
 
     /// Reads all counters; those of controllers that are not there stay zero.
