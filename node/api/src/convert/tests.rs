@@ -339,7 +339,7 @@ fn what_a_container_can_not_have_is_refused_by_name() {
         ),
         (
             json!({"Image": "a", "HostConfig": {"PortBindings": {"80/tcp": [{"HostPort": "x"}]}}}),
-            "invalid `HostConfig.PortBindings.80/tcp[0].HostPort`: `x` is not a valid port or port range",
+            "invalid `HostConfig.PortBindings.80/tcp[0].HostPort`: `x` is not a valid port or port range: invalid port specification",
         ),
         (
             json!({"Image": "a", "NetworkingConfig": {"EndpointsConfig": {"mine": {}}}}),

@@ -196,9 +196,10 @@ fn on_failure() {
         config.host.restart_policy = RestartPolicy::OnFailure { retries_max: 2 };
         let id = engine.create(None, config).await.unwrap().id.to_string();
         engine.start_container(&id).await.unwrap();
-        engine.wait(&id, WaitCondition::NotRunning).await.unwrap();
-        let info = engine.inspect(&id).await.unwrap();
-        assert_eq!((info.restart_count, info.state.status), (2, ContainerStatus::Exited));
+        let info =
+            until_info(&engine, &id, "exited", |info| info.state.status == ContainerStatus::Exited)
+                .await;
+        assert_eq!(info.restart_count, 2);
         assert_eq!(log_text(&engine, &id).await, "run\nrun\nrun\n");
         site.close(engine).await;
     });
