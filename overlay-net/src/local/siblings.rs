@@ -5,14 +5,13 @@
 use super::error::LocalNetError;
 use super::plan::InstanceTag;
 use super::{LocalNet, links};
-use nix::fcntl::{Flock, FlockArg};
+use nix::fcntl::{FcntlArg, Flock, FlockArg, fcntl};
 use std::fs::File;
 use std::io;
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+const NAMESPACE: &str = "/proc/thread-self/ns/net";
 /// Any user can take the lock, so nobody waits for ever.
 const TURN_WAIT_MAX: Duration = Duration::from_secs(10);
 const TURN_PAUSE: Duration = Duration::from_millis(5);
@@ -26,26 +25,37 @@ pub struct Turn {
 
 /// While it exists, other daemons leave this one's bridges alone.
 pub struct Presence {
-    _socket: UnixDatagram,
+    _locked: File,
 }
 
 impl Presence {
-    /// Fails if the instance is present already.
+    /// Takes a shared lock on the instance's byte of the network namespace. The kernel drops it with the process.
     ///
     /// # Errors
-    /// The error of binding its abstract socket.
+    /// `/proc` is not mounted, or the kernel is out of locks.
     pub fn claim(tag: &InstanceTag) -> io::Result<Self> {
-        Ok(Self { _socket: UnixDatagram::bind_addr(&address(tag)?)? })
+        let file = File::open(NAMESPACE)?;
+        fcntl(&file, FcntlArg::F_OFD_SETLK(&byte_of(tag, libc::F_RDLCK)))?;
+        Ok(Self { _locked: file })
     }
 }
 
-fn address(tag: &InstanceTag) -> io::Result<SocketAddr> {
-    SocketAddr::from_abstract_name(tag.table_name())
+/// If two tags share a byte, a bridge only stays longer.
+fn byte_of(tag: &InstanceTag, kind: i32) -> libc::flock {
+    let number = tag.as_str().bytes().fold(0, |number, byte| (number << 7) | i64::from(byte));
+    libc::flock {
+        l_type: kind as i16,
+        l_whence: libc::SEEK_SET as i16,
+        l_start: number & i64::MAX,
+        l_len: 1,
+        l_pid: 0,
+    }
 }
 
 fn is_down(tag: &InstanceTag) -> bool {
-    let reached = address(tag).and_then(|address| UnixDatagram::unbound()?.connect_addr(&address));
-    reached.is_err_and(|err| err.kind() == io::ErrorKind::ConnectionRefused)
+    let mut lock = byte_of(tag, libc::F_WRLCK);
+    File::open(NAMESPACE).is_ok_and(|file| fcntl(file, FcntlArg::F_OFD_GETLK(&mut lock)).is_ok())
+        && i32::from(lock.l_type) == libc::F_UNLCK
 }
 
 impl Turn {
@@ -53,7 +63,7 @@ impl Turn {
     pub async fn take() -> Self {
         let deadline = Instant::now() + TURN_WAIT_MAX;
         while Instant::now() < deadline {
-            let Ok(file) = File::open("/proc/thread-self/ns/net") else { break };
+            let Ok(file) = File::open(NAMESPACE) else { break };
             match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
                 Ok(lock) => return Self { _lock: Some(lock) },
                 Err((_, nix::errno::Errno::EWOULDBLOCK)) => tokio::time::sleep(TURN_PAUSE).await,

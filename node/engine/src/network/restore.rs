@@ -21,8 +21,8 @@ impl Networks {
     /// Ensures that the kernel and netd have the networks and the running containers' resources, and nothing else of ours.
     pub(crate) async fn restore(&self, running: &[(Wiring<'_>, &Lease)]) -> Result<()> {
         let turn = Turn::take().await;
-        // If this fails, somebody holds the name, which protects the bridges just as well.
-        let presence = Presence::claim(&self.tag).ok();
+        let presence =
+            Presence::claim(&self.tag).map_err(EngineError::disk("lock", "/proc/self/ns/net"))?;
         self.load()?;
         let endpoints = || running.iter().flat_map(|(_, lease)| lease.local());
         self.predefine(&turn, endpoints().find(|end| end.network == DEFAULT_NETWORK)).await?;
@@ -54,6 +54,9 @@ impl Networks {
             }
         }
         drop(turn);
+        for (wiring, lease) in running {
+            wiring.complain(wiring.undo_interrupted(lease).await);
+        }
         if let Err(err) = self.netd.restore(needs).await {
             tracing::error!(err = chain(&err), "containers may lack their resolvers");
         }
@@ -121,7 +124,7 @@ fn files(dir: &Path) -> Result<Vec<PathBuf>> {
     listed.map_err(EngineError::disk("read", dir))
 }
 
-async fn keep_filter(local: LocalNet, _presence: Option<Presence>) {
+async fn keep_filter(local: LocalNet, _presence: Presence) {
     let mut failing = false;
     loop {
         tokio::time::sleep(CHECK_PERIOD).await;
