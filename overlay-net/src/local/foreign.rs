@@ -16,7 +16,7 @@ pub(super) fn settle(
 ) -> Result<Vec<String>, NftError> {
     let mark = format!("{} ", tag.table_name());
     let accepts: Vec<_> = links.iter().flat_map(|link| accepts(&mark, link)).collect();
-    let mut dropping = Vec::new();
+    let mut dropping: Vec<_> = super::legacy::dropping().collect();
     for (family, word) in FAMILIES {
         for chain in listing::forward_chains(family)? {
             if chain.table.starts_with("shoal-") {

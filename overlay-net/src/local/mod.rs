@@ -5,6 +5,7 @@ mod error;
 mod filter;
 mod foreign;
 mod interface;
+mod legacy;
 pub(crate) mod links;
 mod machine;
 pub mod netns;

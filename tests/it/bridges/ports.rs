@@ -56,7 +56,8 @@ fn root_port_holds_ten_thousand_connections_and_passes_datagrams() {
                 client.read_exact(&mut answer).unwrap();
                 assert_eq!(answer, number.to_be_bytes());
             }
-            for address in ["127.0.0.1", "::1"] {
+            // More clients than the proxy remembers.
+            for address in ["127.0.0.1", "::1"].repeat(400) {
                 let client = UdpSocket::bind((address, 0)).unwrap();
                 for socket in [&client, &server] {
                     socket.set_read_timeout(Some(SOON)).unwrap();
@@ -67,6 +68,21 @@ fn root_port_holds_ten_thousand_connections_and_passes_datagrams() {
             }
         });
     });
+}
+
+#[test]
+fn root_legacy_forward_policy_is_named() {
+    play(
+        r#"
+        for program in iptables-legacy ip6tables-legacy; do
+            $program -P INPUT DROP; $program -A FORWARD -p tcp -j ACCEPT
+            is '' docker run --rm -p 80 busybox true
+            $program -P FORWARD DROP
+            has "$program filter FORWARD" docker info
+            $program -P FORWARD ACCEPT
+        done
+        "#,
+    );
 }
 
 #[test]
@@ -91,4 +107,16 @@ fn root_foreign_drop_is_named_and_opened_only_on_request() {
         crash(test, "", "").await;
         on_host(test, "nft list table inet wall | cmp before").await;
     });
+}
+
+#[test]
+fn root_packets_without_a_tracked_connection_reach_no_unpublished_port() {
+    play(
+        r#"
+        neighbour; serve web
+        # Like the packets that conntrack calls invalid, which any neighbour can send.
+        nft 'add table ip t; add chain ip t c { type filter hook prerouting priority raw; }; add rule ip t c notrack'
+        before=$(resets web); silent wan $(end web bridge):81; is $before resets web
+        "#,
+    );
 }

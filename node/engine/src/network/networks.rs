@@ -134,9 +134,9 @@ impl Networks {
     /// One warning for each foreign chain that makes published ports silent.
     pub(crate) async fn firewall_warnings(&self) -> Vec<String> {
         let way_out = if self.options.manage_firewall {
-            "it can't be changed by others"
+            "the daemon can't change it"
         } else {
-            "or start the daemon with `--manage-firewall`"
+            "in nftables, the daemon's `--manage-firewall` does that"
         };
         match self.local.foreign_drops().await {
             Ok(chains) => chains.iter().map(|chain| format!("the firewall chain `{chain}` drops forwarded packets, so published ports and containers' own connections may get no answer: accept their traffic there ({way_out})")).collect(),

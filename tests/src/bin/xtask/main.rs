@@ -53,6 +53,7 @@ const PACKAGES: &[(&str, &str)] = &[
     ("runc", "runc"),
     ("crun", "crun"),
     ("nftables", "nft"),
+    ("iptables", "iptables-legacy"),
     ("iproute2", "ip"),
     ("util-linux", "nsenter"),
     ("e2fsprogs", "mkfs.ext4"),
