@@ -1,7 +1,7 @@
 //! The life of containers.
 
 use crate::shared::{Test, block_on};
-use crate::support::{ALL_STREAMS, Site, eventually, log_text, run, shell};
+use crate::support::{ALL_STREAMS, Site, eventually, log_text, run, shell, until_info};
 use futures_util::StreamExt as _;
 use shoal_engine::{
     ContainerStatus, EngineError, ErrorKind, ExecConfig, ListFilter, NetworkMode, PortBinding,
