@@ -218,6 +218,14 @@ impl Inside {
         netns::connect_in(path.to_owned()).await.map(Self)
     }
 
+    /// Whether it has that interface.
+    ///
+    /// # Errors
+    /// The kernel does not answer.
+    pub async fn has(&self, interface: &str) -> Result<bool, LocalNetError> {
+        Ok(links::index_of(&self.0, interface).await?.is_some())
+    }
+
     /// Adds a family's default route. Without a router, everything counts as a neighbour.
     ///
     /// # Errors

@@ -183,6 +183,8 @@ pub struct BridgeSpec {
     pub mtu: u32,
     /// No way out of the machine.
     pub internal: bool,
+    /// Its containers don't reach each other.
+    pub apart: bool,
     /// Hide the containers behind the host's address when they leave the bridge.
     pub masquerade: bool,
     /// Links from which published ports answer at the containers' own addresses.

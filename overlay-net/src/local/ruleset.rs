@@ -18,6 +18,8 @@ const PORTS_ANY: &str = "ports";
 const PORTS_ADDRESS: &str = "ports_on_address";
 /// Published ports at the containers' own addresses: address . protocol . port.
 const OPEN: &str = "open";
+/// Server's address . protocol . port . client's address.
+const LINKS: &str = "links";
 const PROTOCOL: (u32, u32) = (12, 1);
 const PORT: (u32, u32) = (13, 2);
 const LOOPBACK: IpNet = IpNet::new_assert(IpAddr::V4(Ipv4Addr::new(127, 0, 0, 0)), 8);
@@ -25,18 +27,18 @@ const LINK_LOCAL: IpNet =
     IpNet::new_assert(IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0)), 10);
 
 /// The type of address . protocol . port.
-pub(super) const fn socket_type(family: Family) -> (u32, u32) {
+const fn socket_type(family: Family) -> (u32, u32) {
     joined(joined(family.key(), PROTOCOL), PORT)
 }
 
 /// Each field of a key fills registers of four bytes.
-pub(super) fn socket_key(transport: Transport, at: SocketAddr) -> Vec<u8> {
+fn socket_key(transport: Transport, at: SocketAddr) -> Vec<u8> {
     [&octets(at.ip())[..], &[transport.number(), 0, 0, 0], &at.port().to_be_bytes(), &[0, 0]]
         .concat()
 }
 
 /// Loads such a key from a packet.
-pub(super) fn load_socket(rule: Rule, family: Family, side: Side) -> Rule {
+fn load_socket(rule: Rule, family: Family, side: Side) -> Rule {
     let next = behind_address(family);
     let offset = if side == Side::Source { 0 } else { 2 };
     rule.address(family, side, REG0)
@@ -48,6 +50,24 @@ const fn behind_address(family: Family) -> u32 {
     REG0 + family.address_bytes() / 4
 }
 
+pub(super) fn define_links(sets: &mut Sets) {
+    sets.define(LINKS, SetDefinition::of(joined(socket_type(Family::V4), Family::V4.key())));
+}
+
+pub(super) fn add_links(sets: &mut Sets, rules: &ContainerRules) {
+    for (client, transport, server) in &rules.links {
+        let key = [&socket_key(*transport, *server)[..], &client.octets()].concat();
+        sets.put(LINKS, Range::one(key), None);
+    }
+}
+
+/// Matches IPv4 packets between the ends of a `--link`.
+pub(super) fn linked(rule: Rule, server: Side, client: Side) -> Rule {
+    load_socket(rule, Family::V4, server)
+        .address(Family::V4, client, REG0 + 3)
+        .with(Expr::lookup(LINKS, REG0, None))
+}
+
 /// The empty sets.
 pub(super) fn sets(family: Family) -> Model {
     let (kind, bytes) = joined(family.key(), PORT);
@@ -56,6 +76,9 @@ pub(super) fn sets(family: Family) -> Model {
     sets.define(PORTS_ANY, SetDefinition::of(joined(PROTOCOL, PORT)).to(target));
     sets.define(PORTS_ADDRESS, SetDefinition::of(socket_type(family)).to(target));
     sets.define(OPEN, SetDefinition::of(socket_type(family)));
+    if family == Family::V4 {
+        define_links(&mut sets);
+    }
     Model { sets: sets.0, ..Model::default() }
 }
 
@@ -73,6 +96,9 @@ pub(super) fn add(model: &mut Model, family: Family, rules: &ContainerRules) {
     }
     for (transport, at) in rules.open.iter().filter(|(_, at)| Family::of(at.ip()) == family) {
         sets.put(OPEN, Range::one(socket_key(*transport, *at)), None);
+    }
+    if family == Family::V4 {
+        add_links(&mut sets, rules);
     }
     model.sets = sets.0;
 }
@@ -104,6 +130,9 @@ pub(super) fn table(family: Family, policy: &HostPolicy, bridges: &[BridgeSpec])
         }
         if bridge.internal {
             forward.push(from().output_is_not(&bridge.name).ends(Verdict::Drop));
+        }
+        if bridge.apart {
+            forward.extend(detour_rules(family, bridge));
         }
         if let Some(mode) = mode.filter(|_| filtered) {
             entering.extend(entering_rules(family, policy, bridge, mode));
@@ -149,6 +178,18 @@ fn publishing_rules(family: Family, hook: ChainHook) -> Vec<Rule> {
     rules
 }
 
+/// Containers that are kept apart must not reach each other with the host as their router.
+fn detour_rules(family: Family, bridge: &BridgeSpec) -> Vec<Rule> {
+    let back = || Rule::default().input_is(&bridge.name).output_is(&bridge.name);
+    let mut rules = vec![back().destination_was_changed().ends(Verdict::Accept)];
+    if family == Family::V4 {
+        // With br_netfilter, frames that stay on the bridge come here too.
+        rules.push(linked(back(), Side::Destination, Side::Source).ends(Verdict::Accept));
+    }
+    rules.push(back().ends(Verdict::Drop));
+    rules
+}
+
 /// What may enter a bridge from beyond it, other bridges included.
 fn entering_rules(
     family: Family,
@@ -180,14 +221,15 @@ fn entering_rules(
             .with(Expr::mask(REG0, &mask.to_ne_bytes()));
         allowed.push(masked.with(Expr::equals(REG0, &mark.to_ne_bytes())));
     }
-    let unpublished = entering().destination_was_changed(false).ends(Verdict::Drop);
+    allowed.push(entering().destination_was_changed());
+    let unpublished = entering().ends(Verdict::Drop);
     allowed.into_iter().map(|rule| rule.ends(Verdict::Accept)).chain([unpublished]).collect()
 }
 
 fn hiding_rules(bridge: &BridgeSpec, subnet: &BridgeSubnet, filtered: bool) -> Vec<Rule> {
     let own = || Rule::default().within(Side::Source, subnet.net);
     // A container that reaches a neighbour through a published port must get its answers through the host as well.
-    let mut rules = vec![own().output_is(&bridge.name).destination_was_changed(true).masquerade()];
+    let mut rules = vec![own().output_is(&bridge.name).destination_was_changed().masquerade()];
     if filtered
         && bridge.masquerade
         && !bridge.internal

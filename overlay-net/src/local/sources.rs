@@ -4,7 +4,7 @@
 //! that group, so they don't change when ordinary containers come and go. A link with other addresses has its own chain.
 
 use super::plan::{ContainerRules, InstanceTag, Sender};
-use super::ruleset::{load_socket, socket_key, socket_type};
+use super::ruleset::{add_links, define_links, linked};
 use crate::nft::keys::{Chains, Sets, joined, octets};
 use crate::nft::{
     ChainHook, ChainKind, ChainModel, Expr, Family, Meta, Model, REG0, REG1, REG4, Range, Rule,
@@ -19,8 +19,6 @@ const OWN_IP: &str = "own_ip";
 const OWN_MAC: &str = "own_mac";
 /// Link . hardware address → the link's own chain.
 const SENDERS: &str = "senders";
-/// Server's address . protocol . port . client's address.
-const LINKS: &str = "links";
 // With other types, `nft` could not load a ruleset that it saved.
 const GROUP: (u32, u32) = (35, 4);
 const MAC: (u32, u32) = (9, 6);
@@ -46,7 +44,7 @@ pub(super) fn link_group(address: Option<IpAddr>) -> u32 {
 pub(super) fn sets() -> Model {
     let mut sets = Sets(BTreeMap::new());
     sets.define(SENDERS, SetDefinition::of(joined(LINK_NAME, MAC)).to(SetValue::Verdict));
-    sets.define(LINKS, SetDefinition::of(joined(socket_type(Family::V4), Family::V4.key())));
+    define_links(&mut sets);
     Model { sets: sets.0, ..Model::default() }
 }
 
@@ -60,10 +58,7 @@ pub(super) fn add(model: &mut Model, rules: &ContainerRules) {
             ChainModel { base: None, rules: sender_rules(sender) },
         );
     }
-    for (client, transport, server) in &rules.links {
-        let key = [&socket_key(*transport, *server)[..], &client.octets()].concat();
-        sets.put(LINKS, Range::one(key), None);
-    }
+    add_links(&mut sets, rules);
     model.sets = sets.0;
 }
 
@@ -155,17 +150,12 @@ fn sender_rules(sender: &Sender) -> Vec<Rule> {
 
 fn apart_rules(tag: &InstanceTag) -> Vec<Rule> {
     let prefix = tag.apart_prefix();
-    let linked = |server, client| {
-        load_socket(frame(IPV4), Family::V4, server)
-            .address(Family::V4, client, REG0 + 3)
-            .with(Expr::lookup(LINKS, REG0, None))
-    };
     let allowed = [
         Rule::default().input_starts(&prefix, false),
         Rule::default().output_starts(&prefix, false),
         frame(ARP),
-        linked(Side::Destination, Side::Source),
-        linked(Side::Source, Side::Destination),
+        linked(frame(IPV4), Side::Destination, Side::Source),
+        linked(frame(IPV4), Side::Source, Side::Destination),
     ];
     allowed
         .into_iter()

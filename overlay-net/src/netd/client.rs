@@ -345,7 +345,6 @@ async fn spawn(options: &NetdOptions) -> Result<(), NetdError> {
         .stderr(Stdio::from(log_file))
         .current_dir("/")
         .env_clear()
-        .process_group(0)
         .kill_on_drop(false)
         .spawn()
         .map_err(failed)?;

@@ -110,17 +110,12 @@ impl Rule {
             .with(Expr::differs(super::REG0, &[0; 4]))
     }
 
-    /// `ct status dnat`, or its contrary.
-    pub(crate) fn destination_was_changed(self, changed: bool) -> Self {
+    /// `ct status dnat`. It has no contrary: a packet that conntrack calls invalid would match neither.
+    pub(crate) fn destination_was_changed(self) -> Self {
         const IPS_DST_NAT: u32 = 1 << 5;
-        let rule = self
-            .with(Expr::conntrack(2, super::REG0))
-            .with(Expr::mask(super::REG0, &IPS_DST_NAT.to_ne_bytes()));
-        if changed {
-            rule.with(Expr::differs(super::REG0, &[0; 4]))
-        } else {
-            rule.with(Expr::equals(super::REG0, &[0; 4]))
-        }
+        self.with(Expr::conntrack(2, super::REG0))
+            .with(Expr::mask(super::REG0, &IPS_DST_NAT.to_ne_bytes()))
+            .with(Expr::differs(super::REG0, &[0; 4]))
     }
 
     /// `fib daddr type local`.

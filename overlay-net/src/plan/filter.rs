@@ -372,7 +372,7 @@ fn add_forward(names: &LinkNames, chains: &mut Chains) {
         let subnets = set("subnets", family);
         let into = || Rule::default().address_in_set(family, Side::Destination, &subnets);
         // By a port that the node itself publishes.
-        let published = into().destination_was_changed(true);
+        let published = into().destination_was_changed();
         rules.push(published.ends(Verdict::Accept));
         rules.push(into().count("unpublished").ends(Verdict::Drop));
     }
@@ -471,7 +471,7 @@ fn beyond_network(names: &LinkNames) -> Vec<Rule> {
         let mesh = format!("mesh{}", family.suffix());
         // NAT that did not begin at one of the networks' own addresses began at a published port.
         let published = Rule::default()
-            .destination_was_changed(true)
+            .destination_was_changed()
             .family(family)
             .with(Expr::original_destination(family == Family::V4, REG0))
             .with(Expr::absent(&subnets, REG0));

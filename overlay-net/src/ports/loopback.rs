@@ -2,6 +2,7 @@
 //!
 //! IPv6 has no `route_localnet`: a packet from `::1` never leaves the loopback device, so NAT can't do it.
 
+use nix::sys::socket::{setsockopt, sockopt};
 use shoal_model::spec::Protocol;
 use std::collections::BTreeMap;
 use std::io;
@@ -17,7 +18,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 /// Maximum number of concurrent connections per port; any more wait in the backlog.
 const CONNECTIONS_MAX: usize = 16_384;
-/// Maximum number of concurrent clients per UDP port; datagrams from any more are dropped.
+/// Maximum number of concurrent clients per UDP port; the one that was silent longest makes room.
 const UDP_CLIENTS_MAX: usize = 256;
 /// How long a backend may take to accept.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -86,6 +87,8 @@ async fn accept(listener: TcpListener, to: SocketAddr) {
 
 async fn join(mut client: TcpStream, to: SocketAddr) -> io::Result<()> {
     let mut backend = timeout(CONNECT_TIMEOUT, TcpStream::connect(to)).await??;
+    // A client that has vanished must not keep its place for ever.
+    setsockopt(&client, sockopt::KeepAlive, &true)?;
     client.set_nodelay(true)?;
     backend.set_nodelay(true)?;
     copy_bidirectional(&mut client, &mut backend).await?;
@@ -96,6 +99,7 @@ async fn join(mut client: TcpStream, to: SocketAddr) -> io::Result<()> {
 struct Client {
     socket: Arc<UdpSocket>,
     answering: AbortHandle,
+    heard: Instant,
 }
 
 async fn pass_on(socket: Arc<UdpSocket>, to: SocketAddr) {
@@ -114,9 +118,12 @@ async fn pass_on(socket: Arc<UdpSocket>, to: SocketAddr) {
         while loops.try_join_next().is_some() {}
         clients.retain(|_, client| !client.answering.is_finished());
         if !clients.contains_key(&from) {
-            if clients.len() >= UDP_CLIENTS_MAX {
-                tracing::debug!(%to, "a datagram via [::1] was dropped: too many clients");
-                continue;
+            if clients.len() >= UDP_CLIENTS_MAX
+                && let Some((&oldest, client)) =
+                    clients.iter().min_by_key(|(_, client)| client.heard)
+            {
+                client.answering.abort();
+                clients.remove(&oldest);
             }
             let opened = async {
                 let any = if to.is_ipv4() {
@@ -132,12 +139,12 @@ async fn pass_on(socket: Arc<UdpSocket>, to: SocketAddr) {
                 continue;
             };
             let answering = loops.spawn(answer(Arc::clone(&opened), Arc::clone(&socket), from));
-            let client = Client { socket: opened, answering };
+            let client = Client { socket: opened, answering, heard: Instant::now() };
             clients.insert(from, client);
         }
-        if let Some(client) = clients.get(&from)
-            && let Err(err) = client.socket.send(&buffer[..length]).await
-        {
+        let Some(client) = clients.get_mut(&from) else { continue };
+        client.heard = Instant::now();
+        if let Err(err) = client.socket.send(&buffer[..length]).await {
             tracing::trace!(%to, %err, "a datagram via [::1] was refused");
         }
     }

@@ -13,6 +13,7 @@ const HOST: &str = "manager1";
 /// Beside the functions of [`crate::flags::on_host`]:
 /// * `serve NAME FLAGS…` starts a web server. It answers `/` with its name and `/cgi-bin/who` with the client's address.
 /// * `get FROM URL` asks from a container's namespace, or from `host`. `silent FROM URL`: that fails.
+/// * `resets NAME` counts the TCP resets that it has sent. It shows packets whose answers get lost.
 /// * `soon COMMAND…` repeats it until it succeeds.
 /// * `neighbour` makes the machine `wan`: 192.0.2.2 and fd02::2, with the host at .1 and ::1 as its router.
 const PRELUDE: &str = r#"
@@ -24,6 +25,7 @@ at() { from=$1; shift; if [ $from = host ]; then "$@"; else nsenter --net=$(spac
 get() { at $1 curl -gsS --noproxy '*' -m ${3:-10} "http://$2"; }
 silent() { fails 'curl: (' get $1 $2 0.3; }
 end() { shoal inspect -f "{{.NetworkSettings.Networks.$2.${3:-IPAddress}}}" $1; }
+resets() { at $1 awk '/^Tcp: [0-9]/ { print $15 }' /proc/net/snmp; }
 by_name() { shoal exec $1 wget -qO- $2; }
 unknown() { fails '' shoal exec $1 timeout 1 ping -c1 $2; }
 serve() {

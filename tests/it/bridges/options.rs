@@ -65,6 +65,8 @@ fn root_without_icc_only_links_connect_neighbours() {
             silent two $(end one bridge); silent one $(end three bridge)
             docker network create -o com.docker.network.bridge.enable_icc=false net
             serve four --network net; serve five --network net; silent four $(end five net)
+            at four ip route add $(end five net) via $(end four net Gateway)
+            before=$(resets five); silent four $(end five net):81; is $before resets five
             "#,
         )
         .await;

@@ -215,6 +215,7 @@ impl Network {
             subnets: subnets.collect(),
             mtu: self.mtu().unwrap_or(BRIDGE_MTU_DEFAULT),
             internal: self.is_closed(),
+            apart: real && self.switch(ICC) == Some(false),
             masquerade: self.switch(MASQUERADE) != Some(false),
             trusted: self
                 .option(TRUSTED)
