@@ -89,3 +89,25 @@ fn root_daemons_side_by_side_share_no_subnet_and_leave_no_bridge() {
         "#,
     );
 }
+
+#[test]
+fn root_disconnect_that_a_crash_cuts_short_is_undone() {
+    with_hosts(1, 0, &[], async |test| {
+        let start = r#"
+            neighbour; docker network create a; docker network create b
+            serve web --network a -p 8000:80; docker network connect b web
+            "#;
+        on_host(test, start).await;
+        // The change waits for netd after the interface is gone, and before it is recorded.
+        let netd = Pid::from_raw(netd_pid(test.cluster().host(HOST).unwrap()));
+        kill(netd, Signal::SIGSTOP).unwrap();
+        let halfway = "(docker network disconnect a web) >log 2>&1 & soon fails exist at web ip link show eth0";
+        on_host(test, halfway).await;
+        let host = test.cluster_mut().host_mut(HOST).unwrap();
+        host.kill_daemon().await.unwrap();
+        kill(netd, Signal::SIGCONT).unwrap();
+        host.start_daemon(&shoal_playground::DaemonOptions::default()).await.unwrap();
+        let works = "soon is web get wan 192.0.2.1:8000";
+        on_host(test, &format!("{works}; docker network disconnect a web; {works}")).await;
+    });
+}

@@ -220,14 +220,17 @@ impl Change {
             return Ok((self.record, self.state.lease));
         };
         let (old, back) = (&self.state.lease, wiring(&self.env, &self.before));
+        back.set_changing(true);
         if let Err(err) = self.rewire(&mut new).await {
             back.complain(back.apply(&new, &mut old.clone()).await);
+            back.set_changing(false);
             back.vacate(&new, old);
             if new.asked || old.asked {
                 back.complain(self.tell_managers(&self.before).await);
             }
             return Err(err);
         }
+        back.set_changing(false);
         back.vacate(old, &new);
         back.complain(self.write_files(&new).await);
         connect::announce(&self.env, self.record.id, old, &new).await;

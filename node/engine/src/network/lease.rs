@@ -8,6 +8,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use shoal_model::ContainerId;
 use shoal_model::network::Endpoint as ClusterEndpoint;
+use shoal_overlay_net::Transport;
 use std::cmp::Reverse;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -129,6 +130,8 @@ struct Stored {
     overlay: Option<StoredOverlay>,
     others: Vec<Endpoint>,
     ports: Vec<PublishedPort>,
+    /// Each with its place among all ports. Older versions would not start with one of these in `ports`.
+    other_ports: Vec<(usize, PublishedPort)>,
     netns: Option<PathBuf>,
     links: Vec<Linked>,
 }
@@ -153,12 +156,19 @@ impl From<Lease> for Stored {
         };
         let (mut default, others): (Vec<_>, _) =
             lease.local().cloned().partition(|end| end.network == DEFAULT_NETWORK);
+        let is_known = |port: &PublishedPort| {
+            port.host_ip.is_ipv4()
+                && port.host_port != 0
+                && port.container.protocol != Transport::Sctp
+        };
+        let ports = || lease.ports.iter().copied();
         Self {
             host_link: default.last().map(|end| end.host_link.clone()),
             endpoint: default.pop(),
             overlay: Some(overlay).filter(|overlay| overlay.asked || !overlay.shown.is_empty()),
             others,
-            ports: lease.ports,
+            ports: ports().filter(is_known).collect(),
+            other_ports: ports().enumerate().filter(|(_, port)| !is_known(port)).collect(),
             netns: lease.netns,
             links: lease.links,
         }
@@ -182,13 +192,11 @@ impl From<Stored> for Lease {
             Endpoint { driver: Driver::Overlay, interface: format!("eth{number}"), ..end }
         });
         let endpoints = default.into_iter().chain(stored.others).chain(shown).collect();
-        Self {
-            endpoints,
-            asked: overlay.asked,
-            ports: stored.ports,
-            netns: stored.netns,
-            links: stored.links,
+        let mut ports = stored.ports;
+        for (place, port) in stored.other_ports {
+            ports.insert(place.min(ports.len()), port);
         }
+        Self { endpoints, asked: overlay.asked, ports, netns: stored.netns, links: stored.links }
     }
 }
 
@@ -196,6 +204,21 @@ impl From<Stored> for Lease {
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn an_older_version_sees_only_ports_that_it_can_publish() {
+        let port = |ip: &str, protocol| PublishedPort {
+            container: ContainerPort { port: 80, protocol },
+            host_ip: ip.parse().unwrap(),
+            host_port: 80,
+        };
+        let known = port("0.0.0.0", Transport::Tcp);
+        let ports = vec![port("::", Transport::Tcp), known, port("0.0.0.0", Transport::Sctp)];
+        let lease = Lease { ports, ..Lease::default() };
+        let stored = Stored::from(lease.clone());
+        assert_eq!(stored.ports, [known]);
+        assert_eq!(Lease::from(stored), lease);
+    }
 
     #[test]
     fn a_lease_of_an_older_version_is_read_and_stays_readable_for_it() {

@@ -14,7 +14,7 @@ use shoal_overlay_net::local::{AttachSpec, ContainerRules, Inside, PortRequest};
 use shoal_overlay_net::netd::LocalNeeds;
 use shoal_overlay_net::{LocalNetError, OverlayAttach};
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// One container, as its networks see it.
@@ -64,6 +64,44 @@ impl Wiring<'_> {
             Ok(()) => {}
         }
         Ok(())
+    }
+
+    /// Notes whether the kernel may differ from the recorded lease, for [`Self::undo_interrupted`].
+    pub(crate) fn set_changing(&self, changing: bool) {
+        let note = self.change_note();
+        let set = if changing { std::fs::write(&note, []) } else { std::fs::remove_file(&note) };
+        self.complain(set.map_err(EngineError::disk("change", note)));
+    }
+
+    /// Brings back the interfaces and default routes that an unfinished change of an earlier engine took away. Other
+    /// containers are left alone: they may have set their own routes.
+    pub(super) async fn undo_interrupted(&self, lease: &Lease) -> Result<()> {
+        let Some(netns) = lease.netns.as_ref().filter(|_| self.change_note().exists()) else {
+            return Ok(());
+        };
+        let inside = Inside::enter(netns).await.map_err(not_wired)?;
+        for end in lease.local() {
+            if !inside.has(&end.interface).await.map_err(not_wired)? {
+                self.attach(netns, end).await?;
+            }
+        }
+        for ipv6 in [false, true] {
+            let way_out = lease.way_out(ipv6).filter(|end| end.driver != Driver::Overlay);
+            let Some(out) = way_out else { continue };
+            for end in &lease.endpoints {
+                inside.remove_default_route(ipv6, &end.interface).await.map_err(not_wired)?;
+            }
+            inside
+                .add_default_route(ipv6, &out.interface, out.router(ipv6))
+                .await
+                .map_err(not_wired)?;
+        }
+        Ok(())
+    }
+
+    /// Among the namespaces, where a new engine removes whatever no container holds.
+    fn change_note(&self) -> PathBuf {
+        self.networks.netns_dir.join(format!("{}.changing", self.id))
     }
 
     /// Frees the addresses and host ports that `held` has and `kept` has not.
