@@ -1,5 +1,6 @@
 //! Hosts whose data root is on a small file system that becomes full.
 
+use crate::flags::on_host;
 use crate::harness::{TestCluster, eventually, with_cluster, with_hosts, within};
 use crate::registry::{REGISTRY, Registry, Users, noise_layer};
 use std::io::Write;
@@ -196,5 +197,17 @@ fn root_manager_whose_disk_is_full_says_so_loses_nothing_and_comes_back() {
             }
         })
         .await;
+    });
+}
+
+#[test]
+fn root_full_disk_leaves_nobody_frozen_by_a_commit_and_lets_images_go() {
+    with_hosts(1, 0, &[], async |test| {
+        on_small_disk(test, "manager1", 96 << 20).await;
+        on_host(test, "idle box; shoal exec box touch /new; shoal commit box spare").await;
+        fill(&inside(test, "manager1", ""), 0);
+        fill_rest(test);
+        let script = "fails space shoal commit box; shoal exec box true; shoal rmi spare";
+        on_host(test, script).await;
     });
 }

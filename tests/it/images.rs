@@ -84,3 +84,16 @@ fn root_a_private_registry_is_searched_and_built_from() {
         on_host(test, &format!("R={REGISTRY}{script}")).await;
     });
 }
+
+#[test]
+fn root_long_paths_in_a_container_take_bounded_memory() {
+    crate::flags::play(
+        r#"
+        shoal run --name box busybox sh -ec 'long=$(printf %0255d 0); deep=$long/$long/$long/$long/$long
+            mkdir d; (cd d; touch $(seq 4500)); cp -al d twins
+            for level in $(seq 49); do mkdir -p top/$deep; mv d/* top/$deep; rmdir d; mv top d; done'
+        fails 'paths of the files exceed' shoal diff box
+        fails '' curl -so /dev/null --unix-socket $socket http://x/containers/box/export
+        "#,
+    );
+}

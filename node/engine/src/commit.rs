@@ -1,5 +1,6 @@
 //! What a container has written, as a list, an archive or an image; and the views of layers that a builder needs.
 
+use crate::container::lifecycle::Freeze;
 use crate::disk::{self, blocking};
 use crate::error::{EngineError, ErrorKind, Result};
 use crate::handle::EngineHandle;
@@ -10,7 +11,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use serde_json::{Value, json};
 use shoal_image::dockerfile::Settings;
-use shoal_image::tree::{Change, Comparison, tar_stream};
+use shoal_image::tree::{Change, Comparison, PathBudget, tar_stream};
 use shoal_image::{Image, NewImage, Reference, ResolveError, Role};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -45,8 +46,9 @@ impl EngineHandle {
         let changes =
             self.changes_in(&info.upper_dir, &self.engine.env.image(&info.image_id)?).await?;
         blocking("container changes", move || {
-            let mut found = Vec::new();
+            let (mut found, mut budget) = (Vec::new(), PathBudget::default());
             let listed = changes.changes(&mut |path, change, _| {
+                budget.spend(path)?;
                 found.push((format!("/{}", String::from_utf8_lossy(path)), change));
                 Ok(())
             });
@@ -78,7 +80,7 @@ impl EngineHandle {
         let is_running = || entry.info().state.status == ContainerStatus::Running;
         let frozen = commit.pause
             && is_running()
-            && match self.pause(&id).await {
+            && match entry.ask(Freeze::Briefly).await {
                 // It may have ended by itself just now.
                 Err(err)
                     if Path::new(&format!("/proc/{}/root", info.state.pid)).exists()

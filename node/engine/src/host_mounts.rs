@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 const TABLE: &str = "/proc/thread-self/mountinfo";
 
-/// The mount point that the real path `path` lies on, and the mount's tags: `shared:1`, `master:2`.
-fn mount_of(path: &Path) -> Result<(PathBuf, String)> {
+/// Each mount point, and the mount's tags: `shared:1`, `master:2`.
+fn mounts() -> Result<Vec<(PathBuf, String)>> {
     let table = std::fs::read(TABLE).map_err(EngineError::disk("read", TABLE))?;
     let table = String::from_utf8_lossy(&table);
     let mounts = table.lines().filter_map(|line| {
@@ -19,7 +19,22 @@ fn mount_of(path: &Path) -> Result<(PathBuf, String)> {
             .fold(fields.nth(4)?.to_owned(), |text, (from, to)| text.replace(from, to));
         Some((PathBuf::from(point), fields.nth(1).unwrap_or_default().to_owned()))
     });
-    let above = mounts.filter(|(point, _)| path.starts_with(point));
+    Ok(mounts.collect())
+}
+
+/// The mount points in and below a directory.
+pub(crate) fn mounts_in(dir: &Path) -> Result<Vec<PathBuf>> {
+    let Ok(dir) = dir.canonicalize() else { return Ok(Vec::new()) };
+    Ok(mounts()?
+        .into_iter()
+        .map(|(point, _)| point)
+        .filter(|point| point.starts_with(&dir))
+        .collect())
+}
+
+/// The mount that the real path `path` lies on.
+fn mount_of(path: &Path) -> Result<(PathBuf, String)> {
+    let above = mounts()?.into_iter().filter(|(point, _)| path.starts_with(point));
     Ok(above.max_by_key(|(point, _)| point.as_os_str().len()).unwrap_or_default())
 }
 

@@ -3,7 +3,7 @@
 //! Its first line carries the format version and the digest of the rest, so that a truncated or altered file is noticed
 //! and never half believed.
 
-use crate::content::{Content, ContentError, TmpPath};
+use crate::content::{Content, ContentError, TmpPath, is_disk_full};
 use crate::hash::sha256;
 use crate::image::Layer;
 use serde::{Deserialize, Serialize};
@@ -146,7 +146,18 @@ impl Index {
         bytes.push(b'\n');
         bytes.extend(body);
         let failed = |err| ContentError::io("write", &path, err);
-        let staged = Staged::write(&path, &bytes, 0o644, Durability::Synced).map_err(failed)?;
+        let stage = || Staged::write(&path, &bytes, 0o644, Durability::Synced);
+        let shrinks = || fs::metadata(&path).is_ok_and(|old| old.len() > bytes.len() as u64);
+        let staged = match stage() {
+            // Removing images is the way out of a full disk. The list before is about to be replaced anyway.
+            Err(err) if is_disk_full(&err) && shrinks() => {
+                fs::remove_file(content.root().join(BEFORE_FILE))
+                    .or(Err(err))
+                    .and_then(|()| stage())
+            }
+            staged => staged,
+        };
+        let staged = staged.map_err(failed)?;
         keep_before(content, &path)?;
         staged.commit().map_err(failed)
     }

@@ -34,6 +34,8 @@ fn root_volume_with_a_device_is_mounted_while_in_use_and_keeps_its_files() {
         idle box -v memory:/v
         shoal exec box touch /v/kept
         mkdir data; shoal volume create -o type=none -o o=bind -o device=$PWD/data bound
+        # By this name an older version would find the volume, and delete through its mount.
+        test ! -e $(shoal volume inspect -f '{{.Mountpoint}}' bound)/../volume.json
         shoal create --name still -v bound:/etc busybox true
         echo copied > file; shoal cp file still:/etc
         has root: cat data/passwd data/file
@@ -98,4 +100,18 @@ fn root_inherited_volumes_go_with_their_last_user_and_prune_follows_its_filters(
         is 'create destroy mount prune unmount' events
     "#,
     );
+}
+
+#[test]
+fn root_removals_spare_mounted_files_and_leftovers_stop_nothing() {
+    let before = r#"
+        mkdir precious; echo kept > precious/file
+        shoal volume create stuck; shoal volume create other
+        home=$(dirname $(shoal volume inspect -f '{{.Mountpoint}}' stuck))
+        mkdir $home/_data/sub; mount --bind precious $home/_data/sub
+        fails 'unmount `' shoal volume rm stuck
+        mv $home $home/../.old
+    "#;
+    let after = "is kept cat precious/file; shoal volume rm other; is '' shoal volume ls -q";
+    play_with_restart(before, "", after);
 }

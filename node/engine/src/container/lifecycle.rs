@@ -221,15 +221,21 @@ pub(crate) fn stop_signal(config: &ContainerConfig) -> i32 {
     crate::signal::parse(&config.stop_signal).unwrap_or(libc::SIGTERM)
 }
 
-/// Freezes (`true`) or thaws.
-pub(crate) struct Freeze(pub(crate) bool);
+/// Freezes or thaws.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Freeze {
+    On,
+    /// Not recorded: it works on a full disk, and the next daemon thaws the container.
+    Briefly,
+    Off,
+}
 message!(Freeze => Result<()>);
 
 impl Handler<Freeze> for ContainerActor {
     type Result = Atomic<Result<()>>;
 
     fn handle(&mut self, message: Freeze, _: &mut Self::Context) -> Self::Result {
-        let freeze = message.0;
+        let freeze = message != Freeze::Off;
         let name = &self.record.name;
         let shim = match (self.shim("cannot pause"), self.state.phase, freeze) {
             (Err(err), _, true) => Err(err),
@@ -258,11 +264,11 @@ impl Handler<Freeze> for ContainerActor {
                 actor.state.phase = if freeze { Phase::Paused } else { Phase::Running };
                 actor.publish();
                 actor.tell(actor.event(if freeze { "pause" } else { "unpause" }), ctx);
-                actor.save(Durability::Cached)
+                (message != Freeze::Briefly).then(|| actor.save(Durability::Cached))
             });
             async move {
                 done?;
-                match saving {
+                match saving.flatten() {
                     Some(saving) => saving.await,
                     None => Ok(()),
                 }

@@ -12,13 +12,17 @@ pub(crate) use fill::fill_mount;
 pub(crate) use options::{has_device, mount_device};
 
 use crate::disk::{self, Durability};
-use crate::error::{EngineError, Result};
+use crate::error::{EngineError, Result, chain};
 use crate::info::VolumeInfo;
 use serde::{Deserialize, Serialize};
 use shoal_model::{Labels, Timestamp};
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+
+const RECORD_FILE: &str = "volume.json";
+/// Older versions must not find a volume with a device: removing it, they would delete the device's files.
+const DEVICE_RECORD_FILE: &str = "device.json";
 
 /// The record of a volume.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,8 +44,8 @@ impl VolumeDir {
         disk::create_dir_all(&root, 0o700)?;
         for entry in fs::read_dir(&root).map_err(EngineError::disk("read", &root))? {
             let entry = entry.map_err(EngineError::disk("read", &root))?;
-            if entry.file_name().as_encoded_bytes().starts_with(b".") {
-                disk::remove_dir_all(&entry.path())?;
+            if is_leftover(&entry) {
+                discard(&entry.path());
             } else {
                 fill::finish(&entry.path())?;
             }
@@ -59,7 +63,12 @@ impl VolumeDir {
         let mut found = BTreeMap::new();
         for entry in fs::read_dir(&self.0).map_err(EngineError::disk("read", &self.0))? {
             let entry = entry.map_err(EngineError::disk("read", &self.0))?;
-            match disk::read_record::<VolumeRecord>(&entry.path().join("volume.json")) {
+            if is_leftover(&entry) {
+                continue;
+            }
+            let read =
+                |name| disk::read_record::<VolumeRecord>(&entry.path().join(name)).transpose();
+            match read(RECORD_FILE).or_else(|| read(DEVICE_RECORD_FILE)).transpose() {
                 Ok(Some(record)) => drop(found.insert(record.name.clone(), record)),
                 Ok(None) => {
                     tracing::warn!(path = %entry.path().display(), "a volume directory has no record")
@@ -83,7 +92,8 @@ impl VolumeDir {
                 crate::quota::limit(&[&half], bytes)?;
             }
             disk::create_dir_all(&half.join("_data"), 0o755)?;
-            disk::write_record(&half.join("volume.json"), record, Durability::Synced)?;
+            let file = if has_device(&record.options) { DEVICE_RECORD_FILE } else { RECORD_FILE };
+            disk::write_record(&half.join(file), record, Durability::Synced)?;
             let path = self.0.join(&record.name);
             fs::rename(&half, &path).map_err(EngineError::disk("create", &path))?;
             disk::sync_dir(&self.0)
@@ -101,10 +111,18 @@ impl VolumeDir {
         if crate::host_mounts::is_mounted(&self.data(name))? {
             crate::host_mounts::unmount(&self.data(name))?;
         }
-        let half = self.0.join(".old");
-        disk::remove_dir_all(&half)?;
+        if let Some(point) = crate::host_mounts::mounts_in(&path)?.last() {
+            let point = point.display();
+            return Err(EngineError::conflict(format!(
+                "remove {name}: volume is in use - unmount `{point}` first"
+            )));
+        }
+        let half = self.0.join(format!(".old-{}", crate::clock::hex_id()));
         match fs::rename(&path, &half) {
-            Ok(()) => disk::remove_dir_all(&half),
+            Ok(()) => {
+                discard(&half);
+                Ok(())
+            }
             Err(err) if err.kind() == std::io::ErrorKind::NotFound => Ok(()),
             Err(err) => Err(EngineError::disk("remove", path)(err)),
         }
@@ -121,5 +139,20 @@ impl VolumeDir {
             anonymous: record.anonymous,
             used_by: Vec::new(),
         }
+    }
+}
+
+/// Half made or half removed.
+fn is_leftover(entry: &fs::DirEntry) -> bool {
+    entry.file_name().as_encoded_bytes().starts_with(b".")
+}
+
+/// A file that can't be deleted, such as an immutable one, must stop neither the daemon nor other removals.
+fn discard(leftover: &Path) {
+    if let Err(err) = disk::remove_dir_all(leftover) {
+        tracing::error!(
+            err = chain(&err),
+            "files of a removed volume are left; the next start tries again"
+        );
     }
 }

@@ -1,13 +1,14 @@
 //! Removal of whole directories, however deep a container or an archive has made them.
 
+use super::root::path_of;
 use nix::dir::Dir;
 use nix::errno::Errno;
-use nix::fcntl::{OFlag, openat, renameat};
+use nix::fcntl::{AT_FDCWD, OFlag, openat, renameat};
 use nix::sys::stat::Mode;
 use nix::unistd::{UnlinkatFlags, unlinkat};
 use std::fs;
 use std::io;
-use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
 use std::path::Path;
 
 /// Directories below each other that are open at a time, two descriptors each.
@@ -15,7 +16,8 @@ const LEVELS_MAX: u32 = 32;
 
 /// Removes a file, or a directory and its content. A missing path is not an error.
 ///
-/// Stack and descriptors are bounded: anything deeper than `LEVELS_MAX` is moved up first.
+/// Stack and descriptors are bounded: anything deeper than `LEVELS_MAX` is moved up first. A mount point is never
+/// entered: it ends the removal with `EBUSY`.
 ///
 /// # Errors
 /// Those of the system calls; part of the content may be gone then.
@@ -32,8 +34,7 @@ pub fn remove_tree(path: &Path) -> io::Result<()> {
 }
 
 fn remove_directory(path: &Path) -> io::Result<()> {
-    let flags = OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-    let top = nix::fcntl::open(path, flags, Mode::empty())?;
+    let Some(top) = remove_or_open(AT_FDCWD, path)? else { return Ok(()) };
     let mut tree = Tree { top, moved: 0 };
     loop {
         let before = tree.moved;
@@ -42,6 +43,17 @@ fn remove_directory(path: &Path) -> io::Result<()> {
         if tree.moved == before {
             return fs::remove_dir(path);
         }
+    }
+}
+
+/// Removes an empty directory, and opens one with content. The kernel reports a mount point before it looks inside.
+fn remove_or_open(parent: BorrowedFd<'_>, name: &Path) -> Result<Option<OwnedFd>, Errno> {
+    match unlinkat(parent, name, UnlinkatFlags::RemoveDir) {
+        Err(Errno::ENOTEMPTY | Errno::EEXIST | Errno::ENOSPC | Errno::EDQUOT) => {
+            let flags = OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
+            openat(parent, name, flags, Mode::empty()).map(Some)
+        }
+        removed => removed.map(|()| None),
     }
 }
 
@@ -71,9 +83,10 @@ impl Tree {
                 self.move_up(dir, name)?;
                 continue;
             };
-            let inner = openat(dir.as_fd(), name, flags, Mode::empty())?;
-            self.clear(&inner, below)?;
-            unlinkat(dir, name, UnlinkatFlags::RemoveDir)?;
+            if let Some(inner) = remove_or_open(dir.as_fd(), path_of(name.to_bytes()))? {
+                self.clear(&inner, below)?;
+                unlinkat(dir, name, UnlinkatFlags::RemoveDir)?;
+            }
         }
         Ok(())
     }

@@ -18,6 +18,8 @@ use std::path::PathBuf;
 const DEPTH_MAX: usize = 256;
 /// Smaller holes are packed as zeros: they depend on the file system, and not every reader knows sparse entries.
 const HOLE_BYTES_MIN: i64 = 64 << 20;
+/// Memory for the paths that one operation remembers.
+const KEPT_PATHS_BYTES_MAX: usize = 256 << 20;
 const BUFFER_BYTES: u64 = 128 << 10;
 
 /// A file of any kind, held without opening it.
@@ -140,17 +142,34 @@ pub fn join(dir: &[u8], name: &[u8]) -> Vec<u8> {
     [dir, if bare { b"" } else { b"/" }, name].concat()
 }
 
+/// Bounds the paths that are kept in memory. An empty file deep in a container has a path of 64 KiB.
+#[derive(Default)]
+pub struct PathBudget(usize);
+
+impl PathBudget {
+    /// Counts one more path.
+    pub fn spend(&mut self, path: &[u8]) -> io::Result<()> {
+        self.0 += path.len() + size_of::<Vec<u8>>();
+        if self.0 > KEPT_PATHS_BYTES_MAX {
+            let text = format!("the paths of the files exceed {KEPT_PATHS_BYTES_MAX} bytes");
+            return Err(io::Error::other(text));
+        }
+        Ok(())
+    }
+}
+
 /// Turns files into entries. A file that comes again under another name becomes a hard link.
 pub struct Packer<'a> {
     sink: &'a mut Sink<'a>,
     /// First names, by device and inode.
     linked: BTreeMap<(u64, u64), Vec<u8>>,
+    budget: PathBudget,
 }
 
 impl<'a> Packer<'a> {
     /// A packer that has seen no file yet.
     pub fn new(sink: &'a mut Sink<'a>) -> Self {
-        Self { sink, linked: BTreeMap::new() }
+        Self { sink, linked: BTreeMap::new(), budget: PathBudget::default() }
     }
 
     /// Adds one file under the name `path`. Sockets are left out.
@@ -172,6 +191,7 @@ impl<'a> Packer<'a> {
                     ..entry
                 });
             }
+            self.budget.spend(path)?;
         }
         let mut left = entry.sparse.clone().unwrap_or_else(|| vec![(0, entry.size)]);
         left.reverse();
