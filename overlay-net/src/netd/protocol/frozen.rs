@@ -151,13 +151,14 @@ fn local_messages_keep_their_bytes() {
         places: vec![place],
     };
     let proxies = vec![(Protocol::Udp, (ADDRESS, 1).into(), (ADDRESS, 2).into())];
-    let id = ContainerId::from_bytes([7; 32]);
+    let id = ContainerId::from_bytes([0; 32]);
+    let id_bytes = &[&[64][..], &[b'0'; 64]].concat();
     let address = &[0, 10, 0, 0, 1];
     check(
         NetdRequest::Local(id, LocalNeeds { names: Some(names), proxies }),
         &[
             &[12],
-            &[7; 32],
+            id_bytes,
             b"\x01\x01/\0\x01r\x01\x01n\x01\x01\x01a\x01",
             address,
             b"\x01\x01l\x01t\x01\x01",
@@ -167,5 +168,5 @@ fn local_messages_keep_their_bytes() {
             &[2],
         ],
     );
-    check(NetdRequest::LocalOnly(vec![id]), &[&[13, 1], &[7; 32]]);
+    check(NetdRequest::LocalOnly(vec![id]), &[&[13, 1], id_bytes]);
 }
