@@ -35,7 +35,7 @@ pub struct ClusterSpec {
     /// Seconds after which a node changes its WireGuard key; at least 3600.
     pub key_rotation_s: u64,
     /// Raft entries that stay in the log after a snapshot; zero: the default.
-    #[serde(default, with = "Setting::<2, 29>")]
+    #[serde(default, with = "Setting::<3, 29>")]
     pub log_entries_kept: u64,
 }
 

@@ -3,7 +3,7 @@
 use crate::node::{Node, NodeState};
 
 /// The newest level that this binary supports. It also supports all older ones.
-pub const FEATURE_LEVEL: u32 = if cfg!(feature = "next-version") { 3 } else { 2 };
+pub const FEATURE_LEVEL: u32 = if cfg!(feature = "next-version") { 4 } else { 3 };
 
 /// From this level on, `apply` checks every placement rule of an assignment.
 pub const ALL_PLACEMENT_RULES: u32 = 2;
@@ -12,7 +12,7 @@ pub const ALL_PLACEMENT_RULES: u32 = 2;
 pub const HELD_LEASES: u32 = 2;
 
 /// From this level on, there are secrets and configs.
-pub const SECRETS: u32 = 2;
+pub const SECRETS: u32 = 3;
 
 /// The level does not rise while any node has this label, whatever its value.
 pub const HOLD_LABEL: &str = "shoal.hold-feature-level";

@@ -102,7 +102,7 @@ pub struct Service {
     /// Being removed: tasks are stopped first, then the object goes.
     pub pending_delete: bool,
     /// When a job was last run again.
-    #[serde(default, with = "Added::<2, 26>")]
+    #[serde(default, with = "Added::<3, 26>")]
     pub rerun_at: Option<Timestamp>,
 }
 

@@ -39,10 +39,10 @@ pub struct ServiceSpec {
     /// the service's tasks, are kept on no disk but encrypted in Raft's, and are never shown.
     pub registry_auth: Option<Redacted<String>>,
     /// The user has set [`Self::rollback`]. Otherwise rollbacks go by [`Self::update`].
-    #[serde(default, with = "Setting::<2, 22>")]
+    #[serde(default, with = "Setting::<3, 22>")]
     pub has_rollback: bool,
     /// Each place of [`Self::mode`] runs to completion once.
-    #[serde(default, with = "Setting::<2, 23>")]
+    #[serde(default, with = "Setting::<3, 23>")]
     pub job: Option<Job>,
     #[cfg(feature = "next-version")]
     #[serde(default, with = "crate::codec::Setting::<{ crate::level::FEATURE_LEVEL }, 1>")]
@@ -145,10 +145,10 @@ pub struct ContainerSpec {
     pub oom_score_adj: i64,
     pub no_new_privileges: bool,
     /// Secrets and configs.
-    #[serde(default, with = "Setting::<2, 20>")]
+    #[serde(default, with = "Setting::<3, 20>")]
     pub secrets: Vec<SecretRef>,
     /// As `--security-opt`: `seccomp=…`, `apparmor=unconfined`, `label=disable`.
-    #[serde(default, with = "Setting::<2, 21>")]
+    #[serde(default, with = "Setting::<3, 21>")]
     pub security_options: Vec<String>,
 }
 

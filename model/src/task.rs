@@ -271,7 +271,7 @@ pub struct Task {
     /// Not started before this time: the delay of the restart policy.
     pub not_before: Option<Timestamp>,
     /// Its service is a job, and [`Self::spec_version`] is the run.
-    #[serde(default, with = "Added::<2, 27>")]
+    #[serde(default, with = "Added::<3, 27>")]
     pub of_job: bool,
     #[cfg(feature = "next-version")]
     #[serde(default, with = "crate::codec::Added::<{ crate::level::FEATURE_LEVEL }, 2>")]

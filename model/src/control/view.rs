@@ -55,7 +55,7 @@ pub struct ServiceView {
     /// Tasks that should.
     pub desired_tasks: u64,
     /// Tasks of a job's last run that have completed.
-    #[serde(default, with = "Added::<2, 28>")]
+    #[serde(default, with = "Added::<3, 28>")]
     pub completed_tasks: u64,
 }
 

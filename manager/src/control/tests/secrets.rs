@@ -15,7 +15,7 @@ const LIST: ListSecrets = ListSecrets { id: None, config_data: true };
 async fn a_cluster_of_level_1_has_no_secrets() {
     let world = World::new();
     assert_eq!(world.ask(LIST).await.unwrap(), []);
-    assert!(world.ask(creation()).await.unwrap_err().message.contains("feature level 2"));
+    assert!(world.ask(creation()).await.unwrap_err().message.contains("feature level 3"));
 }
 
 #[tokio::test]
