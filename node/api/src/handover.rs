@@ -1,6 +1,7 @@
 //! Collects the open streams of a stopping daemon, and passes them to `shoal streams`.
 
 use crate::feed::{Feed, Slot};
+use crate::first_line::FirstLine;
 use crate::hijack::{self, Session};
 use crate::keeper::{Job, LAST_CHUNK, OpenResponse};
 use axum::body::Body;
@@ -182,6 +183,7 @@ async fn converse(upgrade: OnUpgrade, mut session: Box<Session>, parking: Arc<Pa
 /// buffer, which is otherwise out of reach, without waiting for a slow client.
 pub(crate) struct Socket {
     pub(crate) stream: UnixStream,
+    pub(crate) first_line: FirstLine,
     pub(crate) unfinished: Arc<Unfinished>,
 }
 
@@ -191,7 +193,8 @@ impl AsyncRead for Socket {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_read(cx, buf)
+        let Self { stream, first_line, .. } = &mut *self;
+        first_line.poll_read(stream, cx, buf)
     }
 }
 

@@ -14,6 +14,7 @@ mod convert;
 mod error;
 mod feed;
 mod fields;
+mod first_line;
 mod handover;
 mod hangup;
 mod hijack;

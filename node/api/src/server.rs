@@ -1,6 +1,7 @@
 //! The server: its connections, the version prefix, the headers of every answer.
 
 use crate::connections::{self, Connection, Connections, IDLE_MAX};
+use crate::first_line::FirstLine;
 use crate::handover::{OpenStreams, Parking, Socket, Unfinished};
 use crate::hangup;
 use crate::listener::Listener;
@@ -148,7 +149,11 @@ async fn serve_connection(
     let connection = connections::http(IDLE_MAX)
         .half_close(true)
         .serve_connection(
-            TokioIo::new(Socket { stream, unfinished: Arc::clone(unfinished) }),
+            TokioIo::new(Socket {
+                stream,
+                first_line: FirstLine::default(),
+                unfinished: Arc::clone(unfinished),
+            }),
             service,
         )
         .with_upgrades();

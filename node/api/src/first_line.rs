@@ -1,0 +1,46 @@
+//! Lets scripts write JSON into a URL as it is: `curl -g '…?filters={"status":["running"]}'`.
+//!
+//! Go's server takes the quotes, and hyper refuses them. They are escaped in the first line of a connection only:
+//! where a later request begins is known to hyper alone, and a body must never change.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use tokio::io::{AsyncRead as _, ReadBuf};
+use tokio::net::UnixStream;
+
+const ESCAPED_QUOTE: &[u8] = b"%22";
+const READ_BYTES_MAX: usize = 2048;
+
+/// Reads a connection, and escapes quotes until its first line has ended.
+#[derive(Default)]
+pub(crate) struct FirstLine {
+    ended: bool,
+}
+
+impl FirstLine {
+    pub(crate) fn poll_read(
+        &mut self,
+        stream: &mut UnixStream,
+        cx: &mut Context<'_>,
+        out: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        // What is read must fit even if it is all quotes.
+        let room = READ_BYTES_MAX.min(out.remaining() / ESCAPED_QUOTE.len());
+        self.ended |= room == 0;
+        if self.ended {
+            return Pin::new(stream).poll_read(cx, out);
+        }
+        let mut space = [0; READ_BYTES_MAX];
+        let mut read = ReadBuf::new(&mut space[..room]);
+        ready!(Pin::new(stream).poll_read(cx, &mut read))?;
+        let end = read.filled().iter().position(|byte| *byte == b'\n');
+        self.ended = end.is_some();
+        let (line, rest) = read.filled().split_at(end.unwrap_or(read.filled().len()));
+        for byte in line.chunks(1) {
+            out.put_slice(if byte == b"\"" { ESCAPED_QUOTE } else { byte });
+        }
+        out.put_slice(rest);
+        Poll::Ready(Ok(()))
+    }
+}
