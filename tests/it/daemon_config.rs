@@ -28,6 +28,29 @@ fn root_dockerd_keeps_out_of_dockers_data_and_another_daemons_way() {
 }
 
 #[test]
+fn root_dockerd_adopts_docker0_only_while_nobody_uses_it() {
+    play(
+        r#"
+        link() { docker network inspect bridge -f '{{index .Options "com.docker.network.bridge.name"}}'; }
+        addresses() { ip -4 -o addr show docker0 | awk '{ print $4 }'; }
+        avoided() { up; link | grep -e -br0; down; }
+        ip link add docker0 type bridge; ip addr add 10.77.0.9/24 dev docker0
+        ip link add port master docker0 type veth; avoided; ip link del port
+        mkdir /run/libnetwork; systemd-socket-activate -l /run/libnetwork/1.sock true & theirs=$!
+        soon test -S /run/libnetwork/1.sock; avoided; kill $theirs; wait $theirs || true
+        up; is docker0 link
+        docker run --rm busybox busybox ip route | grep 'via 10.77.0.9'
+        dockerd -p second.pid -H unix:///run/second.sock --data-root $PWD/second --exec-root /run/second & second=$!
+        (export DOCKER_HOST=unix:///run/second.sock; soon link; link | grep -e -br0)
+        kill $second; wait $second
+        down; is 10.77.0.9/24 addresses
+        is 0 cat /proc/sys/net/ipv4/conf/docker0/route_localnet
+        up --bip 10.78.0.1/24; is docker0 link; is 10.78.0.1/24 addresses
+    "#,
+    );
+}
+
+#[test]
 fn root_containers_stop_with_dockerd_unless_a_reload_turns_live_restore_on() {
     play(
         r#"
@@ -115,6 +138,7 @@ fn root_reloaded_mirrors_are_tried_in_order_and_a_subnet_is_insecure() {
             soon grep Reloaded daemon.log
             docker pull web:1
             is 2 grep -c 'mirror could not' daemon.log
+            docker pull --all-tags web
             docker pull $registry/library/web:1
         "#;
         play_on(test, &format!("registry={REGISTRY}{script}")).await;

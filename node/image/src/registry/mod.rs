@@ -172,11 +172,20 @@ impl Registry {
         mirror: &Mirror,
         reference: &Reference,
     ) -> Result<(Self, Fetched), RegistryError> {
+        let registry = Self::open_mirror(options, mirror, reference).await?;
+        let fetched = registry.manifest(reference.digest(), reference.tag()).await?;
+        Ok((registry, fetched))
+    }
+
+    async fn open_mirror(
+        options: &ImageStoreOptions,
+        mirror: &Mirror,
+        reference: &Reference,
+    ) -> Result<Self, RegistryError> {
         let mut registry =
             Self::open(options, &mirror.host, mirror.scheme.clone(), reference, None).await?;
         registry.session.origin.push_str(&mirror.path);
-        let fetched = registry.manifest(reference.digest(), reference.tag()).await?;
-        Ok((registry, fetched))
+        Ok(registry)
     }
 
     /// Whether the registry of `reference` takes these credentials; the image itself need not exist.

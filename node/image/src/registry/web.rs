@@ -3,7 +3,7 @@
 use super::auth::RegistryAuth;
 use super::connector::{Connector, Trust};
 use super::session::{RequestError, Session, next_chunk, parse_url, read_body};
-use super::{Registry, RegistryError, is_loopback, protocols};
+use super::{Registry, RegistryError, is_loopback, mirrors, protocols};
 use crate::content::DOCUMENT_BYTES_MAX;
 use crate::store::ImageStore;
 use bytes::Bytes;
@@ -88,10 +88,19 @@ impl ImageStore {
         repository: &Reference,
         auth: Option<&RegistryAuth>,
     ) -> Result<Vec<String>, RegistryError> {
-        let tags = self
-            .ask(repository, auth, &format!("/v2/{}/tags/list", repository.path()), "tags")
-            .await?;
-        Ok(tags.iter().filter_map(Value::as_str).map(str::to_owned).collect())
+        let options = &self.inner.options;
+        let path = format!("/v2/{}/tags/list", repository.path());
+        let names = |tags: Vec<Value>| -> Vec<String> {
+            tags.iter().filter_map(Value::as_str).map(str::to_owned).collect()
+        };
+        for mirror in mirrors(options, repository) {
+            let session = Registry::open_mirror(options, &mirror, repository).await?.session;
+            match list(&session, &session.origin, &path, "tags").await {
+                Ok(tags) => return Ok(names(tags)),
+                Err(err) => tracing::warn!(%mirror, %err, "mirror could not list the tags"),
+            }
+        }
+        self.ask(repository, auth, &path, "tags").await.map(names)
     }
 
     async fn ask(
