@@ -34,6 +34,7 @@ fn root_dockerd_adopts_docker0_only_while_nobody_uses_it() {
         link() { docker network inspect bridge -f '{{index .Options "com.docker.network.bridge.name"}}'; }
         addresses() { ip -4 -o addr show docker0 | awk '{ print $4 }'; }
         avoided() { up; link | grep -e -br0; down; }
+        up; is docker0 link; down
         ip link add docker0 type bridge; ip addr add 10.77.0.9/24 dev docker0
         ip link add port master docker0 type veth; avoided; ip link del port
         mkdir /run/libnetwork; systemd-socket-activate -l /run/libnetwork/1.sock true & theirs=$!

@@ -62,7 +62,7 @@ pub struct NetworkOptions {
     pub userland_proxy: bool,
     /// Put a marked accept into other programs' chains that drop forwarded packets.
     pub manage_firewall: bool,
-    /// Call the default bridge `docker0` if no link has that name.
+    /// Call the default bridge `docker0` unless somebody else uses that link.
     pub prefer_docker0: bool,
 }
 

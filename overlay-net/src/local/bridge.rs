@@ -21,7 +21,7 @@ impl LocalNet {
         // Without an address of its own a bridge borrows one from its ports, and changes it when they come and go.
         // With one, it has no carrier while it has no ports, and one that stands in for a parent never has any.
         if !bridge.subnets.is_empty() {
-            message = message.address([&[0x02, 0x53][..], &rand::random::<[u8; 4]>()].concat());
+            message = message.address(links::random_mac());
         }
         self.create(name, message.build()).await?;
         let link = links::get(&self.netlink, name).await?;

@@ -86,19 +86,14 @@ impl LocalNet {
         if paired {
             links::until_it_carries(&self.netlink, &spec.host_link).await?;
         }
-        if let Some(mac) = spec.mac.filter(|_| paired && spec.announce) {
+        let inside = Inside(inside);
+        if paired && spec.announce {
             // IPv6 starts on a link only when the kernel has noticed its carrier.
-            links::until_it_carries(&inside, name).await?;
+            links::until_it_carries(&inside.0, name).await?;
             links::until_it_carries(&self.netlink, &spec.parent).await?;
-            // The kernel announces an interface whenever its hardware address is set.
-            inside
-                .link()
-                .set(link().address(mac.to_vec()).build())
-                .execute()
-                .await
-                .map_err(link_error("announce", name))?;
+            inside.announce(name).await?;
         }
-        Ok(Inside(inside))
+        Ok(inside)
     }
 
     /// Removes an interface; harmless if it is gone.
@@ -224,6 +219,17 @@ impl Inside {
     /// The kernel does not answer.
     pub async fn has(&self, interface: &str) -> Result<bool, LocalNetError> {
         Ok(links::index_of(&self.0, interface).await?.is_some())
+    }
+
+    /// Tells the neighbours of an interface that was attached with `announce` where its addresses are.
+    ///
+    /// # Errors
+    /// When the kernel refuses.
+    pub async fn announce(&self, interface: &str) -> Result<(), LocalNetError> {
+        let link = links::get(&self.0, interface).await?;
+        // The kernel announces an interface whenever its hardware address is set.
+        let same = LinkUnspec::new_with_index(link.index).address(link.mac).build();
+        self.0.link().set(same).execute().await.map_err(link_error("announce", interface))
     }
 
     /// Adds a family's default route. Without a router, everything counts as a neighbour.

@@ -40,7 +40,8 @@ pub(super) struct Link {
     pub(super) kind: Option<InfoKind>,
     pub(super) alias: String,
     pub(super) controller: Option<u32>,
-    group: u32,
+    pub(super) group: u32,
+    pub(super) mac: Vec<u8>,
 }
 
 impl Link {
@@ -51,6 +52,7 @@ impl Link {
                 LinkAttribute::IfName(name) => link.name = name,
                 LinkAttribute::IfAlias(alias) => link.alias = alias,
                 LinkAttribute::Controller(index) => link.controller = Some(index),
+                LinkAttribute::Address(mac) => link.mac = mac,
                 LinkAttribute::Group(group) => link.group = group,
                 LinkAttribute::LinkInfo(infos) => {
                     link.kind = infos.into_iter().find_map(|info| match info {
@@ -73,6 +75,11 @@ impl Link {
     pub(super) fn is_overlay(&self, tag: &InstanceTag) -> bool {
         self.name.starts_with(&tag.link_prefix()) && !self.is_local(tag)
     }
+}
+
+/// A hardware address for a bridge.
+pub(super) fn random_mac() -> Vec<u8> {
+    [&[0x02, 0x53][..], &rand::random::<[u8; 4]>()].concat()
 }
 
 pub(super) async fn find(netlink: &Handle, name: &str) -> Result<Option<Link>, LocalNetError> {

@@ -1,6 +1,7 @@
 //! Local networks of one node: bridges, the namespaces of containers, NAT, published ports.
 
 mod bridge;
+mod docker0;
 mod error;
 mod filter;
 mod foreign;
@@ -18,6 +19,7 @@ mod sources;
 pub(crate) use netns::connect;
 pub(crate) use reserve::bind_shared;
 
+pub use docker0::DOCKER0;
 pub use error::LocalNetError;
 pub use interface::Inside;
 pub use machine::{MACHINE_ADDRESSES_MAX, MACHINE_NETWORKS_MAX};
@@ -31,6 +33,7 @@ pub use siblings::{Presence, Turn};
 use filter::Filter;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -45,6 +48,8 @@ pub struct LocalNet {
     retired: Arc<Mutex<Vec<PathBuf>>>,
     /// Held while retired namespaces are unpinned.
     clearing: Arc<tokio::sync::Mutex<()>>,
+    /// `docker0` was there before this daemon, and stays after it.
+    adopted_docker0: Arc<AtomicBool>,
 }
 
 /// How long a namespace may wait for others to be cleared away with it.
@@ -78,6 +83,7 @@ impl LocalNet {
             netlink,
             retired: Arc::default(),
             clearing: Arc::default(),
+            adopted_docker0: Arc::default(),
         })
     }
 

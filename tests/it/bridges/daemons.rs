@@ -30,6 +30,21 @@ fn root_names_and_ports_outlive_the_daemon_netd_and_a_flushed_firewall() {
 }
 
 #[test]
+fn root_restored_containers_announce_their_addresses() {
+    with_hosts(1, 0, &[], async |test| {
+        let start = r#"
+            docker network create --subnet 10.5.0.0/24 -o com.docker.network.bridge.name=lan net
+            serve web --network net --mac-address 02:00:00:00:00:01
+            fails 'is already attached to network net' docker network connect net web
+            "#;
+        on_host(test, start).await;
+        crash(test, "ip neigh replace 10.5.0.2 dev lan lladdr 02:00:00:00:00:02 nud stale", "")
+            .await;
+        on_host(test, "soon has 02:00:00:00:00:01 ip neigh show 10.5.0.2").await;
+    });
+}
+
+#[test]
 fn root_boot_starts_containers_after_those_they_need() {
     with_hosts(1, 0, &[], async |test| {
         on_host(

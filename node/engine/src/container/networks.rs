@@ -145,7 +145,7 @@ impl Change {
         match self.find(std::slice::from_ref(&wish.network)) {
             Some(_) if self.lease.is_some() => {
                 return Err(forbidden(format!(
-                    "endpoint with name {name} already exists in network {}",
+                    "container {name} is already attached to network {0}: endpoint with name {name} already exists in network {0}",
                     wish.network
                 )));
             }

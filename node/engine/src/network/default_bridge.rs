@@ -12,7 +12,7 @@ use crate::info::Endpoint;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use shoal_model::Timestamp;
-use shoal_overlay_net::local::Turn;
+use shoal_overlay_net::local::{DOCKER0, Turn};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::sync::Arc;
@@ -40,6 +40,16 @@ struct Subnet {
     network: IpAddr,
     /// Zero: none was chosen yet.
     prefix_len: u8,
+}
+
+/// Whose link the default bridge is.
+#[derive(Clone, Copy, PartialEq)]
+enum Owner {
+    /// It may have to be made yet.
+    Us,
+    User,
+    /// A vacant `docker0`.
+    Nobody,
 }
 
 impl BridgeRecord {
@@ -100,7 +110,7 @@ impl Networks {
     ) -> Result<Network> {
         let options = &self.options;
         let mut free = self.free_subnets(turn).await?;
-        let (link, ours) = self.bridge_name().await?;
+        let (link, owner) = self.bridge_name(turn).await?;
         let present: Vec<_> = host_addresses()?
             .into_iter()
             .filter(|(name, _)| *name == link)
@@ -119,9 +129,14 @@ impl Networks {
             let last = last.filter(|last| {
                 present.contains(last) || !free.used.iter().any(|used| overlap(used, last))
             });
-            let theirs =
-                present.iter().copied().filter(|net| !ours && net.addr().is_ipv6() == ipv6);
-            let mut pool = self.default_pool(ipv6, theirs.collect(), last, &mut free)?;
+            let found: Vec<_> =
+                present.iter().copied().filter(|net| net.addr().is_ipv6() == ipv6).collect();
+            let (theirs, last) = match owner {
+                Owner::Us => (Vec::new(), last),
+                Owner::User => (found, last),
+                Owner::Nobody => (Vec::new(), self.inherited(ipv6, &found).or(last)),
+            };
+            let mut pool = self.default_pool(ipv6, theirs, last, &mut free)?;
             if let Some(kept) =
                 kept.filter(|kept| (kept.trunc(), Some(kept.addr())) != (pool.subnet, pool.gateway))
             {
@@ -134,9 +149,23 @@ impl Networks {
             ));
             pools.push(pool);
         }
-        if ours && !in_use && *record != before {
+        let stale = match owner {
+            Owner::Us => *record != before,
+            Owner::User => false,
+            Owner::Nobody => {
+                self.local.adopt_docker0(turn).await.map_err(failed("adopt the default bridge"))?;
+                let mut assigned = present.iter().filter(|net| !is_automatic(net));
+                assigned.any(|net| record.address(net.addr().is_ipv6()) != Some(*net))
+            }
+        };
+        if stale && !in_use {
             self.local.remove_link(&link).await.map_err(failed("renew the default bridge"))?;
         }
+        Ok(self.default_network(record, link, pools))
+    }
+
+    fn default_network(&self, record: &BridgeRecord, link: String, pools: Vec<Pool>) -> Network {
+        let options = &self.options;
         let options = [
             ("com.docker.network.bridge.default_bridge", true.to_string()),
             (object::BRIDGE_NAME, link),
@@ -146,19 +175,17 @@ impl Networks {
             (object::MTU, options.mtu.to_string()),
         ];
         let options = options.map(|(key, value)| (key.to_owned(), value)).into();
-        Ok(Network {
+        Network {
             id: record.id.clone(),
             name: DEFAULT_NETWORK.to_owned(),
             created: record.created,
             pools,
             options,
             ..Network::default()
-        })
+        }
     }
 
-    /// The bridge's link, and whether it is ours to make.
-    async fn bridge_name(&self) -> Result<(String, bool)> {
-        const DOCKER: &str = "docker0";
+    async fn bridge_name(&self, turn: &Turn) -> Result<(String, Owner)> {
         let failed = failed("look for the default bridge");
         let named = self.options.bridge.as_deref().filter(|name| !matches!(*name, "" | "none"));
         if let Some(name) = named {
@@ -169,22 +196,47 @@ impl Networks {
                 ));
             }
             return match self.local.owns(name).await.map_err(&failed)? {
-                None if name != DOCKER => Err(EngineError::invalid(
+                None if name != DOCKER0 => Err(EngineError::invalid(
                     "`bridge`",
                     format!("bridge device with non default name {name} must be created manually"),
                 )),
-                ours => Ok((name.to_owned(), ours != Some(false))),
+                Some(false) => Ok((name.to_owned(), Owner::User)),
+                Some(true) | None => Ok((name.to_owned(), Owner::Us)),
             };
         }
         let tagged = self.tag.default_bridge();
-        let as_docker = match self.local.owns(DOCKER).await.map_err(&failed)? {
-            Some(ours) => ours,
-            None => {
-                self.options.prefer_docker0
-                    && self.local.owns(&tagged).await.map_err(&failed)?.is_none()
+        let wanted = self.options.prefer_docker0
+            && self.local.owns(&tagged).await.map_err(&failed)?.is_none();
+        let vacant = wanted && self.local.docker0_is_vacant(turn).await.map_err(&failed)?;
+        Ok(match (self.local.owns(DOCKER0).await.map_err(&failed)?, wanted) {
+            (Some(true), _) | (None, true) => (DOCKER0.to_owned(), Owner::Us),
+            _ if vacant => (DOCKER0.to_owned(), Owner::Nobody),
+            _ => (tagged, Owner::Us),
+        })
+    }
+
+    /// The address of a vacant bridge that suits the settings and our other networks. Its subnet grows to hold the range.
+    fn inherited(&self, ipv6: bool, found: &[IpNet]) -> Option<IpNet> {
+        let address = match self.fixed_range(ipv6) {
+            None => *found.iter().find(|net| !is_link_local(net.addr()))?,
+            Some(range) => {
+                let net = found.iter().find(|net| overlap(net, &range))?;
+                IpNet::new_assert(net.addr(), net.prefix_len().min(range.prefix_len()))
             }
         };
-        Ok((if as_docker { DOCKER.to_owned() } else { tagged }, true))
+        let taken = self
+            .all()
+            .iter()
+            .flat_map(|network| &network.pools)
+            .any(|pool| overlap(&pool.subnet, &address));
+        (!taken).then_some(address)
+    }
+
+    fn fixed_range(&self, ipv6: bool) -> Option<IpNet> {
+        match ipv6 {
+            false => self.options.fixed_cidr.map(|range| range.trunc().into()),
+            true => self.options.fixed_cidr_v6.map(|range| range.trunc().into()),
+        }
     }
 
     /// From the settings, else from the addresses of a bridge that the user made, else as `last` time, else a new one.
@@ -196,19 +248,11 @@ impl Networks {
         free: &mut Subnets,
     ) -> Result<Pool> {
         let own = &self.options;
-        let (address, range, router) = match ipv6 {
-            false => (
-                own.bip.map(IpNet::V4),
-                own.fixed_cidr.map(IpNet::V4),
-                own.default_gateway.map(IpAddr::V4),
-            ),
-            true => (
-                own.bip6.map(IpNet::V6),
-                own.fixed_cidr_v6.map(IpNet::V6),
-                own.default_gateway_v6.map(IpAddr::V6),
-            ),
+        let (address, router) = match ipv6 {
+            false => (own.bip.map(IpNet::V4), own.default_gateway.map(IpAddr::V4)),
+            true => (own.bip6.map(IpNet::V6), own.default_gateway_v6.map(IpAddr::V6)),
         };
-        let range = range.map(|range| range.trunc());
+        let range = self.fixed_range(ipv6);
         let fitting = theirs.iter().find(|net| range.is_some_and(|range| overlap(net, &range)));
         let theirs =
             fitting.or_else(|| theirs.iter().find(|net| !is_link_local(net.addr()))).copied();
@@ -218,8 +262,9 @@ impl Networks {
             (None, Some(range)) => Pool::of(range),
             (None, None) => Pool::of(free.take(ipv6, None)?),
         };
-        pool.range =
-            range.map(|range| if range.contains(&pool.subnet) { pool.subnet } else { range });
+        // Docker forgives too wide a range in IPv4 only.
+        pool.range = range
+            .map(|range| if !ipv6 && range.contains(&pool.subnet) { pool.subnet } else { range });
         pool.auxiliary
             .extend(router.map(|router| (object::ROUTERS[usize::from(ipv6)].to_owned(), router)));
         check_pool(&pool)?;
@@ -231,6 +276,11 @@ impl Networks {
 /// The pool of a bridge with that address.
 fn around(address: IpNet) -> Pool {
     Pool { gateway: Some(address.addr()), ..Pool::of(address.trunc()) }
+}
+
+/// The kernel gives every link such an address.
+fn is_automatic(address: &IpNet) -> bool {
+    address.prefix_len() == 64 && address.network() == IpAddr::from([0xfe80, 0, 0, 0, 0, 0, 0, 0])
 }
 
 /// A damaged record is set aside.

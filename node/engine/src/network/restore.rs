@@ -56,6 +56,7 @@ impl Networks {
         drop(turn);
         for (wiring, lease) in running {
             wiring.complain(wiring.undo_interrupted(lease).await);
+            wiring.complain(wiring.announce_again(lease).await);
         }
         if let Err(err) = self.netd.restore(needs).await {
             tracing::error!(err = chain(&err), "containers may lack their resolvers");
@@ -75,7 +76,7 @@ impl Networks {
     }
 
     /// An `idle` engine, without a running container, takes its default bridge along. Other bridges stay: they keep
-    /// their subnets from other daemons.
+    /// their subnets from other daemons. An adopted `docker0` stays too.
     pub(crate) async fn close(&self, idle: bool) -> Result<()> {
         let mut checker = self.changing.lock().await;
         checker.shutdown().await;
@@ -89,6 +90,7 @@ impl Networks {
             if !self.catalogue().members(&bridge).is_empty() {
                 return Ok(());
             }
+            self.local.vacate_docker0().await.map_err(failed("leave the default bridge"))?;
             self.local
                 .remove_link(&bridge.link().unwrap_or_default())
                 .await

@@ -165,6 +165,21 @@ impl Wiring<'_> {
         self.note_links(lease);
     }
 
+    /// Repeats the announcements of its start. That empties its neighbour table, so a container that may have filled
+    /// the table itself is left alone.
+    pub(super) async fn announce_again(&self, lease: &Lease) -> Result<()> {
+        let Some(netns) = lease.netns.as_ref().filter(|_| !self.administers_networks()) else {
+            return Ok(());
+        };
+        for end in lease.local() {
+            if end.driver == Driver::Bridge && !end.is_plain() {
+                let inside = Inside::enter(netns).await.map_err(not_wired)?;
+                inside.announce(&end.interface).await.map_err(not_wired)?;
+            }
+        }
+        Ok(())
+    }
+
     /// The container's places in networks of the cluster, if it has any.
     pub(crate) fn overlay_spec(&self, lease: &Lease) -> Option<OverlayAttach> {
         lease.overlay().next()?;

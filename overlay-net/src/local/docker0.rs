@@ -1,0 +1,81 @@
+//! The bridge `docker0`, which passes from one daemon to the next. Only one has it at a time.
+
+use super::LocalNet;
+use super::error::LocalNetError;
+use super::links::{self, link_error, write_setting};
+use super::siblings::Turn;
+use rtnetlink::LinkUnspec;
+use rtnetlink::packet_route::link::InfoKind;
+use std::sync::atomic::Ordering;
+
+/// The name of Docker's default bridge.
+pub const DOCKER0: &str = "docker0";
+/// On while one of our daemons uses the bridge, even as a bridge of the user's.
+const ROUTE_LOCALNET: &str = "/proc/sys/net/ipv4/conf/docker0/route_localnet";
+
+/// Docker does not mark its bridge, but it listens in `EXEC_ROOT/libnetwork`, and sockets are listed by network namespace.
+fn docker_may_run() -> bool {
+    std::fs::read("/proc/thread-self/net/unix")
+        .map_or(true, |sockets| String::from_utf8_lossy(&sockets).contains("/libnetwork/"))
+}
+
+impl LocalNet {
+    /// Whether `docker0` is a bridge without ports that no daemon uses.
+    ///
+    /// # Errors
+    /// The kernel does not answer.
+    pub async fn docker0_is_vacant(&self, _turn: &Turn) -> Result<bool, LocalNetError> {
+        let all = links::all(&self.netlink).await?;
+        let Some(link) = all.iter().find(|link| link.name == DOCKER0) else { return Ok(false) };
+        Ok(link.kind == Some(InfoKind::Bridge)
+            && link.group == 0
+            && !all.iter().any(|port| port.controller == Some(link.index))
+            && std::fs::read_to_string(ROUTE_LOCALNET).is_ok_and(|value| value.trim() == "0")
+            && !docker_may_run())
+    }
+
+    /// Makes a vacant `docker0` this instance's.
+    ///
+    /// # Errors
+    /// When the kernel refuses.
+    pub async fn adopt_docker0(&self, _turn: &Turn) -> Result<(), LocalNetError> {
+        self.adopted_docker0.store(true, Ordering::Relaxed);
+        let marked = LinkUnspec::new_with_name(DOCKER0)
+            .address(links::random_mac())
+            .link_group(self.tag.link_group())
+            .alias(self.owner_note(true));
+        self.netlink
+            .link()
+            .set(marked.build())
+            .execute()
+            .await
+            .map_err(link_error("adopt", DOCKER0))
+    }
+
+    /// Leaves `docker0` vacant, with its addresses, if this daemon adopted it. No container may be on it.
+    ///
+    /// # Errors
+    /// When the kernel refuses.
+    pub async fn vacate_docker0(&self) -> Result<(), LocalNetError> {
+        if !self.adopted_docker0.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let mut own = links::all(&self.netlink).await?;
+        own.retain(|link| link.is_local(&self.tag));
+        let Some(link) = own.iter().find(|link| link.name == DOCKER0) else { return Ok(()) };
+        // The kernel takes its time over the links of containers that have ended.
+        for port in own.iter().filter(|port| port.controller == Some(link.index)) {
+            links::delete(&self.netlink, &port.name, port.index).await?;
+        }
+        write_setting(ROUTE_LOCALNET, "0")?;
+        // The rules go first: nobody would clear them away once the mark is gone.
+        self.filter(|filter| filter.set_bridge(DOCKER0, None)).await?;
+        let plain = LinkUnspec::new_with_index(link.index).link_group(0).alias(String::new());
+        self.netlink
+            .link()
+            .set(plain.build())
+            .execute()
+            .await
+            .map_err(link_error("vacate", DOCKER0))
+    }
+}
