@@ -1,6 +1,6 @@
 //! Removal of whole directories, however deep a container or an archive has made them.
 
-use super::root::path_of;
+use nix::NixPath;
 use nix::dir::Dir;
 use nix::errno::Errno;
 use nix::fcntl::{AT_FDCWD, OFlag, openat, renameat};
@@ -47,7 +47,10 @@ fn remove_directory(path: &Path) -> io::Result<()> {
 }
 
 /// Removes an empty directory, and opens one with content. The kernel reports a mount point before it looks inside.
-fn remove_or_open(parent: BorrowedFd<'_>, name: &Path) -> Result<Option<OwnedFd>, Errno> {
+fn remove_or_open<P: NixPath + ?Sized>(
+    parent: BorrowedFd<'_>,
+    name: &P,
+) -> Result<Option<OwnedFd>, Errno> {
     match unlinkat(parent, name, UnlinkatFlags::RemoveDir) {
         Err(Errno::ENOTEMPTY | Errno::EEXIST | Errno::ENOSPC | Errno::EDQUOT) => {
             let flags = OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
@@ -83,7 +86,7 @@ impl Tree {
                 self.move_up(dir, name)?;
                 continue;
             };
-            if let Some(inner) = remove_or_open(dir.as_fd(), path_of(name.to_bytes()))? {
+            if let Some(inner) = remove_or_open(dir.as_fd(), name)? {
                 self.clear(&inner, below)?;
                 unlinkat(dir, name, UnlinkatFlags::RemoveDir)?;
             }
