@@ -342,9 +342,8 @@ fn what_a_container_can_not_have_is_refused_by_name() {
             "invalid `HostConfig.PortBindings.80/tcp[0].HostPort`: `x` is not a valid port or port range: invalid port specification",
         ),
         (
-            json!({"Image": "a", "NetworkingConfig": {"EndpointsConfig": {"mine": {}}}}),
-            "invalid `NetworkingConfig.EndpointsConfig.mine`: a container can only join the network of its network mode, \
-             or several cluster networks",
+            json!({"Image": "a", "NetworkingConfig": {"EndpointsConfig": {"mine": {"IPAddress": "x"}}}}),
+            "invalid `NetworkingConfig.EndpointsConfig.mine.IPAddress`: `x` is not an address",
         ),
     ] {
         let err = container_in::container_config(fields(&body)).unwrap_err();
