@@ -20,6 +20,9 @@ fn root_dockerd_keeps_out_of_dockers_data_and_another_daemons_way() {
         refused 'in use by another process' dockerd -p second.pid -H unix:///run/second.sock
         is '' docker run --rm -v db:/db busybox busybox ls /db
         docker volume rm db
+        docker network create named
+        docker run --rm --network named busybox true
+        docker network rm named
         down
         diff -r -x shoal before old
         test ! -e /run/docker.pid -a ! -e /run/docker.sock

@@ -4,7 +4,8 @@ cd "${0%/*}"
 exec >output 2>&1
 trap 'echo "failed: $BASH_COMMAND"' ERR
 mkdir bin etc etc.work
-ln -s "$1" bin/dockerd
+# As a copy, unlike a link, it is also called `dockerd` in /proc/self/exe.
+touch bin/dockerd; mount --bind "$1" bin/dockerd
 ln -s "$(command -v "$2")" bin/docker
 mount -t overlay -o "lowerdir=/etc,upperdir=$PWD/etc,workdir=$PWD/etc.work" etc /etc
 mkdir -p /etc/docker

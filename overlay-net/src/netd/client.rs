@@ -334,7 +334,8 @@ async fn spawn(options: &NetdOptions) -> Result<(), NetdError> {
     let log_file =
         std::fs::OpenOptions::new().create(true).append(true).open(&log).map_err(failed)?;
     let mut child = Command::new(&options.exe)
-        .arg0(options.exe.read_link().unwrap_or_else(|_| options.exe.clone()))
+        // Never the file's name: called `dockerd`, the program is the daemon whatever its arguments say.
+        .arg0("shoal")
         .arg("netd")
         .arg("--run-root")
         .arg(&options.run_root)
