@@ -6,6 +6,7 @@
 //! cargo xtask bench failover [TIMES]    hosts killed and cut off
 //! cargo xtask bench busy [SECONDS]      leader changes and lost nodes beside threads that spin; there should be none
 //! cargo xtask bench run [TIMES]         single containers, and memory at rest
+//! cargo xtask bench images [small] [TIMES]  commit, save, load, push and pull of 250 MB; needs docker-registry and skopeo
 //! cargo xtask bench overlay [PART] [TIMES]  networks across hosts: traffic, rolling, requests, tables, or all of it;
 //!                                       needs iperf3, ethtool, wireguard-go, wireguard-tools, conntrack, nginx, wrk and curl
 //! cargo xtask bench agents              1,000 agents with containers that are none, one manager
@@ -30,6 +31,7 @@ mod cluster;
 mod failover;
 mod fleet;
 mod hosts;
+mod images;
 mod memory;
 mod netstate;
 mod overlay;
@@ -41,9 +43,9 @@ use anyhow::{Context as _, Result, bail};
 #[tokio::main]
 async fn main() -> Result<()> {
     let mut words = std::env::args().skip(1);
-    let name = words
-        .next()
-        .context("which measurement? cluster, failover, busy, run, agents, overlay or netstate")?;
+    let name = words.next().context(
+        "which measurement? cluster, failover, busy, run, images, agents, overlay or netstate",
+    )?;
     let rest: Vec<_> = words.collect();
     match name.as_str() {
         "fleet" => return fleet::serve(&rest).await,
@@ -61,12 +63,15 @@ async fn main() -> Result<()> {
         "cluster" => cluster::measure(part, times).await?,
         "failover" => failover::measure(times).await?,
         "busy" => busy::measure(times).await?,
+        "images" => images::measure(part, times).await?,
         "run" => run::measure(times).await?,
         "agents" => agents::measure().await?,
         "overlay" => overlay::measure(part, times).await?,
         "netstate" => netstate::measure(times).await?,
         other => {
-            bail!("`{other}` is not one of cluster, failover, busy, run, agents, overlay, netstate")
+            bail!(
+                "`{other}` is not one of cluster, failover, busy, run, images, agents, overlay, netstate"
+            )
         }
     }
     println!("load after: {}", std::fs::read_to_string("/proc/loadavg")?.trim());

@@ -38,6 +38,11 @@ impl Memory {
 
 /// CPU time that a process has used so far.
 pub(crate) fn cpu_time(pid: i32) -> Result<Duration> {
+    Ok(cpu_time_with_children(pid)?.0)
+}
+
+/// The same, and that of the children that it has waited for.
+pub(crate) fn cpu_time_with_children(pid: i32) -> Result<(Duration, Duration)> {
     /// Of `/proc/PID/stat`, on every architecture that Linux runs on today.
     const TICKS_PER_SECOND: u64 = 100;
     let text = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
@@ -46,7 +51,14 @@ pub(crate) fn cpu_time(pid: i32) -> Result<Duration> {
         let field = fields.split_whitespace().nth(number).context("too few fields")?;
         Ok(field.parse()?)
     };
-    Ok(Duration::from_millis((ticks(11)? + ticks(12)?) * 1_000 / TICKS_PER_SECOND))
+    let time = |ticks: u64| Duration::from_millis(ticks * 1_000 / TICKS_PER_SECOND);
+    Ok((time(ticks(11)? + ticks(12)?), time(ticks(13)? + ticks(14)?)))
+}
+
+/// The most that a process has had resident.
+pub(crate) fn peak_kib(pid: i32) -> Option<u64> {
+    let text = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    text.split_once("VmHWM:")?.1.split_whitespace().next()?.parse().ok()
 }
 
 /// The processes whose arguments are wanted.

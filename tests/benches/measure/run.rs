@@ -29,9 +29,9 @@ const SETTLE: Duration = Duration::from_millis(50);
 
 /// An engine's command line up to and without the subcommand.
 #[derive(Debug, Clone)]
-struct Engine {
-    name: &'static str,
-    argv: Vec<String>,
+pub(crate) struct Engine {
+    pub(crate) name: &'static str,
+    pub(crate) argv: Vec<String>,
 }
 
 impl Engine {
@@ -58,8 +58,8 @@ pub(crate) async fn measure(times: Option<usize>) -> Result<()> {
     hosts.finish(outcome).await
 }
 
-fn engines(hosts: &Hosts) -> Result<Vec<Engine>> {
-    let shoal = hosts.host("worker1")?.client(["version"]);
+pub(crate) fn engines(hosts: &Hosts, host: &str) -> Result<Vec<Engine>> {
+    let shoal = hosts.host(host)?.client(["version"]);
     let shoal = shoal.as_std();
     let mut argv = vec![shoal.get_program().to_string_lossy().into_owned()];
     argv.extend(shoal.get_args().map(|word| word.to_string_lossy().into_owned()));
@@ -79,7 +79,7 @@ fn engines(hosts: &Hosts) -> Result<Vec<Engine>> {
 async fn series(hosts: &Hosts, times: usize) -> Result<()> {
     hosts.join().await?;
     memory(hosts, 0).await?;
-    let engines = engines(hosts)?;
+    let engines = engines(hosts, "worker1")?;
     println!("min / median / max");
     for engine in &engines {
         engine.run(&["network", "create", NETWORK]).await?;
