@@ -5,7 +5,6 @@ use crate::connection::dial::Dialer;
 use crate::connection::{self, config};
 use crate::error::{CliError, Result};
 use base64::Engine as _;
-use bollard_stubs::models::AuthConfig;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt};
@@ -86,6 +85,16 @@ impl Client {
             body: Ok(UnsyncBoxBody::default()),
         }
     }
+}
+
+/// Credentials for one registry, as the API takes them.
+#[derive(Clone, Default, Serialize)]
+pub(crate) struct AuthConfig {
+    pub(crate) username: String,
+    pub(crate) password: String,
+    /// Takes the place of the password.
+    pub(crate) identitytoken: String,
+    pub(crate) serveraddress: String,
 }
 
 /// A request being put together. A part that can't be encoded is reported when the request is sent.

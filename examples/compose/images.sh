@@ -1,6 +1,6 @@
 #!/bin/sh
-# images.sh NAME…: makes `example/nginx`, `example/redis` or `example/postgres` from this machine's Debian packages
-# (nginx, redis-server, postgresql, busybox-static). No registry is needed.
+# images.sh NAME…: makes `example/nginx`, `example/redis`, `example/postgres` or `example/registry` from this machine's
+# Debian packages (nginx, redis-server, postgresql, docker-registry, busybox-static). No registry is needed.
 set -eu
 root=$(mktemp -d)
 trap 'rm -rf "$root"' EXIT
@@ -23,6 +23,12 @@ http { access_log /dev/stdout; include conf.d/*.conf; }' >etc/nginx/nginx.conf
 redis() {
     programs /usr/bin/redis-server /usr/bin/redis-cli
     import -c 'CMD ["redis-server", "--protected-mode", "no", "--appendonly", "yes"]' -c 'WORKDIR /data'
+}
+
+registry() {
+    programs /usr/bin/docker-registry
+    echo '{version: 0.1, storage: {filesystem: {rootdirectory: /data}}, http: {addr: ":5000"}}' >etc/registry.yml
+    import -c 'CMD ["/usr/bin/docker-registry", "serve", "/etc/registry.yml"]' -c 'EXPOSE 5000'
 }
 
 postgres() {

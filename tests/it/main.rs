@@ -28,6 +28,7 @@ mod harness;
 mod host_ports;
 mod host_script;
 mod identities;
+mod image_faults;
 mod images;
 mod interrupts;
 mod isolation;

@@ -24,6 +24,16 @@ fn root_shared_volumes_outlive_their_first_container() {
 }
 
 #[test]
+fn root_an_image_is_committed_carried_and_pruned() {
+    play("carried");
+}
+
+#[test]
+fn root_a_registry_in_a_container_is_pushed_to_and_pulled_from() {
+    play("registry");
+}
+
+#[test]
 fn root_a_container_manages_the_engine_through_its_socket() {
     play("management");
 }

@@ -140,7 +140,7 @@ pub(crate) enum ImageAction {
     /// Download an image from a registry
     Pull(image::TransferArgs),
     /// Upload an image to a registry
-    Push(image::TransferArgs),
+    Push(image::PushArgs),
     /// Create a tag that refers to an image
     Tag(image::TagArgs),
     /// Load images from a docker-archive or OCI archive

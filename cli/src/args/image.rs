@@ -1,7 +1,7 @@
 //! Commands on images.
 
 use crate::args::output::{FormatArgs, ListArgs};
-use clap::{ArgAction, Args};
+use clap::{ArgAction, Args, Subcommand};
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]
@@ -42,6 +42,46 @@ pub(crate) struct TransferArgs {
 }
 
 #[derive(Debug, Args)]
+pub(crate) struct PushArgs {
+    #[command(flatten)]
+    pub(crate) transfer: TransferArgs,
+    /// For layers that are not compressed yet (default: gzip)
+    #[arg(long, value_parser = ["gzip", "zstd"])]
+    pub(crate) compression: Option<String>,
+}
+
+#[derive(Debug, Subcommand)]
+#[command(defer = true)]
+pub(crate) enum RegistryCommand {
+    /// List the repositories of a registry
+    #[command(visible_aliases = ["list", "catalog"])]
+    Ls {
+        /// HOST[:PORT]
+        server: String,
+    },
+    /// List the tags of a repository
+    Tags {
+        /// NAME
+        repository: String,
+    },
+    /// List the signatures and other artifacts that refer to an image
+    Referrers {
+        /// Format output using a Go template, `table TEMPLATE` or `json`
+        #[arg(long)]
+        format: Option<String>,
+        /// NAME[:TAG|@DIGEST]
+        image: String,
+    },
+    /// Delete images from their registry, with all tags that point to them
+    #[command(visible_alias = "remove")]
+    Rm {
+        /// NAME:TAG or NAME@DIGEST
+        #[arg(required = true, value_name = "IMAGE")]
+        images: Vec<String>,
+    },
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct ImagesArgs {
     #[command(flatten)]
     pub(crate) list: ListArgs,
@@ -51,6 +91,9 @@ pub(crate) struct ImagesArgs {
     /// Show digests
     #[arg(long)]
     pub(crate) digests: bool,
+    /// Show the platforms of each image
+    #[arg(long, conflicts_with_all = ["digests", "quiet", "no_trunc", "format"])]
+    pub(crate) tree: bool,
     /// Only show images of this repository
     pub(crate) repository: Option<String>,
 }

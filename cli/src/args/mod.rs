@@ -66,6 +66,9 @@ pub(crate) enum Command {
     /// Manage images
     #[command(subcommand)]
     Image(groups::ImageCommand),
+    /// List and delete what a registry holds
+    #[command(subcommand)]
+    Registry(image::RegistryCommand),
     /// Manage the engine of this machine
     #[command(subcommand)]
     System(system::SystemCommand),

@@ -10,8 +10,8 @@ use crate::client::Client;
 use crate::commands::build::build;
 use crate::commands::prune::{Unused, prune};
 use crate::commands::{
-    container, context, copy, image, inspect, logs, net, network, node, playground, registry, run,
-    secret, service, stats, swarm, system, until_interrupted, volume,
+    container, context, copy, image, inspect, logs, net, network, node, playground, registry,
+    remote, run, secret, service, stats, swarm, system, until_interrupted, volume,
 };
 use crate::connection::config;
 use crate::error::{CliError, Result};
@@ -69,6 +69,7 @@ async fn on_daemon(client: &Client, command: Command) -> Result<()> {
             prune(client, &[Unused::BuildCache { all, keep_bytes }], args).await
         }
         Command::Search(args) => image::search(client, args).await,
+        Command::Registry(command) => remote::dispatch(client, command).await,
         Command::Login(args) => registry::login(client, args).await,
         Command::Version(args) => system::version(client, args).await,
         Command::Info(args) => system::dispatch(client, SystemCommand::Info(args)).await,

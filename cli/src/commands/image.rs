@@ -2,8 +2,8 @@
 
 use crate::archive::{self, pack};
 use crate::args::image::{
-    CommitArgs, HistoryArgs, ImagesArgs, ImportArgs, InspectArgs, LoadArgs, RmiArgs, SaveArgs,
-    SearchArgs, TagArgs, TransferArgs,
+    CommitArgs, HistoryArgs, ImagesArgs, ImportArgs, InspectArgs, LoadArgs, PushArgs, RmiArgs,
+    SaveArgs, SearchArgs, TagArgs, TransferArgs,
 };
 use crate::client::{Call, Client};
 use crate::commands::progress::Progress;
@@ -49,12 +49,13 @@ pub(super) async fn pull_reference(
         .await
 }
 
-pub(crate) async fn push(client: &Client, args: TransferArgs) -> Result<()> {
+pub(crate) async fn push(client: &Client, args: PushArgs) -> Result<()> {
+    let PushArgs { transfer: args, compression } = args;
     let progress = begin_transfer(&args)?;
     let (repository, tag) = split_tag(&args.image);
     let call = client
         .post(&["images", repository, "push"])
-        .query(&json!({"tag": tag.or((!args.all_tags).then_some("latest"))}))
+        .query(&json!({"tag": tag.or((!args.all_tags).then_some("latest")), "compression": compression}))
         .repeated("platform", &platforms(args.platform.as_slice()))
         .registry_auth(Some(credentials(&args.image)?.unwrap_or_default()));
     progress.follow(call).await?;
@@ -79,7 +80,7 @@ fn print_full_name(args: &TransferArgs) -> Result<()> {
     print(&(full.map_or(args.image.clone(), |name| name.to_string()) + "\n"))
 }
 
-fn is_bare(image: &str) -> bool {
+pub(super) fn is_bare(image: &str) -> bool {
     Reference::parse_name(image).is_ok_and(|name| name.tag().is_none() && name.digest().is_none())
 }
 
@@ -99,8 +100,12 @@ fn platforms(texts: &[String]) -> Vec<String> {
 
 pub(crate) async fn images(client: &Client, mut args: ImagesArgs) -> Result<()> {
     args.list.filters.extend(args.repository.map(|name| format!("reference={name}")));
-    let query = json!({"all": args.all, "filters": filters(&args.list.filters)?});
+    let query =
+        json!({"all": args.all, "manifests": args.tree, "filters": filters(&args.list.filters)?});
     let mut found: Vec<Value> = client.get(&["images", "json"]).query(&query).json().await?;
+    if args.tree {
+        return print(&images::tree(&found, args.all));
+    }
     found.sort_by_key(|image| std::cmp::Reverse(number(&image["Created"])));
     let now = SystemTime::now().into();
     let rows =

@@ -19,6 +19,7 @@ pub(crate) mod playground;
 mod progress;
 mod prune;
 pub(crate) mod registry;
+mod remote;
 pub(crate) mod run;
 mod secret;
 pub(crate) mod service;

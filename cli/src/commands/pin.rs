@@ -1,8 +1,7 @@
 //! Pins the image of a service to the one that its registry has under the name now, so that all tasks run the same
 //! image.
 
-use crate::client::Client;
-use bollard_stubs::models::AuthConfig;
+use crate::client::{AuthConfig, Client};
 use bollard_stubs::models::{DistributionInspect, Platform, ServiceSpec};
 use shoal_model::reference::Reference;
 

@@ -40,6 +40,11 @@ impl Progress {
             {
                 return Err(CliError::Daemon { status: 500, message: message.to_owned() });
             }
+            if said["aux"]["manifestPushedInsteadOfIndex"] == true {
+                eprintln!(
+                    "{clear}Not all platforms of the image are here, so only one was pushed, with its own digest."
+                );
+            }
             result = said.get("aux").cloned().unwrap_or(result);
             let about = match text(&said["id"]) {
                 "" => clear.to_owned(),

@@ -1,13 +1,13 @@
 //! Credentials for registries, where `docker` keeps them too: `~/.docker/config.json`.
 
 use crate::args::image::{LoginArgs, LogoutArgs};
-use crate::client::Client;
+use crate::client::{AuthConfig, Client};
 use crate::commands::print;
 use crate::connection::config::ConfigFile;
 use crate::error::{CliError, Result};
+use crate::json::text;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use bollard_stubs::models::AuthConfig;
 use serde_json::{Map, Value, json};
 use shoal_model::reference::{Reference, registry_of_server};
 use std::io::{IsTerminal, Read, Write};
@@ -17,6 +17,8 @@ use std::process::{Command, Stdio};
 const DOCKER_HUB: &str = "https://index.docker.io/v1/";
 /// A helper's reply for an unknown registry.
 const HELPER_KNOWS_NOTHING: &str = "credentials not found";
+/// The user name with which a helper returns an identity token.
+const HELPER_TOKEN_USER: &str = "<token>";
 
 impl ConfigFile {
     fn auths(&mut self) -> Result<&mut Map<String, Value>> {
@@ -29,28 +31,40 @@ impl ConfigFile {
     /// The program that knows the credentials for `server`, if one is set.
     fn helper(&self, server: &str) -> Option<&str> {
         let own = self.content.get("credHelpers").and_then(|all| all.get(server));
-        own.or_else(|| self.content.get("credsStore"))?.as_str()
+        own.or_else(|| self.content.get("credsStore"))?.as_str().filter(|name| !name.is_empty())
     }
 
     fn find(&self, server: &str) -> Result<Option<AuthConfig>> {
-        let given = |username: String, password: String| AuthConfig {
-            username: Some(username),
-            password: Some(password),
-            serveraddress: Some(server.to_owned()),
-        };
+        let found = AuthConfig { serveraddress: server.to_owned(), ..AuthConfig::default() };
         if let Some(helper) = self.helper(server) {
-            return Ok(ask_helper(helper, server)?.map(|(user, secret)| given(user, secret)));
+            let Some(answer) = run_helper(helper, "get", server)? else { return Ok(None) };
+            let answer: Value = serde_json::from_str(&answer).map_err(|_| {
+                CliError::Usage(format!(
+                    "the answer of `docker-credential-{helper} get` is not JSON"
+                ))
+            })?;
+            let [username, secret] =
+                ["Username", "Secret"].map(|key| text(&answer[key]).to_owned());
+            return Ok(Some(match username.as_str() {
+                HELPER_TOKEN_USER => AuthConfig { identitytoken: secret, ..found },
+                _ => AuthConfig { username, password: secret, ..found },
+            }));
         }
         // Docker wrote the address as a URL in times past.
         let names = [server.to_owned(), format!("https://{server}"), format!("http://{server}")];
         let auths = self.content.get("auths");
         let entry = names.iter().find_map(|name| auths?.get(name));
+        if let Some(token) =
+            entry.map(|entry| text(&entry["identitytoken"])).filter(|token| !token.is_empty())
+        {
+            return Ok(Some(AuthConfig { identitytoken: token.to_owned(), ..found }));
+        }
         let Some(auth) = entry.and_then(|entry| entry.get("auth")).and_then(Value::as_str) else {
             return Ok(None);
         };
         let decoded = STANDARD.decode(auth).ok();
-        let text = decoded.and_then(|bytes| String::from_utf8(bytes).ok());
-        let pair = text.as_deref().and_then(|text| text.split_once(':'));
+        let decoded = decoded.and_then(|bytes| String::from_utf8(bytes).ok());
+        let pair = decoded.as_deref().and_then(|text| text.split_once(':'));
         let (username, password) = pair.ok_or_else(|| {
             let path = self.path.display();
             let way_out = format!("log in again with `shoal login {server}`");
@@ -58,23 +72,30 @@ impl ConfigFile {
                 "the credentials for `{server}` in `{path}` are damaged: {way_out}"
             ))
         })?;
-        Ok(Some(given(username.to_owned(), password.to_owned())))
+        Ok(Some(AuthConfig {
+            username: username.to_owned(),
+            password: password.to_owned(),
+            ..found
+        }))
     }
 }
 
-/// Asks `docker-credential-NAME`, a program that the user has named, for user and secret.
-fn ask_helper(name: &str, server: &str) -> Result<Option<(String, String)>> {
+/// Runs `docker-credential-NAME`, a program that the user has named. `None`: it does not know the registry.
+fn run_helper(name: &str, action: &str, input: &str) -> Result<Option<String>> {
     let program = format!("docker-credential-{name}");
-    let failed = || CliError::io(format!("ask `{program}` for credentials"));
+    let failed = || CliError::io(format!("run `{program} {action}`"));
     let mut child = Command::new(&program)
-        .arg("get")
+        .arg(action)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
         .spawn()
         .map_err(failed())?;
-    if let Some(mut stdin) = child.stdin.take() {
-        stdin.write_all(server.as_bytes()).map_err(failed())?;
+    // A helper may answer without reading.
+    let written = child.stdin.take().map(|mut stdin| stdin.write_all(input.as_bytes()));
+    if let Some(Err(err)) = written
+        && err.kind() != std::io::ErrorKind::BrokenPipe
+    {
+        return Err(failed()(err));
     }
     let output = child.wait_with_output().map_err(failed())?;
     let said = String::from_utf8_lossy(&output.stdout);
@@ -84,16 +105,7 @@ fn ask_helper(name: &str, server: &str) -> Result<Option<(String, String)>> {
         }
         return Err(failed()(std::io::Error::other(said.trim().to_owned())));
     }
-    let answer: Value = serde_json::from_str(&said).map_err(|err| failed()(err.into()))?;
-    let field = |name: &str| answer[name].as_str().unwrap_or_default().to_owned();
-    let (username, secret) = (field("Username"), field("Secret"));
-    if username == "<token>" {
-        let text = format!(
-            "`{program}` has an identity token for `{server}`, which is not supported: log in with a password"
-        );
-        return Err(CliError::Usage(text));
-    }
-    Ok(Some((username, secret)))
+    Ok(Some(said.into_owned()))
 }
 
 /// As the file calls the registry of an image.
@@ -125,8 +137,12 @@ pub(crate) fn all() -> Result<std::collections::BTreeMap<String, AuthConfig>> {
 pub(crate) fn exported() -> Result<Option<Value>> {
     let mut auths = Map::new();
     for (server, found) in all()? {
-        let pair = [found.username, found.password].map(Option::unwrap_or_default).join(":");
-        auths.insert(server.clone(), json!({"auth": STANDARD.encode(pair)}));
+        let mut entry =
+            json!({"auth": STANDARD.encode([found.username, found.password].join(":"))});
+        if !found.identitytoken.is_empty() {
+            entry["identitytoken"] = found.identitytoken.into();
+        }
+        auths.insert(server, entry);
     }
     Ok((!auths.is_empty()).then(|| json!({"auths": auths})))
 }
@@ -187,14 +203,6 @@ impl Drop for Silence {
 pub(crate) async fn login(client: &Client, args: LoginArgs) -> Result<()> {
     let server = server_name(args.server.as_deref());
     let mut file = ConfigFile::load()?;
-    if let Some(helper) = file.helper(&server) {
-        let path = file.path.display();
-        let text = format!(
-            "`{path}` names the helper `docker-credential-{helper}` for `{server}`, which Shoal \
-             only reads from: log in with `docker login`"
-        );
-        return Err(CliError::Usage(text));
-    }
     let username = match &args.username {
         Some(username) => username.clone(),
         None if args.password_stdin => {
@@ -205,17 +213,25 @@ pub(crate) async fn login(client: &Client, args: LoginArgs) -> Result<()> {
     let password = password(&args)?;
     let body = json!({ "username": username, "password": password, "serveraddress": server });
     client.post(&["auth"]).body(&body).send().await?;
-    let auth = STANDARD.encode(format!("{username}:{password}"));
-    file.auths()?.insert(server, json!({ "auth": auth }));
+    let entry = if let Some(helper) = file.helper(&server) {
+        let secret = json!({ "ServerURL": server, "Username": username, "Secret": password });
+        run_helper(helper, "store", &secret.to_string())?;
+        json!({})
+    } else {
+        eprintln!("WARNING! Your password is stored unencrypted in `{}`.", file.path.display());
+        json!({ "auth": STANDARD.encode(format!("{username}:{password}")) })
+    };
+    file.auths()?.insert(server, entry);
     file.save()?;
-    eprintln!("WARNING! Your password is stored unencrypted in `{}`.", file.path.display());
     print("Login Succeeded\n")
 }
 
 pub(crate) fn logout(args: LogoutArgs) -> Result<()> {
     let server = server_name(args.server.as_deref());
     let mut file = ConfigFile::load()?;
-    if file.auths()?.remove(&server).is_none() {
+    let erased = file.helper(&server).map(|helper| run_helper(helper, "erase", &server));
+    let erased = erased.transpose()?.flatten().is_some();
+    if file.auths()?.remove(&server).is_none() && !erased {
         return print(&format!("Not logged in to {server}\n"));
     }
     file.save()?;

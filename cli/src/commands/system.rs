@@ -24,7 +24,8 @@ pub(crate) async fn dispatch(client: &Client, command: SystemCommand) -> Result<
         SystemCommand::Events(args) => until_interrupted(events(client, args)).await,
         SystemCommand::DialStdio => dial_stdio(client).await,
         SystemCommand::Df { format, verbose } => {
-            let usage: Value = client.get(&["system", "df"]).json().await?;
+            let usage: Value =
+                client.get(&["system", "df"]).query(&json!({"totals": true})).json().await?;
             print(&match verbose {
                 true => disk_usage::details(&usage, format.as_deref(), SystemTime::now().into())?,
                 false => disk_usage::summary(&usage, format.as_deref())?,

@@ -63,9 +63,13 @@ pub(crate) fn summary(usage: &Value, format: Option<&str>) -> Result<String> {
     let rows = list::rows(kinds.into_iter().map(|(title, field, measure)| {
         let all = items(&usage[field]).iter().map(measure);
         let free: i64 = all.clone().filter(|(used, _)| !used).map(|(_, size)| size).sum();
-        let total = match field {
-            "Images" => number(&usage["LayersSize"]),
-            _ => all.clone().map(|(_, size)| size).sum(),
+        let (total, free) = match field {
+            // Only the daemon knows which layers are shared by unused images alone.
+            "Images" => (
+                number(&usage["LayersSize"]),
+                usage["ImageUsage"]["Reclaimable"].as_i64().unwrap_or(free),
+            ),
+            _ => (all.clone().map(|(_, size)| size).sum(), free),
         };
         let share = (free * 100).checked_div(total).map(|share| format!(" ({share}%)"));
         json!({

@@ -50,6 +50,52 @@ pub(crate) fn rows(image: &Value, now: Timestamp, whole: bool) -> Vec<Value> {
     names.into_iter().map(row).collect()
 }
 
+/// Each name with the platforms of its image below it. Images without a tag are shown only with `all`.
+pub(crate) fn tree(images: &[Value], all: bool) -> String {
+    let mut named = Vec::new();
+    for image in images {
+        let tags = items(&image["RepoTags"]);
+        named.extend(tags.iter().map(|tag| (false, text(tag), image)));
+        named.extend((all && tags.is_empty()).then_some((true, "<untagged>", image)));
+    }
+    named.sort_by_key(|(is_untagged, name, _)| (*is_untagged, *name));
+    let line = |name: String, id: &Value, [total, content]: [i64; 2], is_used: bool| {
+        let used = if is_used { "U" } else { "" };
+        vec![name, short_id(text(id)), human::size(total), human::size(content), used.to_owned()]
+    };
+    let head = ["IMAGE", "ID", "DISK USAGE", "CONTENT SIZE", "EXTRA"];
+    let mut lines = vec![head.map(str::to_owned).to_vec()];
+    for (_, name, image) in named {
+        let manifests = items(&image["Manifests"]);
+        let sizes = |of: &[Value]| {
+            ["Total", "Content"].map(|key| of.iter().map(|one| number(&one["Size"][key])).sum())
+        };
+        let whole =
+            if manifests.is_empty() { [number(&image["Size"]), 0] } else { sizes(manifests) };
+        lines.push(line(name.to_owned(), &image["Id"], whole, number(&image["Containers"]) > 0));
+        let mut platforms = manifests.iter().filter(|one| one["Kind"] == "image").peekable();
+        while let Some(one) = platforms.next() {
+            let (branch, data) =
+                (if platforms.peek().is_some() { '├' } else { '└' }, &one["ImageData"]);
+            let parts = ["os", "architecture", "variant"]
+                .map(|key| one_line(&data["Platform"][key], false));
+            let name = format!("{branch}─ {}", parts.join("/").trim_end_matches('/'));
+            let is_used = !items(&data["Containers"]).is_empty();
+            lines.push(line(name, &one["ID"], sizes(std::slice::from_ref(one)), is_used));
+        }
+    }
+    super::list::aligned(lines, 0)
+}
+
+pub(crate) fn referrer_row(descriptor: &Value) -> Value {
+    json!({
+        "Digest": one_line(&descriptor["digest"], true),
+        "ArtifactType": one_line(&descriptor["artifactType"], true),
+        "MediaType": one_line(&descriptor["mediaType"], true),
+        "Size": number(&descriptor["size"]),
+    })
+}
+
 /// Without `now`, sizes and times are exact.
 pub(crate) fn history_row(step: &Value, now: Option<Timestamp>, whole: bool) -> Value {
     let created = Timestamp::from_seconds(number(&step["Created"]));
@@ -85,7 +131,7 @@ pub(crate) fn search_row(found: &Value, json: bool, whole: bool) -> Value {
 }
 
 /// A stranger's text, which must not control the terminal.
-fn one_line(value: &Value, whole: bool) -> String {
+pub(crate) fn one_line(value: &Value, whole: bool) -> String {
     let line = text(value).replace(char::is_control, " ");
     if whole { line } else { human::ellipsis(&line, TEXT_WIDTH) }
 }

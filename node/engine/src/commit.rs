@@ -137,11 +137,18 @@ impl EngineHandle {
     }
 
     /// The images with these names, and their archive.
-    pub async fn image_save(&self, names: &[&str]) -> Result<(Vec<Image>, TarStream)> {
-        let (images, tar) = self.image_store().save(names).map_err(|err| match err {
-            ResolveError::NotFound { .. } => image_error(ErrorKind::NotFound)(&err),
-            _ => image_error(ErrorKind::InvalidArgument)(&err),
-        })?;
+    pub async fn image_save(
+        &self,
+        names: &[&str],
+        platforms: &[shoal_model::spec::Platform],
+    ) -> Result<(Vec<Image>, TarStream)> {
+        let (images, tar) =
+            self.image_store().save_platforms(names, platforms).map_err(|err| match err {
+                ResolveError::NotFound { .. } | ResolveError::Platform { .. } => {
+                    image_error(ErrorKind::NotFound)(&err)
+                }
+                _ => image_error(ErrorKind::InvalidArgument)(&err),
+            })?;
         for image in &images {
             self.tell_of_image(image, "save", None).await;
         }

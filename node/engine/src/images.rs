@@ -208,6 +208,7 @@ pub(crate) fn resolve_error(name: &str, err: ResolveError) -> EngineError {
         ResolveError::NotFound { .. } => {
             EngineError::NoSuch { object: "image", name: with_tag(name) }
         }
+        ResolveError::Platform { .. } => image_error(ErrorKind::NotFound)(&err),
         // Programs compare this text as a whole.
         ResolveError::Reference { err, .. } => image_error(ErrorKind::InvalidArgument)(&err),
         other => image_error(ErrorKind::InvalidArgument)(&other),

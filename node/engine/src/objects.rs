@@ -15,8 +15,8 @@ use crate::trouble;
 use crate::volume::{EnsureVolume, GetVolume, ListVolumes, RemoveVolume};
 use futures_util::stream::BoxStream;
 use shoal_image::{
-    Distribution, Image, ImageStore, LoadedImage, Progress, ProgressSink, Reference, RegistryAuth,
-    RegistryError, Removed,
+    Distribution, Image, ImageStore, LoadedImage, Progress, ProgressSink, Push, PushError, Pushed,
+    Reference, RegistryAuth, RegistryError, Removed,
 };
 use shoal_model::spec::Platform;
 use std::path::Path;
@@ -69,6 +69,36 @@ impl EngineHandle {
         let pull = self.engine.images.send(FindPull(request)).await?;
         let answer = pull.send(JoinPull(progress)).await?;
         answer.map_err(|(kind, message)| EngineError::Image { kind, message })
+    }
+
+    /// Sends an image to the registry of `target`. Dropping the future ends the push.
+    ///
+    /// # Errors
+    /// The registry's answer, or why it can't be reached.
+    pub async fn image_push(
+        &self,
+        image: &Image,
+        target: &Reference,
+        how: Push,
+        progress: ProgressSink,
+    ) -> Result<Pushed> {
+        let pushed = self.image_store().push(image, target, how, progress).await;
+        let pushed = pushed.map_err(|err| {
+            let kind = match err {
+                PushError::Denied { .. } | PushError::Resolve(_) => ErrorKind::NotFound,
+                PushError::Registry(_) => ErrorKind::Unavailable,
+                PushError::Content(_) | PushError::Thread(_) => ErrorKind::Internal,
+            };
+            image_error(kind)(&err)
+        })?;
+        let event = Event::new(
+            crate::event::EventType::Image,
+            "push",
+            target.familiar(),
+            crate::clock::now(),
+        );
+        self.engine.env.publish(event.with("name", target.familiar_name())).await;
+        Ok(pushed)
     }
 
     /// Resolves a name in its registry. A name that was only ever assigned on this node is not looked up, because no
@@ -131,10 +161,10 @@ impl EngineHandle {
     pub async fn image_load(
         &self,
         tar: impl AsyncRead + Send + Unpin + 'static,
-        platform: Option<Platform>,
+        platforms: Vec<Platform>,
         progress: ProgressSink,
     ) -> Result<Vec<LoadedImage>> {
-        let loaded = self.image_store().load_platform(tar, platform, progress).await;
+        let loaded = self.image_store().load_platforms(tar, platforms, progress).await;
         self.loaded(loaded.map_err(|err| image_error(ErrorKind::InvalidArgument)(&err))?).await
     }
 

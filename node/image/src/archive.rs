@@ -8,7 +8,7 @@ use crate::ensure::EnsureError;
 use crate::feed::ChunkReader;
 use crate::hash::{Hasher, sha256};
 use crate::image::LoadedImage;
-use crate::index::ImageRecord;
+use crate::index::{ImageRecord, Origin};
 use crate::layer::LayerError;
 use crate::manifest::{
     Descriptor, Document, ImageIndex, Manifest, ManifestError, ParsedConfig, descriptor, layers_of,
@@ -19,6 +19,7 @@ use crate::store::{Hold, ImageStore, ResolveError, layer_names};
 use crate::tree::compression::Compression;
 use crate::tree::tarball::{Kind, TarError, TarReader};
 use crate::tree::unpack::clean;
+use crate::variants::{VARIANTS_MAX, Variant, blobs_of};
 use serde::Deserialize;
 use shoal_model::digest::{Algorithm, Digest};
 use shoal_model::reference::{Reference, ReferenceError};
@@ -116,6 +117,7 @@ struct Found {
     manifest: Manifest,
     config: ParsedConfig,
     names: Vec<Reference>,
+    origin: Option<Origin>,
 }
 
 impl ImageStore {
@@ -128,21 +130,21 @@ impl ImageStore {
         tar: impl AsyncRead + Send + Unpin + 'static,
         progress: ProgressSink,
     ) -> Result<Vec<LoadedImage>, LoadError> {
-        self.load_platform(tar, None, progress).await
+        self.load_platforms(tar, Vec::new(), progress).await
     }
 
-    /// Like [`Self::load`]. With a platform, images for other machines are left out.
-    pub async fn load_platform(
+    /// Like [`Self::load`]. With platforms, images for other machines are left out.
+    pub async fn load_platforms(
         &self,
         tar: impl AsyncRead + Send + Unpin + 'static,
-        platform: Option<Platform>,
+        platforms: Vec<Platform>,
         progress: ProgressSink,
     ) -> Result<Vec<LoadedImage>, LoadError> {
         let reader = ChunkReader::feed(tar);
         let inner = Arc::clone(&self.inner);
         let found = tokio::task::spawn_blocking(move || {
             let spool = Spool::read_archive(&inner.content, reader)?;
-            spool.images(&inner, platform.as_ref())
+            spool.images(&inner, &platforms)
         });
         let (found, hold) = found.await??;
         self.finish_load(found, hold, &progress).await
@@ -160,7 +162,7 @@ impl ImageStore {
         let (inner, dir) = (Arc::clone(&self.inner), dir.to_owned());
         let found = tokio::task::spawn_blocking(move || {
             let spool = Spool::read_layout(&inner.content, &dir)?;
-            spool.images(&inner, None)
+            spool.images(&inner, &[])
         });
         let (found, hold) = found.await??;
         self.finish_load(found, hold, &progress).await
@@ -205,11 +207,23 @@ impl ImageStore {
                 manifest: inner.content.put_document(&found.manifest_bytes)?,
                 layers,
             };
-            inner.add_image(&found.id, record, found.config, &found.names)
+            inner.add_image(&found.id, record, found.config, &found.names, found.origin)
         })
         .await??;
         let image = self.resolve(&id.to_string())?;
         Ok(LoadedImage { image, names })
+    }
+}
+
+/// An entry of `index.json`, with the manifests that it stands for.
+struct Listed {
+    entry: Descriptor,
+    below: Vec<Variant>,
+}
+
+impl Listed {
+    fn has(&self, manifest: &Digest) -> bool {
+        self.below.iter().any(|variant| variant.digest == *manifest)
     }
 }
 
@@ -220,6 +234,7 @@ enum Part {
 
 /// The files of an archive, by name.
 struct Spool {
+    content: Arc<Content>,
     parts: BTreeMap<Vec<u8>, Part>,
     /// Parts that have become blobs.
     published: BTreeMap<Vec<u8>, (Digest, u64, &'static str)>,
@@ -269,7 +284,7 @@ impl Spool {
                 return Err(LoadError::TooManyFiles);
             }
         }
-        Ok(Self { parts, published: BTreeMap::new() })
+        Ok(Self { content: Arc::clone(content), parts, published: BTreeMap::new() })
     }
 
     fn read_layout(content: &Arc<Content>, dir: &Path) -> Result<Self, LoadError> {
@@ -303,14 +318,14 @@ impl Spool {
             }
             parts.insert(key, Part::File(stage.finish().closed()));
         }
-        Ok(Self { parts, published: BTreeMap::new() })
+        Ok(Self { content: Arc::clone(content), parts, published: BTreeMap::new() })
     }
 
     /// The images, with their blobs published; the hold keeps the blobs until the images are in the list.
     fn images(
         mut self,
         inner: &Arc<crate::store::Inner>,
-        platform: Option<&Platform>,
+        platforms: &[Platform],
     ) -> Result<(Vec<Found>, Hold), LoadError> {
         // Before anything gets its final name: one sync for all of it.
         inner.content.sync()?;
@@ -321,16 +336,24 @@ impl Spool {
         let hold = inner.hold(staged.collect());
         let has = |name: &str| self.parts.contains_key(name.as_bytes());
         // Docker's own list has only one platform of each image.
-        let mut found = match (has("manifest.json"), has("index.json"), platform) {
-            (_, true, Some(platform)) => self.oci_images(platform)?,
-            (true, ..) => self.docker_images()?,
-            (false, true, None) => self.oci_images(&Platform::of_this_binary())?,
+        let mut found = match (has("manifest.json"), has("index.json"), platforms) {
+            (true, false, _) | (true, true, []) => self.docker_images()?,
+            (_, true, _) => self.oci_images(platforms)?,
             (false, false, _) => return Err(LoadError::NotAnImage),
         };
-        if let Some(platform) = platform {
+        if let Some(platform) = platforms.first() {
             let first = found.first().map(|image| image.config.check_platform(platform));
-            found.retain(|image| image.config.check_platform(platform).is_ok());
+            found.retain(|image| {
+                platforms.iter().any(|one| image.config.check_platform(one).is_ok())
+            });
             first.filter(|_| found.is_empty()).transpose()?;
+        }
+        let listed = self.listed();
+        for image in &mut found {
+            if platforms.is_empty() {
+                self.prefer_own_platform(image, &listed)?;
+            }
+            self.keep_origin(image, &listed, platforms)?;
         }
         crate::content::sync_dir(&inner.content.blobs_dir(Algorithm::Sha256))?;
         Ok((found, hold))
@@ -340,7 +363,7 @@ impl Spool {
         let text = self.read("manifest.json")?;
         let entries: Vec<DockerEntry> = serde_json::from_slice(&text)
             .map_err(|err| LoadError::Json { path: "manifest.json".to_owned(), err })?;
-        let mut found = Vec::new();
+        let (mut found, listed) = (Vec::new(), self.listed());
         for entry in entries {
             let config_bytes = self.read(&entry.config)?;
             let mut layers = Vec::new();
@@ -358,7 +381,7 @@ impl Spool {
             let manifest = synthesise((&id, config_bytes.len() as u64), layers);
             let manifest_bytes = serde_json::to_vec(&manifest)
                 .map_err(|err| LoadError::Json { path: "manifest".to_owned(), err })?;
-            let manifest_bytes = self.original(&manifest).unwrap_or(manifest_bytes);
+            let manifest_bytes = self.original(&manifest, &listed).unwrap_or(manifest_bytes);
             found.push(Found {
                 id,
                 config: ParsedConfig::parse(&config_bytes)?,
@@ -366,13 +389,14 @@ impl Spool {
                 manifest_bytes,
                 manifest,
                 names,
+                origin: None,
             });
         }
         Ok(found)
     }
 
     /// The manifest in the archive that names the same blobs, so that an image keeps its digest.
-    fn original(&self, made: &Manifest) -> Option<Vec<u8>> {
+    fn original(&self, made: &Manifest, listed: &[Listed]) -> Option<Vec<u8>> {
         let blobs = |manifest: &Manifest| -> Vec<_> {
             manifest
                 .layers
@@ -381,19 +405,105 @@ impl Spool {
                 .map(|blob| (blob.digest.clone(), blob.size))
                 .collect()
         };
-        let index: ImageIndex = serde_json::from_slice(&self.read("index.json").ok()?).ok()?;
-        let mut documents =
-            index.manifests.iter().filter_map(|entry| self.document(&entry.digest).ok());
+        let digests = listed.iter().flat_map(|one| one.below.iter().map(|variant| &variant.digest));
+        let mut documents = digests.filter_map(|digest| self.document(digest).ok());
         documents.find(|bytes| matches!(Document::parse(bytes), Ok(Document::Manifest(own)) if blobs(&own) == blobs(made)))
     }
 
-    fn oci_images(&mut self, platform: &Platform) -> Result<Vec<Found>, LoadError> {
+    /// The entries of `index.json`, if there is one.
+    fn listed(&self) -> Vec<Listed> {
+        let entries = |bytes: Option<Vec<u8>>| {
+            Some(serde_json::from_slice::<ImageIndex>(&bytes?).ok()?.manifests)
+        };
+        let (mut listed, mut left) = (Vec::new(), ARCHIVE_FILES_MAX);
+        for entry in entries(self.read("index.json").ok()).unwrap_or_default() {
+            let below = entries(self.document(&entry.digest).ok());
+            let below = below.unwrap_or_else(|| vec![entry.clone()]);
+            let Some(rest) = left.checked_sub(below.len().max(1)) else { break };
+            left = rest;
+            if below.len() <= VARIANTS_MAX {
+                listed.push(Listed { below: below.iter().map(Variant::new).collect(), entry });
+            }
+        }
+        listed
+    }
+
+    /// Docker's list names the platform of the machine that wrote it. The index may have this machine's too.
+    fn prefer_own_platform(
+        &mut self,
+        image: &mut Found,
+        listed: &[Listed],
+    ) -> Result<(), LoadError> {
+        let (own, manifest) = (Platform::of_this_binary(), sha256(&image.manifest_bytes));
+        let both = listed.iter().find(|one| {
+            one.has(&manifest)
+                && one.below.iter().any(|variant| variant.is_for(&own) && self.has(&variant.digest))
+        });
+        if let Some(both) = both.filter(|_| image.config.check_platform(&own).is_err()) {
+            let names = std::mem::take(&mut image.names);
+            *image = Found { names, ..self.oci_image(&both.entry, &[own])? };
+        }
+        Ok(())
+    }
+
+    /// Keeps the index of an image with its other platforms, and names with a digest that the archive proves.
+    fn keep_origin(
+        &mut self,
+        image: &mut Found,
+        listed: &[Listed],
+        platforms: &[Platform],
+    ) -> Result<(), LoadError> {
+        let manifest = sha256(&image.manifest_bytes);
+        for Listed { entry, below } in listed.iter().filter(|one| one.has(&manifest)) {
+            let name = entry.annotations.get(NAME_ANNOTATIONS[0]);
+            let name = name.and_then(|name| Reference::parse(name).ok());
+            let proven = name.filter(|name| name.digest() == Some(&entry.digest));
+            if entry.digest == manifest && proven.is_none() {
+                continue;
+            }
+            image.names.extend(proven.map(|name| name.with_digest(entry.digest.clone())));
+            if image.origin.as_ref().is_some_and(|origin| origin.top != manifest) {
+                continue;
+            }
+            let is_wanted = |variant: &Variant| {
+                platforms.is_empty() || platforms.iter().any(|platform| variant.is_for(platform))
+            };
+            let mut kept = Vec::new();
+            for variant in below.iter().filter(|variant| variant.digest != manifest) {
+                let subject =
+                    below.iter().find(|one| variant.subject.as_ref() == Some(&one.digest));
+                let blobs = self.document(&variant.digest).ok().and_then(|bytes| blobs_of(&bytes));
+                if let Some(blobs) = blobs.filter(|blobs| blobs.iter().all(|blob| self.has(blob)))
+                    && is_wanted(subject.unwrap_or(variant))
+                {
+                    kept.extend(blobs.into_iter().chain([variant.digest.clone()]));
+                }
+            }
+            for blob in kept.iter().chain([&entry.digest]) {
+                self.publish_blob(blob)?;
+            }
+            image.origin =
+                Some(Origin { manifest: manifest.clone(), top: entry.digest.clone(), kept });
+        }
+        Ok(())
+    }
+
+    fn has(&self, digest: &Digest) -> bool {
+        self.target(&blob_name(digest)).is_ok()
+    }
+
+    fn publish_blob(&mut self, digest: &Digest) -> Result<(), LoadError> {
+        let (found, _, _) = self.publish(&blob_name(digest))?;
+        expect_digest(&blob_name(digest), digest, found)
+    }
+
+    fn oci_images(&mut self, platforms: &[Platform]) -> Result<Vec<Found>, LoadError> {
         let text = self.read("index.json")?;
         let index: ImageIndex = serde_json::from_slice(&text)
             .map_err(|err| LoadError::Json { path: "index.json".to_owned(), err })?;
         let mut found: Vec<Found> = Vec::new();
         for entry in &index.manifests {
-            let image = self.oci_image(entry, platform)?;
+            let image = self.oci_image(entry, platforms)?;
             match found.iter_mut().find(|f| f.id == image.id) {
                 Some(same) => same.names.extend(image.names),
                 None => found.push(image),
@@ -402,21 +512,25 @@ impl Spool {
         Ok(found)
     }
 
-    fn oci_image(&mut self, entry: &Descriptor, platform: &Platform) -> Result<Found, LoadError> {
+    fn oci_image(
+        &mut self,
+        entry: &Descriptor,
+        platforms: &[Platform],
+    ) -> Result<Found, LoadError> {
         let mut digest = entry.digest.clone();
         for _ in 0..INDEX_DEPTH_MAX {
             let manifest_bytes = self.document(&digest)?;
             let manifest = match Document::parse(&manifest_bytes)? {
                 Document::Manifest(manifest) => manifest,
-                Document::Index(index) => {
-                    digest = index.select(platform)?.digest.clone();
+                Document::Index(mut index) => {
+                    index.manifests.retain(|entry| self.has(&entry.digest));
+                    digest = to_unpack(&index, platforms)?.digest.clone();
                     continue;
                 }
             };
             let config_bytes = self.document(&manifest.config.digest)?;
             for layer in &manifest.layers {
-                let (found, _, _) = self.publish(&blob_name(&layer.digest))?;
-                expect_digest(&blob_name(&layer.digest), &layer.digest, found)?;
+                self.publish_blob(&layer.digest)?;
             }
             return Ok(Found {
                 id: manifest.config.digest.clone(),
@@ -425,6 +539,7 @@ impl Spool {
                 manifest_bytes,
                 manifest,
                 names: layout_names(entry),
+                origin: None,
             });
         }
         Err(ManifestError::NotAnImage { media_type: "index of indexes".to_owned() }.into())
@@ -456,6 +571,9 @@ impl Spool {
 
     fn read(&self, path: &str) -> Result<Vec<u8>, LoadError> {
         let name = self.target(path)?;
+        if let Some((digest, ..)) = self.published.get(&name) {
+            return Ok(self.content.read_document(digest)?);
+        }
         let Some(Part::File(blob)) = self.parts.get(&name) else {
             return Err(LoadError::Missing { path: path.to_owned() });
         };
@@ -488,6 +606,23 @@ impl Spool {
     }
 }
 
+/// This machine's entry if it is wanted, or else the first that is.
+fn to_unpack<'a>(
+    index: &'a ImageIndex,
+    wanted: &[Platform],
+) -> Result<&'a Descriptor, ManifestError> {
+    let own = Platform::of_this_binary();
+    match wanted {
+        [] => index.select(&own).or_else(|err| index.manifests.first().ok_or(err)),
+        [first, ..] => {
+            let mut order = wanted.iter().filter(|platform| **platform == own).chain(wanted);
+            order
+                .find_map(|platform| index.select(platform).ok())
+                .map_or_else(|| index.select(first), Ok)
+        }
+    }
+}
+
 fn unsupported(name: &'static str) -> LoadError {
     LoadError::Decompress(Box::new(LayerError::Compression { name }))
 }
@@ -515,7 +650,7 @@ fn layout_names(entry: &Descriptor) -> Vec<Reference> {
     parsed.filter(is_tag).take(1).collect()
 }
 
-/// Whether an archive may give an image this name. With a digest it would claim to be what a registry has under it.
+/// Whether an archive may give an image this name. One with a digest needs proof: see `keep_origin`.
 fn is_tag(name: &Reference) -> bool {
     name.digest().is_none()
 }

@@ -1,13 +1,10 @@
 //! Queries a registry about an image without fetching it.
 
-use crate::manifest::{
-    DOCKER_INDEX, DOCKER_MANIFEST, DescriptorPlatform, Document, OCI_INDEX, OCI_MANIFEST,
-    ParsedConfig,
-};
+use crate::manifest::{DescriptorPlatform, Document, ParsedConfig};
 use crate::pull::PullError;
 use crate::registry::{Registry, RegistryAuth};
 use crate::store::ImageStore;
-use serde::Deserialize;
+use crate::variants::Stored;
 use shoal_model::digest::Digest;
 use shoal_model::reference::Reference;
 use shoal_model::spec::Platform;
@@ -25,13 +22,6 @@ pub struct Distribution {
     pub platforms: Vec<Platform>,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct MediaType {
-    #[serde(default)]
-    media_type: String,
-}
-
 impl ImageStore {
     /// Resolves `reference` in its registry.
     ///
@@ -45,14 +35,11 @@ impl ImageStore {
         let manifest_error = |err| PullError::Manifest { reference: reference.familiar(), err };
         let (registry, top) = Registry::connect(&self.inner.options, reference, auth).await?;
         let document = Document::parse(&top.bytes).map_err(manifest_error)?;
-        // OCI allows a document not to name its own type.
-        let said: Option<MediaType> = serde_json::from_slice(&top.bytes).ok();
-        let said = said.map(|said| said.media_type).unwrap_or_default();
-        let (platforms, usual) = match &document {
+        let platforms = match &document {
             Document::Index(index) => {
                 let entries = index.manifests.iter();
                 let platforms = entries.filter_map(|entry| entry.platform.as_ref());
-                (platforms.map(platform).collect(), OCI_INDEX)
+                platforms.map(platform).collect()
             }
             Document::Manifest(manifest) => {
                 let config = &manifest.config;
@@ -62,13 +49,12 @@ impl ImageStore {
                     os: config.os().to_string(),
                     architecture: config.architecture().to_string(),
                 };
-                (vec![platform], OCI_MANIFEST)
+                vec![platform]
             }
         };
-        let known = [OCI_INDEX, OCI_MANIFEST, DOCKER_INDEX, DOCKER_MANIFEST];
-        let media_type = known.into_iter().find(|known| *known == said);
+        let top = Stored::new(top.digest, top.bytes);
         Ok(Distribution {
-            media_type: media_type.unwrap_or(usual).to_owned(),
+            media_type: top.media_type.to_owned(),
             digest: top.digest,
             size: top.bytes.len() as u64,
             platforms,

@@ -13,11 +13,7 @@ use futures_util::future::try_join_all;
 use shoal_model::digest::Digest;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot};
-
-/// Least time between two byte counts of one layer.
-const PROGRESS_PERIOD_MS: u64 = 100;
 
 /// Why a layer did not get into place.
 #[derive(Debug, thiserror::Error)]
@@ -160,8 +156,8 @@ impl ImageStore {
         let file = self.inner.content.open_blob(&layer.blob)?;
         let total = layer.blob_bytes;
         let counts =
-            counter(progress, layer, move |current| LayerState::Extracting { current, total });
-        let (job, _cancel) = self.job(layer, Source::File(file), counts);
+            progress.counter(&layer.blob, move |current| LayerState::Extracting { current, total });
+        let (job, _cancel) = self.job(layer, Source::File(file), Box::new(counts));
         let content = Arc::clone(&self.inner.content);
         tokio::task::spawn_blocking(move || stage_layer(&content, job))
             .await
@@ -176,9 +172,9 @@ impl ImageStore {
     ) -> Result<StagedLayer, EnsureError> {
         let (sender, receiver) = mpsc::channel(DOWNLOAD_CHUNKS_MAX);
         let total = layer.blob_bytes;
-        let counts =
-            counter(progress, layer, move |current| LayerState::Downloading { current, total });
-        let (mut job, _cancel) = self.job(layer, Source::Stream(receiver), counts);
+        let counts = progress
+            .counter(&layer.blob, move |current| LayerState::Downloading { current, total });
+        let (mut job, _cancel) = self.job(layer, Source::Stream(receiver), Box::new(counts));
         job.keep = true;
         let content = Arc::clone(&self.inner.content);
         let staging = tokio::task::spawn_blocking(move || stage_layer(&content, job));
@@ -242,21 +238,4 @@ fn is_damage(err: &LayerError) -> bool {
             | LayerError::Read(_)
             | LayerError::Unpack(UnpackError::Tar(_))
     )
-}
-
-/// Reports byte counts, not more often than the period.
-fn counter(
-    progress: &ProgressSink,
-    layer: &Layer,
-    state: impl Fn(u64) -> LayerState + Send + 'static,
-) -> Box<dyn FnMut(u64) + Send> {
-    let (progress, id) = (progress.clone(), layer.blob.short().to_owned());
-    let mut last: Option<Instant> = None;
-    Box::new(move |bytes| {
-        let period = Duration::from_millis(PROGRESS_PERIOD_MS);
-        if last.is_none_or(|last| last.elapsed() >= period) {
-            last = Some(Instant::now());
-            progress.layer(&id, state(bytes));
-        }
-    })
 }

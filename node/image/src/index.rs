@@ -3,6 +3,7 @@
 //! Its first line carries the format version and the digest of the rest, so that a truncated or altered file is noticed
 //! and never half believed.
 
+use crate::compress::Codec;
 use crate::content::{Content, ContentError, TmpPath, is_disk_full};
 use crate::hash::sha256;
 use crate::image::Layer;
@@ -60,6 +61,26 @@ pub(crate) struct Notes {
     pub(crate) parent: Option<Digest>,
     pub(crate) tagged: Option<shoal_model::Timestamp>,
     pub(crate) standing: Standing,
+    pub(crate) origin: Option<Origin>,
+}
+
+/// The form in which others know an image: it was pulled, or loaded with an index or under its digest.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Origin {
+    /// The rest is void once the image has another manifest.
+    pub(crate) manifest: Digest,
+    /// The index that lists the manifest, or else the manifest.
+    pub(crate) top: Digest,
+    /// The manifests and blobs of other platforms.
+    pub(crate) kept: Vec<Digest>,
+}
+
+/// What a push made of a layer. The bytes are not kept.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Packed {
+    pub(crate) codec: Codec,
+    pub(crate) digest: Digest,
+    pub(crate) size: u64,
 }
 
 /// Why an image is kept. Only listed images have names.
@@ -84,9 +105,17 @@ pub(crate) struct Index {
     /// What only this node knows about its images.
     #[serde(default)]
     pub(crate) notes: BTreeMap<Digest, Notes>,
+    /// By the digest of the uncompressed layer.
+    #[serde(default)]
+    pub(crate) packed: BTreeMap<Digest, Packed>,
 }
 
 impl Index {
+    pub(crate) fn origin(&self, id: &Digest) -> Option<&Origin> {
+        let origin = self.notes.get(id)?.origin.as_ref()?;
+        (origin.manifest == self.images.get(id)?.manifest).then_some(origin)
+    }
+
     pub(crate) fn standing(&self, id: &Digest) -> &Standing {
         self.notes.get(id).map_or(&Standing::Listed, |notes| &notes.standing)
     }
@@ -167,6 +196,9 @@ impl Index {
         let mut blobs = BTreeSet::new();
         for (id, record) in &self.images {
             blobs.extend([id, &record.manifest]);
+            if let Some(origin) = self.origin(id) {
+                blobs.extend(origin.kept.iter().chain([&origin.top]));
+            }
             blobs.extend(record.layers.iter().map(|layer| &layer.blob));
         }
         blobs

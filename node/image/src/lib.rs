@@ -7,6 +7,7 @@
 //! from this one under the digest that the manifest names.
 
 mod archive;
+mod compress;
 mod content;
 mod create;
 mod distribution;
@@ -20,6 +21,7 @@ mod layer;
 mod manifest;
 mod progress;
 mod pull;
+mod push;
 mod rebuild;
 mod registry;
 mod removal;
@@ -27,8 +29,10 @@ mod save;
 mod snapshot;
 mod store;
 pub mod tree;
+mod variants;
 
 pub use archive::{ARCHIVE_FILES_MAX, LoadError};
+pub use compress::Codec;
 pub use content::{ContentError, DOCUMENT_BYTES_MAX};
 pub use create::{CreateError, Import, NewImage, Role};
 pub use distribution::Distribution;
@@ -41,6 +45,7 @@ pub use layer::LayerError;
 pub use manifest::{IMAGE_LAYERS_MAX, ManifestError};
 pub use progress::{LayerState, PROGRESS_EVENTS_MAX, Progress, ProgressSink};
 pub use pull::PullError;
+pub use push::{Push, PushError, Pushed};
 pub use registry::connector::Trust;
 pub use registry::settings::{
     Mirror, Proxies, RegistrySettings, SharedRegistrySettings, mask_credentials,
@@ -60,3 +65,4 @@ pub use tree::tarball::TarError;
 pub use tree::unpack::{
     LAYER_BYTES_MAX, LAYER_ENTRIES_MAX, LAYER_FILE_BYTES_MAX, UnpackError, UnpackLimits,
 };
+pub use variants::{Variant, Variants};

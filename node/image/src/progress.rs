@@ -1,11 +1,17 @@
-//! Progress reports of a pull or a load.
+//! Progress reports of a pull, a push or a load.
 
+use shoal_model::digest::Digest;
+use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
 use tokio::sync::mpsc;
 
 /// Events that wait for a slow reader of [`ProgressSink::channel`]; byte counts are left out when it is half full.
 pub const PROGRESS_EVENTS_MAX: usize = 1024;
+/// Least time between two byte counts of one layer.
+const PROGRESS_PERIOD_MS: u64 = 100;
 
 /// One piece of news.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,12 +62,26 @@ pub enum LayerState {
     Complete,
     /// It was there already.
     AlreadyExists,
+    /// A push has not sent anything of it yet.
+    Preparing,
+    /// Compressed bytes on their way to a registry.
+    Pushing {
+        current: u64,
+        total: u64,
+    },
+    Pushed,
+    /// The repository had it already.
+    InRegistry,
+    /// The registry took it from another repository.
+    Mounted {
+        from: String,
+    },
 }
 
 impl LayerState {
     /// Docker's word for it.
-    pub fn status(&self) -> &'static str {
-        match self {
+    pub fn status(&self) -> Cow<'static, str> {
+        Cow::Borrowed(match self {
             Self::Pending => "Pulling fs layer",
             Self::Waiting => "Waiting",
             Self::Downloading { .. } => "Downloading",
@@ -70,21 +90,30 @@ impl LayerState {
             Self::Extracting { .. } => "Extracting",
             Self::Complete => "Pull complete",
             Self::AlreadyExists => "Already exists",
-        }
+            Self::Preparing => "Preparing",
+            Self::Pushing { .. } => "Pushing",
+            Self::Pushed => "Pushed",
+            Self::InRegistry => "Layer already exists",
+            Self::Mounted { from } => return format!("Mounted from {from}").into(),
+        })
     }
 
     /// Current and total bytes, where the state counts them.
     pub fn counts(&self) -> Option<(u64, u64)> {
         match self {
-            Self::Downloading { current, total } | Self::Extracting { current, total } => {
-                Some((*current, *total))
-            }
+            Self::Downloading { current, total }
+            | Self::Extracting { current, total }
+            | Self::Pushing { current, total } => Some((*current, *total)),
             Self::Pending
             | Self::Waiting
             | Self::Retrying { .. }
             | Self::DownloadComplete
             | Self::Complete
-            | Self::AlreadyExists => None,
+            | Self::AlreadyExists
+            | Self::Preparing
+            | Self::Pushed
+            | Self::InRegistry
+            | Self::Mounted { .. } => None,
         }
     }
 }
@@ -122,6 +151,23 @@ impl ProgressSink {
     pub(crate) fn status(&self, id: impl Into<String>, message: impl Into<String>) {
         if let Some(listen) = &self.0 {
             listen(Progress::Status { id: id.into(), message: message.into() });
+        }
+    }
+
+    /// Reports byte counts of a blob, not more often than the period.
+    pub(crate) fn counter<F: Fn(u64) -> LayerState>(
+        &self,
+        blob: &Digest,
+        state: F,
+    ) -> impl Fn(u64) + use<F> {
+        let (progress, id) = (self.clone(), blob.short().to_owned());
+        let (start, next_ms) = (Instant::now(), AtomicU64::new(0));
+        move |bytes| {
+            let now_ms = start.elapsed().as_millis() as u64;
+            if now_ms >= next_ms.load(Ordering::Relaxed) {
+                next_ms.store(now_ms + PROGRESS_PERIOD_MS, Ordering::Relaxed);
+                progress.layer(&id, state(bytes));
+            }
         }
     }
 

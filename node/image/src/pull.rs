@@ -2,8 +2,8 @@
 
 use crate::content::ContentError;
 use crate::ensure::EnsureError;
-use crate::image::Image;
-use crate::index::ImageRecord;
+use crate::image::{Image, Layer};
+use crate::index::{ImageRecord, Origin};
 use crate::manifest::{Document, Manifest, ManifestError, ParsedConfig, complete, layers_of};
 use crate::progress::ProgressSink;
 use crate::registry::{Fetched, Registry, RegistryAuth, RegistryError};
@@ -126,9 +126,10 @@ impl ImageStore {
         let tag = reference.tag().unwrap_or_default();
         progress.status(tag, format!("Pulling from {}", reference.path()));
         let top_digest = top.digest.clone();
-        let (manifest, fetched) = image_manifest(&registry, top, &wanted, reference).await?;
+        let (manifest, fetched, index) = image_manifest(&registry, top, &wanted, reference).await?;
         let id = manifest.config.digest.clone();
-        let held = vec![id.clone(), fetched.digest.clone()];
+        let listed_in = index.as_ref().unwrap_or(&fetched).digest.clone();
+        let held = vec![id.clone(), fetched.digest.clone(), listed_in.clone()];
         let _hold = self.inner.hold(held);
         let config_bytes = self.config_bytes(&registry, &manifest).await?;
         let config = ParsedConfig::parse(&config_bytes).map_err(manifest_error)?;
@@ -136,30 +137,57 @@ impl ImageStore {
         let mut layers = layers_of(&manifest, &config).map_err(manifest_error)?;
         let _layer_hold = self.inner.hold(layer_names(&layers));
         let known = self.inner.index().images.contains_key(&id);
-        self.ensure_layers(&mut layers, Some(&registry), &progress).await.map_err(
-            |(layer, err)| PullError::Layer {
-                reference: reference.familiar(),
-                layer,
-                err: Box::new(err),
-            },
-        )?;
+        let pushed = self.pushed_as(&id, &layers);
+        let _pushed_hold = pushed.as_ref().map(|record| {
+            self.inner.hold([layer_names(&record.layers), vec![record.manifest.clone()]].concat())
+        });
+        let pushed = pushed.filter(|record| self.pushed_as(&id, &layers).as_ref() == Some(record));
+        let (record, origin) = match pushed {
+            Some(record) => (record, None),
+            None => {
+                self.ensure_layers(&mut layers, Some(&registry), &progress).await.map_err(
+                    |(layer, err)| PullError::Layer {
+                        reference: reference.familiar(),
+                        layer,
+                        err: Box::new(err),
+                    },
+                )?;
+                let manifest = fetched.digest.clone();
+                let record = ImageRecord { manifest: manifest.clone(), layers };
+                (record, Some(Origin { manifest, top: listed_in, kept: Vec::new() }))
+            }
+        };
         let mut names = vec![reference.with_digest(top_digest.clone())];
         if reference.digest().is_none() {
             names.push(reference.clone());
         }
-        let record = ImageRecord { manifest: fetched.digest.clone(), layers };
         let inner = Arc::clone(&self.inner);
         let image_id = id.clone();
         tokio::task::spawn_blocking(move || -> Result<(), ContentError> {
-            inner.content.put_document(&fetched.bytes)?;
+            for document in [Some(fetched), index].into_iter().flatten() {
+                inner.content.put_document(&document.bytes)?;
+            }
             inner.content.put_document(&config_bytes)?;
-            inner.add_image(&image_id, record, config, &names)
+            inner.add_image(&image_id, record, config, &names, origin)
         })
         .await??;
         progress.status("", format!("Digest: {top_digest}"));
         let outcome = if known { "Image is up to date for" } else { "Downloaded newer image for" };
         progress.status("", format!("Status: {outcome} {}", reference.familiar()));
         Ok(self.resolve(&id.to_string())?)
+    }
+
+    /// The image that is here, if `layers` are what a push has made of its layers.
+    fn pushed_as(&self, id: &Digest, layers: &[Layer]) -> Option<ImageRecord> {
+        let index = self.inner.index();
+        let record = index.images.get(id)?;
+        let mut pairs = record.layers.iter().zip(layers);
+        let is_same = pairs.clone().all(|(own, other)| {
+            let packed = index.packed.get(&own.blob).map(|packed| &packed.digest);
+            self.inner.content.has_blob(&own.blob)
+                && (own.blob == other.blob || packed == Some(&other.blob))
+        });
+        (is_same && pairs.any(|(own, other)| own.blob != other.blob)).then(|| record.clone())
     }
 
     async fn config_bytes(
@@ -175,21 +203,22 @@ impl ImageStore {
     }
 }
 
-/// Follows indexes down to the manifest for the machine.
+/// Follows indexes down to the manifest for the machine. The last value is the index that lists it.
 async fn image_manifest(
     registry: &Registry,
     top: Fetched,
     wanted: &Platform,
     reference: &Reference,
-) -> Result<(Manifest, Fetched), PullError> {
+) -> Result<(Manifest, Fetched, Option<Fetched>), PullError> {
     let manifest_error = |err| PullError::Manifest { reference: reference.familiar(), err };
-    let mut fetched = top;
+    let (mut fetched, mut above) = (top, None);
     for _ in 0..INDEX_DEPTH_MAX {
         match Document::parse(&fetched.bytes).map_err(manifest_error)? {
-            Document::Manifest(manifest) => return Ok((manifest, fetched)),
+            Document::Manifest(manifest) => return Ok((manifest, fetched, above)),
             Document::Index(index) => {
                 let entry = index.select(wanted).map_err(manifest_error)?;
-                fetched = registry.manifest(Some(&entry.digest), None).await?;
+                let below = registry.manifest(Some(&entry.digest), None).await?;
+                above = Some(std::mem::replace(&mut fetched, below));
             }
         }
     }

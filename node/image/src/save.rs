@@ -6,23 +6,44 @@ use crate::image::Image;
 use crate::manifest::OCI_INDEX;
 use crate::store::{ImageStore, ResolveError};
 use crate::tree::{Entry, Kind, Sink, tar_stream};
+use crate::variants::{Stored, Variant, Variants};
 use bytes::Bytes;
 use serde_json::{Value, json};
 use shoal_model::digest::Digest;
 use shoal_model::reference::Reference;
+use shoal_model::spec::Platform;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufReader};
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
-/// Images by id, with the names that they are saved under.
-type Selection = BTreeMap<Digest, (Image, BTreeSet<Reference>)>;
+/// An image with the names that it is saved under.
+struct Saved {
+    image: Image,
+    names: BTreeSet<Reference>,
+    /// The manifests that are written. Docker's own list has only the first.
+    variants: Vec<Variant>,
+    /// What its tags point to.
+    top: Stored,
+    /// The manifest and the index that a name with a digest may point to.
+    originals: Vec<Stored>,
+}
+
 type Archive = mpsc::Receiver<io::Result<Bytes>>;
 
 impl ImageStore {
     /// The images with these names or ids, and their archive. A repository without a tag stands for all of its tags.
     pub fn save(&self, names: &[&str]) -> Result<(Vec<Image>, Archive), ResolveError> {
-        let (index, mut selection) = (self.inner.index(), Selection::new());
+        self.save_platforms(names, &[])
+    }
+
+    /// Like [`Self::save`], with only these platforms if any are named.
+    pub fn save_platforms(
+        &self,
+        names: &[&str],
+        platforms: &[Platform],
+    ) -> Result<(Vec<Image>, Archive), ResolveError> {
+        let (index, mut selection) = (self.inner.index(), BTreeMap::<_, BTreeSet<_>>::new());
         for text in names {
             let bare = Reference::parse_name(text)
                 .ok()
@@ -35,32 +56,72 @@ impl ImageStore {
                 found.push(self.inner.find(text)?);
             }
             for (id, name) in found {
-                let image = self.resolve(&id.to_string())?;
-                let (_, names) = selection.entry(id).or_insert((image, BTreeSet::new()));
-                names.extend(name.filter(|name| name.digest().is_none()));
+                selection.entry(id).or_default().extend(name);
             }
         }
-        let images: Vec<_> = selection.values().map(|(image, _)| image.clone()).collect();
-        let mut blobs = BTreeSet::new();
-        for image in &images {
-            blobs.extend(
-                image
-                    .layers
-                    .iter()
-                    .map(|layer| &layer.blob)
-                    .chain([&image.id, &image.manifest])
-                    .cloned(),
-            );
-        }
+        let saved = selection.into_iter().map(|(id, names)| self.saved(&id, names, platforms));
+        let saved = saved.collect::<Result<Vec<_>, _>>()?;
+        let images = saved.iter().map(|one| one.image.clone()).collect();
+        let variants = saved.iter().flat_map(|one| &one.variants);
+        let blobs = variants.flat_map(|variant| variant.blobs.iter().chain([&variant.digest]));
+        let blobs: BTreeSet<_> = blobs.cloned().collect();
         let (hold, content) =
             (self.inner.hold(blobs.iter().cloned().collect()), Arc::clone(&self.inner.content));
         let archive = tar_stream(move |sink| {
             let _hold = hold;
             write_blobs(&content, &blobs, sink)?;
-            write_lists(&content, &selection, sink)
+            write_lists(&saved, blobs, sink)
         });
         Ok((images, archive))
     }
+
+    fn saved(
+        &self,
+        id: &Digest,
+        names: BTreeSet<Reference>,
+        platforms: &[Platform],
+    ) -> Result<Saved, ResolveError> {
+        let image = self.resolve(&id.to_string())?;
+        let name = names.first().map_or(id.short().to_owned(), Reference::familiar);
+        let damaged = |_| ResolveError::Damaged { name: name.clone() };
+        let all = self.variants(&image).map_err(damaged)?;
+        let variants = chosen(&all, &name, platforms)?;
+        let first = Stored::read(&self.inner.content, &variants[0].digest).map_err(damaged)?;
+        let is_saved =
+            |digest: &Value| variants.iter().any(|one| *digest == one.digest.to_string());
+        let top = match variants.len() {
+            _ if all.list.iter().all(|one| is_saved(&json!(one.digest))) => all.top.clone(),
+            1 => first.clone(),
+            // Other programs refuse an index with gaps.
+            _ => all.top.edited(&|index| {
+                if let Some(Value::Array(entries)) = index.get_mut("manifests") {
+                    entries.retain(|entry| is_saved(&entry["digest"]));
+                }
+            }),
+        };
+        Ok(Saved { image, names, variants, top, originals: vec![first, all.top] })
+    }
+}
+
+/// The manifests for `platforms` with their attestations, or else all that are here. Never empty.
+fn chosen(
+    all: &Variants,
+    name: &str,
+    platforms: &[Platform],
+) -> Result<Vec<Variant>, ResolveError> {
+    let wanted = platforms.iter().map(|platform| all.select(name, platform));
+    let mut chosen = wanted.collect::<Result<Vec<_>, _>>()?;
+    if chosen.is_empty() {
+        chosen.push(all.own());
+    }
+    for variant in all.list.iter().filter(|variant| variant.is_available()) {
+        let attests = chosen.iter().any(|one| variant.subject.as_ref() == Some(&one.digest));
+        if platforms.is_empty() || attests {
+            chosen.push(variant);
+        }
+    }
+    let mut seen = BTreeSet::new();
+    Ok(chosen.into_iter().filter(|variant| seen.insert(&variant.digest)).cloned().collect())
 }
 
 fn write_blobs(content: &Content, blobs: &BTreeSet<Digest>, sink: &mut Sink<'_>) -> io::Result<()> {
@@ -78,29 +139,48 @@ fn write_blobs(content: &Content, blobs: &BTreeSet<Digest>, sink: &mut Sink<'_>)
     Ok(())
 }
 
-fn write_lists(content: &Content, selection: &Selection, sink: &mut Sink<'_>) -> io::Result<()> {
+fn write_file(name: &str, mut bytes: &[u8], sink: &mut Sink<'_>) -> io::Result<()> {
+    sink(Entry { size: bytes.len() as u64, ..Entry::new(name, Kind::File, 0o644) }, &mut bytes)
+}
+
+/// Writes the indexes, and the lists of both formats.
+fn write_lists(
+    saved: &[Saved],
+    mut written: BTreeSet<Digest>,
+    sink: &mut Sink<'_>,
+) -> io::Result<()> {
     let (mut oci, mut docker, mut repositories) = (Vec::new(), Vec::new(), json!({}));
-    for (image, names) in selection.values() {
-        let bytes = content.read_document(&image.manifest).map_err(io::Error::other)?;
-        let manifest: Value = serde_json::from_slice(&bytes)?;
-        let media_type = manifest["mediaType"].as_str().unwrap_or(crate::manifest::OCI_MANIFEST);
-        let mut descriptor =
-            json!({ "mediaType": media_type, "digest": image.manifest, "size": bytes.len() });
-        if names.is_empty() {
-            oci.push(descriptor.clone());
-        }
+    for Saved { names, variants, top, originals, .. } in saved {
+        let ([full, short], (config, layers)) = (NAME_ANNOTATIONS, variants[0].blobs.split_at(1));
+        let (mut entries, mut tags) = (Vec::new(), Vec::new());
         for name in names {
-            let ([full, short], tag) = (NAME_ANNOTATIONS, name.tag().unwrap_or_default());
-            descriptor["annotations"] =
-                json!({ full: format!("{}:{tag}", name.repository()), short: tag });
-            oci.push(descriptor.clone());
-            repositories[name.familiar_name()][tag] =
-                image.layers.last().map(|top| top.blob.hex()).into();
+            if let Some(tag) = name.tag() {
+                entries.push((top, json!({ full: name.to_string(), short: tag })));
+                repositories[name.familiar_name()][tag] = layers.last().map(Digest::hex).into();
+                tags.push(name.familiar());
+            } else if let Some(proof) =
+                originals.iter().find(|one| name.digest() == Some(&one.digest))
+            {
+                entries.push((proof, json!({ full: name.to_string() })));
+            }
+        }
+        if entries.is_empty() {
+            entries.push((top, Value::Null));
+        }
+        for (document, annotations) in entries {
+            if written.insert(document.digest.clone()) {
+                write_file(&blob_name(&document.digest), &document.bytes, sink)?;
+            }
+            let mut descriptor = document.descriptor();
+            if !annotations.is_null() {
+                descriptor["annotations"] = annotations;
+            }
+            oci.push(descriptor);
         }
         docker.push(json!({
-            "Config": blob_name(&image.id),
-            "RepoTags": (!names.is_empty()).then(|| names.iter().map(Reference::familiar).collect::<Value>()),
-            "Layers": image.layers.iter().map(|layer| blob_name(&layer.blob)).collect::<Value>(),
+            "Config": blob_name(&config[0]),
+            "RepoTags": (!tags.is_empty()).then_some(tags),
+            "Layers": layers.iter().map(blob_name).collect::<Value>(),
         }));
     }
     for (name, value) in [
@@ -109,11 +189,7 @@ fn write_lists(content: &Content, selection: &Selection, sink: &mut Sink<'_>) ->
         ("oci-layout", json!({ "imageLayoutVersion": "1.0.0" })),
         ("repositories", repositories),
     ] {
-        let text = value.to_string();
-        sink(
-            Entry { size: text.len() as u64, ..Entry::new(name, Kind::File, 0o644) },
-            &mut text.as_bytes(),
-        )?;
+        write_file(name, value.to_string().as_bytes(), sink)?;
     }
     Ok(())
 }

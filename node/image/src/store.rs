@@ -2,7 +2,7 @@
 
 use crate::content::{Content, ContentError, TmpPath};
 use crate::image::{Image, Layer, RootfsLayers};
-use crate::index::{ImageRecord, Index, IndexError, Standing};
+use crate::index::{ImageRecord, Index, IndexError, Origin, Standing};
 use crate::layer::LayerError;
 use crate::manifest::ParsedConfig;
 use crate::rebuild;
@@ -65,6 +65,10 @@ pub enum ResolveError {
         #[source]
         err: ReferenceError,
     },
+    #[error(
+        "image with reference {name} was found but its platform ({own}) does not match the specified platform ({wanted})"
+    )]
+    Platform { name: String, own: String, wanted: String },
     /// Its configuration can't be read.
     #[error(
         "the configuration of image `{name}` is damaged: remove the image, or pull or load it again"
@@ -122,6 +126,8 @@ pub(crate) struct Inner {
     pub(crate) content: Arc<Content>,
     pub(crate) options: ImageStoreOptions,
     pub(crate) permits: Arc<Semaphore>,
+    /// One layer at a time is compressed, by all processors.
+    pub(crate) compressing: Arc<tokio::sync::Mutex<()>>,
     /// Held while the list changes and while rubbish is collected.
     writer: Mutex<()>,
     index: Mutex<Arc<Index>>,
@@ -168,6 +174,7 @@ impl ImageStore {
             content,
             options,
             permits: Arc::new(Semaphore::new(layers_at_once)),
+            compressing: Arc::default(),
             writer: Mutex::new(()),
             configs: Mutex::new(HashMap::new()),
             index: Mutex::new(Arc::new(index)),
@@ -391,11 +398,20 @@ impl Inner {
         record: ImageRecord,
         config: ParsedConfig,
         names: &[Reference],
+        origin: Option<Origin>,
     ) -> Result<(), ContentError> {
         locked(&self.configs).insert(id.clone(), Arc::new(config));
         self.change(|index| {
             index.images.insert(id.clone(), record);
-            index.notes_mut(id).standing = Standing::Listed;
+            let notes = index.notes_mut(id);
+            notes.standing = Standing::Listed;
+            if let Some(mut origin) = origin {
+                let before = notes.origin.take().filter(|before| before.top == origin.top);
+                origin.kept.extend(before.into_iter().flat_map(|before| before.kept));
+                origin.kept.sort();
+                origin.kept.dedup();
+                notes.origin = Some(origin);
+            }
             for name in names {
                 match name.digest() {
                     Some(digest) => {

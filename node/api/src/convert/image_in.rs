@@ -75,21 +75,27 @@ pub(crate) fn target_platform(params: &Params) -> ApiResult<Option<Platform>> {
 /// A parameter that selects among the platforms of an image, as a JSON object.
 pub(crate) fn selected_platform(params: &Params, key: &str) -> ApiResult<Option<Platform>> {
     if params.all(key).len() > 1 {
-        return Err(ApiError::field(
-            key,
-            "multiple platforms are not supported: a name has one platform on a node",
-        ));
+        return Err(ApiError::field(key, "multiple platforms are not supported: name only one"));
     }
-    let Some(text) = params.get(key) else { return Ok(None) };
+    Ok(selected_platforms(params, key)?.pop())
+}
+
+pub(crate) fn selected_platforms(params: &Params, key: &str) -> ApiResult<Vec<Platform>> {
+    params
+        .all(key)
+        .into_iter()
+        .filter(|text| !text.is_empty())
+        .map(|text| platform(key, text))
+        .collect()
+}
+
+fn platform(key: &str, text: &str) -> ApiResult<Platform> {
     let object: Value = serde_json::from_str(text).unwrap_or_default();
     let (Some(os), Some(architecture)) = (object["os"].as_str(), object["architecture"].as_str())
     else {
         return Err(ApiError::field(key, "expected a JSON object with `os` and `architecture`"));
     };
-    Ok(Some(Platform {
-        os: os.to_owned(),
-        architecture: oci_architecture(architecture).to_owned(),
-    }))
+    Ok(Platform { os: os.to_owned(), architecture: oci_architecture(architecture).to_owned() })
 }
 
 pub(crate) fn check_platform(

@@ -2,8 +2,9 @@
 
 use crate::time::{NEVER, rfc3339, unix_seconds};
 use crate::version::ApiVersion;
+use futures_util::stream::{self, BoxStream, StreamExt as _};
 use serde_json::{Value, json};
-use shoal_engine::image::{Distribution, Image, Progress, Removed};
+use shoal_engine::image::{Distribution, Image, Progress, Removed, Variants};
 use shoal_model::Timestamp;
 
 /// The fields of a container's configuration that an image has too.
@@ -173,7 +174,40 @@ pub(crate) fn removed(removed: &[Removed]) -> Value {
         .collect()
 }
 
-/// Writes one line of a pull's progress.
+/// Adds what `manifests=1` asks for. `containers` are the ids of those that use the image.
+pub(crate) fn add_manifests(out: &mut Value, image: &Image, all: &Variants, containers: &[String]) {
+    let rows = all.list.iter().map(|variant| {
+        let is_own = variant.digest == image.manifest;
+        let (unpacked, containers) = if is_own { (image.size, containers) } else { (0, &[][..]) };
+        let mut row = json!({
+            "ID": variant.digest.to_string(),
+            "Descriptor": variant.descriptor,
+            "Available": variant.is_available(),
+            "Size": { "Content": variant.content_bytes, "Total": variant.content_bytes + unpacked },
+            "Kind": "unknown",
+        });
+        let platform = &variant.descriptor["platform"];
+        if let Some(subject) = &variant.subject {
+            row["Kind"] = "attestation".into();
+            row["AttestationData"] = json!({ "For": subject.to_string() });
+        } else if platform.is_object() {
+            row["Kind"] = "image".into();
+            row["ImageData"] =
+                json!({ "Platform": platform, "Size": { "Unpacked": unpacked }, "Containers": containers });
+        }
+        row
+    });
+    out["Manifests"] = rows.collect();
+    out["Descriptor"] = all.descriptor();
+}
+
+pub(crate) fn progress_lines(
+    mut events: tokio::sync::mpsc::Receiver<Progress>,
+) -> BoxStream<'static, Value> {
+    stream::poll_fn(move |cx| events.poll_recv(cx)).map(|event| progress(&event)).boxed()
+}
+
+/// Writes one line of the progress of a pull, a push or a load.
 pub(crate) fn progress(event: &Progress) -> Value {
     match event {
         Progress::Status { id, message } if id.is_empty() => json!({ "status": message }),

@@ -1,7 +1,7 @@
 //! Images on their way in and out: pull, import, load, save, and questions to registries.
 
 use crate::convert::image_in::{self, body_reader, registry_auth, with_tag};
-use crate::convert::image_out;
+use crate::convert::image_out::{self, progress_lines};
 use crate::error::{ApiError, ApiResult, chain};
 use crate::json::Json;
 use crate::request::Params;
@@ -17,8 +17,7 @@ use http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
 use shoal_engine::EngineError;
 use shoal_engine::image::{
-    Import, PROGRESS_EVENTS_MAX, Progress, ProgressSink, PullError, Reference, RegistryAuth,
-    RequestError,
+    Import, PROGRESS_EVENTS_MAX, ProgressSink, PullError, Reference, RegistryAuth, RequestError,
 };
 use tokio::io::AsyncRead;
 use tokio::sync::mpsc;
@@ -97,12 +96,8 @@ async fn save_many(State(api): State<Api>, params: Params) -> ApiResult {
 }
 
 pub(super) async fn save(api: &Api, names: &[&str], params: &Params) -> ApiResult {
-    let platform = image_in::selected_platform(params, "platform")?;
-    let (images, tar) = api.engine.image_save(names).await?;
-    for image in &images {
-        let name = image.repo_tags.first().map_or(image.id.short(), String::as_str);
-        image_in::check_platform(name, image, platform.as_ref())?;
-    }
+    let (_, tar) =
+        api.engine.image_save(names, &image_in::selected_platforms(params, "platform")?).await?;
     Ok(tar_response(tar))
 }
 
@@ -158,12 +153,6 @@ async fn names_to_pull(
     Ok(tags.iter().map(|tag| format!("{name}:{tag}")).collect())
 }
 
-fn progress_lines(mut progress: mpsc::Receiver<Progress>) -> BoxStream<'static, Value> {
-    stream::poll_fn(move |cx| progress.poll_recv(cx))
-        .map(|event| image_out::progress(&event))
-        .boxed()
-}
-
 /// Progress while the work goes on, then its result.
 fn with_result(
     progress: BoxStream<'static, Value>,
@@ -184,7 +173,7 @@ fn with_result(
 }
 
 async fn load(State(api): State<Api>, params: Params, request: Request) -> ApiResult {
-    let platform = image_in::selected_platform(&params, "platform")?;
+    let platforms = image_in::selected_platforms(&params, "platform")?;
     let quiet = params.flag_or("quiet", true);
     let tar = body_reader(request);
     let (sink, progress) = ProgressSink::channel();
@@ -192,7 +181,7 @@ async fn load(State(api): State<Api>, params: Params, request: Request) -> ApiRe
     let progress = progress_lines(progress).filter(move |_| std::future::ready(!quiet)).boxed();
     let work = async move {
         let mut lines = Vec::new();
-        for loaded in engine.image_load(tar, platform, sink).await? {
+        for loaded in engine.image_load(tar, platforms, sink).await? {
             for name in &loaded.names {
                 lines.push(json!({ "stream": format!("Loaded image: {}\n", name.familiar()) }));
             }

@@ -11,11 +11,11 @@ use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
 use axum::routing::{any, delete, get, post};
-use http::{Method, StatusCode};
+use http::{HeaderMap, Method, StatusCode};
 use serde_json::{Value, json};
 use shoal_engine::image::tree::Glob;
 use shoal_engine::image::{Image, Reference, Removal, Removed};
-use shoal_engine::{ErrorKind, ListFilter};
+use shoal_engine::{ContainerInfo, ErrorKind, ListFilter};
 use shoal_model::Timestamp;
 use std::collections::BTreeMap;
 
@@ -37,6 +37,7 @@ async fn by_name(
     method: Method,
     Path(rest): Path<String>,
     params: Params,
+    headers: HeaderMap,
 ) -> ApiResult {
     let find = |name| -> ApiResult<Image> {
         let image = api.engine.image_inspect(name)?;
@@ -46,7 +47,14 @@ async fn by_name(
     match (method, rest.rsplit_once('/')) {
         (Method::DELETE, _) => remove(&api, &rest, &params).await,
         (Method::GET | Method::HEAD, Some((name, "json"))) => {
-            Ok(Json(image_out::inspect(&find(name)?, params.version)).into_response())
+            let image = find(name)?;
+            let mut out = image_out::inspect(&image, params.version);
+            if params.version.since(48) && params.flag("manifests") {
+                let all =
+                    api.engine.list(ListFilter { all: true, ..ListFilter::default() }).await?;
+                add_manifests(&api, &mut out, &image, &all);
+            }
+            Ok(Json(out).into_response())
         }
         (Method::GET, Some((name, "history"))) => {
             let parent =
@@ -59,9 +67,9 @@ async fn by_name(
             "attestations are not kept on a node: ask the image's registry",
         )),
         (Method::POST, Some((name, "tag"))) => tag(&api, name, &params).await,
-        (Method::POST, Some((_, "push"))) => Err(ApiError::not_implemented(
-            "pushing images is not supported yet: `save` the image, and copy it with skopeo",
-        )),
+        (Method::POST, Some((name, "push"))) => {
+            super::image_push::push(&api, name, &params, &headers)
+        }
         (method, _) => Err(ApiError::not_found(format!("page not found: {method} /images/{rest}"))),
     }
 }
@@ -101,10 +109,24 @@ async fn list(State(api): State<Api>, params: Params) -> ApiResult {
             if params.flag("shared-size") {
                 row["SharedSize"] = shared_bytes(&image, &images).into();
             }
+            if params.version.since(47) && params.flag("manifests") {
+                add_manifests(&api, &mut row, &image, &containers);
+            }
             rows.push(row);
         }
     }
     Ok(Json(rows).into_response())
+}
+
+/// An image with a damaged manifest is still shown, so that it can be removed.
+fn add_manifests(api: &Api, out: &mut Value, image: &Image, containers: &[ContainerInfo]) {
+    let id = image.id.to_string();
+    let users = containers.iter().filter(|info| info.image_id == id);
+    let users: Vec<_> = users.map(|info| info.id.to_string()).collect();
+    match api.engine.image_store().variants(image) {
+        Ok(variants) => image_out::add_manifests(out, image, &variants, &users),
+        Err(err) => tracing::warn!(image = id, %err, "the manifest of an image can't be read"),
+    }
 }
 
 /// The times between which the filters want an image to be created.

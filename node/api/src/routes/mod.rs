@@ -9,6 +9,7 @@ mod container_list;
 mod containers;
 mod follow;
 mod image_commit;
+mod image_push;
 mod image_transfer;
 mod images;
 mod log_lines;
@@ -41,6 +42,7 @@ pub(crate) fn router(api: Api) -> Router {
         .merge(container_list::routes())
         .merge(containers::routes())
         .merge(image_commit::routes())
+        .merge(image_push::routes())
         .merge(image_transfer::routes())
         .merge(images::routes())
         .merge(logs::routes())

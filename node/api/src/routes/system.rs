@@ -173,20 +173,22 @@ async fn events(State(api): State<Api>, params: Params, headers: http::HeaderMap
 async fn login(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult {
     let (username, password) = (body.string("username")?, body.string("password")?);
     let server = body.string("serveraddress")?;
-    body.refuse(&[
-        ("identitytoken", "log in with a password"),
-        ("registrytoken", "log in with a password"),
-    ])?;
+    let (identity, bearer) = (body.string("identitytoken")?, body.string("registrytoken")?);
     // Older clients repeat the credentials, and add an email address.
     for ignored in ["auth", "email"] {
         drop(body.string(ignored)?);
     }
     body.done()?;
-    let auth = RegistryAuth::Basic { username, password };
+    let auth = match (bearer.is_empty(), identity.is_empty()) {
+        (false, _) => RegistryAuth::Bearer(bearer),
+        (true, false) => RegistryAuth::Identity(identity.clone()),
+        (true, true) => RegistryAuth::Basic { username, password },
+    };
     let registry = registry_host(&server);
     match api.engine.registry_login(registry, auth).await? {
         None => {
-            Ok(Json(json!({ "Status": "Login Succeeded", "IdentityToken": "" })).into_response())
+            Ok(Json(json!({ "Status": "Login Succeeded", "IdentityToken": identity }))
+                .into_response())
         }
         Some(reason) => Err(ApiError::new(
             StatusCode::UNAUTHORIZED,

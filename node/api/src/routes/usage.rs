@@ -60,7 +60,8 @@ async fn disk_usage(State(api): State<Api>, params: Params) -> ApiResult {
             "build-cache" => ("BuildCache", "BuildCacheUsage", build_cache(&api).await?),
             other => return Err(ApiError::bad_request(format!("unknown object type: {other}"))),
         };
-        if version.since(52) {
+        // Shoal's client speaks an older version, whose lists don't tell which images share a layer.
+        if version.since(52) || params.flag("totals") {
             out[summary] = json!({
                 "TotalCount": usage.items.len(),
                 "ActiveCount": usage.active,

@@ -13,6 +13,8 @@ pub enum RegistryAuth {
     },
     /// A bearer token that the registry itself accepts.
     Bearer(String),
+    /// An OAuth refresh token, which the registry's token server exchanges for a bearer token.
+    Identity(String),
 }
 
 /// Why credentials can't be used.
@@ -21,21 +23,22 @@ pub enum RegistryAuth {
 pub struct AuthHeaderError(&'static str);
 
 impl RegistryAuth {
-    /// The value of an `Authorization` header.
-    pub(super) fn authorization(&self) -> String {
-        match self {
+    /// The value of an `Authorization` header, for the kinds that are sent in one.
+    pub(super) fn authorization(&self) -> Option<String> {
+        Some(match self {
             Self::Basic { username, password } => {
                 let pair = format!("{username}:{password}");
                 format!("Basic {}", base64::engine::general_purpose::STANDARD.encode(pair))
             }
             Self::Bearer(token) => format!("Bearer {token}"),
-        }
+            Self::Identity(_) => return None,
+        })
     }
 
     /// Reads Docker's header `X-Registry-Auth`: base64 of JSON. Empty credentials are none.
     ///
     /// # Errors
-    /// It is malformed, or of a kind that is not supported.
+    /// It is malformed.
     pub fn from_header(header: &str) -> Result<Option<Self>, AuthHeaderError> {
         use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
         #[derive(Default, serde::Deserialize)]
@@ -63,9 +66,8 @@ impl RegistryAuth {
         if let Some(token) = given(fields.registrytoken) {
             return Ok(Some(Self::Bearer(token)));
         }
-        if given(fields.identitytoken).is_some() {
-            let text = "identity tokens are not supported: log in with a password";
-            return Err(AuthHeaderError(text));
+        if let Some(token) = given(fields.identitytoken) {
+            return Ok(Some(Self::Identity(token)));
         }
         match (given(fields.username), given(fields.password)) {
             (None, None) => Ok(None),
@@ -82,6 +84,7 @@ impl std::fmt::Debug for RegistryAuth {
         f.write_str(match self {
             Self::Basic { .. } => "Basic([redacted])",
             Self::Bearer(_) => "Bearer([redacted])",
+            Self::Identity(_) => "Identity([redacted])",
         })
     }
 }

@@ -2,14 +2,17 @@
 
 mod auth;
 pub(crate) mod connector;
+mod payload;
 mod session;
 #[cfg(test)]
 mod session_tests;
 pub(crate) mod settings;
+mod upload;
 mod web;
 
 pub use auth::{AuthHeaderError, RegistryAuth};
 pub use session::RequestError;
+pub(crate) use upload::Outgoing;
 pub use web::{Download, SearchResult};
 
 use crate::content::DOCUMENT_BYTES_MAX;
@@ -20,8 +23,9 @@ use bytes::Bytes;
 use connector::{Connector, Trust};
 use hyper::body::Incoming;
 use hyper::http::uri::Scheme;
-use hyper::{StatusCode, header};
+use hyper::{Method, Response, StatusCode, Uri, header};
 use hyper_util::client::proxy::matcher::Matcher;
+use payload::Payload;
 use rustls::pki_types::{CertificateDer, pem::PemObject};
 use session::Session;
 use settings::Mirror;
@@ -38,6 +42,8 @@ use tokio::sync::mpsc;
 pub const RETRIES_MAX: u32 = 5;
 const RETRY_DELAY_FIRST_MS: u64 = 200;
 const RETRY_DELAY_MAX_MS: u64 = 5_000;
+/// The longest `Retry-After` that is honoured.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 /// After this many bytes a transfer has its retries back.
 const RETRY_RESET_BYTES: u64 = 1 << 20;
 /// How long a registry that does not speak TLS may take to show that it speaks HTTP.
@@ -194,16 +200,54 @@ impl Registry {
         reference: &Reference,
         auth: RegistryAuth,
     ) -> Result<(), RegistryError> {
-        let host = reference.registry();
-        let mut failure = RegistryError::Stopped;
+        Self::reach(options, reference, Some(auth), false).await?.check().await
+    }
+
+    /// Finds out how the registry wants to be spoken to. Any answer will do.
+    pub(crate) async fn reach(
+        options: &ImageStoreOptions,
+        reference: &Reference,
+        auth: Option<RegistryAuth>,
+        pushes: bool,
+    ) -> Result<Self, RegistryError> {
+        let (host, mut first_error) = (reference.registry(), None);
         for protocol in protocols(options, host).await {
-            let registry = Self::open(options, host, protocol, reference, Some(&auth)).await?;
+            let mut registry =
+                Self::open(options, host, protocol, reference, auth.as_ref()).await?;
+            registry.session.pushes = pushes;
             match registry.check().await {
-                Err(err @ RegistryError::Unreachable { .. }) => failure = err,
-                checked => return checked,
+                Err(err @ RegistryError::Unreachable { .. }) => {
+                    first_error = first_error.or(Some(err))
+                }
+                _ => return Ok(registry),
             }
         }
-        Err(failure)
+        let error = first_error.unwrap_or(RegistryError::Stopped);
+        Err(with_way_out(options, error, is_insecure(options, host).await).await)
+    }
+
+    fn url(&self, path: &str) -> Result<Uri, RequestError> {
+        session::parse_url(&format!("{}/v2/{}/{path}", self.session.origin, self.reference.path()))
+    }
+
+    /// A request below the repository, repeated while the registry is busy or the connection breaks.
+    async fn request(
+        &self,
+        method: Method,
+        path: &str,
+        headers: &[(header::HeaderName, &str)],
+        body: Bytes,
+    ) -> Result<Response<Incoming>, RequestError> {
+        let (payload, mut attempt) = (Payload::Bytes(body), 0);
+        loop {
+            attempt += 1;
+            match self.session.write(method.clone(), self.url(path)?, headers, &payload).await {
+                Err(err) if is_passing(&err) && attempt <= self.retries_max => {
+                    tokio::time::sleep(pause(attempt, Some(&err))).await;
+                }
+                result => return result,
+            }
+        }
     }
 
     /// The base of the API wants valid credentials and nothing else.
@@ -261,23 +305,32 @@ impl Registry {
         digest: Option<&Digest>,
         tag: Option<&str>,
     ) -> Result<Fetched, RegistryError> {
+        self.manifest_in(self.reference.path(), digest, tag).await
+    }
+
+    /// The same from any repository of the registry.
+    pub(crate) async fn manifest_in(
+        &self,
+        repository: &str,
+        digest: Option<&Digest>,
+        tag: Option<&str>,
+    ) -> Result<Fetched, RegistryError> {
         let name = digest.map_or_else(|| tag.unwrap_or("latest").to_owned(), Digest::to_string);
-        let path = format!("{}/manifests/{name}", self.reference.path());
-        let accept = [OCI_INDEX, DOCKER_INDEX, OCI_MANIFEST, DOCKER_MANIFEST].join(", ");
+        let path = format!("{repository}/manifests/{name}");
+        let accept = accepted();
         let mut attempt = 0;
         let response = loop {
             match self.session.get(&path, &[(header::ACCEPT, &accept)]).await {
                 Ok(found) => break found,
                 Err(err) if is_busy(&err) && attempt < RETRIES_MAX => {
                     attempt += 1;
-                    tokio::time::sleep(delay(attempt)).await;
+                    tokio::time::sleep(pause(attempt, Some(&err))).await;
                 }
                 Err(err) => return Err(self.explain(err)),
             }
         };
         // A tag has no digest of its own, but the registry says what it meant to send.
-        let announced = response.headers().get("docker-content-digest");
-        let announced = announced.and_then(|value| value.to_str().ok()?.parse::<Digest>().ok());
+        let announced = announced_digest(&response);
         let digest = digest.or(announced.as_ref());
         let bytes = session::read_body(response, DOCUMENT_BYTES_MAX).await;
         let bytes = bytes.map_err(|err| self.explain(err))?;
@@ -371,7 +424,8 @@ impl Registry {
                 });
             }
             on_retry(attempt);
-            tokio::time::sleep(delay(attempt)).await;
+            let busy = failure.as_ref().and_then(|err| err.get_ref()?.downcast_ref());
+            tokio::time::sleep(pause(attempt, busy)).await;
         }
     }
 
@@ -411,6 +465,7 @@ impl Registry {
             RequestError::Status {
                 status: StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN,
                 message,
+                ..
             } => RegistryError::Denied { repository: self.reference.familiar_name(), message },
             err => RegistryError::Refused { registry, err },
         }
@@ -509,9 +564,29 @@ async fn answers_in_plain_http(host: &str) -> bool {
     matches!(tokio::time::timeout(limit, ask).await, Ok(Ok(true)))
 }
 
-fn delay(attempt: u32) -> Duration {
+fn accepted() -> String {
+    [OCI_INDEX, DOCKER_INDEX, OCI_MANIFEST, DOCKER_MANIFEST].join(", ")
+}
+
+fn announced_digest(response: &Response<Incoming>) -> Option<Digest> {
+    response.headers().get("docker-content-digest")?.to_str().ok()?.parse().ok()
+}
+
+/// The time before the next attempt: growing, and at least what the registry has asked for.
+fn pause(attempt: u32, cause: Option<&RequestError>) -> Duration {
     let factor = 1_u64 << attempt.saturating_sub(1).min(10);
-    Duration::from_millis((RETRY_DELAY_FIRST_MS * factor).min(RETRY_DELAY_MAX_MS))
+    let own = Duration::from_millis((RETRY_DELAY_FIRST_MS * factor).min(RETRY_DELAY_MAX_MS));
+    match cause {
+        Some(RequestError::Status { retry_after: Some(asked), .. }) => {
+            own.max(RETRY_AFTER_MAX.min(*asked))
+        }
+        _ => own,
+    }
+}
+
+/// The same request may succeed a moment later.
+fn is_passing(err: &RequestError) -> bool {
+    is_busy(err) || matches!(err, RequestError::Connection(_))
 }
 
 /// The registry is there, but not now.

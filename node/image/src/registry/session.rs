@@ -4,23 +4,25 @@
 
 use super::auth::RegistryAuth;
 use super::connector::Connector;
+use super::payload::{Body, Payload};
 use bytes::Bytes;
-use http_body_util::{BodyExt, Empty};
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::header::{self, HeaderName};
 use hyper::http::uri::Scheme;
-use hyper::{Request, Response, StatusCode, Uri};
+use hyper::{Method, Request, Response, StatusCode, Uri};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::proxy::matcher::Matcher;
 use hyper_util::rt::TokioExecutor;
 use serde_json::Value;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// Longest wait for the headers of a response, and for each piece of its body.
+/// Longest wait for the headers of a response, and for each piece of a body in either direction.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 const REDIRECTS_MAX: usize = 10;
 /// Largest body of an error or of a token server's response.
@@ -35,7 +37,7 @@ pub enum RequestError {
     #[error(transparent)]
     Connection(#[from] io::Error),
     #[error("{status}: {message}")]
-    Status { status: StatusCode, message: String },
+    Status { status: StatusCode, message: String, retry_after: Option<Duration> },
     /// The response breaks the protocol.
     #[error("{0}")]
     Invalid(&'static str),
@@ -44,6 +46,10 @@ pub enum RequestError {
 }
 
 impl RequestError {
+    pub(super) fn status(&self) -> Option<StatusCode> {
+        if let Self::Status { status, .. } = self { Some(*status) } else { None }
+    }
+
     /// The TLS library's error, if it is among the causes.
     pub(super) fn tls(&self) -> Option<&rustls::Error> {
         let Self::Connection(err) = self else { return None };
@@ -60,19 +66,29 @@ impl RequestError {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("GET {place}")]
-struct FailedGet {
+#[error("{place}")]
+struct FailedRequest {
     place: String,
     #[source]
     err: io::Error,
 }
 
+/// A request, without its URL.
+#[derive(Clone, Copy)]
+struct Call<'a> {
+    method: &'a Method,
+    headers: &'a [(HeaderName, &'a str)],
+    payload: &'a Payload,
+}
+
 pub(super) struct Session {
-    client: Client<Connector, Empty<Bytes>>,
+    client: Client<Connector, Body>,
     proxies: Arc<Matcher>,
     /// `scheme://host[:port]`, and the path of a mirror.
     pub(super) origin: String,
     repository: String,
+    /// Tokens are asked for with the right to push.
+    pub(super) pushes: bool,
     auth: Option<RegistryAuth>,
     /// The `Authorization` header that answered the last challenge.
     authorization: watch::Sender<Option<String>>,
@@ -90,6 +106,7 @@ impl Session {
             client: Client::builder(TokioExecutor::new()).build(connector),
             origin,
             repository: repository.to_owned(),
+            pushes: false,
             auth,
             authorization: watch::Sender::new(None),
         }
@@ -109,13 +126,32 @@ impl Session {
         url: Uri,
         headers: &[(HeaderName, &str)],
     ) -> Result<Response<Incoming>, RequestError> {
+        self.send(&url, Call { method: &Method::GET, headers, payload: &Payload::EMPTY }).await
+    }
+
+    /// A request to a URL that the registry has named. One on another server gets no credentials.
+    pub(super) async fn write(
+        &self,
+        method: Method,
+        url: Uri,
+        headers: &[(HeaderName, &str)],
+        payload: &Payload,
+    ) -> Result<Response<Incoming>, RequestError> {
+        let call = Call { method: &method, headers, payload };
+        if same_origin(&url, &parse_url(&self.origin)?) {
+            return self.send(&url, call).await;
+        }
+        successful(self.follow(&url, call, None).await?.0).await
+    }
+
+    async fn send(&self, url: &Uri, call: Call<'_>) -> Result<Response<Incoming>, RequestError> {
         let known = self.authorization.borrow().clone();
-        let (mut response, responder) = self.follow(&url, headers, known.as_deref()).await?;
+        let (mut response, responder) = self.follow(url, call, known.as_deref()).await?;
         if response.status() == StatusCode::UNAUTHORIZED
-            && same_origin(&url, &responder)
-            && let Some(fresh) = self.answer_challenge(&url, response.headers()).await?
+            && same_origin(url, &responder)
+            && let Some(fresh) = self.answer_challenge(url, response.headers()).await?
         {
-            (response, _) = self.follow(&url, headers, Some(&fresh)).await?;
+            (response, _) = self.follow(url, call, Some(&fresh)).await?;
             self.authorization.send_replace(Some(fresh));
         }
         successful(response).await
@@ -126,12 +162,13 @@ impl Session {
         url: &Uri,
         headers: &header::HeaderMap,
     ) -> Result<Option<String>, RequestError> {
-        let own = self.auth.as_ref().map(RegistryAuth::authorization);
+        let own = self.auth.as_ref().and_then(RegistryAuth::authorization);
         let bearer = (headers.get_all(header::WWW_AUTHENTICATE).iter())
             .flat_map(|value| value.to_str())
             .flat_map(|text| http_auth::ChallengeParser::new(text).flatten())
             .find(|challenge| challenge.scheme.eq_ignore_ascii_case("bearer"));
-        let (Some(bearer), None | Some(RegistryAuth::Basic { .. })) = (bearer, &self.auth) else {
+        let Some(bearer) = bearer.filter(|_| !matches!(self.auth, Some(RegistryAuth::Bearer(_))))
+        else {
             return Ok(own);
         };
         let parameter = |name: &str| {
@@ -140,21 +177,36 @@ impl Session {
         };
         let realm =
             parameter("realm").ok_or(RequestError::Invalid("the challenge has no realm"))?;
-        // A login asks for `/v2/` itself, which needs access to no repository.
-        let scope = match url.path() {
-            "/v2/" => None,
-            "/v2/_catalog" | "/v1/search" => parameter("scope"),
-            _ => Some(format!("repository:{}:pull", self.repository)),
+        let mut query =
+            parameter("service").map(|name| ("service", name)).into_iter().collect::<Vec<_>>();
+        let scopes = self.scopes(url, &parameter("scope").unwrap_or_default());
+        let encode =
+            |pairs| form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish();
+        let (method, server, form) = if let Some(RegistryAuth::Identity(token)) = &self.auth {
+            query.extend([
+                ("scope", scopes.join(" ")),
+                ("grant_type", "refresh_token".to_owned()),
+                ("refresh_token", token.clone()),
+                ("client_id", "shoal".to_owned()),
+            ]);
+            (Method::POST, realm, encode(query))
+        } else {
+            query.extend(scopes.into_iter().map(|scope| ("scope", scope)));
+            let separator = if realm.contains('?') { '&' } else { '?' };
+            (Method::GET, format!("{realm}{separator}{}", encode(query)), String::new())
         };
-        let query = [("service", parameter("service")), ("scope", scope)];
-        let given = query.into_iter().filter_map(|(name, value)| Some((name, value?)));
-        let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(given).finish();
-        let separator = if realm.contains('?') { '&' } else { '?' };
-        let server = resolve(url, &format!("{realm}{separator}{query}"))?;
-        if own.is_some() && is_https(url) && !is_https(&server) {
+        let server = resolve(url, &server)?;
+        if self.auth.is_some() && is_https(url) && !is_https(&server) {
             return Err(RequestError::Invalid("its token server does not use HTTPS"));
         }
-        let (response, _) = self.follow(&server, &[], own.as_deref()).await?;
+        let headers = [(header::CONTENT_TYPE, "application/x-www-form-urlencoded")];
+        let headers = if form.is_empty() { &[][..] } else { &headers };
+        let call = Call { method: &method, headers, payload: &Payload::Bytes(form.into()) };
+        let response = match method {
+            // The form is the secret, so it follows no redirect.
+            Method::POST => self.once(&server, call, None).await?,
+            _ => self.follow(&server, call, own.as_deref()).await?.0,
+        };
         let body = read_body(successful(response).await?, MESSAGE_BYTES_MAX).await?;
         let body: Value = serde_json::from_slice(&body).unwrap_or_default();
         let token = ["token", "access_token"]
@@ -164,36 +216,32 @@ impl Session {
         Ok(Some(format!("Bearer {token}")))
     }
 
+    /// What the session needs, and what this request needs besides: to mount from another repository, or to delete.
+    fn scopes(&self, url: &Uri, asked: &str) -> Vec<String> {
+        let pull = format!("repository:{}:pull", self.repository);
+        let own = match url.path() {
+            _ if self.pushes => Some(format!("{pull},push")),
+            // A login asks for `/v2/` itself, which needs access to no repository.
+            "/v2/" | "/v2/_catalog" | "/v1/search" => None,
+            _ => Some(pull.clone()),
+        };
+        let covered = [format!("{pull},push"), format!("repository:{}:push,pull", self.repository)];
+        let more = asked.split_whitespace().map(str::to_owned);
+        let more = more.filter(|scope| *scope != pull && !(self.pushes && covered.contains(scope)));
+        own.into_iter().chain(more).collect()
+    }
+
     /// The response after all redirects, and the URL that gave it.
     async fn follow(
         &self,
         first: &Uri,
-        headers: &[(HeaderName, &str)],
+        call: Call<'_>,
         mut authorization: Option<&str>,
     ) -> Result<(Response<Incoming>, Uri), RequestError> {
         let mut url = first.clone();
         for _ in 0..=REDIRECTS_MAX {
             authorization = authorization.filter(|_| same_origin(first, &url));
-            let authorization = authorization.map(|value| (header::AUTHORIZATION, value));
-            let mut request = Request::get(&url)
-                .header(header::USER_AGENT, concat!("shoal/", env!("CARGO_PKG_VERSION")));
-            for (name, value) in headers.iter().chain(&authorization) {
-                request = request.header(name, *value);
-            }
-            // With HTTPS the proxy gets its credentials when the tunnel is opened.
-            let proxy = self.proxies.intercept(&url).filter(|_| !is_https(&url));
-            if let Some(auth) = proxy.as_ref().and_then(|proxy| proxy.basic_auth()) {
-                request = request.header(header::PROXY_AUTHORIZATION, auth);
-            }
-            let request = request
-                .body(Empty::new())
-                .map_err(|_| RequestError::Invalid("the token is not a valid header value"))?;
-            let response = timeout(READ_TIMEOUT, self.client.request(request)).await;
-            let response =
-                response.map_err(io::Error::other).and_then(|sent| sent.map_err(io::Error::other));
-            // Without the query, which may be signed.
-            let place = format!("{} at {}", url.path(), url.host().unwrap_or_default());
-            let response = response.map_err(|err| io::Error::other(FailedGet { place, err }))?;
+            let response = self.once(&url, call, authorization).await?;
             match response.headers().get(header::LOCATION).and_then(|value| value.to_str().ok()) {
                 Some(location) if response.status().is_redirection() => {
                     url = resolve(&url, location)?
@@ -202,6 +250,45 @@ impl Session {
             }
         }
         Err(RequestError::Invalid("too many redirects"))
+    }
+
+    async fn once(
+        &self,
+        url: &Uri,
+        Call { method, headers, payload }: Call<'_>,
+        authorization: Option<&str>,
+    ) -> Result<Response<Incoming>, RequestError> {
+        let authorization = authorization.map(|value| (header::AUTHORIZATION, value));
+        let mut request = (Request::builder().method(method).uri(url))
+            .header(header::USER_AGENT, concat!("shoal/", env!("CARGO_PKG_VERSION")));
+        for (name, value) in headers.iter().chain(&authorization) {
+            request = request.header(name, *value);
+        }
+        if !method.is_safe() {
+            request = request.header(header::CONTENT_LENGTH, payload.len());
+        }
+        // With HTTPS the proxy gets its credentials when the tunnel is opened.
+        let proxy = self.proxies.intercept(url).filter(|_| !is_https(url));
+        if let Some(auth) = proxy.as_ref().and_then(|proxy| proxy.basic_auth()) {
+            request = request.header(header::PROXY_AUTHORIZATION, auth);
+        }
+        let pieces = Arc::new(AtomicU64::new(0));
+        let request = request
+            .body(payload.body(Arc::clone(&pieces)))
+            .map_err(|_| RequestError::Invalid("the token is not a valid header value"))?;
+        let mut pending = self.client.request(request);
+        let err = loop {
+            let before = pieces.load(Ordering::Relaxed);
+            match timeout(READ_TIMEOUT, &mut pending).await {
+                Ok(Ok(response)) => return Ok(response),
+                Ok(Err(err)) => break io::Error::other(err),
+                Err(_) if pieces.load(Ordering::Relaxed) != before => {}
+                Err(silence) => break io::Error::other(silence),
+            }
+        };
+        // Without the query, which may be signed.
+        let place = format!("{method} {} at {}", url.path(), url.host().unwrap_or_default());
+        Err(io::Error::other(FailedRequest { place, err }).into())
     }
 }
 
@@ -231,6 +318,9 @@ async fn successful(response: Response<Incoming>) -> Result<Response<Incoming>, 
     if status.is_success() {
         return Ok(response);
     }
+    let seconds = response.headers().get(header::RETRY_AFTER);
+    let retry_after =
+        seconds.and_then(|text| text.to_str().ok()?.parse().ok()).map(Duration::from_secs);
     let body = read_body(response, MESSAGE_BYTES_MAX).await.unwrap_or_default();
     let json: Value = serde_json::from_slice(&body).unwrap_or_default();
     let text = String::from_utf8_lossy(&body);
@@ -240,7 +330,7 @@ async fn successful(response: Response<Incoming>) -> Result<Response<Incoming>, 
     };
     // The text ends up on a terminal.
     let message = message.chars().filter(|c| !c.is_control()).take(MESSAGE_CHARS_MAX).collect();
-    Err(RequestError::Status { status, message })
+    Err(RequestError::Status { status, message, retry_after })
 }
 
 fn is_https(url: &Uri) -> bool {
@@ -253,7 +343,7 @@ fn same_origin(one: &Uri, other: &Uri) -> bool {
 }
 
 /// The URL that `reference` means in a response to `base` (RFC 3986, section 5.2). Dot segments are left to the server.
-fn resolve(base: &Uri, reference: &str) -> Result<Uri, RequestError> {
+pub(super) fn resolve(base: &Uri, reference: &str) -> Result<Uri, RequestError> {
     let scheme = base.scheme_str().unwrap_or_default();
     let origin = format!("{scheme}://{}", base.authority().map_or("", |found| found.as_str()));
     let prefix = match reference.as_bytes() {

@@ -1,4 +1,4 @@
-//! Requests other than pulls: searching a registry, listing tags, and downloading a file.
+//! Requests other than pulls: searching and listing a registry, deleting from it, and downloading a file.
 
 use super::auth::RegistryAuth;
 use super::connector::{Connector, Trust};
@@ -8,9 +8,10 @@ use crate::content::DOCUMENT_BYTES_MAX;
 use crate::store::ImageStore;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
-use hyper::header;
+use hyper::{Method, header};
 use hyper_util::client::proxy::matcher::Matcher;
 use serde_json::Value;
+use shoal_model::digest::Digest;
 use shoal_model::reference::Reference;
 use std::io;
 
@@ -74,12 +75,61 @@ impl ImageStore {
             Err(RegistryError::UnknownImage { .. }) => {}
             rows => return Ok(rows?.iter().take(limit).map(result).collect()),
         }
-        let names = self.ask(place, auth.as_ref(), "/v2/_catalog", "repositories").await?;
-        let found =
-            names.iter().filter_map(Value::as_str).filter(|name| name.contains(term)).take(limit);
-        Ok(found
-            .map(|name| SearchResult { name: name.to_owned(), ..SearchResult::default() })
-            .collect())
+        let names = self.catalogue(place, auth.as_ref()).await?;
+        let found = names.into_iter().filter(|name| name.contains(term)).take(limit);
+        Ok(found.map(|name| SearchResult { name, ..SearchResult::default() }).collect())
+    }
+
+    /// The repositories of the registry of `place`.
+    pub async fn catalogue(
+        &self,
+        place: &Reference,
+        auth: Option<&RegistryAuth>,
+    ) -> Result<Vec<String>, RegistryError> {
+        self.ask(place, auth, "/v2/_catalog", "repositories").await.map(names)
+    }
+
+    /// Deletes the manifest or index that a name points to, and with it all of its tags. Returns its digest.
+    pub async fn delete_remote(
+        &self,
+        name: &Reference,
+        auth: Option<RegistryAuth>,
+    ) -> Result<Digest, RegistryError> {
+        let (registry, found) =
+            Registry::connect_host(&self.inner.options, name.registry(), name, auth.as_ref())
+                .await?;
+        let path = format!("manifests/{}", found.digest);
+        match registry.request(Method::DELETE, &path, &[], Bytes::new()).await {
+            Ok(_) => Ok(found.digest),
+            Err(err) => Err(RegistryError::Refused { registry: registry.host, err }),
+        }
+    }
+
+    /// The descriptors of the signatures and other artifacts that name an image as their subject.
+    pub async fn referrers(
+        &self,
+        name: &Reference,
+        auth: Option<RegistryAuth>,
+    ) -> Result<Vec<Value>, RegistryError> {
+        let (registry, found) =
+            Registry::connect_host(&self.inner.options, name.registry(), name, auth.as_ref())
+                .await?;
+        let (session, digest) = (&registry.session, found.digest);
+        let path = format!("/v2/{}/referrers/{digest}", name.path());
+        match list(session, &session.origin, &path, "manifests")
+            .await
+            .map_err(|err| registry.explain(err))
+        {
+            Err(RegistryError::UnknownImage { .. }) => {}
+            listed => return listed,
+        }
+        // Where the registry keeps no such list, clients keep it under a tag.
+        let tag = format!("{}-{:.64}", digest.algorithm().name(), digest.hex());
+        let index = match registry.manifest(None, Some(&tag)).await {
+            Err(RegistryError::UnknownImage { .. }) => return Ok(Vec::new()),
+            index => serde_json::from_slice::<Value>(&index?.bytes).unwrap_or_default(),
+        };
+        Ok(index["manifests"].as_array().cloned().unwrap_or_default())
     }
 
     /// The tags of a repository.
@@ -90,9 +140,6 @@ impl ImageStore {
     ) -> Result<Vec<String>, RegistryError> {
         let options = &self.inner.options;
         let path = format!("/v2/{}/tags/list", repository.path());
-        let names = |tags: Vec<Value>| -> Vec<String> {
-            tags.iter().filter_map(Value::as_str).map(str::to_owned).collect()
-        };
         for mirror in mirrors(options, repository) {
             let session = Registry::open_mirror(options, &mirror, repository).await?.session;
             match list(&session, &session.origin, &path, "tags").await {
@@ -127,6 +174,10 @@ impl ImageStore {
         }
         Err(failure)
     }
+}
+
+fn names(list: Vec<Value>) -> Vec<String> {
+    list.iter().filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
 /// The list `field` of all pages of an answer.

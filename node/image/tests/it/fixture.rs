@@ -19,9 +19,20 @@ impl Fixture {
     }
 
     pub(crate) fn with_limits(limits: UnpackLimits) -> Self {
+        Self::with(ImageStoreOptions { limits, ..ImageStoreOptions::default() })
+    }
+
+    /// Tries a broken transfer again only once.
+    pub(crate) fn impatient() -> Self {
+        let options = ImageStoreOptions::default();
+        options.registries.send_modify(|settings| settings.retries_max = Some(1));
+        Self::with(options)
+    }
+
+    fn with(given: ImageStoreOptions) -> Self {
         assert!(nix::unistd::geteuid().is_root(), "these tests need root");
         let dir = tempfile::tempdir().unwrap();
-        let options = ImageStoreOptions { limits, ..options(dir.path()) };
+        let options = ImageStoreOptions { root: options(dir.path()).root, ..given };
         let store = ImageStore::open(options).unwrap();
         Self { dir, store }
     }

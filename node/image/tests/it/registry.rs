@@ -17,10 +17,10 @@ use tokio::net::{TcpListener, TcpStream};
 /// `user` with the password `myPassword`, as Apache's documentation has it.
 const HTPASSWD: &str = "user:$2y$05$c4WoMPo3SXsafkva.HHa6uXQZWr7oboPiC2bT/r7q1BB8I2s0BRqC\n";
 
-struct Registry {
+pub(crate) struct Registry {
     dir: TempDir,
     child: Child,
-    host: String,
+    pub(crate) host: String,
 }
 
 impl Drop for Registry {
@@ -31,13 +31,13 @@ impl Drop for Registry {
 }
 
 impl Registry {
-    async fn start(auth: bool) -> Self {
+    pub(crate) async fn start(auth: bool) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
         let host = format!("127.0.0.1:{port}");
         let storage = dir.path().join("storage");
         let mut text = format!(
-            "version: 0.1\nlog: {{level: error}}\nstorage: {{filesystem: {{rootdirectory: {}}}}}\nhttp: {{addr: '{host}', relativeurls: true}}\n",
+            "version: 0.1\nlog: {{level: error}}\nstorage: {{delete: {{enabled: true}}, filesystem: {{rootdirectory: {}}}}}\nhttp: {{addr: '{host}', relativeurls: true}}\n",
             storage.display()
         );
         if auth {
@@ -74,7 +74,7 @@ impl Registry {
     }
 
     /// Pushes an image and an index that has it for this machine; returns the digest of the index.
-    fn push(&self, name: &str, layers: &[Vec<u8>], user: Option<&str>) -> Digest {
+    pub(crate) fn push(&self, name: &str, layers: &[Vec<u8>], user: Option<&str>) -> Digest {
         let repository = Repository { host: &self.host, name, user };
         let config =
             repository.blob(&config(layers), "application/vnd.docker.container.image.v1+json");
@@ -151,7 +151,7 @@ impl Proxy {
 }
 
 /// A layer that does not compress, so that its transfer takes a while.
-fn big_layer(seed: u64) -> Vec<u8> {
+pub(crate) fn big_layer(seed: u64) -> Vec<u8> {
     let mut state = seed;
     let mut next = || {
         state =
@@ -166,11 +166,11 @@ fn big_layer(seed: u64) -> Vec<u8> {
     tar.finish()
 }
 
-fn reference(host: &str, path: &str) -> Reference {
+pub(crate) fn reference(host: &str, path: &str) -> Reference {
     Reference::parse(&format!("{host}/{path}:1")).unwrap()
 }
 
-async fn pull(
+pub(crate) async fn pull(
     fixture: &Fixture,
     name: &Reference,
 ) -> Result<shoal_image::Image, shoal_image::PullError> {
@@ -334,7 +334,7 @@ async fn credentials_open_a_closed_registry() {
 }
 
 /// `user:myPassword` as clients send it.
-const BASIC: &str = "Basic dXNlcjpteVBhc3N3b3Jk";
+pub(crate) const BASIC: &str = "Basic dXNlcjpteVBhc3N3b3Jk";
 const TOKEN: &str = "a-token-for-pulls";
 
 /// In front of an open registry: admits clients with a token, and issues tokens to clients with the password.

@@ -49,6 +49,7 @@ const PACKAGES: &[(&str, &str)] = &[
     ("openssl", "openssl"),
     ("git", "git"),
     ("skopeo", "skopeo"),
+    ("umoci", "umoci"),
     ("xz-utils", "xz"),
     ("runc", "runc"),
     ("crun", "crun"),

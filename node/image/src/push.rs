@@ -1,0 +1,330 @@
+//! Pushes an image to a registry: blobs first, and last the document that the name points to.
+//!
+//! What came from a registry goes out byte for byte. Layers that were made here are compressed on the way.
+
+use crate::compress::{Codec, compress};
+use crate::content::{ContentError, StagedBlob};
+use crate::image::Image;
+use crate::index::{Packed, Standing};
+use crate::manifest::DOCKER_MANIFEST;
+use crate::progress::{LayerState, ProgressSink};
+use crate::registry::{Outgoing, Registry, RegistryAuth, RegistryError};
+use crate::store::{ImageStore, ResolveError};
+use crate::variants::{Stored, Variant, Variants, blobs_of};
+use futures_util::future::{BoxFuture, FutureExt as _, try_join_all};
+use serde_json::Value;
+use shoal_model::digest::Digest;
+use shoal_model::reference::Reference;
+use shoal_model::spec::Platform;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+
+/// Blobs that one push works on at the same time.
+const UPLOADS_AT_ONCE_MAX: usize = 5;
+/// Repositories that are asked for a blob before it is sent.
+const MOUNT_SOURCES_MAX: usize = 3;
+
+/// The options of a push.
+#[derive(Debug, Clone, Default)]
+pub struct Push {
+    pub auth: Option<RegistryAuth>,
+    /// Only this platform's manifest, without the index.
+    pub platform: Option<Platform>,
+    pub codec: Codec,
+}
+
+/// The manifest or index that a name points to after a push.
+#[derive(Debug, Clone)]
+pub struct Pushed {
+    pub digest: Digest,
+    /// Its media type, digest and size in OCI's form.
+    pub descriptor: Value,
+    /// The descriptor of the image's index, if that was left out because some of its platforms are not here.
+    pub instead_of: Option<Value>,
+}
+
+/// Why an image was not pushed.
+#[derive(Debug, thiserror::Error)]
+pub enum PushError {
+    #[error("push access denied for {repository}, it may require 'docker login': {message}")]
+    Denied { repository: String, message: String },
+    #[error(transparent)]
+    Registry(RegistryError),
+    #[error(transparent)]
+    Resolve(#[from] ResolveError),
+    /// The store's files.
+    #[error(transparent)]
+    Content(#[from] ContentError),
+    #[error("the worker thread failed")]
+    Thread(#[from] tokio::task::JoinError),
+}
+
+impl From<RegistryError> for PushError {
+    fn from(err: RegistryError) -> Self {
+        match err {
+            RegistryError::Denied { repository, message } => Self::Denied { repository, message },
+            err => Self::Registry(err),
+        }
+    }
+}
+
+impl ImageStore {
+    /// Pushes an image under the tag of `target`, or without a tag only under its digest. The image need not have that
+    /// name. Dropping the future ends the push, and the tag stays as it was.
+    pub fn push<'a>(
+        &'a self,
+        image: &'a Image,
+        target: &'a Reference,
+        how: Push,
+        progress: ProgressSink,
+    ) -> BoxFuture<'a, Result<Pushed, PushError>> {
+        Box::pin(async move {
+            let variants = self.variants(image)?;
+            let _hold = self.inner.hold(variants.content());
+            let only = how.platform.map(|wanted| variants.select(&target.familiar(), &wanted));
+            let only = only.transpose()?;
+            let registry = Registry::reach(&self.inner.options, target, how.auth, true).await?;
+            let slots = Semaphore::new(UPLOADS_AT_ONCE_MAX);
+            let pusher =
+                Pusher { store: self, image, target, registry, codec: how.codec, slots, progress };
+            let (top, instead_of) = match only {
+                Some(variant) => (pusher.manifest(variant).await?, None),
+                None if !variants.has_index() => (pusher.manifest(variants.own()).await?, None),
+                None if pusher.index(&variants).await? => (variants.top.clone(), None),
+                None => (pusher.manifest(variants.own()).await?, Some(variants.descriptor())),
+            };
+            pusher.registry.put_manifest(target.tag(), &top).await?;
+            if only.is_none_or(|variant| variant.digest == image.manifest) {
+                self.remember(&image.id, target.with_digest(top.digest.clone())).await?;
+            }
+            Ok(Pushed { descriptor: top.descriptor(), digest: top.digest, instead_of })
+        })
+    }
+
+    /// Gives a listed image a name with the digest that it has in a registry.
+    async fn remember(&self, id: &Digest, name: Reference) -> Result<(), PushError> {
+        let (inner, id) = (Arc::clone(&self.inner), id.clone());
+        if inner.index().digests.get(&name) == Some(&id) {
+            return Ok(());
+        }
+        let change = move || {
+            inner.change(|index| {
+                if index.images.contains_key(&id) && *index.standing(&id) == Standing::Listed {
+                    index.digests.insert(name, id);
+                }
+                Ok(())
+            })
+        };
+        tokio::task::spawn_blocking(change).await?
+    }
+}
+
+struct Pusher<'a> {
+    store: &'a ImageStore,
+    image: &'a Image,
+    target: &'a Reference,
+    registry: Registry,
+    codec: Codec,
+    slots: Semaphore,
+    progress: ProgressSink,
+}
+
+impl Pusher<'_> {
+    /// Brings all manifests of the index into the repository. `false`: one is neither here nor in the registry.
+    async fn index(&self, variants: &Variants) -> Result<bool, PushError> {
+        let (here, absent): (Vec<_>, Vec<_>) =
+            variants.list.iter().partition(|variant| variant.is_available());
+        for variant in absent {
+            if !self.borrow_manifest(&variant.digest).await? {
+                return Ok(false);
+            }
+        }
+        for variant in here {
+            self.registry.put_manifest(None, &self.manifest(variant).await?).await?;
+        }
+        Ok(true)
+    }
+
+    /// Takes a platform that is not here from a repository of the same registry that the image came from.
+    async fn borrow_manifest(&self, digest: &Digest) -> Result<bool, PushError> {
+        if self.registry.has_manifest(digest).await? {
+            return Ok(true);
+        }
+        for source in self.sources(&self.image.id) {
+            let found = self.registry.manifest_in(&source, Some(digest), None).await;
+            let Ok(found) = found else { continue };
+            let Some(blobs) = blobs_of(&found.bytes) else { continue };
+            for blob in &blobs {
+                if !self.registry.mount(blob, &source).await? {
+                    return Ok(false);
+                }
+            }
+            self.registry.put_manifest(None, &Stored::new(found.digest, found.bytes)).await?;
+            return Ok(true);
+        }
+        Ok(false)
+    }
+
+    /// Sends the blobs of a manifest, and returns the manifest that names them as they were sent.
+    async fn manifest(&self, variant: &Variant) -> Result<Stored, PushError> {
+        let manifest = Stored::read(&self.store.inner.content, &variant.digest)?;
+        let index = self.store.inner.index();
+        let is_published = index.origin(&self.image.id).is_some()
+            || index.digests.keys().any(|name| name.digest() == Some(&variant.digest));
+        // Docker's manifests have no media type for zstd.
+        let (codec, separator) = match manifest.media_type {
+            DOCKER_MANIFEST => (Codec::Gzip, '.'),
+            _ => (self.codec, '+'),
+        };
+        let mut seen = BTreeSet::new();
+        let mut work = Vec::new();
+        for (at, blob) in variant.blobs.iter().enumerate().filter(|(_, blob)| seen.insert(*blob)) {
+            let is_plain = self.image.layers.iter().any(|layer| layer.diff_id == *blob);
+            // The configuration has no line of its own.
+            let progress = if at == 0 { ProgressSink::none() } else { self.progress.clone() };
+            progress.layer(blob.short(), LayerState::Preparing);
+            work.push(
+                self.blob(blob, (is_plain && !is_published).then_some(codec), progress).boxed(),
+            );
+        }
+        let packed: BTreeMap<_, _> = try_join_all(work).await?.into_iter().flatten().collect();
+        if packed.is_empty() {
+            return Ok(manifest);
+        }
+        self.remember_packed(packed.clone()).await?;
+        let tar = match manifest.media_type {
+            DOCKER_MANIFEST => "application/vnd.docker.image.rootfs.diff.tar",
+            _ => crate::tree::compression::Compression::None.media_type(),
+        };
+        Ok(manifest.edited(&|json| {
+            let layers = json.get_mut("layers").and_then(Value::as_array_mut).into_iter().flatten();
+            for (layer, blob) in layers.zip(&variant.blobs[1..]) {
+                if let (Some(packed), true) = (packed.get(blob), layer.is_object()) {
+                    layer["mediaType"] = format!("{tar}{separator}{}", codec.name()).into();
+                    layer["digest"] = packed.digest.to_string().into();
+                    layer["size"] = packed.size.into();
+                }
+            }
+        }))
+    }
+
+    /// Brings one blob into the repository, compressed if there is a codec.
+    async fn blob(
+        &self,
+        blob: &Digest,
+        codec: Option<Codec>,
+        progress: ProgressSink,
+    ) -> Result<Option<(Digest, Packed)>, PushError> {
+        let _slot = self.slots.acquire().await;
+        let content = &self.store.inner.content;
+        let Some(codec) = codec else {
+            if !self.is_there(blob, blob, &progress).await? {
+                self.upload(blob, blob, content.open_blob(blob)?, progress).await?;
+            }
+            return Ok(None);
+        };
+        let known = self.store.inner.index().packed.get(blob).cloned();
+        let known = known.filter(|known| known.codec == codec);
+        if let Some(known) = &known
+            && self.is_there(blob, &known.digest, &progress).await?
+        {
+            return Ok(Some((blob.clone(), known.clone())));
+        }
+        let staged = self.compress(blob, codec).await?;
+        let packed = Packed { codec, digest: staged.digest.clone(), size: staged.bytes };
+        if known.as_ref() == Some(&packed)
+            || !self.is_there(blob, &packed.digest, &progress).await?
+        {
+            let file = File::open(staged.path());
+            let file = file.map_err(|err| ContentError::io("open", staged.path(), err))?;
+            self.upload(blob, &packed.digest, file, progress).await?;
+        }
+        Ok(Some((blob.clone(), packed)))
+    }
+
+    async fn compress(&self, blob: &Digest, codec: Codec) -> Result<StagedBlob, PushError> {
+        let alone = Arc::clone(&self.store.inner.compressing).lock_owned().await;
+        let (content, blob) = (Arc::clone(&self.store.inner.content), blob.clone());
+        let waiting = Arc::new(());
+        let waiter = Arc::downgrade(&waiting);
+        let staged = tokio::task::spawn_blocking(move || {
+            let _alone = alone;
+            compress(&content, &blob, codec, &|| waiter.strong_count() > 0)
+        });
+        Ok(staged.await??.ok_or(RegistryError::Stopped)?)
+    }
+
+    /// Whether the repository has `sent`, the form in which `blob` travels, or gets it from another repository.
+    async fn is_there(
+        &self,
+        blob: &Digest,
+        sent: &Digest,
+        progress: &ProgressSink,
+    ) -> Result<bool, RegistryError> {
+        if self.registry.has_blob(sent).await? {
+            progress.layer(blob.short(), LayerState::InRegistry);
+            return Ok(true);
+        }
+        for from in self.sources(blob) {
+            if self.registry.mount(sent, &from).await? {
+                progress.layer(blob.short(), LayerState::Mounted { from });
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Other repositories of the registry that an image with this blob was pulled from or pushed to.
+    fn sources(&self, blob: &Digest) -> Vec<String> {
+        let index = self.store.inner.index();
+        let has_blob = |id: &Digest| {
+            let layers = index.images.get(id).into_iter().flat_map(|record| &record.layers);
+            id == blob || layers.into_iter().any(|layer| layer.blob == *blob)
+        };
+        let names = index.digests.iter().filter(|(name, id)| {
+            name.registry() == self.target.registry()
+                && name.path() != self.target.path()
+                && has_blob(id)
+        });
+        let mut paths: Vec<_> = names.map(|(name, _)| name.path().to_owned()).collect();
+        paths.dedup();
+        paths.truncate(MOUNT_SOURCES_MAX);
+        paths
+    }
+
+    async fn upload(
+        &self,
+        blob: &Digest,
+        digest: &Digest,
+        file: File,
+        progress: ProgressSink,
+    ) -> Result<(), PushError> {
+        let path = self.store.inner.content.blob_path(blob);
+        let total = file.metadata().map_err(|err| ContentError::io("read", path, err))?.len();
+        let on_sent = progress.counter(blob, move |current| LayerState::Pushing { current, total });
+        let on_retry = &|attempt| progress.layer(blob.short(), LayerState::Retrying { attempt });
+        let (file, on_sent) = (Arc::new(file), Arc::new(on_sent));
+        self.registry.upload(Outgoing { digest, file, size: total, on_sent, on_retry }).await?;
+        progress.layer(blob.short(), LayerState::Pushed);
+        Ok(())
+    }
+
+    /// The next push can then ask for these layers without compressing them.
+    async fn remember_packed(&self, packed: BTreeMap<Digest, Packed>) -> Result<(), PushError> {
+        let inner = Arc::clone(&self.store.inner);
+        if packed.iter().all(|(blob, new)| inner.index().packed.get(blob) == Some(new)) {
+            return Ok(());
+        }
+        let change = move || {
+            inner.change(|index| {
+                index.packed.extend(packed);
+                let alive: BTreeSet<_> = index.blobs().into_iter().cloned().collect();
+                index.packed.retain(|blob, _| alive.contains(blob));
+                Ok(())
+            })
+        };
+        tokio::task::spawn_blocking(change).await?
+    }
+}

@@ -1,0 +1,65 @@
+//! The body of a request. It can be sent any number of times, since a challenge or a redirect asks for it again.
+
+use bytes::Bytes;
+use futures_util::stream;
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt as _, Full, StreamBody};
+use hyper::body::Frame;
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::FileExt as _;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// Bytes of a file that are read at a time.
+const PIECE_BYTES: u64 = 512 << 10;
+
+pub(super) type Body = UnsyncBoxBody<Bytes, io::Error>;
+/// Called with the position in a file up to which it has been sent.
+pub(crate) type OnSent = Arc<dyn Fn(u64) + Send + Sync>;
+
+pub(super) enum Payload {
+    Bytes(Bytes),
+    File { file: Arc<File>, range: Range<u64>, on_sent: OnSent },
+}
+
+impl Payload {
+    pub(super) const EMPTY: Self = Self::Bytes(Bytes::new());
+
+    pub(super) fn len(&self) -> u64 {
+        match self {
+            Self::Bytes(bytes) => bytes.len() as u64,
+            Self::File { range, .. } => range.end - range.start,
+        }
+    }
+
+    /// `pieces` grows as long as the connection takes data.
+    pub(super) fn body(&self, pieces: Arc<AtomicU64>) -> Body {
+        let (file, Range { start, end }, on_sent) = match self {
+            Self::Bytes(bytes) => {
+                return Full::new(bytes.clone()).map_err(|never| match never {}).boxed_unsync();
+            }
+            Self::File { file, range, on_sent } => {
+                (Arc::clone(file), range.clone(), Arc::clone(on_sent))
+            }
+        };
+        let frames = stream::try_unfold(start, move |at| {
+            pieces.fetch_add(1, Ordering::Relaxed);
+            let (file, next) = (Arc::clone(&file), end.min(at + PIECE_BYTES));
+            on_sent(next);
+            async move {
+                if at == end {
+                    return Ok(None);
+                }
+                let read = move || {
+                    let mut piece = vec![0; (next - at) as usize];
+                    file.read_exact_at(&mut piece, at).map(|()| Bytes::from(piece))
+                };
+                let piece = tokio::task::spawn_blocking(read).await??;
+                Ok(Some((Frame::data(piece), next)))
+            }
+        });
+        StreamBody::new(frames).boxed_unsync()
+    }
+}

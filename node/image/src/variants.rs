@@ -1,0 +1,189 @@
+//! The platforms of an image: the index that it came with, and which of its manifests are here.
+//!
+//! One platform is unpacked and can run. The others are only blobs, which `save` and `push` pass on.
+
+use crate::content::{Content, ContentError};
+use crate::hash::sha256;
+use crate::image::Image;
+use crate::manifest::{
+    DOCKER_INDEX, DOCKER_MANIFEST, Descriptor, IMAGE_LAYERS_MAX, ImageIndex, Manifest, OCI_INDEX,
+    OCI_MANIFEST,
+};
+use crate::store::{ImageStore, ResolveError};
+use bytes::Bytes;
+use serde_json::{Value, json};
+use shoal_model::digest::Digest;
+use shoal_model::platform::oci_architecture;
+use shoal_model::spec::Platform;
+
+/// An index with more entries is not kept.
+pub(crate) const VARIANTS_MAX: usize = 256;
+/// Names the manifest that an attestation is about.
+const SUBJECT_ANNOTATION: &str = "vnd.docker.reference.digest";
+
+/// A manifest or an index, byte for byte.
+#[derive(Debug, Clone)]
+pub(crate) struct Stored {
+    pub(crate) digest: Digest,
+    pub(crate) bytes: Bytes,
+    pub(crate) media_type: &'static str,
+}
+
+impl Stored {
+    pub(crate) fn new(digest: Digest, bytes: Bytes) -> Self {
+        let json: Value = serde_json::from_slice(&bytes).unwrap_or_default();
+        // OCI allows a document not to name its own type.
+        let kinds = match json["manifests"].is_array() {
+            true => [OCI_INDEX, DOCKER_INDEX],
+            false => [OCI_MANIFEST, DOCKER_MANIFEST],
+        };
+        Self { digest, bytes, media_type: kinds[usize::from(json["mediaType"] == kinds[1])] }
+    }
+
+    pub(crate) fn read(content: &Content, digest: &Digest) -> Result<Self, ContentError> {
+        Ok(Self::new(digest.clone(), content.read_document(digest)?.into()))
+    }
+
+    /// Another document, with all fields that `edit` leaves alone.
+    pub(crate) fn edited(&self, edit: &dyn Fn(&mut serde_json::Map<String, Value>)) -> Self {
+        let mut json = serde_json::from_slice(&self.bytes).unwrap_or_default();
+        edit(&mut json);
+        let bytes = Bytes::from(Value::Object(json).to_string());
+        Self { digest: sha256(&bytes), bytes, media_type: self.media_type }
+    }
+
+    pub(crate) fn descriptor(&self) -> Value {
+        json!({ "mediaType": self.media_type, "digest": self.digest, "size": self.bytes.len() })
+    }
+}
+
+/// One manifest of an image.
+#[derive(Debug, Clone)]
+pub struct Variant {
+    pub digest: Digest,
+    /// In OCI's form, with the platform.
+    pub descriptor: Value,
+    /// For an attestation, the manifest that it is about.
+    pub subject: Option<Digest>,
+    /// Bytes of its blobs, if they are here.
+    pub content_bytes: u64,
+    /// The configuration and the layers; empty unless all of them are here.
+    pub(crate) blobs: Vec<Digest>,
+}
+
+impl Variant {
+    pub(crate) fn new(entry: &Descriptor) -> Self {
+        let subject = entry.annotations.get(SUBJECT_ANNOTATION);
+        Self {
+            digest: entry.digest.clone(),
+            descriptor: json!(entry),
+            subject: subject.and_then(|text| text.parse().ok()),
+            content_bytes: 0,
+            blobs: Vec::new(),
+        }
+    }
+
+    /// Whether all of its blobs are on this node.
+    pub fn is_available(&self) -> bool {
+        !self.blobs.is_empty()
+    }
+
+    pub(crate) fn is_for(&self, wanted: &Platform) -> bool {
+        let own = &self.descriptor["platform"];
+        own["os"] == wanted.os
+            && own["architecture"].as_str().map(oci_architecture) == Some(&wanted.architecture)
+    }
+
+    fn look_up(mut self, content: &Content) -> Self {
+        let bytes = content.read_document(&self.digest).unwrap_or_default();
+        let blobs = blobs_of(&bytes).unwrap_or_default();
+        let size = |blob| Some(content.blob_path(blob).metadata().ok()?.len());
+        if let Some(sum) = blobs.iter().map(size).sum::<Option<u64>>() {
+            (self.content_bytes, self.blobs) = (sum + bytes.len() as u64, blobs);
+        }
+        self
+    }
+}
+
+/// The configuration and the layers that a manifest names.
+pub(crate) fn blobs_of(manifest: &[u8]) -> Option<Vec<Digest>> {
+    let Manifest { config, layers, .. } = serde_json::from_slice(manifest).ok()?;
+    let is_bounded = layers.len() <= IMAGE_LAYERS_MAX;
+    is_bounded.then(|| [config].into_iter().chain(layers).map(|blob| blob.digest).collect())
+}
+
+/// All manifests of an image.
+#[derive(Debug, Clone)]
+pub struct Variants {
+    /// Its index, or else its manifest.
+    pub(crate) top: Stored,
+    pub list: Vec<Variant>,
+    /// Where the one that can run is in the list.
+    own: usize,
+}
+
+impl Variants {
+    /// Of the index, or else of the only manifest.
+    pub fn descriptor(&self) -> Value {
+        self.top.descriptor()
+    }
+
+    pub(crate) fn own(&self) -> &Variant {
+        &self.list[self.own]
+    }
+
+    pub(crate) fn has_index(&self) -> bool {
+        self.top.digest != self.own().digest
+    }
+
+    /// The manifest for a platform, which must be here.
+    pub(crate) fn select(&self, name: &str, wanted: &Platform) -> Result<&Variant, ResolveError> {
+        let others = self.list.iter().filter(|variant| variant.is_available());
+        let found = [self.own()].into_iter().chain(others).find(|variant| variant.is_for(wanted));
+        found.ok_or_else(|| {
+            let own =
+                |key: &str| self.own().descriptor["platform"][key].as_str().unwrap_or_default();
+            ResolveError::Platform {
+                name: name.to_owned(),
+                own: format!("{}/{}", own("os"), own("architecture")),
+                wanted: format!("{}/{}", wanted.os, wanted.architecture),
+            }
+        })
+    }
+
+    /// Everything that must stay while the image is read.
+    pub(crate) fn content(&self) -> Vec<Digest> {
+        let parts =
+            self.list.iter().flat_map(|variant| variant.blobs.iter().chain([&variant.digest]));
+        parts.chain([&self.top.digest]).cloned().collect()
+    }
+}
+
+impl ImageStore {
+    /// The manifests of an image. Reads small files.
+    pub fn variants(&self, image: &Image) -> Result<Variants, ContentError> {
+        let (content, index) = (&self.inner.content, self.inner.index());
+        let origin = index.origin(&image.id).filter(|origin| origin.top != image.manifest);
+        // An older version does not keep the index.
+        if let Some(top) = origin.and_then(|origin| Stored::read(content, &origin.top).ok())
+            && let Ok(ImageIndex { manifests, .. }) = serde_json::from_slice(&top.bytes)
+            && manifests.len() <= VARIANTS_MAX
+            && let Some(own) = manifests.iter().position(|entry| entry.digest == image.manifest)
+        {
+            let list = manifests.iter().map(|entry| Variant::new(entry).look_up(content));
+            return Ok(with_own(top, list.collect(), own, image));
+        }
+        let top = Stored::read(content, &image.manifest)?;
+        let entry =
+            crate::manifest::descriptor(top.media_type, top.digest.clone(), top.bytes.len() as u64);
+        Ok(with_own(top, vec![Variant::new(&entry).look_up(content)], 0, image))
+    }
+}
+
+/// The image's own blobs are always listed, so that a missing one is an error that names it.
+fn with_own(top: Stored, mut list: Vec<Variant>, own: usize, image: &Image) -> Variants {
+    let layers = image.layers.iter().map(|layer| &layer.blob);
+    list[own].blobs = [&image.id].into_iter().chain(layers).cloned().collect();
+    list[own].descriptor["platform"] = image.machine();
+    Variants { top, list, own }
+}
