@@ -48,6 +48,8 @@ fn configure_and_run(invocation: &Invocation) -> Result<(), Failure> {
     if !nix::unistd::geteuid().is_root() {
         return Err("must run as root: it creates namespaces, mounts and network links".into());
     }
+    // The modes of containers' roots and of built files must not depend on who has started the daemon.
+    nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(WORKER_THREADS)
         .thread_name("shoal")
