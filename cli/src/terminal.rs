@@ -32,6 +32,7 @@ pub(crate) fn size() -> Option<(u16, u16)> {
     // SAFETY: a winsize is plain data for which all zeroes is valid.
     let mut size: libc::winsize = unsafe { std::mem::zeroed() };
     // SAFETY: TIOCGWINSZ fills a winsize, which `size` is.
-    unsafe { window_size(libc::STDOUT_FILENO, &mut size) }.ok()?;
+    let mut ask = |fd| unsafe { window_size(fd, &mut size) };
+    ask(libc::STDOUT_FILENO).or_else(|_| ask(libc::STDERR_FILENO)).ok()?;
     Some((size.ws_row, size.ws_col))
 }

@@ -52,21 +52,54 @@ pub(crate) struct BuildArgs {
     /// Carry out every step, even if its result is cached
     #[arg(long)]
     pub(crate) no_cache: bool,
-    /// Local images to use in place of the cache
+    /// Stages to build without the cache
     #[arg(long, value_delimiter = ',')]
+    pub(crate) no_cache_filter: Vec<String>,
+    /// Image, here or in a registry, whose steps are reused: NAME or type=registry,ref=NAME
+    #[arg(long)]
     pub(crate) cache_from: Vec<String>,
+    /// Push the steps for --cache-from: NAME or type=registry,ref=NAME[,mode=max][,ignore-error=true]
+    #[arg(long)]
+    pub(crate) cache_to: Vec<String>,
+    /// Let RUN steps ask for more rights
+    #[arg(long, value_delimiter = ',', value_parser = ["security.insecure", "network.host"])]
+    pub(crate) allow: Vec<String>,
+    /// Check the Dockerfile for mistakes, and build nothing
+    #[arg(long)]
+    pub(crate) check: bool,
+    /// With check, the same as --check
+    #[arg(long, value_parser = ["build", "check"])]
+    pub(crate) call: Option<String>,
+    /// Push the image under each of its names
+    #[arg(long, requires = "tag")]
+    pub(crate) push: bool,
+    /// Store the image on the node, as always
+    #[arg(long)]
+    pub(crate) load: bool,
+    /// Provenance is never attested
+    #[arg(long, value_parser = ["false"])]
+    pub(crate) provenance: Option<String>,
+    /// A list of components is never attested
+    #[arg(long, value_parser = ["false"])]
+    pub(crate) sbom: Option<String>,
+    /// Compress the context with gzip on its way to the daemon
+    #[arg(long)]
+    pub(crate) compress: bool,
     /// Merge the new layers into one
     #[arg(long)]
     pub(crate) squash: bool,
     /// Only print the image ID
     #[arg(short, long)]
     pub(crate) quiet: bool,
-    /// Kind of output
-    #[arg(long, value_parser = ["auto", "plain", "quiet"])]
+    /// Kind of output; auto is tty on a terminal, and otherwise the lines of Docker's classic builder
+    #[arg(long, env = "BUILDKIT_PROGRESS", value_parser = ["auto", "plain", "tty", "quiet", "none"])]
     pub(crate) progress: Option<String>,
     /// Write the image ID to a file
     #[arg(long)]
     pub(crate) iidfile: Option<PathBuf>,
+    /// Write the image's ID and names to a file, as JSON
+    #[arg(long)]
+    pub(crate) metadata_file: Option<PathBuf>,
     /// Remove the containers of RUN steps; --rm=false keeps them
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) rm: Option<bool>,
@@ -106,6 +139,12 @@ pub(crate) struct BuildArgs {
     /// Parent control group of RUN steps
     #[arg(long)]
     pub(crate) cgroup_parent: Option<String>,
+    /// Security option of RUN steps, as for `run`
+    #[arg(long)]
+    pub(crate) security_opt: Vec<String>,
+    /// Isolation of RUN steps; Linux has only default
+    #[arg(long)]
+    pub(crate) isolation: Option<String>,
     /// Resource limit of RUN steps: NAME=SOFT[:HARD]
     #[arg(long)]
     pub(crate) ulimit: Vec<String>,

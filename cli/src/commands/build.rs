@@ -2,52 +2,150 @@
 
 use crate::archive::pack::chunks;
 use crate::args::build::BuildArgs;
-use crate::client::{Chunks, Client};
-use crate::commands::progress::Progress;
+use crate::args::image::{PushArgs, TransferArgs};
+use crate::client::{Call, Chunks, Client};
+use crate::commands::image::push;
+use crate::commands::progress::{Progress, unless_error};
 use crate::commands::{create, print, registry};
 use crate::error::{CliError, Result};
-use crate::spec::{parse, resources::bytes};
+use crate::json::text;
+use crate::render::build_steps::Steps;
+use crate::spec::{container::security_option, parse, resources::bytes};
+use crate::terminal;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
+use flate2::write::GzEncoder;
+use futures_util::StreamExt as _;
+use hyper::body::Bytes;
 use serde_json::{Value, json};
 use shoal_engine::image::tree::{Entry, IgnoreRules, Kind, Packer, Root, is_archive, read_archive};
-use std::io::{self, Read as _};
+use std::io::{self, IsTerminal as _, Read as _, Write as _};
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+use tokio::time::MissedTickBehavior;
 
 /// Enough of standard input to tell an archive from a Dockerfile: more than a block of zstd.
 const PEEK_BYTES: u64 = 256 << 10;
+const REDRAW_PERIOD: Duration = Duration::from_millis(100);
 /// Secrets travel in a header.
 const SECRETS_BYTES_MAX: usize = 128 << 10;
 
 pub(crate) async fn build(client: &Client, args: &BuildArgs) -> Result<()> {
+    let call = request(client, args)?;
+    if args.check || args.call.as_deref() == Some("check") {
+        let result = Progress::Stdout.result(call.query(&json!({"check": true}))).await?;
+        return if result["Warnings"] == 0 { Ok(()) } else { Err(CliError::Exit(1)) };
+    }
+    let style = if args.quiet { "quiet" } else { args.progress.as_deref().unwrap_or("auto") };
+    let progress =
+        if matches!(style, "quiet" | "none") { Progress::Hidden } else { Progress::Stdout };
+    let result = match style {
+        "plain" => show_steps(call, false).await?,
+        "tty" => show_steps(call, true).await?,
+        "auto" if io::stdout().is_terminal() && io::stderr().is_terminal() => {
+            show_steps(call, true).await?
+        }
+        _ => progress.result(call).await?,
+    };
+    let id = result["ID"]
+        .as_str()
+        .ok_or_else(|| CliError::Protocol("the build ended without an image".to_owned()))?;
+    for name in args.tag.iter().filter(|_| args.push) {
+        let (image, quiet) = (name.clone(), matches!(progress, Progress::Hidden));
+        let transfer = TransferArgs { all_tags: false, quiet, platform: None, image };
+        push(client, PushArgs { transfer, compression: None }).await?;
+    }
+    let metadata = json!({"containerimage.config.digest": id, "image.name": args.tag.join(",")});
+    for (path, content) in [(&args.iidfile, id), (&args.metadata_file, &format!("{metadata:#}"))] {
+        if let Some(path) = path {
+            std::fs::write(path, content).map_err(CliError::file("write", path))?;
+        }
+    }
+    if style == "quiet" { print(&format!("{id}\n")) } else { Ok(()) }
+}
+
+fn request(client: &Client, args: &BuildArgs) -> Result<Call> {
     let hosts: Vec<_> = args.add_host.iter().map(|text| text.replacen('=', ":", 1)).collect();
+    let security = args.security_opt.iter().map(|text| security_option(text));
     let call = client
         .post(&["build"])
         .query(&query(client, args)?)
         .repeated("t", &args.tag)
+        .repeated("cacheto", &args.cache_to)
+        .repeated("allow", &args.allow)
+        .repeated("nocachefilter", &args.no_cache_filter)
+        .repeated("securityopt", &security.collect::<Result<Vec<_>>>()?)
         .repeated("extrahosts", &hosts);
     let call = call
         .json_header("X-Registry-Config", &json!(registry::all()?))
         .json_header("X-Shoal-Secrets", &secrets(&args.secret)?);
     let is_remote = args.context.contains("://")
         || ["git@", "github.com/"].iter().any(|start| args.context.starts_with(start));
-    let call = if is_remote && !Path::new(&args.context).is_dir() {
-        call.query(&json!({"remote": args.context, "dockerfile": args.file}))
-    } else {
-        let (dockerfile, tar) =
-            if args.context == "-" { from_input(args)? } else { from_directory(args)? };
-        call.query(&json!({"dockerfile": dockerfile})).archive(tar)
-    };
-    let quiet = args.quiet || args.progress.as_deref() == Some("quiet");
-    let result = if quiet { Progress::Hidden } else { Progress::Stdout }.result(call).await?;
-    let id = result["ID"]
-        .as_str()
-        .ok_or_else(|| CliError::Protocol("the build ended without an image".to_owned()))?;
-    if let Some(path) = &args.iidfile {
-        std::fs::write(path, id).map_err(CliError::file("write", path))?;
+    if is_remote && !Path::new(&args.context).is_dir() {
+        return Ok(call.query(&json!({"remote": args.context, "dockerfile": args.file})));
     }
-    if quiet { print(&format!("{id}\n")) } else { Ok(()) }
+    let (dockerfile, mut tar) =
+        if args.context == "-" { from_input(args)? } else { from_directory(args)? };
+    if args.compress {
+        // A row of gzip streams is one gzip stream.
+        let gzip = |chunk: io::Result<Bytes>| {
+            let mut encoder = GzEncoder::new(Vec::new(), flate2::Compression::fast());
+            encoder.write_all(&chunk?)?;
+            encoder.finish().map(Bytes::from)
+        };
+        tar = tar.map(gzip).boxed();
+    }
+    Ok(call.query(&json!({"dockerfile": dockerfile})).archive(tar))
+}
+
+/// Follows a build on standard error, and returns its result.
+async fn show_steps(call: Call, redraws: bool) -> Result<Value> {
+    let (mut steps, start, mut result) = (Steps::default(), Instant::now(), Value::Null);
+    let mut messages = call.query(&json!({"steps": true})).json_lines::<Value>().await?;
+    let mut ticks = tokio::time::interval(REDRAW_PERIOD);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let ended = loop {
+        let size = terminal::size().filter(|size| size.1 > 0).unwrap_or((24, 80));
+        steps.terminal = redraws.then_some((size.0.into(), size.1.into()));
+        tokio::select! {
+            _ = ticks.tick() => {}
+            said = messages.next() => match said.map(|said| said.and_then(unless_error)) {
+                None => break Ok(result),
+                Some(Err(err)) => break Err(err),
+                Some(Ok(said)) => {
+                    steps.hear(&said, start.elapsed());
+                    result = said.get("aux").cloned().unwrap_or(result);
+                    if redraws {
+                        continue;
+                    }
+                }
+            }
+        }
+        eprint!("{}", steps.draw(start.elapsed()));
+    };
+    eprint!("{}", steps.end(start.elapsed()));
+    ended.inspect(|result| eprintln!("\nSuccessfully built {}", text(&result["ID"])))
+}
+
+/// `--cache-from`: names with commas between them, or BuildKit's fields.
+fn cache_sources(texts: &[String]) -> Result<Vec<String>> {
+    let mut names = Vec::new();
+    for text in texts {
+        let mut fields = parse::pairs(&parse::fields(text));
+        match (fields.remove("type").as_deref(), fields.remove("ref")) {
+            _ if !text.contains('=') => names.extend(parse::fields(text)),
+            (Some("registry") | None, Some(name)) if fields.is_empty() => names.push(name),
+            _ => {
+                return Err(parse::invalid(
+                    "--cache-from",
+                    text,
+                    "expected NAME or type=registry,ref=NAME",
+                ));
+            }
+        }
+    }
+    Ok(names)
 }
 
 fn query(client: &Client, args: &BuildArgs) -> Result<Value> {
@@ -61,12 +159,13 @@ fn query(client: &Client, args: &BuildArgs) -> Result<Value> {
     }
     Ok(json!({
         "target": args.target,
+        "skipunused": true,
         "buildargs": variables,
         "labels": parse::pairs(&args.label),
         "platform": args.platform,
         "pull": args.pull,
         "nocache": args.no_cache,
-        "cachefrom": args.cache_from,
+        "cachefrom": cache_sources(&args.cache_from)?,
         "squash": args.squash,
         "rm": args.rm,
         "forcerm": args.force_rm || args.rm != Some(false),
@@ -80,6 +179,7 @@ fn query(client: &Client, args: &BuildArgs) -> Result<Value> {
         "cpusetcpus": args.cpuset_cpus,
         "cpusetmems": args.cpuset_mems,
         "cgroupparent": args.cgroup_parent,
+        "isolation": args.isolation,
         "ulimits": parse::each(&args.ulimit, parse::ulimit)?,
     }))
 }

@@ -35,11 +35,7 @@ impl Progress {
         let clear = if live { "\x1b[K" } else { "" };
         let mut messages = call.json_lines::<Value>().await?;
         while let Some(said) = messages.next().await.transpose()? {
-            if let Some(message) =
-                said["errorDetail"]["message"].as_str().or(said["error"].as_str())
-            {
-                return Err(CliError::Daemon { status: 500, message: message.to_owned() });
-            }
+            let said = unless_error(said)?;
             if said["aux"]["manifestPushedInsteadOfIndex"] == true {
                 eprintln!(
                     "{clear}Not all platforms of the image are here, so only one was pushed, with its own digest."
@@ -65,5 +61,13 @@ impl Progress {
             }
         }
         Ok(result)
+    }
+}
+
+/// A message, or the error that it reports.
+pub(crate) fn unless_error(said: Value) -> Result<Value> {
+    match said["errorDetail"]["message"].as_str().or(said["error"].as_str()) {
+        Some(message) => Err(CliError::Daemon { status: 500, message: message.to_owned() }),
+        None => Ok(said),
     }
 }

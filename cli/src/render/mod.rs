@@ -1,5 +1,6 @@
 //! From values to text: tables, templates, sizes and times. Pure, so that golden tests can pin it.
 
+pub(crate) mod build_steps;
 pub(crate) mod containers;
 pub(crate) mod disk_usage;
 pub(crate) mod human;

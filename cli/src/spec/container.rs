@@ -167,7 +167,7 @@ pub(crate) fn update(args: &UpdateArgs) -> Result<HostConfig> {
 }
 
 /// A seccomp profile is a file of the client, so its content is sent.
-fn security_option(text: &str) -> Result<String> {
+pub(crate) fn security_option(text: &str) -> Result<String> {
     match text.split_once(['=', ':']) {
         Some(("seccomp", file)) if !matches!(file, "unconfined" | "builtin") => {
             let read = std::fs::read(file).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));

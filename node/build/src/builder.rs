@@ -1,9 +1,11 @@
 //! The builder's entry points.
 
 use crate::cache::{CACHE_BYTES_MAX, Cache, CacheUsage, PruneOptions};
+use crate::check::check;
 use crate::context::{Context, ContextSource};
-use crate::error::{Result, blocking};
+use crate::error::{BuildError, Result, blocking, invalid};
 use crate::finish::finish;
+use crate::import::{CachedStep, StepSource};
 use crate::job::{Job, Slot};
 use crate::options::{BuildOptions, Progress};
 use crate::plan::Plan;
@@ -11,8 +13,10 @@ use crate::solve::solve;
 use crate::workspace::Workspace;
 use futures_util::future::BoxFuture;
 use shoal_engine::EngineHandle;
-use shoal_engine::image::Image;
+use shoal_engine::image::dockerfile::Finding;
+use shoal_engine::image::{Digest, Image};
 use shoal_model::error::chain;
+use std::sync::{Arc, OnceLock};
 use tokio::sync::{Mutex, OnceCell, Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
@@ -26,6 +30,7 @@ pub struct Builder {
     recovered: OnceCell<()>,
     /// Read when it is first needed.
     cache: OnceCell<Cache>,
+    neighbours: OnceLock<Arc<dyn StepSource>>,
 }
 
 /// A build whose context has arrived and whose Dockerfile is well-formed.
@@ -33,6 +38,13 @@ pub struct Build {
     options: BuildOptions,
     context: Context,
     plan: Plan,
+}
+
+impl Build {
+    /// The name and the text of its Dockerfile.
+    pub fn dockerfile(&self) -> (&str, &str) {
+        (&self.context.dockerfile_name, &self.context.dockerfile)
+    }
 }
 
 impl Builder {
@@ -43,7 +55,28 @@ impl Builder {
             engine,
             recovered: OnceCell::new(),
             cache: OnceCell::new(),
+            neighbours: OnceLock::new(),
         }
+    }
+
+    /// From now on, builds ask `source` for the steps that this node's cache lacks. Only the first call counts.
+    pub fn set_neighbours(&self, source: Arc<dyn StepSource>) {
+        self.neighbours.get_or_init(|| source);
+    }
+
+    /// A step of this node's cache, with the id of the image that has its layer on top.
+    pub fn cached_step<'a>(
+        &'a self,
+        key: &'a Digest,
+    ) -> BoxFuture<'a, Option<(CachedStep, Option<Digest>)>> {
+        Box::pin(async {
+            let record = self.cache().await.ok()?.touch(key, None).await?;
+            let store = self.engine.image_store();
+            Some((
+                CachedStep::on_top_of(store, record.image.as_ref(), record.created)?,
+                record.image,
+            ))
+        })
     }
 
     /// Removes the containers and files of builds that the last daemon did not finish. Only the first call does anything.
@@ -71,8 +104,40 @@ impl Builder {
                 self.engine.image_store(),
             )
             .await?;
-            Ok(Build { plan: Plan::new(&context.dockerfile, &options)?, options, context })
+            blocking("read the Dockerfile", move || {
+                Ok(Plan::new(&context.dockerfile, &options).map(|plan| Build {
+                    plan,
+                    options,
+                    context,
+                }))
+            })
+            .await?
         })
+    }
+
+    /// The broken rules of `--check`. Unless it `asks_registries`, rules about base images skip those that this node lacks.
+    pub fn check<'a>(
+        &'a self,
+        build: &'a Build,
+        asks_registries: bool,
+    ) -> BoxFuture<'a, Result<Vec<Finding>>> {
+        Box::pin(check(
+            self.engine.image_store(),
+            (&build.context, &build.plan, &build.options),
+            asks_registries,
+        ))
+    }
+
+    /// Fails if the Dockerfile has `# check=error=true` and breaks a rule.
+    async fn enforce(&self, build: &Build) -> Result<()> {
+        let findings =
+            if build.plan.is_strict { self.check(build, true).await? } else { Vec::new() };
+        let lines: String = findings.iter().map(|finding| format!("\n  {finding}")).collect();
+        if lines.is_empty() {
+            Ok(())
+        } else {
+            Err(invalid(format!("lint violation found for rules:{lines}")))
+        }
     }
 
     /// Builds the image. To stop it, use `cancel` and go on polling: the future removes its containers before it ends.
@@ -82,12 +147,19 @@ impl Builder {
         progress: mpsc::Sender<Progress>,
         cancel: &CancellationToken,
     ) -> BoxFuture<'_, Result<Image>> {
-        let (Build { options, context, plan }, cancel) = (build, cancel.child_token());
+        let cancel = cancel.child_token();
         Box::pin(async move {
+            cancel
+                .run_until_cancelled(self.enforce(&build))
+                .await
+                .ok_or(BuildError::Cancelled)??;
+            let Build { options, context, plan } = build;
             let job = Job {
                 engine: &self.engine,
                 workspace: &self.workspace,
                 cache: self.cache().await?,
+                imports: OnceCell::new(),
+                neighbours: self.neighbours.get().map(Arc::as_ref),
                 slots: plan.stages.iter().map(|_| Slot::default()).collect(),
                 containers: Semaphore::new(RUNS_AT_ONCE_MAX),
                 leases: Mutex::default(),

@@ -26,7 +26,7 @@ pub(crate) struct Record {
     pub(crate) used: Timestamp,
     pub(crate) uses: u64,
     pub(crate) bytes: u64,
-    /// The image with the step's files; `None`: it changed no file.
+    /// The image whose top layer is the step's; `None`: it changed no file.
     pub(crate) image: Option<Digest>,
     /// The chain id of the files after the step.
     pub(crate) top: Option<Digest>,

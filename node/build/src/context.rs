@@ -54,7 +54,7 @@ impl Context {
             ContextSource::Remote(url) if fetch::is_git(&url) || url.starts_with("github.com/") => {
                 is_unfiltered = true;
                 let scheme = if fetch::is_git(&url) { "" } else { "https://" };
-                fetch::clone(&format!("{scheme}{url}"), &dir, false).await?.root
+                fetch::clone(&format!("{scheme}{url}"), &dir, fetch::Asker::Client).await?.root
             }
             ContextSource::Remote(url) => {
                 let own = format!("{ADDED_DOCKERFILE}Dockerfile");

@@ -6,7 +6,7 @@ use crate::job::{Job, Miss, cancellable};
 use crate::sources::{Source, digest};
 use crate::stage::Stage;
 use crate::workspace::{Scratch, set_access};
-use serde_json::json;
+use serde_json::{Value, json};
 use shoal_engine::image::dockerfile::{Instruction, Keyword, ModeChange, Scope};
 use shoal_engine::image::tree::{Clash, Entry, Extractor, IgnoreRules, Kind, Root, read_archive};
 use shoal_engine::image::{Algorithm, Digest, Image};
@@ -22,6 +22,8 @@ struct Destination {
     is_dir: bool,
     owner: Option<(u32, u32)>,
     mode: Option<ModeChange>,
+    /// The time of all that is copied, apart from the content of archives.
+    time: Option<i64>,
     parents: bool,
     excluded: IgnoreRules,
     cancel: CancellationToken,
@@ -46,6 +48,8 @@ pub(crate) async fn copy(
         is_dir: sources.len() > 1 || matches!(target.rsplit('/').next(), Some("" | "." | "..")),
         owner: owner(job, stage, instruction.flag("chown")).await?,
         mode: instruction.flag("chmod").map(ModeChange::parse).transpose()?,
+        // The times of a context depend on the machine, and are in no key.
+        time: job.plan.epoch.filter(|_| instruction.flag("from").is_none()),
         parents,
         excluded: IgnoreRules::parse(&instruction.flag_values("exclude").join("\n"))
             .map_err(failed("read --exclude"))?,
@@ -55,14 +59,39 @@ pub(crate) async fn copy(
     let content =
         blocking("read the sources", move || digest(&read, &rules.excluded, &rules.cancel)).await?;
     let unpacked: Vec<_> = sources.iter().map(|source| source.unpack).collect();
-    let inputs = json!(["copy", content, unpacked, instruction.flags, to.path.to_str(), to.is_dir]);
-    let Some(miss) = job.reuse(stage, &written.text, inputs).await? else { return Ok(()) };
-    let below = match switch(&instruction, "link")? {
-        Some(true) => job.image("scratch", None, stage.step).await?,
-        _ => stage.files.clone(),
-    };
+    let is_linked = switch(&instruction, "link")? == Some(true);
+    let ground = if is_linked { json!("none") } else { ground(job, stage, &sources, &to).await? };
+    let inputs = json!([
+        "copy",
+        ground,
+        content,
+        unpacked,
+        instruction.flags,
+        to.owner,
+        to.path.to_str(),
+        to.is_dir,
+        to.time
+    ]);
+    let Some(miss) = job.reuse_anywhere(stage, &written.text, inputs).await? else { return Ok(()) };
+    let below =
+        if is_linked { job.image("scratch", None, stage.step).await? } else { stage.files.clone() };
     let write = move |root: &Root| sources.iter().try_for_each(|source| to.write(source, root));
     edit(job, stage, miss, &below, Box::new(write)).await
+}
+
+/// What the result of a copy depends on among the files so far.
+async fn ground(
+    job: &Job<'_>,
+    stage: &Stage,
+    sources: &[Source],
+    to: &Arc<Destination>,
+) -> Result<Value> {
+    let root = job.engine.mount_image(&stage.files, None).await?;
+    let (sources, to, has_times) = (sources.to_vec(), Arc::clone(to), job.plan.epoch.is_some());
+    let way =
+        blocking("look at the destination", move || to.way_if_free(&sources, &root, has_times))
+            .await?;
+    Ok(way.map_or_else(|| json!(stage.top()), Value::from))
 }
 
 /// Creates the working directory, for the stage's user.
@@ -72,6 +101,13 @@ pub(crate) async fn workdir(job: &Job<'_>, stage: &mut Stage, text: &str) -> Res
         return Ok(());
     };
     let below = stage.files.clone();
+    let (root, dir) = (job.engine.mount_image(&below, None).await?, PathBuf::from(&path));
+    if blocking("look for the directory", move || root.follow(&dir))
+        .await?
+        .is_some_and(|there| there.is_dir())
+    {
+        return job.record(stage, miss, None).await;
+    }
     // The user may be created only later, or be given by a mount.
     let owner = job.engine.owner_in(&below, &user).await.ok();
     edit(job, stage, miss, &below, Box::new(move |root| make_dirs(root, Path::new(&path), owner)))
@@ -165,9 +201,9 @@ async fn remote(
         invalid(format!("digest mismatch: `{url}` has {found}, which is not its --checksum"))
     };
     if fetch::is_git(url) {
+        let keeps_git_dir = switch(instruction, "keep-git-dir")? == Some(true);
         let checkout =
-            fetch::clone(url, &scratch.0, switch(instruction, "keep-git-dir")? == Some(true))
-                .await?;
+            fetch::clone(url, &scratch.0, fetch::Asker::Dockerfile { keeps_git_dir }).await?;
         if checksum.is_some_and(|start| !checkout.commit.starts_with(start)) {
             return Err(mismatch(&checkout.commit));
         }
@@ -212,6 +248,50 @@ fn lone_file(scratch: &Scratch, name: &str, mode: u32) -> Result<Source> {
 }
 
 impl Destination {
+    /// If nothing that the sources bring exists yet, the copy only meets the directories on its way: these are described.
+    fn way_if_free(
+        &self,
+        sources: &[Source],
+        root: &Root,
+        has_times: bool,
+    ) -> io::Result<Option<Vec<Value>>> {
+        let path = root.real_path(&self.path)?;
+        let there = root.follow(&path)?;
+        if self.parents || there.as_ref().is_some_and(|there| !there.is_dir()) {
+            return Ok(None);
+        }
+        let taken = there.map(|dir| dir.names()).transpose()?.unwrap_or_default();
+        // The name of a here-document may be a path.
+        let is_taken = |name: &Vec<u8>| {
+            name.contains(&b'/') || name == b".." || taken.binary_search(name).is_ok()
+        };
+        for source in sources {
+            let (node, own) = (source.node()?, source.name.as_os_str().as_encoded_bytes());
+            let names = if node.is_dir() { node.names()? } else { vec![own.to_vec()] };
+            // An archive or a second tree may write through a link that the same copy has brought.
+            let may_stray = (node.is_dir() && sources.len() > 1)
+                || (source.unpack && fetch::holds_archive(&node)?);
+            if may_stray || names.iter().any(is_taken) {
+                return Ok(None);
+            }
+        }
+        let mut way = vec![json!(path.as_os_str().as_encoded_bytes())];
+        for dir in path.ancestors().filter(|dir| dir.parent().is_some()) {
+            let entry = root.follow(dir)?.map(|node| node.entry(b"")).transpose()?;
+            way.push(json!(entry.map(|(entry, _)| {
+                (
+                    entry.kind == Kind::Directory,
+                    entry.mode,
+                    entry.uid,
+                    entry.gid,
+                    entry.xattrs,
+                    has_times.then_some(entry.mtime.0),
+                )
+            })));
+        }
+        Ok(Some(way))
+    }
+
     fn write(&self, source: &Source, root: &Root) -> io::Result<()> {
         let node = source.node()?;
         let is_archive = source.unpack && fetch::holds_archive(&node)?;
@@ -235,6 +315,9 @@ impl Destination {
             (entry.uid, entry.gid) = self.owner.unwrap_or((entry.uid, entry.gid));
             if let Some(change) = self.mode.as_ref().filter(|_| !is_archive) {
                 entry.mode = change.apply(entry.mode, entry.kind == Kind::Directory);
+            }
+            if let Some(seconds) = self.time.filter(|_| !is_archive) {
+                entry.mtime = (seconds, 0);
             }
             extractor.put(entry, data)
         };

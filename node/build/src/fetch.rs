@@ -6,9 +6,9 @@ use crate::error::{Result, blocking, failed, invalid};
 use futures_util::TryStreamExt as _;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
-use shoal_engine::image::tree::{Node, Root, is_archive};
+use shoal_engine::image::tree::{Node, Root, is_archive, path_of};
 use shoal_engine::image::{
-    Algorithm, Digest, Hasher, ImageStore, LAYER_FILE_BYTES_MAX, remove_tree,
+    Algorithm, Digest, Hasher, ImageStore, LAYER_FILE_BYTES_MAX, mask_credentials, remove_tree,
 };
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
@@ -16,18 +16,20 @@ use std::os::unix::fs::FileExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use tokio::io::AsyncWriteExt as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::Command;
 
 /// The user and group of a decompressor.
 const NOBODY: u32 = 65534;
+/// A server can make `git` print without end.
+const GIT_OUTPUT_BYTES_MAX: u64 = 64 << 10;
 
 pub(crate) fn is_url(text: &str) -> bool {
     text.starts_with("http://") || text.starts_with("https://")
 }
 
 pub(crate) fn is_git(text: &str) -> bool {
-    let address = text.split('#').next().unwrap_or(text);
+    let address = text.split(['?', '#']).next().unwrap_or(text);
     ["git://", "git@", "ssh://"].iter().any(|start| text.starts_with(start))
         || (is_url(text) && address.ends_with(".git"))
 }
@@ -53,7 +55,7 @@ pub(crate) async fn download(
         }
         file.flush().await.map(|()| hasher.finish())
     };
-    work.await.map_err(failed(&format!("download `{url}`")))
+    work.await.map_err(failed(&format!("download `{}`", mask_credentials(url))))
 }
 
 /// A commit's files.
@@ -63,49 +65,121 @@ pub(crate) struct Checkout {
     pub(crate) commit: String,
 }
 
-/// Checks out `URL[#REF[:FOLDER]]`, with submodules, below `scratch`.
-pub(crate) async fn clone(address: &str, scratch: &Path, keep_git_dir: bool) -> Result<Checkout> {
-    let (url, fragment) = address.split_once('#').unwrap_or((address, ""));
-    let (revision, folder) = fragment.split_once(':').unwrap_or((fragment, ""));
-    let revision = if revision.is_empty() { "HEAD" } else { revision };
-    if revision.starts_with('-') {
-        return Err(invalid(format!("invalid refspec: {revision}")));
+/// Who has named a repository.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Asker {
+    /// As with Docker, git has the keys and settings of the daemon's user.
+    Client,
+    /// It gets none of them.
+    Dockerfile { keeps_git_dir: bool },
+}
+
+/// Checks out `URL[#REF[:FOLDER]]` or `URL?ref=…&subdir=…`, with submodules, below `scratch`.
+pub(crate) async fn clone(address: &str, scratch: &Path, asker: Asker) -> Result<Checkout> {
+    let (url, revision, folder) = split_address(address)?;
+    if asker != Asker::Client && (url.starts_with("git@") || url.starts_with("ssh://")) {
+        return Err(invalid(
+            "ADD can't use ssh: use https, or clone in a RUN with `--mount=type=ssh`",
+        ));
     }
-    git(scratch, &["init", "-q", "--template=", "git"]).await?;
+    git(scratch, asker, &["init", "-q", "--template=", "git"]).await?;
     let dir = scratch.join("git");
-    git(&dir, &["remote", "add", "--", "origin", url]).await?;
+    let run = async |args: &[&str]| git(&dir, asker, args).await;
+    run(&["remote", "add", "--", "origin", url]).await?;
     // A plain web server can't cut off the history.
-    if git(&dir, &["fetch", "-q", "--depth=1", "origin", revision]).await.is_err() {
-        git(&dir, &["fetch", "-q", "origin", revision]).await?;
+    if run(&["fetch", "-q", "--depth=1", "origin", &revision]).await.is_err() {
+        run(&["fetch", "-q", "origin", &revision]).await?;
     }
-    git(&dir, &["checkout", "-q", "FETCH_HEAD"]).await?;
-    git(&dir, &["submodule", "-q", "update", "--init", "--recursive"]).await?;
-    let (commit, folder) = (git(&dir, &["rev-parse", "HEAD"]).await?, PathBuf::from(folder));
+    run(&["checkout", "-q", "FETCH_HEAD"]).await?;
+    run(&["submodule", "-q", "update", "--init", "--recursive"]).await?;
+    let keeps_git_dir = asker == Asker::Dockerfile { keeps_git_dir: true };
+    if keeps_git_dir {
+        // Neither a password nor the times of this checkout belong into an image.
+        run(&["remote", "set-url", "--", "origin", &mask_credentials(url)]).await?;
+        run(&["read-tree", "HEAD"]).await?;
+    }
+    let (commit, folder) = (run(&["rev-parse", "HEAD"]).await?, PathBuf::from(folder));
     blocking(&format!("open `{}` in the repository", folder.display()), move || {
-        if !keep_git_dir {
-            remove_tree(&dir.join(".git"))?;
+        let root = Root::open(&dir)?;
+        if keeps_git_dir {
+            ["logs", "FETCH_HEAD"]
+                .iter()
+                .try_for_each(|name| remove_tree(&dir.join(".git").join(name)))?;
         }
-        let folder = Root::open(&dir)?.node(&folder.join("."))?;
-        Ok(Checkout { root: Root::from_fd(folder.fd), commit })
+        root.top()?.walk(
+            &mut |path, _| match !keeps_git_dir && path_of(path).ends_with(".git") {
+                true => root.remove(path_of(path)).map(|()| false),
+                false => Ok(true),
+            },
+        )?;
+        Ok(Checkout { root: Root::from_fd(root.node(&folder.join("."))?.fd), commit })
     })
     .await
 }
 
-async fn git(dir: &Path, args: &[&str]) -> Result<String> {
+/// The URL, the revision and the folder.
+fn split_address(address: &str) -> Result<(&str, String, &str)> {
+    let (url, fragment) = address.split_once('#').unwrap_or((address, ""));
+    let (url, query) = url.split_once('?').unwrap_or((url, ""));
+    let (revision, mut folder) = fragment.split_once(':').unwrap_or((fragment, ""));
+    let mut revision = if revision.is_empty() { "HEAD" } else { revision }.to_owned();
+    for option in query.split_terminator('&') {
+        match option.split_once('=') {
+            Some(("ref", name)) => name.clone_into(&mut revision),
+            Some(("branch", name)) => revision = format!("refs/heads/{name}"),
+            Some(("tag", name)) => revision = format!("refs/tags/{name}"),
+            Some(("subdir", path)) => folder = path,
+            _ => {
+                return Err(invalid(format!(
+                    "`{option}` is not supported in a git URL: use ref, branch, tag or subdir"
+                )));
+            }
+        }
+    }
+    if revision.starts_with(['-', '+']) || revision.contains([':', '*']) {
+        return Err(invalid(format!("invalid refspec: {revision}")));
+    }
+    Ok((url, revision, folder))
+}
+
+async fn git(dir: &Path, asker: Asker, args: &[&str]) -> Result<String> {
     let mut command = Command::new("git");
     command.args(args).current_dir(dir).process_group(0);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     // Other protocols read files of the host, or run programs.
     command.env("GIT_ALLOW_PROTOCOL", "http:https:git:ssh").env("GIT_TERMINAL_PROMPT", "0");
-    let child = command.spawn().map_err(failed("run `git`: install it on the daemon's machine"))?;
-    let mut group = KillOnDrop(child.id());
-    let output = child.wait_with_output().await.map_err(failed("wait for `git`"))?;
-    group.0.take();
-    let text = |bytes| String::from_utf8_lossy(bytes).trim().to_owned();
-    match output.status.success() {
-        true => Ok(text(&output.stdout)),
-        false => Err(invalid(format!("`git {}` failed: {}", args[0], text(&output.stderr)))),
+    // Without these, git asks DNS for this machine's name.
+    command.env("GIT_COMMITTER_NAME", "shoal").env("GIT_COMMITTER_EMAIL", "shoal@localhost");
+    command.env("GIT_HTTP_LOW_SPEED_LIMIT", "1").env("GIT_HTTP_LOW_SPEED_TIME", "120");
+    if asker != Asker::Client {
+        command.env("GIT_ALLOW_PROTOCOL", "http:https:git").env("GIT_CONFIG_NOSYSTEM", "1");
+        command
+            .env("GIT_CONFIG_GLOBAL", "/dev/null")
+            .env("HOME", "/dev/null")
+            .env_remove("GIT_ASKPASS");
     }
+    let mut child =
+        command.spawn().map_err(failed("run `git`: install it on the daemon's machine"))?;
+    let mut group = KillOnDrop(child.id());
+    let (output, errors) =
+        tokio::join!(start_of(child.stdout.take()), start_of(child.stderr.take()));
+    let status = child.wait().await.map_err(failed("wait for `git`"))?;
+    group.0.take();
+    match status.success() {
+        true => output,
+        false => Err(invalid(format!("`git {}` failed: {:.2000}", args[0], errors?))),
+    }
+}
+
+/// Reads a pipe to its end, and returns the first bytes.
+async fn start_of(pipe: Option<impl tokio::io::AsyncRead + Unpin>) -> Result<String> {
+    let mut start = Vec::new();
+    if let Some(mut pipe) = pipe {
+        let reading = failed("read the output of `git`");
+        (&mut pipe).take(GIT_OUTPUT_BYTES_MAX).read_to_end(&mut start).await.map_err(&reading)?;
+        tokio::io::copy(&mut pipe, &mut tokio::io::sink()).await.map_err(reading)?;
+    }
+    Ok(String::from_utf8_lossy(&start).trim().to_owned())
 }
 
 /// A process group.
@@ -138,6 +212,8 @@ pub(crate) fn decompressed(file: File) -> io::Result<Box<dyn BufRead>> {
     let mut command = std::process::Command::new(program);
     command
         .arg("-dc")
+        // An archive may ask for gigabytes. `xz -9` needs 65 MiB.
+        .env("XZ_OPT", "--memlimit-decompress=512MiB")
         .stdin(file)
         .stdout(Stdio::piped())
         .stderr(Stdio::null())

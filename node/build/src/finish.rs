@@ -1,6 +1,7 @@
 //! Turns the target stage into an image of this node.
 
 use crate::error::{Result, invalid};
+use crate::export::export;
 use crate::job::Job;
 use crate::options::StepEvent;
 use crate::stage::{STEPS_FIELD, Stage};
@@ -26,6 +27,7 @@ pub(crate) async fn finish(job: &Job<'_>, mut stage: Stage) -> Result<Image> {
         }
         job.note(&mut stage, &text).await?;
     }
+    export(job, &stage).await?;
     if stage.steps.is_empty() {
         if stage.history.is_empty() {
             return Err(invalid("No image was generated. Is your Dockerfile empty?"));

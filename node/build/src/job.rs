@@ -5,9 +5,10 @@
 use crate::cache::{Cache, Record};
 use crate::context::Context;
 use crate::error::{BuildError, Result, invalid};
+use crate::import::{self, CachedStep, HOLDER, StepSource};
 use crate::options::{BuildOptions, Progress, StepEvent};
 use crate::plan::Plan;
-use crate::stage::{STEPS_FIELD, Stage};
+use crate::stage::Stage;
 use crate::workspace::Workspace;
 use serde_json::{Value, json};
 use shoal_engine::image::tree::{Comparison, Entry, Root, Sink, tar_stream};
@@ -17,15 +18,20 @@ use shoal_model::Timestamp;
 use shoal_model::spec::Platform;
 use std::io::{self, BufRead, Read};
 use std::sync::Arc;
-use tokio::sync::{Mutex, Notify, Semaphore, SetOnce, mpsc};
+use tokio::sync::{Mutex, Notify, OnceCell, Semaphore, SetOnce, mpsc};
 use tokio_util::sync::CancellationToken;
 
-const HOLDER: &str = "a build";
+/// A part of every key. It changes when the same inputs give another result.
+const KEY_VERSION: u32 = 2;
 
 pub(crate) struct Job<'a> {
     pub(crate) engine: &'a EngineHandle,
     pub(crate) workspace: &'a Workspace,
     pub(crate) cache: &'a Cache,
+    /// Those of `--cache-from`, opened for the first step.
+    pub(crate) imports: OnceCell<Vec<Box<dyn StepSource>>>,
+    /// Asked for what the node's cache lacks.
+    pub(crate) neighbours: Option<&'a dyn StepSource>,
     pub(crate) options: BuildOptions,
     pub(crate) context: Context,
     pub(crate) plan: Plan,
@@ -156,55 +162,103 @@ impl Job<'_> {
         text: &str,
         inputs: Value,
     ) -> Result<Option<Miss>> {
+        let inputs = json!([stage.top(), inputs]);
+        self.reuse_anywhere(stage, text, inputs).await
+    }
+
+    /// Like [`Self::reuse`], for a step whose layer is the same on any files.
+    pub(crate) async fn reuse_anywhere(
+        &self,
+        stage: &mut Stage,
+        text: &str,
+        inputs: Value,
+    ) -> Result<Option<Miss>> {
         let key =
-            sha256(json!([stage.top(), stage.base.machine(), self.plan.epoch, inputs]).to_string());
-        let found = match (self.options.no_cache, self.options.cache_from.is_empty()) {
-            (true, _) => None,
-            (false, true) => self.in_cache(&key).await,
-            (false, false) => self.in_images(&key, stage).await?,
+            sha256(json!([KEY_VERSION, stage.base.machine(), self.plan.epoch, inputs]).to_string());
+        let miss = Miss { key, text: text.to_owned() };
+        let is_named = |name: &String| self.plan.named(name) == Some(stage.index);
+        if self.options.no_cache || self.options.no_cache_stages.iter().any(is_named) {
+            return Ok(Some(miss));
+        }
+        let known = self.cache.touch(&miss.key, None).await;
+        let Some(found) = self.find(&miss.key, stage, known.as_ref()).await? else {
+            return Ok(Some(miss));
         };
-        let Some((created, files)) = found else {
-            return Ok(Some(Miss { key, text: text.to_owned() }));
+        let files = match &found.layer {
+            Some(layer) => Some(self.stack(stage, layer, known.as_ref()).await?),
+            None => None,
         };
-        stage.advance(&key, text, self.time(created), files);
+        let id = files.as_ref().map(|files| &files.id);
+        if known.is_some_and(|known| (known.created, known.image.as_ref()) == (found.created, id)) {
+            stage.advance(&miss.key, text, self.time(found.created), files);
+        } else {
+            self.remember(stage, miss, found.created, files).await?;
+        }
         self.tell(stage.step, StepEvent::Cached).await.map(|()| None)
     }
 
-    async fn in_cache(&self, key: &Digest) -> Option<(Timestamp, Option<Image>)> {
-        let record = self.cache.touch(key, None).await?;
-        let Some(id) = record.image else { return Some((record.created, None)) };
-        Some((
-            record.created,
-            Some(self.keep(self.engine.image_inspect(&id.to_string()).ok()?).await?),
-        ))
-    }
-
-    async fn in_images(
+    async fn find(
         &self,
         key: &Digest,
         stage: &Stage,
-    ) -> Result<Option<(Timestamp, Option<Image>)>> {
-        let have = stage.files.layers.len();
-        for name in &self.options.cache_from {
-            let Ok(image) = self.engine.image_inspect(name) else { continue };
-            let step = &image.json[STEPS_FIELD][key.hex()];
-            let Some(created) = step[0].as_str().and_then(Timestamp::from_rfc3339) else {
-                continue;
-            };
-            if step[1] == have {
-                return Ok(Some((created, None)));
-            }
-            if let Some(layers) = image.layers.get(..=have)
-                && layers[..have].last().map(|layer| &layer.chain_id) == stage.top()
-                && self.keep(image.clone()).await.is_some()
-            {
-                return Ok(Some((
-                    created,
-                    Some(self.create(stage.base.machine(), layers, None, Role::Step).await?),
-                )));
+        known: Option<&Record>,
+    ) -> Result<Option<CachedStep>> {
+        let store = self.engine.image_store();
+        for source in self.imports.get_or_try_init(|| self.open_imports(stage.step)).await? {
+            if let Some(found) = self.ask(source.as_ref(), key, stage).await? {
+                return Ok(Some(found));
             }
         }
-        Ok(None)
+        let own = known
+            .and_then(|known| CachedStep::on_top_of(store, known.image.as_ref(), known.created));
+        match (own, self.neighbours) {
+            (None, Some(source)) => self.ask(source, key, stage).await,
+            (own, _) => Ok(own),
+        }
+    }
+
+    async fn open_imports(&self, step: usize) -> Result<Vec<Box<dyn StepSource>>> {
+        let mut sources = Vec::new();
+        for name in &self.options.cache_from {
+            match self
+                .unless_cancelled(import::open(self.engine.image_store(), name, &self.options))
+                .await?
+            {
+                Ok(source) => sources.push(source),
+                Err(text) => self.tell(step, StepEvent::Warning(text)).await?,
+            }
+        }
+        Ok(sources)
+    }
+
+    async fn ask(
+        &self,
+        source: &dyn StepSource,
+        key: &Digest,
+        stage: &Stage,
+    ) -> Result<Option<CachedStep>> {
+        match self.unless_cancelled(source.find(key, &stage.files.layers)).await? {
+            Ok(found) => Ok(found),
+            Err(text) => self.tell(stage.step, StepEvent::Warning(text)).await.map(|()| None),
+        }
+    }
+
+    /// An image with one more layer than the stage. Usually the cache has it already.
+    async fn stack(&self, stage: &Stage, layer: &Layer, known: Option<&Record>) -> Result<Image> {
+        let layers = [&stage.files.layers[..], std::slice::from_ref(layer)].concat();
+        let known = known
+            .and_then(|known| self.engine.image_inspect(&known.image.as_ref()?.to_string()).ok());
+        if let Some(image) = known
+            && image
+                .layers
+                .iter()
+                .map(|layer| &layer.diff_id)
+                .eq(layers.iter().map(|layer| &layer.diff_id))
+            && let Some(image) = self.keep(image).await
+        {
+            return Ok(image);
+        }
+        self.create(stage.base.machine(), &layers, None, Role::Step).await
     }
 
     /// Advances the stage by a step that was carried out, and remembers it.
@@ -214,15 +268,28 @@ impl Job<'_> {
         miss: Miss,
         changes: Option<Comparison>,
     ) -> Result<()> {
-        let (mut record, mut files) = (Record::new(&miss.text), None);
+        let mut files = None;
         if changes.is_some() {
             let image =
                 self.create(stage.base.machine(), &stage.files.layers, changes, Role::Step).await?;
+            files = (image.layers.len() > stage.files.layers.len()).then_some(image);
+        }
+        self.remember(stage, miss, crate::cache::now(), files).await
+    }
+
+    async fn remember(
+        &self,
+        stage: &mut Stage,
+        miss: Miss,
+        created: Timestamp,
+        files: Option<Image>,
+    ) -> Result<()> {
+        let mut record = Record { created, ..Record::new(&miss.text) };
+        if let Some(image) = &files {
             (record.image, record.bytes) =
                 (Some(image.id.clone()), image.size.saturating_sub(stage.files.size));
-            files = Some(image);
         }
-        stage.advance(&miss.key, &miss.text, self.time(record.created), files);
+        stage.advance(&miss.key, &miss.text, self.time(created), files);
         record.top = stage.top().cloned();
         self.cache.insert(miss.key, record).await
     }

@@ -5,11 +5,14 @@
 
 mod builder;
 mod cache;
+mod check;
 mod context;
 mod copy;
 mod error;
+mod export;
 mod fetch;
 mod finish;
+mod import;
 mod job;
 mod mounts;
 mod options;
@@ -24,4 +27,5 @@ pub use builder::{Build, Builder};
 pub use cache::{CacheUsage, PruneOptions};
 pub use context::ContextSource;
 pub use error::BuildError;
-pub use options::{BuildOptions, KeepContainers, Progress, StepEvent};
+pub use import::{CachedStep, StepSource};
+pub use options::{BuildOptions, CacheExport, KeepContainers, Progress, StepEvent};

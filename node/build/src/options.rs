@@ -14,6 +14,8 @@ pub struct BuildOptions {
     pub dockerfile: Option<String>,
     /// The stage to build; `None`: the last.
     pub target: Option<String>,
+    /// Also build the unused stages that have no name. No `--target` can mean them, so they are there to be run.
+    pub runs_unnamed_stages: bool,
     pub names: Vec<Reference>,
     pub args: Variables,
     pub labels: Labels,
@@ -22,8 +24,15 @@ pub struct BuildOptions {
     /// Pull images even if this node has them.
     pub pull: bool,
     pub no_cache: bool,
-    /// Images on this node whose steps are used in place of the node's cache.
+    /// Stages that are built without the cache.
+    pub no_cache_stages: Vec<String>,
+    /// Images, on this node or else in a registry, whose steps are preferred to the node's cache.
     pub cache_from: Vec<String>,
+    pub cache_to: Vec<CacheExport>,
+    /// `RUN --security=insecure` may run in a privileged container.
+    pub allow_insecure: bool,
+    /// `RUN --network=host` is allowed, whatever the network of the other steps.
+    pub allow_host_network: bool,
     /// Merge all new layers into one.
     pub squash: bool,
     pub keep: KeepContainers,
@@ -33,6 +42,48 @@ pub struct BuildOptions {
     pub credentials: BTreeMap<String, RegistryAuth>,
     /// By id, for `RUN --mount=type=secret`.
     pub secrets: BTreeMap<String, Vec<u8>>,
+}
+
+/// Where `--cache-to` pushes the steps of a build.
+#[derive(Debug, Clone)]
+pub struct CacheExport {
+    pub name: Reference,
+    /// Also those of the stages that are not in the image.
+    pub has_all_stages: bool,
+    pub ignores_errors: bool,
+}
+
+impl CacheExport {
+    /// Reads BuildKit's type and attributes. `None`: `inline`, which every image is.
+    pub fn new(kind: &str, attributes: &BTreeMap<String, String>) -> Result<Option<Self>, String> {
+        match kind {
+            "inline" => return Ok(None),
+            "registry" => {}
+            _ => {
+                return Err(format!(
+                    "the cache type `{kind}` is not supported: use registry or inline"
+                ));
+            }
+        }
+        let name = attributes.get("ref").ok_or("a cache in a registry needs `ref`")?;
+        let name = shoal_engine::new_tag(name).map_err(|err| shoal_model::error::chain(&err))?;
+        let mut export = Self { name, has_all_stages: false, ignores_errors: false };
+        for (key, value) in attributes {
+            match (key.as_str(), value.as_str()) {
+                ("ref", _)
+                | ("image-manifest" | "oci-mediatypes", "true")
+                | ("compression", "gzip") => {}
+                ("mode", "min" | "max") => export.has_all_stages = value == "max",
+                ("ignore-error", "true" | "false") => export.ignores_errors = value == "true",
+                _ => {
+                    return Err(format!(
+                        "`{key}={value}` is not supported for a cache: use ref, mode or ignore-error"
+                    ));
+                }
+            }
+        }
+        Ok(Some(export))
+    }
 }
 
 /// Which containers of RUN steps stay for inspection. Those of a cancelled build never do.
@@ -70,4 +121,6 @@ pub enum StepEvent {
     Warning(String),
     /// With the id of an image that has the files so far.
     Finished(Digest),
+    /// Follows the last step of each stage but the target.
+    StageFinished(Digest),
 }

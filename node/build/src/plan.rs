@@ -3,13 +3,15 @@
 use crate::error::{Result, invalid};
 use crate::options::BuildOptions;
 use shoal_engine::image::dockerfile::{
-    Dockerfile, Instruction, InstructionError, Keyword, Scope, SyntaxError, Variables,
+    CheckOptions, Dockerfile, Instruction, InstructionError, Keyword, Scope, SyntaxError, Variables,
 };
 use shoal_model::spec::Platform;
 use std::ops::Range;
 
 /// Build arguments that reach every RUN without an ARG, in either case. They are in no cache key and no history.
 const PROXY_ARGS: [&str; 5] = ["HTTP_PROXY", "HTTPS_PROXY", "FTP_PROXY", "NO_PROXY", "ALL_PROXY"];
+/// Each one may hold the settings of a whole image.
+const STAGES_MAX: usize = 512;
 const EPOCH_ARG: &str = "SOURCE_DATE_EPOCH";
 
 pub(crate) struct Plan {
@@ -20,26 +22,36 @@ pub(crate) struct Plan {
     pub(crate) globals: Scope,
     /// No time in the new layers and the configuration is later than this second.
     pub(crate) epoch: Option<i64>,
+    /// A broken rule of `--check` fails the build.
+    pub(crate) is_strict: bool,
 }
 
 pub(crate) struct StagePlan {
     /// In lower case.
-    name: Option<String>,
+    pub(crate) name: Option<String>,
     /// Its instructions, FROM first.
     pub(crate) steps: Range<usize>,
 }
 
 impl Plan {
     pub(crate) fn new(text: &str, options: &BuildOptions) -> Result<Self> {
-        let Dockerfile { escape, syntax, instructions } = Dockerfile::parse(text)?;
+        let file = Dockerfile::parse(text)?;
+        let is_strict = CheckOptions::of(&file, &options.args)?.is_fatal;
+        let Dockerfile { escape, syntax, instructions, .. } = file;
         if let Some(frontend) = syntax.filter(|name| !name.contains("docker/dockerfile")) {
             return Err(invalid(format!(
                 "the frontend `{frontend}` is not supported: only docker/dockerfile is built in"
             )));
         }
         let globals = Scope { variables: predefined(options), escape };
-        let mut plan =
-            Self { instructions: Vec::new(), stages: Vec::new(), target: 0, globals, epoch: None };
+        let mut plan = Self {
+            instructions: Vec::new(),
+            stages: Vec::new(),
+            target: 0,
+            globals,
+            epoch: None,
+            is_strict,
+        };
         for instruction in instructions {
             plan.add(&instruction, options)
                 .map_err(|reason| SyntaxError { line: instruction.line, reason })?;
@@ -74,12 +86,13 @@ impl Plan {
         match (instruction.keyword, self.stages.last_mut()) {
             (Keyword::From, _) => {
                 let name = instruction.args.get(2).map(|name| name.to_lowercase());
-                if let Some(name) =
-                    name.as_ref().filter(|name| !is_stage_name(name) || self.named(name).is_some())
-                {
+                if let Some(name) = name.as_ref().filter(|name| !is_stage_name(name)) {
                     return Err(InstructionError(format!(
-                        "invalid name for build stage: \"{name}\"; it must be unique, start with a letter and contain no symbols"
+                        "invalid name for build stage: \"{name}\"; it must start with a letter and contain no symbols"
                     )));
+                }
+                if self.stages.len() == STAGES_MAX {
+                    return Err(InstructionError(format!("more than {STAGES_MAX} stages")));
                 }
                 self.stages.push(StagePlan { name, steps: at..at + 1 });
             }
@@ -133,15 +146,24 @@ impl Plan {
     }
 
     pub(crate) fn named(&self, name: &str) -> Option<usize> {
-        self.stages
-            .iter()
-            .position(|stage| stage.name.as_ref().is_some_and(|own| own.eq_ignore_ascii_case(name)))
+        self.named_before(name, self.stages.len())
+    }
+
+    /// Of several stages with one name, the last counts.
+    pub(crate) fn named_before(&self, name: &str, end: usize) -> Option<usize> {
+        self.stages[..end].iter().rposition(|stage| {
+            stage.name.as_ref().is_some_and(|own| own.eq_ignore_ascii_case(name))
+        })
     }
 
     /// The stage that `--from` names in stage `user`; `None`: it names an image. Only earlier stages can be used, so
     /// stages never wait for each other in a circle.
     pub(crate) fn source(&self, from: &str, user: usize) -> Result<Option<usize>> {
-        match self.named(from).or(from.parse::<u16>().ok().map(usize::from)) {
+        match self
+            .named_before(from, user)
+            .or(self.named(from))
+            .or(from.parse::<u16>().ok().map(usize::from))
+        {
             Some(stage) if stage >= user => Err(invalid(format!(
                 "cannot use stage \"{from}\": it must be defined before the current stage"
             ))),
@@ -154,6 +176,7 @@ impl Plan {
         let is_used = |name: &str| {
             is_proxy_arg(name)
                 || name == EPOCH_ARG
+                || name.starts_with("BUILDKIT_")
                 || self.instructions.iter().any(|one| one.text.contains(name))
         };
         options.args.keys().map(String::as_str).filter(|name| !is_used(name)).collect()
@@ -169,7 +192,7 @@ fn is_stage_name(name: &str) -> bool {
         && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
 }
 
-fn predefined(options: &BuildOptions) -> Variables {
+pub(crate) fn predefined(options: &BuildOptions) -> Variables {
     let (own, mut variables) = (Platform::of_this_binary(), Variables::new());
     for (prefix, Platform { os, architecture }) in
         [("BUILD", &own), ("TARGET", options.platform.as_ref().unwrap_or(&own))]

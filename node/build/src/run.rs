@@ -18,6 +18,8 @@ use shoal_model::ContainerId;
 /// The end of a failed command's output that its error repeats.
 const TAIL_BYTES_MAX: usize = 2048;
 const TAIL_LINES_MAX: usize = 10;
+/// Programs write it into their results, which must be the same each time.
+const HOSTNAME: &str = "buildkitsandbox";
 /// Where a here-document with its own interpreter is mounted.
 const SCRIPT_PATH: &str = "/.shoal-script";
 
@@ -51,6 +53,7 @@ pub(crate) async fn run(
         instruction.flags,
         scope.variables,
         config.user,
+        config.hostname,
         config.working_dir,
         mount_texts,
         content
@@ -119,9 +122,15 @@ fn container_config(
     match instruction.flag("network") {
         None | Some("default") => {}
         Some("none") => host.network_mode = NetworkMode::None,
-        Some("host") if host.network_mode == NetworkMode::Host => {}
+        Some("host")
+            if host.network_mode == NetworkMode::Host || job.options.allow_host_network =>
+        {
+            host.network_mode = NetworkMode::Host;
+        }
         Some("host") => {
-            return Err(invalid("network.host is not allowed: build with `--network host`"));
+            return Err(invalid(
+                "network.host is not allowed: build with `--allow network.host` or `--network host`",
+            ));
         }
         Some(other) => {
             return Err(invalid(format!(
@@ -129,10 +138,19 @@ fn container_config(
             )));
         }
     }
-    if let Some(mode) = instruction.flag("security").filter(|mode| *mode != "sandbox") {
-        return Err(invalid(format!(
-            "security.{mode} is not allowed: use `run --privileged` and `commit`"
-        )));
+    match instruction.flag("security") {
+        None | Some("sandbox") => {}
+        Some("insecure") if job.options.allow_insecure => host.privileged = true,
+        Some("insecure") => {
+            return Err(invalid(
+                "security.insecure is not allowed: build with `--allow security.insecure`",
+            ));
+        }
+        Some(other) => {
+            return Err(invalid(format!(
+                "invalid security mode `{other}`: use sandbox or insecure"
+            )));
+        }
     }
     // The daemon's default driver may send the output to another machine.
     "json-file".clone_into(&mut host.log.driver);
@@ -141,6 +159,7 @@ fn container_config(
         .args
         .iter()
         .filter(|(name, _)| is_proxy_arg(name) && !scope.variables.contains_key(*name));
+    let hostname = job.options.args.get("BUILDKIT_SANDBOX_HOSTNAME");
     Ok(ContainerConfig {
         env: scope
             .variables
@@ -148,6 +167,7 @@ fn container_config(
             .chain(proxies)
             .map(|(name, value)| format!("{name}={value}"))
             .collect(),
+        hostname: hostname.map_or(HOSTNAME, String::as_str).to_owned(),
         user: stage.settings.text("User").to_owned(),
         working_dir: stage.settings.absolute(""),
         host,

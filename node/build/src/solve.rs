@@ -1,6 +1,6 @@
 //! Runs the stages that the target needs, side by side, and the instructions of each in order.
 
-use crate::error::{BuildError, Result, invalid};
+use crate::error::{BuildError, Result, blocking, invalid};
 use crate::job::Job;
 use crate::mounts::Options;
 use crate::options::StepEvent;
@@ -44,6 +44,13 @@ async fn build_stage(job: &Job<'_>, index: usize) -> Result<Stage> {
     let (plan, mut current) = (&job.plan, None);
     let steps = plan.stages[index].steps.clone();
     want_sources(job, index, &plan.instructions[steps.clone()]);
+    let is_extra = |other: &usize| {
+        index == plan.target
+            && job.options.runs_unnamed_stages
+            && plan.stages[*other].name.is_none()
+    };
+    let extras: Vec<_> = (0..index).filter(is_extra).collect();
+    extras.iter().for_each(|extra| job.slots[*extra].wanted.notify_one());
     for at in steps {
         let (instruction, step) = (&plan.instructions[at], at + 1);
         let next = match current {
@@ -60,7 +67,14 @@ async fn build_stage(job: &Job<'_>, index: usize) -> Result<Stage> {
         job.tell(step, StepEvent::Finished(stage.files.id.clone())).await?;
         current = Some(stage);
     }
-    current.ok_or(BuildError::Cancelled)
+    let stage = current.ok_or(BuildError::Cancelled)?;
+    for extra in extras {
+        job.stage(extra).await?;
+    }
+    if index != plan.target {
+        job.tell(stage.step, StepEvent::StageFinished(stage.files.id.clone())).await?;
+    }
+    Ok(stage)
 }
 
 /// Starts the stages that these instructions will wait for.
@@ -99,7 +113,7 @@ async fn from(job: &Job<'_>, index: usize, step: usize) -> Result<Stage> {
     if name.is_empty() {
         return Err(invalid(format!("base name ({}) should not be blank", instruction.args[0])));
     }
-    let start = if let Some(earlier) = job.plan.named(&name).filter(|earlier| *earlier < index) {
+    let start = if let Some(earlier) = job.plan.named_before(&name, index) {
         let stage = job.stage(earlier).await?.clone();
         announce(job, step).await?;
         Stage { settings: Settings::new(&stage.settings.fields.into()), ..stage }
@@ -141,7 +155,13 @@ async fn carry_out(
         }
         Keyword::Arg => stage.args.extend(job.plan.declare(instruction, scope, &job.options)?),
         Keyword::Maintainer => stage.author = instruction.args.concat(),
-        _ => stage.settings.apply(instruction, &scope)?,
+        _ => {
+            // Patterns in substitutions can take long.
+            let (mut settings, instruction) =
+                (std::mem::take(&mut stage.settings), instruction.clone());
+            let apply = move || Ok(settings.apply(&instruction, &scope).map(|()| settings));
+            stage.settings = blocking("change the settings", apply).await??;
+        }
     }
     match instruction.keyword {
         Keyword::Workdir => copy::workdir(job, stage, &instruction.text).await,

@@ -23,7 +23,7 @@ pub(crate) struct Stage {
     pub(crate) args: Variables,
     pub(crate) author: String,
     pub(crate) history: Vec<Value>,
-    /// By cache key: the time of each step, and the number of layers after it.
+    /// By cache key: the time of each step, and the place of its layer if it has one.
     pub(crate) steps: serde_json::Map<String, Value>,
 }
 
@@ -69,11 +69,12 @@ impl Stage {
         files: Option<Image>,
     ) {
         let mut line = json!({ "created": created.rfc3339(), "created_by": text });
-        match files.filter(|files| files.layers.len() > self.files.layers.len()) {
+        let place = files.is_some().then_some(self.files.layers.len());
+        match files {
             Some(files) => self.files = files,
             None => line["empty_layer"] = true.into(),
         }
-        self.steps.insert(key.hex().to_owned(), json!([line["created"], self.files.layers.len()]));
+        self.steps.insert(key.hex().to_owned(), json!([line["created"], place]));
         self.history.push(line);
     }
 

@@ -8,7 +8,7 @@ use crate::image::{Image, Layer};
 use crate::index::{ImageRecord, Standing};
 use crate::layer::{LayerError, LayerJob, Source, stage_layer};
 use crate::manifest::{ManifestError, ParsedConfig, descriptor, synthesise};
-use crate::snapshot::chain_ids;
+use crate::snapshot::{chain_ids, rechain};
 use crate::store::{Hold, ImageLease, ImageStore, Inner, ResolveError, layer_names};
 use bytes::Bytes;
 use serde_json::{Value, json};
@@ -48,7 +48,7 @@ pub enum CreateError {
 pub struct NewImage {
     /// A JSON object. Its `rootfs` is filled in.
     pub config: Value,
-    /// The lowest layers of an image on which the caller holds a lease.
+    /// Layers of images on which the caller holds leases. One that is in a new place is unpacked when it is first needed.
     pub below: Vec<Layer>,
     /// The tar of a layer on top. If it has no entries, the last line of the history is marked as empty instead.
     pub layer: Option<mpsc::Receiver<io::Result<Bytes>>>,
@@ -119,6 +119,7 @@ fn create(inner: &Arc<Inner>, new: NewImage, holder: &str) -> Result<ImageLease,
     {
         return Err(CreateError::DigestReference);
     }
+    rechain(&mut layers);
     let _below = inner.hold(layer_names(&layers));
     let top = layer.map(|tar| add_layer(inner, Source::Stream(tar), &mut layers)).transpose()?;
     if let Some(None) = top

@@ -24,6 +24,7 @@ mod pull;
 mod push;
 mod rebuild;
 mod registry;
+mod remote;
 mod removal;
 mod save;
 mod snapshot;
@@ -52,6 +53,7 @@ pub use registry::settings::{
 };
 pub use registry::{AuthHeaderError, RETRIES_MAX, RegistryAuth, RegistryError, RequestError};
 pub use registry::{Download, SearchResult};
+pub use remote::RemoteImage;
 pub use removal::{Removal, RemoveError};
 pub use shoal_model::digest::{Algorithm, Digest, DigestError};
 pub use shoal_model::reference::{PATH_CHARS_MAX, Reference, ReferenceError, TAG_CHARS_MAX};

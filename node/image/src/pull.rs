@@ -204,7 +204,7 @@ impl ImageStore {
 }
 
 /// Follows indexes down to the manifest for the machine. The last value is the index that lists it.
-async fn image_manifest(
+pub(crate) async fn image_manifest(
     registry: &Registry,
     top: Fetched,
     wanted: &Platform,

@@ -4,6 +4,7 @@
 
 use crate::content::{Content, ContentError, sync_dir};
 use crate::hash::sha256;
+use crate::image::Layer;
 use crate::layer::{SnapshotInfo, StagedLayer};
 use crate::tree::whiteouts::plain_directory;
 use serde::{Deserialize, Serialize};
@@ -37,6 +38,14 @@ pub(crate) fn chain_ids(diff_ids: &[Digest]) -> Vec<Digest> {
         chain.push(next);
     }
     chain
+}
+
+/// Gives layers the chain ids of their places in this row.
+pub(crate) fn rechain(layers: &mut [Layer]) {
+    let diff_ids: Vec<_> = layers.iter().map(|layer| layer.diff_id.clone()).collect();
+    for (layer, chain_id) in layers.iter_mut().zip(chain_ids(&diff_ids)) {
+        layer.chain_id = chain_id;
+    }
 }
 
 impl Content {

@@ -9,7 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::HeaderMap;
 use serde_json::{Map, Value, json};
-use shoal_build::{BuildOptions, KeepContainers};
+use shoal_build::{BuildOptions, CacheExport, KeepContainers};
 use shoal_engine::HostConfig;
 use shoal_engine::image::RegistryAuth;
 use shoal_model::reference::registry_of_server;
@@ -30,15 +30,35 @@ pub(crate) fn options(params: &Params, headers: &HeaderMap) -> ApiResult<BuildOp
         json!({ "buildargs": args, "labels": json_param(params, "labels")?, "cachefrom": json_param(params, "cachefrom")? }),
     )?;
     let names = params.all("t").into_iter().filter(|name| !name.is_empty());
+    let allowed = params.all("allow");
+    if let Some(other) =
+        allowed.iter().find(|name| !["security.insecure", "network.host"].contains(name))
+    {
+        return Err(ApiError::field(
+            "allow",
+            format!("`{other}` is not supported: use security.insecure or network.host"),
+        ));
+    }
     Ok(BuildOptions {
         dockerfile: params.get("dockerfile").map(str::to_owned),
         target: params.get("target").map(str::to_owned),
+        runs_unnamed_stages: !params.flag("skipunused")
+            && params.get("target").is_none()
+            && params.get("version") != Some("2"),
         names: names.map(shoal_engine::new_tag).collect::<Result<_, _>>()?,
         args: fields.labels("buildargs")?,
         labels: fields.labels("labels")?,
         platform: target_platform(params)?,
         pull: params.flag("pull"),
         no_cache: params.flag("nocache"),
+        no_cache_stages: params.all("nocachefilter").into_iter().map(str::to_owned).collect(),
+        allow_insecure: allowed.contains(&"security.insecure"),
+        allow_host_network: allowed.contains(&"network.host"),
+        cache_to: params
+            .all("cacheto")
+            .into_iter()
+            .filter_map(|text| cache_export(text).transpose())
+            .collect::<ApiResult<_>>()?,
         cache_from: fields.strings("cachefrom")?,
         squash: params.flag("squash"),
         keep: match (
@@ -53,6 +73,15 @@ pub(crate) fn options(params: &Params, headers: &HeaderMap) -> ApiResult<BuildOp
         credentials: credentials(headers),
         secrets: secrets(headers)?,
     })
+}
+
+/// Our own parameter: a name, or the fields of buildx's `--cache-to`.
+fn cache_export(text: &str) -> ApiResult<Option<CacheExport>> {
+    let fields = text.split(',').map(|field| field.split_once('=').unwrap_or(("ref", field)));
+    let mut fields: BTreeMap<_, _> =
+        fields.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+    let kind = fields.remove("type").unwrap_or_else(|| "registry".to_owned());
+    CacheExport::new(&kind, &fields).map_err(|err| ApiError::field("cacheto", err))
 }
 
 fn json_param(params: &Params, name: &str) -> ApiResult<Value> {

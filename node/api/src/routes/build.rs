@@ -12,13 +12,15 @@ use crate::time::{now, parse_time, rfc3339};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::response::IntoResponse;
+use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use futures_util::FutureExt as _;
-use futures_util::stream::{self, StreamExt as _};
+use futures_util::stream::{self, BoxStream, StreamExt as _};
 use serde_json::{Value, json};
-use shoal_build::{BuildError, CacheUsage, ContextSource, Progress, PruneOptions, StepEvent};
-use shoal_engine::image::{Image, Reference};
+use shoal_build::{
+    Build, BuildError, CacheUsage, ContextSource, Progress, PruneOptions, StepEvent,
+};
+use shoal_engine::image::{Digest, Reference};
 use shoal_engine::{EventType, StdStream};
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -52,21 +54,77 @@ async fn build(State(api): State<Api>, params: Params, request: Request) -> ApiR
     let cancel = api.stopping.child_token();
     // The body is dropped when the client leaves.
     let guard = cancel.clone().drop_guard();
+    if params.flag("check") {
+        let report = async move { check_lines(&api, &preparing.await?).await };
+        return Ok(answer(
+            stream::once(report.map(|lines| lines.unwrap_or_else(error_lines))).boxed(),
+        ));
+    }
+    // Our own client draws the steps itself.
+    let is_structured = params.flag("steps");
     let work = tokio::spawn(async move {
         let build = cancel.run_until_cancelled(preparing).await.ok_or(BuildError::Cancelled)??;
+        if is_structured {
+            for finding in api.builder.check(&build, false).await? {
+                let event = StepEvent::Warning(finding.to_string());
+                sink.send(Progress { step: 0, event }).await.map_err(|_| BuildError::Cancelled)?;
+            }
+        }
         api.builder.run(build, sink, &cancel).await
     });
     let mut shown = 0;
-    let steps = stream::poll_fn(move |cx| progress.poll_recv(cx))
-        .map(move |event| if quiet { Vec::new() } else { step_lines(event, &mut shown) });
+    let steps = stream::poll_fn(move |cx| progress.poll_recv(cx)).map(move |event| {
+        match (quiet, is_structured) {
+            (true, _) => Vec::new(),
+            (false, true) => vec![step_object(event)],
+            (false, false) => step_lines(event, &mut shown),
+        }
+    });
     let end = stream::once(async move {
         let _guard = guard;
-        last_lines(work.await.unwrap_or(Err(BuildError::Cancelled)), &names, &params)
+        let built = work.await.unwrap_or(Err(BuildError::Cancelled));
+        built.map_or_else(error_lines, |image| last_lines(&image.id, &names, &params))
     });
-    let lines =
-        steps.chain(end).flat_map(stream::iter).map(|line| Ok::<_, Infallible>(json_line(&line)));
-    Ok(([(http::header::CONTENT_TYPE, "application/json")], Body::from_stream(lines))
-        .into_response())
+    Ok(answer(steps.chain(end).boxed()))
+}
+
+fn answer(lines: BoxStream<'static, Vec<Value>>) -> Response {
+    let lines = lines.flat_map(stream::iter).map(|line| Ok::<_, Infallible>(json_line(&line)));
+    ([(http::header::CONTENT_TYPE, "application/json")], Body::from_stream(lines)).into_response()
+}
+
+async fn check_lines(api: &Api, build: &Build) -> Result<Vec<Value>, BuildError> {
+    let (findings, (name, text)) = (api.builder.check(build, true).await?, build.dockerfile());
+    let verdict = match findings.len() {
+        0 => "no warnings found.".to_owned(),
+        1 => "1 warning has been found!".to_owned(),
+        count => format!("{count} warnings have been found!"),
+    };
+    let mut lines = vec![text_line(format!("Check complete, {verdict}\n"))];
+    lines.extend(findings.iter().map(|finding| text_line(finding.report(name, text))));
+    lines.push(json!({ "aux": { "Warnings": findings.len() } }));
+    Ok(lines)
+}
+
+fn step_object(Progress { step, event }: Progress) -> Value {
+    let (kind, mut object) = match event {
+        StepEvent::Started { of, instruction } => {
+            ("started", json!({ "of": of, "text": instruction }))
+        }
+        StepEvent::Trigger(text) => ("output", json!({ "text": format!("ONBUILD {text}\n") })),
+        StepEvent::Pull(event) => ("pull", image_out::progress(&event)),
+        StepEvent::Cached => ("cached", json!({})),
+        StepEvent::Running(id) => ("running", json!({ "text": id.to_string() })),
+        StepEvent::Output(chunk) => {
+            ("output", json!({ "text": String::from_utf8_lossy(&chunk.bytes) }))
+        }
+        StepEvent::Removed(id) => ("removed", json!({ "text": id.to_string() })),
+        StepEvent::Warning(text) => ("warning", json!({ "text": text })),
+        StepEvent::StageFinished(id) => ("stage", json!({ "text": id })),
+        StepEvent::Finished(id) => ("finished", json!({ "text": id })),
+    };
+    (object["step"], object["event"]) = (step.into(), kind.into());
+    object
 }
 
 fn text_line(text: String) -> Value {
@@ -80,6 +138,7 @@ fn step_lines(Progress { step, event }: Progress, shown: &mut usize) -> Vec<Valu
     let mut lines = Vec::from_iter(resumed.then(|| text_line(format!("[step {step}]\n"))));
     let text = match event {
         StepEvent::Pull(event) => return [lines, vec![image_out::progress(&event)]].concat(),
+        StepEvent::StageFinished(id) => return vec![json!({ "aux": { "ID": id } })],
         StepEvent::Started { of, instruction } => format!("Step {step}/{of} : {instruction}\n"),
         StepEvent::Trigger(instruction) => format!("# Executing build trigger: {instruction}\n"),
         StepEvent::Cached => " ---> Using cache\n".to_owned(),
@@ -98,20 +157,13 @@ fn step_lines(Progress { step, event }: Progress, shown: &mut usize) -> Vec<Valu
     lines
 }
 
-fn last_lines(
-    built: Result<Image, BuildError>,
-    names: &[Reference],
-    params: &Params,
-) -> Vec<Value> {
-    let id = match built {
-        Ok(image) => image.id,
-        // Docker's client exits with this code.
-        Err(err) => {
-            return vec![
-                json!({ "errorDetail": { "message": chain(&err), "code": err.exit_code().unwrap_or(1) }, "error": chain(&err) }),
-            ];
-        }
-    };
+/// Docker's client exits with the code.
+fn error_lines(err: BuildError) -> Vec<Value> {
+    let detail = json!({ "message": chain(&err), "code": err.exit_code().unwrap_or(1) });
+    vec![json!({ "errorDetail": detail, "error": chain(&err) })]
+}
+
+fn last_lines(id: &Digest, names: &[Reference], params: &Params) -> Vec<Value> {
     if params.flag("q") {
         return vec![text_line(format!("{id}\n"))];
     }

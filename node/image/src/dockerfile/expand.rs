@@ -2,14 +2,14 @@
 
 use super::error::{InstructionError, Result, refuse};
 use crate::tree::Glob;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::iter::Peekable;
 use std::str::Chars;
 
 /// `ENV A=$A$A` doubles a value with each line.
 const RESULT_BYTES_MAX: usize = 4 << 20;
-/// Longest value that a pattern is searched in. The search is quadratic.
-const SEARCH_BYTES_MAX: usize = 8 << 10;
+/// Comparisons for all patterns of one word.
+const SEARCH_STEPS_MAX: usize = 1 << 26;
 const NESTING_MAX: usize = 32;
 
 /// Values by name.
@@ -44,8 +44,25 @@ impl Scope {
         self.expand(text, Mode::Document)
     }
 
+    /// The variables that an argument uses, up to its first mistake.
+    pub(super) fn names_in(&self, text: &str) -> BTreeSet<String> {
+        let mut reader = self.reader(text);
+        drop(reader.until("", Mode::Word));
+        reader.names
+    }
+
     fn expand(&self, text: &str, mode: Mode) -> Result<String> {
-        Reader { scope: self, chars: text.chars().peekable(), depth: 0 }.until("", mode)
+        self.reader(text).until("", mode)
+    }
+
+    fn reader<'a>(&'a self, text: &'a str) -> Reader<'a> {
+        Reader {
+            scope: self,
+            chars: text.chars().peekable(),
+            depth: 0,
+            steps: 0,
+            names: BTreeSet::new(),
+        }
     }
 }
 
@@ -53,6 +70,8 @@ struct Reader<'a> {
     scope: &'a Scope,
     chars: Peekable<Chars<'a>>,
     depth: usize,
+    steps: usize,
+    names: BTreeSet<String>,
 }
 
 impl Reader<'_> {
@@ -110,6 +129,7 @@ impl Reader<'_> {
             };
         }
         let value = self.scope.variables.get(&name).cloned();
+        self.names.insert(name.clone());
         if !braced || self.take('}') {
             return Ok(value.unwrap_or_default());
         }
@@ -146,8 +166,12 @@ impl Reader<'_> {
         let doubled = self.take(operator);
         let pattern = self.until(if operator == '/' { "/}" } else { "}" }, Mode::Pattern)?;
         let glob = Glob::parse(&pattern, false).map_err(|err| InstructionError(err.to_string()))?;
-        if value.len() > SEARCH_BYTES_MAX {
-            return refuse(format!("patterns work on values of at most {SEARCH_BYTES_MAX} bytes"));
+        // From each start, a star may run to the end.
+        let reach = if operator != '#' && pattern.contains('*') { value.len() } else { 1 };
+        let steps = value.len().saturating_mul(reach).saturating_mul(pattern.len() + 1);
+        self.steps = self.steps.saturating_add(steps);
+        if self.steps > SEARCH_STEPS_MAX {
+            return refuse("the value is too long for this pattern");
         }
         if operator == '#' {
             let ends = glob.ends(value);

@@ -3,6 +3,7 @@
 
 mod error;
 mod expand;
+mod lint;
 mod mode;
 mod parse;
 mod settings;
@@ -11,6 +12,7 @@ mod tests;
 
 pub use error::{InstructionError, SyntaxError};
 pub use expand::{Scope, Variables};
+pub use lint::{CheckOptions, Finding, Surroundings, lint};
 pub use mode::ModeChange;
 pub use parse::{Dockerfile, Heredoc, Instruction, Keyword};
 pub use settings::Settings;

@@ -4,12 +4,18 @@ use super::error::{Result, SyntaxError, refuse};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
+const INSTRUCTIONS_MAX: usize = 4000;
+/// Flags and arguments of all instructions. Some work grows with the square of their number.
+const WORDS_MAX: usize = 20_000;
+
 /// A parsed file.
 #[derive(Debug, Clone)]
 pub struct Dockerfile {
     pub escape: char,
     /// The frontend that `# syntax=` names.
     pub syntax: Option<String>,
+    /// The value of `# check=`.
+    pub check: Option<String>,
     pub instructions: Vec<Instruction>,
 }
 
@@ -41,6 +47,12 @@ pub enum Keyword {
 pub struct Instruction {
     /// Where it starts, counted from one.
     pub line: usize,
+    /// Where it ends, without its here-documents.
+    pub last_line: usize,
+    /// The comments right above it, without `#`.
+    pub comments: Vec<String>,
+    /// It is continued across an empty line.
+    pub has_empty_line: bool,
     pub keyword: Keyword,
     /// Its lines, joined.
     pub text: String,
@@ -126,10 +138,17 @@ impl Dockerfile {
         let at = |line| move |reason| SyntaxError { line, reason };
         let mut file = Self::with_directives(text).map_err(at(1))?;
         let mut lines = (1..).zip(text.lines());
-        while let Some((line, text)) = logical_line(&mut lines, file.escape) {
-            let mut instruction =
-                Instruction::parse(line, text.trim(), file.escape).map_err(at(line))?;
+        let mut words = 0;
+        while let Some(joined) = logical_line(&mut lines, file.escape) {
+            let line = joined.first;
+            let mut instruction = Instruction::parse(joined, file.escape).map_err(at(line))?;
             instruction.read_heredocs(&mut lines).map_err(at(line))?;
+            words += instruction.args.len() + instruction.flags.len() + instruction.heredocs.len();
+            if words > WORDS_MAX || file.instructions.len() == INSTRUCTIONS_MAX {
+                let text =
+                    format!("more than {INSTRUCTIONS_MAX} instructions or {WORDS_MAX} arguments");
+                return refuse(text).map_err(at(line));
+            }
             file.instructions.push(instruction);
         }
         if file.instructions.is_empty() {
@@ -158,29 +177,50 @@ impl Dockerfile {
                 return refuse(format!("invalid escape token '{other}' does not match ` or \\"));
             }
         };
-        Ok(Self { escape, syntax: found.remove("syntax"), instructions: Vec::new() })
+        let (syntax, check) = (found.remove("syntax"), found.remove("check"));
+        Ok(Self { escape, syntax, check, instructions: Vec::new() })
     }
+}
+
+/// The lines of one instruction.
+#[derive(Default)]
+struct Joined {
+    first: usize,
+    last: usize,
+    text: String,
+    comments: Vec<String>,
+    has_empty_line: bool,
 }
 
 /// Joins continued lines. Comments and empty lines between them are dropped.
-fn logical_line(lines: &mut Lines<'_>, escape: char) -> Option<(usize, String)> {
-    let mut joined = None;
-    for (number, line) in
-        lines.filter(|(_, line)| !matches!(line.trim_start().chars().next(), None | Some('#')))
-    {
-        let (_, text) = joined.get_or_insert((number, String::new()));
-        let continued = line.trim_end().strip_suffix(escape).filter(|rest| !rest.ends_with(escape));
-        text.push_str(continued.unwrap_or(line));
-        if continued.is_none() {
-            break;
+fn logical_line(lines: &mut Lines<'_>, escape: char) -> Option<Joined> {
+    let mut joined = Joined::default();
+    for (number, line) in lines {
+        let has_begun = joined.first > 0;
+        match (line.trim(), line.trim().strip_prefix('#')) {
+            ("", _) if has_begun => joined.has_empty_line = true,
+            (_, Some(_)) if has_begun => {}
+            ("" | "#", _) => joined.comments.clear(),
+            (_, Some(comment)) => joined.comments.push(comment.trim().to_owned()),
+            (_, None) => {
+                (joined.first, joined.last) =
+                    (if has_begun { joined.first } else { number }, number);
+                let continued =
+                    line.trim_end().strip_suffix(escape).filter(|rest| !rest.ends_with(escape));
+                joined.text.push_str(continued.unwrap_or(line));
+                if continued.is_none() {
+                    break;
+                }
+            }
         }
     }
-    joined
+    (joined.first > 0).then_some(joined)
 }
 
 impl Instruction {
-    fn parse(line: usize, text: &str, escape: char) -> Result<Self> {
+    fn parse(joined: Joined, escape: char) -> Result<Self> {
         use Keyword as K;
+        let text = joined.text.trim();
         let (word, mut rest) = first_word(text);
         let keyword = Keyword::parse(word)?;
         let (mut flags, mut args) = (Vec::new(), Vec::new());
@@ -218,7 +258,10 @@ impl Instruction {
         };
         args.extend(json.into_iter().flatten().chain(plain.into_iter().map(str::to_owned)));
         Ok(Self {
-            line,
+            line: joined.first,
+            last_line: joined.last,
+            comments: joined.comments,
+            has_empty_line: joined.has_empty_line,
             keyword,
             text: text.to_owned(),
             flags,
@@ -314,7 +357,7 @@ impl Instruction {
     }
 }
 
-fn first_word(text: &str) -> (&str, &str) {
+pub(super) fn first_word(text: &str) -> (&str, &str) {
     text.split_once(char::is_whitespace)
         .map_or((text, ""), |(word, rest)| (word, rest.trim_start()))
 }

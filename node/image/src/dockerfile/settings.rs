@@ -10,6 +10,9 @@ use shoal_model::container::Signal;
 use shoal_model::time::parse_go_duration;
 use std::path::Path;
 
+/// Ports in one EXPOSE: all, of all three protocols.
+const PORTS_MAX: usize = 3 << 16;
+
 /// The `config` object of an image. It stays JSON, so that unknown fields reach the images built on it.
 #[derive(Debug, Clone, Default)]
 pub struct Settings {
@@ -51,7 +54,8 @@ impl Settings {
             }
             Keyword::Env | Keyword::Label => self.set_pairs(instruction, scope)?,
             Keyword::Expose => {
-                word()?.split_whitespace().try_for_each(|ports| self.expose(ports))?
+                let mut left = PORTS_MAX;
+                word()?.split_whitespace().try_for_each(|ports| self.expose(ports, &mut left))?
             }
             Keyword::Healthcheck => self.set("Healthcheck", healthcheck(instruction)?),
             Keyword::Onbuild => self
@@ -158,21 +162,30 @@ impl Settings {
 
     /// Sets a variable, in its old place if it has one.
     pub fn set_variable(&mut self, name: &str, value: &str) {
-        let (mut list, entry) = (self.list("Env"), format!("{name}={value}"));
-        match list.iter_mut().find(|old| old.split('=').next() == Some(name)) {
+        let entry = Value::from(format!("{name}={value}"));
+        let Some(Value::Array(list)) = self.fields.get_mut("Env") else {
+            return self.set("Env", json!([entry]));
+        };
+        match list
+            .iter_mut()
+            .find(|old| old.as_str().and_then(|old| old.split('=').next()) == Some(name))
+        {
             Some(old) => *old = entry,
             None => list.push(entry),
         }
-        self.set("Env", list.into());
     }
 
-    fn expose(&mut self, text: &str) -> Result<()> {
+    fn expose(&mut self, text: &str, left: &mut usize) -> Result<()> {
         // Old Dockerfiles name a host port too. It never had an effect.
         let own = text.rsplit(':').next().unwrap_or(text).to_ascii_lowercase();
         let (ports, protocol) = own.split_once('/').unwrap_or((&own, "tcp"));
         let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
         match (first.parse::<u16>(), last.parse::<u16>(), protocol) {
             (Ok(first @ 1..), Ok(last), "tcp" | "udp" | "sctp") if first <= last => {
+                let Some(rest) = left.checked_sub((first..=last).len()) else {
+                    return refuse(format!("more than {PORTS_MAX} ports are exposed"));
+                };
+                *left = rest;
                 (first..=last).for_each(|port| {
                     self.insert("ExposedPorts", &format!("{port}/{protocol}"), json!({}))
                 });

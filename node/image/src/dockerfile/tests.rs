@@ -1,6 +1,6 @@
 //! Tables of Dockerfile syntax and its meaning.
 
-use super::{Dockerfile, Instruction, Keyword, Scope, Settings};
+use super::{Dockerfile, Instruction, Keyword, Scope, Settings, Surroundings, lint};
 use serde_json::{Value, json};
 use std::fs;
 
@@ -149,7 +149,71 @@ fn instructions_change_the_settings() {
         "USER",
         "STOPSIGNAL x",
         &bomb,
+        "EXPOSE 1-65535 1-65535 1-65535 1-65535",
+        &"ENV a=b\n".repeat(4001),
+        &format!("ENV{}", " a=b".repeat(10_001)),
+        &format!("ENV A={}\nENV B=${{A%*a*b}}", "a".repeat(10_000)),
     ] {
         assert!(Settings::default().change(&[change.to_owned()]).is_err(), "{change}");
     }
+}
+
+fn findings(text: &str) -> Vec<super::Finding> {
+    let base = |arch| json!({"os": "linux", "architecture": arch, "config": {"Env": ["HOME=/"]}});
+    let around = Surroundings {
+        predefined: [("TARGETPLATFORM".to_owned(), "linux/amd64".to_owned())].into(),
+        bases: [("a".to_owned(), base("amd64")), ("foreign".to_owned(), base("s390x"))].into(),
+        ignored: crate::tree::IgnoreRules::parse("*.key\nd\n!d/kept").unwrap(),
+        ..Surroundings::default()
+    };
+    lint(&Dockerfile::parse(text).unwrap(), &around).unwrap()
+}
+
+#[test]
+fn each_lint_rule_finds_its_mistake_and_nothing_else() {
+    for (text, expected) in [
+        ("FROM a AS Big", "StageNameCasing:1"),
+        ("FROM a as b", "FromAsCasing:1"),
+        ("FROM a\nRUN a \\\n\n b\nRUN a \\\n# c\n b", "NoEmptyContinuation:2"),
+        ("from a\nrun b\nRUN c", "ConsistentInstructionCasing:3"),
+        ("FROM a AS b\nFROM a AS b\nFROM a\nFROM a", "DuplicateStageName:2"),
+        ("FROM a AS context", "ReservedStageName:1"),
+        ("FROM a\nCMD b\nSHELL [\"s\"]\nENTRYPOINT c", "JSONArgsRecommended:2"),
+        ("FROM a\nMAINTAINER me", "MaintainerDeprecated:2"),
+        ("ARG B\nFROM a$B$C", "UndefinedArgInFrom:2"),
+        ("FROM a AS b\nWORKDIR c\nWORKDIR d\nFROM b\nWORKDIR e", "WorkdirRelativePath:2"),
+        ("ARG G\nFROM a\nARG B\nENV C=$B$HOME$PATH'$X'\nRUN $X\nUSER $C$G", "UndefinedVar:6"),
+        ("FROM unknown\nUSER $X", ""),
+        ("FROM a\nCMD []\nCMD []\nFROM a\nCMD []", "MultipleInstructionsDisallowed:2"),
+        ("FROM a\nENV a b=c\nLABEL a=b", "LegacyKeyValueFormat:2"),
+        ("FROM foreign", "InvalidBaseImagePlatform:1"),
+        ("FROM --platform=$TARGETPLATFORM a", "RedundantTargetPlatform:1"),
+        ("FROM a\nARG DB_PASSWORD\nENV PUBLIC_KEY=1 MONKEY=2", "SecretsUsedInArgOrEnv:2"),
+        ("ARG T\nFROM a:$T", "InvalidDefaultArgInFrom:2"),
+        (
+            "FROM --platform=linux/amd64 a\nFROM --platform=linux/amd64 a AS amd64",
+            "FromPlatformFlagConstDisallowed:1",
+        ),
+        ("FROM a\nCOPY ./x.key /\nCOPY . d /\nCOPY --from=b x.key /", "CopyIgnoredFile:2"),
+        ("FROM a\nEXPOSE 1/TCP\nEXPOSE 2:3", "ExposeProtoCasing:2 ExposeInvalidFormat:3"),
+        ("# words\nFROM a AS b", ""),
+        (
+            "#check=experimental=all\n\n# words\nFROM a AS b\n# C is\nARG C",
+            "InvalidDefinitionDescription:4",
+        ),
+        ("# check=skip=FromAsCasing,X;error=true\nFROM a as B", "StageNameCasing:2"),
+        ("# check=skip=all\nFROM a as B", ""),
+        ("FROM a\n# check=skip=LegacyKeyValueFormat\nENV a b\nENV a b", "LegacyKeyValueFormat:4"),
+    ] {
+        let found: Vec<_> =
+            findings(text).iter().map(|one| format!("{}:{}", one.rule, one.lines.0)).collect();
+        assert_eq!(found.join(" "), expected, "{text}");
+    }
+    let found = findings("FROM a\nUSER \\\n $PAHT\nCMD b");
+    assert_eq!(found[0].detail, "Usage of undefined variable '$PAHT' (did you mean $PATH?)");
+    assert_eq!(found[0].lines, (2, 3));
+    assert!(found[1].url().ends_with("/rule/json-args-recommended/"));
+    assert!(
+        lint(&Dockerfile::parse("#check=x\nFROM a").unwrap(), &Surroundings::default()).is_err()
+    );
 }

@@ -150,6 +150,11 @@ impl IgnoreRules {
         last.is_some_and(|rule| rule.exception.is_none())
     }
 
+    /// Whether a relative path is excluded with all that may be below it.
+    pub fn excludes_wholly(&self, path: &[u8]) -> bool {
+        self.excludes(path) && !self.may_include_below(path)
+    }
+
     /// Visits `top`, what is not excluded below it, and the directories on the way there.
     pub fn walk(&self, top: &Node, visit: &mut Visit<'_>) -> io::Result<()> {
         let mut excluded_above: Vec<(Vec<u8>, Node)> = Vec::new();

@@ -113,7 +113,7 @@ impl Node {
     }
 
     /// Its metadata, and the open file if it is a regular one.
-    pub(super) fn entry(&self, path: &[u8]) -> io::Result<(Entry, Option<File>)> {
+    pub fn entry(&self, path: &[u8]) -> io::Result<(Entry, Option<File>)> {
         let (stat, kind) = (&self.stat, self.kind().ok_or(Errno::ENXIO)?);
         let mut entry = Entry::new(path, kind, stat.st_mode & 0o7777);
         (entry.uid, entry.gid) = (stat.st_uid, stat.st_gid);

@@ -1,0 +1,108 @@
+//! Steps that were carried out elsewhere: the seam for other caches than the node's own, and `--cache-from`.
+//!
+//! Any image that Shoal has built lists its steps, so an exported cache is an ordinary image.
+
+use crate::options::BuildOptions;
+use crate::stage::STEPS_FIELD;
+use futures_util::future::BoxFuture;
+use serde_json::Value;
+use shoal_engine::image::{Digest, Image, ImageLease, ImageStore, Layer, Reference, RemoteImage};
+use shoal_model::Timestamp;
+use shoal_model::error::chain;
+
+pub(crate) const HOLDER: &str = "a build";
+
+/// The result of a step.
+pub struct CachedStep {
+    pub created: Timestamp,
+    /// The layer that it adds. Its blob is in this node's store, and its digests are verified.
+    pub layer: Option<Layer>,
+    /// Keeps that blob until the builder has taken it over.
+    pub lease: Option<ImageLease>,
+}
+
+/// A place that may have the results of steps.
+pub trait StepSource: Send + Sync {
+    /// Brings the step with this key to this node. Its layer will lie on `below`. An error is shown as a warning, and
+    /// counts as a miss. The future is dropped if the build is cancelled.
+    fn find<'a>(
+        &'a self,
+        key: &'a Digest,
+        below: &'a [Layer],
+    ) -> BoxFuture<'a, Result<Option<CachedStep>, String>>;
+}
+
+impl CachedStep {
+    /// The step whose layer is the top of an image of this node; `None`: that image is gone.
+    pub fn on_top_of(store: &ImageStore, id: Option<&Digest>, created: Timestamp) -> Option<Self> {
+        let Some(id) = id else { return Some(Self { created, layer: None, lease: None }) };
+        let image = store.resolve(&id.to_string()).ok()?;
+        let lease = Some(store.lease(&image, HOLDER).ok()?);
+        Some(Self { created, layer: image.layers.last().cloned(), lease })
+    }
+
+    fn listed(config: &Value, layers: &[Layer], key: &Digest) -> Option<Self> {
+        let step = &config[STEPS_FIELD][key.hex()];
+        let layer = match step[1].as_u64() {
+            Some(at) => Some(layers.get(usize::try_from(at).ok()?)?.clone()),
+            None => None,
+        };
+        Some(Self { created: Timestamp::from_rfc3339(step[0].as_str()?)?, layer, lease: None })
+    }
+}
+
+/// Opens one value of `--cache-from`: an image of this node, or else of a registry. An error is only a warning.
+pub(crate) async fn open(
+    store: &ImageStore,
+    name: &str,
+    options: &BuildOptions,
+) -> Result<Box<dyn StepSource>, String> {
+    let failed = |err: &dyn std::error::Error| {
+        format!("failed to import the cache `{name}`: {}", chain(err))
+    };
+    if let Ok(image) = store.resolve(name) {
+        let _lease = store.lease(&image, HOLDER).map_err(|err| failed(&err))?;
+        return Ok(Box::new(LocalImage { image, _lease }));
+    }
+    let reference = Reference::parse(name).map_err(|err| failed(&err))?;
+    let auth = options.credentials.get(reference.registry()).cloned();
+    let platform = options.platform.clone().unwrap_or_default();
+    Ok(Box::new(store.remote_image(&reference, &platform, auth).await.map_err(|err| failed(&err))?))
+}
+
+struct LocalImage {
+    image: Image,
+    _lease: ImageLease,
+}
+
+impl StepSource for LocalImage {
+    fn find<'a>(
+        &'a self,
+        key: &'a Digest,
+        _: &'a [Layer],
+    ) -> BoxFuture<'a, Result<Option<CachedStep>, String>> {
+        Box::pin(std::future::ready(Ok(CachedStep::listed(
+            &self.image.json,
+            &self.image.layers,
+            key,
+        ))))
+    }
+}
+
+impl StepSource for RemoteImage {
+    fn find<'a>(
+        &'a self,
+        key: &'a Digest,
+        below: &'a [Layer],
+    ) -> BoxFuture<'a, Result<Option<CachedStep>, String>> {
+        Box::pin(async move {
+            let Some(mut step) = CachedStep::listed(&self.json, &self.layers, key) else {
+                return Ok(None);
+            };
+            if let Some(layer) = &step.layer {
+                step.layer = self.fetch(layer, below).await.map_err(|err| chain(&err))?.pop();
+            }
+            Ok(Some(step))
+        })
+    }
+}
