@@ -7,6 +7,7 @@
 //! cargo xtask bench busy [SECONDS]      leader changes and lost nodes beside threads that spin; there should be none
 //! cargo xtask bench run [TIMES]         single containers, and memory at rest
 //! cargo xtask bench images [small] [TIMES]  commit, save, load, push and pull of 250 MB; needs docker-registry and skopeo
+//! cargo xtask bench dockerfile [TIMES]  a build of ten steps: cold, cached, and with one file changed
 //! cargo xtask bench overlay [PART] [TIMES]  networks across hosts: traffic, rolling, requests, tables, or all of it;
 //!                                       needs iperf3, ethtool, wireguard-go, wireguard-tools, conntrack, nginx, wrk and curl
 //! cargo xtask bench agents              1,000 agents with containers that are none, one manager
@@ -17,6 +18,7 @@
 //! * `SHOAL_BENCH_SWARM`: sockets of the nodes of a Docker Swarm, with commas between; the first one is a manager's.
 //!   `SHOAL_BENCH_SWARM_IMAGE`: id of an image with `sleep` that all of them have.
 //! * `SHOAL_BENCH_DOCKER`: socket of a dockerd that has the image `busybox`.
+//! * `SHOAL_BENCH_BUILDAH`: command line up to and with `build`; it has the image `busybox`.
 //! * `SHOAL_BENCH_PODMAN`: command line up to and without `run`; it has the image `busybox`.
 //!
 //! Needs root. Everything that it makes is removed, also when it fails.
@@ -28,6 +30,7 @@ mod busy;
 #[expect(clippy::unwrap_used, reason = "shared with the tests; writes to memory only")]
 mod busybox;
 mod cluster;
+mod dockerfile;
 mod failover;
 mod fleet;
 mod hosts;
@@ -44,7 +47,7 @@ use anyhow::{Context as _, Result, bail};
 async fn main() -> Result<()> {
     let mut words = std::env::args().skip(1);
     let name = words.next().context(
-        "which measurement? cluster, failover, busy, run, images, agents, overlay or netstate",
+        "which measurement? cluster, failover, busy, run, images, dockerfile, agents, overlay or netstate",
     )?;
     let rest: Vec<_> = words.collect();
     match name.as_str() {
@@ -65,12 +68,13 @@ async fn main() -> Result<()> {
         "busy" => busy::measure(times).await?,
         "images" => images::measure(part, times).await?,
         "run" => run::measure(times).await?,
+        "dockerfile" => dockerfile::measure(times).await?,
         "agents" => agents::measure().await?,
         "overlay" => overlay::measure(part, times).await?,
         "netstate" => netstate::measure(times).await?,
         other => {
             bail!(
-                "`{other}` is not one of cluster, failover, busy, run, images, agents, overlay, netstate"
+                "`{other}` is not one of cluster, failover, busy, run, images, dockerfile, agents, overlay, netstate"
             )
         }
     }

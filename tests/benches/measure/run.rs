@@ -42,7 +42,7 @@ impl Engine {
     }
 
     /// Runs one command and returns its output and duration.
-    async fn run(&self, args: &[&str]) -> Result<(String, Duration)> {
+    pub(crate) async fn run(&self, args: &[&str]) -> Result<(String, Duration)> {
         let start = Instant::now();
         let output = self.command(args).output().await?;
         let took = start.elapsed();

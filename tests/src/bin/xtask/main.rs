@@ -27,7 +27,7 @@ usage: cargo xtask COMMAND
   check            format, lints, documentation, unused dependencies (installs cargo-machete if it is missing)
   deny             licences, advisories, sources (installs cargo-deny if it is missing)
   bench NAME [ARG…] run a benchmark with the `dist` profile: scheduler, raft, runtime, image; with the whole product, as root:
-                   cluster [network], failover, busy, run, agents, overlay [traffic|rolling|requests|tables],
+                   cluster [network], failover, busy, run, dockerfile, agents, overlay [traffic|rolling|requests|tables],
                    netstate [SERVICES]
   bench build [COMMIT…]
                    time the first build and rebuilds of these commits and of HEAD
@@ -70,6 +70,8 @@ const LONG_PACKAGES: &[(&str, &str)] = &[
     ("postgresql", "pg_ctlcluster"),
     ("docker-compose", "docker-compose"),
     ("redis-server", "redis-server"),
+    ("mmdebstrap", "mmdebstrap"),
+    ("dpkg-dev", "dpkg-scanpackages"),
 ];
 /// What installs the libraries of `clients`.
 const CLIENT_PACKAGES: &[(&str, &str)] = &[("virtualenv", "virtualenv"), ("npm", "npm")];
@@ -251,7 +253,8 @@ fn bench(name: &str, further: &[&str]) -> Result<()> {
         "raft" => "shoal-manager",
         "runtime" => "shoal-runtime",
         "image" => "shoal-image",
-        "cluster" | "failover" | "busy" | "run" | "agents" | "overlay" | "netstate" => {
+        "cluster" | "failover" | "busy" | "run" | "dockerfile" | "agents" | "overlay"
+        | "netstate" => {
             return measure(name, further);
         }
         other => bail!("there is no benchmark `{other}`\n{USAGE}"),

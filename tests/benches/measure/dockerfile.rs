@@ -1,0 +1,105 @@
+//! A build of ten steps, beside other builders.
+
+use crate::hosts::Hosts;
+use crate::run::{Engine, engines};
+use crate::series::Series;
+use anyhow::{Result, ensure};
+use std::path::Path;
+
+/// Builds of each kind, after one that is not counted.
+const TIMES: usize = 5;
+const SOURCE_FILES: usize = 100;
+const SOURCE_FILE_BYTES: usize = 10_000;
+/// Ten steps after FROM. A changed source is in the seventh.
+const DOCKERFILE: &str = r#"FROM busybox:latest
+ENV APP=/app
+WORKDIR /app
+RUN mkdir -p /var/cache/app && echo app:x:999:999::/app:/bin/sh >>/etc/passwd
+COPY dependencies .
+RUN mkdir lib && for name in $(cat dependencies); do seq 1000 >lib/$name; done
+COPY assets assets
+COPY src src
+RUN cat src/* lib/* >bundle
+EXPOSE 8080
+CMD ["wc", "-c", "bundle"]
+"#;
+
+pub(crate) async fn measure(times: Option<usize>) -> Result<()> {
+    let hosts = Hosts::start(1, 0).await?;
+    let outcome = series(&hosts, times.unwrap_or(TIMES)).await;
+    hosts.finish(outcome).await
+}
+
+/// Command lines up to the options of a build.
+fn builders(hosts: &Hosts) -> Result<Vec<Engine>> {
+    let mut builders = Vec::new();
+    let mut add = |name, before: &[&str], argv: &[String], after: &[&str]| {
+        let words = before.iter().copied().chain(argv.iter().map(String::as_str));
+        let argv = words.chain(after.iter().copied()).map(str::to_owned).collect();
+        builders.push(Engine { name, argv });
+    };
+    for Engine { name, argv } in engines(hosts, "manager1")? {
+        match name {
+            "shoal" => add(name, &[], &argv, &["build"]),
+            "docker" => {
+                add("docker, classic", &["env", "DOCKER_BUILDKIT=0"], &argv, &["build"]);
+                add("docker, BuildKit", &["env", "DOCKER_BUILDKIT=1"], &argv, &["build"]);
+            }
+            _ => {}
+        }
+    }
+    if let Ok(line) = std::env::var("SHOAL_BENCH_BUILDAH") {
+        add("buildah", &line.split_whitespace().collect::<Vec<_>>(), &[], &["--layers"]);
+    }
+    Ok(builders)
+}
+
+async fn series(hosts: &Hosts, times: usize) -> Result<()> {
+    let (builders, dir) = (builders(hosts)?, tempfile::tempdir()?);
+    write_context(dir.path())?;
+    let context = dir.path().display().to_string();
+    println!("min / median / max");
+    for (kind, flags) in [("cold", &["--no-cache"][..]), ("cached", &[]), ("one file changed", &[])]
+    {
+        let args = [flags, &["-q", "-t", "shoal-bench", &context]].concat();
+        let mut series: Vec<_> =
+            builders.iter().map(|_| (Series::default(), String::new())).collect();
+        for number in 0..=times {
+            if kind == "one file changed" {
+                std::fs::write(dir.path().join("src/0"), number.to_string())?;
+            }
+            for (builder, (series, last_id)) in builders.iter().zip(&mut series) {
+                // No builder pays for writing back what another has left.
+                nix::unistd::sync();
+                let (id, took) = builder.run(&args).await?;
+                if number > 0 {
+                    ensure!(
+                        (id == *last_id) == (kind == "cached"),
+                        "{}: the build was not {kind}",
+                        builder.name
+                    );
+                    series.push(took);
+                }
+                *last_id = id;
+            }
+        }
+        for (number, (builder, (took, _))) in builders.iter().zip(&series).enumerate() {
+            let ratio = if number == 0 { String::new() } else { series[0].0.ratio(took) };
+            println!("{kind}, {}: {took}{ratio}", builder.name);
+        }
+    }
+    Ok(())
+}
+
+fn write_context(dir: &Path) -> Result<()> {
+    std::fs::write(dir.join("Dockerfile"), DOCKERFILE)?;
+    std::fs::write(dir.join("dependencies"), "one two three four five")?;
+    for folder in ["src", "assets"] {
+        std::fs::create_dir(dir.join(folder))?;
+        for number in 0..SOURCE_FILES {
+            let text = format!("{folder:7}{number:3}").repeat(SOURCE_FILE_BYTES / 10);
+            std::fs::write(dir.join(folder).join(number.to_string()), text)?;
+        }
+    }
+    Ok(())
+}
