@@ -1,5 +1,9 @@
 //! Images built from Dockerfiles.
 
+mod cache;
+mod client;
+mod faults;
+
 use crate::flags::{play, play_with_restart};
 use crate::harness::with_hosts;
 
@@ -33,10 +37,11 @@ fn root_docker_builds_an_image_and_its_child() {
             docker build -t child . >&2
             docker run --rm child; docker run --rm child other
             docker run --rm --entrypoint cat child /data/list own
-            steps 'RUN exit 7'; docker build . >&2 || echo $?"#;
+            steps 'RUN exit 7'; docker build . >&2 || echo $?
+            printf 'FROM absent AS skipped\nFROM busybox\nRUN exit 8\nFROM busybox\nCMD x\n' >Dockerfile; docker build . >&2 || echo $?"#;
         assert_eq!(
             test.docker_script(&format!("{PRELUDE}{script}")).await,
-            "default\nother\nindex.html\nhello you\n7\n"
+            "default\nother\nindex.html\nhello you\n7\n8\n"
         );
     });
 }
@@ -139,7 +144,7 @@ fn root_a_hostile_build_reaches_nothing_of_the_host() {
 fn root_contexts_and_sources_come_from_servers() {
     scene(
         r#"
-        export GIT_CONFIG_GLOBAL=/dev/null
+        export GIT_CONFIG_GLOBAL=/dev/null EMAIL=a@b
         mkdir ../www app; steps 'COPY . /app/'; mv Dockerfile app; touch app/kept app/left; echo left >app/.dockerignore
         git init -qb topic; git add .; git -c user.name=a -c user.email=a@b commit -qm a
         git clone -q --bare . ../www/repo.git; git -C ../www/repo.git update-server-info; tar czf ../www/app.tgz -C app .

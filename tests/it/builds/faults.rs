@@ -1,0 +1,180 @@
+//! Hostile input, and builds that are cut short.
+
+use super::scene;
+use crate::host_script;
+
+#[test]
+fn root_malformed_dockerfiles_and_bombs_get_an_error() {
+    scene(
+        r#"
+        refused() { words=$1; shift; steps "$@"; fails "$words" build -q; }
+        refused 'line 2: unknown instruction: RUM' 'RUM x'
+        refused 'line 3: unterminated heredoc' '' 'RUN <<END' x
+        refused 'line 2: unknown flag: --form' 'COPY --form=a b c'
+        refused "Dockerfile:2: ENV A=\${B: failed to process" 'ENV A=${B'
+        refused 'must be defined before' 'COPY --from=first a b'
+        refused 'Dockerfile:2: RUN --mount=type=nfs' 'RUN --mount=type=nfs,target=/m true'
+        refused Dockerfile:2 'RUN ["/absent"]'
+        refused Dockerfile:3 'USER absent' 'RUN true'
+        refused 'bytes' 'ENV A=aaaaaaaa' "$(yes 'ENV A=$A$A$A$A$A$A$A$A' | head -20)"
+        refused 'more than 512 stages' "$(yes 'FROM first' | head -600)"
+        yes 'LABEL a=b' | head -100000 >>Dockerfile; fails 'more than 4000 instructions' build -q
+        head -c 5000000 /dev/zero >Dockerfile; fails 'larger than' build -q
+        head -c 3000 /bin/sh >Dockerfile; fails 'parse error on line' build -q
+        truncate -s 200G huge; tar cSf huge.tar huge; rm huge
+        refused 'bytes in one file' 'ADD huge.tar /'
+        head -c 300000 /dev/urandom >noise; tar cz noise | head -c 200000 >cut.tgz
+        refused Dockerfile:2 'ADD cut.tgz /'
+        tar c Dockerfile noise | head -c 100000 >../cut.tar; fails '' shoal build -t built - <../cut.tar
+        tar cf deep.tar --transform "s,^,$(printf 'd/%.0s' $(seq 1000))," noise
+        refused Dockerfile:2 'ADD deep.tar /'
+        is '' shoal images -q built; soon nothing_left
+    "#,
+    );
+}
+
+#[test]
+fn root_a_sparse_file_of_20_gib_stays_sparse() {
+    scene(
+        r#"
+        truncate -s 20G holes; echo end >>holes; tar cSf holes.tar holes
+        steps 'COPY holes /a' 'ADD holes.tar /' 'RUN busybox truncate -s 20G /made' 'FROM busybox' 'COPY --from=first /a /holes /made /'
+        build
+        is '21474836484 21474836484 21474836480 end' within 'stat -c %s /a /holes /made; tail -c 4 /a'
+        test $(du -sm $(shoal info -f '{{.DockerRootDir}}')/images | cut -f1) -lt 50
+    "#,
+    );
+}
+
+#[test]
+fn root_links_swapped_while_the_context_is_read_lead_nowhere() {
+    scene(
+        r#"
+        mkdir ../host dir; for i in $(seq 50); do echo classified >../host/$i; echo plain >dir/$i; done
+        ln -s ${PWD%/*}/host link
+        perl -e 'rename "dir", "aside" and rename "link", "dir" and rename "dir", "link" and rename "aside", "dir" until -e "../stop" or time > $^T + 60' >/dev/null 2>&1 &
+        trap 'touch ../stop; wait' EXIT
+        steps 'COPY . /c/'; built=0
+        for i in $(seq 10); do build -q && built=1; done
+        is 1 echo $built
+        fails '' grep -rqs classified $(shoal info -f '{{.DockerRootDir}}')/images
+    "#,
+    );
+}
+
+#[test]
+fn root_git_urls_reach_neither_programs_nor_files_of_the_host() {
+    scene(
+        r#"
+        export GIT_CONFIG_GLOBAL=/dev/null EMAIL=a@b; top=${PWD%/*}; url=http://127.0.0.1:8000
+        commit() { git -c user.name=a -c user.email=a@b commit -qm a; }
+        publish() { commit; git clone -q --bare . $top/www/$1.git; git -C $top/www/$1.git update-server-info; }
+        mkdir ../www; git init -q ../private; (cd ../private; echo 'FROM classified' >Dockerfile; git add .; commit)
+        git init -qb main ../repo; cd ../repo; steps 'COPY . /r'; ln -s $top/private out; git add .; publish links
+        git update-index --add --cacheinfo 160000,$(git -C ../private rev-parse HEAD),sub
+        for kind in "file $top/private" "ext ext::touch $top/hit"; do
+            printf '[submodule "sub"]\npath = sub\nurl = %s\n' "${kind#* }" >.gitmodules; git add .gitmodules; publish ${kind%% *}
+        done
+        cd ../context
+        shoal run -d --network host -v $top/www:/www busybox httpd -f -p 8000 -h /www; soon "curl --noproxy '*' -sfI $url/links.git/HEAD"
+        for address in "$url/links.git#--upload-pack=touch\${IFS}$top/hit" "$url/links.git?ref=-o" "$url/links.git#main:out" \
+            "$url/links.git#main:../../../../../../..$top/private" "$url/links.git?subdir=$top/private" $url/file.git $url/ext.git \
+            "ssh://-oProxyCommand=touch\${IFS}$top/hit/x" "git@-oProxyCommand=false:x" file://$top/private/.git; do
+            fails '' shoal build "$address"; case $got in *classified*) wrong $address;; esac
+            steps "ADD '$address' /r"; fails Dockerfile:2 build
+        done
+        test ! -e $top/hit
+        steps "ADD git@127.0.0.1:x.git /r"; fails "ADD can't use ssh" build
+        steps "ADD --keep-git-dir=true http://me:classified@127.0.0.1:8000/links.git?branch=main /r"
+        build; within 'test -e /r/.git/HEAD && ! grep -r classified /r/.git'
+        has 'Using cache' build
+    "#,
+    );
+}
+
+#[test]
+fn root_ctrl_c_ends_every_process_of_a_build() {
+    scene(
+        r#"
+        # A shell starts its background jobs deaf to SIGINT.
+        begin() { env --default-signal=INT "$0" build . >../said 2>&1 & client=$!; }
+        count() { grep -lsa "$1" /proc/[0-9]*/cmdline | wc -l; }
+        mark=$(shuf -i 100000-999999 -n 1); stubborn="trap '' INT TERM; busybox setsid sleep ${mark}1 & sleep ${mark}1"
+        socat TCP-LISTEN:8000,fork,reuseaddr OPEN:/dev/null,ignoreeof >/dev/null 2>&1 & server=$!; trap 'kill $server' EXIT
+        soon 'ss -ltn | grep -q :8000'
+        steps "RUN $stubborn" 'FROM busybox' "RUN $stubborn; true" 'FROM busybox' "ADD http://127.0.0.1:8000/${mark}2.git /" \
+            'FROM busybox' 'ADD http://127.0.0.1:8000/file /' 'COPY --from=0 /bin /a' 'COPY --from=1 /bin /b' 'COPY --from=2 /bin /c'
+        begin; soon "test \$(count '^sleep.$mark[1]') = 4 -a \$(ss -Htn state established dport 8000 | wc -l) = 2"
+        kill -INT $client
+        soon "test \$(count '$mark[12]') = 0 -a \$(ss -Htn state established dport 8000 | wc -l) = 0"; soon nothing_left
+    "#,
+    );
+}
+
+/// A build with every kind of step, for a daemon that the script starts itself.
+const EVERY_STEP: &str = r#"
+export DOCKER_BUILDKIT=0; root=/var/lib/small; mkdir $root context; mount -t tmpfs -o size=200m small $root
+(cd context; head -c 200000 /dev/urandom >noise; tar czf noise.tgz noise
+printf '%s\n' 'FROM busybox AS first' 'WORKDIR /w' 'COPY noise .' 'RUN --mount=type=cache,target=/c --mount=target=/m cat noise /m/noise >two' \
+    'FROM busybox' 'ADD noise.tgz /' 'COPY --link --from=first /w/two /' 'CMD ["wc", "-c", "/two"]' >Dockerfile)
+start() { up --data-root $root; }
+left() { docker ps -aq; ls $root/build/tmp $root/images/tmp 2>/dev/null | grep -v -e : -e '^$' || true; }
+whole() { is '400000 /two' docker run --rm built; docker rmi built; }
+start
+"#;
+
+/// Kills the daemon after each `stride`th line of a build's output.
+fn killed(stride: u32) {
+    let script = r#"
+        lines=$(docker build -t built context | wc -l); whole
+        for line in $(seq 1 $stride $lines); do
+            docker builder prune -af
+            docker build -t built context 2>&1 | { for i in $(seq $line); do read -r; done; kill -9 $daemon; cat; }
+            wait $daemon || true; start
+            soon is '' left; is '' docker images -qf dangling=true
+            [ -z "$(docker images -q built)" ] || whole
+            docker build -t built context; whole
+        done
+        docker system prune -af; is '' ls $root/images/snapshots; down"#;
+    host_script::play(&format!("{EVERY_STEP}stride={stride}{script}"));
+}
+
+#[test]
+fn root_a_daemon_killed_during_a_build_leaves_nothing_half_made() {
+    killed(11);
+}
+
+#[test]
+#[ignore = "long: run by `cargo xtask long`"]
+fn root_a_daemon_killed_in_every_step_leaves_nothing_half_made() {
+    killed(1);
+}
+
+/// Gives a build more and more of what `df` calls `column`, until it succeeds.
+fn starved(option: &str, column: &str, unit: &str, stride: u32) {
+    let script = r#"
+        for room in $(seq 0 $stride 100000); do
+            mount -o remount,$option=$(($(df --output=$column $root | tail -1) + room))$unit $root
+            docker build --force-rm -t built context >said 2>&1 && built=yes || built=
+            mount -o remount,size=200m,nr_inodes=100000 $root
+            soon is '' left
+            [ -z "$built" ] || break
+            grep -qi 'no space left\|disk is full' said || { cat said; false; }
+            is '' docker images -q built; docker builder prune -af
+        done
+        [ $room -gt $stride ]; whole; down"#;
+    host_script::play(&format!(
+        "{EVERY_STEP}option={option} column={column} unit={unit} stride={stride}{script}"
+    ));
+}
+
+#[test]
+fn root_a_full_disk_fails_a_build_clearly_until_there_is_room() {
+    starved("size", "used", "k", 700);
+}
+
+#[test]
+#[ignore = "long: run by `cargo xtask long`"]
+fn root_a_build_fails_clearly_at_each_file_that_the_disk_refuses() {
+    starved("nr_inodes", "iused", "", 1);
+}
