@@ -14,7 +14,7 @@ use shoal_model::{NodeDescription, NodeId, Resources};
 use shoal_transport::join::AnonymousConnector;
 use shoal_transport::{Connector, IdentityHandle, ca};
 use std::io;
-use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use tokio::task::AbortHandle;
@@ -55,7 +55,7 @@ impl Machine for SimulatedMachine {
     async fn start_overlay(
         &self,
         node_id: NodeId,
-        _: IpAddr,
+        _: SocketAddr,
         _: Arc<dyn Connector>,
         _: KnownManagers,
     ) -> Arc<dyn Overlay> {

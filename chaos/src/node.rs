@@ -35,6 +35,7 @@ pub(crate) async fn run(world: World, number: u64) -> Result<(), Box<dyn Error>>
             advertise: None,
             hostname: host(number),
             engine_labels: Vec::new(),
+            generic_resources: Default::default(),
         };
         let daemon =
             Lifecycle::open(options, Arc::new(SimulatedMachine { world: world.clone(), number }));

@@ -37,10 +37,19 @@ pub struct ClusterSpec {
     /// Raft entries that stay in the log after a snapshot; zero: the default.
     #[serde(default, with = "Setting::<3, 29>")]
     pub log_entries_kept: u64,
+    /// The user has removed the ingress network, so none is made automatically.
+    #[serde(default, with = "Setting::<3, 48>")]
+    pub manual_ingress: bool,
+    /// The WireGuard port of nodes that don't set their own. Set when the cluster is made.
+    #[serde(default, with = "Setting::<3, 49>")]
+    pub data_path_port: Option<u16>,
 }
 
 /// A `stop` task may overrun its lease by this, in milliseconds, before its replacement starts.
 pub const LEASE_MARGIN_MS: u64 = 1_000;
+
+/// Default of [`ClusterSpec::data_path_port`]: the usual port of WireGuard.
+pub const DEFAULT_DATA_PATH_PORT: u16 = 51_820;
 
 /// Default of [`ClusterSpec::address_pools`], as in Docker.
 pub const DEFAULT_ADDRESS_POOL: Ipv4Net =
@@ -66,6 +75,8 @@ impl Default for ClusterSpec {
             mesh_pool: DEFAULT_MESH_POOL,
             key_rotation_s: 7 * 24 * 3600,
             log_entries_kept: 0,
+            manual_ingress: false,
+            data_path_port: None,
         }
     }
 }

@@ -73,6 +73,9 @@ pub struct CertificateResponse {
     pub root_der: Vec<u8>,
     /// Managers to talk to.
     pub managers: Vec<crate::session::ManagerPeer>,
+    /// See [`crate::ClusterSpec::data_path_port`].
+    #[serde(default, with = "crate::codec::Added::<3, 50>")]
+    pub data_path_port: Option<u16>,
 }
 
 /// Asks for a new certificate with the key of the old one.

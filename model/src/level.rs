@@ -14,6 +14,9 @@ pub const HELD_LEASES: u32 = 2;
 /// From this level on, there are secrets and configs.
 pub const SECRETS: u32 = 3;
 
+/// From this level on, the ingress network can be replaced by one of any name, and holds virtual addresses.
+pub const OWN_INGRESS: u32 = 3;
+
 /// The level does not rise while any node has this label, whatever its value.
 pub const HOLD_LABEL: &str = "shoal.hold-feature-level";
 

@@ -10,6 +10,7 @@ pub mod codec;
 pub mod command;
 pub mod container;
 pub mod control;
+pub mod device;
 pub mod digest;
 pub mod error;
 pub mod id;

@@ -10,6 +10,35 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+/// The option of an attachment with `net.FAMILY.GROUP.IFNAME.KEY=VALUE,…`.
+pub const ENDPOINT_SYSCTLS: &str = "com.docker.network.endpoint.sysctls";
+
+/// The option of an attachment that names its interface.
+pub const ENDPOINT_INTERFACE_NAME: &str = "com.docker.network.endpoint.ifname";
+
+/// Each entry of [`ENDPOINT_SYSCTLS`] as a path below /proc/sys/net with its value.
+///
+/// # Errors
+/// The first entry that is not a setting of the interface.
+pub fn endpoint_sysctls<'a>(
+    options: &'a Labels,
+    interface: &str,
+) -> Result<Vec<(String, String)>, &'a str> {
+    let read = |entry: &str| {
+        let (key, value) = entry.split_once('=')?;
+        let parts: Vec<_> = key.split('.').collect();
+        let ["net", family @ ("ipv4" | "ipv6" | "mpls"), group, "IFNAME" | "ifname", option] =
+            parts[..]
+        else {
+            return None;
+        };
+        (!key.contains('/'))
+            .then(|| (format!("{family}/{group}/{interface}/{option}"), value.to_owned()))
+    };
+    let entries = options.get(ENDPOINT_SYSCTLS).into_iter().flat_map(|all| all.split(','));
+    entries.map(|entry| read(entry).ok_or(entry)).collect()
+}
+
 /// Name of the built-in network that carries published ports.
 pub const INGRESS_NETWORK: &str = "ingress";
 

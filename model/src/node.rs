@@ -1,6 +1,8 @@
 //! Machines.
 
+use crate::codec::Added;
 use crate::network::{MeshAddress, WireGuardDescription};
+use crate::resources::{GenericResource, GenericResources};
 use crate::{Labels, Meta, NodeId, RaftNodeId, Resources, Timestamp};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -97,6 +99,8 @@ pub struct NodeDescription {
     pub local_networks: Vec<IpNet>,
     /// Every address that the machine may speak to others from, or be spoken to at.
     pub local_addresses: Vec<IpAddr>,
+    #[serde(default, with = "Added::<3, 46>")]
+    pub generic_resources: GenericResources,
 }
 
 /// Whether managers hear from a node.
@@ -177,6 +181,11 @@ impl Node {
             Some(description) if !description.hostname.is_empty() => description.hostname.clone(),
             _ => self.id.to_string(),
         }
+    }
+
+    /// The units of a generic resource that it has.
+    pub fn generic_resource(&self, kind: &str) -> Option<&GenericResource> {
+        self.description.as_ref()?.generic_resources.get(kind)
     }
 
     /// Takes new tasks: heard of, active.

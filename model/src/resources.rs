@@ -2,6 +2,7 @@
 
 use crate::codec::Setting;
 use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// An amount of CPU and memory.
 #[derive(
@@ -28,4 +29,35 @@ pub struct ResourceRequirements {
     /// 0 to 100; `None`: the node's.
     #[serde(default, with = "Setting::<3, 25>")]
     pub swappiness: Option<i64>,
+}
+
+/// Most named units of generic resources that a node has, and most kinds that a node has or a task reserves.
+pub const GENERIC_RESOURCES_MAX: usize = 256;
+
+/// A node's generic resources by kind, such as GPUs or licences.
+pub type GenericResources = BTreeMap<String, GenericResource>;
+
+/// What a node has of one kind.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum GenericResource {
+    /// Units that are all alike.
+    Discrete(u64),
+    /// Units with names. A task learns which ones it has got.
+    Named(BTreeSet<String>),
+}
+
+impl GenericResource {
+    /// The number of units.
+    pub fn count(&self) -> u64 {
+        match self {
+            Self::Discrete(count) => *count,
+            Self::Named(names) => names.len() as u64,
+        }
+    }
+}
+
+/// Whether `text` can be a kind. It becomes part of a variable's name.
+pub fn is_generic_kind(text: &str) -> bool {
+    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./".contains(&byte);
+    (1..=128).contains(&text.len()) && text.bytes().all(plain)
 }

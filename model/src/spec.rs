@@ -8,7 +8,7 @@ use crate::codec::Setting;
 use crate::network::NetworkAttachment;
 use crate::resources::ResourceRequirements;
 use crate::secret::{SecretKind, SecretRef};
-use crate::{Labels, SecretId};
+use crate::{Labels, NetworkId, SecretId};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -98,6 +98,37 @@ pub struct TaskSpec {
     pub force_update: u64,
     /// Networks across hosts that its container is in; empty: the node's default bridge.
     pub networks: Vec<NetworkAttachment>,
+    /// A network of its node, in place of [`Self::networks`].
+    #[serde(default, with = "Setting::<3, 40>")]
+    pub node_network: Option<NodeNetwork>,
+    /// Docker's `DriverOpts`, for those of [`Self::networks`] that have some.
+    #[serde(default, with = "Setting::<3, 41>")]
+    pub network_options: BTreeMap<NetworkId, Labels>,
+    /// Units that it reserves of its node's generic resources, by kind.
+    #[serde(default, with = "Setting::<3, 42>")]
+    pub generic_resources: BTreeMap<String, u64>,
+}
+
+/// A network that every node has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NodeNetwork {
+    Host,
+    Bridge,
+}
+
+impl NodeNetwork {
+    /// Its name, which is also its id in a service's spec.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Host => "host",
+            Self::Bridge => "bridge",
+        }
+    }
+
+    /// The network of that name.
+    pub fn named(name: &str) -> Option<Self> {
+        [Self::Host, Self::Bridge].into_iter().find(|network| network.as_str() == name)
+    }
 }
 
 /// A container of a task.
@@ -150,6 +181,14 @@ pub struct ContainerSpec {
     /// As `--security-opt`: `seccomp=…`, `apparmor=unconfined`, `label=disable`.
     #[serde(default, with = "Setting::<3, 21>")]
     pub security_options: Vec<String>,
+    #[serde(default, with = "Setting::<3, 43>")]
+    pub privileged: bool,
+    /// As `--device`; see [`crate::device::Device`].
+    #[serde(default, with = "Setting::<3, 44>")]
+    pub devices: Vec<String>,
+    /// Size of /dev/shm; zero: the node's default.
+    #[serde(default, with = "Setting::<3, 45>")]
+    pub shm_size_bytes: i64,
 }
 
 /// A process limit, see setrlimit(2).
@@ -418,6 +457,13 @@ pub struct EndpointSpec {
     /// Connections of one client go to one task until it has been silent for this many seconds; `None`: each connection
     /// goes to any task.
     pub sticky_s: Option<u32>,
+}
+
+impl EndpointSpec {
+    /// Whether a port is published on every node.
+    pub fn has_ingress_ports(&self) -> bool {
+        self.ports.iter().any(|port| port.mode == PublishMode::Ingress)
+    }
 }
 
 /// How a service's name resolves.

@@ -273,6 +273,9 @@ pub struct Task {
     /// Its service is a job, and [`Self::spec_version`] is the run.
     #[serde(default, with = "Added::<3, 27>")]
     pub of_job: bool,
+    /// Kind and name of its named generic resources, filled in with the node.
+    #[serde(default, with = "Added::<3, 47>")]
+    pub named_resources: Vec<(String, String)>,
     #[cfg(feature = "next-version")]
     #[serde(default, with = "crate::codec::Added::<{ crate::level::FEATURE_LEVEL }, 2>")]
     pub owner: String,

@@ -91,6 +91,7 @@ pub fn task_of(id: TaskId, service: &Service) -> Task {
         monitor_ns: None,
         not_before: None,
         of_job: service.spec.job.is_some(),
+        named_resources: Vec::new(),
         #[cfg(feature = "next-version")]
         owner: String::new(),
     }

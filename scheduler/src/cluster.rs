@@ -7,7 +7,8 @@ use crate::task_map::TaskMap;
 use shoal_model::spec::{Placement, Protocol};
 use shoal_model::volume::SlotKey;
 use shoal_model::{
-    Node, NodeId, Resources, ServiceId, Task, TaskId, TaskState, Timestamp, Volume, VolumeId,
+    Node, NodeId, Resources, ServiceId, Task, TaskId, TaskSpec, TaskState, Timestamp, Volume,
+    VolumeId,
 };
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -25,6 +26,7 @@ pub const FAILURE_WINDOW: Duration = Duration::from_secs(300);
 struct TaskEntry {
     node: u32,
     reserved: Resources,
+    generic: Box<[(String, u64)]>,
     ports: Box<[(Protocol, u16)]>,
     /// It should run, and so counts for the spread and for the replica limit.
     wanted: bool,
@@ -120,6 +122,7 @@ impl Cluster {
         TaskEntry {
             node: self.node_index(node_id),
             reserved: task.spec.resources.reservations,
+            generic: generic_of(&task.spec),
             ports: host_ports(task).collect(),
             wanted: task.desired <= TaskState::Running,
         }
@@ -151,6 +154,14 @@ impl Cluster {
         node.wanted_tasks -= u32::from(entry.wanted);
         node.reserved.nano_cpus -= entry.reserved.nano_cpus;
         node.reserved.memory_bytes -= entry.reserved.memory_bytes;
+        for (kind, count) in &entry.generic {
+            if let Some(reserved) = node.reserved_generic.get_mut(kind) {
+                *reserved = reserved.saturating_sub(*count);
+                if *reserved == 0 {
+                    node.reserved_generic.remove(kind);
+                }
+            }
+        }
         for port in &entry.ports {
             if let Some(holders) = node.ports.get_mut(port) {
                 holders.retain(|holder| holder.task_id != task.id);
@@ -369,6 +380,7 @@ impl Cluster {
         let entry = TaskEntry {
             node,
             reserved: request.spec.resources.reservations,
+            generic: generic_of(&request.spec),
             ports: request.host_ports.as_slice().into(),
             wanted: true,
         };
@@ -388,6 +400,10 @@ impl Cluster {
         node.wanted_tasks += u32::from(entry.wanted);
         node.reserved.nano_cpus += entry.reserved.nano_cpus;
         node.reserved.memory_bytes += entry.reserved.memory_bytes;
+        for (kind, count) in &entry.generic {
+            let reserved = node.reserved_generic.entry(kind.clone()).or_default();
+            *reserved = reserved.saturating_add(*count);
+        }
         if !entry.ports.is_empty() {
             let name: Arc<str> = service_name.into();
             for port in &entry.ports {
@@ -457,4 +473,8 @@ impl Cluster {
             self.free.push(index);
         }
     }
+}
+
+fn generic_of(spec: &TaskSpec) -> Box<[(String, u64)]> {
+    spec.generic_resources.iter().map(|(kind, count)| (kind.clone(), *count)).collect()
 }

@@ -1,5 +1,6 @@
 //! One node as the scheduler sees it.
 
+use shoal_model::resources::GenericResource;
 use shoal_model::spec::Protocol;
 use shoal_model::{Node, NodeId, Resources, TaskId};
 use std::collections::BTreeMap;
@@ -17,6 +18,8 @@ pub(crate) struct NodeEntry {
     capacity: Resources,
     /// Sum of the reservations of its tasks.
     pub(crate) reserved: Resources,
+    /// Units of generic resources that its tasks reserve, by kind.
+    pub(crate) reserved_generic: BTreeMap<String, u64>,
     /// Tasks that occupy it.
     pub(crate) tasks: u32,
     /// Those of them that should keep running.
@@ -48,6 +51,7 @@ impl NodeEntry {
             takes_tasks: false,
             capacity: Resources::default(),
             reserved: Resources::default(),
+            reserved_generic: BTreeMap::new(),
             tasks: 0,
             wanted_tasks: 0,
             ports: BTreeMap::new(),
@@ -93,6 +97,13 @@ impl NodeEntry {
             nano_cpus: capacity.nano_cpus.saturating_sub(self.reserved.nano_cpus),
             memory_bytes: capacity.memory_bytes.saturating_sub(self.reserved.memory_bytes),
         }
+    }
+
+    /// The unreserved units of a generic resource.
+    pub(crate) fn free_generic(&self, kind: &str) -> u64 {
+        let total = self.node().and_then(|node| node.generic_resource(kind));
+        let reserved = self.reserved_generic.get(kind).copied().unwrap_or(0);
+        total.map_or(0, GenericResource::count).saturating_sub(reserved)
     }
 
     /// Nothing refers to this entry any more.

@@ -50,6 +50,7 @@ mod recreate;
 mod redis;
 mod registry;
 mod scenes;
+mod service_hardware;
 mod service_logs;
 mod services;
 mod soak;

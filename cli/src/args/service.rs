@@ -109,6 +109,19 @@ pub(crate) struct SpecFlags {
     /// Mount the root file system read-only
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub(crate) read_only: Option<bool>,
+    /// Give the tasks all capabilities and devices of their nodes
+    #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    pub(crate) privileged: Option<bool>,
+    /// Size of /dev/shm
+    #[arg(long)]
+    pub(crate) shm_size: Option<String>,
+    /// seccomp=FILE|unconfined|builtin, apparmor=unconfined|default, label=disable,
+    /// no-new-privileges[=false]
+    #[arg(long)]
+    pub(crate) security_opt: Vec<String>,
+    /// Isolation technology; Linux has only `default`
+    #[arg(long, value_parser = ["default"], hide_possible_values = true)]
+    pub(crate) isolation: Option<String>,
     /// Signal to stop the container
     #[arg(long)]
     pub(crate) stop_signal: Option<String>,
@@ -292,6 +305,12 @@ pub(crate) struct CreateArgs {
     /// Add a supplementary group
     #[arg(long = "group")]
     pub(crate) groups: Vec<String>,
+    /// Add a device of the node: /HOST[:/CONTAINER][:rwm], or VENDOR/CLASS=NAME
+    #[arg(long = "device")]
+    pub(crate) devices: Vec<String>,
+    /// Reserve units of a resource that nodes declare: KIND=COUNT
+    #[arg(long = "generic-resource")]
+    pub(crate) generic_resources: Vec<String>,
     /// Mount a secret: NAME, or source=NAME,target=PATH,uid=N,gid=N,mode=OCTAL
     #[arg(long = "secret")]
     pub(crate) secrets: Vec<String>,
@@ -417,6 +436,18 @@ pub(crate) struct UpdateArgs {
     /// Remove a ulimit by name
     #[arg(long)]
     pub(crate) ulimit_rm: Vec<String>,
+    /// Add or update a device
+    #[arg(long)]
+    pub(crate) device_add: Vec<String>,
+    /// Remove a device by its path on the node, or its name
+    #[arg(long)]
+    pub(crate) device_rm: Vec<String>,
+    /// Add or update a generic resource: KIND=COUNT
+    #[arg(long)]
+    pub(crate) generic_resource_add: Vec<String>,
+    /// Remove a generic resource by its kind
+    #[arg(long)]
+    pub(crate) generic_resource_rm: Vec<String>,
     /// Add a secret
     #[arg(long)]
     pub(crate) secret_add: Vec<String>,

@@ -10,7 +10,7 @@ use crate::commands::{create, print, registry};
 use crate::error::{CliError, Result};
 use crate::json::text;
 use crate::render::build_steps::Steps;
-use crate::spec::{container::security_option, parse, resources::bytes};
+use crate::spec::{parse, resources::bytes};
 use crate::terminal;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
@@ -67,7 +67,7 @@ pub(crate) async fn build(client: &Client, args: &BuildArgs) -> Result<()> {
 
 fn request(client: &Client, args: &BuildArgs) -> Result<Call> {
     let hosts: Vec<_> = args.add_host.iter().map(|text| text.replacen('=', ":", 1)).collect();
-    let security = args.security_opt.iter().map(|text| security_option(text));
+    let security = args.security_opt.iter().map(|text| parse::security_option(text));
     let call = client
         .post(&["build"])
         .query(&query(client, args)?)

@@ -31,6 +31,7 @@ pub(crate) async fn init(client: &Client, args: InitArgs) -> Result<()> {
         listen_addr: args.listen_addr,
         advertise_addr: args.advertise_addr,
         default_addr_pool: (!args.address_pools.is_empty()).then_some(args.address_pools),
+        data_path_port: args.data_path_port.map(u32::from),
         subnet_size: args.subnet_length.map(u32::from),
         spec: (!labels.is_empty())
             .then(|| SwarmSpec { labels: Some(labels), ..SwarmSpec::default() }),

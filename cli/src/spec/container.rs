@@ -125,7 +125,7 @@ fn host_config(flags: &ContainerFlags) -> Result<HostConfig> {
         privileged: flags.privileged.then_some(true),
         cap_add: parse::list(&flags.cap_add),
         cap_drop: parse::list(&flags.cap_drop),
-        security_opt: parse::each(&security, security_option)?,
+        security_opt: parse::each(&security, parse::security_option)?,
         masked_paths: system_paths.clone(),
         readonly_paths: system_paths,
         memory_swappiness: flags.memory_swappiness,
@@ -164,19 +164,6 @@ pub(crate) fn update(args: &UpdateArgs) -> Result<HostConfig> {
         ));
     }
     Ok(body)
-}
-
-/// A seccomp profile is a file of the client, so its content is sent.
-pub(crate) fn security_option(text: &str) -> Result<String> {
-    match text.split_once(['=', ':']) {
-        Some(("seccomp", file)) if !matches!(file, "unconfined" | "builtin") => {
-            let read = std::fs::read(file).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
-            let profile: serde_json::Value =
-                read.map_err(CliError::file("read the seccomp profile", file.as_ref()))?;
-            Ok(format!("seccomp={profile}"))
-        }
-        _ => Ok(text.to_owned()),
-    }
 }
 
 /// `HOST:IP` or `HOST=IP`; the API knows only the first, without brackets.
@@ -338,10 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn devices_and_restart_policies() {
-        let mapping = resources::device("/dev/fuse:rw");
-        assert_eq!(mapping.cgroup_permissions.as_deref(), Some("rw"));
-        assert_eq!(mapping.path_in_container.as_deref(), Some("/dev/fuse"));
+    fn restart_policies_are_read() {
         assert_eq!(restart_policy("on-failure:3").unwrap().maximum_retry_count, Some(3));
         assert!(restart_policy("sometimes").is_err());
     }

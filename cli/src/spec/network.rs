@@ -110,13 +110,12 @@ fn subnet_of<'a>(
 /// `NETWORK`, or `name=NETWORK,alias=NAME,…`: a network of a service.
 pub(crate) fn attachment(flag: &str, text: &str) -> Result<NetworkAttachmentConfig> {
     let (name, mut settings) = wish(flag, text)?;
-    let aliases = settings.aliases.take();
+    let (aliases, driver_opts) = (settings.aliases.take(), settings.driver_opts.take());
     if settings != EndpointSettings::default() {
-        let reason =
-            "a service has no fixed addresses or interface options: give only `name` and `alias`";
+        let reason = "a service has no fixed addresses: give only `name`, `alias` and `driver-opt`";
         return Err(parse::invalid(flag, text, reason));
     }
-    Ok(NetworkAttachmentConfig { target: Some(name), aliases, driver_opts: None })
+    Ok(NetworkAttachmentConfig { target: Some(name), aliases, driver_opts })
 }
 
 /// A network as `run` and services name it.
@@ -274,7 +273,7 @@ mod tests {
         for (wrong, expected) in [
             ("", "no network specified"),
             ("alias=db", "name is required"),
-            ("name=a,driver-opt=x", "give only `name` and `alias`"),
+            ("name=a,gw-priority=1", "give only `name`, `alias` and `driver-opt`"),
             ("name=a,colour=x", "unknown field `colour`"),
             ("name=a,ip=10.0.0.1", "no fixed addresses"),
         ] {

@@ -302,6 +302,19 @@ fn block(flag: &str, text: &str) -> Result<String> {
     }
 }
 
+/// A seccomp profile is a file of the client, so its content is sent.
+pub(crate) fn security_option(text: &str) -> Result<String> {
+    match text.split_once(['=', ':']) {
+        Some(("seccomp", file)) if !matches!(file, "unconfined" | "builtin") => {
+            let read = std::fs::read(file).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
+            let profile: serde_json::Value =
+                read.map_err(CliError::file("read the seccomp profile", file.as_ref()))?;
+            Ok(format!("seccomp={profile}"))
+        }
+        _ => Ok(text.to_owned()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

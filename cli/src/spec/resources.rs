@@ -6,6 +6,7 @@ use crate::error::Result;
 use bollard_stubs::models::{
     DeviceMapping, DeviceRequest, HostConfig, ResourcesBlkioWeightDevice, ThrottleDevice,
 };
+use shoal_model::device::Device;
 
 /// A size; -1 means no limit.
 pub(crate) fn bytes(flag: &str, text: Option<&str>) -> Result<Option<i64>> {
@@ -33,8 +34,18 @@ pub(crate) fn limits(flags: &LimitFlags) -> Result<HostConfig> {
 }
 
 pub(crate) fn with_devices(host: HostConfig, flags: &DeviceFlags) -> Result<HostConfig> {
-    let is_cdi = |name: &String| !name.starts_with('/') && name.contains('=');
-    let (cdi, paths): (Vec<_>, Vec<_>) = flags.devices.iter().cloned().partition(is_cdi);
+    let (mut cdi, mut nodes) = (Vec::new(), Vec::new());
+    for text in &flags.devices {
+        let expected = "expected /HOST[:/CONTAINER][:rwm], or VENDOR/CLASS=NAME";
+        match Device::parse(text).ok_or_else(|| parse::invalid("--device", text, expected))? {
+            Device::Cdi(name) => cdi.push(name.to_owned()),
+            Device::Node { host_path, container_path, permissions } => nodes.push(DeviceMapping {
+                path_on_host: Some(host_path.to_owned()),
+                path_in_container: Some(container_path.to_owned()),
+                cgroup_permissions: Some(permissions.to_owned()),
+            }),
+        }
+    }
     let mut requests = parse::each(&flags.gpus, gpus)?;
     if !cdi.is_empty() {
         let driver = Some("cdi".to_owned());
@@ -46,7 +57,7 @@ pub(crate) fn with_devices(host: HostConfig, flags: &DeviceFlags) -> Result<Host
     }
     let rates = |flag, texts: &[String]| parse::each(texts, |text| rate(flag, text));
     Ok(HostConfig {
-        devices: parse::each(&paths, |text| Ok(device(text)))?,
+        devices: (!nodes.is_empty()).then_some(nodes),
         device_requests: requests,
         device_cgroup_rules: parse::list(&flags.device_cgroup_rule),
         blkio_device_read_bps: rates("--device-read-bps", &flags.device_read_bps)?,
@@ -90,21 +101,4 @@ fn gpus(text: &str) -> Result<DeviceRequest> {
     capabilities.push("gpu".to_owned());
     let count = request.count.or(request.device_ids.is_none().then_some(1));
     Ok(DeviceRequest { count, capabilities: Some(vec![capabilities]), ..request })
-}
-
-pub(super) fn device(text: &str) -> DeviceMapping {
-    let mut parts = text.split(':');
-    let on_host = parts.next().unwrap_or_default().to_owned();
-    let second = parts.next();
-    let is_mode =
-        |part: &&str| !part.starts_with('/') && part.bytes().all(|byte| b"rwm".contains(&byte));
-    let (inside, mode) = match (second, parts.next()) {
-        (Some(mode), None) if is_mode(&mode) => (None, Some(mode)),
-        (inside, mode) => (inside, mode),
-    };
-    DeviceMapping {
-        path_in_container: Some(inside.map_or_else(|| on_host.clone(), str::to_owned)),
-        path_on_host: Some(on_host),
-        cgroup_permissions: Some(mode.unwrap_or("rwm").to_owned()),
-    }
 }

@@ -1,7 +1,7 @@
 //! From the flags of `service create` and `service update` to a spec.
 
 use super::endpoint::{self, NetworkIds};
-use super::{mode, parse};
+use super::{hardware, mode, parse};
 use crate::args::container::HealthFlags;
 use crate::args::service::{CreateArgs, OnPartition, SpecFlags, UpdateArgs};
 use crate::error::{CliError, Result};
@@ -49,6 +49,8 @@ pub(crate) fn create(args: &CreateArgs) -> Result<ServiceSpec> {
         ..ServiceSpec::default()
     };
     endpoint::create(&mut spec, args)?;
+    hardware::change_devices(&mut spec, &args.devices, &[]);
+    hardware::change_generic_resources(&mut spec, &args.generic_resources, &[])?;
     apply_flags(&mut spec, &args.flags)?;
     Ok(spec)
 }
@@ -152,6 +154,12 @@ pub(crate) fn update(spec: &mut ServiceSpec, args: &UpdateArgs, ids: &NetworkIds
     });
     mounts.extend(added);
     endpoint::update(spec, args, ids)?;
+    hardware::change_devices(spec, &args.device_add, &args.device_rm);
+    hardware::change_generic_resources(
+        spec,
+        &args.generic_resource_add,
+        &args.generic_resource_rm,
+    )?;
     apply_flags(spec, &args.flags)
 }
 
@@ -236,6 +244,7 @@ fn apply_flags(spec: &mut ServiceSpec, flags: &SpecFlags) -> Result<()> {
         labels.insert(LABEL_DOWN_LIMIT.to_owned(), limit.clone());
     }
     endpoint::apply_flags(spec, flags)?;
+    hardware::apply_flags(spec, flags)?;
     let task = spec.task_template.get_or_insert_default();
     apply_container(task.container_spec.get_or_insert_default(), flags)?;
     apply_resources(task, flags)?;

@@ -49,8 +49,8 @@ pub enum AllocationError {
     NoNetwork(NetworkId),
     /// The network of published ports is not there yet.
     #[error(
-        "the built-in network `ingress` does not exist yet: it is created once the first node \
-         has its WireGuard key"
+        "there is no ingress network: it is created once the first node has its WireGuard key, \
+         or with `network create --ingress` if it was removed"
     )]
     NoIngress,
     /// Every address is in use.

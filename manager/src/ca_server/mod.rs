@@ -249,6 +249,7 @@ impl CaServer {
             certificate_der,
             root_der: cluster.root_ca.certificate_der.clone(),
             managers: manager_peers(state),
+            data_path_port: cluster.spec.data_path_port,
         })
     }
 }

@@ -14,7 +14,7 @@ use shoal_model::control::request::{
 use shoal_model::netstate::{EndpointId, NetKey, NetRecord};
 use shoal_model::network::{Attachment, NetworkAttachment, NetworkSpec};
 use shoal_model::rpc::ErrorCode;
-use shoal_model::{ContainerId, Meta, Network, NetworkId, NodeId, NodeState, Service};
+use shoal_model::{Cluster, ContainerId, Meta, Network, NetworkId, NodeId, NodeState, Service};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +24,9 @@ const NAMES_MAX: usize = 3;
 
 /// How long the removal of a network waits for stopping tasks: their default grace and a margin.
 const EMPTYING_WAIT_MAX: Duration = Duration::from_secs(15);
+
+/// The entry that removes a network also has that action, and one for the cluster.
+const LEASES_PER_REMOVAL_MAX: usize = ACTIONS_PER_COMMAND_MAX - 2;
 
 impl Handler for ListNetworks {
     async fn handle(self, call: Call<'_>) -> Result<Vec<NetworkView>, Failure> {
@@ -78,13 +81,18 @@ impl Handler for RemoveNetwork {
         let state = &*context.store.view();
         // Leases that don't fit in one entry are removed first. They are unused, so this is safe whatever happens to
         // the rest.
-        let surplus = idle_leases(state, removable(state, id)?).skip(ACTIONS_PER_COMMAND_MAX - 1);
+        let surplus = idle_leases(state, removable(state, id)?).skip(LEASES_PER_REMOVAL_MAX);
         context.propose_chunks(surplus.collect()).await?;
         context
             .propose_decided(state, |state| {
                 let network = removable(state, id)?;
                 let mut actions: Vec<StoreAction> =
-                    idle_leases(state, network).take(ACTIONS_PER_COMMAND_MAX - 1).collect();
+                    idle_leases(state, network).take(LEASES_PER_REMOVAL_MAX).collect();
+                if network.spec.ingress {
+                    let mut cluster = Cluster::clone(state.cluster().ok_or_else(no_cluster)?);
+                    cluster.spec.manual_ingress = true;
+                    actions.push(StoreAction::Update(Object::Cluster(Box::new(cluster))));
+                }
                 actions.push(StoreAction::Remove { key: ObjectKey::Network(id), version: None });
                 Ok((actions, ()))
             })
@@ -140,6 +148,11 @@ fn creation(state: &State, id: NetworkId, spec: &NetworkSpec) -> Result<Vec<Stor
             format!("network with name {} already exists (ID `{}`)", spec.name, holder.id);
         return Err(Failure::new(ErrorCode::AlreadyExists, message));
     }
+    if let Some(other) = state.ingress_network().filter(|_| spec.ingress) {
+        let message =
+            format!("ingress network `{}` is already present: remove it first", other.spec.name);
+        return Err(Failure::new(ErrorCode::AlreadyExists, message));
+    }
     let cluster = state.cluster().ok_or_else(no_cluster)?;
     let network = Network {
         id,
@@ -156,10 +169,12 @@ fn removable(state: &State, id: NetworkId) -> Result<&Network, Failure> {
     let name = &network.spec.name;
     let refuse =
         |what: String| Err(Failure::precondition(format!("network `{name}` is in use by {what}")));
-    if network.spec.ingress {
-        return Err(Failure::precondition(format!(
-            "network `{name}` is built in: it carries published ports and can't be removed"
-        )));
+    let publishes = |service: &&Arc<Service>| {
+        network.spec.ingress && !service.pending_delete && service.spec.endpoint.has_ingress_ports()
+    };
+    let publishers = names("service", state.services().filter(publishes).map(|it| &it.spec.name));
+    if !publishers.is_empty() {
+        return refuse(format!("the published ports of {publishers}: remove them first"));
     }
     let (leaving, staying): (Vec<_>, Vec<_>) =
         state.services_in(id).partition(|service| service.pending_delete);

@@ -11,6 +11,7 @@ use shoal_model::control::ServiceView;
 use shoal_model::control::request::{
     CreateService, GetService, ListServices, RemoveService, UpdateService,
 };
+use shoal_model::reference::Reference;
 use shoal_model::rpc::ErrorCode;
 use shoal_model::service::UpdateStatus;
 use shoal_model::{
@@ -161,6 +162,11 @@ fn creation(state: &State, id: ServiceId, spec: &ServiceSpec) -> Result<Vec<Stor
 fn pinned(state: &State, spec: &ServiceSpec, before: Option<&ServiceSpec>) -> ServiceSpec {
     let pin = |kept: Option<&ServiceSpec>| {
         let mut spec = spec.clone();
+        // Docker's client turns `nginx` into `nginx:latest` with every update. That must not replace the tasks.
+        let image = |spec: &ServiceSpec| Reference::parse(&spec.task.container.image).ok();
+        if let Some(old) = before.filter(|old| image(old).is_some() && image(old) == image(&spec)) {
+            spec.task.container.image.clone_from(&old.task.container.image);
+        }
         for used in &mut spec.task.container.secrets {
             let newest = state.secret(used.id).map_or(0, |secret| secret.newest.number);
             used.revision = kept.and_then(|it| it.task.revision_of(used.id)).unwrap_or(newest);
@@ -177,6 +183,13 @@ fn pinned(state: &State, spec: &ServiceSpec, before: Option<&ServiceSpec>) -> Se
 
 /// The networks are there, and are the user's.
 fn check_networks(state: &State, spec: &ServiceSpec) -> Result<(), Failure> {
+    let removed = state.cluster().is_some_and(|cluster| cluster.spec.manual_ingress);
+    if spec.endpoint.has_ingress_ports() && removed && state.ingress_network().is_none() {
+        return Err(Failure::precondition(
+            "`EndpointSpec.Ports`: no ingress network is present: create one with `shoal network \
+             create -d overlay --ingress ingress`, or publish with `mode=host`",
+        ));
+    }
     for (place, attachment) in spec.task.networks.iter().enumerate() {
         let field = format!("TaskTemplate.Networks[{place}].Target");
         let id = attachment.network_id;

@@ -60,6 +60,8 @@ struct Active {
     /// Number of the last assignments message.
     sequence: u64,
     changes_sent_at: Option<Instant>,
+    /// The description, while the feature level leaves its newer fields out of the store.
+    partly_stored: Option<Box<NodeDescription>>,
 }
 
 /// Whether the session goes on.
@@ -97,6 +99,7 @@ pub(super) async fn run(term: Arc<Term>, peer: Peer, mut stream: RpcStream) {
         sender,
         sequence: 0,
         changes_sent_at: None,
+        partly_stored: None,
         term: Arc::clone(&term),
     };
     active.register(&state, description, volumes);
@@ -296,6 +299,11 @@ impl Active {
                     let ack = ManagerMessage::HeartbeatAck { sequence };
                     self.send(&ack).await?;
                 }
+                let store = &self.term.context.store;
+                let has_risen = |_: &mut _| store.view().feature_level() >= level::FEATURE_LEVEL;
+                if let Some(description) = self.partly_stored.take_if(has_risen) {
+                    self.register(&store.view(), description, NodeVolumes::default());
+                }
             }
             NodeMessage::Statuses { batch, statuses } => self.statuses(batch, statuses)?,
             NodeMessage::Describe { description, volumes } => {
@@ -313,7 +321,9 @@ impl Active {
     }
 
     /// Writes what is new about the node: most sessions of a known node write nothing.
-    fn register(&self, state: &State, description: Box<NodeDescription>, volumes: NodeVolumes) {
+    fn register(&mut self, state: &State, description: Box<NodeDescription>, volumes: NodeVolumes) {
+        self.partly_stored =
+            (state.feature_level() < level::FEATURE_LEVEL).then(|| description.clone());
         let Some(node) = state.node(self.node_id) else {
             return;
         };

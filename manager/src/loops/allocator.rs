@@ -208,7 +208,10 @@ fn make_ingress(
         let description = node.description.as_ref();
         description.is_some_and(|it| it.wireguard.is_some())
     };
-    if state.ingress_network().is_some() || !state.nodes().any(|node| described(node)) {
+    if cluster.spec.manual_ingress
+        || state.ingress_network().is_some()
+        || !state.nodes().any(|node| described(node))
+    {
         return None;
     }
     let spec = NetworkSpec {

@@ -92,6 +92,7 @@ pub fn found(
         certificate_der,
         root_der: root_ca.certificate_der.clone(),
         managers: vec![ManagerPeer { node_id, addr }],
+        data_path_port: request.spec.data_path_port,
     };
     let cluster = Cluster {
         id: cluster_id,

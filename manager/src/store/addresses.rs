@@ -20,7 +20,8 @@ impl State {
 
     /// The built-in network of published ports, once there is one.
     pub fn ingress_network(&self) -> Option<&Arc<Network>> {
-        self.network_by_name(INGRESS_NETWORK)
+        let renamed = || self.networks().find(|network| network.spec.ingress);
+        self.network_by_name(INGRESS_NETWORK).or_else(renamed)
     }
 
     /// The services that name a network or have a virtual address in it, those that are being removed too.

@@ -1,6 +1,6 @@
 //! Binding a task to a node, checked against the state at the time of the entry, not of the plan.
 
-use super::fit::check_fit_at;
+use super::fit::{check_fit_at, named_resources};
 use super::networks::check_endpoints;
 use super::rules::{check_version, invalid};
 use super::tasks::slot_of;
@@ -42,6 +42,8 @@ impl Transaction<'_> {
         if let Some(container) = node.and_then(|it| template::for_node(&task.spec.container, it)) {
             task.spec = Arc::new(TaskSpec { container, ..TaskSpec::clone(&task.spec) });
         }
+        task.named_resources =
+            node.map(|it| named_resources(self.state, &task, it)).unwrap_or_default();
         task.endpoints = endpoints.to_vec();
         task.volumes = self.attach_volumes(&task, node_id, new_volumes)?;
         task.node_id = Some(node_id);

@@ -4,9 +4,11 @@
 use super::state::State;
 use super::tasks::{holds_node, host_ports, slot_of};
 use shoal_model::level::{ALL_PLACEMENT_RULES, FEATURE_LEVEL};
+use shoal_model::resources::GenericResource;
 use shoal_model::spec::PublishMode;
 use shoal_model::{Node, NodeId, Task, TaskState};
 use shoal_scheduler::{constraint, platform_matches};
+use std::collections::BTreeSet;
 
 /// The task that will stop before `task` starts. It does not count against the limit per node for `task`.
 pub(crate) fn predecessor<'a>(state: &'a State, task: &'a Task) -> Option<&'a Task> {
@@ -49,6 +51,7 @@ pub(super) fn check_fit_at(
         ));
     }
     check_resources(state, task, node, without)?;
+    check_generic_resources(state, task, node, without)?;
     check_ports(level, state, task, node_id, without)?;
     if level >= ALL_PLACEMENT_RULES {
         check_replicas(state, task, node_id, without)?;
@@ -74,6 +77,37 @@ fn check_resources(
         return Ok(());
     }
     Err("its reservations exceed the free resources".to_owned())
+}
+
+fn check_generic_resources(
+    state: &State,
+    task: &Task,
+    node: &Node,
+    without: Option<&Task>,
+) -> Result<(), String> {
+    for (kind, wanted) in &task.spec.generic_resources {
+        let held =
+            holders(state, node.id, without).filter_map(|it| it.spec.generic_resources.get(kind));
+        let needed = held.fold(*wanted, |sum, count| sum.saturating_add(*count));
+        if needed > node.generic_resource(kind).map_or(0, GenericResource::count) {
+            return Err(format!("the node has less than {wanted} of `{kind}` free"));
+        }
+    }
+    Ok(())
+}
+
+/// The named units that a task gets on a node where it fits: the first that no other task holds.
+pub(super) fn named_resources(state: &State, task: &Task, node: &Node) -> Vec<(String, String)> {
+    let mut chosen = Vec::new();
+    for (kind, wanted) in &task.spec.generic_resources {
+        let Some(GenericResource::Named(names)) = node.generic_resource(kind) else { continue };
+        let held: BTreeSet<_> =
+            holders(state, node.id, None).flat_map(|it| &it.named_resources).collect();
+        let units = names.iter().map(|name| (kind.clone(), name.clone()));
+        let wanted = usize::try_from(*wanted).unwrap_or(usize::MAX);
+        chosen.extend(units.filter(|unit| !held.contains(unit)).take(wanted));
+    }
+    chosen
 }
 
 fn check_ports(

@@ -149,6 +149,7 @@ impl TaskRuntime for EngineRuntime {
             }
         };
         let mut config = config(task, deadline)?;
+        crate::hardware::grant(task, &mut config);
         let files = FileDir::new(&self.files_root, task.id).mounts(&task.spec.container.secrets);
         config.host.mounts.extend(files.into_iter().map(Into::into));
         let created = self.engine.create(Some(name), config).await.map_err(error)?;
@@ -484,6 +485,7 @@ fn host(task: &Task, spec: &ContainerSpec) -> Result<HostConfig, RuntimeError> {
         ulimits: spec.ulimits.clone(),
         group_add: spec.groups.clone(),
         init: spec.init,
+        isolation: "default".to_owned(),
         log: log.map_or_else(LogConfig::default, |log| LogConfig {
             driver: log.name.clone(),
             options: log.options.clone(),

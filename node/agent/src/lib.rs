@@ -18,6 +18,7 @@ mod clock;
 pub mod disk;
 pub mod engine;
 mod files;
+mod hardware;
 pub mod lease;
 mod netfeed;
 pub mod network;

@@ -12,7 +12,7 @@ use shoal_transport::endpoint::BindError;
 use shoal_transport::join::AnonymousConnector;
 use shoal_transport::{Connector, IdentityHandle, NodeKey, RpcHandler};
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -25,11 +25,11 @@ pub trait Machine: Send + Sync + 'static {
     /// See [`PortError`].
     fn open_ports(&self, options: PortOptions) -> Result<Arc<dyn Ports>, PortError>;
 
-    /// Starts the overlay. It requests containers' addresses from `managers` through `calls`.
+    /// Starts the overlay at `mesh`, unless the machine has a port of its own. It requests containers' addresses from `managers` through `calls`.
     async fn start_overlay(
         &self,
         node_id: NodeId,
-        advertise: IpAddr,
+        mesh: SocketAddr,
         calls: Arc<dyn Connector>,
         managers: KnownManagers,
     ) -> Arc<dyn Overlay>;

@@ -4,6 +4,7 @@ use crate::roots::{apart_from_docker, default_data_root};
 use shoal_api::{BindError, TlsFiles};
 use shoal_engine::image::RegistrySettings;
 use shoal_engine::{EngineOptions, OWN_PROGRAM};
+use shoal_model::resources::GenericResources;
 use shoal_overlay_net::{InstanceTag, WireGuardChoice};
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -84,7 +85,8 @@ pub(crate) struct DaemonOptions {
     pub(crate) listen: SocketAddr,
     pub(crate) advertise_addr: Option<IpAddr>,
     pub(crate) wireguard: WireGuardChoice,
-    pub(crate) wireguard_port: u16,
+    pub(crate) wireguard_port: Option<u16>,
+    pub(crate) generic_resources: GenericResources,
     pub(crate) hostname: Option<String>,
     /// Each is `KEY[=VALUE]`.
     pub(crate) labels: Vec<String>,
@@ -125,7 +127,8 @@ impl DaemonOptions {
             listen: ([0; 4], 2377).into(),
             advertise_addr: None,
             wireguard: WireGuardChoice::Auto,
-            wireguard_port: 51820,
+            wireguard_port: None,
+            generic_resources: GenericResources::new(),
             hostname: None,
             labels: Vec::new(),
             metrics_addr: None,
@@ -186,6 +189,7 @@ pub struct NodeOptions {
     pub hostname: String,
     /// Each is `KEY[=VALUE]`.
     pub engine_labels: Vec<String>,
+    pub generic_resources: GenericResources,
 }
 
 /// Splits each `KEY[=VALUE]`.

@@ -104,6 +104,7 @@ fn node_options(options: &DaemonOptions) -> Result<NodeOptions, Failure> {
         advertise: options.advertise_addr,
         hostname,
         engine_labels: options.labels.clone(),
+        generic_resources: options.generic_resources.clone(),
     })
 }
 

@@ -34,7 +34,7 @@ pub(crate) struct Filters<'a> {
     platform: PlatformFilter<'a>,
     constraints: ConstraintFilter<'a>,
     volume: VolumeFilter<'a>,
-    resources: ResourceFilter,
+    resources: ResourceFilter<'a>,
     ports: PortFilter<'a>,
     replicas: ReplicasFilter,
 }
@@ -48,7 +48,7 @@ impl<'a> Filters<'a> {
             platform: PlatformFilter::new(&placement.platforms),
             constraints: ConstraintFilter::new(&placement.constraints),
             volume: VolumeFilter::new(cluster, request),
-            resources: ResourceFilter::new(request.spec.resources.reservations),
+            resources: ResourceFilter::new(&request.spec),
             ports: PortFilter::new(&request.host_ports),
             replicas: ReplicasFilter::new(placement.max_replicas_per_node),
         }

@@ -1,27 +1,32 @@
-//! The node has enough unreserved CPU and memory.
+//! The node has enough unreserved CPU, memory and generic resources.
 
 use super::rule::{Filter, count};
 use crate::node::{NodeEntry, Seat};
-use shoal_model::Resources;
 use shoal_model::task::RefusalKind;
+use shoal_model::{Resources, TaskSpec};
+use std::collections::BTreeMap;
 
-pub(super) struct ResourceFilter {
+pub(super) struct ResourceFilter<'a> {
     wanted: Resources,
+    generic: &'a BTreeMap<String, u64>,
 }
 
-impl ResourceFilter {
-    pub(super) fn new(wanted: Resources) -> Self {
-        Self { wanted }
+impl<'a> ResourceFilter<'a> {
+    pub(super) fn new(spec: &'a TaskSpec) -> Self {
+        Self { wanted: spec.resources.reservations, generic: &spec.generic_resources }
     }
 }
 
-impl Filter for ResourceFilter {
+impl Filter for ResourceFilter<'_> {
     fn kind(&self) -> RefusalKind {
         RefusalKind::Resources
     }
 
     fn admits(&self, seat: Seat<'_>) -> bool {
         let node = seat.node;
+        if self.generic.iter().any(|(kind, wanted)| node.free_generic(kind) < *wanted) {
+            return false;
+        }
         // Only requested resources are compared: a task without reservations runs on an overbooked node too.
         if self.wanted == Resources::default() {
             return true;
@@ -69,6 +74,16 @@ impl Filter for ResourceFilter {
                 bytes(*least),
                 node.name()
             ));
+        }
+        for (kind, wanted) in self.generic {
+            let nodes = refused.iter().filter(|node| node.free_generic(kind) < *wanted).count();
+            if nodes > 0 {
+                reasons
+                    .push(format!("not enough free `{kind}` on {}: {wanted} needed", count(nodes)));
+                fixes.push(format!(
+                    "declare `{kind}` in a daemon's `node-generic-resources`, or lower --generic-resource"
+                ));
+            }
         }
         (reasons.join("; "), fixes.join("; "))
     }

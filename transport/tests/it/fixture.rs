@@ -76,6 +76,7 @@ impl Handler {
             cluster_id: self.cluster.id,
         };
         Ok(CertificateResponse {
+            data_path_port: None,
             node_id: subject.node_id,
             role: subject.role,
             certificate_der: self.cluster.authority.issue(&subject, &request, now(), LIFE).unwrap(),

@@ -219,7 +219,7 @@ async fn services_get_a_virtual_address_and_ports_and_keep_them() {
 }
 
 #[tokio::test]
-async fn the_network_of_published_ports_is_nobody_s_to_name_or_remove() {
+async fn the_ingress_network_takes_no_service_and_stays_away_once_removed() {
     let world = World::with_network().await;
     let id = NetworkId::from_bits(5);
     let mut ingress = shoal_model::Network {
@@ -239,7 +239,10 @@ async fn the_network_of_published_ports_is_nobody_s_to_name_or_remove() {
         ErrorCode::InvalidArgument,
         "carries published ports only",
     );
-    refused(world.ask(RemoveNetwork(id)).await, ErrorCode::FailedPrecondition, "is built in");
+    world.ask(RemoveNetwork(id)).await.unwrap();
+    assert!(
+        world.ask(shoal_model::control::request::GetCluster).await.unwrap().spec.manual_ingress
+    );
 }
 
 #[tokio::test]

@@ -2,6 +2,7 @@
 
 use super::{Invalid, duration, ensure, labels, list_bound, mounts, names, no_nul};
 use shoal_model::container::{Capability, Rlimit, SettingError, Signal, SysctlNamespace};
+use shoal_model::device::Device;
 use shoal_model::spec::{DnsConfig, Healthcheck, Ulimit};
 use shoal_model::{ContainerSpec, template};
 use std::net::IpAddr;
@@ -56,6 +57,10 @@ fn checked(spec: &ContainerSpec) -> Result<(), Invalid> {
     capabilities("CapabilityAdd", &spec.cap_add)?;
     capabilities("CapabilityDrop", &spec.cap_drop)?;
     ulimits(&spec.ulimits)?;
+    devices(&spec.devices)?;
+    ensure(spec.shm_size_bytes >= 0, "Labels.shoal.shm-size", || {
+        "must not be negative".to_owned()
+    })?;
     ensure(OOM_SCORE_ADJ.contains(&spec.oom_score_adj), &field("OomScoreAdj"), || {
         format!("{}: must be between -1000 and 1000", spec.oom_score_adj)
     })
@@ -177,6 +182,20 @@ fn capabilities(name: &str, list: &[String]) -> Result<(), Invalid> {
         capability.parse::<Capability>().map_err(refused(name))?;
     }
     Ok(())
+}
+
+fn devices(devices: &[String]) -> Result<(), Invalid> {
+    const FIELD: &str = "Labels.shoal.devices";
+    list_bound(FIELD, devices)?;
+    devices.iter().try_for_each(|text| {
+        no_nul(FIELD, text)?;
+        ensure(Device::parse(text).is_some(), FIELD, || {
+            format!(
+                "`{}`: expected /HOST[:/CONTAINER][:rwm], or VENDOR/CLASS=NAME",
+                text.escape_debug()
+            )
+        })
+    })
 }
 
 fn ulimits(list: &[Ulimit]) -> Result<(), Invalid> {

@@ -2,8 +2,11 @@
 
 use super::{Invalid, ensure, labels, list_bound, names, no_nul};
 use shoal_model::network::{
-    AttachmentWish, INGRESS_NETWORK, MTU_MAX, MTU_MIN, NetworkAttachment, NetworkSpec,
+    AttachmentWish, ENDPOINT_INTERFACE_NAME, INGRESS_NETWORK, MTU_MAX, MTU_MIN, NetworkSpec,
+    endpoint_sysctls,
 };
+use shoal_model::spec::NodeNetwork;
+use shoal_model::{Labels, ServiceSpec};
 use std::collections::BTreeSet;
 
 /// Names of networks that every engine has, or that mean something else where a network is named.
@@ -27,13 +30,14 @@ const CONTAINER_NAME_CHARS_MAX: usize = 255;
 /// [`Invalid`] with the first field that is wrong.
 pub fn network(spec: &NetworkSpec) -> Result<(), Invalid> {
     names::network_name(&spec.name)?;
-    ensure(!RESERVED.contains(&spec.name.as_str()), "Name", || {
+    let is_ingress = spec.ingress && spec.name == INGRESS_NETWORK;
+    ensure(is_ingress || !RESERVED.contains(&spec.name.as_str()), "Name", || {
         format!("`{}` is the name of a built-in network: choose another", spec.name)
     })?;
     labels("Labels", &spec.labels)?;
     labels("Options", &spec.options)?;
-    ensure(!spec.ingress, "Ingress", || {
-        "the ingress network is built in: leave it out".to_owned()
+    ensure(!spec.ingress || !(spec.attachable || spec.internal), "Ingress", || {
+        "an ingress network can't be attachable or internal".to_owned()
     })?;
     list_bound("IPAM.Config", &spec.ipam)?;
     if let Some(mtu) = spec.mtu {
@@ -44,9 +48,18 @@ pub fn network(spec: &NetworkSpec) -> Result<(), Invalid> {
     Ok(())
 }
 
-/// Checks the networks of a task.
-pub(super) fn task_networks(networks: &[NetworkAttachment]) -> Result<(), Invalid> {
+/// Checks the networks of a service's tasks.
+pub(super) fn task_networks(spec: &ServiceSpec) -> Result<(), Invalid> {
     const FIELD: &str = "TaskTemplate.Networks";
+    let networks = &spec.task.networks;
+    if let Some(own) = spec.task.node_network.map(NodeNetwork::as_str) {
+        ensure(networks.is_empty(), FIELD, || {
+            format!("a task in network `{own}` can't be in other networks")
+        })?;
+        ensure(!spec.endpoint.has_ingress_ports(), "EndpointSpec.Ports", || {
+            format!("other nodes can't reach a task in network `{own}`: publish with `mode=host`")
+        })?;
+    }
     bound(FIELD, networks.len())?;
     let mut seen = BTreeSet::new();
     for (place, attachment) in networks.iter().enumerate() {
@@ -55,8 +68,26 @@ pub(super) fn task_networks(networks: &[NetworkAttachment]) -> Result<(), Invali
             format!("network `{}` is specified twice", attachment.network_id)
         })?;
         aliases(&format!("{field}.Aliases"), &attachment.aliases)?;
+        if let Some(options) = spec.task.network_options.get(&attachment.network_id) {
+            driver_options(&format!("{field}.DriverOpts"), options)?;
+        }
     }
     Ok(())
+}
+
+/// As in Docker, an option that the driver does not know is kept.
+fn driver_options(field: &str, options: &Labels) -> Result<(), Invalid> {
+    labels(field, options)?;
+    ensure(!options.contains_key(ENDPOINT_INTERFACE_NAME), field, || {
+        format!("`{ENDPOINT_INTERFACE_NAME}` is not supported in overlay networks")
+    })?;
+    endpoint_sysctls(options, "").map(drop).map_err(|entry| {
+        let entry = entry.escape_debug();
+        Invalid::new(
+            field,
+            format!("`{entry}`: expected a sysctl like net.ipv4.conf.IFNAME.KEY=VALUE"),
+        )
+    })
 }
 
 /// Validates a container's attachment request.

@@ -4,10 +4,11 @@ use super::{
     Invalid, REPLICAS_MAX, container, duration, ensure, labels, list_bound, names, network, ports,
 };
 use crate::store::bounds::{SERVICE_SPEC_BYTES_MAX, service_spec_bytes};
-use shoal_model::resources::ResourceRequirements;
+use shoal_model::resources::{GENERIC_RESOURCES_MAX, ResourceRequirements, is_generic_kind};
 use shoal_model::spec::{FailureAction, Placement, RestartPolicy, UpdateConfig};
 use shoal_model::{Resources, ServiceMode, ServiceSpec, TaskSpec};
 use shoal_scheduler::constraint;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Least CPU that can be limited or reserved, in billionths: a thousandth.
@@ -46,6 +47,7 @@ pub fn service(spec: &ServiceSpec, down_limit_ms_min: u64) -> Result<(), Invalid
         }
     }
     task(&spec.task)?;
+    network::task_networks(spec)?;
     update_config("UpdateConfig", &spec.update)?;
     update_config("RollbackConfig", &spec.rollback)?;
     ensure(
@@ -91,9 +93,23 @@ fn task(spec: &TaskSpec) -> Result<(), Invalid> {
     container::container(&spec.container)?;
     resources(&spec.resources)?;
     restart(&spec.restart)?;
-    placement(&spec.placement)?;
-    network::task_networks(&spec.networks)?;
-    Ok(())
+    generic_resources(&spec.generic_resources)?;
+    placement(&spec.placement)
+}
+
+fn generic_resources(wanted: &BTreeMap<String, u64>) -> Result<(), Invalid> {
+    const FIELD: &str = "TaskTemplate.Resources.Reservations.GenericResources";
+    ensure(wanted.len() <= GENERIC_RESOURCES_MAX, FIELD, || {
+        format!("{} kinds: at most {GENERIC_RESOURCES_MAX} are allowed", wanted.len())
+    })?;
+    wanted.iter().try_for_each(|(kind, count)| {
+        ensure(is_generic_kind(kind) && *count > 0, FIELD, || {
+            format!(
+                "`{}={count}`: expected a kind such as `gpu`, and at least 1",
+                kind.escape_debug()
+            )
+        })
+    })
 }
 
 fn resources(wanted: &ResourceRequirements) -> Result<(), Invalid> {
@@ -157,15 +173,6 @@ fn placement(placement: &Placement) -> Result<(), Invalid> {
     list_bound("TaskTemplate.Placement.Platforms", &placement.platforms)?;
     constraint::parse(&placement.constraints)
         .map_err(|err| Invalid::new(CONSTRAINTS, err.to_string()))?;
-    for descriptor in &placement.spread {
-        ensure(constraint::Key::parse(descriptor).is_some(), PREFERENCES, || {
-            format!(
-                "`{}` is not a node property that tasks can be spread over: use \
-                 `node.labels.NAME` or `engine.labels.NAME`",
-                descriptor.escape_debug()
-            )
-        })?;
-    }
     Ok(())
 }
 

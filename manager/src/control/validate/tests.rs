@@ -90,8 +90,8 @@ fn fields_are_checked_and_named() {
     check("`TaskTemplate.Placement.Constraints`: constraint `node.colour==red`", |s| {
         s.task.placement.constraints = vec!["node.colour==red".to_owned()];
     });
-    check("`TaskTemplate.Placement.Preferences`", |s| {
-        s.task.placement.spread = vec!["zone".to_owned()];
+    check("`TaskTemplate.Resources.Reservations.GenericResources`: `a b=1`", |s| {
+        s.task.generic_resources.insert("a b".to_owned(), 1);
     });
     check("`UpdateConfig.MaxFailureRatio`", |s| s.update.max_failure_permille = 1_001);
     check("`DownLimit`: 2000 ms", |s| s.down_limit_ms = Some(2_000));
@@ -212,7 +212,7 @@ fn networks_are_checked() {
         let expected = format!("`Name`: `{name}` is the name of a built-in network");
         check(&expected, &|s| s.name = name.to_owned());
     }
-    check("`Ingress`", &|s| s.ingress = true);
+    check("`Ingress`", &|s| (s.ingress, s.attachable) = (true, true));
     check("`Options.mtu`: 1000: must be between 1280 and 65000", &|s| s.mtu = Some(1_000));
     check("", &|s| s.mtu = Some(9_000));
 }

@@ -64,6 +64,7 @@ impl<'a> Maker<'a> {
             endpoints: Vec::new(),
             not_before,
             of_job: service.spec.job.is_some(),
+            named_resources: Vec::new(),
             #[cfg(feature = "next-version")]
             owner: service.spec.owner.clone(),
         };

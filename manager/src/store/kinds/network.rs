@@ -5,6 +5,7 @@ use crate::store::state::State;
 use crate::store::table::{Indexed, Name};
 use shoal_model::Network;
 use shoal_model::command::{ObjectKey, Rejection};
+use shoal_model::level::OWN_INGRESS;
 use shoal_model::network::INGRESS_NETWORK;
 
 impl Indexed for Network {
@@ -21,8 +22,12 @@ impl Rules for Network {
     fn check(&self, state: &State, _before: Option<&Self>) -> Result<(), Rejection> {
         let key = ObjectKey::Network(self.id);
         let name = &self.spec.name;
-        if self.spec.ingress != (name == INGRESS_NETWORK) {
+        let renamed = self.spec.ingress && state.feature_level() >= OWN_INGRESS;
+        if !renamed && self.spec.ingress != (name == INGRESS_NETWORK) {
             return Err(invalid(key, "the ingress network, and no other, must be named `ingress`"));
+        }
+        if renamed && state.ingress_network().is_some_and(|other| other.id != self.id) {
+            return Err(invalid(key, "the cluster has an ingress network already"));
         }
         let ours = &self.subnets;
         if !ours.ipv4.contains(&ours.range) || !ours.ipv4.contains(&ours.gateway) {

@@ -167,7 +167,7 @@ pub(crate) fn info(cluster: &Cluster) -> Value {
         "RootRotationInProgress": false,
         "DefaultAddrPool": pools,
         "SubnetSize": cluster.spec.subnet_prefix_len,
-        "DataPathPort": 0,
+        "DataPathPort": cluster.spec.data_path_port.unwrap_or(shoal_model::cluster::DEFAULT_DATA_PATH_PORT),
     });
     common::put_meta(&mut out, &cluster.meta);
     out

@@ -7,6 +7,7 @@ pub(crate) mod container_in;
 pub(crate) mod container_out;
 pub(crate) mod endpoint_in;
 mod endpoint_out;
+mod hardware;
 pub(crate) mod host_in;
 pub(crate) mod host_out;
 pub(crate) mod image_in;

@@ -4,7 +4,8 @@ use crate::error::{ApiError, ApiResult};
 use crate::fields::Fields;
 use ipnet::IpNet;
 use shoal_model::network::{IpamConfig, MTU_MAX, MTU_MIN, NetworkAttachment, NetworkSpec};
-use shoal_model::{Labels, NetworkId};
+use shoal_model::spec::NodeNetwork;
+use shoal_model::{Labels, NetworkId, TaskSpec};
 
 /// The networks that every engine has.
 pub(crate) const BUILTIN: [&str; 4] = ["bridge", "default", "host", "none"];
@@ -34,21 +35,19 @@ pub(crate) fn network_spec(mut body: Fields) -> ApiResult<NetworkSpec> {
     let name = name(&mut body)?;
     scope(&mut body)?;
     let options = body.labels("Options")?;
+    let ingress = body.bool("Ingress")?;
     let spec = NetworkSpec {
         name,
         labels: body.labels("Labels")?,
         attachable: body.bool("Attachable")?,
         internal: body.bool("Internal")?,
-        ingress: false,
-        ipv6: body.bool("EnableIPv6")?,
+        ingress,
+        // Published ports answer in both families.
+        ipv6: body.bool("EnableIPv6")? || ingress,
         mtu: mtu(&body, &options)?,
         ipam: ipam(body.object_or_empty("IPAM")?)?,
         options,
     };
-    if body.bool("Ingress")? {
-        let reason = "the cluster's ingress network is built in";
-        return Err(body.error("Ingress", reason));
-    }
     if body.opt_bool("EnableIPv4")? == Some(false) {
         return Err(body.error("EnableIPv4", "IPv4 cannot be disabled in a Swarm scoped network"));
     }
@@ -167,6 +166,7 @@ pub(crate) struct NamedNetwork {
     pub(crate) target: String,
     /// The service's aliases in that network.
     pub(crate) aliases: Vec<String>,
+    pub(crate) options: Labels,
 }
 
 /// Reads a list of a service's networks.
@@ -178,38 +178,47 @@ pub(crate) fn named_networks(fields: &mut Fields, name: &str) -> ApiResult<Vec<N
             let named = NamedNetwork {
                 target: entry.string("Target")?,
                 aliases: entry.strings("Aliases")?,
+                options: entry.labels("DriverOpts")?,
             };
             if named.target.is_empty() {
                 return Err(entry.error("Target", "no network specified"));
             }
-            if BUILTIN.contains(&named.target.as_str()) {
-                let reason = format!(
-                    "`{}`: services can only be attached to cluster networks",
-                    named.target
-                );
+            if named.target == "none" {
+                let reason = "network none cannot be used with services: use an internal network";
                 return Err(entry.error("Target", reason));
             }
-            entry.refuse(&[("DriverOpts", "network attachments have no options")])?;
+            let has_settings = !named.aliases.is_empty() || !named.options.is_empty();
+            if has_settings && NodeNetwork::named(&named.target).is_some() {
+                let reason = format!("network `{}` has no aliases or options", named.target);
+                return Err(entry.error("Target", reason));
+            }
             entry.done()?;
             Ok(named)
         })
         .collect()
 }
 
-/// Finds the networks among those of the cluster: by id, then by name, then by a prefix of the id.
+/// Puts a task into its networks. Those of the cluster are found by id, then by name, then by a prefix of the id.
 pub(crate) fn resolve(
-    named: &[NamedNetwork],
+    named: Vec<NamedNetwork>,
     known: &[(NetworkId, String)],
-) -> ApiResult<Vec<NetworkAttachment>> {
-    named
-        .iter()
-        .map(|named| {
-            Ok(NetworkAttachment {
-                network_id: find(&named.target, known)?,
-                aliases: named.aliases.clone(),
-            })
-        })
-        .collect()
+    task: &mut TaskSpec,
+) -> ApiResult<()> {
+    for NamedNetwork { target, aliases, options } in named {
+        if let Some(network) = NodeNetwork::named(&target) {
+            if task.node_network.replace(network).is_some() {
+                let reason = format!("a task in network `{target}` can't be in other networks");
+                return Err(ApiError::field("TaskTemplate.Networks", reason));
+            }
+            continue;
+        }
+        let network_id = find(&target, known)?;
+        task.networks.push(NetworkAttachment { network_id, aliases });
+        if !options.is_empty() {
+            task.network_options.insert(network_id, options);
+        }
+    }
+    Ok(())
 }
 
 fn find(text: &str, known: &[(NetworkId, String)]) -> ApiResult<NetworkId> {

@@ -89,10 +89,6 @@ fn what_a_network_can_not_be_is_refused_by_name() {
             "invalid `Scope`: `local`: an overlay network has the scope `swarm`",
         ),
         (
-            with("Ingress", json!(true)),
-            "invalid `Ingress`: the cluster's ingress network is built in",
-        ),
-        (
             with("EnableIPv4", json!(false)),
             "invalid `EnableIPv4`: IPv4 cannot be disabled in a Swarm scoped network",
         ),
@@ -148,8 +144,10 @@ fn networks_are_found_by_id_then_name_then_prefix() {
     ]
     .into();
     let find = |text: &str| {
-        let named = NamedNetwork { target: text.to_owned(), aliases: Vec::new() };
-        network_in::resolve(&[named], &known).map(|found| found[0].network_id)
+        let named =
+            NamedNetwork { target: text.to_owned(), aliases: Vec::new(), options: BTreeMap::new() };
+        let mut task = shoal_model::TaskSpec::default();
+        network_in::resolve(vec![named], &known, &mut task).map(|()| task.networks[0].network_id)
     };
     let id = NetworkId::from_bits(1);
     assert_eq!(find("back"), Ok(NetworkId::from_bits(2)));

@@ -79,13 +79,17 @@ fn description(description: &NodeDescription) -> Value {
     if !description.engine_labels.is_empty() {
         engine["Labels"] = json!(description.engine_labels);
     }
+    let mut resources = json!({
+        "NanoCPUs": description.resources.nano_cpus,
+        "MemoryBytes": description.resources.memory_bytes,
+    });
+    if !description.generic_resources.is_empty() {
+        resources["GenericResources"] = super::hardware::of_node(&description.generic_resources);
+    }
     json!({
         "Hostname": description.hostname,
         "Platform": { "Architecture": architecture, "OS": description.os },
-        "Resources": {
-            "NanoCPUs": description.resources.nano_cpus,
-            "MemoryBytes": description.resources.memory_bytes,
-        },
+        "Resources": resources,
         "Engine": engine,
         "TLSInfo": {},
     })

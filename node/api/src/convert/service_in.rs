@@ -3,7 +3,7 @@
 //! Reads the output of [`super::service_out`] back to the same spec, so that a client may read, modify and write.
 
 use super::network_in::{self, NamedNetwork};
-use super::{common, secret};
+use super::{common, hardware, secret};
 use crate::error::ApiResult;
 use crate::fields::Fields;
 use shoal_model::resources::ResourceRequirements;
@@ -15,6 +15,7 @@ use shoal_model::spec::{
 use shoal_model::{
     ContainerSpec, Labels, NetworkId, Resources, ServiceMode, ServiceSpec, TaskSpec,
 };
+use std::collections::BTreeMap;
 
 /// Label of a service that carries a setting that Docker's spec has no field for: `stop` or `keep`.
 pub(crate) const LABEL_ON_PARTITION: &str = "shoal.on-partition";
@@ -66,7 +67,7 @@ impl ReadSpec {
     /// The spec with its networks found among those of the cluster.
     pub(crate) fn resolve(self, known: &[(NetworkId, String)]) -> ApiResult<ServiceSpec> {
         let mut spec = self.spec;
-        spec.task.networks = network_in::resolve(&self.networks, known)?;
+        network_in::resolve(self.networks, known, &mut spec.task)?;
         Ok(spec)
     }
 }
@@ -79,7 +80,8 @@ pub(crate) fn service_spec(mut body: Fields) -> ApiResult<ReadSpec> {
     let mut endpoint = endpoint_spec(body.object_or_empty("EndpointSpec")?)?;
     endpoint.sticky_s = take_sticky(&body, &mut labels)?;
     take_publish(&body, &mut labels, &mut endpoint.ports)?;
-    let (task, mut networks) = task_spec(body.object_or_empty("TaskTemplate")?)?;
+    let (mut task, mut networks) = task_spec(body.object_or_empty("TaskTemplate")?)?;
+    hardware::take_labels(&body, &mut labels, &mut task.container)?;
     // The place where they stood before version 1.25.
     let old_place = network_in::named_networks(&mut body, "Networks")?;
     if networks.is_empty() {
@@ -239,14 +241,17 @@ fn task_spec(mut fields: Fields) -> ApiResult<(TaskSpec, Vec<NamedNetwork>)> {
             Some(driver)
         }
     };
+    let container = container_spec(fields.object_or_empty("ContainerSpec")?)?;
+    let (resources, generic_resources) = resources(fields.object_or_empty("Resources")?)?;
     let spec = TaskSpec {
-        container: container_spec(fields.object_or_empty("ContainerSpec")?)?,
-        resources: resources(fields.object_or_empty("Resources")?)?,
+        container,
+        resources,
+        generic_resources,
         restart: restart(fields.object_or_empty("RestartPolicy")?)?,
         placement: placement(fields.object_or_empty("Placement")?)?,
         log_driver,
         force_update: fields.int("ForceUpdate")?,
-        networks: Vec::new(),
+        ..TaskSpec::default()
     };
     let networks = network_in::named_networks(&mut fields, "Networks")?;
     fields.refuse(&[
@@ -291,6 +296,7 @@ fn container_spec(mut fields: Fields) -> ApiResult<ContainerSpec> {
         no_new_privileges,
         security_options,
         secrets: secret::read_references(&mut fields)?,
+        ..ContainerSpec::default()
     };
     if spec.image.is_empty() {
         return Err(fields.error("Image", "no image specified"));
@@ -354,7 +360,7 @@ fn dns(mut fields: Fields) -> ApiResult<DnsConfig> {
     Ok(config)
 }
 
-fn resources(mut fields: Fields) -> ApiResult<ResourceRequirements> {
+fn resources(mut fields: Fields) -> ApiResult<(ResourceRequirements, BTreeMap<String, u64>)> {
     let mut limits = fields.object_or_empty("Limits")?;
     let mut reservations = fields.object_or_empty("Reservations")?;
     let amount = |inner: &mut Fields| -> ApiResult<Resources> {
@@ -367,11 +373,11 @@ fn resources(mut fields: Fields) -> ApiResult<ResourceRequirements> {
         swap_bytes: fields.opt_int("SwapBytes")?,
         swappiness: fields.opt_int("MemorySwappiness")?.filter(|percent| *percent != -1),
     };
-    reservations.refuse(&[("GenericResources", "generic resources are not supported yet")])?;
+    let generic = hardware::read_reservations(&mut reservations)?;
     limits.done()?;
     reservations.done()?;
     fields.done()?;
-    Ok(requirements)
+    Ok((requirements, generic))
 }
 
 fn restart(mut fields: Fields) -> ApiResult<RestartPolicy> {
@@ -391,7 +397,17 @@ fn placement(mut fields: Fields) -> ApiResult<Placement> {
     let mut spread = Vec::new();
     for mut preference in fields.objects("Preferences")? {
         let mut inner = preference.object_or_empty("Spread")?;
-        spread.push(inner.string("SpreadDescriptor")?);
+        let descriptor = inner.string("SpreadDescriptor")?;
+        // Docker takes any text, so stack files have such entries.
+        if !["node.", "engine.labels."]
+            .iter()
+            .any(|start| descriptor.to_lowercase().starts_with(start))
+        {
+            inner.warn(format!(
+                "the placement preference `{descriptor}` has no effect: spread over `node.labels.NAME` or `engine.labels.NAME`"
+            ));
+        }
+        spread.push(descriptor);
         inner.done()?;
         preference.done()?;
     }

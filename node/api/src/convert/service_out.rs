@@ -4,7 +4,7 @@ use super::service_in::{
     ENDPOINT_MODES, FAILURE_ACTIONS, LABEL_DOWN_LIMIT, LABEL_ON_PARTITION, LABEL_PUBLISH,
     LABEL_STICKY, PUBLISH_ADDR, PUBLISH_ALLOW, RESTART_CONDITIONS, UPDATE_ORDERS, port_key,
 };
-use super::{common, secret};
+use super::{common, hardware, secret};
 use crate::time::rfc3339;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
@@ -136,6 +136,7 @@ pub(crate) fn service_spec(spec: &ServiceSpec) -> Value {
 
 fn service_labels(spec: &ServiceSpec) -> Labels {
     let mut labels = spec.labels.clone();
+    hardware::put_labels(&spec.task.container, &mut labels);
     if let Some(on_partition) = spec.on_partition {
         let text = match on_partition {
             OnPartition::Stop => "stop",
@@ -188,7 +189,14 @@ pub(crate) fn task_spec(spec: &TaskSpec) -> Value {
         out["Resources"]["MemorySwappiness"] = json!(percent);
     }
     if !spec.networks.is_empty() {
-        out["Networks"] = spec.networks.iter().map(network).collect();
+        out["Networks"] = spec.networks.iter().map(|it| network(it, spec)).collect();
+    }
+    if let Some(network) = spec.node_network {
+        out["Networks"] = json!([{ "Target": network.as_str() }]);
+    }
+    if !spec.generic_resources.is_empty() {
+        out["Resources"]["Reservations"]["GenericResources"] =
+            hardware::reservations(&spec.generic_resources);
     }
     if let Some(driver) = &spec.log_driver {
         out["LogDriver"] = json!({ "Name": driver.name, "Options": driver.options });
@@ -196,10 +204,13 @@ pub(crate) fn task_spec(spec: &TaskSpec) -> Value {
     out
 }
 
-fn network(attachment: &NetworkAttachment) -> Value {
+fn network(attachment: &NetworkAttachment, spec: &TaskSpec) -> Value {
     let mut out = json!({ "Target": attachment.network_id.to_string() });
     if !attachment.aliases.is_empty() {
         out["Aliases"] = json!(attachment.aliases);
+    }
+    if let Some(options) = spec.network_options.get(&attachment.network_id) {
+        out["DriverOpts"] = json!(options);
     }
     out
 }

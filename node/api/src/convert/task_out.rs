@@ -39,6 +39,9 @@ pub(crate) fn task(task: &Task, networks: &BTreeMap<NetworkId, Network>) -> Valu
     }
     if let Some(node_id) = task.node_id {
         out["NodeID"] = json!(node_id.to_string());
+        if !task.spec.generic_resources.is_empty() {
+            out["AssignedGenericResources"] = super::hardware::of_task(task);
+        }
     }
     if !task.endpoints.is_empty() {
         out["NetworksAttachments"] = network_out::attachments(&task.endpoints, networks);

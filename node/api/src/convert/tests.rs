@@ -264,8 +264,8 @@ fn what_is_not_understood_is_refused_by_name() {
             "invalid `Mode.ReplicatedJob`: must specify only one service mode",
         ),
         (
-            with(&["TaskTemplate", "Networks"], json!([{"Target": "host"}])),
-            "invalid `TaskTemplate.Networks[0].Target`: `host`: services can only be attached to cluster networks",
+            with(&["TaskTemplate", "Networks"], json!([{"Target": "none"}])),
+            "invalid `TaskTemplate.Networks[0].Target`: network none cannot be used with services: use an internal network",
         ),
         (
             with(&["EndpointSpec"], json!({"Ports": [{"TargetPort": 70000}]})),

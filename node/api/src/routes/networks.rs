@@ -17,7 +17,8 @@ use shoal_engine::info::NetworkInfo;
 use shoal_engine::{Driver, NamePatterns};
 use shoal_model::NetworkId;
 use shoal_model::control::NetworkView;
-use shoal_model::control::request::{CreateNetwork, RemoveNetwork};
+use shoal_model::control::request::{CreateNetwork, GetNetwork, RemoveNetwork};
+use shoal_model::spec::NodeNetwork;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -53,7 +54,7 @@ async fn list(State(api): State<Api>, params: Params) -> ApiResult {
     let mut rows: Vec<Value> =
         local.iter().map(|info| local_network::summary(&info.network)).collect();
     for view in of_cluster(&api).await {
-        if dangling.is_none_or(|wanted| wanted == is_unused(&view)) {
+        if dangling.is_none() || dangling == Some(is_unused(&api, &view).await?) {
             rows.push(network_out::summary(&view.network));
         }
     }
@@ -97,8 +98,15 @@ fn is_unused_here(info: &NetworkInfo) -> bool {
     !info.network.is_predefined() && info.containers.is_empty()
 }
 
-fn is_unused(view: &NetworkView) -> bool {
-    !view.network.spec.ingress && view.services.is_empty() && view.endpoints.is_empty()
+/// The views of a list name no users, so each network is asked for.
+async fn is_unused(api: &Api, listed: &NetworkView) -> ApiResult<bool> {
+    match ask(api, GetNetwork(listed.network.id)).await {
+        Ok(view) => {
+            Ok(!view.network.spec.ingress && view.services.is_empty() && view.endpoints.is_empty())
+        }
+        Err(err) if err.status() == StatusCode::NOT_FOUND => Ok(false),
+        Err(err) => Err(err),
+    }
 }
 
 fn matches(row: &Value, filters: &Filters, names: &NamePatterns) -> bool {
@@ -124,6 +132,12 @@ async fn inspect(State(api): State<Api>, Path(id): Path<String>, params: Params)
     }
     if !wanted("swarm") || !api.cluster.local().control_available {
         return Err(not_found(&id));
+    }
+    // Clients look a network up in this scope before they put its id into a service.
+    if NodeNetwork::named(&id).is_some() {
+        let mut out = local_network::summary(&api.engine.network_inspect(&id).await?.network);
+        (out["Id"], out["Scope"]) = (json!(id), json!("swarm"));
+        return Ok(Json(out).into_response());
     }
     let view = cluster::network(&api, &id).await?;
     let network_id = view.network.id.to_string();
@@ -208,8 +222,7 @@ async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
     }
     for view in of_cluster(&api).await {
         let network = &view.network;
-
-        let wanted = is_unused(&view)
+        let wanted = is_unused(&api, &view).await?
             && labels_allow_pruning(&network.spec.labels, &filters)
             && until.is_none_or(|until| network.meta.created_at <= until);
         if wanted && was_removed(ask(&api, RemoveNetwork(network.id)).await)? {

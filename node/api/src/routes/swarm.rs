@@ -21,8 +21,6 @@ use shoal_model::{ClusterSpec, NodeRole, NodeState, Version};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// The port that Docker keeps for the data path; ours is WireGuard's.
-const DATA_PATH_PORT_DOCKER: u32 = 4789;
 /// How long `init` waits for the node to be ready, and how often it looks.
 const READY_WAIT_MAX: Duration = Duration::from_secs(2);
 const READY_PERIOD: Duration = Duration::from_millis(5);
@@ -84,18 +82,17 @@ fn advertise_addr(body: &mut Fields) -> ApiResult<String> {
         let reason = "container traffic uses the advertised address: give the same, or none";
         return Err(body.error("DataPathAddr", reason));
     }
-    let port: u32 = body.int("DataPathPort")?;
-    if !matches!(port, 0 | DATA_PATH_PORT_DOCKER) {
-        return Err(
-            body.error("DataPathPort", "not supported: set the WireGuard port of the daemon")
-        );
-    }
     Ok(advertised)
 }
 
 async fn init(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult {
     let mut base = ClusterSpec::default();
     convert::address_pools(&mut body, &mut base)?;
+    base.data_path_port = match body.int::<u16>("DataPathPort")? {
+        0 => None,
+        1..1024 => return Err(body.error("DataPathPort", "expected a port from 1024 to 65535")),
+        port => Some(port),
+    };
     body.refuse(&[("AutoLockManagers", "autolock is not supported yet")])?;
     let spec = body.object_or_empty("Spec")?;
     let options = InitOptions {

@@ -38,7 +38,6 @@ pub(super) const TABLE: &[Setting] = &[
     switch("rootless").refused("the daemon must run as root"),
     switch("cri-containerd").refused(NO_CONTAINERD),
     one("api-cors-header").refused("put a reverse proxy in front of the API"),
-    many("node-generic-resource", "node-generic-resources").refused("use labels and constraints"),
     map("nri-opts", "nri-opts").only(&["enable=false"], "there are no NRI plugins"),
     one("default-runtime").only(
         &["runc", "io.containerd.runc.v2", "crun", "shoal"],

@@ -4,6 +4,7 @@ use super::setting::{
     Outcome, Setting, either, many, map, one, pair, parse, push, set, some, switch,
 };
 use crate::options::{DaemonOptions, Host};
+use shoal_model::resources::{GENERIC_RESOURCES_MAX, GenericResource, is_generic_kind};
 use shoal_overlay_net::WireGuardChoice;
 use std::net::ToSocketAddrs as _;
 use std::num::{NonZeroU16, NonZeroU32};
@@ -97,7 +98,11 @@ pub(super) const TABLE: &[Setting] = &[
     one("swarm-default-advertise-addr").does("The same as --advertise-addr", advertise),
     one("wireguard").does("WireGuard implementation: auto, kernel or userspace", wireguard),
     one("wireguard-port")
-        .does("UDP port of WireGuard; 0 for any", |o, v| set(&mut o.wireguard_port, v)),
+        .does("UDP port of WireGuard, instead of the cluster's; 0 for any", |o, v| {
+            some(&mut o.wireguard_port, v)
+        }),
+    many("node-generic-resource", "node-generic-resources")
+        .does("Resource that services can reserve: KIND=COUNT or KIND=NAME", generic_resource),
     one("hostname").does("Name of this node in its cluster", |o, v| some(&mut o.hostname, v)),
 ];
 
@@ -119,6 +124,32 @@ fn label(options: &mut DaemonOptions, text: &str) -> Outcome {
         Some(old) => Err(format!("conflict labels for {text} and {old}")),
         None => push(&mut options.labels, text),
     }
+}
+
+fn generic_resource(options: &mut DaemonOptions, text: &str) -> Outcome {
+    let expected = "could not parse GenericResource: expected KIND=COUNT or KIND=NAME";
+    let is_name = |name: &str| (1..=256).contains(&name.len()) && !name.contains([',', '\0']);
+    let (kind, value) = text
+        .split_once('=')
+        .filter(|(kind, value)| is_generic_kind(kind) && is_name(value) && !value.starts_with('-'))
+        .ok_or(expected)?;
+    let all = &mut options.generic_resources;
+    match (all.get_mut(kind), value.parse().ok()) {
+        (None, Some(count)) => drop(all.insert(kind.into(), GenericResource::Discrete(count))),
+        (None, None) => {
+            drop(all.insert(kind.into(), GenericResource::Named([value.into()].into())))
+        }
+        (Some(GenericResource::Named(names)), None) => drop(names.insert(value.into())),
+        (Some(_), _) => return Err(format!("`{kind}` can have one count, or names")),
+    }
+    let entries = all.values().map(|resource| match resource {
+        GenericResource::Discrete(_) => 1,
+        GenericResource::Named(names) => names.len(),
+    });
+    if entries.sum::<usize>() > GENERIC_RESOURCES_MAX {
+        return Err(format!("at most {GENERIC_RESOURCES_MAX} are allowed"));
+    }
+    Ok(())
 }
 
 fn log_level(options: &mut DaemonOptions, text: &str) -> Outcome {

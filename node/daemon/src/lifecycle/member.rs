@@ -11,6 +11,7 @@ use crate::options::pairs;
 use futures_util::future::BoxFuture;
 use shoal_agent::{Agent, AgentNetwork, AgentOptions};
 use shoal_model::NodeDescription;
+use shoal_model::cluster::DEFAULT_DATA_PATH_PORT;
 use shoal_transport::renewal::RenewalHandle;
 use shoal_transport::{Identity, IdentityHandle, NodeKey};
 use std::net::SocketAddr;
@@ -54,7 +55,9 @@ pub(super) async fn start(
     let (machine, node_id, advertise) = (&node.machine, identity.node_id(), record.advertise);
     let mut description = describe(node, advertise).await;
     let managers = node.state.known_managers();
-    let overlay = machine.start_overlay(node_id, advertise.ip(), ports.calls(), managers).await;
+    let mesh =
+        SocketAddr::new(advertise.ip(), record.data_path_port.unwrap_or(DEFAULT_DATA_PATH_PORT));
+    let overlay = machine.start_overlay(node_id, mesh, ports.calls(), managers).await;
     overlay.describe(&mut description).await;
     let folder = node.files.agent_folder();
     let agent = Agent::start(AgentOptions {
@@ -116,6 +119,7 @@ async fn describe(node: &Context, advertise: SocketAddr) -> NodeDescription {
         wireguard: None,
         local_networks: Vec::new(),
         local_addresses: Vec::new(),
+        generic_resources: node.options.generic_resources.clone(),
     }
 }
 

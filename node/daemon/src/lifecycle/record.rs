@@ -38,6 +38,9 @@ pub(crate) struct NodeRecord {
     pub(crate) advertise: SocketAddr,
     /// Managers to talk to after a restart.
     pub(crate) managers: Vec<ManagerPeer>,
+    /// The cluster's port for WireGuard, if it has chosen one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) data_path_port: Option<u16>,
 }
 
 impl NodeRecord {
@@ -48,7 +51,7 @@ impl NodeRecord {
         advertise: SocketAddr,
         managers: Vec<ManagerPeer>,
     ) -> Self {
-        Self { version: Self::VERSION, listen, advertise, managers }
+        Self { version: Self::VERSION, listen, advertise, managers, data_path_port: None }
     }
 
     fn path(data_root: &Path) -> PathBuf {

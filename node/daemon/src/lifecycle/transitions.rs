@@ -56,7 +56,8 @@ async fn try_init(node: &Arc<Context>, options: InitOptions) -> Result<NodeId, L
     node.files.identity.store(&identity)?;
     role::start_manager(node, &*ports, node_id, advertise, Start::Found(founding.first)).await?;
     // The record follows the cluster's first entries, and precedes every write that a user can make.
-    let record = NodeRecord::new(listen, advertise, founding.certificate.managers);
+    let mut record = NodeRecord::new(listen, advertise, founding.certificate.managers);
+    record.data_path_port = founding.certificate.data_path_port;
     record.save(&node.options.data_root)?;
     member::start(node, ports, &identity, record).await?;
     Ok(node_id)
@@ -99,7 +100,8 @@ async fn try_join(
     }
     ports.identity().swap(Some(identity.clone()));
     node.files.identity.store(&identity)?;
-    let record = NodeRecord::new(listen, advertise, response.managers.clone());
+    let mut record = NodeRecord::new(listen, advertise, response.managers.clone());
+    record.data_path_port = response.data_path_port;
     record.save(&node.options.data_root)?;
     if stranded {
         return come_back(node, ports, &identity, record).await;

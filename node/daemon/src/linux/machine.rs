@@ -10,7 +10,7 @@ use shoal_engine::EngineHandle;
 use shoal_model::error::chain;
 use shoal_model::{NodeId, Resources};
 use shoal_transport::Connector;
-use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 pub(crate) struct LinuxMachine {
@@ -28,12 +28,12 @@ impl Machine for LinuxMachine {
     async fn start_overlay(
         &self,
         node_id: NodeId,
-        advertise: IpAddr,
+        mesh: SocketAddr,
         calls: Arc<dyn Connector>,
         managers: KnownManagers,
     ) -> Arc<dyn Overlay> {
         let addresses = Arc::new(Addresses { calls, managers });
-        Arc::new(self.overlay.start(node_id, advertise, &self.engine, addresses).await)
+        Arc::new(self.overlay.start(node_id, mesh, &self.engine, addresses).await)
     }
 
     fn runtime(&self) -> Arc<dyn TaskRuntime> {

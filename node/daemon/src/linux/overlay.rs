@@ -22,7 +22,7 @@ use shoal_overlay_net::{
 };
 use shoal_transport::{CallError, Connector, Expect, call};
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,7 +41,7 @@ pub(crate) struct OverlaySettings {
     pub(super) run_root: PathBuf,
     exe: PathBuf,
     wireguard: WireGuardChoice,
-    wireguard_port: u16,
+    wireguard_port: Option<u16>,
     /// Control and bulk port: the same on every node, unless nodes are started with different ones.
     daemon_ports: BTreeSet<u16>,
 }
@@ -59,7 +59,7 @@ impl OverlaySettings {
         }
     }
 
-    fn options(&self, node_id: NodeId, advertise: IpAddr) -> OverlayOptions {
+    fn options(&self, node_id: NodeId, mesh: SocketAddr) -> OverlayOptions {
         OverlayOptions {
             instance: self.instance.clone(),
             node_id,
@@ -67,8 +67,8 @@ impl OverlaySettings {
             run_root: self.run_root.clone(),
             exe: self.exe.clone(),
             wireguard: self.wireguard,
-            wireguard_port: self.wireguard_port,
-            advertise,
+            wireguard_port: self.wireguard_port.unwrap_or(mesh.port()),
+            advertise: mesh.ip(),
             daemon_ports: self.daemon_ports.clone(),
         }
     }
@@ -77,7 +77,7 @@ impl OverlaySettings {
     pub(super) async fn start(
         &self,
         node_id: NodeId,
-        advertise: IpAddr,
+        mesh: SocketAddr,
         engine: &EngineHandle,
         addresses: Arc<Addresses>,
     ) -> KernelOverlay {
@@ -86,7 +86,7 @@ impl OverlaySettings {
             engine: engine.clone(),
             handle,
         };
-        let started = OverlayHandle::start(self.options(node_id, advertise)).await;
+        let started = OverlayHandle::start(self.options(node_id, mesh)).await;
         let overlay = match started {
             Ok(overlay) => overlay,
             Err(err) => {

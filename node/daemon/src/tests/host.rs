@@ -38,6 +38,7 @@ impl Host {
             advertise: None,
             hostname: "host".to_owned(),
             engine_labels: Vec::new(),
+            generic_resources: Default::default(),
         };
         let machine = TestMachine::default();
         Self { node: Lifecycle::open(options, Arc::new(machine.clone())), machine, addr, root }

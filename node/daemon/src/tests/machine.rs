@@ -10,7 +10,7 @@ use shoal_model::cluster::Redacted;
 use shoal_model::{ContainerId, NodeDescription, NodeId, Resources, Task};
 use shoal_transport::Connector;
 use std::io;
-use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
@@ -43,7 +43,7 @@ impl Machine for TestMachine {
     async fn start_overlay(
         &self,
         _: NodeId,
-        _: IpAddr,
+        _: SocketAddr,
         _: Arc<dyn Connector>,
         _: KnownManagers,
     ) -> Arc<dyn Overlay> {

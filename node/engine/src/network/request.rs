@@ -4,9 +4,10 @@ use super::networks::Networks;
 use super::object::{Driver, Network, is_link_name};
 use super::overlay::Overlay;
 use super::subnets::is_link_local;
-use super::wish::{DEFAULT_NETWORK, INTERFACE_NAME, NetworkWish};
+use super::wish::{DEFAULT_NETWORK, NetworkWish};
 use crate::config::{ContainerConfig, NetworkMode};
 use crate::error::{EngineError, ErrorKind, Result};
+use shoal_model::network::ENDPOINT_INTERFACE_NAME;
 use std::net::IpAddr;
 
 /// Shorter prefixes of a local id are more likely the name of a network of the cluster, such as `db`.
@@ -180,7 +181,7 @@ fn local_objection(network: &Network, wish: &NetworkWish) -> Option<String> {
     } else if let Some(mac) = wish.mac.filter(|mac| mac.0[0] & 1 == 1 || mac.0 == [0; 6]) {
         format!("invalid MAC address {mac}: it is not a unicast address")
     } else if let Some(name) =
-        wish.driver_options.get(INTERFACE_NAME).filter(|name| !is_link_name(name))
+        wish.driver_options.get(ENDPOINT_INTERFACE_NAME).filter(|name| !is_link_name(name))
     {
         format!("`{name}` is not an interface name")
     } else {

@@ -5,9 +5,10 @@ use super::lease::Lease;
 use super::networks::failed;
 use super::object::{Driver, ICC, INTERFACE_PREFIX, Network, Pool};
 use super::wiring::Wiring;
-use super::wish::{DEFAULT_NETWORK, INTERFACE_NAME, Mac, NetworkWish};
+use super::wish::{DEFAULT_NETWORK, Mac, NetworkWish};
 use crate::error::{EngineError, ErrorKind, Result};
 use crate::info::Endpoint;
+use shoal_model::network::ENDPOINT_INTERFACE_NAME;
 use shoal_model::network::Endpoint as ClusterEndpoint;
 use shoal_overlay_net::local::{LinkKind, mac_of};
 use std::net::IpAddr;
@@ -104,7 +105,7 @@ impl Wiring<'_> {
                 Err(EngineError::NoNetwork { name: wish.network })
             };
         };
-        let interface = wish.driver_options.get(INTERFACE_NAME).cloned();
+        let interface = wish.driver_options.get(ENDPOINT_INTERFACE_NAME).cloned();
         let interface = interface.unwrap_or_else(|| {
             self.free_interface(lease, network.option(INTERFACE_PREFIX).unwrap_or("eth"))
         });
@@ -211,8 +212,11 @@ impl Wiring<'_> {
 
     /// The lowest number that no interface has, and that no wish names.
     fn free_interface(&self, lease: &Lease, prefix: &str) -> String {
-        let named =
-            self.config.networks.iter().filter_map(|wish| wish.driver_options.get(INTERFACE_NAME));
+        let named = self
+            .config
+            .networks
+            .iter()
+            .filter_map(|wish| wish.driver_options.get(ENDPOINT_INTERFACE_NAME));
         let used: Vec<_> = lease.endpoints.iter().map(|end| &end.interface).chain(named).collect();
         (0..=used.len())
             .map(|number| format!("{prefix}{number}"))

@@ -2,13 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 use shoal_model::ContainerId;
-use shoal_model::network::AttachmentWish;
+use shoal_model::network::{AttachmentWish, endpoint_sysctls};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 pub(super) const DEFAULT_NETWORK: &str = "bridge";
-pub(super) const INTERFACE_NAME: &str = "com.docker.network.endpoint.ifname";
-pub(super) const SYSCTLS: &str = "com.docker.network.endpoint.sysctls";
 
 /// One network of a container. Older versions read the first three fields, as a network of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -70,19 +68,7 @@ impl NetworkWish {
 
     /// Each sysctl as a path below /proc/sys/net with its value; or the first that is not one of the interface.
     pub(super) fn sysctls(&self, interface: &str) -> Result<Vec<(String, String)>, &str> {
-        let read = |entry: &str| {
-            let (key, value) = entry.split_once('=')?;
-            let parts: Vec<_> = key.split('.').collect();
-            let ["net", family @ ("ipv4" | "ipv6" | "mpls"), group, "IFNAME" | "ifname", option] =
-                parts[..]
-            else {
-                return None;
-            };
-            (!key.contains('/'))
-                .then(|| (format!("{family}/{group}/{interface}/{option}"), value.to_owned()))
-        };
-        let entries = self.driver_options.get(SYSCTLS).into_iter().flat_map(|all| all.split(','));
-        entries.map(|entry| read(entry).ok_or(entry)).collect()
+        endpoint_sysctls(&self.driver_options, interface)
     }
 }
 

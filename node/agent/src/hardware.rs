@@ -1,0 +1,57 @@
+//! What a task gets of its node besides processors and memory: devices, generic resources, and tuned interfaces.
+
+use shoal_engine::{ContainerConfig, DeviceMapping, DeviceRequest, HostConfig, NetworkMode};
+use shoal_model::Task;
+use shoal_model::device::Device;
+use shoal_model::network::endpoint_sysctls;
+use shoal_model::spec::NodeNetwork;
+
+/// Adds it to the configuration of the task's container. The managers have checked all texts.
+pub(crate) fn grant(task: &Task, config: &mut ContainerConfig) {
+    let (spec, host) = (&task.spec.container, &mut config.host);
+    host.privileged = spec.privileged;
+    host.shm_size_bytes = spec.shm_size_bytes;
+    for device in spec.devices.iter().filter_map(|text| Device::parse(text)) {
+        add_device(host, device);
+    }
+    for (kind, count) in &task.spec.generic_resources {
+        let units = task.named_resources.iter().filter(|(own, _)| own == kind);
+        let names: Vec<&str> = units.map(|(_, name)| name.as_str()).collect();
+        // A unit whose name is a device brings that device along.
+        for device in names.iter().filter_map(|name| Device::parse(name)) {
+            add_device(host, device);
+        }
+        let value = if names.is_empty() { count.to_string() } else { names.join(",") };
+        config.env.push(format!("DOCKER_RESOURCE_{}={value}", kind.to_uppercase()));
+    }
+    if task.spec.node_network == Some(NodeNetwork::Host) {
+        host.network_mode = NetworkMode::Host;
+        // The program listens on the node itself. The ports only keep two such tasks apart.
+        host.port_bindings.clear();
+    }
+    for (place, endpoint) in task.endpoints.iter().enumerate() {
+        let Some(options) = task.spec.network_options.get(&endpoint.network_id) else { continue };
+        for (path, value) in endpoint_sysctls(options, &format!("eth{place}")).unwrap_or_default() {
+            host.sysctls.insert(format!("net.{}", path.replace('/', ".")), value);
+        }
+    }
+}
+
+fn add_device(host: &mut HostConfig, device: Device<'_>) {
+    match device {
+        Device::Node { host_path, container_path, permissions } => {
+            host.devices.push(DeviceMapping {
+                host_path: host_path.to_owned(),
+                container_path: container_path.to_owned(),
+                permissions: permissions.to_owned(),
+            })
+        }
+        Device::Cdi(name) => host.device_requests.push(DeviceRequest {
+            driver: "cdi".to_owned(),
+            count: 0,
+            device_ids: vec![name.to_owned()],
+            capabilities: Vec::new(),
+            options: Default::default(),
+        }),
+    }
+}
