@@ -97,3 +97,36 @@ fn root_long_paths_in_a_container_take_bounded_memory() {
         "#,
     );
 }
+
+#[test]
+fn root_a_push_passes_a_proxy_that_wants_a_certificate_and_small_requests() {
+    crate::host_script::play(
+        r#"
+        echo '{version: 0.1, storage: {inmemory: {}}, http: {addr: "127.0.0.1:5000", relativeurls: true}}' >registry.yml
+        docker-registry serve registry.yml 2>/dev/null >&2 & registry=$!
+        certificate ca; certificate client ca
+        openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=r -keyout r.key -out r.pem \
+            -CA ca.pem -CAkey ca.key -addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:registry.test
+        mkdir -p /var/lib/nginx
+        echo 'daemon off; master_process off; pid pid; events {} http { access_log access.log; server {
+            listen 127.0.0.1:443 ssl; ssl_certificate r.pem; ssl_certificate_key r.key;
+            ssl_client_certificate ca.pem; ssl_verify_client on;
+            location / { proxy_pass http://127.0.0.1:5000; } } }' >nginx.conf
+        nginx -p $PWD -c nginx.conf -e stderr & trap "kill $! $registry" EXIT
+        rm /etc/hosts; echo '127.0.0.1 registry.test' >/etc/hosts
+        up; soon curl -kf --cert client.pem --key client.key https://registry.test/v2/
+        docker run --name box busybox dd if=/dev/urandom of=/noise bs=1M count=3
+        id=$(docker commit box registry.test/own)
+        refused certs.d/registry.test/ca.crt docker push registry.test/own
+        certs=/etc/docker/certs.d/registry.test; mkdir -p $certs; cp ca.pem $certs/ca.crt
+        refused 'No required SSL certificate' docker push registry.test/own
+        cp client.pem $certs/client.cert
+        refused $certs/client.key docker push registry.test/own
+        cp client.key $certs
+        docker push registry.test/own
+        grep 'PATCH.* 413 ' access.log
+        docker rmi registry.test/own; docker pull registry.test/own
+        is $id docker inspect -f '{{.Id}}' registry.test/own
+        down"#,
+    );
+}

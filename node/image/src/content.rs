@@ -6,14 +6,15 @@
 use crate::hash::{Hasher, sha256};
 use shoal_model::digest::{Algorithm, Digest};
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::io::{self, Read};
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Bytes read from a file at a time.
 pub(crate) const READ_BYTES: usize = 256 << 10;
+static ZEROS: [u8; 4096] = [0; 4096];
 /// Maximum bytes of a manifest or of an image configuration.
 pub const DOCUMENT_BYTES_MAX: u64 = 8 << 20;
 
@@ -211,7 +212,14 @@ pub(crate) struct BlobStage {
 
 impl BlobStage {
     pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<(), ContentError> {
-        self.file.write_all(bytes).map_err(|err| ContentError::io("write", &self.tmp.0, err))?;
+        // Long runs of zeros become holes: a tar may be padded with gigabytes of them.
+        let is_hole = bytes.len() >= ZEROS.len()
+            && bytes.chunks(ZEROS.len()).all(|part| ZEROS.starts_with(part));
+        let written = match is_hole {
+            true => self.file.set_len(self.bytes + bytes.len() as u64),
+            false => self.file.write_all_at(bytes, self.bytes),
+        };
+        written.map_err(|err| ContentError::io("write", &self.tmp.0, err))?;
         self.hasher.update(bytes);
         self.bytes += bytes.len() as u64;
         Ok(())

@@ -12,6 +12,7 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::crypto::{self, WebPkiSupportedAlgorithms};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 use std::io;
 use std::pin::Pin;
@@ -61,8 +62,22 @@ pub(super) struct Connector {
 
 impl Connector {
     pub(super) fn new(trust: Trust, proxies: Matcher) -> Self {
-        let config = trust.client();
-        Self { tls: Arc::new(config.with_no_client_auth()).into(), proxies: Arc::new(proxies) }
+        Self::with_identity(trust, proxies, None)
+    }
+
+    /// Shows `identity` to servers that ask for a certificate.
+    pub(super) fn with_identity(
+        trust: Trust,
+        proxies: Matcher,
+        identity: Option<CertifiedKey>,
+    ) -> Self {
+        let config = match identity {
+            Some(own) => {
+                trust.client().with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)))
+            }
+            None => trust.client().with_no_client_auth(),
+        };
+        Self { tls: Arc::new(config).into(), proxies: Arc::new(proxies) }
     }
 
     async fn connect(self, target: Uri) -> io::Result<Stream> {

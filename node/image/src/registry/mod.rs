@@ -1,6 +1,7 @@
 //! The client side of the registry protocol: which address, which protocol, what to try again, and what an error means.
 
 mod auth;
+mod certificates;
 pub(crate) mod connector;
 mod payload;
 mod session;
@@ -20,13 +21,13 @@ use crate::hash::Hasher;
 use crate::manifest::{DOCKER_INDEX, DOCKER_MANIFEST, OCI_INDEX, OCI_MANIFEST};
 use crate::store::ImageStoreOptions;
 use bytes::Bytes;
+use certificates::Certificates;
 use connector::{Connector, Trust};
 use hyper::body::Incoming;
 use hyper::http::uri::Scheme;
 use hyper::{Method, Response, StatusCode, Uri, header};
 use hyper_util::client::proxy::matcher::Matcher;
 use payload::Payload;
-use rustls::pki_types::{CertificateDer, pem::PemObject};
 use session::Session;
 use settings::Mirror;
 use shoal_model::digest::Digest;
@@ -125,7 +126,7 @@ pub enum RegistryError {
         #[source]
         err: RequestError,
     },
-    /// A certificate authority of ours can't be read.
+    /// A certificate or key of ours can't be read.
     #[error("failed to read the certificates in `{}`", path.display())]
     Certificates {
         /// The directory or file.
@@ -262,9 +263,13 @@ impl Registry {
         reference: &Reference,
         auth: Option<&RegistryAuth>,
     ) -> Result<Self, RegistryError> {
+        let own = options.certs_dir.as_ref().map(|dir| Certificates::read(&dir.join(host)));
+        let own =
+            own.transpose().map_err(|(path, err)| RegistryError::Certificates { path, err })?;
+        let Certificates { authorities, identity } = own.unwrap_or_default();
         let trust = match is_insecure(options, host).await {
             true => Trust::Anyone,
-            false => Trust::Authorities(certificates(options, host)?),
+            false => Trust::Authorities(authorities),
         };
         let settings = options.registries.borrow().clone();
         let retries_max = settings.retries_max.unwrap_or(RETRIES_MAX);
@@ -272,8 +277,12 @@ impl Registry {
             if is_loopback(host) { Matcher::builder().build() } else { settings.proxies.matcher() };
         let server = if host == "docker.io" { "registry-1.docker.io" } else { host };
         let origin = format!("{protocol}://{server}");
-        let session =
-            Session::new(Connector::new(trust, proxies), origin, reference.path(), auth.cloned());
+        let session = Session::new(
+            Connector::with_identity(trust, proxies, identity),
+            origin,
+            reference.path(),
+            auth.cloned(),
+        );
         Ok(Self { session, host: host.to_owned(), reference: reference.clone(), retries_max })
     }
 
@@ -602,32 +611,6 @@ fn is_loopback(host: &str) -> bool {
         None => host.split(':').next().unwrap_or_default(),
     };
     name == "localhost" || name.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
-}
-
-fn certificates(
-    options: &ImageStoreOptions,
-    host: &str,
-) -> Result<Vec<CertificateDer<'static>>, RegistryError> {
-    let Some(dir) = options.certs_dir.as_ref().map(|dir| dir.join(host)) else {
-        return Ok(Vec::new());
-    };
-    let fail =
-        |path: &std::path::Path, err| RegistryError::Certificates { path: path.to_owned(), err };
-    let entries = match std::fs::read_dir(&dir) {
-        Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        other => other.map_err(|err| fail(&dir, err))?,
-    };
-    let mut found = Vec::new();
-    for entry in entries {
-        let path = entry.map_err(|err| fail(&dir, err))?.path();
-        if path.extension().is_some_and(|e| e == "crt") {
-            let data = std::fs::read(&path).map_err(|err| fail(&path, err))?;
-            for certificate in CertificateDer::pem_slice_iter(&data) {
-                found.push(certificate.map_err(|err| fail(&path, io::Error::other(err)))?);
-            }
-        }
-    }
-    Ok(found)
 }
 
 #[cfg(test)]

@@ -1,0 +1,53 @@
+//! The certificates for one registry, as Docker keeps them: authorities in `*.crt`, this machine's own in `NAME.cert` and
+//! `NAME.key`.
+
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
+use std::io;
+use std::path::{Path, PathBuf};
+
+#[derive(Default)]
+pub(super) struct Certificates {
+    pub(super) authorities: Vec<CertificateDer<'static>>,
+    /// The first by name.
+    pub(super) identity: Option<CertifiedKey>,
+}
+
+impl Certificates {
+    /// The directory need not exist. An error comes with the file that caused it.
+    pub(super) fn read(dir: &Path) -> Result<Self, (PathBuf, io::Error)> {
+        let listed =
+            std::fs::read_dir(dir).and_then(|all| all.map(|one| Ok(one?.path())).collect());
+        let mut paths: Vec<PathBuf> = match listed {
+            Err(err) if err.kind() == io::ErrorKind::NotFound => Vec::new(),
+            listed => listed.map_err(|err| (dir.to_owned(), err))?,
+        };
+        paths.sort();
+        let mut found = Self::default();
+        for path in paths {
+            match path.extension().and_then(|ending| ending.to_str()) {
+                Some("crt") => found.authorities.extend(chain(&path)?),
+                Some("cert") if found.identity.is_none() => {
+                    let (own, path) = (chain(&path)?, path.with_extension("key"));
+                    let key = PrivateKeyDer::from_pem_file(&path).map_err(failed(&path))?;
+                    let both =
+                        CertifiedKey::from_der(own, key, &rustls::crypto::ring::default_provider());
+                    found.identity = Some(both.map_err(failed(&path))?);
+                }
+                _ => {}
+            }
+        }
+        Ok(found)
+    }
+}
+
+fn chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, (PathBuf, io::Error)> {
+    CertificateDer::pem_file_iter(path).and_then(Iterator::collect).map_err(failed(path))
+}
+
+fn failed<E: std::error::Error + Send + Sync + 'static>(
+    path: &Path,
+) -> impl Fn(E) -> (PathBuf, io::Error) {
+    move |err| (path.to_owned(), io::Error::other(err))
+}
