@@ -35,7 +35,7 @@ fn root_a_full_disk_fails_commit_push_and_load_cleanly() {
         refused 'not found' docker pull $own
         docker push $own
         mkdir small; mount -t tmpfs -o size=1m small small
-        ln -s "$(readlink bin/dockerd)" bin/shoal
+        ln -s "$1" bin/shoal
         refused 'No space left' shoal -H unix:///var/run/docker.sock save -o small/own.tar $own
         is '' ls -A small
         docker save -o own.tar $own; docker rmi $own
