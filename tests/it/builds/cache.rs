@@ -67,17 +67,18 @@ fn root_a_cache_in_a_registry_serves_a_machine_without_one() {
         let script = r#"
             echo 1 >input; unique='cat /proc/sys/kernel/random/uuid'
             steps "RUN $unique >/one" 'FROM busybox' 'COPY --from=first /one /' "RUN $unique >/two" 'COPY input /' 'RUN cat /input >/out'
-            forget() { shoal rmi built; shoal builder prune -af; }
+            forget() { shoal rmi built; shoal image prune -f; shoal builder prune -af; }
             has 'failed to import the cache' build --cache-from $hub/c:max --cache-to type=registry,ref=$hub/c:max,mode=max --cache-to type=inline
-            id=$(build -q -t $hub/app --push); shoal rmi $hub/app; made=$(within 'echo $(cat /one /two)')
+            id=$(build -q); made=$(within 'echo $(cat /one /two)')
             forget; is 0 ran --cache-from type=registry,ref=$hub/c:max; is $id build -q
             forget; echo 2 >input; is 1 ran --cache-from $hub/c:max; is "$made 2" within 'cat /one /two /out'
 
-            steps "RUN $unique >/one"; build --cache-to $hub/c:min -t $hub/app --push; shoal rmi $hub/app
+            steps "RUN $unique >/one"; build --cache-to $hub/c:min
+            shoal build -t $hub/app --push .; shoal rmi $hub/app
             forget; is 0 ran --cache-from $hub/c:min
             forget; is 0 ran --cache-from $hub/app
             # A layer that is not what its manifest says is only a miss.
-            for blob in $(find ../registry -name data); do ! gzip -t <$blob || echo lie | gzip >$blob; done
+            for blob in $(find ../registry -name data); do ! gzip -t <$blob 2>/dev/null || echo lie | gzip >$blob; done
             forget; is 1 ran --cache-from $hub/c:min; has '[Warning] failed to get layer' cat ../said
             fails 'cache type `s3` is not supported' build --cache-to type=s3
             fails '' build --cache-to 127.0.0.1:1/c
