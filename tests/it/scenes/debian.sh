@@ -4,7 +4,7 @@ docker import -c 'CMD ["bash"]' "$DEBIAN_DIR/base.tar" debian:stable-slim >/dev/
 docker run -d --name mirror -v "$DEBIAN_DIR/packages:/www:ro" busybox httpd -f -h /www >/dev/null
 address() { docker inspect -f '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}' "$1"; }
 soon curl -sfI "http://$(address mirror)/Packages"
-build() { docker build -q --add-host "packages.test:$(address mirror)" -t "$1" - >/dev/null; }
+build() { docker build -q --force-rm --add-host "packages.test:$(address mirror)" -t "$1" - >/dev/null; }
 
 refused 'not found' docker run --rm debian:stable-slim tree
 printf 'FROM debian:stable-slim\nRUN apt-get update\nRUN apt-get install -y tree bc\n' | build tools
