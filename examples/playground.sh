@@ -3,6 +3,5 @@
 set -eu
 cd "$(dirname "$0")"
 shoal playground up --managers 1 --workers 2
-for host in manager1 worker1 worker2; do
-    shoal playground exec "$host" sh image.sh
-done
+shoal playground exec manager1 sh image.sh
+shoal playground exec manager1 shoal image push --cluster example/busybox

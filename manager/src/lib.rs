@@ -7,6 +7,7 @@ pub mod consensus;
 pub mod context;
 pub mod control;
 pub mod dispatcher;
+mod images;
 pub mod loops;
 pub mod manager;
 pub mod netfeed;

@@ -22,6 +22,7 @@ use crate::consensus::{Consensus, IdSource, Leadership, ProposeError, WallClock}
 use crate::context::Context;
 use crate::control::ControlApi;
 use crate::dispatcher::Dispatcher;
+use crate::images::Tracker;
 use crate::loops::{self};
 use crate::raft::{
     Disk, KeyError, Placement, RaftHandle, RaftKey, RaftOptions, StartError, Timing,
@@ -204,6 +205,7 @@ struct Parts {
     ca: CaServer,
     roles: RoleManager,
     dispatcher: Dispatcher,
+    images: Tracker,
     connector: Arc<dyn Connector>,
     node_id: NodeId,
     advertise: SocketAddr,
@@ -234,6 +236,7 @@ impl ManagerHandle {
                 raft_id,
                 control,
                 dispatcher,
+                images: Tracker::new(context.clone()),
                 ca: CaServer::new(context.clone(), Arc::clone(&connector)),
                 roles: RoleManager::new(context.clone(), node_id),
                 context,

@@ -17,6 +17,9 @@ pub const SECRETS: u32 = 3;
 /// From this level on, the ingress network can be replaced by one of any name, and holds virtual addresses.
 pub const OWN_INGRESS: u32 = 3;
 
+/// From this level on, nodes pass images to each other.
+pub const SHARED_IMAGES: u32 = 3;
+
 /// The level does not rise while any node has this label, whatever its value.
 pub const HOLD_LABEL: &str = "shoal.hold-feature-level";
 

@@ -14,6 +14,7 @@ pub mod device;
 pub mod digest;
 pub mod error;
 pub mod id;
+pub mod images;
 pub mod level;
 mod meta;
 pub mod netstate;

@@ -20,6 +20,8 @@ pub enum Method {
     NetFeed = 13,
     /// Addresses for containers of the calling node.
     Attach = 14,
+    /// Who has which image ([`crate::images::ImageRequest`]).
+    Images = 15,
     /// Raft: append entries.
     RaftAppend = 20,
     RaftVote = 21,
@@ -43,6 +45,10 @@ pub enum Method {
     NetCheck = 61,
     /// Counters of the node and its containers, as JSON text. An older node refuses the call.
     Usage = 62,
+    /// Parts of an image ([`crate::images::PeerRequest`]).
+    Pieces = 63,
+    /// The node is to get an image ([`crate::images::TakeImage`]).
+    TakeImage = 64,
 }
 
 /// The callers that a method allows.
@@ -57,7 +63,7 @@ pub enum Access {
 
 impl Method {
     /// All methods.
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 22] = [
         Self::Join,
         Self::Readmit,
         Self::RenewCertificate,
@@ -77,15 +83,22 @@ impl Method {
         Self::TaskLogs,
         Self::NetCheck,
         Self::Usage,
+        Self::Images,
+        Self::Pieces,
+        Self::TakeImage,
     ];
 
     /// The one table of who may call what.
     pub const fn access(self) -> Access {
         match self {
             Self::Join | Self::Readmit => Access::Open,
-            Self::RenewCertificate | Self::Session | Self::Leave | Self::NetFeed | Self::Attach => {
-                Access::Node
-            }
+            Self::RenewCertificate
+            | Self::Session
+            | Self::Leave
+            | Self::NetFeed
+            | Self::Attach
+            | Self::Images
+            | Self::Pieces => Access::Node,
             Self::RaftAppend
             | Self::RaftVote
             | Self::RaftSnapshot
@@ -97,7 +110,8 @@ impl Method {
             | Self::ControlForward
             | Self::TaskLogs
             | Self::NetCheck
-            | Self::Usage => Access::Manager,
+            | Self::Usage
+            | Self::TakeImage => Access::Manager,
         }
     }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 const TRIED_AGAIN_MAX: Duration = Duration::from_secs(60);
 
 /// Where a host's daemon keeps its data, as seen from this machine: the file system is mounted inside of the host.
-fn inside(test: &TestCluster, host: &str, path: &str) -> PathBuf {
+pub(crate) fn inside(test: &TestCluster, host: &str, path: &str) -> PathBuf {
     let host = test.cluster().host(host).unwrap();
     let root = PathBuf::from(format!("/proc/{}/root", host.init_pid.unwrap()));
     let data = host.dir.join("data");
@@ -19,7 +19,7 @@ fn inside(test: &TestCluster, host: &str, path: &str) -> PathBuf {
 }
 
 /// Restarts a host's daemon with an ext4 file system of the given size as its data root; the old content is copied.
-async fn on_small_disk(test: &mut TestCluster, name: &str, bytes: u64) {
+pub(crate) async fn on_small_disk(test: &mut TestCluster, name: &str, bytes: u64) {
     test.cluster_mut().host_mut(name).unwrap().stop_daemon().await.unwrap();
     let image = test.dir().join(format!("{name}.ext4"));
     let file = std::fs::File::create(&image).unwrap();

@@ -195,9 +195,14 @@ impl TestCluster {
     async fn import_busybox(&self) {
         let archive = self.dir().join("busybox.tar");
         std::fs::write(&archive, busybox_root()).unwrap();
-        for host in &self.cluster().state.hosts {
-            let archive = archive.display().to_string();
-            host.shoal(["import", &archive, "busybox:latest"]).await.unwrap();
+        let (archive, hosts) = (archive.display().to_string(), &self.cluster().state.hosts);
+        let (import, saved) = (["import", &archive, "busybox:latest"], format!("{archive}.saved"));
+        hosts[0].shoal(import).await.unwrap();
+        // Each import is another image, and a service is pinned to one. The oldest versions can't save.
+        let same =
+            hosts.len() > 1 && hosts[0].shoal(["save", "-o", &saved, "busybox"]).await.is_ok();
+        for host in &hosts[1..] {
+            host.shoal(if same { ["load", "-i", &saved] } else { import }).await.unwrap();
         }
     }
 

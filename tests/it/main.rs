@@ -56,6 +56,7 @@ mod services;
 mod soak;
 mod socket;
 mod spaces;
+mod spreading;
 mod stacks;
 mod stubborn;
 mod terminals;

@@ -138,14 +138,14 @@ fn root_tag_is_pinned_when_the_service_is_made_so_that_all_tasks_run_one_image()
         test.shoal("manager1", &line).await;
         assert_eq!(image_of(test, "loose").await, name);
 
-        // An image that no registry has is used as it is.
+        // An image that no registry has is pinned too.
         let host = test.cluster().host("manager1").unwrap();
         let mut create = host.client(["svc", "create", "-d", "--name", "home", "busybox"]);
         let made = create.output().await.unwrap();
         let said = String::from_utf8_lossy(&made.stderr).into_owned();
         assert!(made.status.success(), "{said}");
-        assert!(said.contains("busybox:latest could not be accessed on a registry"), "{said}");
-        assert_eq!(image_of(test, "home").await, "busybox");
+        assert_eq!(said, "");
+        assert!(image_of(test, "home").await.starts_with("busybox:latest@sha256:"));
         registry.stop(test).await;
     });
 }

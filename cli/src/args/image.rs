@@ -45,6 +45,9 @@ pub(crate) struct TransferArgs {
 pub(crate) struct PushArgs {
     #[command(flatten)]
     pub(crate) transfer: TransferArgs,
+    /// Send it to every node of the cluster instead of a registry
+    #[arg(long, conflicts_with_all = ["all_tags", "compression"])]
+    pub(crate) cluster: bool,
     /// For layers that are not compressed yet (default: gzip)
     #[arg(long, value_parser = ["gzip", "zstd"])]
     pub(crate) compression: Option<String>,

@@ -50,7 +50,10 @@ pub(super) async fn pull_reference(
 }
 
 pub(crate) async fn push(client: &Client, args: PushArgs) -> Result<()> {
-    let PushArgs { transfer: args, compression } = args;
+    if args.cluster {
+        return super::spread::push(client, args.transfer).await;
+    }
+    let PushArgs { transfer: args, compression, .. } = args;
     let progress = begin_transfer(&args)?;
     let (repository, tag) = split_tag(&args.image);
     let call = client

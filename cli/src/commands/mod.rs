@@ -23,6 +23,7 @@ mod remote;
 pub(crate) mod run;
 mod secret;
 pub(crate) mod service;
+mod spread;
 mod stats;
 pub(crate) mod swarm;
 pub(crate) mod system;

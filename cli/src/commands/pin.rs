@@ -1,28 +1,30 @@
-//! Pins the image of a service to the one that its registry has under the name now, so that all tasks run the same
-//! image.
+//! Pins the image of a service to the one that the cluster or a registry has under the name now, so that all tasks run
+//! the same image.
 
 use crate::client::{AuthConfig, Client};
+use crate::error::{CliError, Result};
 use bollard_stubs::models::{DistributionInspect, Platform, ServiceSpec};
 use shoal_model::reference::Reference;
 
-/// The image that a registry has under a name.
+/// The image that a name stands for.
 pub(crate) struct Pin {
     image: String,
     platforms: Option<Vec<Platform>>,
 }
 
 impl Pin {
-    /// Looks up `image`. If the registry can't resolve it, the name is left unchanged, with a warning.
+    /// Looks up `image`. If the registry can't resolve it, the name is left unchanged, with a warning. A name
+    /// that nodes disagree on is an error.
     pub(crate) async fn ask(
         client: &Client,
         image: &str,
         auth: Option<AuthConfig>,
-    ) -> Option<Self> {
+    ) -> Result<Option<Self>> {
         // Invalid and already pinned names are left to the daemon.
-        let reference = Reference::parse(image).ok()?;
-        if reference.digest().is_some() {
-            return None;
-        }
+        let Some(reference) = Reference::parse(image).ok().filter(|it| it.digest().is_none())
+        else {
+            return Ok(None);
+        };
         let name = reference.familiar();
         match client
             .get(&["distribution", &name, "json"])
@@ -30,16 +32,17 @@ impl Pin {
             .json::<DistributionInspect>()
             .await
         {
-            Ok(found) => Some(Self {
+            Ok(found) => Ok(Some(Self {
                 image: match &found.descriptor.digest {
                     Some(digest) => format!("{name}@{digest}"),
                     None => image.to_owned(),
                 },
                 platforms: platforms(&found),
-            }),
+            })),
+            Err(err @ CliError::Daemon { status: 409, .. }) => Err(err),
             Err(err) => {
                 eprintln!("{}", warning(&name, &err.to_string()));
-                None
+                Ok(None)
             }
         }
     }

@@ -92,7 +92,7 @@ async fn create(client: &Client, args: CreateArgs) -> Result<()> {
     if !args.flags.no_resolve_image {
         // To this machine's daemon alone the user's credentials may always go.
         let own = registry::credentials(&args.image).unwrap_or_default();
-        if let Some(pin) = Pin::ask(client, &args.image, own).await {
+        if let Some(pin) = Pin::ask(client, &args.image, own).await? {
             pin.apply(&mut spec);
         }
     }
@@ -327,7 +327,7 @@ async fn update(client: &Client, args: UpdateArgs) -> Result<()> {
     let pin = match &args.image {
         Some(image) if !args.flags.no_resolve_image => {
             let own = registry::credentials(image).unwrap_or_default();
-            Pin::ask(client, image, own).await
+            Pin::ask(client, image, own).await?
         }
         _ => None,
     };

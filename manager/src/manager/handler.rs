@@ -40,7 +40,11 @@ impl RpcHandler for ManagerHandle {
             | Method::ControlWatch
             | Method::ControlForward
             | Method::TaskLogs
-            | Method::NetCheck | Method::Usage => {}
+            | Method::NetCheck
+            | Method::Usage
+            | Method::Images
+            | Method::Pieces
+            | Method::TakeImage => {}
         }
         let leads = self.parts.context.consensus.leadership().borrow().is_leader();
         let view = self.store().view();
@@ -92,14 +96,22 @@ impl ManagerHandle {
             (Method::ControlWatch, Some(_)) => parts.control.serve_watch(stream).await,
             (Method::ControlForward, Some(_)) => parts.control.serve_forwarded(stream).await,
             (Method::Attach, Some(caller)) => parts.control.serve_attach(caller, stream).await,
+            (Method::Images, Some(caller)) => parts.images.serve(caller, stream).await,
             (Method::NetFeed, _) => {
                 parts.context.netfeeds.handle(peer, stream).await;
                 Ok(())
             }
-            (Method::TaskLogs | Method::NetCheck | Method::Usage, _) => {
+            (
+                Method::TaskLogs
+                | Method::NetCheck
+                | Method::Usage
+                | Method::Pieces
+                | Method::TakeImage,
+                _,
+            ) => {
                 let error = RpcError::new(
                     ErrorCode::InvalidArgument,
-                    "logs are served by the node that runs the task, not by its managers",
+                    "logs, reports and images are served at a node's bulk port",
                 );
                 stream.reply::<()>(&Err(error)).await
             }
@@ -107,6 +119,7 @@ impl ManagerHandle {
             (
                 Method::Leave
                 | Method::Attach
+                | Method::Images
                 | Method::RaftJoin
                 | Method::Control
                 | Method::ControlWatch

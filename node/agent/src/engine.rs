@@ -1,6 +1,7 @@
 //! The container runtime of production: the engine.
 
 use crate::files::{self, FileDir};
+use crate::images::Spread;
 use crate::runtime::{
     ContainerChange, ContainerPhase, Exit, Found, Health, Running, RuntimeError, TaskRuntime,
 };
@@ -15,6 +16,7 @@ use shoal_engine::{
 };
 use shoal_model::cluster::Redacted;
 use shoal_model::error::chain;
+use shoal_model::rpc::ErrorCode;
 use shoal_model::secret::TaskFile;
 use shoal_model::spec::{ContainerSpec, Platform, PortConfig, Protocol, PublishMode};
 use shoal_model::{ContainerId, Task, TaskId, Timestamp};
@@ -38,12 +40,19 @@ const REMOVED_EXIT_CODE: i32 = 137;
 pub struct EngineRuntime {
     engine: EngineHandle,
     files_root: PathBuf,
+    spread: Option<Spread>,
 }
 
 impl EngineRuntime {
     /// Runs tasks on `engine`. Their secrets and configs are mounted under `run_root`.
     pub fn new(engine: EngineHandle, run_root: &Path) -> Self {
-        Self { engine, files_root: run_root.join("secrets") }
+        Self { engine, files_root: run_root.join("secrets"), spread: None }
+    }
+
+    /// Gets images through the cluster, where it otherwise pulls each on its own.
+    #[must_use]
+    pub fn with_spread(self, spread: Spread) -> Self {
+        Self { spread: Some(spread), ..self }
     }
 
     async fn with_files<T: Send + 'static>(
@@ -73,6 +82,16 @@ impl EngineRuntime {
     }
 
     async fn pull(&self, image: &str, auth: Option<RegistryAuth>) -> Result<(), RuntimeError> {
+        if let Some(spread) = &self.spread {
+            match spread.obtain(image, auth.clone()).await {
+                Ok(true) => return Ok(()),
+                Ok(false) => {}
+                Err(error) if matches!(error.code, ErrorCode::NotFound | ErrorCode::Conflict) => {
+                    return Err(RuntimeError::Rejected { reason: error.message });
+                }
+                Err(error) => return Err(RuntimeError::Unavailable { reason: error.message }),
+            }
+        }
         let (progress, mut events) = mpsc::channel(PROGRESS_EVENTS_MAX);
         let pull = self.engine.image_pull(image, Platform::of_this_binary(), auth, progress);
         let drain = async {
@@ -118,7 +137,10 @@ impl TaskRuntime for EngineRuntime {
         }
         let image = &task.spec.container.image;
         match self.engine.image_inspect(image) {
-            Ok(_) => Ok(()),
+            Ok(found) => {
+                self.spread.iter().for_each(|spread| spread.touch(&found.manifest));
+                Ok(())
+            }
             Err(err) if err.kind() == ErrorKind::NotFound => {
                 let auth = auth.map(|auth| RegistryAuth::from_header(&auth.0));
                 let auth = auth

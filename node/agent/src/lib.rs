@@ -7,6 +7,7 @@
 //! * [`step`]: the next action of one task, pure. [`repair`]: what an exit means, pure.
 //! * `task`: one loop per task that carries actions out through the [`runtime::TaskRuntime`] seam.
 //! * `tasks`: all tasks and their reports. [`disk`]: the state that survives a restart.
+//! * [`images`]: gets the images of tasks from other nodes, and gives them its own.
 //! * `session`: the stream to the leader. `netfeed`: the stream of the node's networks, for the [`network`] seam. [`lease`]: until when `stop` tasks may run.
 //!
 //! Secrets and their payloads never touch the disk here; time, randomness, network, disk and containers come in
@@ -19,6 +20,7 @@ pub mod disk;
 pub mod engine;
 mod files;
 mod hardware;
+pub mod images;
 pub mod lease;
 mod netfeed;
 pub mod network;

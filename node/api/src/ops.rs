@@ -2,9 +2,11 @@
 
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
+use shoal_engine::image::{Digest, Distribution, Reference, RegistryAuth};
 use shoal_model::control::{
     ControlRequest, ControlResponse, LogLine, LogsRequest, WatchEvent, WatchRequest,
 };
+use shoal_model::images::Source;
 use shoal_model::rpc::RpcError;
 use shoal_model::session::ManagerPeer;
 use shoal_model::{Availability, Cluster, ClusterId, ClusterSpec, NodeId, NodeRole, TaskId};
@@ -135,6 +137,20 @@ pub trait ClusterOps: Send + Sync + 'static {
 
     /// Queries the node at `addr` (its bulk port) for its counters and those of its containers: a JSON object.
     async fn usage(&self, node_id: NodeId, addr: SocketAddr) -> Result<String, RpcError>;
+
+    /// The image that a service with this name would run. `None`: only the registry can tell.
+    async fn resolve_image(
+        &self,
+        name: Reference,
+        auth: Option<RegistryAuth>,
+    ) -> Result<Option<Distribution>, RpcError>;
+
+    /// Brings an image to these nodes. Returns its digest, and for each node the bytes that it lacked.
+    async fn push_image(
+        &self,
+        name: Reference,
+        nodes: Vec<Source>,
+    ) -> Result<(Digest, Vec<Result<u64, RpcError>>), RpcError>;
 
     /// The text of a join token: digest of the cluster's root certificate and the role's secret.
     fn join_token(&self, cluster: &Cluster, role: NodeRole) -> String;

@@ -5,10 +5,14 @@ use crate::linux::{bulk_port, task_logs, usage};
 use crate::{calls, metrics};
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
+use shoal_agent::images::Spread;
 use shoal_api::{ClusterOps, ControlFrames, DaemonSettings, InitOptions, JoinOptions, LocalNode};
 use shoal_engine::EngineHandle;
+use shoal_engine::image::{Digest, Distribution, Reference, RegistryAuth};
 use shoal_model::control::{ControlRequest, LogLine, LogsRequest, WatchEvent, WatchRequest};
 use shoal_model::error::chain;
+use shoal_model::images::Source;
+use shoal_model::level;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_model::{Cluster, NodeId, NodeRole, TaskId};
 use shoal_overlay_net::NodeNetCheck;
@@ -23,6 +27,7 @@ const REPORT_MAX: Duration = Duration::from_secs(3);
 pub(crate) struct Daemon {
     pub(crate) lifecycle: Lifecycle,
     pub(crate) engine: EngineHandle,
+    pub(crate) spread: Spread,
     pub(crate) settings: arc_swap::ArcSwap<DaemonSettings>,
 }
 
@@ -103,6 +108,28 @@ impl ClusterOps for Daemon {
             return usage::read(&self.engine).await;
         }
         self.report(node_id, addr, Method::Usage).await
+    }
+
+    async fn resolve_image(
+        &self,
+        name: Reference,
+        auth: Option<RegistryAuth>,
+    ) -> Result<Option<Distribution>, RpcError> {
+        match self.lifecycle.state().require_manager() {
+            Ok((manager, _)) if manager.store().view().feature_level() >= level::SHARED_IMAGES => {
+                self.spread.resolve(name, auth).await
+            }
+            _ => Ok(None),
+        }
+    }
+
+    async fn push_image(
+        &self,
+        name: Reference,
+        nodes: Vec<Source>,
+    ) -> Result<(Digest, Vec<Result<u64, RpcError>>), RpcError> {
+        let (_, own) = self.lifecycle.state().require_manager()?;
+        self.spread.push(name, own, nodes).await
     }
 
     fn join_token(&self, cluster: &Cluster, role: NodeRole) -> String {

@@ -96,7 +96,7 @@ pub struct PortOptions {
     pub identity: IdentityHandle,
     /// Serves the control port.
     pub control: Arc<dyn RpcHandler>,
-    /// Only these may call the bulk port.
+    /// Only these may call the bulk port, except for pieces of images.
     pub managers: KnownManagers,
 }
 

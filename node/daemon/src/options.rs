@@ -1,6 +1,7 @@
 //! The daemon's settings.
 
 use crate::roots::{apart_from_docker, default_data_root};
+use shoal_agent::images::SpreadOptions;
 use shoal_api::{BindError, TlsFiles};
 use shoal_engine::image::RegistrySettings;
 use shoal_engine::{EngineOptions, OWN_PROGRAM};
@@ -73,6 +74,7 @@ pub(crate) struct DaemonOptions {
     pub(crate) program: Program,
     pub(crate) engine: EngineOptions,
     pub(crate) registries: RegistrySettings,
+    pub(crate) spread: SpreadOptions,
     pub(crate) pidfile: Option<PathBuf>,
     pub(crate) hosts: Vec<Host>,
     pub(crate) group: Option<String>,
@@ -112,6 +114,7 @@ impl DaemonOptions {
             program,
             engine,
             registries: RegistrySettings::default(),
+            spread: SpreadOptions::default(),
             pidfile: is_dockerd.then(|| "/var/run/docker.pid".into()),
             hosts: Vec::new(),
             group: is_dockerd.then(|| "docker".into()),

@@ -12,6 +12,7 @@ use crate::options::{DaemonOptions, NodeOptions};
 use crate::roots;
 use crate::service::{self, PidFile};
 use arc_swap::ArcSwap;
+use shoal_agent::images::Spread;
 use shoal_api::{ApiOptions, ApiServer, DaemonSettings, MetricsServer};
 use shoal_engine::{ContainerDefaults, EngineHandle, EngineOptions, Event, EventType};
 use shoal_model::error::chain;
@@ -119,10 +120,11 @@ async fn start(options: &DaemonOptions) -> Result<Arc<Daemon>, Failure> {
         engine.stop_leftovers(boot).await.map_err(failed)?;
     }
     let overlay = OverlaySettings::new(options, options.engine.exe.clone());
-    let machine = LinuxMachine { engine: engine.clone(), overlay };
+    let spread = Spread::new(engine.clone(), options.spread);
+    let machine = LinuxMachine { engine: engine.clone(), spread: spread.clone(), overlay };
     let lifecycle = Lifecycle::open(node_options(options)?, Arc::new(machine));
     let settings = ArcSwap::new(shown(options, roots::engine_id(data_root)));
-    Ok(Arc::new(Daemon { lifecycle, engine, settings }))
+    Ok(Arc::new(Daemon { lifecycle, engine, spread, settings }))
 }
 
 async fn run(

@@ -33,7 +33,7 @@ impl From<ContentError> for EnsureError {
 }
 
 /// Signals to a blocking thread that its result is no longer needed.
-struct CancelOnDrop(Arc<AtomicBool>);
+pub(crate) struct CancelOnDrop(Arc<AtomicBool>);
 
 impl Drop for CancelOnDrop {
     fn drop(&mut self) {
@@ -193,7 +193,7 @@ impl ImageStore {
         }
     }
 
-    fn job(
+    pub(crate) fn job(
         &self,
         layer: &Layer,
         source: Source,

@@ -48,6 +48,20 @@ struct FirstLine {
     digest: Digest,
 }
 
+/// What came with an image from other nodes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Shared {
+    /// Only the cluster has asked for it on this node.
+    pub(crate) borrowed: bool,
+    /// It came from the node that made it.
+    pub(crate) home_made: bool,
+    /// The indexes above its manifest. They are kept as blobs.
+    pub(crate) indexes: BTreeSet<Digest>,
+    /// Manifests and indexes of the same image in other blobs.
+    pub(crate) twins: BTreeSet<Digest>,
+}
+
 /// One image of the list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ImageRecord {
@@ -58,6 +72,7 @@ pub(crate) struct ImageRecord {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Notes {
+    pub(crate) shared: Shared,
     pub(crate) parent: Option<Digest>,
     pub(crate) tagged: Option<shoal_model::Timestamp>,
     pub(crate) standing: Standing,
@@ -124,11 +139,31 @@ impl Index {
         self.notes.entry(id.clone()).or_default()
     }
 
+    /// The indexes above the manifest of an image that the store has.
+    pub(crate) fn indexes(&self, id: &Digest) -> impl Iterator<Item = &Digest> {
+        let pulled = self.origin(id).filter(|origin| origin.top != origin.manifest);
+        let shared = self.notes.get(id).into_iter().flat_map(|notes| &notes.shared.indexes);
+        shared.chain(pulled.map(|origin| &origin.top))
+    }
+
+    /// The listed image with this manifest or index, whatever its names are.
+    pub(crate) fn pinned(&self, digest: &Digest) -> Option<&Digest> {
+        let mut listed =
+            self.images.iter().filter(|(id, _)| *self.standing(id) == Standing::Listed);
+        let found = listed.find(|(id, record)| {
+            record.manifest == *digest
+                || self.indexes(id).any(|index| index == digest)
+                || self.notes.get(*id).is_some_and(|notes| notes.shared.twins.contains(digest))
+        });
+        found.map(|(id, _)| id)
+    }
+
     /// Lists an image, and moves a name to it.
     pub(crate) fn tag(&mut self, id: &Digest, name: Reference) {
         self.names.insert(name, id.clone());
         let notes = self.notes_mut(id);
         notes.standing = Standing::Listed;
+        notes.shared.borrowed = false;
         notes.tagged = Some(std::time::SystemTime::now().into());
     }
 
@@ -200,6 +235,7 @@ impl Index {
                 blobs.extend(origin.kept.iter().chain([&origin.top]));
             }
             blobs.extend(record.layers.iter().map(|layer| &layer.blob));
+            blobs.extend(self.indexes(id));
         }
         blobs
     }

@@ -27,6 +27,7 @@ mod registry;
 mod remote;
 mod removal;
 mod save;
+pub mod share;
 mod snapshot;
 mod store;
 pub mod tree;

@@ -14,7 +14,7 @@ use shoal_model::spec::Platform;
 use std::sync::Arc;
 
 /// Indexes that may point to indexes.
-const INDEX_DEPTH_MAX: usize = 4;
+pub(crate) const INDEX_DEPTH_MAX: usize = 4;
 
 /// Why an image was not pulled.
 #[derive(Debug, thiserror::Error)]

@@ -134,6 +134,7 @@ pub(crate) struct Inner {
     configs: Mutex<HashMap<Digest, Arc<ParsedConfig>>>,
     uses: Mutex<Uses>,
     layer_locks: Mutex<HashMap<Digest, Weak<tokio::sync::Mutex<()>>>>,
+    pub(crate) changed: tokio::sync::watch::Sender<()>,
     /// Locked as long as this process has the store.
     _lock: File,
 }
@@ -180,6 +181,7 @@ impl ImageStore {
             index: Mutex::new(Arc::new(index)),
             uses: Mutex::new(Uses::default()),
             layer_locks: Mutex::new(HashMap::new()),
+            changed: tokio::sync::watch::Sender::new(()),
             _lock: lock,
         };
         if !rebuilt {
@@ -202,7 +204,11 @@ impl ImageStore {
     /// # Errors
     /// [`ResolveError`].
     pub fn resolve(&self, name_or_id: &str) -> Result<Image, ResolveError> {
-        let id = self.inner.find(name_or_id)?.0;
+        let id = self.inner.find(name_or_id).map(|(id, _)| id).or_else(|err| {
+            // A service is pinned to the manifest of an image that was made here, and whose tag may have moved on.
+            let digest = Reference::parse(name_or_id).ok().and_then(|name| name.digest().cloned());
+            digest.and_then(|digest| self.inner.index().pinned(&digest).cloned()).ok_or(err)
+        })?;
         self.inner.image(&id).ok_or_else(|| ResolveError::Damaged { name: name_or_id.to_owned() })
     }
 
@@ -388,6 +394,7 @@ impl Inner {
         let result = change(&mut index)?;
         index.write(&self.content)?;
         *locked(&self.index) = Arc::new(index);
+        self.changed.send_replace(());
         Ok(result)
     }
 
@@ -402,7 +409,16 @@ impl Inner {
     ) -> Result<(), ContentError> {
         locked(&self.configs).insert(id.clone(), Arc::new(config));
         self.change(|index| {
-            index.images.insert(id.clone(), record);
+            let manifest = record.manifest.clone();
+            if let Some(old) = index.images.insert(id.clone(), record)
+                && old.manifest != manifest
+            {
+                // Services may be pinned to the form that the image had.
+                let shared = &mut index.notes_mut(id).shared;
+                shared
+                    .twins
+                    .extend(std::mem::take(&mut shared.indexes).into_iter().chain([old.manifest]));
+            }
             let notes = index.notes_mut(id);
             notes.standing = Standing::Listed;
             if let Some(mut origin) = origin {
@@ -420,11 +436,12 @@ impl Inner {
                     None => index.names.insert(name.clone(), id.clone()),
                 };
             }
+            index.notes_mut(id).shared.borrowed = false;
             Ok(())
         })
     }
 
-    fn config(&self, id: &Digest) -> Option<Arc<ParsedConfig>> {
+    pub(crate) fn config(&self, id: &Digest) -> Option<Arc<ParsedConfig>> {
         if let Some(config) = locked(&self.configs).get(id) {
             return Some(Arc::clone(config));
         }

@@ -31,6 +31,11 @@ pub(crate) struct Hosts {
 impl Hosts {
     /// Switches hosts on; none has joined anything.
     pub(crate) async fn start(managers: u8, workers: u8) -> Result<Self> {
+        Self::start_with(managers, workers, &[]).await
+    }
+
+    /// As [`Self::start`], with flags for the daemons.
+    pub(crate) async fn start_with(managers: u8, workers: u8, flags: &[&str]) -> Result<Self> {
         ensure!(nix::unistd::geteuid().is_root(), "namespaces need root");
         let dir = tempfile::Builder::new().prefix("shoal-bench-").tempdir()?;
         let options = ClusterOptions {
@@ -39,7 +44,7 @@ impl Hosts {
             managers,
             workers,
             tethered: true,
-            daemon: DaemonOptions::default(),
+            daemon: DaemonOptions { args: flags.iter().map(|flag| (*flag).to_owned()).collect() },
         };
         let archive = dir.path().join("busybox.tar");
         std::fs::write(&archive, busybox_root())?;

@@ -10,6 +10,7 @@
 //! cargo xtask bench dockerfile [TIMES]  a build of ten steps: cold, cached, and with one file changed
 //! cargo xtask bench overlay [PART] [TIMES]  networks across hosts: traffic, rolling, requests, tables, or all of it;
 //!                                       needs iperf3, ethtool, wireguard-go, wireguard-tools, conntrack, nginx, wrk and curl
+//! cargo xtask bench spread [shoal|swarm] [MB]  an image from a registry to eight hosts, behind links of 100 Mbit/s
 //! cargo xtask bench agents              1,000 agents with containers that are none, one manager
 //! cargo xtask bench netstate [SERVICES] a change of one of 1,000 services, until it is in force on every node
 //! ```
@@ -40,6 +41,7 @@ mod netstate;
 mod overlay;
 mod run;
 mod series;
+mod spread;
 
 use anyhow::{Context as _, Result, bail};
 
@@ -47,7 +49,7 @@ use anyhow::{Context as _, Result, bail};
 async fn main() -> Result<()> {
     let mut words = std::env::args().skip(1);
     let name = words.next().context(
-        "which measurement? cluster, failover, busy, run, images, dockerfile, agents, overlay or netstate",
+        "which measurement? cluster, failover, busy, run, images, dockerfile, agents, spread, overlay or netstate",
     )?;
     let rest: Vec<_> = words.collect();
     match name.as_str() {
@@ -69,12 +71,13 @@ async fn main() -> Result<()> {
         "images" => images::measure(part, times).await?,
         "run" => run::measure(times).await?,
         "dockerfile" => dockerfile::measure(times).await?,
+        "spread" => spread::measure(part, times).await?,
         "agents" => agents::measure().await?,
         "overlay" => overlay::measure(part, times).await?,
         "netstate" => netstate::measure(times).await?,
         other => {
             bail!(
-                "`{other}` is not one of cluster, failover, busy, run, images, dockerfile, agents, overlay, netstate"
+                "`{other}` is not one of cluster, failover, busy, run, images, dockerfile, agents, spread, overlay, netstate"
             )
         }
     }

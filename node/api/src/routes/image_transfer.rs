@@ -42,6 +42,11 @@ async fn distribution(
         return Err(ApiError::not_found(format!("page not found: GET /distribution/{rest}")));
     };
     let auth = registry_auth(&headers)?;
+    if let Ok(name) = Reference::parse(name)
+        && let Some(found) = api.cluster.resolve_image(name, auth.clone()).await?
+    {
+        return Ok(Json(image_out::distribution(&found)).into_response());
+    }
     let found = api.engine.image_distribution(name, auth).await?;
     Ok(Json(image_out::distribution(&found)).into_response())
 }

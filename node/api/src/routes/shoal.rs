@@ -18,6 +18,8 @@ use shoal_model::control::request::{
     ExplainService, NetworkCheck, RebindVolume, RemoveVolume, RotateNetworkKeys, UpdateCluster,
 };
 use shoal_model::control::{WatchEvent, WatchRequest};
+use shoal_model::images::Source;
+use shoal_model::reference::Reference;
 use shoal_model::volume::SlotKey;
 use shoal_model::{NodeRole, NodeState};
 use shoal_overlay_net::NodeNetCheck;
@@ -27,6 +29,7 @@ pub(super) fn routes() -> Router<Api> {
     Router::new()
         .route("/shoal/v1/services/{id}/explain", get(explain))
         .route("/shoal/v1/services/{id}/rebind-volume", post(rebind_volume))
+        .route("/shoal/v1/images/push", post(push_image))
         .route("/shoal/v1/volumes", get(volumes))
         .route("/shoal/v1/volumes/{id}", delete(remove_volume))
         .route("/shoal/v1/tokens", get(tokens))
@@ -41,6 +44,28 @@ pub(super) fn routes() -> Router<Api> {
 async fn explain(State(api): State<Api>, Path(id): Path<String>) -> ApiResult {
     let id = cluster::service(&api, &id).await?.service.id;
     Ok(Json(ask(&api, ExplainService(id)).await?).into_response())
+}
+
+/// Brings an image to every node that is not down.
+async fn push_image(State(api): State<Api>, params: Params) -> ApiResult {
+    let name = Reference::parse(params.get("name").unwrap_or_default());
+    let name = name.map_err(|err| ApiError::field("name", err))?;
+    let (mut names, mut nodes) = (Vec::new(), Vec::new());
+    for node in cluster::nodes(&api).await?.into_iter().map(|view| view.node) {
+        let addr = node.description.as_ref().and_then(|description| description.bulk_addr);
+        if let Some(addr) = addr.filter(|_| node.status.state != NodeState::Down) {
+            names.push(node.display_name());
+            nodes.push(Source { node_id: node.id, addr, origin: false });
+        }
+    }
+    let (digest, taken) = api.cluster.push_image(name, nodes).await?;
+    let mut rows: Vec<_> = names.into_iter().zip(taken).collect();
+    rows.sort_by(|a, b| a.0.cmp(&b.0));
+    let rows = rows.into_iter().map(|(node, taken)| match taken {
+        Ok(bytes) => json!({ "node": node, "bytes": bytes }),
+        Err(error) => json!({ "node": node, "error": error.message }),
+    });
+    Ok(Json(json!({ "digest": digest, "nodes": rows.collect::<Vec<_>>() })).into_response())
 }
 
 async fn rebind_volume(

@@ -345,6 +345,22 @@ impl ClusterOps for FakeCluster {
         Err(error(ErrorCode::Unavailable, "not reachable"))
     }
 
+    async fn resolve_image(
+        &self,
+        _: shoal_engine::image::Reference,
+        _: Option<shoal_engine::image::RegistryAuth>,
+    ) -> Result<Option<shoal_engine::image::Distribution>, RpcError> {
+        Ok(None)
+    }
+
+    async fn push_image(
+        &self,
+        _: shoal_engine::image::Reference,
+        _: Vec<shoal_model::images::Source>,
+    ) -> Result<(shoal_engine::image::Digest, Vec<Result<u64, RpcError>>), RpcError> {
+        Err(RpcError::new(ErrorCode::Unavailable, "there is no other node"))
+    }
+
     fn join_token(&self, cluster: &Cluster, role: NodeRole) -> String {
         match role {
             NodeRole::Worker => cluster.worker_secret.secret.0.clone(),

@@ -90,6 +90,18 @@ pub(super) const TABLE: &[Setting] = &[
     one("max-concurrent-downloads").does("Layers downloaded at a time", |o, v| {
         parse(v).map(|count| o.engine.layers_at_once = NonZeroU16::new(count))
     }),
+    one("image-upload-rate").does(
+        "Bytes of images per second to other nodes; 0 for no limit [default: 100MiB]",
+        upload_rate,
+    ),
+    one("image-keep-hours").does(
+        "Hours until an image from the cluster goes that no service needs [default: 24]",
+        |o, v| parse::<u32>(v).map(|hours| o.spread.keep = Duration::from_hours(hours.into())),
+    ),
+    one("image-disk-marks").does(
+        "LOW,HIGH: above HIGH percent of the disk, such images go early until LOW [default: 75,85]",
+        disk_marks,
+    ),
     one("listen")
         .does("UDP address of the cluster's control port; bulk data uses the next port", |o, v| {
             set(&mut o.listen, v)
@@ -108,6 +120,21 @@ pub(super) const TABLE: &[Setting] = &[
 
 fn run_root(options: &mut DaemonOptions, text: &str) -> Outcome {
     set(&mut options.engine.run_root, text)
+}
+
+fn upload_rate(options: &mut DaemonOptions, text: &str) -> Outcome {
+    let rate = shoal_engine::parse_size(text).filter(|rate| *rate == 0 || *rate >= 1 << 20);
+    options.spread.bytes_per_second = rate.ok_or("expected 0, or a size of at least 1MiB")?;
+    Ok(())
+}
+
+fn disk_marks(options: &mut DaemonOptions, text: &str) -> Outcome {
+    let marks =
+        text.split_once(',').and_then(|(low, high)| low.parse().ok().zip(high.parse().ok()));
+    let marks = marks.filter(|(low, high)| low <= high && *high <= 100);
+    (options.spread.disk_low_percent, options.spread.disk_high_percent) =
+        marks.ok_or("expected two rising percentages, as in 75,85")?;
+    Ok(())
 }
 
 fn metrics_addr(options: &mut DaemonOptions, text: &str) -> Outcome {

@@ -42,7 +42,10 @@ impl RpcHandler for ControlHandler {
             | Method::ControlForward
             | Method::TaskLogs
             | Method::NetCheck
-            | Method::Usage => {
+            | Method::Usage
+            | Method::Images
+            | Method::Pieces
+            | Method::TakeImage => {
                 let work = async move { manager.handle(peer, method, stream).await };
                 if self.ordinary.spawn(work).await.is_err() {
                     tracing::debug!(?method, "a call was cancelled by shutdown");

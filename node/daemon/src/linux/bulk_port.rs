@@ -1,10 +1,12 @@
-//! Serves the bulk port: managers read the logs of this node's tasks, its load, and its paths to its peers.
+//! Serves the bulk port: managers read the logs of this node's tasks, its load, and its paths to its peers, and
+//! nodes get images.
 
 use super::task_logs::{Lines, read};
 use crate::lifecycle::refuse;
 use crate::machine::KnownManagers;
 use async_trait::async_trait;
 use futures_util::StreamExt;
+use shoal_agent::images::Spread;
 use shoal_engine::EngineHandle;
 use shoal_model::TaskId;
 use shoal_model::control::{LogLine, LogsRequest};
@@ -20,6 +22,7 @@ const FURTHER_TASKS_WAITING_MAX: usize = 16;
 pub(super) struct BulkHandler {
     pub(super) engine: EngineHandle,
     pub(super) managers: KnownManagers,
+    pub(super) spread: Spread,
 }
 
 impl BulkHandler {
@@ -70,8 +73,10 @@ async fn answer(
 impl RpcHandler for BulkHandler {
     /// A certificate may outlive the role that it names, so the latest list from the managers decides which nodes are
     /// managers.
-    fn admits(&self, caller: &PeerIdentity, _: Method) -> bool {
-        (self.managers)().iter().any(|manager| manager.node_id == caller.node_id)
+    fn admits(&self, caller: &PeerIdentity, method: Method) -> bool {
+        // The leader is asked about each node and image.
+        method == Method::Pieces
+            || (self.managers)().iter().any(|manager| manager.node_id == caller.node_id)
     }
 
     async fn handle(&self, peer: Peer, method: Method, mut stream: RpcStream) {
@@ -79,6 +84,10 @@ impl RpcHandler for BulkHandler {
             Method::TaskLogs => self.serve(stream).await,
             Method::Usage => stream.reply(&super::usage::read(&self.engine).await).await,
             Method::NetCheck => stream.reply(&net_check(&self.engine).await).await,
+            Method::Pieces | Method::TakeImage => {
+                let Some(caller) = &peer.identity else { return };
+                self.spread.serve(caller.node_id, method, stream).await
+            }
             _ => {
                 return refuse(stream, "this port only serves bulk transfers").await;
             }

@@ -5,6 +5,7 @@ use super::overlay::{Addresses, OverlaySettings};
 use super::ports::QuicPorts;
 use crate::machine::{KnownManagers, Machine, Overlay, PortError, PortOptions, Ports};
 use async_trait::async_trait;
+use shoal_agent::images::Spread;
 use shoal_agent::{EngineRuntime, TaskRuntime};
 use shoal_engine::EngineHandle;
 use shoal_model::error::chain;
@@ -15,14 +16,19 @@ use std::sync::Arc;
 
 pub(crate) struct LinuxMachine {
     pub(crate) engine: EngineHandle,
+    pub(crate) spread: Spread,
     pub(crate) overlay: OverlaySettings,
 }
 
 #[async_trait]
 impl Machine for LinuxMachine {
     fn open_ports(&self, options: PortOptions) -> Result<Arc<dyn Ports>, PortError> {
-        let bulk = BulkHandler { engine: self.engine.clone(), managers: options.managers.clone() };
-        Ok(Arc::new(QuicPorts::open(options, Arc::new(bulk))?))
+        let bulk = BulkHandler {
+            engine: self.engine.clone(),
+            managers: options.managers.clone(),
+            spread: self.spread.clone(),
+        };
+        Ok(Arc::new(QuicPorts::open(options, Arc::new(bulk), Some(self.spread.clone()))?))
     }
 
     async fn start_overlay(
@@ -37,7 +43,8 @@ impl Machine for LinuxMachine {
     }
 
     fn runtime(&self) -> Arc<dyn TaskRuntime> {
-        Arc::new(EngineRuntime::new(self.engine.clone(), &self.overlay.run_root))
+        let runtime = EngineRuntime::new(self.engine.clone(), &self.overlay.run_root);
+        Arc::new(runtime.with_spread(self.spread.clone()))
     }
 
     async fn resources(&self) -> Resources {

@@ -2,6 +2,7 @@
 
 use crate::machine::{PortError, PortOptions, Ports};
 use async_trait::async_trait;
+use shoal_agent::images::{Link, Spread};
 use shoal_manager::raft::{Placement, RaftRuntime};
 use shoal_transport::join::AnonymousConnector;
 use shoal_transport::{Connector, Endpoint, EndpointOptions, IdentityHandle, RpcHandler};
@@ -17,14 +18,16 @@ pub(crate) struct QuicPorts {
     calls: Endpoint,
     thread: RaftRuntime,
     bulk_thread: BulkRuntime,
+    spread: Option<Spread>,
 }
 
 impl QuicPorts {
     pub(crate) fn open(
         options: PortOptions,
         bulk_handler: Arc<dyn RpcHandler>,
+        spread: Option<Spread>,
     ) -> Result<Self, PortError> {
-        let PortOptions { listen, key, identity, control: control_handler, .. } = options;
+        let PortOptions { listen, key, identity, control: control_handler, managers } = options;
         let thread = RaftRuntime::start(super::priority::set).map_err(PortError::Thread)?;
         let bulk_thread = BulkRuntime::start().map_err(PortError::BulkThread)?;
         let secret = |label| Some(key.derive_secret(label));
@@ -59,7 +62,17 @@ impl QuicPorts {
             let _entered = bulk_thread.handle.enter();
             drop(bulk.serve(bulk_handler));
         }
-        Ok(Self { control, bulk, calls, thread, bulk_thread })
+        let link = Link {
+            calls: Arc::new(calls.clone()),
+            ordinary: tokio::runtime::Handle::current(),
+            bulk: Arc::new(bulk.clone()),
+            transfers: bulk_thread.handle.clone(),
+            managers,
+        };
+        if let Some(spread) = &spread {
+            spread.attach(link);
+        }
+        Ok(Self { control, bulk, calls, thread, bulk_thread, spread })
     }
 }
 
@@ -82,6 +95,9 @@ impl Ports for QuicPorts {
     }
 
     async fn close(&self) {
+        if let Some(spread) = &self.spread {
+            spread.detach().await;
+        }
         tokio::join!(self.control.shutdown(), self.bulk.shutdown(), self.calls.shutdown());
         self.bulk_thread.stop();
         let thread = self.thread.clone();

@@ -37,7 +37,7 @@ impl Machine for TestMachine {
     fn open_ports(&self, options: PortOptions) -> Result<Arc<dyn Ports>, PortError> {
         self.step();
         let bulk = options.control.clone();
-        Ok(Arc::new(QuicPorts::open(options, bulk)?))
+        Ok(Arc::new(QuicPorts::open(options, bulk, None)?))
     }
 
     async fn start_overlay(

@@ -407,9 +407,19 @@ impl Registry {
         sender: mpsc::Sender<Result<Bytes, io::Error>>,
         on_retry: impl Fn(u32),
     ) -> Result<(), RegistryError> {
-        let mut offset = 0;
+        self.blob_from(digest, (0, total), sender, on_retry).await
+    }
+
+    /// As [`Self::blob`], without the bytes before `offset`.
+    pub(crate) async fn blob_from(
+        &self,
+        digest: &Digest,
+        (mut offset, total): (u64, u64),
+        sender: mpsc::Sender<Result<Bytes, io::Error>>,
+        on_retry: impl Fn(u32),
+    ) -> Result<(), RegistryError> {
         let mut attempt = 0;
-        let mut reset_at = RETRY_RESET_BYTES;
+        let mut reset_at = offset + RETRY_RESET_BYTES;
         loop {
             let failure = match self.open_blob(digest, offset).await? {
                 Ok((stream, skip)) => pump(stream, skip, &mut offset, &sender).await?,

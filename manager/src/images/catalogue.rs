@@ -1,0 +1,98 @@
+//! The images that the nodes have announced.
+
+use crate::store::{State, role_now};
+use shoal_model::digest::Digest;
+use shoal_model::images::{HOLDINGS_MAX, Holding, NAMES_PER_IMAGE_MAX};
+use shoal_model::reference::Reference;
+use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_model::{NodeId, NodeRole};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Maximum bytes of one node's list, encoded.
+const LIST_BYTES_MAX: usize = 4 << 20;
+
+#[derive(Default)]
+pub(super) struct Catalogue {
+    /// With the ticket of the stream that brought the list.
+    lists: BTreeMap<NodeId, (u128, Vec<Arc<Holding>>)>,
+    holders: BTreeMap<Digest, BTreeMap<NodeId, Arc<Holding>>>,
+}
+
+impl Catalogue {
+    /// Replaces the list of a node.
+    pub(super) fn put(
+        &mut self,
+        node: NodeId,
+        ticket: u128,
+        list: Vec<Holding>,
+    ) -> Result<(), RpcError> {
+        let names = list.iter().map(|held| held.names.len().max(held.aliases.len())).max();
+        let fits = list.len() <= HOLDINGS_MAX
+            && names.unwrap_or(0) <= NAMES_PER_IMAGE_MAX
+            && shoal_model::codec::encode(&list).is_ok_and(|bytes| bytes.len() <= LIST_BYTES_MAX);
+        if !fits {
+            return Err(RpcError::new(
+                ErrorCode::ResourceExhausted,
+                "the list of images is too long",
+            ));
+        }
+        self.remove(node);
+        let list: Vec<_> = list.into_iter().map(Arc::new).collect();
+        for held in &list {
+            for digest in held.digests() {
+                self.holders.entry(digest.clone()).or_default().insert(node, Arc::clone(held));
+            }
+        }
+        self.lists.insert(node, (ticket, list));
+        Ok(())
+    }
+
+    /// Forgets the list of a node, unless a newer stream has replaced it.
+    pub(super) fn forget(&mut self, node: NodeId, ticket: u128) {
+        if self.lists.get(&node).is_some_and(|(known, _)| *known == ticket) {
+            self.remove(node);
+        }
+    }
+
+    fn remove(&mut self, node: NodeId) {
+        let (_, list) = self.lists.remove(&node).unwrap_or_default();
+        for digest in list.iter().flat_map(|held| held.digests()) {
+            if let Some(holders) = self.holders.get_mut(digest) {
+                holders.remove(&node);
+                if holders.is_empty() {
+                    self.holders.remove(digest);
+                }
+            }
+        }
+    }
+
+    pub(super) fn knows(&self, node: NodeId) -> bool {
+        self.lists.contains_key(&node)
+    }
+
+    pub(super) fn list(&self, node: NodeId) -> &[Arc<Holding>] {
+        self.lists.get(&node).map_or(&[], |(_, list)| list)
+    }
+
+    /// In the order of node ids.
+    pub(super) fn holders(&self, image: &Digest) -> impl Iterator<Item = (NodeId, &Holding)> {
+        self.holders.get(image).into_iter().flatten().map(|(node, held)| (*node, &**held))
+    }
+}
+
+pub(super) fn is_manager(state: &State, node: NodeId) -> bool {
+    state.node(node).is_some_and(|node| role_now(node) == NodeRole::Manager)
+}
+
+/// Empty for a node that has not described itself.
+pub(super) fn architecture(state: &State, node: NodeId) -> &str {
+    let description = state.node(node).and_then(|node| node.description.as_ref());
+    description.map_or("", |description| &description.architecture)
+}
+
+/// The images of the node's tasks that have not ended.
+pub(super) fn task_images(state: &State, node: NodeId) -> impl Iterator<Item = Reference> {
+    let tasks = state.tasks_by_node(node).filter(|task| !task.status.state.is_terminal());
+    tasks.filter_map(|task| Reference::parse(&task.spec.container.image).ok())
+}

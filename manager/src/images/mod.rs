@@ -1,0 +1,210 @@
+//! Tracks which node has which image, and tells nodes where to get one. See docs/images-in-a-cluster.md.
+//!
+//! It works on the leader and keeps nothing durable: a node's list lives as long as the stream that brought it. No byte
+//! of an image passes through here. A node's word is never trusted for more than its own role allows.
+
+mod catalogue;
+mod names;
+mod orders;
+mod swarms;
+#[cfg(test)]
+mod tests;
+
+use crate::consensus::Leadership;
+use crate::context::Context;
+use crate::store::State;
+use catalogue::Catalogue;
+use shoal_model::images::{Guide, Holding, ImageRequest, Naming, Orders, Want};
+use shoal_model::reference::Reference;
+use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_model::{NodeId, NodeState, level};
+use shoal_transport::{RpcStream, StreamError};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+use swarms::Swarms;
+use tokio::time::Instant;
+
+/// How long a new leader waits for the lists of all nodes.
+const SETTLING_MS: u64 = 3_000;
+/// Time between two orders. Managers keep the spare copies, so they hear sooner.
+const MANAGER_ORDERS_PERIOD: Duration = Duration::from_secs(1);
+const WORKER_ORDERS_PERIOD: Duration = Duration::from_secs(5);
+
+/// Serves [`shoal_model::rpc::Method::Images`].
+pub(crate) struct Tracker {
+    context: Context,
+    term: Mutex<Option<Term>>,
+}
+
+/// All that this manager has heard since it became the leader.
+struct Term {
+    number: u64,
+    began: Instant,
+    catalogue: Catalogue,
+    swarms: Swarms,
+}
+
+impl Tracker {
+    pub(crate) fn new(context: Context) -> Self {
+        Self { context, term: Mutex::new(None) }
+    }
+
+    pub(crate) async fn serve(
+        &self,
+        caller: NodeId,
+        mut stream: RpcStream,
+    ) -> Result<(), StreamError> {
+        match stream.recv::<ImageRequest>().await? {
+            None => Ok(()),
+            Some(ImageRequest::Announce(holdings)) => self.listen(caller, holdings, stream).await,
+            Some(ImageRequest::Resolve(name)) => {
+                stream.reply(&self.resolve(caller, &name).await).await
+            }
+            Some(ImageRequest::Want(want)) => stream.reply(&self.guide(caller, &want)).await,
+            Some(ImageRequest::Permit { peer, image, tags }) => {
+                let permit = self.with(|term, state, now_ms| {
+                    Ok(term.swarms.permits(state, peer, &image, &tags, now_ms))
+                });
+                stream.reply(&permit).await
+            }
+            Some(ImageRequest::Release(image)) => {
+                let released = self.with(|term, state, now_ms| {
+                    require_sharing(state)?;
+                    require(catalogue::is_manager(state, caller))?;
+                    term.swarms.release(image, now_ms);
+                    Ok(())
+                });
+                stream.reply(&released).await
+            }
+        }
+    }
+
+    fn with<T>(
+        &self,
+        act: impl FnOnce(&mut Term, &State, u64) -> Result<T, RpcError>,
+    ) -> Result<T, RpcError> {
+        let leadership = self.context.consensus.leadership().borrow().clone();
+        let mut term = self.term.lock().unwrap_or_else(PoisonError::into_inner);
+        let Leadership::Leader { term: number } = leadership else {
+            *term = None;
+            return Err(RpcError::new(ErrorCode::NotLeader, "this manager is not the leader"));
+        };
+        term.take_if(|term| term.number != number);
+        let term = term.get_or_insert_with(|| Term {
+            number,
+            began: Instant::now(),
+            catalogue: Catalogue::default(),
+            swarms: Swarms::default(),
+        });
+        let now_ms = u64::try_from(term.began.elapsed().as_millis()).unwrap_or(u64::MAX);
+        act(term, &self.context.store.view(), now_ms)
+    }
+
+    async fn resolve(&self, caller: NodeId, name: &Reference) -> Result<Option<Naming>, RpcError> {
+        loop {
+            let answer = self.with(|term, state, now_ms| {
+                require_sharing(state)?;
+                require(
+                    catalogue::is_manager(state, caller)
+                        || catalogue::task_images(state, caller).any(|used| used == *name),
+                )?;
+                let settled = term.is_settled(state, now_ms);
+                Ok(settled.then(|| names::resolve(state, &term.catalogue, name)))
+            })?;
+            match answer {
+                Some(naming) => return Ok(naming),
+                None => tokio::time::sleep(Duration::from_millis(20)).await,
+            }
+        }
+    }
+
+    fn guide(&self, caller: NodeId, want: &Want) -> Result<Guide, RpcError> {
+        self.with(|term, state, now_ms| {
+            require_sharing(state)?;
+            let name = std::slice::from_ref(&want.name);
+            require(term.swarms.permits(state, caller, &want.image, name, now_ms))?;
+            let settled = term.is_settled(state, now_ms);
+            term.swarms.guide((state, &term.catalogue), caller, want, settled, now_ms)
+        })
+    }
+
+    /// Keeps the node's list while its stream and this term last.
+    async fn listen(
+        &self,
+        caller: NodeId,
+        first: Vec<Holding>,
+        mut stream: RpcStream,
+    ) -> Result<(), StreamError> {
+        let mut leadership = self.context.consensus.leadership();
+        let ticket = self.context.ids.bits();
+        let put = |list| self.with(|term, _, _| term.catalogue.put(caller, ticket, list));
+        let start = leadership.borrow_and_update().clone();
+        let mut outcome = put(first);
+        let mut next = Instant::now();
+        let ended = loop {
+            if let Err(error) = outcome {
+                break stream.reply::<Orders>(&Err(error)).await;
+            }
+            tokio::select! {
+                list = stream.recv::<Vec<Holding>>() => match list {
+                    Ok(Some(list)) => outcome = put(list),
+                    end => break end.map(drop),
+                },
+                () = tokio::time::sleep_until(next) => {
+                    let manages = catalogue::is_manager(&self.context.store.view(), caller);
+                    let period = if manages { MANAGER_ORDERS_PERIOD } else { WORKER_ORDERS_PERIOD };
+                    next = Instant::now() + period;
+                    let orders = self.with(|term, state, now_ms| term.orders(state, caller, now_ms));
+                    match tokio::time::timeout(WORKER_ORDERS_PERIOD, stream.send(&orders)).await {
+                        Ok(Ok(())) if orders.is_ok() => {}
+                        sent => break sent.unwrap_or(Ok(())),
+                    }
+                }
+                () = async { drop(leadership.wait_for(|now| *now != start).await) } => break Ok(()),
+                () = self.context.cancel.cancelled() => break Ok(()),
+            }
+        };
+        // A manager that no longer leads has forgotten everything.
+        drop(self.with(|term, _, _| {
+            term.catalogue.forget(caller, ticket);
+            Ok(())
+        }));
+        ended
+    }
+}
+
+impl Term {
+    fn is_settled(&self, state: &State, now_ms: u64) -> bool {
+        now_ms >= SETTLING_MS
+            || state
+                .nodes()
+                .all(|node| node.status.state == NodeState::Down || self.catalogue.knows(node.id))
+    }
+
+    fn orders(&mut self, state: &State, node: NodeId, now_ms: u64) -> Result<Orders, RpcError> {
+        require(state.node(node).is_some())?;
+        self.swarms.expire(now_ms);
+        if !self.is_settled(state, now_ms) || require_sharing(state).is_err() {
+            return Ok(Orders::default());
+        }
+        Ok(orders::orders(state, &self.catalogue, &self.swarms, node))
+    }
+}
+
+fn require(allowed: bool) -> Result<(), RpcError> {
+    let refusal =
+        || RpcError::new(ErrorCode::PermissionDenied, "no task of this node uses the image");
+    allowed.then_some(()).ok_or_else(refusal)
+}
+
+/// The refusal sends a node to the registry on its own.
+fn require_sharing(state: &State) -> Result<(), RpcError> {
+    let reason = if state.feature_level() < level::SHARED_IMAGES {
+        "nodes pass images to each other from feature level 3 on: upgrade every node"
+    } else if state.nodes().nth(1).is_none() {
+        "the cluster has no other node"
+    } else {
+        return Ok(());
+    };
+    Err(RpcError::new(ErrorCode::FailedPrecondition, reason))
+}

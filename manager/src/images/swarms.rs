@@ -1,0 +1,143 @@
+//! The nodes that are getting an image: who may, from whom, and who goes to the registry. Pure.
+
+use super::catalogue::{Catalogue, architecture, is_manager, task_images};
+use crate::store::State;
+use shoal_model::NodeId;
+use shoal_model::digest::Digest;
+use shoal_model::images::{Guide, RegistryUse, STARVED_AFTER_MS, Source, Want, scatter};
+use shoal_model::reference::Reference;
+use shoal_model::rpc::{ErrorCode, RpcError};
+use std::collections::BTreeMap;
+
+/// A node that has not asked for this long is no longer getting the image.
+const MEMBER_SILENCE_MAX_MS: u64 = 3_000;
+const RELEASE_MS: u64 = 60_000;
+/// Sources in one guide.
+const ORIGINS_MAX: usize = 3;
+const RELAYS_MAX: usize = 8;
+/// Images that one node may be getting at a time.
+const WANTS_PER_NODE_MAX: usize = 256;
+
+#[derive(Default)]
+pub(super) struct Swarms {
+    /// By image and architecture: an index stands for other blobs on each.
+    swarms: BTreeMap<(Digest, String), Swarm>,
+    /// Until when every node may have an image.
+    released: BTreeMap<Digest, u64>,
+}
+
+#[derive(Default)]
+struct Swarm {
+    members: BTreeMap<NodeId, Member>,
+    /// When a node was last sent to the registry.
+    appointed_ms: Option<u64>,
+}
+
+struct Member {
+    heard_ms: u64,
+    fetches: bool,
+}
+
+impl Swarms {
+    /// A worker may have the images of its tasks. `tags` are the image's, for tasks that have no digest.
+    pub(super) fn permits(
+        &self,
+        state: &State,
+        node: NodeId,
+        image: &Digest,
+        tags: &[Reference],
+        now_ms: u64,
+    ) -> bool {
+        let released = self.released.get(image).is_some_and(|until| now_ms < *until);
+        let is_it = |used: Reference| used.digest().map_or(tags.contains(&used), |it| it == image);
+        state.node(node).is_some()
+            && (released || is_manager(state, node) || task_images(state, node).any(is_it))
+    }
+
+    pub(super) fn release(&mut self, image: Digest, now_ms: u64) {
+        self.released.insert(image, now_ms + RELEASE_MS);
+    }
+
+    pub(super) fn is_moving(&self, image: &Digest, architecture: &str) -> bool {
+        self.swarms.contains_key(&(image.clone(), architecture.to_owned()))
+    }
+
+    pub(super) fn expire(&mut self, now_ms: u64) {
+        self.released.retain(|_, until| now_ms < *until);
+        self.swarms.retain(|_, swarm| {
+            swarm.expire(now_ms);
+            !swarm.members.is_empty()
+        });
+    }
+
+    /// A node goes to the registry if no origin is left for it. Origins that stall or lie are not judged here: one
+    /// starved node at a time goes there as well.
+    pub(super) fn guide(
+        &mut self,
+        (state, catalogue): (&State, &Catalogue),
+        node: NodeId,
+        want: &Want,
+        settled: bool,
+        now_ms: u64,
+    ) -> Result<Guide, RpcError> {
+        let machine = architecture(state, node);
+        let key = (want.image.clone(), machine.to_owned());
+        let wants = self.swarms.values().filter(|swarm| swarm.members.contains_key(&node));
+        if !self.swarms.contains_key(&key) && wants.count() >= WANTS_PER_NODE_MAX {
+            let reason = format!("the node is getting {WANTS_PER_NODE_MAX} images already");
+            return Err(RpcError::new(ErrorCode::ResourceExhausted, reason));
+        }
+        // A task without a digest gets the image only from nodes that know it by the same tag.
+        let by_digest = self.permits(state, node, &want.image, &[], now_ms);
+        let swarm = self.swarms.entry(key).or_default();
+        swarm.expire(now_ms);
+        let holders = catalogue.holders(&want.image);
+        let holders = holders.filter(|(_, held)| held.pin.platform.architecture == machine);
+        let holders =
+            holders.filter(|(_, held)| by_digest || held.names.iter().any(|it| it.0 == want.name));
+        let mut others: BTreeMap<_, _> =
+            swarm.members.iter().map(|(id, it)| (*id, it.fetches)).collect();
+        others.extend(holders.map(|(id, _)| (id, true)));
+        others.remove(&node);
+        for dropped in &want.dropped {
+            others.remove(dropped);
+        }
+        let mut sources = choose(state, node, &others, true);
+        let is_due = swarm.appointed_ms.is_none_or(|at| now_ms >= at + STARVED_AFTER_MS);
+        let was_appointed = swarm.members.get(&node).is_some_and(|member| member.fetches);
+        let fetch = match want.registry {
+            RegistryUse::Unable => false,
+            RegistryUse::Fetching => true,
+            RegistryUse::Able => {
+                was_appointed || (sources.is_empty() && settled) || (want.starved && is_due)
+            }
+        };
+        if fetch && !was_appointed {
+            swarm.appointed_ms = Some(now_ms);
+        }
+        swarm.members.insert(node, Member { heard_ms: now_ms, fetches: fetch });
+        sources.extend(choose(state, node, &others, false));
+        let mut holders = catalogue.holders(&want.image).peekable();
+        let home_made =
+            holders.peek().is_some() && holders.all(|(_, it)| !it.is_pulled_from(&want.name));
+        Ok(Guide { sources, fetch, settled, home_made })
+    }
+}
+
+impl Swarm {
+    fn expire(&mut self, now_ms: u64) {
+        self.members.retain(|_, member| now_ms < member.heard_ms + MEMBER_SILENCE_MAX_MS);
+    }
+}
+
+/// The origins or the relays for `node`. Each node prefers others, and keeps them from one guide to the next.
+fn choose(state: &State, node: NodeId, all: &BTreeMap<NodeId, bool>, origin: bool) -> Vec<Source> {
+    let ids = all.iter().filter(|(_, is_origin)| **is_origin == origin);
+    let mut ids: Vec<_> = ids.map(|(id, _)| (scatter((node, id)), *id)).collect();
+    ids.sort_unstable();
+    let sources = ids.into_iter().filter_map(|(_, node_id)| {
+        let addr = state.node(node_id)?.description.as_ref()?.bulk_addr?;
+        Some(Source { node_id, addr, origin })
+    });
+    sources.take(if origin { ORIGINS_MAX } else { RELAYS_MAX }).collect()
+}

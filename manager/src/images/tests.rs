@@ -1,0 +1,187 @@
+//! Tables for names, guides and orders. Nodes 1 and 2 are managers, 3 to 5 are workers.
+
+use super::catalogue::Catalogue;
+use super::swarms::Swarms;
+use super::{names, orders};
+use crate::store::State;
+use shoal_model::command::{Command, Object, Outcome, StoreAction};
+use shoal_model::digest::Digest;
+use shoal_model::images::{
+    Holding, MANAGERS_ONLY_LABEL, Need, Pin, Provenance, Rank, RegistryUse, Want,
+};
+use shoal_model::reference::Reference;
+use shoal_model::spec::Platform;
+use shoal_model::{
+    ClusterSpec, NodeDescription, NodeId, NodeRole, Service, ServiceId, ServiceSpec, Task, TaskId,
+    Timestamp, testing,
+};
+
+fn node(number: u8) -> NodeId {
+    NodeId::from_bits(number.into())
+}
+
+fn digest(letter: u8) -> Digest {
+    Digest::from_sha256([letter; 32])
+}
+
+fn web() -> Reference {
+    Reference::parse("web").unwrap()
+}
+
+/// Service `web` runs image `p` on node 3, and ran image `o` before.
+fn cluster(label: &str) -> State {
+    let mut objects = vec![Object::Cluster(Box::new(testing::cluster(ClusterSpec::default())))];
+    for number in 1..=5 {
+        let mut node = testing::ready_node(node(number));
+        let bulk_addr = Some(([10, 0, 0, number], 2378).into());
+        let hostname = number.to_string();
+        node.description = Some(NodeDescription { hostname, bulk_addr, ..Default::default() });
+        node.public_key_digest = [number; 32];
+        node.spec.role = if number <= 2 { NodeRole::Manager } else { NodeRole::Worker };
+        node.spec.labels.insert(label.to_owned(), String::new());
+        objects.push(Object::Node(Box::new(node)));
+    }
+    let spec = |letter| {
+        let mut spec = ServiceSpec { name: "web".to_owned(), ..ServiceSpec::default() };
+        spec.task.container.image = format!("web@{}", digest(letter));
+        spec
+    };
+    let service = testing::service(ServiceId::from_bits(1), spec(b'p'));
+    let task = Task {
+        node_id: Some(node(3)),
+        slot: 0,
+        ..testing::task_of(TaskId::from_bits(1), &service)
+    };
+    let service = Service { previous_spec: Some(Box::new(spec(b'o'))), ..service };
+    objects.extend([Object::Service(Box::new(service)), Object::Task(Box::new(task))]);
+    let (mut state, actions) =
+        (State::new(), objects.into_iter().map(StoreAction::Create).collect());
+    let (outcome, _) = state.apply(1, &Command { time: Timestamp(1), actions });
+    assert!(matches!(outcome, Outcome::Applied { .. }), "{outcome:?}");
+    state
+}
+
+/// `3aM`: node 3 has image `a` as `web`, Made, Pulled or Copied. With `p` or `c` it is borrowed, and has no tag.
+fn catalogue(holdings: &str) -> Catalogue {
+    let mut catalogue = Catalogue::default();
+    for number in 1..=5 {
+        let own =
+            holdings.split_whitespace().map(str::as_bytes).filter(|it| it[0] == b'0' + number);
+        let list = own.map(|word| {
+            let (digest, borrowed) = (digest(word[1]), word[2].is_ascii_lowercase());
+            let how = match word[2].to_ascii_uppercase() {
+                b'M' => Provenance::Made,
+                b'P' => Provenance::Pulled,
+                _ => Provenance::Copied,
+            };
+            let name = if borrowed { web().with_digest(digest.clone()) } else { web() };
+            Holding {
+                pin: Pin {
+                    digest,
+                    media_type: String::new(),
+                    bytes: 1,
+                    platform: Platform::default(),
+                },
+                aliases: Vec::new(),
+                names: vec![(name, how)],
+                home_made: how != Provenance::Pulled,
+                borrowed,
+            }
+        });
+        catalogue.put(node(number), 0, list.collect()).unwrap();
+    }
+    catalogue
+}
+
+#[test]
+fn name_goes_to_the_most_trusted_claim() {
+    let check = |label, holdings, expected: Option<(Rank, &str)>| {
+        let found = names::resolve(&cluster(label), &catalogue(holdings), &web());
+        let found = found.map(|it| (it.rank, it.claims.into_iter().map(|it| it.0).collect()));
+        assert_eq!(found, expected.map(|(rank, nodes)| (rank, nodes.to_owned())), "{holdings}");
+    };
+    check("", "", None);
+    check("", "3aM 4aM", Some((Rank::MadeOnWorker, "3")));
+    check("", "3aM 4bM", Some((Rank::MadeOnWorker, "34")));
+    check("", "3aM 2bM", Some((Rank::MadeOnManager, "2")));
+    check("", "3aM 1bC 4bC", Some((Rank::MadeOnWorker, "3")));
+    check("", "1bC 4aC", Some((Rank::Copy, "1")));
+    check("", "3aM 1bP", Some((Rank::PulledOnManager, "1")));
+    check("", "3aM 4bp", None);
+    check(MANAGERS_ONLY_LABEL, "3aM", None);
+}
+
+#[test]
+fn worker_may_have_only_what_it_runs_or_what_was_released() {
+    let (state, mut swarms) = (cluster(""), Swarms::default());
+    swarms.release(digest(b'r'), 0);
+    for (number, letter, now_ms, expected) in [
+        (3, b'p', 0, true),
+        (3, b'o', 0, false),
+        (4, b'p', 0, false),
+        (1, b'o', 0, true),
+        (4, b'r', 59_999, true),
+        (4, b'r', 60_000, false),
+        (9, b'r', 0, false),
+    ] {
+        let found = swarms.permits(&state, node(number), &digest(letter), &[web()], now_ms);
+        assert_eq!(found, expected, "{number} {} {now_ms}", letter as char);
+    }
+}
+
+#[test]
+fn one_node_at_a_time_is_sent_to_the_registry() {
+    use RegistryUse::{Able, Fetching, Unable};
+    let play = |holdings, steps: &[(u64, u8, RegistryUse, &str, bool)]| {
+        let (state, catalogue, mut swarms) = (cluster(""), catalogue(holdings), Swarms::default());
+        for (now_ms, number, registry, trouble, expected) in steps.iter().copied() {
+            let dropped = Vec::from_iter((trouble == "dropped 1").then(|| node(1)));
+            let starved = trouble == "starved";
+            let want = Want { image: digest(b'p'), name: web(), registry, starved, dropped };
+            let settled = trouble != "new leader";
+            let guide = swarms.guide((&state, &catalogue), node(number), &want, settled, now_ms);
+            assert_eq!(guide.unwrap().fetch, expected, "{holdings}: node {number} at {now_ms}");
+        }
+    };
+    play("", &[(0, 3, Able, "", true), (1, 4, Able, "", false), (2, 3, Able, "", true)]);
+    play(
+        "",
+        &[(0, 3, Able, "new leader", false), (1, 4, Fetching, "", true), (2, 3, Able, "", false)],
+    );
+    // The fetcher fails, or dies.
+    play("", &[(0, 3, Able, "", true), (1, 3, Unable, "", false), (2, 4, Able, "", true)]);
+    play("", &[(0, 3, Able, "", true), (2_999, 4, Able, "", false), (3_000, 4, Able, "", true)]);
+    play("1pP", &[(0, 3, Able, "", false), (1, 3, Able, "dropped 1", true)]);
+    play(
+        "1pP",
+        &[
+            (0, 3, Able, "starved", true),
+            (9, 4, Able, "starved", false),
+            (5_000, 4, Able, "starved", true),
+        ],
+    );
+}
+
+#[test]
+fn cluster_keeps_two_copies_for_a_service_and_the_last_of_a_home_made_image() {
+    let check = |holdings, idle: &[(u8, Need)], spares: &[u8]| {
+        let (state, catalogue, swarms) = (cluster(""), catalogue(holdings), Swarms::default());
+        let all =
+            [1, 2, 3, 4, 5].map(|it| (it, orders::orders(&state, &catalogue, &swarms, node(it))));
+        let found =
+            all.iter().flat_map(|(it, orders)| orders.idle.iter().map(|idle| (*it, idle.1)));
+        assert_eq!(found.collect::<Vec<_>>(), idle, "{holdings}");
+        let found = all.iter().filter(|(_, orders)| !orders.spares.is_empty()).map(|it| it.0);
+        assert_eq!(found.collect::<Vec<_>>(), spares, "{holdings}");
+    };
+    check("3pp", &[], &[1]);
+    check("1pp", &[], &[2]);
+    check("3pp 4pp", &[], &[]);
+    // Node 3 runs it.
+    check("1pp 2pp 3pp 4pp", &[(4, Need::Present)], &[]);
+    check("3op 4op 5op", &[(5, Need::Previous)], &[]);
+    check("3op", &[], &[]);
+    check("3xp 4xP", &[(3, Need::Nothing)], &[]);
+    check("1xc 4xM", &[(1, Need::Nothing)], &[]);
+    check("3xc 4xc", &[(4, Need::Nothing)], &[]);
+}

@@ -1,0 +1,224 @@
+//! Images in a cluster: what nodes tell the leader, and what they ask each other. See docs/images-in-a-cluster.md.
+//!
+//! An image is known by the digest that its name is pinned to: that of a manifest or of an index.
+
+use crate::NodeId;
+use crate::digest::Digest;
+use crate::reference::Reference;
+use crate::spec::Platform;
+use serde::{Deserialize, Serialize};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::net::SocketAddr;
+
+/// Bytes of a piece. Only the last piece of a blob is shorter.
+pub const PIECE_BYTES: u64 = 256 << 10;
+
+/// Maximum number of images that a node announces.
+pub const HOLDINGS_MAX: usize = 4096;
+
+/// Maximum number of names, and of digests, that are announced for one image.
+pub const NAMES_PER_IMAGE_MAX: usize = 32;
+
+/// A node that has got nothing for this long is starved, and may be sent to the registry.
+pub const STARVED_AFTER_MS: u64 = 5_000;
+
+/// While any node has this label, names that only workers have given are not used.
+pub const MANAGERS_ONLY_LABEL: &str = "shoal.images-from-managers-only";
+
+/// The first frame of [`crate::rpc::Method::Images`], from a node to the leader.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ImageRequest {
+    /// The node's images. Another list follows at each change. The answers are [`Orders`].
+    Announce(Vec<Holding>),
+    /// What does this name stand for? The answer is an `Option<Naming>`.
+    Resolve(Reference),
+    /// Repeated while the node gets an image. The answer is a [`Guide`].
+    Want(Want),
+    /// May `peer` have this image, which has these tags on the asking node? The answer is a `bool`.
+    Permit { peer: NodeId, image: Digest, tags: Vec<Reference> },
+    /// A manager lets every node have this image for a minute. The answer is `()`.
+    Release(Digest),
+}
+
+/// An image on a node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Holding {
+    pub pin: Pin,
+    /// Further digests under which the node can serve it.
+    pub aliases: Vec<Digest>,
+    /// Those with a tag first.
+    pub names: Vec<(Reference, Provenance)>,
+    /// No registry is known to have it.
+    pub home_made: bool,
+    /// The cluster brought it and it has no tag, so the cluster may remove it.
+    pub borrowed: bool,
+}
+
+impl Holding {
+    /// Every digest that stands for it.
+    pub fn digests(&self) -> impl Iterator<Item = &Digest> {
+        std::iter::once(&self.pin.digest).chain(&self.aliases)
+    }
+
+    /// Whether it has come from the repository of `name` in a registry.
+    pub fn is_pulled_from(&self, name: &Reference) -> bool {
+        let mut pulled = self.names.iter().filter(|(_, how)| *how == Provenance::Pulled);
+        pulled.any(|(own, _)| own.registry() == name.registry() && own.path() == name.path())
+    }
+}
+
+/// The manifest of an image for one platform.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pin {
+    pub digest: Digest,
+    pub media_type: String,
+    pub bytes: u64,
+    pub platform: Platform,
+}
+
+/// How a name came to a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Provenance {
+    /// By a build, commit, load, import or tag on this node.
+    Made,
+    /// From a registry, perhaps through other nodes.
+    Pulled,
+    /// From the node that made it.
+    Copied,
+}
+
+/// The best claims to a name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Naming {
+    pub rank: Rank,
+    /// One for each content, with the name of a node that has it. More than one is a dispute.
+    pub claims: Vec<(String, Pin)>,
+}
+
+/// The weight of a claim to a name, the strongest first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Rank {
+    MadeOnManager,
+    PulledOnManager,
+    MadeOnWorker,
+    /// A manager has a copy, or the name has a digest.
+    Copy,
+}
+
+/// The state of a node that is getting an image.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Want {
+    pub image: Digest,
+    /// As the task has it.
+    pub name: Reference,
+    pub registry: RegistryUse,
+    /// See [`STARVED_AFTER_MS`].
+    pub starved: bool,
+    /// The nodes that have sent it wrong data.
+    pub dropped: Vec<NodeId>,
+}
+
+/// A node's relation to the registry of an image.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RegistryUse {
+    /// It has failed there, or is not to go there.
+    Unable,
+    Able,
+    Fetching,
+}
+
+/// Where a node gets an image.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Guide {
+    pub sources: Vec<Source>,
+    /// It is this node's turn at the registry.
+    pub fetch: bool,
+    /// The leader has had time to hear from every node.
+    pub settled: bool,
+    /// Nodes have the image, and none of them from the registry.
+    pub home_made: bool,
+}
+
+/// A node that has an image, or parts of it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Source {
+    pub node_id: NodeId,
+    /// Its bulk port.
+    pub addr: SocketAddr,
+    /// It has the whole image, or reads it from the registry. Other sources only relay.
+    pub origin: bool,
+}
+
+/// The leader's periodic word to a node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Orders {
+    /// Borrowed images that the cluster can do without on this node, by [`Pin::digest`].
+    pub idle: Vec<(Digest, Need)>,
+    /// Images of services that only one node has. This node is to get a copy.
+    pub spares: Vec<Reference>,
+}
+
+/// What the services need an image for, the least first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Need {
+    Nothing,
+    /// A rollback would use it.
+    Previous,
+    Present,
+}
+
+/// The SHA-256 hash of a piece.
+pub type PieceHash = [u8; 32];
+
+/// The first frame of [`crate::rpc::Method::Pieces`], between any two nodes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PeerRequest {
+    /// Index, manifest and configuration. The answer is a `Vec<Vec<u8>>`.
+    Documents(Digest),
+    /// The answers are lists of the pieces that the node has of these blobs, as it gets them: `Vec<(Piece, PieceHash)>`.
+    Watch { image: Digest, blobs: Vec<Digest> },
+    /// One piece, while a watch is open. The answer is a [`Turn`].
+    Piece {
+        image: Digest,
+        blob: Digest,
+        index: u32,
+        hash: PieceHash,
+        /// The caller knows no relay that has it.
+        scarce: bool,
+    },
+}
+
+/// A piece of one of the blobs of a watch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Piece {
+    /// The position in the list of the watch.
+    pub blob: u8,
+    pub index: u32,
+}
+
+/// The answer to a request for a piece.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Turn {
+    /// Its bytes follow, outside of any frame. The caller ends its side once it has them.
+    Granted,
+    /// Another node is getting it, and will relay it.
+    Taken,
+    /// The node sends all that it can.
+    Full,
+}
+
+/// [`crate::rpc::Method::TakeImage`]: a manager has a node get an image from the others. The answer is the number of bytes
+/// that were missing there.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TakeImage {
+    /// With the tag that it is to have, if any.
+    pub name: Reference,
+    pub image: Digest,
+}
+
+/// A number that looks random but depends only on `value`. It breaks ties differently on each node.
+pub fn scatter(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}

@@ -1,0 +1,214 @@
+//! Which piece to ask of whom. Pure.
+//!
+//! A manifest has no hashes of pieces. For each blob one origin vouches for them, and a piece is asked only of nodes that
+//! announce the same hash. So a wrong piece convicts its sender, and a wrong blob convicts the voucher.
+
+use shoal_model::NodeId;
+use shoal_model::images::{Piece, PieceHash, Turn, scatter};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Open requests, in all and with one node.
+const ASKED_MAX: usize = 16;
+pub(super) const ASKED_PER_PEER_MAX: usize = 4;
+/// The rarest piece goes first within a band of this many. Bands go in order, so that layers unpack while they arrive.
+const BAND_PIECES: u32 = 32;
+/// Pieces that one choice looks at.
+const WINDOW_PIECES: usize = 64;
+/// How long relays have a piece to themselves, and a voucher may lag behind another origin.
+const PATIENCE_MS: u64 = 1_000;
+/// Pauses after a refusal or failure.
+const TAKEN_PAUSE_MS: u64 = 150;
+const FULL_PAUSE_MS: u64 = 40;
+const FAILED_PAUSE_MS: u64 = 1_000;
+
+/// The missing pieces of one image, and who offers them.
+pub(super) struct Board {
+    /// The number of pieces in each blob.
+    counts: Vec<u32>,
+    done: BTreeSet<Piece>,
+    offered: BTreeMap<Piece, Slot>,
+    peers: BTreeMap<NodeId, Peer>,
+    /// The origins whose hashes count for a blob, in the order in which they were chosen.
+    vouchers: BTreeMap<u8, Vec<NodeId>>,
+    salt: u64,
+}
+
+#[derive(Default)]
+struct Slot {
+    bids: Vec<Bid>,
+    asked: bool,
+}
+
+struct Bid {
+    peer: NodeId,
+    hash: PieceHash,
+    since_ms: u64,
+    paused_until_ms: u64,
+}
+
+#[derive(Default)]
+struct Peer {
+    origin: bool,
+    asked: usize,
+    paused_until_ms: u64,
+}
+
+/// A request to make.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Ask {
+    pub(super) peer: NodeId,
+    pub(super) piece: Piece,
+    pub(super) hash: PieceHash,
+    /// No relay has it.
+    pub(super) scarce: bool,
+}
+
+impl Board {
+    pub(super) fn new(counts: Vec<u32>, salt: u64) -> Self {
+        let (done, offered, peers, vouchers) = Default::default();
+        Self { counts, done, offered, peers, vouchers, salt }
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.done.len() as u64 == self.counts.iter().copied().map(u64::from).sum::<u64>()
+    }
+
+    /// Adds a peer, or changes its role.
+    pub(super) fn meet(&mut self, peer: NodeId, origin: bool) {
+        self.peers.entry(peer).or_default().origin = origin;
+    }
+
+    /// Forgets a peer and its offers.
+    pub(super) fn part_with(&mut self, peer: NodeId) {
+        self.peers.remove(&peer);
+        self.offered.retain(|_, slot| {
+            slot.bids.retain(|bid| bid.peer != peer);
+            slot.asked || !slot.bids.is_empty()
+        });
+    }
+
+    /// Notes an offer. One that makes no sense is ignored.
+    pub(super) fn offer(&mut self, peer: NodeId, piece: Piece, hash: PieceHash, now_ms: u64) {
+        let exists = self.counts.get(usize::from(piece.blob)).is_some_and(|it| piece.index < *it);
+        if exists && self.peers.contains_key(&peer) && !self.done.contains(&piece) {
+            let bids = &mut self.offered.entry(piece).or_default().bids;
+            if bids.iter().all(|bid| bid.peer != peer) {
+                bids.push(Bid { peer, hash, since_ms: now_ms, paused_until_ms: 0 });
+            }
+        }
+    }
+
+    /// The piece is here.
+    pub(super) fn got(&mut self, piece: Piece) {
+        self.offered.remove(&piece);
+        self.done.insert(piece);
+    }
+
+    /// A request has ended. `None`: without an answer.
+    pub(super) fn answered(&mut self, ask: Ask, turn: Option<Turn>, now_ms: u64) {
+        if let Some(peer) = self.peers.get_mut(&ask.peer) {
+            peer.asked = peer.asked.saturating_sub(1);
+            match turn {
+                Some(Turn::Granted | Turn::Taken) => {}
+                Some(Turn::Full) => peer.paused_until_ms = now_ms + FULL_PAUSE_MS,
+                None => peer.paused_until_ms = now_ms + FAILED_PAUSE_MS,
+            }
+        }
+        if turn == Some(Turn::Granted) {
+            self.got(ask.piece);
+        } else if let Some(slot) = self.offered.get_mut(&ask.piece) {
+            slot.asked = false;
+            // Whoever gives no answer may do so again, so the others get the first try.
+            let pause = if turn.is_some() { TAKEN_PAUSE_MS } else { 2 * FAILED_PAUSE_MS };
+            for bid in slot.bids.iter_mut().filter(|bid| bid.peer == ask.peer) {
+                bid.paused_until_ms = now_ms + pause;
+            }
+        }
+    }
+
+    /// The node to blame if the blob is wrong.
+    pub(super) fn voucher(&self, blob: u8) -> Option<NodeId> {
+        self.vouchers.get(&blob)?.first().copied()
+    }
+
+    /// A voucher whose hashes keep out another origin. In a standstill it has to go.
+    pub(super) fn blocker(&self) -> Option<NodeId> {
+        self.offered.iter().find_map(|(piece, slot)| {
+            let vouched = self.vouched(piece.blob, slot)?;
+            let differs = |bid: &Bid| bid.hash != vouched.hash && self.is_origin(bid.peer);
+            slot.bids.iter().any(differs).then_some(vouched.peer)
+        })
+    }
+
+    /// The next request, which then counts as open.
+    pub(super) fn next(&mut self, now_ms: u64) -> Option<Ask> {
+        if self.peers.values().map(|peer| peer.asked).sum::<usize>() >= ASKED_MAX {
+            return None;
+        }
+        self.choose_vouchers(now_ms);
+        let open = self.offered.iter().filter(|(_, slot)| !slot.asked);
+        let open = open
+            .filter_map(|(piece, slot)| Some((*piece, slot, self.vouched(piece.blob, slot)?.hash)));
+        let choices = open.take(WINDOW_PIECES).filter_map(|(piece, slot, hash)| {
+            let (copies, ask) = self.best(piece, slot, hash, now_ms)?;
+            Some((
+                (piece.blob, piece.index / BAND_PIECES, copies, scatter((self.salt, piece))),
+                ask,
+            ))
+        });
+        let (_, ask) = choices.min_by_key(|(order, _)| *order)?;
+        self.offered.get_mut(&ask.piece)?.asked = true;
+        self.peers.get_mut(&ask.peer)?.asked += 1;
+        Some(ask)
+    }
+
+    /// The number of copies of a piece, and the least busy node to ask. Origins are spared while a relay can do it.
+    fn best(
+        &self,
+        piece: Piece,
+        slot: &Slot,
+        hash: PieceHash,
+        now_ms: u64,
+    ) -> Option<(usize, Ask)> {
+        let bids = slot.bids.iter().filter(|bid| bid.hash == hash);
+        let relayed =
+            bids.clone().filter(|bid| !self.is_origin(bid.peer)).map(|it| it.since_ms).min();
+        let spares_origins = relayed.is_some_and(|since| now_ms < since + PATIENCE_MS);
+        let able = bids.clone().filter_map(|bid| {
+            let peer = self.peers.get(&bid.peer)?;
+            let is_free = peer.asked < ASKED_PER_PEER_MAX
+                && now_ms >= peer.paused_until_ms.max(bid.paused_until_ms)
+                && !(peer.origin && spares_origins);
+            is_free
+                .then(|| (peer.origin, peer.asked, scatter((self.salt, piece, bid.peer)), bid.peer))
+        });
+        let (origin, .., peer) = able.min()?;
+        Some((bids.count(), Ask { peer, piece, hash, scarce: origin }))
+    }
+
+    fn is_origin(&self, peer: NodeId) -> bool {
+        self.peers.get(&peer).is_some_and(|peer| peer.origin)
+    }
+
+    fn vouched<'a>(&self, blob: u8, slot: &'a Slot) -> Option<&'a Bid> {
+        let mut vouchers = self.vouchers.get(&blob)?.iter();
+        vouchers.find_map(|voucher| slot.bids.iter().find(|bid| bid.peer == *voucher))
+    }
+
+    /// An origin becomes a voucher where the blob has none left, or where they do not keep up.
+    fn choose_vouchers(&mut self, now_ms: u64) {
+        let mut slots = self.offered.iter().take(WINDOW_PIECES);
+        let new = slots.find_map(|(piece, slot)| {
+            if self.vouched(piece.blob, slot).is_some() {
+                return None;
+            }
+            let bid = slot.bids.iter().find(|bid| self.is_origin(bid.peer))?;
+            let mut vouchers = self.vouchers.get(&piece.blob).into_iter().flatten();
+            let has_one = vouchers.any(|voucher| self.is_origin(*voucher));
+            (!has_one || now_ms >= bid.since_ms + PATIENCE_MS).then_some((piece.blob, bid.peer))
+        });
+        if let Some((blob, peer)) = new {
+            self.vouchers.entry(blob).or_default().push(peer);
+        }
+    }
+}

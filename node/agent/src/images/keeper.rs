@@ -1,0 +1,141 @@
+//! Tells the leader which images this node has, and removes those that the leader calls idle.
+
+use super::link::{Link, blocking, locked, stopping, unavailable};
+use super::policy::{Idle, SpreadOptions, victim};
+use shoal_engine::EngineHandle;
+use shoal_engine::image::Removal;
+use shoal_model::digest::Digest;
+use shoal_model::error::chain;
+use shoal_model::images::{Holding, ImageRequest, Need, Orders};
+use shoal_model::rpc::{Method, RpcError};
+use shoal_transport::Expect;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Mutex;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+/// The pause between two searches for the leader doubles from the first to the last.
+const SEARCH_PAUSE_FIRST: Duration = Duration::from_millis(25);
+const SEARCH_PAUSE_MAX: Duration = Duration::from_secs(1);
+
+pub(super) struct Keeper {
+    engine: EngineHandle,
+    options: SpreadOptions,
+    /// Since when each image has been idle, and with which need.
+    idle: Mutex<BTreeMap<Digest, (Need, Instant)>>,
+}
+
+impl Keeper {
+    pub(super) fn new(engine: EngineHandle, options: SpreadOptions) -> Self {
+        Self { engine, options, idle: Mutex::default() }
+    }
+
+    /// A task is about to use the image with this manifest.
+    pub(super) fn touch(&self, manifest: &Digest) {
+        locked(&self.idle).remove(manifest);
+    }
+
+    /// Keeps a stream to the leader, whoever that is, and passes its orders on. Never returns.
+    pub(super) async fn announce(&self, link: &Link, orders: &watch::Sender<Orders>) {
+        let mut pause = SEARCH_PAUSE_FIRST;
+        loop {
+            let managers = (link.managers)();
+            for manager in &managers {
+                let began = orders.subscribe();
+                if let Err(err) = self.announce_to(link, manager.addr, orders).await {
+                    tracing::trace!(addr = %manager.addr, %err, "a manager takes no list of images");
+                }
+                if began.has_changed().unwrap_or(false) {
+                    pause = SEARCH_PAUSE_FIRST;
+                    break;
+                }
+            }
+            sleep(pause).await;
+            if !managers.is_empty() {
+                pause = SEARCH_PAUSE_MAX.min(pause * 2);
+            }
+        }
+    }
+
+    async fn announce_to(
+        &self,
+        link: &Link,
+        addr: SocketAddr,
+        orders: &watch::Sender<Orders>,
+    ) -> Result<(), RpcError> {
+        let broken = |err| unavailable(chain(&err));
+        let opened = link.calls.open(addr, Expect::AnyManager, Method::Images).await;
+        let mut stream = opened.map_err(|err| unavailable(chain(&err)))?;
+        let mut changes = self.engine.image_store().changes();
+        let mut told = self.holdings().await?;
+        stream.send(&ImageRequest::Announce(told.clone())).await.map_err(broken)?;
+        loop {
+            tokio::select! {
+                changed = changes.changed() => {
+                    changed.map_err(|_| stopping())?;
+                    let holdings = self.holdings().await?;
+                    if holdings != told {
+                        stream.send(&holdings).await.map_err(broken)?;
+                        told = holdings;
+                    }
+                }
+                heard = stream.recv::<Result<Orders, RpcError>>() => {
+                    let Some(heard) = heard.map_err(broken)? else { return Ok(()) };
+                    orders.send_replace(heard?);
+                }
+            }
+        }
+    }
+
+    async fn holdings(&self) -> Result<Vec<Holding>, RpcError> {
+        let store = self.engine.image_store().clone();
+        blocking(move || store.holdings()).await
+    }
+
+    /// Whether the disk has room for an image that no task of this node needs.
+    pub(super) fn has_room(&self) -> bool {
+        !self.is_above(self.options.disk_low_percent)
+    }
+
+    fn is_above(&self, percent: u8) -> bool {
+        self.engine.image_store().disk_percent().is_some_and(|used| used > u64::from(percent))
+    }
+
+    /// Removes what is due of the images that the leader has just called idle.
+    pub(super) async fn clean(&self, called: &[(Digest, Need)]) {
+        let mut idle = self.note(called);
+        let mut pressed = !idle.is_empty() && self.is_above(self.options.disk_high_percent);
+        while let Some(at) = victim(&idle, self.options.keep, pressed) {
+            self.remove(&idle.swap_remove(at).image).await;
+            pressed &= !self.has_room();
+        }
+    }
+
+    fn note(&self, called: &[(Digest, Need)]) -> Vec<Idle> {
+        let (mut known, now) = (locked(&self.idle), Instant::now());
+        let before = std::mem::take(&mut *known);
+        let each = called.iter().map(|(image, need)| {
+            let since = before.get(image).filter(|(old, _)| old == need).map_or(now, |it| it.1);
+            known.insert(image.clone(), (*need, since));
+            Idle { image: image.clone(), need: *need, time: now - since }
+        });
+        each.collect()
+    }
+
+    /// By its names with a digest: the engine keeps an image that has another name, a container or a child.
+    async fn remove(&self, manifest: &Digest) {
+        let holdings = self.holdings().await.unwrap_or_default();
+        let held = holdings.into_iter().find(|held| held.pin.digest == *manifest && held.borrowed);
+        let held = held.filter(|_| locked(&self.idle).contains_key(manifest));
+        for (name, _) in held.into_iter().flat_map(|held| held.names) {
+            let how = Removal { keep_parents: true, ..Removal::default() };
+            let image = name.familiar();
+            match self.engine.image_remove(&image, how).await {
+                Ok(_) => tracing::info!(image, "an idle image was removed"),
+                Err(err) => tracing::debug!(image, err = %chain(&err), "an idle image stays"),
+            }
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! A member's ways to the leader and to other nodes.
+
+use serde::de::DeserializeOwned;
+use shoal_model::error::chain;
+use shoal_model::images::ImageRequest;
+use shoal_model::rpc::{ErrorCode, Method, RpcError};
+use shoal_model::session::ManagerPeer;
+use shoal_transport::stream::Refused;
+use shoal_transport::{CallError, Connector, Expect, StreamError, call};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::runtime::Handle;
+
+/// Longest time for the leader's answer. A new leader may wait for the lists of the nodes first.
+const ANSWER_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// What a node has while it is in a cluster.
+#[derive(Clone)]
+pub struct Link {
+    /// Reaches managers. Its connections carry heartbeats too, so it is used on [`Self::ordinary`] only.
+    pub calls: Arc<dyn Connector>,
+    pub ordinary: Handle,
+    /// Reaches other nodes, on [`Self::transfers`].
+    pub bulk: Arc<dyn Connector>,
+    /// The runtime of the bulk port. All work on it ends when the port closes.
+    pub transfers: Handle,
+    /// The last leader first.
+    pub managers: Arc<dyn Fn() -> Vec<ManagerPeer> + Send + Sync>,
+}
+
+impl Link {
+    /// Asks the leader. [`ErrorCode::FailedPrecondition`]: this cluster does not pass images on.
+    pub(super) async fn ask<T: DeserializeOwned + Send + 'static>(
+        &self,
+        request: ImageRequest,
+    ) -> Result<T, RpcError> {
+        let (calls, managers) = (Arc::clone(&self.calls), (self.managers)());
+        let mut asking = tokio::task::JoinSet::new();
+        let ask = async move {
+            let mut failure = unavailable("no manager is known");
+            for ManagerPeer { addr, .. } in managers {
+                let (expect, method) = (Expect::AnyManager, Method::Images);
+                failure = match call(&*calls, addr, expect, method, &request, ANSWER_WAIT_MAX).await
+                {
+                    Ok(answer) => return Ok(answer),
+                    Err(CallError::Remote(error)) if !error.code.is_retryable() => {
+                        return Err(error);
+                    }
+                    Err(CallError::Stream {
+                        err: StreamError::Refused(Refused::UnknownMethod),
+                        ..
+                    }) => {
+                        let reason = "a manager is too old to track images: upgrade every node";
+                        return Err(RpcError::new(ErrorCode::FailedPrecondition, reason));
+                    }
+                    Err(err) => unavailable(chain(&err)),
+                };
+            }
+            Err(failure)
+        };
+        asking.spawn_on(ask, &self.ordinary);
+        asking.join_next().await.and_then(Result::ok).unwrap_or_else(|| Err(stopping()))
+    }
+}
+
+pub(super) fn unavailable(reason: impl Into<String>) -> RpcError {
+    RpcError::new(ErrorCode::Unavailable, reason)
+}
+
+pub(super) fn stopping() -> RpcError {
+    unavailable("the node is leaving its cluster, or stopping")
+}
+
+/// Every critical section leaves complete values behind.
+pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Runs file work off the runtime's threads.
+pub(super) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, RpcError> {
+    tokio::task::spawn_blocking(work).await.map_err(|_| stopping())
+}

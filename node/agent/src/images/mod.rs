@@ -1,0 +1,24 @@
+//! Images in a cluster, as one node sees them. See docs/images-in-a-cluster.md.
+//!
+//! * `board`, `uploads`, `policy`: every decision, pure.
+//! * `transfer` and `sources` get an image, `serve` and `stock` give it, `keeper` reports to the leader and cleans up.
+//!
+//! Nothing from another node is believed: only digests that came from a manager or a registry are.
+
+mod board;
+mod keeper;
+mod link;
+mod names;
+mod policy;
+mod serve;
+mod sources;
+mod spread;
+mod stock;
+#[cfg(test)]
+mod tests;
+mod transfer;
+mod uploads;
+
+pub use link::Link;
+pub use policy::SpreadOptions;
+pub use spread::{Pushed, Spread};

@@ -1,0 +1,71 @@
+//! Resolves a name among the images of this node, those of the others, and the registry.
+
+use super::link::{Link, blocking};
+use super::policy::{Silence, stands, undisputed};
+use super::sources::registry_error;
+use shoal_engine::image::{Distribution, ImageStore, PullError, RegistryAuth, RegistryError};
+use shoal_model::images::{ImageRequest, Naming, Pin, Rank};
+use shoal_model::reference::Reference;
+use shoal_model::rpc::{ErrorCode, RpcError};
+use std::time::Duration;
+
+/// Longest wait for a registry while a node has a claim to the name.
+const REGISTRY_WAIT_MAX: Duration = Duration::from_secs(5);
+
+pub(super) async fn made_here(
+    store: &ImageStore,
+    name: &Reference,
+) -> Result<Option<Pin>, RpcError> {
+    let (store, name) = (store.clone(), name.clone());
+    blocking(move || store.made_here(&name)).await
+}
+
+pub(super) async fn claims(link: &Link, name: &Reference) -> Result<Option<Naming>, RpcError> {
+    link.ask(ImageRequest::Resolve(name.clone())).await
+}
+
+/// An image made on a manager, else the registry's, else one that stands in its place.
+pub(super) async fn decide(
+    store: &ImageStore,
+    name: &Reference,
+    naming: Option<Naming>,
+    auth: Option<RegistryAuth>,
+) -> Result<Distribution, RpcError> {
+    let Some(naming) = naming else {
+        return store.distribution(name, auth).await.map_err(|err| registry_error(&err));
+    };
+    if naming.rank != Rank::MadeOnManager {
+        let asked = tokio::time::timeout(REGISTRY_WAIT_MAX, store.distribution(name, auth)).await;
+        let (silence, error) = match asked {
+            Ok(Ok(found)) => return Ok(found),
+            Ok(Err(err)) => (silence(&err), registry_error(&err)),
+            Err(_) => {
+                let reason =
+                    format!("the registry of `{}` did not respond in time", name.familiar());
+                (Silence::Unreachable, RpcError::new(ErrorCode::Unavailable, reason))
+            }
+        };
+        if !stands(naming.rank, name, silence) {
+            return Err(error);
+        }
+    }
+    pin(name, &naming).map(distribution)
+}
+
+pub(super) fn pin(name: &Reference, naming: &Naming) -> Result<Pin, RpcError> {
+    undisputed(name, naming).map_err(|words| RpcError::new(ErrorCode::Conflict, words))
+}
+
+pub(super) fn distribution(pin: Pin) -> Distribution {
+    let Pin { digest, media_type, bytes, platform } = pin;
+    Distribution { media_type, digest, size: bytes, platforms: vec![platform] }
+}
+
+fn silence(err: &PullError) -> Silence {
+    match err {
+        PullError::Registry(RegistryError::UnknownImage { .. }) => Silence::Unknown,
+        PullError::Registry(RegistryError::Denied { .. }) => Silence::Denied,
+        PullError::Registry(RegistryError::Unreachable { .. }) => Silence::Unreachable,
+        _ => Silence::Troubled,
+    }
+}

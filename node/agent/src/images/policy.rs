@@ -1,0 +1,108 @@
+//! A node's settings, and its decisions about names, the registry and its disk. Pure.
+
+use shoal_model::digest::Digest;
+use shoal_model::images::{Guide, Naming, Need, Pin, Rank, RegistryUse, STARVED_AFTER_MS};
+use shoal_model::reference::Reference;
+use std::time::Duration;
+
+/// A node that has got nothing for this long stops waiting for the others.
+const ABANDONED_AFTER_MS: u64 = 3 * STARVED_AFTER_MS;
+
+/// The daemon's settings for images in a cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SpreadOptions {
+    /// Sent to all other nodes together. Zero: no limit.
+    pub bytes_per_second: u64,
+    /// How long an image stays that no service needs.
+    pub keep: Duration,
+    /// From this use of the disk on, images go early.
+    pub disk_high_percent: u8,
+    /// They go until the use is down to this.
+    pub disk_low_percent: u8,
+}
+
+impl Default for SpreadOptions {
+    fn default() -> Self {
+        Self {
+            bytes_per_second: 100 << 20,
+            keep: Duration::from_secs(24 * 60 * 60),
+            disk_high_percent: 85,
+            disk_low_percent: 75,
+        }
+    }
+}
+
+/// What a node does about the registry while it gets an image.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Course {
+    Stay,
+    Fetch,
+    GiveUp,
+}
+
+/// `guide` is `None` while no leader answers. `idle_ms` is the time since anything arrived.
+pub(super) fn course(guide: Option<&Guide>, registry: RegistryUse, idle_ms: u64) -> Course {
+    let patience_ms = if guide.is_some() { ABANDONED_AFTER_MS } else { STARVED_AFTER_MS };
+    let is_alone = guide.is_some_and(|it| it.settled && !it.sources.iter().any(|it| it.origin));
+    match registry {
+        RegistryUse::Able if guide.is_some_and(|it| it.fetch) || idle_ms >= patience_ms => {
+            Course::Fetch
+        }
+        RegistryUse::Unable if is_alone || idle_ms >= ABANDONED_AFTER_MS => Course::GiveUp,
+        RegistryUse::Able | RegistryUse::Unable | RegistryUse::Fetching => Course::Stay,
+    }
+}
+
+/// Why a registry did not resolve a name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Silence {
+    /// It says that it has no such image.
+    Unknown,
+    Denied,
+    Unreachable,
+    /// It is there, but fails or is busy.
+    Troubled,
+}
+
+/// Whether a claim of this rank counts, now that the registry has not resolved the name. A worker must not profit from the
+/// trouble of a registry. But Docker Hub denies whatever it lacks, and is out of reach for many clusters.
+pub(super) fn stands(rank: Rank, name: &Reference, silence: Silence) -> bool {
+    match (rank, silence) {
+        (Rank::MadeOnWorker, Silence::Troubled) => false,
+        (Rank::MadeOnWorker, Silence::Denied | Silence::Unreachable) => {
+            name.registry() == "docker.io"
+        }
+        _ => true,
+    }
+}
+
+/// The one image that is claimed, or the words for a dispute.
+pub(super) fn undisputed(name: &Reference, naming: &Naming) -> Result<Pin, String> {
+    if let [(_, pin)] = naming.claims.as_slice() {
+        return Ok(pin.clone());
+    }
+    let name = name.familiar();
+    let each =
+        naming.claims.iter().map(|(node, pin)| format!("`{name}@{}` on `{node}`", pin.digest));
+    let each = each.collect::<Vec<_>>().join(", ");
+    Err(format!(
+        "nodes have different images named `{name}`: use one of {each}, or remove the others"
+    ))
+}
+
+/// An image that the leader has called idle.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Idle {
+    pub(super) image: Digest,
+    pub(super) need: Need,
+    /// Zero the first time.
+    pub(super) time: Duration,
+}
+
+/// The next image to remove. `pressed`: the disk has passed its high mark, and is not down to the low one yet.
+pub(super) fn victim(idle: &[Idle], keep: Duration, pressed: bool) -> Option<usize> {
+    // One order may be older than a task that has just arrived; two are not.
+    let confirmed = idle.iter().enumerate().filter(|(_, it)| !it.time.is_zero());
+    let due = confirmed.filter(|(_, it)| pressed || (it.need == Need::Nothing && it.time >= keep));
+    due.min_by_key(|(_, it)| (it.need, std::cmp::Reverse(it.time))).map(|(at, _)| at)
+}

@@ -1,0 +1,238 @@
+//! The calls that bring documents and pieces: to other nodes, and to the registry.
+
+use super::board::Ask;
+use super::link::{Link, blocking, stopping, unavailable};
+use super::serve::PIECE_WAIT_MAX;
+use super::stock::{Stock, piece_bytes, pieces};
+use futures_util::{StreamExt, TryStreamExt};
+use shoal_engine::EngineHandle;
+use shoal_engine::image::share::{Part, Upstream};
+use shoal_engine::image::{LAYERS_AT_ONCE_MAX, PullError};
+use shoal_model::NodeId;
+use shoal_model::digest::Digest;
+use shoal_model::error::chain;
+use shoal_model::images::{PeerRequest, Piece, PieceHash, Source, TakeImage, Turn};
+use shoal_model::rpc::{ErrorCode, Method, RpcError};
+use shoal_transport::ca::sha256;
+use shoal_transport::{Expect, RpcStream};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tokio::io::AsyncReadExt;
+use tokio::sync::mpsc;
+
+/// Chunks from the registry that wait to be cut into pieces.
+const CHUNKS_MAX: usize = 16;
+
+/// News for the loop of a transfer.
+pub(super) enum News {
+    Offers(NodeId, Vec<(Piece, PieceHash)>),
+    /// A watch has ended.
+    Gone(NodeId),
+    /// `None`: there was no answer.
+    Answer(Ask, Option<Turn>),
+    /// The bytes do not have the hash that their sender announced.
+    Lie(Ask),
+    /// A piece has come from the registry.
+    Fetched(Piece),
+    RegistryFailed(RpcError),
+    DiskFailed(RpcError),
+}
+
+/// Another node's bulk port.
+#[derive(Clone, Copy)]
+pub(super) struct Address {
+    node_id: NodeId,
+    addr: SocketAddr,
+}
+
+/// The places where a node may be: its own address, and for one behind a NAT its address in the mesh.
+pub(super) fn addresses(engine: &EngineHandle, source: &Source) -> Vec<Address> {
+    let Source { node_id, addr, .. } = *source;
+    let mesh = engine.overlay().and_then(|overlay| overlay.mesh_address(node_id));
+    let mesh = mesh.map(|ip| SocketAddr::new(ip.into(), addr.port()));
+    [Some(addr), mesh].into_iter().flatten().map(|addr| Address { node_id, addr }).collect()
+}
+
+/// Opens a call at the first of `places` that answers, and forgets those before it.
+async fn open(link: &Link, places: &mut Vec<Address>, request: &PeerRequest) -> Option<RpcStream> {
+    let mut stream = dial(link, places, Method::Pieces).await?;
+    stream.send(request).await.ok().map(|()| stream)
+}
+
+async fn dial(link: &Link, places: &mut Vec<Address>, method: Method) -> Option<RpcStream> {
+    while let Some(Address { node_id, addr }) = places.first().copied() {
+        match link.bulk.open(addr, Expect::Node(node_id), method).await {
+            Ok(stream) => return Some(stream),
+            Err(err) => tracing::debug!(%node_id, err = %chain(&err), "a node does not answer"),
+        }
+        places.remove(0);
+    }
+    None
+}
+
+async fn answer<T: serde::de::DeserializeOwned>(stream: &mut RpcStream) -> Option<T> {
+    stream.recv::<Result<T, RpcError>>().await.ok()??.ok()
+}
+
+/// Whatever a node gives as the documents of an image.
+pub(super) async fn documents(
+    link: &Link,
+    mut places: Vec<Address>,
+    image: &Digest,
+) -> Option<Vec<Vec<u8>>> {
+    answer(&mut open(link, &mut places, &PeerRequest::Documents(image.clone())).await?).await
+}
+
+/// Has a node get an image, and waits for the number of bytes that it lacked.
+pub(super) async fn send_for(
+    engine: &EngineHandle,
+    link: &Link,
+    node: Source,
+    order: &TakeImage,
+) -> Result<u64, RpcError> {
+    let (own, mut places, order) = (link.clone(), addresses(engine, &node), order.clone());
+    let call = async move {
+        let mut stream = dial(&own, &mut places, Method::TakeImage).await?;
+        stream.send(&order).await.ok()?;
+        stream.recv().await.ok()?
+    };
+    let mut calls = tokio::task::JoinSet::new();
+    calls.spawn_on(call, &link.transfers);
+    let answer = calls.join_next().await.and_then(Result::ok).flatten();
+    answer.unwrap_or_else(|| Err(unavailable("the node does not answer")))
+}
+
+/// What the calls of one attempt share.
+pub(super) struct Errand {
+    pub(super) link: Link,
+    pub(super) image: Digest,
+    pub(super) parts: Vec<Arc<Part>>,
+    pub(super) stock: Arc<Stock>,
+    pub(super) news: mpsc::Sender<News>,
+}
+
+impl Errand {
+    async fn tell(&self, news: News) {
+        // Without a receiver the attempt is over, and this call is about to be dropped.
+        drop(self.news.send(news).await);
+    }
+
+    /// Passes a node's offers on. `found` gets the address at which the node answers.
+    pub(super) async fn watch(
+        self: Arc<Self>,
+        peer: NodeId,
+        mut places: Vec<Address>,
+        found: Arc<std::sync::OnceLock<Address>>,
+    ) {
+        let blobs = self.parts.iter().map(|part| part.blob.clone()).collect();
+        let request = PeerRequest::Watch { image: self.image.clone(), blobs };
+        if let Some(mut stream) = open(&self.link, &mut places, &request).await {
+            places.first().map(|place| found.get_or_init(|| *place));
+            while let Some(offers) = answer(&mut stream).await {
+                self.tell(News::Offers(peer, offers)).await;
+            }
+        }
+        self.tell(News::Gone(peer)).await;
+    }
+
+    /// Asks for a piece, checks it and keeps it.
+    pub(super) async fn ask(self: Arc<Self>, place: Option<Address>, ask: Ask) {
+        let received = tokio::time::timeout(PIECE_WAIT_MAX, self.receive(place, ask)).await;
+        let news = match received.ok().flatten() {
+            None => News::Answer(ask, None),
+            Some(Err(turn)) => News::Answer(ask, Some(turn)),
+            Some(Ok(bytes)) => match self.keep(ask.piece, bytes, Some(ask.hash)).await {
+                Ok(true) => News::Answer(ask, Some(Turn::Granted)),
+                Ok(false) => News::Lie(ask),
+                Err(error) => News::DiskFailed(error),
+            },
+        };
+        self.tell(news).await;
+    }
+
+    async fn receive(&self, place: Option<Address>, ask: Ask) -> Option<Result<Vec<u8>, Turn>> {
+        let Ask { piece: Piece { blob, index }, hash, scarce, .. } = ask;
+        let part = self.parts.get(usize::from(blob))?;
+        let (image, blob) = (self.image.clone(), part.blob.clone());
+        let request = PeerRequest::Piece { image, blob, index, hash, scarce };
+        let mut stream = open(&self.link, &mut vec![place?], &request).await?;
+        match answer(&mut stream).await? {
+            Turn::Granted => {}
+            turn => return Some(Err(turn)),
+        }
+        let (mut read, _write) = stream.into_bytes().await.ok()?;
+        let mut bytes = vec![0; piece_bytes(part.bytes, index)];
+        read.read_exact(&mut bytes).await.ok()?;
+        Some(Ok(bytes))
+    }
+
+    /// False: the bytes do not have the expected hash.
+    async fn keep(
+        &self,
+        piece: Piece,
+        bytes: Vec<u8>,
+        expected: Option<PieceHash>,
+    ) -> Result<bool, RpcError> {
+        let part = self.parts.get(usize::from(piece.blob)).cloned().ok_or_else(stopping)?;
+        let stock = Arc::clone(&self.stock);
+        let kept = blocking(move || {
+            let hash = sha256(&bytes);
+            if expected.is_some_and(|expected| expected != hash) {
+                return Ok(false);
+            }
+            stock.put(&part, piece.index, &bytes, hash).map(|()| true)
+        });
+        kept.await?.map_err(|err| unavailable(chain(&err)))
+    }
+
+    /// Reads every blob from the registry, from its first missing piece on.
+    pub(super) async fn fetch(&self, upstream: &Upstream) {
+        let mut blobs = Vec::new();
+        for (part, blob) in self.parts.iter().zip(0..) {
+            blobs.push(self.fetch_blob(upstream, blob, part));
+        }
+        let all = futures_util::stream::iter(blobs).buffer_unordered(LAYERS_AT_ONCE_MAX);
+        if let Err(news) = all.try_collect::<()>().await {
+            self.tell(news).await;
+        }
+    }
+
+    async fn fetch_blob(&self, upstream: &Upstream, blob: u8, part: &Part) -> Result<(), News> {
+        let offset = part.whole();
+        if offset == part.bytes {
+            return Ok(());
+        }
+        let (sender, mut chunks) = mpsc::channel(CHUNKS_MAX);
+        let download = async {
+            let ended = upstream.blob(&part.blob, (offset, part.bytes), sender).await;
+            ended.map_err(|err| News::RegistryFailed(registry_error(&err.into())))
+        };
+        let cut = async {
+            let (mut index, mut buffer) = (pieces(offset), Vec::new());
+            while let Some(Ok(chunk)) = chunks.recv().await {
+                buffer.extend_from_slice(&chunk);
+                while let length @ 1.. = piece_bytes(part.bytes, index)
+                    && buffer.len() >= length
+                {
+                    let (piece, rest) = (Piece { blob, index }, buffer.split_off(length));
+                    let bytes = std::mem::replace(&mut buffer, rest);
+                    self.keep(piece, bytes, None).await.map_err(News::DiskFailed)?;
+                    self.tell(News::Fetched(piece)).await;
+                    index += 1;
+                }
+                if index == pieces(part.bytes) && !buffer.is_empty() {
+                    let reason =
+                        format!("layer {} is longer than its manifest specifies", part.blob);
+                    return Err(News::RegistryFailed(unavailable(reason)));
+                }
+            }
+            Ok(())
+        };
+        tokio::try_join!(download, cut).map(drop)
+    }
+}
+
+pub(super) fn registry_error(err: &PullError) -> RpcError {
+    let code = if err.is_retryable() { ErrorCode::Unavailable } else { ErrorCode::NotFound };
+    RpcError::new(code, chain(err))
+}

@@ -1,0 +1,271 @@
+//! The handle: gets images for tasks, resolves names, pushes to the cluster, and serves the bulk port.
+
+use super::keeper::Keeper;
+use super::link::{Link, locked, stopping};
+use super::names;
+use super::policy::SpreadOptions;
+use super::serve::Counter;
+use super::transfer::{Failure, Order, Transfer};
+use futures_util::future::{BoxFuture, join_all};
+use shoal_engine::image::{Algorithm, Distribution, RegistryAuth};
+use shoal_engine::{EngineHandle, Event, EventType};
+use shoal_model::NodeId;
+use shoal_model::digest::Digest;
+use shoal_model::images::{ImageRequest, Orders, Rank, Source, TakeImage};
+use shoal_model::reference::Reference;
+use shoal_model::rpc::{ErrorCode, Method, RpcError};
+use shoal_transport::{RpcStream, StreamError};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+/// How often a push renews its release, which a new leader does not know.
+const RELEASE_PERIOD: Duration = Duration::from_secs(1);
+/// The pause after a spare copy has failed.
+const SPARE_PAUSE: Duration = Duration::from_secs(30);
+
+/// This node's part in passing images on. Clones are the same one.
+#[derive(Clone)]
+pub struct Spread(Arc<Inner>);
+
+struct Inner {
+    engine: EngineHandle,
+    counter: Counter,
+    keeper: Keeper,
+    /// With the loop that talks to the leader.
+    link: Mutex<Option<(Link, JoinSet<()>)>>,
+    /// One transfer at a time for each image. The last failure answers those who have waited with the same order.
+    turns: Mutex<BTreeMap<Digest, Weak<Turn>>>,
+}
+
+/// The digest of an image, and for each node the bytes that it lacked.
+pub type Pushed = (Digest, Vec<Result<u64, RpcError>>);
+
+type Turn = tokio::sync::Mutex<Option<(Order, Failure)>>;
+
+impl std::fmt::Debug for Spread {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Spread").finish_non_exhaustive()
+    }
+}
+
+impl Spread {
+    /// Does nothing until it has a link.
+    pub fn new(engine: EngineHandle, options: SpreadOptions) -> Self {
+        Self(Arc::new(Inner {
+            counter: Counter::new(engine.image_store().clone(), options.bytes_per_second),
+            keeper: Keeper::new(engine.clone(), options),
+            engine,
+            link: Mutex::default(),
+            turns: Mutex::default(),
+        }))
+    }
+
+    /// Takes part in a cluster until [`Self::detach`].
+    pub fn attach(&self, link: Link) {
+        let (this, own, mut work) = (self.clone(), link.clone(), JoinSet::new());
+        work.spawn_on(async move { this.follow_leader(&own).await }, &link.ordinary);
+        self.0.counter.reset();
+        *locked(&self.0.link) = Some((link, work));
+    }
+
+    /// Lets go of the link. Transfers end with the link's runtime.
+    pub fn detach(&self) -> BoxFuture<'static, ()> {
+        let work = locked(&self.0.link).take().map(|(_, work)| work);
+        Box::pin(async move { work.unwrap_or_default().shutdown().await })
+    }
+
+    fn link(&self) -> Result<Link, RpcError> {
+        locked(&self.0.link).as_ref().map(|(link, _)| link.clone()).ok_or_else(stopping)
+    }
+
+    async fn follow_leader(&self, link: &Link) {
+        let (keeper, orders) = (&self.0.keeper, watch::Sender::new(Orders::default()));
+        let (mut for_cleaning, mut for_spares) = (orders.subscribe(), orders.subscribe());
+        let clean = async {
+            while for_cleaning.changed().await.is_ok() {
+                let idle = for_cleaning.borrow_and_update().idle.clone();
+                keeper.clean(&idle).await;
+            }
+        };
+        let keep_spares = async {
+            let mut failed = BTreeMap::<Reference, tokio::time::Instant>::new();
+            while for_spares.changed().await.is_ok() {
+                failed.retain(|_, at| at.elapsed() < SPARE_PAUSE);
+                let spares = for_spares.borrow_and_update().spares.clone();
+                for name in spares {
+                    let wanted = !failed.contains_key(&name) && keeper.has_room();
+                    let Some(image) = name.digest().filter(|_| wanted).cloned() else { continue };
+                    let taken = self.take(TakeImage { name: name.clone(), image }).await;
+                    if let Err(err) = &taken {
+                        tracing::warn!(image = name.familiar(), %err, "failed to get a spare copy");
+                    }
+                    if !matches!(taken, Ok(1..)) {
+                        failed.insert(name, tokio::time::Instant::now());
+                    }
+                }
+            }
+        };
+        tokio::join!(keeper.announce(link, &orders), clean, keep_spares);
+    }
+
+    /// Keeps the cleaning away from the image with this manifest, which a task is about to use.
+    pub(crate) fn touch(&self, manifest: &Digest) {
+        self.0.keeper.touch(manifest);
+    }
+
+    /// Gets the image of a task. False: a plain pull has to do it.
+    pub(crate) async fn obtain(
+        &self,
+        name: &str,
+        auth: Option<RegistryAuth>,
+    ) -> Result<bool, RpcError> {
+        let (Ok(link), Ok(name)) = (self.link(), Reference::parse(name)) else { return Ok(false) };
+        let image = match name.digest() {
+            Some(digest) => digest.clone(),
+            None => {
+                let Ok(naming) = names::claims(&link, &name).await else { return Ok(false) };
+                let store = self.0.engine.image_store();
+                names::decide(store, &name, naming, auth.clone()).await?.digest
+            }
+        };
+        if image.algorithm() != Algorithm::Sha256 {
+            return Ok(false);
+        }
+        match self.transfer(Order { image, name, registry: Some(auth) }).await {
+            Ok(_) => Ok(true),
+            Err(Failure::PullInstead(_)) => Ok(false),
+            Err(Failure::Final(error)) => Err(error),
+        }
+    }
+
+    async fn take(&self, TakeImage { name, image }: TakeImage) -> Result<u64, RpcError> {
+        let taken = self.transfer(Order { image, name, registry: None }).await;
+        taken.map_err(|(Failure::PullInstead(error) | Failure::Final(error))| error)
+    }
+
+    /// It goes on without its caller, for as long as the leader sees a need.
+    async fn transfer(&self, order: Order) -> Result<u64, Failure> {
+        let (inner, link) = (Arc::clone(&self.0), self.link()?);
+        let turn = {
+            let mut turns = locked(&inner.turns);
+            turns.retain(|_, turn| turn.strong_count() > 0);
+            let turn = turns.get(&order.image).and_then(Weak::upgrade).unwrap_or_default();
+            turns.insert(order.image.clone(), Arc::downgrade(&turn));
+            turn
+        };
+        let mut last = turn.lock_owned().await;
+        if let Some((_, failure)) = last.as_ref().filter(|(failed, _)| *failed == order) {
+            return Err(failure.clone());
+        }
+        let name = order.name.familiar();
+        if order.registry.is_some() && inner.engine.image_inspect(&name).is_ok() {
+            return Ok(0);
+        }
+        let transfer = link.transfers.clone().spawn(async move {
+            let ended = Transfer::new(inner.engine.clone(), link, order.clone());
+            let ended = ended.run(&inner.counter).await;
+            *last = ended.clone().err().map(|failure| (order, failure));
+            if ended.is_ok() {
+                let event = Event::new(
+                    EventType::Image,
+                    "pull",
+                    &name,
+                    std::time::SystemTime::now().into(),
+                );
+                inner.engine.announce(event.with("name", &name)).await;
+            }
+            ended
+        });
+        transfer.await.map_err(|_| stopping())?
+    }
+
+    /// The image that a new version of a service is pinned to. `None`: no node has made one of that name, and only the
+    /// registry can tell.
+    pub fn resolve(
+        &self,
+        name: Reference,
+        auth: Option<RegistryAuth>,
+    ) -> BoxFuture<'_, Result<Option<Distribution>, RpcError>> {
+        Box::pin(async move {
+            let store = self.0.engine.image_store();
+            if let Some(pin) = names::made_here(store, &name).await? {
+                return Ok(Some(names::distribution(pin)));
+            }
+            let naming = names::claims(&self.link()?, &name).await.unwrap_or_default();
+            // An old pull must not pass for the registry's newest image.
+            match naming.filter(|naming| naming.rank != Rank::PulledOnManager) {
+                None => Ok(None),
+                naming => names::decide(store, &name, naming, auth).await.map(Some),
+            }
+        })
+    }
+
+    /// Brings an image and its tag to `nodes`, of which `own` is this one.
+    pub fn push(
+        &self,
+        name: Reference,
+        own: NodeId,
+        nodes: Vec<Source>,
+    ) -> BoxFuture<'_, Result<Pushed, RpcError>> {
+        Box::pin(async move {
+            let link = self.link()?;
+            let image = match (
+                name.digest(),
+                names::made_here(self.0.engine.image_store(), &name).await?,
+            ) {
+                (Some(digest), _) => digest.clone(),
+                (None, Some(pin)) => pin.digest,
+                (None, None) => {
+                    let none = format!("No such image: {}", name.familiar());
+                    let naming = names::claims(&link, &name).await?;
+                    names::pin(&name, &naming.ok_or(RpcError::new(ErrorCode::NotFound, none))?)?
+                        .digest
+                }
+            };
+            let name = if name.tag().is_some() { name.without_digest() } else { name };
+            let order = TakeImage { name, image: image.clone() };
+            let release = || link.ask::<()>(ImageRequest::Release(image.clone()));
+            release().await?;
+            let renew = async {
+                loop {
+                    tokio::time::sleep(RELEASE_PERIOD).await;
+                    // The nodes report the consequences of a failure.
+                    drop(release().await);
+                }
+            };
+            let mut each: Vec<BoxFuture<'_, _>> = Vec::new();
+            for node in nodes {
+                each.push(match node.node_id == own {
+                    true => Box::pin(self.take(order.clone())),
+                    false => {
+                        Box::pin(super::sources::send_for(&self.0.engine, &link, node, &order))
+                    }
+                });
+            }
+            tokio::select! {
+                taken = join_all(each) => Ok((image.clone(), taken)),
+                never = renew => never,
+            }
+        })
+    }
+
+    /// Serves [`Method::Pieces`] and [`Method::TakeImage`]. The caller has checked that the second is from a manager.
+    pub fn serve(
+        &self,
+        peer: NodeId,
+        method: Method,
+        mut stream: RpcStream,
+    ) -> BoxFuture<'_, Result<(), StreamError>> {
+        Box::pin(async move {
+            let Ok(link) = self.link() else { return Ok(()) };
+            if method == Method::Pieces {
+                return self.0.counter.serve(&link, peer, stream).await;
+            }
+            let Some(order) = stream.recv().await? else { return Ok(()) };
+            stream.reply(&self.take(order).await).await
+        })
+    }
+}

@@ -1,0 +1,138 @@
+//! The pieces that this node has of one image: blobs of the store, and blobs that are still arriving.
+
+use super::link::locked;
+use shoal_engine::image::share::{Part, Shelf};
+use shoal_engine::image::{ContentError, ImageStore};
+use shoal_model::NodeId;
+use shoal_model::digest::Digest;
+use shoal_model::images::{PIECE_BYTES, PieceHash};
+use shoal_transport::ca::sha256;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::sync::{Arc, Mutex, Weak};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+/// It lives while a transfer fills it or a node watches it.
+pub(super) struct Stock {
+    pub(super) shelf: Shelf,
+    /// Every piece in the order of its arrival: the position of its blob on the shelf, its index and its hash.
+    pub(super) log: watch::Sender<Vec<(usize, u32, PieceHash)>>,
+    /// The transfer has failed.
+    pub(super) withdrawn: CancellationToken,
+    /// The nodes that the leader has permitted.
+    pub(super) guests: Mutex<BTreeSet<NodeId>>,
+    blobs: Mutex<BTreeMap<usize, Blob>>,
+    writing: Mutex<()>,
+}
+
+struct Blob {
+    body: Body,
+    hashes: BTreeMap<u32, PieceHash>,
+}
+
+#[derive(Clone)]
+enum Body {
+    Stored(Arc<File>, u64),
+    Arriving(Arc<Part>),
+}
+
+impl Stock {
+    pub(super) fn new(shelf: Shelf, parts: &[Arc<Part>]) -> Arc<Self> {
+        let (log, withdrawn, guests, blobs, writing) = Default::default();
+        let stock = Self { shelf, log, withdrawn, guests, blobs, writing };
+        for part in parts {
+            let blob = Blob { body: Body::Arriving(Arc::clone(part)), hashes: BTreeMap::new() };
+            locked(&stock.blobs).extend(stock.position(&part.blob).map(|at| (at, blob)));
+        }
+        Arc::new(stock)
+    }
+
+    pub(super) fn position(&self, blob: &Digest) -> Option<usize> {
+        self.shelf.blobs.iter().position(|own| own == blob)
+    }
+
+    /// Keeps a piece, unless it is here already: what was unpacked or passed on must not change. Blocks.
+    pub(super) fn put(
+        &self,
+        part: &Part,
+        index: u32,
+        bytes: &[u8],
+        hash: PieceHash,
+    ) -> Result<(), ContentError> {
+        let Some(at) = self.position(&part.blob) else { return Ok(()) };
+        let has =
+            |index| locked(&self.blobs).get(&at).is_some_and(|it| it.hashes.contains_key(&index));
+        let _alone = locked(&self.writing);
+        if has(index) {
+            return Ok(());
+        }
+        part.write(u64::from(index) * PIECE_BYTES, bytes)?;
+        self.note(at, index, hash);
+        let gap = (pieces(part.whole())..).find(|index| !has(*index)).unwrap_or_default();
+        part.mark_whole(u64::from(gap) * PIECE_BYTES);
+        Ok(())
+    }
+
+    fn note(&self, at: usize, index: u32, hash: PieceHash) {
+        locked(&self.blobs).entry(at).and_modify(|blob| blob.hashes.extend([(index, hash)]));
+        self.log.send_modify(|log| log.push((at, index, hash)));
+    }
+
+    /// A piece with that hash, as the disk has it now. Blocks.
+    pub(super) fn read(&self, blob: &Digest, index: u32, hash: PieceHash) -> io::Result<Vec<u8>> {
+        let body = self.position(blob).and_then(|at| {
+            let blobs = locked(&self.blobs);
+            let blob = blobs.get(&at).filter(|blob| blob.hashes.get(&index) == Some(&hash))?;
+            Some(blob.body.clone())
+        });
+        body.ok_or(io::ErrorKind::NotFound)?.read(index)
+    }
+
+    /// Adds the pieces of blobs that the store has. Blocks, but not for longer than the stock is in use.
+    pub(super) fn hash(stock: &Weak<Self>, store: &ImageStore, blobs: &[Digest]) -> io::Result<()> {
+        for digest in blobs {
+            let Some(own) = stock.upgrade() else { break };
+            let position = own.position(digest);
+            let Some(at) = position.filter(|at| !locked(&own.blobs).contains_key(at)) else {
+                continue;
+            };
+            let file = store.open_blob(digest).map_err(io::Error::other)?;
+            let bytes = file.metadata()?.len();
+            let body = Body::Stored(Arc::new(file), bytes);
+            match locked(&own.blobs).entry(at) {
+                std::collections::btree_map::Entry::Occupied(_) => continue,
+                vacant => vacant.or_insert(Blob { body: body.clone(), hashes: BTreeMap::new() }),
+            };
+            drop(own);
+            for index in 0..pieces(bytes) {
+                let Some(own) = stock.upgrade() else { break };
+                own.note(at, index, sha256(&body.read(index)?));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Body {
+    fn read(&self, index: u32) -> io::Result<Vec<u8>> {
+        let (file, bytes) = match self {
+            Self::Stored(file, bytes) => (&**file, *bytes),
+            Self::Arriving(part) => (part.file(), part.bytes),
+        };
+        let mut piece = vec![0; piece_bytes(bytes, index)];
+        file.read_exact_at(&mut piece, u64::from(index) * PIECE_BYTES).map(|()| piece)
+    }
+}
+
+/// The number of pieces in a blob.
+pub(super) fn pieces(bytes: u64) -> u32 {
+    u32::try_from(bytes.div_ceil(PIECE_BYTES)).unwrap_or(u32::MAX)
+}
+
+/// The length of one piece of a blob.
+pub(super) fn piece_bytes(bytes: u64, index: u32) -> usize {
+    bytes.saturating_sub(u64::from(index) * PIECE_BYTES).min(PIECE_BYTES) as usize
+}

@@ -1,0 +1,490 @@
+//! Brings one image to this node, from the sources that the leader names.
+
+use super::board::Board;
+use super::link::{Link, blocking, locked, stopping, unavailable};
+use super::policy::{Course, course};
+use super::serve::Counter;
+use super::sources::{self, Address, Errand, News, addresses, registry_error};
+use super::stock::{Stock, piece_bytes, pieces};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use shoal_engine::EngineHandle;
+use shoal_engine::image::RegistryAuth;
+use shoal_engine::image::share::{Intake, Naming, Outline, Shelf, TakeError, Upstream};
+use shoal_model::NodeId;
+use shoal_model::digest::Digest;
+use shoal_model::error::chain;
+use shoal_model::images::{Guide, ImageRequest, Piece, RegistryUse, STARVED_AFTER_MS, Turn, Want};
+use shoal_model::reference::Reference;
+use shoal_model::rpc::{ErrorCode, RpcError};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{Instant, sleep, timeout};
+
+/// The pause between two questions to the leader doubles from the first to the last.
+const ASKING_PAUSE_FIRST: Duration = Duration::from_millis(25);
+const ASKING_PAUSE_MAX: Duration = Duration::from_millis(400);
+/// How often pauses and the course are looked at.
+const TICK: Duration = Duration::from_millis(25);
+/// The pause before a node is watched again.
+const WATCH_PAUSE: Duration = Duration::from_millis(100);
+/// Longest wait for documents, a dial to a node behind a NAT included.
+const DOCUMENTS_WAIT_MAX: Duration = Duration::from_secs(5);
+/// Nodes that are watched at a time, beside origins.
+const WATCHED_MAX: usize = 16;
+/// Attempts that end with a wrong blob.
+const ATTEMPTS_MAX: usize = 5;
+/// Maximum number of documents of an image: indexes, manifests, configuration.
+const DOCUMENTS_MAX: usize = 64;
+const NEWS_MAX: usize = 64;
+
+/// An image to get.
+#[derive(Clone, PartialEq)]
+pub(super) struct Order {
+    pub(super) image: Digest,
+    pub(super) name: Reference,
+    /// The registry may be asked, with these credentials.
+    pub(super) registry: Option<Option<RegistryAuth>>,
+}
+
+/// Why a transfer has failed.
+#[derive(Clone)]
+pub(super) enum Failure {
+    /// The cluster does not pass images on, or a layer from the registry is wrong: a plain pull has the last word.
+    PullInstead(RpcError),
+    Final(RpcError),
+}
+
+impl From<RpcError> for Failure {
+    fn from(error: RpcError) -> Self {
+        Self::Final(error)
+    }
+}
+
+pub(super) struct Transfer {
+    engine: EngineHandle,
+    link: Link,
+    order: Order,
+    state: Mutex<State>,
+}
+
+struct State {
+    guide: Option<Guide>,
+    home_made: bool,
+    registry: RegistryUse,
+    upstream: Option<Arc<Upstream>>,
+    registry_failure: Option<RpcError>,
+    dropped: Vec<NodeId>,
+    /// When something last arrived.
+    fed: Instant,
+    from_peers: u64,
+    from_registry: u64,
+}
+
+impl Transfer {
+    pub(super) fn new(engine: EngineHandle, link: Link, order: Order) -> Arc<Self> {
+        let state = State {
+            guide: None,
+            home_made: false,
+            registry: order.registry.as_ref().map_or(RegistryUse::Unable, |_| RegistryUse::Able),
+            upstream: None,
+            registry_failure: None,
+            dropped: Vec::new(),
+            fed: Instant::now(),
+            from_peers: 0,
+            from_registry: 0,
+        };
+        Arc::new(Self { engine, link, order, state: Mutex::new(state) })
+    }
+
+    /// Returns the bytes of layers that came.
+    pub(super) async fn run(self: &Arc<Self>, counter: &Counter) -> Result<u64, Failure> {
+        self.ask_leader().await?;
+        let ended = tokio::select! {
+            ended = self.bring(counter) => ended,
+            failure = self.keep_asking() => Err(failure),
+        };
+        if ended.is_err() {
+            // The next node need not wait for this one.
+            locked(&self.state).registry = RegistryUse::Unable;
+            drop(self.ask_leader().await);
+        }
+        ended?;
+        let State { from_peers, from_registry, .. } = *locked(&self.state);
+        let image = self.order.name.familiar();
+        tracing::info!(image, from_peers, from_registry, "an image has arrived");
+        Ok(from_peers + from_registry)
+    }
+
+    async fn keep_asking(&self) -> Failure {
+        let mut pause = ASKING_PAUSE_FIRST;
+        loop {
+            sleep(pause).await;
+            pause = ASKING_PAUSE_MAX.min(pause * 2);
+            if let Err(failure) = self.ask_leader().await {
+                return failure;
+            }
+        }
+    }
+
+    /// Fails if the image is not to be had this way, or is no longer needed.
+    async fn ask_leader(&self) -> Result<(), Failure> {
+        let want = {
+            let state = locked(&self.state);
+            Want {
+                image: self.order.image.clone(),
+                name: self.order.name.clone(),
+                registry: state.registry,
+                starved: state.idle_ms() >= STARVED_AFTER_MS,
+                dropped: state.dropped.clone(),
+            }
+        };
+        let guide = match self.link.ask(ImageRequest::Want(want)).await {
+            Ok(guide) => Some(guide),
+            Err(error) if error.code.is_retryable() => None,
+            Err(error) if error.code == ErrorCode::PermissionDenied => return Err(error.into()),
+            Err(error) => return Err(Failure::PullInstead(error)),
+        };
+        let mut state = locked(&self.state);
+        state.home_made = guide.as_ref().map_or(state.home_made, |guide: &Guide| guide.home_made);
+        state.guide = guide;
+        Ok(())
+    }
+
+    /// True: this node goes to the registry now.
+    fn steer(&self) -> Result<bool, RpcError> {
+        let mut state = locked(&self.state);
+        match course(state.guide.as_ref(), state.registry, state.idle_ms()) {
+            Course::Stay => Ok(false),
+            Course::Fetch => {
+                state.registry = RegistryUse::Fetching;
+                Ok(true)
+            }
+            Course::GiveUp => {
+                let name = self.order.name.familiar();
+                let lack = match state.dropped.len() {
+                    0 => format!("no node that can be reached has `{name}` for this platform"),
+                    _ => format!("the nodes that have `{name}` sent wrong data"),
+                };
+                Err(match &state.registry_failure {
+                    Some(error) => RpcError::new(error.code, format!("{error}; {lack}")),
+                    None => RpcError::new(ErrorCode::NotFound, lack),
+                })
+            }
+        }
+    }
+
+    async fn bring(self: &Arc<Self>, counter: &Counter) -> Result<(), Failure> {
+        let (store, image) = (self.engine.image_store().clone(), self.order.image.clone());
+        // An image that is here may still lack its tag.
+        let own = move || Outline::read(&image, &store.shelf(&image).ok()??.documents).ok()?;
+        let outline = match blocking(own).await? {
+            Some(outline) => outline,
+            None => self.outline().await?,
+        };
+        let store = self.engine.image_store().clone();
+        let intake = Arc::new(blocking(move || store.intake(outline)).await?);
+        let mut failure = stopping();
+        for _ in 0..ATTEMPTS_MAX {
+            let Some((voucher, error)) = self.attempt(counter, &intake).await? else {
+                return Ok(());
+            };
+            let Some(voucher) = voucher else { return Err(Failure::PullInstead(error)) };
+            self.drop_peer(voucher, &error.message);
+            failure = error;
+        }
+        Err(Failure::PullInstead(failure))
+    }
+
+    /// Asks the origins, and beside them the registry if it is this node's turn.
+    async fn outline(self: &Arc<Self>) -> Result<Outline, RpcError> {
+        let from_registry = async {
+            loop {
+                if self.steer()?
+                    && let Some(outline) = self.open_upstream().await
+                {
+                    return Ok(outline);
+                }
+                sleep(TICK).await;
+            }
+        };
+        let from_peers = async {
+            loop {
+                if let Some(outline) = self.outline_of_peers().await? {
+                    return Ok(outline);
+                }
+                sleep(TICK).await;
+            }
+        };
+        let outline: Result<_, RpcError> = tokio::select! {
+            outline = from_registry => outline,
+            outline = from_peers => outline,
+        };
+        let mut state = locked(&self.state);
+        state.fed = Instant::now();
+        if state.registry == RegistryUse::Fetching && state.upstream.is_none() {
+            state.registry = RegistryUse::Able;
+        }
+        outline
+    }
+
+    async fn outline_of_peers(&self) -> Result<Option<Outline>, RpcError> {
+        let (image, mut calls) = (&self.order.image, FuturesUnordered::new());
+        let sources = locked(&self.state).guide.clone().unwrap_or_default().sources;
+        for source in sources.iter().filter(|source| source.origin) {
+            let call = sources::documents(&self.link, addresses(&self.engine, source), image);
+            calls.push(timeout(DOCUMENTS_WAIT_MAX, call));
+        }
+        while let Some(answer) = calls.next().await {
+            let mut documents = answer.ok().flatten().unwrap_or_default();
+            documents.truncate(DOCUMENTS_MAX);
+            // Only documents that follow from the digest are parsed, so an error is the image's own.
+            let outline = Outline::read(image, &documents).map_err(|err| {
+                let name = self.order.name.familiar();
+                RpcError::new(
+                    ErrorCode::NotFound,
+                    format!("`{name}` can't be used: {}", chain(&err)),
+                )
+            })?;
+            if outline.is_some() {
+                return Ok(outline);
+            }
+        }
+        Ok(None)
+    }
+
+    async fn open_upstream(&self) -> Option<Outline> {
+        let name = self.order.name.with_digest(self.order.image.clone());
+        let auth = self.order.registry.clone().flatten();
+        let opened = self.engine.image_store().upstream(&name, auth).await;
+        let mut state = locked(&self.state);
+        match opened {
+            Ok((upstream, outline)) => {
+                state.upstream = Some(Arc::new(upstream));
+                Some(outline)
+            }
+            Err(err) => {
+                state.lose_registry(registry_error(&err));
+                None
+            }
+        }
+    }
+
+    async fn fetch(self: Arc<Self>, errand: Arc<Errand>) {
+        if locked(&self.state).upstream.is_none() {
+            self.open_upstream().await;
+        }
+        let upstream = locked(&self.state).upstream.clone();
+        if let Some(upstream) = upstream {
+            errand.fetch(&upstream).await;
+        }
+    }
+
+    /// Gets the blobs that are missing. `Some`: one of them was wrong, on the word of this node or else of the registry.
+    async fn attempt(
+        self: &Arc<Self>,
+        counter: &Counter,
+        intake: &Arc<Intake>,
+    ) -> Result<Option<(Option<NodeId>, RpcError)>, Failure> {
+        let own = Arc::clone(intake);
+        let parts = blocking(move || own.parts()).await?.map_err(|err| unavailable(chain(&err)))?;
+        let (outline, image) = (intake.outline(), self.order.image.clone());
+        let shelf = Shelf {
+            documents: outline.documents(),
+            blobs: outline.layers().iter().map(|layer| layer.blob.clone()).collect(),
+            tags: vec![self.order.name.clone()],
+        };
+        let stock = Stock::new(shelf, &parts);
+        counter.display(&image, &stock);
+        let withdrawal = stock.withdrawn.clone().drop_guard();
+        let board = Board::new(parts.iter().map(|it| pieces(it.bytes)).collect(), rand::random());
+        let (sender, news) = mpsc::channel(NEWS_MAX);
+        let link = self.link.clone();
+        let errand = Arc::new(Errand { link, image, parts: parts.clone(), stock, news: sender });
+        let (watches, calls, began) = (BTreeMap::new(), JoinSet::new(), Instant::now());
+        let mut gathering = Gathering { transfer: self, errand, board, watches, calls, began };
+        let naming =
+            Naming { name: self.order.name.clone(), home_made: locked(&self.state).home_made };
+        let ended = tokio::select! {
+            ended = intake.complete(&parts, &naming) => ended,
+            failure = gathering.run(news) => return Err(failure),
+        };
+        match &ended {
+            Ok(()) => drop(withdrawal.disarm()),
+            Err(TakeError::Local(err)) => return Err(unavailable(chain(err)).into()),
+            Err(err @ TakeError::Bytes { blob, .. }) => {
+                let at = parts.iter().zip(0..).find(|(part, _)| part.blob == *blob);
+                let voucher = at.and_then(|(_, at)| gathering.board.voucher(at));
+                return Ok(Some((voucher, unavailable(chain(err)))));
+            }
+        }
+        Ok(None)
+    }
+
+    fn drop_peer(&self, node_id: NodeId, reason: &str) {
+        let mut state = locked(&self.state);
+        if !state.dropped.contains(&node_id) {
+            let image = self.order.name.familiar();
+            tracing::warn!(%node_id, image, reason, "a node is dropped as a source of an image");
+            state.dropped.push(node_id);
+            state.fed = Instant::now();
+        }
+    }
+}
+
+impl State {
+    fn idle_ms(&self) -> u64 {
+        u64::try_from(self.fed.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    fn lose_registry(&mut self, error: RpcError) {
+        (self.registry, self.upstream) = (RegistryUse::Unable, None);
+        self.registry_failure = Some(error);
+    }
+}
+
+/// The loop of one attempt. Its calls end with it.
+struct Gathering<'a> {
+    transfer: &'a Arc<Transfer>,
+    errand: Arc<Errand>,
+    board: Board,
+    watches: BTreeMap<NodeId, Watch>,
+    calls: JoinSet<()>,
+    began: Instant,
+}
+
+enum Watch {
+    Open(AbortHandle, Arc<OnceLock<Address>>),
+    Ended(Instant),
+}
+
+impl Gathering<'_> {
+    /// Returns only if the pieces can't be had.
+    async fn run(&mut self, mut news: mpsc::Receiver<News>) -> Failure {
+        if locked(&self.transfer.state).registry == RegistryUse::Fetching {
+            self.fetch();
+        }
+        let mut ticks = tokio::time::interval(TICK);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut batch = Vec::new();
+        loop {
+            let handled = tokio::select! {
+                _ = news.recv_many(&mut batch, NEWS_MAX) => batch.drain(..).try_for_each(|it| self.hear(it)),
+                _ = ticks.tick() => self.look_around(),
+            };
+            if let Err(failure) = handled {
+                return failure;
+            }
+            while let Some(ask) = self.board.next(self.now_ms()) {
+                let place = match self.watches.get(&ask.peer) {
+                    Some(Watch::Open(_, place)) => place.get().copied(),
+                    Some(Watch::Ended(_)) | None => None,
+                };
+                self.calls.spawn(Arc::clone(&self.errand).ask(place, ask));
+            }
+        }
+    }
+
+    fn now_ms(&self) -> u64 {
+        u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    fn fetch(&mut self) {
+        self.calls.spawn(Arc::clone(self.transfer).fetch(Arc::clone(&self.errand)));
+    }
+
+    fn hear(&mut self, news: News) -> Result<(), Failure> {
+        let now_ms = self.now_ms();
+        match news {
+            News::Offers(peer, offers) => {
+                for (piece, hash) in offers {
+                    self.board.offer(peer, piece, hash, now_ms);
+                }
+            }
+            News::Gone(peer) => self.part_with(peer),
+            News::Answer(ask, turn) => {
+                self.board.answered(ask, turn, now_ms);
+                if turn == Some(Turn::Granted) {
+                    self.count(ask.piece, |state| &mut state.from_peers);
+                }
+            }
+            News::Lie(ask) => {
+                self.board.answered(ask, None, now_ms);
+                self.transfer.drop_peer(ask.peer, "a piece does not have the announced hash");
+                self.part_with(ask.peer);
+            }
+            News::Fetched(piece) => {
+                self.board.got(piece);
+                self.count(piece, |state| &mut state.from_registry);
+            }
+            News::RegistryFailed(error) => {
+                let mut state = locked(&self.transfer.state);
+                state.lose_registry(error.clone());
+                // A plain pull also tries the mirrors after this one.
+                if state.guide.iter().flat_map(|it| &it.sources).all(|it| !it.origin) {
+                    return Err(Failure::PullInstead(error));
+                }
+            }
+            News::DiskFailed(error) => return Err(error.into()),
+        }
+        Ok(())
+    }
+
+    fn count(&self, piece: Piece, counter: fn(&mut State) -> &mut u64) {
+        let blob = self.errand.parts.get(usize::from(piece.blob)).map_or(0, |part| part.bytes);
+        let mut state = locked(&self.transfer.state);
+        *counter(&mut state) += piece_bytes(blob, piece.index) as u64;
+        state.fed = Instant::now();
+    }
+
+    fn part_with(&mut self, peer: NodeId) {
+        self.board.part_with(peer);
+        if let Some(Watch::Open(call, _)) = self.watches.insert(peer, Watch::Ended(Instant::now()))
+        {
+            call.abort();
+        }
+    }
+
+    /// Follows the newest guide.
+    fn look_around(&mut self) -> Result<(), Failure> {
+        while self.calls.try_join_next().is_some() {}
+        if self.board.is_complete() {
+            // Unpacking takes its time.
+            locked(&self.transfer.state).fed = Instant::now();
+            return Ok(());
+        }
+        if self.transfer.steer()? {
+            self.fetch();
+        }
+        let (guide, dropped, idle_ms) = {
+            let state = locked(&self.transfer.state);
+            (state.guide.clone().unwrap_or_default(), state.dropped.clone(), state.idle_ms())
+        };
+        if idle_ms >= STARVED_AFTER_MS
+            && let Some(blocker) = self.board.blocker()
+        {
+            self.transfer
+                .drop_peer(blocker, "it withholds pieces that differ from those of others");
+            self.part_with(blocker);
+        }
+        self.watches.retain(|_, it| !matches!(it, Watch::Ended(at) if at.elapsed() >= WATCH_PAUSE));
+        for source in guide.sources.iter().filter(|source| !dropped.contains(&source.node_id)) {
+            let peer = source.node_id;
+            match self.watches.get(&peer) {
+                Some(Watch::Open(..)) => {}
+                None if source.origin || self.watches.len() < WATCHED_MAX => {
+                    let (places, found) =
+                        (addresses(&self.transfer.engine, source), Arc::default());
+                    let watch = Arc::clone(&self.errand).watch(peer, places, Arc::clone(&found));
+                    self.watches.insert(peer, Watch::Open(self.calls.spawn(watch), found));
+                }
+                Some(Watch::Ended(_)) | None => continue,
+            }
+            self.board.meet(peer, source.origin);
+        }
+        Ok(())
+    }
+}

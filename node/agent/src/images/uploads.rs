@@ -1,0 +1,78 @@
+//! Which requests for pieces a node serves now, and how fast. Pure.
+
+use super::board::ASKED_PER_PEER_MAX;
+use shoal_model::NodeId;
+use shoal_model::images::{PIECE_BYTES, PieceHash, Turn};
+use std::collections::VecDeque;
+
+/// Uploads at a time. More of them would only make each piece reach its next relay later.
+const UPLOADS_MAX: usize = 6;
+/// A scarce piece is sent a second time only beside fewer uploads than this.
+const UPLOADS_BESIDE_REPEAT_MAX: usize = 2;
+/// After this time an upload is in nobody's way, and sending its piece again is not a repeat.
+const MEMORY_MS: u64 = 1_500;
+/// Longest wait for bandwidth.
+const WAIT_MAX_US: u64 = 1_000_000;
+/// Bandwidth that was not used is saved for this long, because timers are coarse.
+const BURST_US: u64 = 20_000;
+
+/// The uploads of a node, over all images.
+pub(super) struct Uploads {
+    bytes_per_second: u64,
+    /// When the bandwidth that has been given out is used up.
+    spent_until_us: u64,
+    open: Vec<Upload>,
+    recent: VecDeque<Upload>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Upload {
+    pub(super) peer: NodeId,
+    pub(super) hash: PieceHash,
+    pub(super) began_us: u64,
+}
+
+impl Uploads {
+    /// Zero: no limit.
+    pub(super) fn new(bytes_per_second: u64) -> Self {
+        Self { bytes_per_second, spent_until_us: 0, open: Vec::new(), recent: VecDeque::new() }
+    }
+
+    /// Opens an upload, and returns the microseconds that it has to wait. An origin's bandwidth goes to the pieces that
+    /// nobody has yet.
+    pub(super) fn admit(&mut self, new: Upload, scarce: bool) -> Result<u64, Turn> {
+        let now_us = new.began_us;
+        let is_fresh = |upload: &Upload| now_us < upload.began_us + MEMORY_MS * 1_000;
+        while self.recent.pop_front_if(|upload| !is_fresh(upload)).is_some() {}
+        let fresh = self.open.iter().filter(|upload| is_fresh(upload));
+        let own = self.open.iter().filter(|upload| upload.peer == new.peer).count();
+        let wait_us = self.spent_until_us.saturating_sub(now_us);
+        // The end of an upload may be heard after the peer's next request.
+        if fresh.clone().count() >= UPLOADS_MAX
+            || own >= 2 * ASKED_PER_PEER_MAX
+            || wait_us > WAIT_MAX_US
+        {
+            return Err(Turn::Full);
+        }
+        let is_same = |upload: &Upload| upload.hash == new.hash && upload.peer != new.peer;
+        let is_busy = fresh.clone().count() >= UPLOADS_BESIDE_REPEAT_MAX;
+        if scarce && (fresh.clone().any(is_same) || (is_busy && self.recent.iter().any(is_same))) {
+            return Err(Turn::Taken);
+        }
+        let cost_us = (PIECE_BYTES * 1_000_000).checked_div(self.bytes_per_second).unwrap_or(0);
+        self.spent_until_us = self.spent_until_us.max(now_us.saturating_sub(BURST_US)) + cost_us;
+        self.open.push(new);
+        self.recent.push_back(new);
+        Ok(wait_us)
+    }
+
+    pub(super) fn end_all(&mut self) {
+        self.open.clear();
+    }
+
+    pub(super) fn end(&mut self, upload: Upload) {
+        if let Some(at) = self.open.iter().position(|open| *open == upload) {
+            self.open.swap_remove(at);
+        }
+    }
+}

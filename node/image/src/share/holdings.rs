@@ -1,0 +1,114 @@
+//! The images that this node can give to others.
+
+use crate::content::ContentError;
+use crate::index::{Index, Standing};
+use crate::manifest::{DOCKER_MANIFEST, OCI_MANIFEST};
+use crate::store::{ImageStore, Inner};
+use shoal_model::digest::Digest;
+use shoal_model::images::{HOLDINGS_MAX, Holding, NAMES_PER_IMAGE_MAX, Pin, Provenance};
+use shoal_model::reference::Reference;
+use shoal_model::spec::Platform;
+use std::collections::BTreeMap;
+use tokio::sync::watch;
+
+/// The parts of an image that is in the store.
+#[derive(Debug)]
+pub struct Shelf {
+    pub documents: Vec<Vec<u8>>,
+    /// The blobs of its layers.
+    pub blobs: Vec<Digest>,
+    pub tags: Vec<Reference>,
+}
+
+impl ImageStore {
+    /// Changes whenever the list of images does.
+    pub fn changes(&self) -> watch::Receiver<()> {
+        self.inner.changed.subscribe()
+    }
+
+    /// The listed images. If there are too many, those without a name are left out first. Blocks.
+    pub fn holdings(&self) -> Vec<Holding> {
+        let index = self.inner.index();
+        let mut names: BTreeMap<&Digest, Vec<&Reference>> = BTreeMap::new();
+        for (name, id) in index.names.iter().chain(&index.digests) {
+            names.entry(id).or_default().push(name);
+        }
+        let nameless = index.images.keys().filter(|id| !names.contains_key(id));
+        let ids = names.keys().copied().chain(nameless);
+        let listed = ids.filter(|id| *index.standing(id) == Standing::Listed);
+        let holding = |id| self.inner.holding(&index, id, names.get(id).map_or(&[], Vec::as_slice));
+        listed.filter_map(holding).take(HOLDINGS_MAX).collect()
+    }
+
+    /// The image with this tag, if the tag was given on this node. Blocks.
+    pub fn made_here(&self, name: &Reference) -> Option<Pin> {
+        let index = self.inner.index();
+        let id = index.names.get(name)?;
+        let digests = index.digests.iter().filter(|(_, image)| *image == id);
+        let names: Vec<_> = [name].into_iter().chain(digests.map(|(name, _)| name)).collect();
+        let held = self.inner.holding(&index, id, &names)?;
+        (held.names.first()?.1 == Provenance::Made).then_some(held.pin)
+    }
+
+    /// The image with this manifest or index. Blocks.
+    ///
+    /// # Errors
+    /// A document can't be read.
+    pub fn shelf(&self, image: &Digest) -> Result<Option<Shelf>, ContentError> {
+        let index = self.inner.index();
+        let Some((id, record)) = index.pinned(image).and_then(|id| index.images.get_key_value(id))
+        else {
+            return Ok(None);
+        };
+        let documents = [id, &record.manifest].into_iter().chain(index.indexes(id));
+        let documents = documents.map(|digest| self.inner.content.read_document(digest));
+        let tags = index.names.iter().filter(|(_, image)| *image == id);
+        Ok(Some(Shelf {
+            documents: documents.collect::<Result<_, _>>()?,
+            blobs: record.layers.iter().map(|layer| layer.blob.clone()).collect(),
+            tags: tags.map(|(name, _)| name.clone()).collect(),
+        }))
+    }
+
+    /// Percent of the store's file system that are in use. Blocks.
+    pub fn disk_percent(&self) -> Option<u64> {
+        let disk = nix::sys::statvfs::statvfs(self.inner.content.root()).ok()?;
+        let used = disk.blocks().saturating_sub(disk.blocks_free());
+        (used * 100).checked_div(used + disk.blocks_available())
+    }
+}
+
+impl Inner {
+    fn holding(&self, index: &Index, id: &Digest, names: &[&Reference]) -> Option<Holding> {
+        let (record, config) = (index.images.get(id)?, self.config(id)?);
+        let shared = index.notes.get(id).map(|notes| notes.shared.clone()).unwrap_or_default();
+        let (digests, tags): (Vec<&Reference>, Vec<&Reference>) =
+            names.iter().partition(|name| name.digest().is_some());
+        let provenance = |tag: &Reference| match digests
+            .iter()
+            .any(|other| other.repository() == tag.repository())
+        {
+            false => Provenance::Made,
+            true if shared.home_made => Provenance::Copied,
+            true => Provenance::Pulled,
+        };
+        let is_dockers = record.layers.iter().any(|layer| layer.media_type.contains("docker"));
+        let pin = Pin {
+            digest: record.manifest.clone(),
+            media_type: if is_dockers { DOCKER_MANIFEST } else { OCI_MANIFEST }.to_owned(),
+            bytes: self.content.blob_path(&record.manifest).metadata().ok()?.len(),
+            platform: Platform {
+                os: config.config.os().to_string(),
+                architecture: config.config.architecture().to_string(),
+            },
+        };
+        let some = names.iter().take(NAMES_PER_IMAGE_MAX);
+        Some(Holding {
+            pin,
+            aliases: index.indexes(id).take(NAMES_PER_IMAGE_MAX).cloned().collect(),
+            names: some.map(|name| ((*name).clone(), provenance(name))).collect(),
+            home_made: shared.home_made || digests.is_empty(),
+            borrowed: shared.borrowed && tags.is_empty(),
+        })
+    }
+}

@@ -1,0 +1,11 @@
+//! The store's side of passing images between nodes: what it can give, and how it takes an image in pieces.
+//!
+//! *Absent:* nodes, and any trust in the source. Documents and layers are checked against the digest that was asked for.
+
+mod holdings;
+mod outline;
+mod take;
+
+pub use holdings::Shelf;
+pub use outline::{Outline, Upstream};
+pub use take::{Intake, Naming, Part, TakeError};

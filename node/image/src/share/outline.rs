@@ -1,0 +1,126 @@
+//! The documents of an image, read from wherever they came.
+
+use crate::hash::sha256;
+use crate::image::Layer;
+use crate::manifest::{Document, Manifest, ManifestError, ParsedConfig, layers_of};
+use crate::pull::{INDEX_DEPTH_MAX, PullError};
+use crate::registry::{Registry, RegistryAuth, RegistryError};
+use crate::store::ImageStore;
+use bytes::Bytes;
+use shoal_model::digest::Digest;
+use shoal_model::reference::Reference;
+use shoal_model::spec::Platform;
+use std::io;
+use tokio::sync::mpsc;
+
+/// An image for this machine without its layers. Every document in it follows from one digest.
+#[derive(Debug, Clone)]
+pub struct Outline {
+    /// Indexes from the top down, the manifest, the configuration.
+    pub(super) documents: Vec<(Digest, Vec<u8>)>,
+    pub(super) manifest: Digest,
+    pub(super) id: Digest,
+    pub(super) layers: Vec<Layer>,
+}
+
+/// How far the documents at hand lead.
+enum Reading {
+    Whole(Box<Outline>),
+    LacksManifest(Digest),
+    LacksConfig(Manifest),
+}
+
+impl Outline {
+    /// Follows `top` through `documents`, which may be anything. `None`: one is missing.
+    ///
+    /// # Errors
+    /// The image is malformed, or for another machine.
+    pub fn read(top: &Digest, documents: &[Vec<u8>]) -> Result<Option<Self>, ManifestError> {
+        Ok(match read(top, documents)? {
+            Reading::Whole(outline) => Some(*outline),
+            Reading::LacksManifest(_) | Reading::LacksConfig(_) => None,
+        })
+    }
+
+    /// The documents, for the next node.
+    pub fn documents(&self) -> Vec<Vec<u8>> {
+        self.documents.iter().map(|(_, bytes)| bytes.clone()).collect()
+    }
+
+    /// Lowest first.
+    pub fn layers(&self) -> &[Layer] {
+        &self.layers
+    }
+}
+
+fn read(top: &Digest, documents: &[Vec<u8>]) -> Result<Reading, ManifestError> {
+    let at_hand: Vec<_> = documents.iter().map(|bytes| (sha256(bytes), bytes)).collect();
+    let find = |digest: &Digest| at_hand.iter().find(|(own, _)| own == digest).map(|it| it.1);
+    let (machine, mut next, mut chain) = (Platform::of_this_binary(), top.clone(), Vec::new());
+    for _ in 0..INDEX_DEPTH_MAX {
+        let Some(bytes) = find(&next) else { return Ok(Reading::LacksManifest(next)) };
+        chain.push((next.clone(), bytes.clone()));
+        let manifest = match Document::parse(bytes)? {
+            Document::Manifest(manifest) => manifest,
+            Document::Index(index) => {
+                next = index.select(&machine)?.digest.clone();
+                continue;
+            }
+        };
+        let id = manifest.config.digest.clone();
+        let Some(bytes) = find(&id) else { return Ok(Reading::LacksConfig(manifest)) };
+        let config = ParsedConfig::parse(bytes)?;
+        config.check_platform(&machine)?;
+        chain.push((id.clone(), bytes.clone()));
+        let layers = layers_of(&manifest, &config)?;
+        let outline = Outline { documents: chain, manifest: next, id, layers };
+        return Ok(Reading::Whole(Box::new(outline)));
+    }
+    Err(ManifestError::NotAnImage { media_type: "index of indexes".to_owned() })
+}
+
+/// The repository of an image in its registry, or in a mirror.
+pub struct Upstream(Registry);
+
+impl Upstream {
+    /// Sends a blob of `total` bytes from `offset` on. The receiver checks the digest.
+    ///
+    /// # Errors
+    /// [`RegistryError`].
+    pub async fn blob(
+        &self,
+        digest: &Digest,
+        (offset, total): (u64, u64),
+        sender: mpsc::Sender<io::Result<Bytes>>,
+    ) -> Result<(), RegistryError> {
+        self.0.blob_from(digest, (offset, total), sender, |_| {}).await
+    }
+}
+
+impl ImageStore {
+    /// Reads the documents of an image from its registry.
+    ///
+    /// # Errors
+    /// [`PullError`].
+    pub async fn upstream(
+        &self,
+        name: &Reference,
+        auth: Option<RegistryAuth>,
+    ) -> Result<(Upstream, Outline), PullError> {
+        let (registry, top) = Registry::connect(&self.inner.options, name, auth).await?;
+        let mut documents = vec![top.bytes.to_vec()];
+        let unusable = |err| PullError::Manifest { reference: name.familiar(), err };
+        for _ in 0..=INDEX_DEPTH_MAX {
+            documents.push(match read(&top.digest, &documents).map_err(unusable)? {
+                Reading::Whole(outline) => return Ok((Upstream(registry), *outline)),
+                Reading::LacksManifest(digest) => {
+                    registry.manifest(Some(&digest), None).await?.bytes.to_vec()
+                }
+                Reading::LacksConfig(Manifest { config, .. }) => {
+                    registry.document(&config.digest, config.size).await?
+                }
+            });
+        }
+        Err(unusable(ManifestError::NotAnImage { media_type: "document without SHA-256".into() }))
+    }
+}

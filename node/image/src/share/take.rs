@@ -1,0 +1,281 @@
+//! Takes in an image whose blobs arrive in any order. Each layer is unpacked as far as its blob is whole.
+
+use super::outline::Outline;
+use crate::content::{ContentError, READ_BYTES, TmpPath, sync_dir};
+use crate::image::Layer;
+use crate::index::{ImageRecord, Index, Standing};
+use crate::layer::{DOWNLOAD_CHUNKS_MAX, LayerError, Source, StagedLayer, stage_layer};
+use crate::store::{Hold, ImageStore, LAYERS_AT_ONCE_MAX, layer_names};
+use crate::tree::unpack::UnpackError;
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use shoal_model::digest::Digest;
+use shoal_model::reference::Reference;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+use tokio::sync::{mpsc, watch};
+
+/// An image on its way in. Layers that are complete stay while this lives.
+#[derive(Debug)]
+pub struct Intake {
+    store: ImageStore,
+    outline: Outline,
+    _hold: Hold,
+}
+
+/// A blob on its way in: a temporary file that goes with its last user.
+#[derive(Debug)]
+pub struct Part {
+    pub blob: Digest,
+    pub bytes: u64,
+    file: File,
+    path: TmpPath,
+    /// Bytes at the start that will not change any more.
+    whole: watch::Sender<u64>,
+}
+
+/// The names that a new image gets.
+#[derive(Debug, Clone)]
+pub struct Naming {
+    /// With a tag and without a digest, it gets that tag.
+    pub name: Reference,
+    /// No registry is known to have it.
+    pub home_made: bool,
+}
+
+/// Why an image was not taken in.
+#[derive(Debug, thiserror::Error)]
+pub enum TakeError {
+    /// The bytes are to blame: they may be right from another source.
+    #[error("failed to get layer {blob}")]
+    Bytes {
+        blob: Digest,
+        #[source]
+        err: LayerError,
+    },
+    /// This machine is to blame.
+    #[error(transparent)]
+    Local(#[from] LayerError),
+}
+
+impl From<ContentError> for TakeError {
+    fn from(err: ContentError) -> Self {
+        Self::Local(err.into())
+    }
+}
+
+impl Part {
+    /// Blocks. The bytes below [`Self::mark_whole`] must not be written again.
+    ///
+    /// # Errors
+    /// The disk is full, or fails.
+    pub fn write(&self, offset: u64, bytes: &[u8]) -> Result<(), ContentError> {
+        let written = self.file.write_all_at(bytes, offset);
+        written.map_err(|err| ContentError::io("write", &self.path.0, err))
+    }
+
+    /// Lets the first `bytes` be unpacked.
+    pub fn mark_whole(&self, bytes: u64) {
+        self.whole.send_replace(bytes.min(self.bytes));
+    }
+
+    /// The bytes that were marked.
+    pub fn whole(&self) -> u64 {
+        *self.whole.borrow()
+    }
+
+    /// The file, to read what has been written.
+    pub fn file(&self) -> &File {
+        &self.file
+    }
+
+    /// Sends the bytes in order, as they become whole.
+    async fn feed(self: Arc<Self>, sender: mpsc::Sender<io::Result<Bytes>>) {
+        let (mut whole, mut offset) = (self.whole.subscribe(), 0);
+        while offset < self.bytes {
+            let more = async { whole.wait_for(|whole| *whole > offset).await.map(|it| *it) };
+            let end = tokio::select! {
+                end = more => end.unwrap_or(offset).min(offset + READ_BYTES as u64),
+                () = sender.closed() => return,
+            };
+            let part = Arc::clone(&self);
+            let read = tokio::task::spawn_blocking(move || {
+                let mut chunk = vec![0; (end - offset) as usize];
+                part.file.read_exact_at(&mut chunk, offset).map(|()| Bytes::from(chunk))
+            });
+            if sender.send(read.await.unwrap_or_else(|err| Err(err.into()))).await.is_err() {
+                return;
+            }
+            offset = end;
+        }
+    }
+}
+
+impl ImageStore {
+    /// Begins to take an image in. Blocks.
+    pub fn intake(&self, outline: Outline) -> Intake {
+        let mut names = layer_names(&outline.layers);
+        names.extend(outline.documents.iter().map(|(digest, _)| digest.clone()));
+        Intake { store: self.clone(), _hold: self.inner.hold(names), outline }
+    }
+}
+
+impl Intake {
+    /// The image.
+    pub fn outline(&self) -> &Outline {
+        &self.outline
+    }
+
+    /// The store has the same files and settings already, perhaps in other blobs.
+    fn is_known(&self) -> bool {
+        let record = self.store.inner.index().images.get(&self.outline.id).cloned();
+        let content = &self.store.inner.content;
+        record.is_some_and(|it| it.layers.iter().all(|layer| content.has_blob(&layer.blob)))
+    }
+
+    /// An empty part for each blob that the store lacks, lowest first. Blocks.
+    ///
+    /// # Errors
+    /// The disk has no room for them, or fails.
+    pub fn parts(&self) -> Result<Vec<Arc<Part>>, ContentError> {
+        let (content, mut parts) = (&self.store.inner.content, Vec::<Arc<Part>>::new());
+        let disk = nix::sys::statvfs::statvfs(content.root());
+        let disk = disk.map_err(|err| ContentError::io("measure", content.root(), err.into()))?;
+        let (mut free, known) = (disk.blocks_free() * disk.fragment_size(), self.is_known());
+        for layer in self.outline.layers.iter().filter(|_| !known) {
+            if content.has_blob(&layer.blob) || parts.iter().any(|part| part.blob == layer.blob) {
+                continue;
+            }
+            let full = || ContentError::DiskFull { path: content.blob_path(&layer.blob) };
+            free = free.checked_sub(layer.blob_bytes).ok_or_else(full)?;
+            let path = TmpPath(content.tmp_path());
+            let file = File::create_new(&path.0);
+            let file = file.map_err(|err| ContentError::io("create", &path.0, err))?;
+            let (blob, bytes) = (layer.blob.clone(), layer.blob_bytes);
+            parts.push(Arc::new(Part { blob, bytes, file, path, whole: watch::Sender::new(0) }));
+        }
+        Ok(parts)
+    }
+
+    /// Unpacks and verifies the layers while `parts` fill, and lists the image. Dropping the future leaves no image.
+    ///
+    /// # Errors
+    /// [`TakeError`].
+    pub fn complete<'a>(
+        &'a self,
+        parts: &'a [Arc<Part>],
+        naming: &'a Naming,
+    ) -> BoxFuture<'a, Result<(), TakeError>> {
+        Box::pin(async move {
+            let known = parts.is_empty() && self.is_known();
+            let layers = if known { None } else { Some(self.layers(parts).await?) };
+            let (inner, outline) = (Arc::clone(&self.store.inner), self.outline.clone());
+            let naming = naming.clone();
+            let listed = tokio::task::spawn_blocking(move || {
+                for (_, bytes) in &outline.documents {
+                    inner.content.put_document(bytes)?;
+                }
+                inner.change(|index| list(index, &outline, layers, naming))
+            });
+            Ok(listed.await.map_err(LayerError::Thread)??)
+        })
+    }
+
+    async fn layers(&self, parts: &[Arc<Part>]) -> Result<Vec<Layer>, TakeError> {
+        let mut stages: Vec<BoxFuture<'_, _>> = Vec::new();
+        for layer in &self.outline.layers {
+            stages.push(Box::pin(self.stage(layer, parts)));
+        }
+        let mut staged = futures_util::stream::iter(stages).buffered(LAYERS_AT_ONCE_MAX);
+        let (mut layers, mut below) = (self.outline.layers.clone(), Vec::new());
+        for layer in &mut layers {
+            let info = match staged.next().await.transpose()?.flatten() {
+                None => self.store.unpack_again(layer, &below).await?,
+                Some((staged, part)) => {
+                    let info = staged.info.clone();
+                    let inner = Arc::clone(&self.store.inner);
+                    let (chain, below) = (layer.chain_id.clone(), below.clone());
+                    let alone = inner.layer_lock(&chain).lock_owned().await;
+                    let commit = tokio::task::spawn_blocking(move || {
+                        let _alone = alone;
+                        // This syncs the part as well.
+                        inner.content.commit_layer(staged, &chain, &below)?;
+                        let path = inner.content.blob_path(&part.blob);
+                        match std::fs::hard_link(&part.path.0, &path) {
+                            Err(err) if err.kind() != io::ErrorKind::AlreadyExists => {
+                                Err(ContentError::io("link", path, err))
+                            }
+                            _ => sync_dir(&inner.content.blobs_dir(part.blob.algorithm())),
+                        }
+                    });
+                    commit.await.map_err(LayerError::Thread)??;
+                    info
+                }
+            };
+            layer.unpacked_bytes = info.bytes;
+            below.push(layer.chain_id.clone());
+        }
+        Ok(layers)
+    }
+
+    /// `None`: the store has the blob.
+    async fn stage(
+        &self,
+        layer: &Layer,
+        parts: &[Arc<Part>],
+    ) -> Result<Option<(StagedLayer, Arc<Part>)>, TakeError> {
+        let Some(part) = parts.iter().find(|part| part.blob == layer.blob) else { return Ok(None) };
+        let (sender, receiver) = mpsc::channel(DOWNLOAD_CHUNKS_MAX / 4);
+        let (job, _cancel) = self.store.job(layer, Source::Stream(receiver), Box::new(|_| {}));
+        let mut feed = tokio::task::JoinSet::new();
+        feed.spawn(Arc::clone(part).feed(sender));
+        let content = Arc::clone(&self.store.inner.content);
+        let staged = tokio::task::spawn_blocking(move || stage_layer(&content, job)).await;
+        match staged.map_err(LayerError::Thread)? {
+            Ok(staged) => Ok(Some((staged, Arc::clone(part)))),
+            Err(
+                err @ (LayerError::Content(_) | LayerError::Unpack(UnpackError::DiskFull { .. })),
+            ) => Err(err.into()),
+            Err(err) => Err(TakeError::Bytes { blob: layer.blob.clone(), err }),
+        }
+    }
+}
+
+/// An image that the user has brought to this node stays the user's. Without `layers` its record stays too.
+fn list(
+    index: &mut Index,
+    outline: &Outline,
+    layers: Option<Vec<Layer>>,
+    Naming { name, home_made }: Naming,
+) -> Result<(), ContentError> {
+    let Outline { id, manifest, documents, .. } = outline;
+    let is_new = !index.images.contains_key(id) || *index.standing(id) != Standing::Listed;
+    if let Some(layers) = layers {
+        index.images.insert(id.clone(), ImageRecord { manifest: manifest.clone(), layers });
+    }
+    let gone = || ContentError::Missing { path: id.to_string().into() };
+    let is_same = index.images.get(id).ok_or_else(gone)?.manifest == *manifest;
+    let top = documents.first().map_or(manifest, |(digest, _)| digest);
+    let notes = index.notes_mut(id);
+    notes.standing = Standing::Listed;
+    let shared = &mut notes.shared;
+    if is_same {
+        let indexes = documents.iter().map(|(digest, _)| digest).take_while(|it| *it != manifest);
+        shared.indexes.extend(indexes.cloned());
+    } else {
+        shared.twins.insert(top.clone());
+    }
+    if is_new {
+        (shared.borrowed, shared.home_made) = (true, home_made);
+    }
+    if shared.borrowed {
+        index.digests.insert(name.with_digest(top.clone()), id.clone());
+    }
+    if name.digest().is_none() {
+        index.names.insert(name, id.clone());
+    }
+    Ok(())
+}
