@@ -25,6 +25,9 @@ pub const STARVED_AFTER_MS: u64 = 5_000;
 /// While any node has this label, names that only workers have given are not used.
 pub const MANAGERS_ONLY_LABEL: &str = "shoal.images-from-managers-only";
 
+/// A worker with this label shares build steps with the managers, in both directions.
+pub const BUILDER_LABEL: &str = "shoal.builder";
+
 /// The first frame of [`crate::rpc::Method::Images`], from a node to the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ImageRequest {
@@ -38,6 +41,8 @@ pub enum ImageRequest {
     Permit { peer: NodeId, image: Digest, tags: Vec<Reference> },
     /// A manager lets every node have this image for a minute. The answer is `()`.
     Release(Digest),
+    /// The other nodes that this one shares build steps with. The answer is a `Vec<Source>`.
+    Builders,
 }
 
 /// An image on a node.
@@ -186,6 +191,17 @@ pub enum PeerRequest {
         /// The caller knows no relay that has it.
         scarce: bool,
     },
+    /// The build step with this key. The answer is an `Option<BuiltStep>`. If the caller then sends `()`, the blob of the
+    /// layer follows, outside of any frame.
+    Step(Digest),
+}
+
+/// The result of a build step.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BuiltStep {
+    pub created: crate::Timestamp,
+    /// The digest of its layer's tar, and the bytes of the blob. `None`: it changed no file.
+    pub layer: Option<(Digest, u64)>,
 }
 
 /// A piece of one of the blobs of a watch.

@@ -382,3 +382,26 @@ fn root_copies_go_when_no_service_needs_them_but_never_the_last_or_the_users_own
         }
     });
 }
+
+#[test]
+fn root_step_that_one_builder_has_carried_out_is_not_repeated_by_another() {
+    with_nodes(1, 2, &[], async |test| {
+        let text =
+            "FROM busybox\nRUN true\nRUN head -c 1000000 /dev/urandom >/noise\nRUN touch /more\n";
+        let dir = test.dir().join("context");
+        std::fs::create_dir(&dir).unwrap();
+        std::fs::write(dir.join("Dockerfile"), text).unwrap();
+        let line = format!("build -q {}", dir.display());
+        test.shoal("manager1", "node update --label-add shoal.builder=true worker1").await;
+        // A plain worker neither gives nor gets.
+        let stranger = test.shoal("worker2", &line).await;
+        let first = test.shoal("worker1", &line).await;
+        assert_ne!(first, stranger);
+        assert_eq!(test.shoal("manager1", &line).await, first);
+        let size = test.shoal("manager1", &format!("run --rm {first} stat -c %s /noise")).await;
+        assert_eq!(size.trim(), "1000000");
+        test.shoal("worker2", "builder prune -af").await;
+        test.shoal("worker2", &format!("rmi {stranger}")).await;
+        assert_ne!(test.shoal("worker2", &line).await, first);
+    });
+}

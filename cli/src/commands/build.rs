@@ -54,7 +54,7 @@ pub(crate) async fn build(client: &Client, args: &BuildArgs) -> Result<()> {
     for name in args.tag.iter().filter(|_| args.push) {
         let (image, quiet) = (name.clone(), matches!(progress, Progress::Hidden));
         let transfer = TransferArgs { all_tags: false, quiet, platform: None, image };
-        push(client, PushArgs { transfer, compression: None }).await?;
+        push(client, PushArgs { cluster: false, transfer, compression: None }).await?;
     }
     let metadata = json!({"containerimage.config.digest": id, "image.name": args.tag.join(",")});
     for (path, content) in [(&args.iidfile, id), (&args.metadata_file, &format!("{metadata:#}"))] {

@@ -67,6 +67,11 @@ impl Tracker {
                 });
                 stream.reply(&permit).await
             }
+            Some(ImageRequest::Builders) => {
+                let builders = self
+                    .with(|term, state, _| Ok(swarms::builders(state, &term.catalogue, caller)));
+                stream.reply(&builders).await
+            }
             Some(ImageRequest::Release(image)) => {
                 let released = self.with(|term, state, now_ms| {
                     require_sharing(state)?;

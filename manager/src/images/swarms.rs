@@ -4,7 +4,9 @@ use super::catalogue::{Catalogue, architecture, is_manager, task_images};
 use crate::store::State;
 use shoal_model::NodeId;
 use shoal_model::digest::Digest;
-use shoal_model::images::{Guide, RegistryUse, STARVED_AFTER_MS, Source, Want, scatter};
+use shoal_model::images::{
+    BUILDER_LABEL, Guide, RegistryUse, STARVED_AFTER_MS, Source, Want, scatter,
+};
 use shoal_model::reference::Reference;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use std::collections::BTreeMap;
@@ -15,6 +17,8 @@ const RELEASE_MS: u64 = 60_000;
 /// Sources in one guide.
 const ORIGINS_MAX: usize = 3;
 const RELAYS_MAX: usize = 8;
+/// Nodes that are asked for a build step.
+const BUILDERS_MAX: usize = 32;
 /// Images that one node may be getting at a time.
 const WANTS_PER_NODE_MAX: usize = 256;
 
@@ -130,14 +134,28 @@ impl Swarm {
     }
 }
 
+/// The nodes that `node` shares build steps with. A step can't be verified, and may hold secrets, so both sides must be
+/// trusted.
+pub(super) fn builders(state: &State, catalogue: &Catalogue, node: NodeId) -> Vec<Source> {
+    let is_labelled =
+        |id| state.node(id).is_some_and(|it| it.spec.labels.contains_key(BUILDER_LABEL));
+    let is_trusted = |id| is_manager(state, id) || is_labelled(id);
+    let others =
+        state.nodes().map(|other| other.id).filter(|id| *id != node && catalogue.knows(*id));
+    let others = others.filter(|id| is_trusted(node) && is_trusted(*id));
+    others.filter_map(|id| source(state, id, true)).take(BUILDERS_MAX).collect()
+}
+
+fn source(state: &State, node_id: NodeId, origin: bool) -> Option<Source> {
+    let addr = state.node(node_id)?.description.as_ref()?.bulk_addr?;
+    Some(Source { node_id, addr, origin })
+}
+
 /// The origins or the relays for `node`. Each node prefers others, and keeps them from one guide to the next.
 fn choose(state: &State, node: NodeId, all: &BTreeMap<NodeId, bool>, origin: bool) -> Vec<Source> {
     let ids = all.iter().filter(|(_, is_origin)| **is_origin == origin);
     let mut ids: Vec<_> = ids.map(|(id, _)| (scatter((node, id)), *id)).collect();
     ids.sort_unstable();
-    let sources = ids.into_iter().filter_map(|(_, node_id)| {
-        let addr = state.node(node_id)?.description.as_ref()?.bulk_addr?;
-        Some(Source { node_id, addr, origin })
-    });
+    let sources = ids.into_iter().filter_map(|(_, id)| source(state, id, origin));
     sources.take(if origin { ORIGINS_MAX } else { RELAYS_MAX }).collect()
 }

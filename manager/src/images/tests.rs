@@ -112,6 +112,17 @@ fn name_goes_to_the_most_trusted_claim() {
 }
 
 #[test]
+fn build_steps_are_shared_among_managers_and_labelled_workers() {
+    let count = |label, number| {
+        super::swarms::builders(&cluster(label), &catalogue(""), node(number)).len()
+    };
+    assert_eq!(
+        [count("", 1), count("", 3), count(shoal_model::images::BUILDER_LABEL, 3)],
+        [1, 0, 4]
+    );
+}
+
+#[test]
 fn worker_may_have_only_what_it_runs_or_what_was_released() {
     let (state, mut swarms) = (cluster(""), Swarms::default());
     swarms.release(digest(b'r'), 0);

@@ -22,6 +22,7 @@ mod json;
 mod keeper;
 mod listener;
 mod metrics;
+mod neighbours;
 mod ops;
 mod peer;
 mod ps;

@@ -2,7 +2,8 @@
 
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
-use shoal_engine::image::{Digest, Distribution, Reference, RegistryAuth};
+use shoal_engine::image::share::{Step, StepLookup};
+use shoal_engine::image::{Digest, Distribution, Layer, Reference, RegistryAuth};
 use shoal_model::control::{
     ControlRequest, ControlResponse, LogLine, LogsRequest, WatchEvent, WatchRequest,
 };
@@ -151,6 +152,12 @@ pub trait ClusterOps: Send + Sync + 'static {
         name: Reference,
         nodes: Vec<Source>,
     ) -> Result<(Digest, Vec<Result<u64, RpcError>>), RpcError>;
+
+    /// Lets other nodes have the build steps that `lookup` finds.
+    fn offer_steps(&self, lookup: StepLookup);
+
+    /// Gets a build step from another node, with its layer on `below`.
+    async fn find_step(&self, key: Digest, below: Vec<Layer>) -> Result<Option<Step>, RpcError>;
 
     /// The text of a join token: digest of the cluster's root certificate and the role's secret.
     fn join_token(&self, cluster: &Cluster, role: NodeRole) -> String;

@@ -59,7 +59,7 @@ impl ApiServer {
         Self {
             listeners: options.listeners,
             api: Api {
-                builder: Arc::new(shoal_build::Builder::new(options.engine.clone())),
+                builder: crate::neighbours::builder(options.engine.clone(), &options.cluster),
                 engine: options.engine,
                 cluster: options.cluster,
                 version: options.version.into(),

@@ -8,7 +8,8 @@ use futures_util::stream::BoxStream;
 use shoal_agent::images::Spread;
 use shoal_api::{ClusterOps, ControlFrames, DaemonSettings, InitOptions, JoinOptions, LocalNode};
 use shoal_engine::EngineHandle;
-use shoal_engine::image::{Digest, Distribution, Reference, RegistryAuth};
+use shoal_engine::image::share::{Step, StepLookup};
+use shoal_engine::image::{Digest, Distribution, Layer, Reference, RegistryAuth};
 use shoal_model::control::{ControlRequest, LogLine, LogsRequest, WatchEvent, WatchRequest};
 use shoal_model::error::chain;
 use shoal_model::images::Source;
@@ -130,6 +131,14 @@ impl ClusterOps for Daemon {
     ) -> Result<(Digest, Vec<Result<u64, RpcError>>), RpcError> {
         let (_, own) = self.lifecycle.state().require_manager()?;
         self.spread.push(name, own, nodes).await
+    }
+
+    fn offer_steps(&self, lookup: StepLookup) {
+        self.spread.offer_steps(lookup);
+    }
+
+    async fn find_step(&self, key: Digest, below: Vec<Layer>) -> Result<Option<Step>, RpcError> {
+        self.spread.find_step(key, below).await
     }
 
     fn join_token(&self, cluster: &Cluster, role: NodeRole) -> String {

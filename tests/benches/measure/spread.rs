@@ -34,7 +34,7 @@ pub(crate) async fn measure(part: Option<&str>, megabytes: Option<usize>) -> Res
 async fn shoal(hosts: &mut Hosts, megabytes: usize) -> Result<()> {
     hosts.join().await?;
     let image = publish(hosts, megabytes).await?;
-    time("shoal", hosts, &hosts.api("manager1")?, &image, megabytes).await
+    time("shoal", hosts, &hosts.api("manager1")?, &image).await
 }
 
 async fn swarm(hosts: &mut Hosts, megabytes: usize) -> Result<()> {
@@ -60,7 +60,7 @@ async fn swarm(hosts: &mut Hosts, megabytes: usize) -> Result<()> {
         }
     }
     let api = Api::new(hosts.host("manager1")?.dir.join("docker.sock"));
-    time("swarm", hosts, &api, &image, megabytes).await
+    time("swarm", hosts, &api, &image).await
 }
 
 /// Starts the registry, puts an image into it that does not compress, and narrows all links. Returns the pinned name.
@@ -105,7 +105,7 @@ async fn publish(hosts: &mut Hosts, megabytes: usize) -> Result<String> {
     Ok(format!("{REGISTRY}/noise:1@{}", digest.trim()))
 }
 
-async fn time(name: &str, hosts: &Hosts, api: &Api, image: &str, megabytes: usize) -> Result<()> {
+async fn time(name: &str, hosts: &Hosts, api: &Api, image: &str) -> Result<()> {
     let registry = hosts.host("registry")?;
     let (before, start) = (sent_bytes(registry).await?, Instant::now());
     let container = json!({ "Image": image, "Args": ["sleep", "100000"], "StopSignal": "SIGKILL" });
@@ -121,11 +121,15 @@ async fn time(name: &str, hosts: &Hosts, api: &Api, image: &str, megabytes: usiz
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    let (seconds, bytes) = (start.elapsed().as_secs_f64(), megabytes as f64 * 1e6);
+    let seconds = start.elapsed().as_secs_f64();
+    let stored =
+        registry.run(["du", "-sb", &format!("{}/storage", registry.dir.display())]).await?;
+    let bytes: f64 = stored.split('\t').next().unwrap_or_default().parse()?;
+    let megabytes = bytes / 1e6;
     let ideal = bytes * 8.0 / (link_mbit() * 1e6);
     let copies = (sent_bytes(registry).await? - before) / bytes;
     println!(
-        "{name}: {megabytes} MB on {NODES} hosts in {seconds:.1} s, {:.0} % of the ideal ({ideal:.1} s); \
+        "{name}: {megabytes:.0} MB on {NODES} hosts in {seconds:.1} s, {:.0} % of the ideal ({ideal:.1} s); \
          the registry sent {copies:.2} times the image",
         100.0 * ideal / seconds
     );

@@ -2,6 +2,7 @@
 //!
 //! * `board`, `uploads`, `policy`: every decision, pure.
 //! * `transfer` and `sources` get an image, `serve` and `stock` give it, `keeper` reports to the leader and cleans up.
+//! * `steps` passes the results of build steps between trusted nodes.
 //!
 //! Nothing from another node is believed: only digests that came from a manager or a registry are.
 
@@ -13,6 +14,7 @@ mod policy;
 mod serve;
 mod sources;
 mod spread;
+mod steps;
 mod stock;
 #[cfg(test)]
 mod tests;

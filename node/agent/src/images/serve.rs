@@ -3,6 +3,7 @@
 use super::link::{Link, blocking, locked, unavailable};
 use super::stock::Stock;
 use super::uploads::{Upload, Uploads};
+use shoal_engine::image::share::StepLookup;
 use shoal_engine::image::{IMAGE_LAYERS_MAX, ImageStore};
 use shoal_model::NodeId;
 use shoal_model::digest::Digest;
@@ -27,12 +28,19 @@ pub(super) struct Counter {
     stocks: Mutex<BTreeMap<Digest, Weak<Stock>>>,
     uploads: Mutex<Uploads>,
     opened: Instant,
+    pub(super) steps: std::sync::OnceLock<StepLookup>,
 }
 
 impl Counter {
     pub(super) fn new(store: ImageStore, bytes_per_second: u64) -> Self {
         let uploads = Mutex::new(Uploads::new(bytes_per_second));
-        Self { store, stocks: Mutex::default(), uploads, opened: Instant::now() }
+        Self {
+            store,
+            stocks: Mutex::default(),
+            uploads,
+            opened: Instant::now(),
+            steps: Default::default(),
+        }
     }
 
     /// Forgets the uploads of a runtime that has ended.
@@ -45,6 +53,10 @@ impl Counter {
         let mut stocks = locked(&self.stocks);
         stocks.retain(|_, stock| stock.strong_count() > 0);
         stocks.insert(image.clone(), Arc::downgrade(stock));
+    }
+
+    fn now_us(&self) -> u64 {
+        u64::try_from(self.opened.elapsed().as_micros()).unwrap_or_default()
     }
 
     fn displayed(&self, image: &Digest) -> Option<Arc<Stock>> {
@@ -70,11 +82,16 @@ impl Counter {
                     Err(error) => stream.reply::<()>(&Err(error)).await,
                 }
             }
+            Some(PeerRequest::Step(key)) => {
+                let Some(lookup) = self.steps.get() else { return Ok(()) };
+                let pace = || Duration::from_micros(locked(&self.uploads).spend(self.now_us()));
+                super::steps::give((&self.store, link), peer, lookup(key).await, &pace, stream)
+                    .await
+            }
             Some(PeerRequest::Piece { image, blob, index, hash, scarce }) => {
                 let stock = self.displayed(&image).filter(|it| locked(&it.guests).contains(&peer));
                 let Some(stock) = stock else { return stream.reply::<()>(&Err(refusal())).await };
-                let began_us = u64::try_from(self.opened.elapsed().as_micros()).unwrap_or_default();
-                let upload = Upload { peer, hash, began_us };
+                let upload = Upload { peer, hash, began_us: self.now_us() };
                 let admitted = locked(&self.uploads).admit(upload, scarce);
                 let wait_us = match admitted {
                     Ok(wait_us) => wait_us,

@@ -54,7 +54,11 @@ pub(super) fn addresses(engine: &EngineHandle, source: &Source) -> Vec<Address> 
 }
 
 /// Opens a call at the first of `places` that answers, and forgets those before it.
-async fn open(link: &Link, places: &mut Vec<Address>, request: &PeerRequest) -> Option<RpcStream> {
+pub(super) async fn open(
+    link: &Link,
+    places: &mut Vec<Address>,
+    request: &PeerRequest,
+) -> Option<RpcStream> {
     let mut stream = dial(link, places, Method::Pieces).await?;
     stream.send(request).await.ok().map(|()| stream)
 }
@@ -70,7 +74,7 @@ async fn dial(link: &Link, places: &mut Vec<Address>, method: Method) -> Option<
     None
 }
 
-async fn answer<T: serde::de::DeserializeOwned>(stream: &mut RpcStream) -> Option<T> {
+pub(super) async fn answer<T: serde::de::DeserializeOwned>(stream: &mut RpcStream) -> Option<T> {
     stream.recv::<Result<T, RpcError>>().await.ok()??.ok()
 }
 

@@ -7,7 +7,8 @@ use super::policy::SpreadOptions;
 use super::serve::Counter;
 use super::transfer::{Failure, Order, Transfer};
 use futures_util::future::{BoxFuture, join_all};
-use shoal_engine::image::{Algorithm, Distribution, RegistryAuth};
+use shoal_engine::image::share::{Step, StepLookup};
+use shoal_engine::image::{Algorithm, Distribution, Layer, RegistryAuth};
 use shoal_engine::{EngineHandle, Event, EventType};
 use shoal_model::NodeId;
 use shoal_model::digest::Digest;
@@ -249,6 +250,29 @@ impl Spread {
                 taken = join_all(each) => Ok((image.clone(), taken)),
                 never = renew => never,
             }
+        })
+    }
+
+    /// From now on, other builders may have the steps that `lookup` finds.
+    pub fn offer_steps(&self, lookup: StepLookup) {
+        self.0.counter.steps.get_or_init(|| lookup);
+    }
+
+    /// Gets a build step from another node, with its layer on `below`.
+    pub fn find_step(
+        &self,
+        key: Digest,
+        below: Vec<Layer>,
+    ) -> BoxFuture<'_, Result<Option<Step>, RpcError>> {
+        Box::pin(async move {
+            let Ok(link) = self.link() else { return Ok(None) };
+            let (engine, transfers, mut work) =
+                (self.0.engine.clone(), link.transfers.clone(), JoinSet::new());
+            work.spawn_on(
+                async move { super::steps::find(&engine, &link, key, &below).await },
+                &transfers,
+            );
+            work.join_next().await.and_then(Result::ok).unwrap_or(Ok(None))
         })
     }
 

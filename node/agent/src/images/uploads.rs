@@ -59,11 +59,17 @@ impl Uploads {
         if scarce && (fresh.clone().any(is_same) || (is_busy && self.recent.iter().any(is_same))) {
             return Err(Turn::Taken);
         }
-        let cost_us = (PIECE_BYTES * 1_000_000).checked_div(self.bytes_per_second).unwrap_or(0);
-        self.spent_until_us = self.spent_until_us.max(now_us.saturating_sub(BURST_US)) + cost_us;
         self.open.push(new);
         self.recent.push_back(new);
-        Ok(wait_us)
+        Ok(self.spend(now_us))
+    }
+
+    /// Takes the bandwidth for one piece, and returns the microseconds until it is there.
+    pub(super) fn spend(&mut self, now_us: u64) -> u64 {
+        let wait_us = self.spent_until_us.saturating_sub(now_us);
+        let cost_us = (PIECE_BYTES * 1_000_000).checked_div(self.bytes_per_second).unwrap_or(0);
+        self.spent_until_us = self.spent_until_us.max(now_us.saturating_sub(BURST_US)) + cost_us;
+        wait_us
     }
 
     pub(super) fn end_all(&mut self) {

@@ -361,6 +361,16 @@ impl ClusterOps for FakeCluster {
         Err(RpcError::new(ErrorCode::Unavailable, "there is no other node"))
     }
 
+    fn offer_steps(&self, _: shoal_engine::image::share::StepLookup) {}
+
+    async fn find_step(
+        &self,
+        _: shoal_engine::image::Digest,
+        _: Vec<shoal_engine::image::Layer>,
+    ) -> Result<Option<shoal_engine::image::share::Step>, RpcError> {
+        Ok(None)
+    }
+
     fn join_token(&self, cluster: &Cluster, role: NodeRole) -> String {
         match role {
             NodeRole::Worker => cluster.worker_secret.secret.0.clone(),

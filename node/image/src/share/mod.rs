@@ -4,8 +4,10 @@
 
 mod holdings;
 mod outline;
+mod step;
 mod take;
 
 pub use holdings::Shelf;
 pub use outline::{Outline, Upstream};
+pub use step::{Step, StepLookup};
 pub use take::{Intake, Naming, Part, TakeError};

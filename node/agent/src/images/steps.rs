@@ -1,0 +1,98 @@
+//! Passes the results of build steps between the nodes that the leader calls builders.
+
+use super::link::{Link, unavailable};
+use super::serve::PIECE_WAIT_MAX;
+use super::sources::{addresses, answer, open};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use shoal_engine::EngineHandle;
+use shoal_engine::image::share::Step;
+use shoal_engine::image::{ImageStore, Layer};
+use shoal_model::NodeId;
+use shoal_model::digest::Digest;
+use shoal_model::error::chain;
+use shoal_model::images::{BuiltStep, ImageRequest, PIECE_BYTES, PeerRequest, Source};
+use shoal_model::rpc::RpcError;
+use shoal_transport::{RpcStream, StreamError};
+use std::io;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::{sleep, timeout};
+
+/// Longest time that a step waits for the leader, and then for the builders, before it is carried out.
+const SEARCH_MAX: Duration = Duration::from_secs(2);
+
+/// None while no leader answers: a build does not depend on the cluster.
+async fn builders(link: &Link) -> Vec<Source> {
+    let asked = timeout(SEARCH_MAX, link.ask(ImageRequest::Builders)).await;
+    asked.ok().and_then(Result::ok).unwrap_or_default()
+}
+
+/// Takes the step from the first builder that has it.
+pub(super) async fn find(
+    engine: &EngineHandle,
+    link: &Link,
+    key: Digest,
+    below: &[Layer],
+) -> Result<Option<Step>, RpcError> {
+    let (request, mut calls) = (&PeerRequest::Step(key), FuturesUnordered::new());
+    for builder in builders(link).await {
+        calls.push(timeout(SEARCH_MAX, async move {
+            let mut stream = open(link, &mut addresses(engine, &builder), request).await?;
+            Some((builder.node_id, answer::<Option<BuiltStep>>(&mut stream).await??, stream))
+        }));
+    }
+    let (node_id, BuiltStep { created, layer }, mut stream) = loop {
+        match calls.next().await {
+            Some(Ok(Some(found))) => break found,
+            Some(_) => {}
+            None => return Ok(None),
+        }
+    };
+    drop(calls);
+    let Some((diff_id, bytes)) = layer else {
+        return Ok(Some(Step { created, layer: None, lease: None }));
+    };
+    let failed =
+        |why: String| unavailable(format!("failed to get the step from node `{node_id}`: {why}"));
+    stream.send(&()).await.map_err(|err| failed(chain(&err)))?;
+    let (blob, _write) = stream.into_bytes().await.map_err(|err| failed(chain(&err)))?;
+    let step = engine.image_store().take_step(created, below, blob.take(bytes)).await;
+    let step = step.map_err(|err| failed(chain(&err)))?;
+    match &step.layer {
+        Some(layer) if layer.diff_id == diff_id => Ok(Some(step)),
+        _ => Err(failed(format!("its layer is not {diff_id}"))),
+    }
+}
+
+/// Answers with `step`, if `peer` is a builder. `pace` returns the wait before each piece of its blob.
+pub(super) async fn give(
+    (store, link): (&ImageStore, &Link),
+    peer: NodeId,
+    step: Option<Step>,
+    pace: &(dyn Fn() -> Duration + Sync),
+    mut stream: RpcStream,
+) -> Result<(), StreamError> {
+    let may = step.is_some() && builders(link).await.iter().any(|builder| builder.node_id == peer);
+    let Some(step) = step.filter(|_| may) else {
+        return stream.reply(&Ok(None::<BuiltStep>)).await;
+    };
+    let layer = step.layer.as_ref().map(|layer| (layer.diff_id.clone(), layer.blob_bytes));
+    stream.send(&Ok::<_, RpcError>(Some(BuiltStep { created: step.created, layer }))).await?;
+    let wanted = timeout(PIECE_WAIT_MAX, stream.recv::<()>()).await.unwrap_or(Ok(None))?;
+    let Some(layer) = wanted.and(step.layer.as_ref()) else { return Ok(()) };
+    let (_read, mut write) = stream.into_bytes().await?;
+    let send = async {
+        let mut file =
+            tokio::fs::File::from_std(store.open_blob(&layer.blob).map_err(io::Error::other)?);
+        let mut piece = vec![0; PIECE_BYTES as usize];
+        while let count @ 1.. = file.read(&mut piece).await? {
+            if let Some(wait) = Some(pace()).filter(|wait| !wait.is_zero()) {
+                sleep(wait).await;
+            }
+            write.write_all(&piece[..count]).await?;
+        }
+        write.shutdown().await
+    };
+    send.await.map_err(StreamError::Lost)
+}

@@ -1,0 +1,40 @@
+//! Joins the build cache of this node to those of the other nodes.
+
+use crate::ops::ClusterOps;
+use futures_util::future::BoxFuture;
+use shoal_build::{Builder, CachedStep, StepSource};
+use shoal_engine::EngineHandle;
+use shoal_engine::image::share::Step;
+use shoal_engine::image::{Digest, Layer};
+use std::sync::Arc;
+
+struct Neighbours(Arc<dyn ClusterOps>);
+
+/// A builder that gives steps to the cluster and takes steps from it.
+pub(crate) fn builder(engine: EngineHandle, cluster: &Arc<dyn ClusterOps>) -> Arc<Builder> {
+    let builder = Arc::new(Builder::new(engine));
+    builder.set_neighbours(Arc::new(Neighbours(Arc::clone(cluster))));
+    let weak = Arc::downgrade(&builder);
+    cluster.offer_steps(Box::new(move |key| {
+        let builder = weak.upgrade();
+        Box::pin(async move {
+            let (CachedStep { created, layer, lease }, _) = builder?.cached_step(&key).await?;
+            Some(Step { created, layer, lease })
+        })
+    }));
+    builder
+}
+
+impl StepSource for Neighbours {
+    fn find<'a>(
+        &'a self,
+        key: &'a Digest,
+        below: &'a [Layer],
+    ) -> BoxFuture<'a, Result<Option<CachedStep>, String>> {
+        Box::pin(async move {
+            let found =
+                self.0.find_step(key.clone(), below.to_vec()).await.map_err(|err| err.message)?;
+            Ok(found.map(|Step { created, layer, lease }| CachedStep { created, layer, lease }))
+        })
+    }
+}

@@ -1,0 +1,41 @@
+//! The result of a build step, between the builder of one node and that of another.
+
+use crate::create::{CreateError, NewImage, Role};
+use crate::feed::feed;
+use crate::image::Layer;
+use crate::store::{ImageLease, ImageStore};
+use futures_util::future::BoxFuture;
+use shoal_model::Timestamp;
+use shoal_model::digest::Digest;
+use tokio::io::AsyncRead;
+
+/// The result of a step.
+#[derive(Debug)]
+pub struct Step {
+    pub created: Timestamp,
+    /// The layer that it adds. Its blob is in this node's store, and its digests are verified.
+    pub layer: Option<Layer>,
+    /// Keeps that blob.
+    pub lease: Option<ImageLease>,
+}
+
+/// Finds a step in this node's build cache, by its key.
+pub type StepLookup = Box<dyn Fn(Digest) -> BoxFuture<'static, Option<Step>> + Send + Sync>;
+
+impl ImageStore {
+    /// Unpacks the layer of a step on `below`, for which the caller holds a lease. It goes with the build cache.
+    ///
+    /// # Errors
+    /// [`CreateError`].
+    pub async fn take_step(
+        &self,
+        created: Timestamp,
+        below: &[Layer],
+        blob: impl AsyncRead + Send + Unpin + 'static,
+    ) -> Result<Step, CreateError> {
+        let (config, layer) = (serde_json::json!({}), Some(feed(blob)));
+        let new = NewImage { config, below: below.to_vec(), layer, role: Role::Step };
+        let (image, lease) = self.create(new, "a build").await?;
+        Ok(Step { created, layer: image.layers.get(below.len()).cloned(), lease: Some(lease) })
+    }
+}
