@@ -181,7 +181,17 @@ impl Call {
 
     /// Sends the request and takes over its connection, for `attach` and `exec`.
     pub(crate) async fn upgrade(self) -> Result<TokioIo<Upgraded>> {
-        let head = self.head.header(header::CONNECTION, "Upgrade").header(header::UPGRADE, "tcp");
+        self.upgrade_to("tcp").await
+    }
+
+    /// Like [`Self::upgrade`], for the session of a build.
+    pub(crate) async fn session(self, id: &str) -> Result<TokioIo<Upgraded>> {
+        let head = self.head.header("X-Docker-Expose-Session-Uuid", id);
+        Self { head, ..self }.upgrade_to("h2c").await
+    }
+
+    async fn upgrade_to(self, name: &str) -> Result<TokioIo<Upgraded>> {
+        let head = self.head.header(header::CONNECTION, "Upgrade").header(header::UPGRADE, name);
         let response = Self { head, ..self }.response().await?;
         hyper::upgrade::on(response).await.map(TokioIo::new).map_err(protocol)
     }

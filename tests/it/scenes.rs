@@ -74,6 +74,22 @@ fn root_debian_packages_become_images_like_the_official_ones() {
 }
 
 #[test]
+fn root_a_session_lends_agents_and_contexts_and_takes_outputs() {
+    play("build_session");
+}
+
+#[test]
+fn root_docker_20_builds_with_buildkit() {
+    play("buildkit");
+}
+
+#[test]
+#[ignore = "needs buildx and Compose: run by `cargo xtask clients`"]
+fn root_buildx_bake_and_compose_build() {
+    play("buildx");
+}
+
+#[test]
 fn root_shoal_prints_what_docker_prints() {
     play("same_output");
 }

@@ -5,7 +5,9 @@ pub(crate) mod pack;
 
 use crate::client::{Call, Chunks, protocol};
 use crate::error::{CliError, Result};
+use extract::Extraction;
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -13,14 +15,19 @@ use std::path::Path;
 
 /// Writes the response to a file, or to standard output. A file is replaced only by a complete archive.
 pub(crate) async fn download(call: Call, to: Option<&Path>) -> Result<()> {
+    save(Box::pin(call.chunks()), to).await
+}
+
+/// Like [`download`], for an archive that comes in another way.
+pub(crate) async fn save(chunks: BoxFuture<'_, Result<Chunks>>, to: Option<&Path>) -> Result<()> {
     let Some(path) = to else {
         if io::stdout().is_terminal() {
             let text = "cowardly refusing to save to a terminal. Use the -o flag or redirect";
             return Err(CliError::refused(text));
         }
-        return write_all(call.chunks().await?, &mut io::stdout()).await;
+        return write_all(chunks.await?, &mut io::stdout()).await;
     };
-    let chunks = call.chunks().await?;
+    let chunks = chunks.await?;
     let failed = || CliError::file("write", path);
     // A device, a pipe or a link such as /dev/stdout must not be replaced.
     if path.symlink_metadata().is_ok_and(|found| !found.is_file()) {
@@ -35,6 +42,19 @@ pub(crate) async fn download(call: Call, to: Option<&Path>) -> Result<()> {
         });
     // The first error is the one to report.
     written.inspect_err(|_| drop(std::fs::remove_file(&partial)))
+}
+
+/// Unpacks an archive as it arrives.
+pub(crate) async fn unpack(chunks: Chunks, extraction: Extraction) -> Result<()> {
+    let (reader, mut writer) = io::pipe().map_err(CliError::io("create a pipe"))?;
+    let extracting = tokio::task::spawn_blocking(move || {
+        let mut reader = io::BufReader::new(reader);
+        extraction.run(&mut reader)?;
+        io::copy(&mut reader, &mut io::sink()).map_err(CliError::io("read the archive"))
+    });
+    let received = write_all(chunks, &mut writer).await;
+    drop(writer);
+    extracting.await.map_err(protocol)?.and(received)
 }
 
 /// Copies a response to its end. The writes block: a client has nothing else to do meanwhile.

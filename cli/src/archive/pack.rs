@@ -1,8 +1,11 @@
 //! Packs the user's files while the request that carries them is under way.
 
 use crate::client::Chunks;
+use crate::error::{CliError, Result};
 use futures_util::{StreamExt, stream};
-use shoal_engine::image::tree::{Entry, Kind, Packer, Root, Sink, join, path_of, tar_stream};
+use shoal_engine::image::tree::{
+    Entry, IgnoreRules, Kind, Packer, Root, Sink, join, path_of, tar_stream,
+};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -38,6 +41,18 @@ pub(crate) fn pack(source: PathBuf, name: PathBuf) -> Chunks {
             Ok(true)
         })
     })
+}
+
+/// An archive of a directory without what its `.dockerignore` excludes. Nothing is read before it is wanted.
+pub(crate) fn directory(dir: &Path) -> Result<Chunks> {
+    let root = Root::open(dir).map_err(CliError::file("open the context", dir))?;
+    let fill = move |sink: &mut Sink<'_>| {
+        let text = root.read(Path::new(".dockerignore"), u64::MAX)?.unwrap_or_default();
+        let mut packer = Packer::new(sink);
+        IgnoreRules::parse(&String::from_utf8_lossy(&text))?
+            .walk(&root.top()?, &mut |path, node| packer.add(path, node))
+    };
+    Ok(stream::once(async { chunks(fill) }).flatten().boxed())
 }
 
 /// A small archive, from names and contents.

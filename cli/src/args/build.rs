@@ -40,6 +40,15 @@ pub(crate) struct BuildArgs {
     /// Secret for RUN --mount=type=secret: id=ID[,src=FILE|,env=NAME]
     #[arg(long)]
     pub(crate) secret: Vec<String>,
+    /// Agent for RUN --mount=type=ssh: default or ID[=SOCKET]
+    #[arg(long)]
+    pub(crate) ssh: Vec<String>,
+    /// What a name in FROM or --from stands for: NAME=DIRECTORY, NAME=URL or NAME=docker-image://IMAGE
+    #[arg(long)]
+    pub(crate) build_context: Vec<String>,
+    /// Write the result here, and keep no image: DIRECTORY, - or type=local|tar|oci|docker,dest=PATH
+    #[arg(short, long, conflicts_with_all = ["push", "load", "check"])]
+    pub(crate) output: Option<String>,
     /// Label for the image: KEY=VALUE
     #[arg(long)]
     pub(crate) label: Vec<String>,

@@ -4,6 +4,7 @@ use crate::archive::pack::chunks;
 use crate::args::build::BuildArgs;
 use crate::args::image::{PushArgs, TransferArgs};
 use crate::client::{Call, Chunks, Client};
+use crate::commands::build_session::Session;
 use crate::commands::image::push;
 use crate::commands::progress::{Progress, unless_error};
 use crate::commands::{create, print, registry};
@@ -15,7 +16,7 @@ use crate::terminal;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
 use flate2::write::GzEncoder;
-use futures_util::StreamExt as _;
+use futures_util::{FutureExt as _, StreamExt as _};
 use hyper::body::Bytes;
 use serde_json::{Value, json};
 use shoal_engine::image::tree::{Entry, IgnoreRules, Kind, Packer, Root, is_archive, read_archive};
@@ -32,22 +33,28 @@ const REDRAW_PERIOD: Duration = Duration::from_millis(100);
 const SECRETS_BYTES_MAX: usize = 128 << 10;
 
 pub(crate) async fn build(client: &Client, args: &BuildArgs) -> Result<()> {
-    let call = request(client, args)?;
+    let session = Session::open(client, args).await?;
+    let call = request(client, args)?.query(&session.query);
     if args.check || args.call.as_deref() == Some("check") {
         let result = Progress::Stdout.result(call.query(&json!({"check": true}))).await?;
         return if result["Warnings"] == 0 { Ok(()) } else { Err(CliError::Exit(1)) };
     }
     let style = if args.quiet { "quiet" } else { args.progress.as_deref().unwrap_or("auto") };
-    let progress =
-        if matches!(style, "quiet" | "none") { Progress::Hidden } else { Progress::Stdout };
-    let result = match style {
-        "plain" => show_steps(call, false).await?,
-        "tty" => show_steps(call, true).await?,
-        "auto" if io::stdout().is_terminal() && io::stderr().is_terminal() => {
-            show_steps(call, true).await?
-        }
-        _ => progress.result(call).await?,
+    let takes_stdout = session.takes_stdout();
+    let progress = match style {
+        "quiet" | "none" => Progress::Hidden,
+        _ if takes_stdout => Progress::Stderr,
+        _ => Progress::Stdout,
     };
+    let following = match style {
+        "plain" => show_steps(call, false).boxed(),
+        "tty" => show_steps(call, true).boxed(),
+        "auto" if io::stdout().is_terminal() && io::stderr().is_terminal() => {
+            show_steps(call, true).boxed()
+        }
+        _ => progress.result(call).boxed(),
+    };
+    let result = session.during(following).await?;
     let id = result["ID"]
         .as_str()
         .ok_or_else(|| CliError::Protocol("the build ended without an image".to_owned()))?;
@@ -62,7 +69,7 @@ pub(crate) async fn build(client: &Client, args: &BuildArgs) -> Result<()> {
             std::fs::write(path, content).map_err(CliError::file("write", path))?;
         }
     }
-    if style == "quiet" { print(&format!("{id}\n")) } else { Ok(()) }
+    if style == "quiet" && !takes_stdout { print(&format!("{id}\n")) } else { Ok(()) }
 }
 
 fn request(client: &Client, args: &BuildArgs) -> Result<Call> {

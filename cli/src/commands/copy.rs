@@ -120,15 +120,7 @@ impl Container<'_> {
         let (dir, to) =
             target((path, kind), (&args.destination, local_destination(&args.destination)?))?;
         let owners = args.archive && nix::unistd::geteuid().is_root();
-        let (reader, mut writer) = io::pipe().map_err(CliError::io("create a pipe"))?;
-        let extracting = tokio::task::spawn_blocking(move || {
-            let mut reader = io::BufReader::new(reader);
-            Extraction { dir, from, to, owners }.run(&mut reader)?;
-            io::copy(&mut reader, &mut io::sink()).map_err(CliError::io("read the archive"))
-        });
-        let received = archive::write_all(chunks, &mut writer).await;
-        drop(writer);
-        extracting.await.map_err(protocol)?.and(received)
+        archive::unpack(chunks, Extraction { dir, from, to, owners }).await
     }
 
     async fn copy_in(&self, path: &str, args: &CpArgs) -> Result<()> {

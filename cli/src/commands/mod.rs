@@ -1,6 +1,7 @@
 //! The client commands: parse, one request, render.
 
 mod build;
+mod build_session;
 mod change;
 pub(crate) mod container;
 mod context;

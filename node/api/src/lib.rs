@@ -8,6 +8,7 @@
 // Docker's larger objects are written as one literal each.
 #![recursion_limit = "256"]
 
+mod buildkit;
 mod cluster;
 mod connections;
 mod convert;
@@ -37,6 +38,8 @@ mod upload;
 mod version;
 mod websocket;
 
+pub use buildkit::offer::SessionOffer;
+pub use buildkit::session::UPLOAD_URL;
 pub use error::ApiError;
 pub use handover::OpenStreams;
 pub use keeper::streams_main;

@@ -1,5 +1,6 @@
 //! The server: its connections, the version prefix, the headers of every answer.
 
+use crate::buildkit::tables::Tables;
 use crate::connections::{self, Connection, Connections, IDLE_MAX};
 use crate::first_line::FirstLine;
 use crate::handover::{OpenStreams, Parking, Socket, Unfinished};
@@ -19,11 +20,13 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use nix::sys::resource::{Resource, getrlimit};
+use nix::sys::socket::{MsgFlags, recv};
 use shoal_engine::EngineHandle;
 use std::convert::Infallible;
-use std::os::fd::AsFd as _;
+use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::io::Interest;
 use tokio::net::UnixStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -60,6 +63,7 @@ impl ApiServer {
             listeners: options.listeners,
             api: Api {
                 builder: crate::neighbours::builder(options.engine.clone(), &options.cluster),
+                buildkit: Arc::new(Tables::new()),
                 engine: options.engine,
                 cluster: options.cluster,
                 version: options.version.into(),
@@ -87,7 +91,15 @@ impl ApiServer {
         let serving = async {
             while let Some(stream) = clients.recv().await {
                 let (router, parking) = (router.clone(), Arc::clone(&open.parking));
-                tracker.spawn(serve_connection(stream, connections.admit(), router, parking));
+                let (api, admitted) = (self.api.clone(), connections.admit());
+                tracker.spawn(async move {
+                    match is_http2(&stream, &admitted, &api.stopping).await {
+                        Some(false) => serve_connection(stream, admitted, router, parking).await,
+                        // Like an upgraded connection, it no longer counts.
+                        Some(true) => drop(tokio::spawn(routes::serve_grpc(api, Box::new(stream)))),
+                        None => {}
+                    }
+                });
             }
         };
         stop.run_until_cancelled(futures_util::future::join(admitting, serving)).await;
@@ -104,6 +116,24 @@ impl ApiServer {
 fn connections_max() -> usize {
     let descriptors = getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(soft, _)| soft);
     CONNECTIONS_MAX.min(descriptors / 3) as usize
+}
+
+/// Looks at the first bytes: no method of HTTP/1 starts like the preface of HTTP/2. `None`: none came.
+async fn is_http2(
+    stream: &UnixStream,
+    admitted: &Connection,
+    stopping: &CancellationToken,
+) -> Option<bool> {
+    let mut start = [0; 3];
+    let peek = stream.async_io(Interest::READABLE, || {
+        Ok(recv(stream.as_raw_fd(), &mut start, MsgFlags::MSG_PEEK)?)
+    });
+    tokio::select! {
+        peeked = tokio::time::timeout(IDLE_MAX, peek) => peeked.ok()?.ok()?,
+        () = admitted.evicted.cancelled() => return None,
+        () = stopping.cancelled() => 0,
+    };
+    Some(start == *b"PRI")
 }
 
 async fn serve_connection(

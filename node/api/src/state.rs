@@ -1,5 +1,6 @@
 //! What the server and all handlers share.
 
+use crate::buildkit::tables::Tables;
 use crate::ops::ClusterOps;
 use shoal_engine::EngineHandle;
 use std::sync::Arc;
@@ -10,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) struct Api {
     pub(crate) engine: EngineHandle,
     pub(crate) builder: Arc<shoal_build::Builder>,
+    pub(crate) buildkit: Arc<Tables>,
     pub(crate) cluster: Arc<dyn ClusterOps>,
     pub(crate) version: Arc<str>,
     pub(crate) git_commit: Arc<str>,

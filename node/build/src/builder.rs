@@ -4,6 +4,7 @@ use crate::cache::{CACHE_BYTES_MAX, Cache, CacheUsage, PruneOptions};
 use crate::check::check;
 use crate::context::{Context, ContextSource};
 use crate::error::{BuildError, Result, blocking, invalid};
+use crate::files::{Fetcher, Files};
 use crate::finish::finish;
 use crate::import::{CachedStep, StepSource};
 use crate::job::{Job, Slot};
@@ -14,7 +15,7 @@ use crate::workspace::Workspace;
 use futures_util::future::BoxFuture;
 use shoal_engine::EngineHandle;
 use shoal_engine::image::dockerfile::Finding;
-use shoal_engine::image::{Digest, Image};
+use shoal_engine::image::{Digest, Image, ImageLease};
 use shoal_model::error::chain;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{Mutex, OnceCell, Semaphore, mpsc};
@@ -41,10 +42,24 @@ pub struct Build {
 }
 
 impl Build {
+    /// Reads the Dockerfile.
+    pub fn new(context: Context, options: BuildOptions) -> BoxFuture<'static, Result<Self>> {
+        let read = move || {
+            Ok(Plan::new(&context.dockerfile, &options).map(|plan| Self { plan, options, context }))
+        };
+        Box::pin(async { blocking("read the Dockerfile", read).await? })
+    }
+
     /// The name and the text of its Dockerfile.
     pub fn dockerfile(&self) -> (&str, &str) {
         (&self.context.dockerfile_name, &self.context.dockerfile)
     }
+}
+
+/// The result of a build. An unlisted image may go once this is dropped.
+pub struct Built {
+    pub image: Image,
+    _lease: ImageLease,
 }
 
 impl Builder {
@@ -88,31 +103,35 @@ impl Builder {
         }))
     }
 
-    /// Receives the context and reads the Dockerfile.
-    pub fn prepare(
-        &self,
+    /// Receives the Dockerfile, and the context unless it is a directory of the client.
+    pub fn receive<'a>(
+        &'a self,
         source: ContextSource,
-        options: BuildOptions,
-    ) -> BoxFuture<'_, Result<Build>> {
+        options: &'a BuildOptions,
+    ) -> BoxFuture<'a, Result<Context>> {
         Box::pin(async move {
-            self.recover().await;
-            let files = self.workspace.scratch().await?;
-            let context = Context::receive(
-                source,
-                options.dockerfile.clone(),
-                files,
-                self.engine.image_store(),
-            )
-            .await?;
-            blocking("read the Dockerfile", move || {
-                Ok(Plan::new(&context.dockerfile, &options).map(|plan| Build {
-                    plan,
-                    options,
-                    context,
-                }))
-            })
-            .await?
+            let fetcher = Fetcher { client: options.client.as_deref(), ..self.fetcher().await };
+            Context::receive(source, options, fetcher).await
         })
+    }
+
+    /// The files of a repository or an archive; with `name`, the download itself under that name.
+    pub fn fetch<'a>(
+        &'a self,
+        url: &'a str,
+        name: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<Files>> {
+        Box::pin(async move {
+            match name {
+                Some(name) => self.fetcher().await.download(url, name).await,
+                None => self.fetcher().await.remote(url, "context").await,
+            }
+        })
+    }
+
+    async fn fetcher(&self) -> Fetcher<'_> {
+        self.recover().await;
+        Fetcher { workspace: &self.workspace, store: self.engine.image_store(), client: None }
     }
 
     /// The broken rules of `--check`. Unless it `asks_registries`, rules about base images skip those that this node lacks.
@@ -121,11 +140,11 @@ impl Builder {
         build: &'a Build,
         asks_registries: bool,
     ) -> BoxFuture<'a, Result<Vec<Finding>>> {
-        Box::pin(check(
-            self.engine.image_store(),
-            (&build.context, &build.plan, &build.options),
-            asks_registries,
-        ))
+        Box::pin(async move {
+            let fetcher =
+                Fetcher { client: build.options.client.as_deref(), ..self.fetcher().await };
+            check(fetcher, (&build.context, &build.plan, &build.options), asks_registries).await
+        })
     }
 
     /// Fails if the Dockerfile has `# check=error=true` and breaks a rule.
@@ -146,7 +165,7 @@ impl Builder {
         build: Build,
         progress: mpsc::Sender<Progress>,
         cancel: &CancellationToken,
-    ) -> BoxFuture<'_, Result<Image>> {
+    ) -> BoxFuture<'_, Result<Built>> {
         let cancel = cancel.child_token();
         Box::pin(async move {
             cancel
@@ -170,6 +189,11 @@ impl Builder {
                 cancel,
             };
             let built = async { finish(&job, solve(&job).await?).await }.await;
+            let built = built.and_then(|image| {
+                let lease = self.engine.image_store().lease(&image, "a build");
+                let gone = |_| invalid("the image was removed during the build");
+                Ok(Built { _lease: lease.map_err(gone)?, image })
+            });
             drop(job);
             if let Err(err) = self
                 .prune(PruneOptions {

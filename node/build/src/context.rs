@@ -1,120 +1,123 @@
-//! The files that a build may read. They are a private copy, so nothing changes them while the build runs.
+//! The Dockerfile of a build, and where its files come from.
 
+use crate::client::Archive;
 use crate::error::{Result, blocking, invalid};
-use crate::fetch;
-use crate::workspace::{Scratch, private_dir, set_access};
-use shoal_engine::image::tree::{
-    Clash, Entry, Extractor, IgnoreRules, Root, normal, path_of, read_archive,
-};
-use shoal_engine::image::{Algorithm, ChunkReader, ImageStore};
-use std::io::{self, BufRead};
+use crate::files::{Fetcher, Origin, Place, Supply, read_rules, read_text, selection};
+use crate::options::{BuildOptions, NamedContext};
+use shoal_engine::image::tree::{IgnoreRules, Root, normal, path_of};
+use std::collections::BTreeMap;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use tokio::io::AsyncRead;
 
-/// Longest Dockerfile and `.dockerignore`.
-const TEXT_BYTES_MAX: u64 = 4 << 20;
 /// Clients add a Dockerfile that is no part of the context under such a name.
 const ADDED_DOCKERFILE: &str = ".dockerfile.";
 
 /// Where a context comes from.
 pub enum ContextSource {
-    /// A tar archive. The client has left out what `.dockerignore` excludes.
-    Archive(Box<dyn AsyncRead + Send + Unpin>),
+    /// The client has left out what `.dockerignore` excludes.
+    Archive(Archive),
     /// The URL of a git repository, an archive or a Dockerfile.
     Remote(String),
+    /// A directory of the client, by its name there.
+    Directory(String),
 }
 
-pub(crate) struct Context {
-    pub(crate) root: Arc<Root>,
+/// A Dockerfile that has arrived, and the way to its files.
+pub struct Context {
     /// For errors.
-    pub(crate) dockerfile_name: String,
-    pub(crate) dockerfile: String,
-    _files: Scratch,
+    pub dockerfile_name: String,
+    pub dockerfile: String,
+    pub(crate) main: Supply,
+    /// The named contexts that are not images.
+    pub(crate) named: BTreeMap<String, Supply>,
 }
+
+/// A Dockerfile, and the rules of `NAME.dockerignore` beside it.
+type Found = Option<(String, Option<IgnoreRules>)>;
 
 impl Context {
     pub(crate) async fn receive(
         source: ContextSource,
-        name: Option<String>,
-        files: Scratch,
-        store: &ImageStore,
+        options: &BuildOptions,
+        fetcher: Fetcher<'_>,
     ) -> Result<Self> {
-        let (dir, mut is_unfiltered) = (files.0.clone(), false);
-        let mut name = normal(Path::new(name.as_deref().unwrap_or("Dockerfile"))).to_string_lossy()
-            [1..]
-            .to_owned();
-        let root = match source {
-            ContextSource::Archive(tar) => {
-                blocking("read the build context", move || {
-                    unpack(&mut ChunkReader::feed(tar), &dir)
-                })
-                .await?
+        let name = normal(Path::new(options.dockerfile.as_deref().unwrap_or("Dockerfile")));
+        let mut name = name.to_string_lossy()[1..].to_owned();
+        let lone = format!("{ADDED_DOCKERFILE}Dockerfile");
+        let place = match source {
+            ContextSource::Archive(tar) => Place::Here(fetcher.archive(tar).await?),
+            ContextSource::Remote(url) => Place::Here(fetcher.remote(&url, &lone).await?),
+            ContextSource::Directory(directory) => Place::Directory(directory),
+        };
+        let found = match (&options.dockerfile_directory, &place) {
+            (Some(directory), _)
+            | (None, Place::Directory(directory) | Place::Remote(directory)) => {
+                let paths = [name.clone(), format!("{name}.dockerignore"), "dockerfile".to_owned()];
+                let files = fetcher.directory(directory, &selection(&paths), &[]).await?;
+                let name = name.clone();
+                blocking("read the Dockerfile", move || read_dockerfile(&files.root, &name)).await?
             }
-            ContextSource::Remote(url) if fetch::is_git(&url) || url.starts_with("github.com/") => {
-                is_unfiltered = true;
-                let scheme = if fetch::is_git(&url) { "" } else { "https://" };
-                fetch::clone(&format!("{scheme}{url}"), &dir, fetch::Asker::Client).await?.root
-            }
-            ContextSource::Remote(url) => {
-                let own = format!("{ADDED_DOCKERFILE}Dockerfile");
-                fetch::download(store, &url, &dir.join(&own), Algorithm::Sha256).await?;
-                let opened = blocking("read the build context", move || {
-                    let root = Root::open(&dir)?;
-                    let file = root.node(Path::new(&own))?;
-                    match fetch::holds_archive(&file)? {
-                        true => Ok((unpack(&mut fetch::decompressed(file.open()?)?, &dir)?, None)),
-                        false => Ok((root, Some(own))),
-                    }
-                });
-                let (root, own) = opened.await?;
-                name = own.unwrap_or(name);
-                root
+            (None, Place::Here(files)) => {
+                if files.origin == Origin::File {
+                    name = lone;
+                }
+                let (root, name) = (Arc::clone(&files.root), name.clone());
+                blocking("read the Dockerfile", move || read_dockerfile(&root, &name)).await?
             }
         };
         let dockerfile_name = name.trim_start_matches(ADDED_DOCKERFILE).to_owned();
-        let root = Arc::new(root);
-        let shared = Arc::clone(&root);
-        match blocking("read the build context", move || {
-            take_dockerfile(&shared, &name, is_unfiltered)
-        })
-        .await?
-        {
-            None => Err(invalid(format!("Cannot locate specified Dockerfile: {dockerfile_name}"))),
-            Some(text) if text.is_empty() => {
-                Err(invalid(format!("the Dockerfile ({dockerfile_name}) cannot be empty")))
-            }
-            Some(dockerfile) => Ok(Self { root, dockerfile_name, dockerfile, _files: files }),
+        let (dockerfile, rules) = found.ok_or_else(|| {
+            invalid(format!("Cannot locate specified Dockerfile: {dockerfile_name}"))
+        })?;
+        if dockerfile.is_empty() {
+            return Err(invalid(format!("the Dockerfile ({dockerfile_name}) cannot be empty")));
         }
+        if let Place::Here(files) = &place {
+            let (root, rules) = (Arc::clone(&files.root), rules.clone());
+            let is_git = files.origin == Origin::Git;
+            blocking("read the build context", move || exclude(&root, &name, rules, is_git))
+                .await?;
+        }
+        let named = options.contexts.iter().filter_map(|(name, context)| {
+            let place = match context {
+                NamedContext::Directory(directory) => Place::Directory(directory.clone()),
+                NamedContext::Remote(url) => Place::Remote(url.clone()),
+                NamedContext::Image(_) | NamedContext::Built(_) => return None,
+            };
+            Some((name.clone(), Supply::new(place, None)))
+        });
+        Ok(Self {
+            dockerfile_name,
+            dockerfile,
+            main: Supply::new(place, rules),
+            named: named.collect(),
+        })
     }
 }
 
-fn unpack(tar: &mut dyn BufRead, scratch: &Path) -> io::Result<Root> {
-    let dir = scratch.join("context");
-    private_dir(&dir)?;
-    set_access(&dir, (0, 0), 0o755)?;
-    let root = Root::open(&dir)?;
-    let mut extractor = Extractor::new(&root, Path::new("/"), Clash::Replace);
-    read_archive(tar, &mut |entry, data| extractor.put(Entry { uid: 0, gid: 0, ..entry }, data))?;
-    extractor.finish()?;
-    Ok(root)
+fn read_dockerfile(root: &Root, name: &str) -> io::Result<Found> {
+    match read_text(root, name)? {
+        Some(text) => Ok(Some((text, read_rules(root, &format!("{name}.dockerignore"))?))),
+        None if name == "Dockerfile" => read_dockerfile(root, "dockerfile"),
+        None => Ok(None),
+    }
 }
 
-/// Reads the Dockerfile, and then removes what is excluded. Clients send it and the rules in any case.
-fn take_dockerfile(root: &Root, name: &str, is_unfiltered: bool) -> io::Result<Option<String>> {
-    let Some(dockerfile) = read_text(root, name)? else {
-        return if name == "Dockerfile" {
-            take_dockerfile(root, "dockerfile", is_unfiltered)
-        } else {
-            Ok(None)
-        };
-    };
+/// Removes what is excluded. Clients send the Dockerfile and the rules in any case.
+fn exclude(
+    root: &Root,
+    dockerfile: &str,
+    own_rules: Option<IgnoreRules>,
+    is_unfiltered: bool,
+) -> io::Result<()> {
     // Docker's clients don't know the rules of a single Dockerfile when they send an archive.
-    let own_rules = read_text(root, &format!("{name}.dockerignore"))?;
     let is_unfiltered = is_unfiltered || own_rules.is_some();
-    let rules =
-        IgnoreRules::parse(&own_rules.or(read_text(root, ".dockerignore")?).unwrap_or_default())?;
-    for file in [name, ".dockerignore"] {
+    let rules = match own_rules {
+        Some(rules) => rules,
+        None => read_rules(root, ".dockerignore")?.unwrap_or_default(),
+    };
+    for file in [dockerfile, "dockerfile", ".dockerignore"] {
         if file.starts_with(ADDED_DOCKERFILE) || rules.excludes(file.as_bytes()) {
             root.remove(Path::new(file))?;
         }
@@ -129,15 +132,5 @@ fn take_dockerfile(root: &Root, name: &str, is_unfiltered: bool) -> io::Result<O
             if kept.contains(path) { Ok(true) } else { root.remove(path_of(path)).map(|()| false) }
         })?;
     }
-    Ok(Some(dockerfile))
-}
-
-fn read_text(root: &Root, name: &str) -> io::Result<Option<String>> {
-    match root.read(Path::new(name), TEXT_BYTES_MAX + 1)? {
-        Some(bytes) if bytes.len() as u64 > TEXT_BYTES_MAX => Err(io::Error::new(
-            io::ErrorKind::InvalidData,
-            format!("`{name}` is larger than {TEXT_BYTES_MAX} bytes"),
-        )),
-        bytes => Ok(bytes.map(|bytes| String::from_utf8_lossy(&bytes).into_owned())),
-    }
+    Ok(())
 }

@@ -1,5 +1,6 @@
 //! COPY, ADD and WORKDIR. They write through an overlay on the stage's layers, so its links work as in a container.
 
+use crate::client::{Input, permit};
 use crate::error::{Result, blocking, failed, invalid};
 use crate::fetch;
 use crate::job::{Job, Miss, cancellable};
@@ -151,7 +152,15 @@ async fn gather(
     parents: bool,
 ) -> Result<(Vec<Source>, Vec<Scratch>)> {
     let (mut sources, mut fetched) = (Vec::new(), Vec::new());
-    let root = job.files(instruction.flag("from"), stage).await?;
+    let mut paths = Vec::new();
+    for word in &instruction.args {
+        let text = scope.word(word)?;
+        let is_heredoc = instruction.heredocs.iter().any(|heredoc| heredoc.marker == *word);
+        paths.extend(
+            (!is_heredoc && !fetch::is_url(&text) && !fetch::is_git(&text)).then_some(text),
+        );
+    }
+    let mut files = None;
     let is_add = instruction.keyword == Keyword::Add;
     for word in &instruction.args {
         let text = scope.word(word)?;
@@ -177,8 +186,12 @@ async fn gather(
         } else if instruction.flag("checksum").is_some() {
             return Err(invalid("--checksum needs an HTTP or git source"));
         } else {
-            let (root, unpack) =
-                (Arc::clone(&root), switch(instruction, "unpack")?.unwrap_or(is_add));
+            let root = match files.take() {
+                Some(root) => root,
+                None => job.files(instruction.flag("from"), &paths, stage).await?,
+            };
+            files = Some(Arc::clone(&root));
+            let unpack = switch(instruction, "unpack")?.unwrap_or(is_add);
             sources.extend(
                 blocking("find the sources", move || {
                     Source::matching(&root, &text, parents, unpack)
@@ -196,6 +209,8 @@ async fn remote(
     url: &str,
     scratch: &Scratch,
 ) -> Result<Source> {
+    let input = if fetch::is_git(url) { Input::Git(url) } else { Input::Url(url) };
+    permit(job.options.client.as_deref(), input).await?;
     let checksum = instruction.flag("checksum");
     let mismatch = |found: &str| {
         invalid(format!("digest mismatch: `{url}` has {found}, which is not its --checksum"))

@@ -52,8 +52,8 @@ async fn push(job: &Job<'_>, target: &Stage, to: &CacheExport) -> Result<()> {
     let mut config = target.base.machine();
     config[STEPS_FIELD] = steps.into();
     let image = job.create(config, &layers, None, Role::Step).await?;
-    let how =
-        Push { auth: job.options.credentials.get(to.name.registry()).cloned(), ..Push::default() };
+    let auth = job.unless_cancelled(job.options.auth(to.name.registry())).await?;
+    let how = Push { auth, ..Push::default() };
     job.unless_cancelled(job.engine.image_push(&image, &to.name, how, ProgressSink::none()))
         .await??;
     Ok(())

@@ -37,12 +37,17 @@ pub(crate) async fn finish(job: &Job<'_>, mut stage: Stage) -> Result<Image> {
         }
         return Ok(stage.base);
     }
-    let role = Role::Listed { names: options.names.clone(), parent: Some(stage.base.id.clone()) };
+    let role = match options.unlisted {
+        true => Role::Step,
+        false => Role::Listed { names: options.names.clone(), parent: Some(stage.base.id.clone()) },
+    };
     let image = match options.squash {
         true => squash(job, stage, role).await?,
         false => job.create(stage.configuration(), &stage.files.layers, None, role).await?,
     };
-    engine.tell_of_new_image(&image, &options.names).await;
+    if !options.unlisted {
+        engine.tell_of_new_image(&image, &options.names).await;
+    }
     Ok(image)
 }
 

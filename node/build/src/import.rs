@@ -65,7 +65,7 @@ pub(crate) async fn open(
         return Ok(Box::new(LocalImage { image, _lease }));
     }
     let reference = Reference::parse(name).map_err(|err| failed(&err))?;
-    let auth = options.credentials.get(reference.registry()).cloned();
+    let auth = options.auth(reference.registry()).await;
     let platform = options.platform.clone().unwrap_or_default();
     Ok(Box::new(store.remote_image(&reference, &platform, auth).await.map_err(|err| failed(&err))?))
 }

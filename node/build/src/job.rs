@@ -3,10 +3,12 @@
 //! Cancellation is cooperative. Only waits are cut short, so no step is dropped between making and removing a container.
 
 use crate::cache::{Cache, Record};
+use crate::client::{Input, permit};
 use crate::context::Context;
 use crate::error::{BuildError, Result, invalid};
+use crate::files::{Fetcher, Supply};
 use crate::import::{self, CachedStep, HOLDER, StepSource};
-use crate::options::{BuildOptions, Progress, StepEvent};
+use crate::options::{BuildOptions, NamedContext, Progress, StepEvent};
 use crate::plan::Plan;
 use crate::stage::Stage;
 use crate::workspace::Workspace;
@@ -75,18 +77,64 @@ impl Job<'_> {
         self.unless_cancelled(self.slots[index].result.wait()).await
     }
 
-    /// The files of the stage or image that `from` names, or else of the context.
-    pub(crate) async fn files(&self, from: Option<&str>, user: &Stage) -> Result<Arc<Root>> {
-        let Some(from) = from else { return Ok(Arc::clone(&self.context.root)) };
-        let image = match self.plan.source(from, user.index)? {
+    /// The files of the named context, stage or image that `from` names, or else of the context. Those that `paths`
+    /// don't match may be missing.
+    pub(crate) async fn files(
+        &self,
+        from: Option<&str>,
+        paths: &[String],
+        user: &Stage,
+    ) -> Result<Arc<Root>> {
+        let Some(from) = from else { return self.supplied(&self.context.main, paths).await };
+        let named = self.options.context(from);
+        if let Some(supply) = named.and_then(|(key, _)| self.context.named.get(key)) {
+            return self.supplied(supply, paths).await;
+        }
+        let stage = if named.is_some() { None } else { self.plan.source(from, user.index)? };
+        let image = match stage {
             Some(stage) => self.stage(stage).await?.files.clone(),
             None => self.image(from, self.options.platform.clone(), user.step).await?,
         };
         Ok(Arc::new(self.engine.mount_image(&image, None).await?))
     }
 
-    /// Finds or pulls an image, and keeps it until the build ends.
+    async fn supplied(&self, supply: &Supply, paths: &[String]) -> Result<Arc<Root>> {
+        let (store, client) = (self.engine.image_store(), self.options.client.as_deref());
+        let fetcher = Fetcher { workspace: self.workspace, store, client };
+        self.unless_cancelled(supply.root(fetcher, paths)).await?
+    }
+
+    /// The image that a name in the Dockerfile stands for. It is kept until the build ends.
     pub(crate) async fn image(
+        &self,
+        name: &str,
+        platform: Option<Platform>,
+        step: usize,
+    ) -> Result<Image> {
+        let key = match self.options.context(name).filter(|_| name != "scratch") {
+            None => return self.stored_image(name, platform, step).await,
+            Some((_, NamedContext::Image(other))) => {
+                return self.stored_image(other, platform, step).await;
+            }
+            Some((_, NamedContext::Built(image))) => {
+                let kept = self.keep(Image::clone(image)).await;
+                return kept.ok_or_else(|| invalid(format!("the context `{name}` was removed")));
+            }
+            Some((key, NamedContext::Directory(_) | NamedContext::Remote(_))) => key,
+        };
+        let new = self.supplied(&self.context.named[key], &[]).await?;
+        let empty = self.stored_image("scratch", platform, step).await?;
+        let changes = Comparison {
+            old: self.engine.mount_image(&empty, None).await?,
+            upper: None,
+            new: Box::new(move || Ok(Root::from_fd(new.top()?.fd))),
+            stubs: Vec::new(),
+        };
+        self.create(empty.machine(), &[], Some(changes), Role::Step).await
+    }
+
+    /// Finds or pulls an image.
+    async fn stored_image(
         &self,
         name: &str,
         platform: Option<Platform>,
@@ -97,6 +145,10 @@ impl Job<'_> {
             return self
                 .create(json!({ "os": os, "architecture": architecture }), &[], None, Role::Step)
                 .await;
+        }
+        if let Ok(reference) = Reference::parse(name) {
+            self.unless_cancelled(permit(self.options.client.as_deref(), Input::Image(&reference)))
+                .await??;
         }
         let fits = |image: &Image| {
             !self.options.pull && platform.as_ref().is_none_or(|wanted| *wanted == image.platform())
@@ -111,9 +163,10 @@ impl Job<'_> {
     }
 
     async fn pull(&self, name: &str, platform: Platform, step: usize) -> Result<Image> {
-        let auth = Reference::parse(name)
-            .ok()
-            .and_then(|name| self.options.credentials.get(name.registry()).cloned());
+        let auth = match Reference::parse(name) {
+            Ok(name) => self.unless_cancelled(self.options.auth(name.registry())).await?,
+            Err(_) => None,
+        };
         let (sink, mut news) = mpsc::channel(1);
         let forward = async move {
             while let Some(event) = news.recv().await

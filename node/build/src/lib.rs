@@ -3,14 +3,17 @@
 //! This crate knows no protocol. A door hands it a [`ContextSource`] and [`BuildOptions`], reads [`Progress`] from a
 //! channel, and cancels with a token. Dockerfile and context are hostile: neither reaches a file of the host.
 
+mod agent;
 mod builder;
 mod cache;
 mod check;
+mod client;
 mod context;
 mod copy;
 mod error;
 mod export;
 mod fetch;
+mod files;
 mod finish;
 mod import;
 mod job;
@@ -23,9 +26,11 @@ mod sources;
 mod stage;
 mod workspace;
 
-pub use builder::{Build, Builder};
+pub use builder::{Build, Builder, Built};
 pub use cache::{CacheUsage, PruneOptions};
-pub use context::ContextSource;
+pub use client::{Archive, Client, Input};
+pub use context::{Context, ContextSource};
 pub use error::BuildError;
+pub use files::Files;
 pub use import::{CachedStep, StepSource};
-pub use options::{BuildOptions, CacheExport, KeepContainers, Progress, StepEvent};
+pub use options::{BuildOptions, CacheExport, KeepContainers, NamedContext, Progress, StepEvent};

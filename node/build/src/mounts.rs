@@ -1,7 +1,8 @@
 //! `RUN --mount`. Every source on the host is a file that the builder has made and named.
 
+use crate::agent;
 use crate::cache::Record;
-use crate::error::{Result, blocking, invalid};
+use crate::error::{Result, blocking, failed, invalid};
 use crate::job::Job;
 use crate::options::StepEvent;
 use crate::sources::Source;
@@ -33,6 +34,8 @@ pub(crate) enum MountKind {
         bytes: u64,
     },
     Secret(Vec<u8>),
+    /// The client's ssh agent with this id.
+    Agent(String),
     Script(String),
 }
 
@@ -73,15 +76,85 @@ impl Options {
     }
 
     async fn source(&mut self, job: &Job<'_>, stage: &Stage) -> Result<Source> {
-        let root = job.files(self.take(&["from"]).as_deref(), stage).await?;
-        let path = normal(Path::new(&self.take(&["source", "src"]).unwrap_or_default()));
-        Ok(Source { root, path, name: "source".into(), unpack: false })
+        let paths = [self.take(&["source", "src"]).unwrap_or_default()];
+        let root = job.files(self.take(&["from"]).as_deref(), &paths, stage).await?;
+        Ok(Source {
+            root,
+            path: normal(Path::new(&paths[0])),
+            name: "source".into(),
+            unpack: false,
+        })
+    }
+
+    /// A secret or an agent. `None`: there is nothing to mount.
+    async fn lent(
+        &mut self,
+        job: &Job<'_>,
+        stage: &Stage,
+        is_secret: bool,
+        target: &mut Option<String>,
+        env: &mut Vec<String>,
+    ) -> Result<Option<MountKind>> {
+        let by_target =
+            target.as_deref().filter(|_| is_secret).and_then(|path| path.rsplit('/').next());
+        let id = self
+            .take(&["id", "source", "src"])
+            .unwrap_or_else(|| by_target.unwrap_or("default").to_owned());
+        let required = self.switch(&["required"])? == Some(true);
+        let client = job.options.client.as_ref();
+        if !is_secret {
+            if let Some(client) = client
+                && job.unless_cancelled(client.has_agent(&id)).await?
+            {
+                let socket = target.get_or_insert(format!("/run/buildkit/ssh_agent.{}", env.len()));
+                // The first agent stays the step's default.
+                env.insert(0, format!("SSH_AUTH_SOCK={socket}"));
+                return Ok(Some(MountKind::Agent(id)));
+            }
+        } else if let Some(secret) = secret(job, &id).await? {
+            if let Some(name) = self.take(&["env"]) {
+                let text = std::str::from_utf8(&secret).ok().filter(|text| !text.contains('\0'));
+                let binary = || invalid(format!("secret `{id}` is not text: mount it as a file"));
+                env.push(format!("{name}={}", text.ok_or_else(binary)?));
+                if target.is_none() {
+                    return self.refuse_rest().map(|()| None);
+                }
+            }
+            target.get_or_insert_with(|| stage.settings.absolute(&format!("/run/secrets/{id}")));
+            return Ok(Some(MountKind::Secret(secret)));
+        }
+        let kind = if is_secret { "secret" } else { "ssh" };
+        let text = format!("{kind} `{id}` was not found: pass it with `--{kind}`");
+        match required {
+            true => Err(invalid(text)),
+            false => job.tell(stage.step, StepEvent::Warning(text)).await.map(|()| None),
+        }
+    }
+
+    fn refuse_rest(&self) -> Result<()> {
+        let refuse = |key| invalid(format!("the option `{key}` is not supported in this mount"));
+        self.0.keys().next().map_or(Ok(()), |key| Err(refuse(key)))
+    }
+}
+
+async fn secret(job: &Job<'_>, id: &str) -> Result<Option<Vec<u8>>> {
+    match (job.options.secrets.get(id), &job.options.client) {
+        (None, Some(client)) => {
+            let answer = job.unless_cancelled(client.secret(id)).await?;
+            answer.map_err(failed(&format!("get the secret `{id}`")))
+        }
+        (given, _) => Ok(given.cloned()),
     }
 }
 
 impl Mount {
-    /// `None`: an optional mount that the client has nothing for.
-    pub(crate) async fn parse(job: &Job<'_>, stage: &Stage, text: &str) -> Result<Option<Self>> {
+    /// Adds the mount's variables to `env`. `None`: it is only a variable, or optional and not given.
+    pub(crate) async fn parse(
+        job: &Job<'_>,
+        stage: &Stage,
+        text: &str,
+        env: &mut Vec<String>,
+    ) -> Result<Option<Self>> {
         let mut options = Options::parse(text);
         let kind = options.take(&["type"]).unwrap_or_else(|| "bind".to_owned());
         let mut target = options
@@ -110,39 +183,20 @@ impl Mount {
                 (MountKind::Cache { key, exclusive: sharing == Some(true), seed }, access)
             }
             "secret" | "ssh" => {
-                let by_target = target.as_deref().and_then(|path| path.rsplit('/').next());
-                let id = options
-                    .take(&["id", "source", "src"])
-                    .unwrap_or_else(|| by_target.unwrap_or("default").to_owned());
-                let required = options.switch(&["required"])? == Some(true);
-                let Some(secret) = job.options.secrets.get(&id).filter(|_| kind == "secret") else {
-                    let way_out = if kind == "ssh" {
-                        "agents are not forwarded; pass a key as a secret"
-                    } else {
-                        "pass it with `shoal build --secret`"
-                    };
-                    let text = format!("{kind} `{id}` was not found: {way_out}");
-                    return if required {
-                        Err(invalid(text))
-                    } else {
-                        job.tell(stage.step, StepEvent::Warning(text)).await.map(|()| None)
-                    };
-                };
-                target
-                    .get_or_insert_with(|| stage.settings.absolute(&format!("/run/secrets/{id}")));
-                (MountKind::Secret(secret.clone()), options.access(0o400)?)
+                let is_secret = kind == "secret";
+                let access = options.access(if is_secret { 0o400 } else { 0o600 })?;
+                match options.lent(job, stage, is_secret, &mut target, env).await? {
+                    Some(kind) => (kind, access),
+                    None => return Ok(None),
+                }
             }
             _ => {
                 return Err(invalid(format!(
-                    "unsupported mount type `{kind}`: use bind, cache, tmpfs or secret"
+                    "unsupported mount type `{kind}`: use bind, cache, tmpfs, secret or ssh"
                 )));
             }
         };
-        if let Some(key) = options.0.keys().next() {
-            return Err(invalid(format!(
-                "the option `{key}` is not supported in the mount `{text}`"
-            )));
-        }
+        options.refuse_rest()?;
         // A colon would start the options of a bind.
         let target = target.filter(|path| path != "/" && !path.contains(':'));
         let target = target.ok_or_else(|| {
@@ -177,6 +231,7 @@ impl Mount {
             }
             MountKind::Cache { seed: None, .. } | MountKind::Tmpfs { .. } => private_dir(path)?,
             MountKind::Secret(bytes) => std::fs::write(path, bytes)?,
+            MountKind::Agent(_) => {}
             MountKind::Script(text) => std::fs::write(path, text)?,
         }
         set_access(path, self.owner, self.mode)
@@ -213,6 +268,14 @@ impl Mounted {
                     continue;
                 }
                 MountKind::Secret(_) => (job.workspace.secret_scratch().await?, None),
+                MountKind::Agent(id) => {
+                    let scratch = job.workspace.secret_scratch().await?;
+                    if let Some(client) = job.options.client.clone() {
+                        let socket = agent::listen(&scratch.0, "source", client, id.clone());
+                        mounted.locks.push(Box::new(socket.map_err(failed("forward an agent"))?));
+                    }
+                    (scratch, None)
+                }
                 MountKind::Cache { key, .. } => {
                     (job.workspace.scratch().await?, Some(job.cache.mount_dir(key)))
                 }

@@ -1,22 +1,30 @@
 //! What a door tells the builder, and what it hears back.
 
+use crate::client::Client;
 use shoal_engine::image::dockerfile::Variables;
-use shoal_engine::image::{self, Digest, Reference, RegistryAuth};
+use shoal_engine::image::{self, Digest, Image, Reference, RegistryAuth};
 use shoal_engine::{HostConfig, OutputChunk};
 use shoal_model::spec::Platform;
 use shoal_model::{ContainerId, Labels};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// The options of one build. It holds secrets, and so has no `Debug`.
 #[derive(Default)]
 pub struct BuildOptions {
     /// Its path in the context; `None`: `Dockerfile`.
     pub dockerfile: Option<String>,
+    /// The client's directory that `dockerfile` is in; `None`: the context.
+    pub dockerfile_directory: Option<String>,
+    /// They take the place of the stages and images with their names.
+    pub contexts: BTreeMap<String, NamedContext>,
     /// The stage to build; `None`: the last.
     pub target: Option<String>,
     /// Also build the unused stages that have no name. No `--target` can mean them, so they are there to be run.
     pub runs_unnamed_stages: bool,
     pub names: Vec<Reference>,
+    /// The result is only exported or built upon, and does not appear among the images.
+    pub unlisted: bool,
     pub args: Variables,
     pub labels: Labels,
     /// `None`: images on this node are used whatever their platform.
@@ -42,6 +50,38 @@ pub struct BuildOptions {
     pub credentials: BTreeMap<String, RegistryAuth>,
     /// By id, for `RUN --mount=type=secret`.
     pub secrets: BTreeMap<String, Vec<u8>>,
+    /// It is asked for directories and agents, and for the credentials and secrets that are not here.
+    pub client: Option<Arc<dyn Client>>,
+}
+
+/// What a name in `FROM` or `--from` stands for.
+#[derive(Clone)]
+pub enum NamedContext {
+    /// A directory of the client, by its name there.
+    Directory(String),
+    /// The URL of a git repository, an archive or a file.
+    Remote(String),
+    /// The name of another image.
+    Image(String),
+    /// The result of another build.
+    Built(Box<Image>),
+}
+
+impl BuildOptions {
+    /// The credentials for a registry.
+    pub(crate) async fn auth(&self, registry: &str) -> Option<RegistryAuth> {
+        match self.credentials.get(registry) {
+            Some(auth) => Some(auth.clone()),
+            None => self.client.as_ref()?.credentials(registry).await,
+        }
+    }
+
+    /// The named context for a stage or image, with its key. Keys are as short as a name can be.
+    pub(crate) fn context(&self, name: &str) -> Option<(&String, &NamedContext)> {
+        let short = Reference::parse(name).map_or(name.to_lowercase(), |name| name.familiar());
+        let short = short.strip_suffix(":latest").unwrap_or(&short);
+        self.contexts.get_key_value(name).or(self.contexts.get_key_value(short))
+    }
 }
 
 /// Where `--cache-to` pushes the steps of a build.

@@ -30,9 +30,10 @@ pub(crate) async fn run(
     scope: &Scope,
 ) -> Result<()> {
     let (mut mounts, mut mount_texts, mut bound) = (Vec::new(), Vec::new(), Vec::new());
+    let mut lent_env = Vec::new();
     for text in instruction.flag_values("mount") {
         let text = scope.document(text)?;
-        let Some(mount) = Mount::parse(job, stage, &text).await? else { continue };
+        let Some(mount) = Mount::parse(job, stage, &text, &mut lent_env).await? else { continue };
         if let MountKind::Bind(source) = &mount.kind {
             bound.push(source.clone());
         }
@@ -61,6 +62,11 @@ pub(crate) async fn run(
     let text = format!("RUN {}", command.join(" "));
     let Some(miss) = job.reuse(stage, &text, inputs).await? else { return Ok(()) };
     config.cmd = Some(command);
+    for variable in lent_env {
+        let start = variable.split_inclusive('=').next().unwrap_or_default();
+        config.env.retain(|own| !own.starts_with(start));
+        config.env.push(variable);
+    }
     // The base's own entrypoint, volumes and health check must not apply.
     if stage.files.id == stage.base.id {
         stage.files =

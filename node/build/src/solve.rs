@@ -85,7 +85,9 @@ fn want_sources(job: &Job<'_>, user: usize, instructions: &[Instruction]) {
             .into_iter()
             .filter_map(|text| Options::parse(text).take(&["from"]));
         for from in mounted.chain(instruction.flag("from").map(str::to_owned)) {
-            if let Ok(Some(stage)) = job.plan.source(&from, user) {
+            if let Ok(Some(stage)) = job.plan.source(&from, user)
+                && job.options.context(&from).is_none()
+            {
                 job.slots[stage].wanted.notify_one();
             }
         }
@@ -113,7 +115,9 @@ async fn from(job: &Job<'_>, index: usize, step: usize) -> Result<Stage> {
     if name.is_empty() {
         return Err(invalid(format!("base name ({}) should not be blank", instruction.args[0])));
     }
-    let start = if let Some(earlier) = job.plan.named_before(&name, index) {
+    let earlier =
+        job.plan.named_before(&name, index).filter(|_| job.options.context(&name).is_none());
+    let start = if let Some(earlier) = earlier {
         let stage = job.stage(earlier).await?.clone();
         announce(job, step).await?;
         Stage { settings: Settings::new(&stage.settings.fields.into()), ..stage }

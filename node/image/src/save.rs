@@ -59,6 +59,20 @@ impl ImageStore {
                 selection.entry(id).or_default().extend(name);
             }
         }
+        self.archive(selection, platforms)
+    }
+
+    /// The archive of one image, under names that it need not have on this node.
+    pub fn save_as(&self, image: &Image, names: &[Reference]) -> Result<Archive, ResolveError> {
+        let selection = [(image.id.clone(), names.iter().cloned().collect())];
+        self.archive(selection.into(), &[]).map(|(_, archive)| archive)
+    }
+
+    fn archive(
+        &self,
+        selection: BTreeMap<Digest, BTreeSet<Reference>>,
+        platforms: &[Platform],
+    ) -> Result<(Vec<Image>, Archive), ResolveError> {
         let saved = selection.into_iter().map(|(id, names)| self.saved(&id, names, platforms));
         let saved = saved.collect::<Result<Vec<_>, _>>()?;
         let images = saved.iter().map(|one| one.image.clone()).collect();

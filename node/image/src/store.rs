@@ -486,9 +486,11 @@ impl Inner {
         let index = self.index();
         let not_found = || ResolveError::NotFound { name: text.to_owned() };
         if let Ok(id) = text.parse::<Digest>() {
+            // After `buildx build --push`, the id file has the digest in the registry.
+            let pushed = || index.digests.iter().find(|(name, _)| name.digest() == Some(&id));
             return match index.images.contains_key(&id) {
                 true => Ok((id, None)),
-                false => Err(not_found()),
+                false => pushed().map(|(_, id)| (id.clone(), None)).ok_or_else(not_found),
             };
         }
         let reference = Reference::parse(text);

@@ -9,25 +9,20 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::HeaderMap;
 use serde_json::{Map, Value, json};
-use shoal_build::{BuildOptions, CacheExport, KeepContainers};
+use shoal_build::{BuildOptions, CacheExport, KeepContainers, NamedContext};
 use shoal_engine::HostConfig;
 use shoal_engine::image::RegistryAuth;
 use shoal_model::reference::registry_of_server;
 use std::collections::BTreeMap;
 
 pub(crate) fn options(params: &Params, headers: &HeaderMap) -> ApiResult<BuildOptions> {
-    if super::image_out::is_set(&json_param(params, "outputs")?) {
-        return Err(ApiError::not_implemented(
-            "`outputs` is not supported: build an image, then `save` it or `cp` from it",
-        ));
-    }
     let mut args = json_param(params, "buildargs")?;
     if let Some(args) = args.as_object_mut() {
         // `--build-arg NAME` without such a variable leaves the default in place.
         args.retain(|_, value| !value.is_null());
     }
     let mut fields = Fields::of(
-        json!({ "buildargs": args, "labels": json_param(params, "labels")?, "cachefrom": json_param(params, "cachefrom")? }),
+        json!({ "buildargs": args, "labels": json_param(params, "labels")?, "cachefrom": json_param(params, "cachefrom")?, "contexts": json_param(params, "contexts")? }),
     )?;
     let names = params.all("t").into_iter().filter(|name| !name.is_empty());
     let allowed = params.all("allow");
@@ -39,7 +34,11 @@ pub(crate) fn options(params: &Params, headers: &HeaderMap) -> ApiResult<BuildOp
             format!("`{other}` is not supported: use security.insecure or network.host"),
         ));
     }
+    let contexts = fields.labels("contexts")?.into_iter();
+    let contexts =
+        contexts.map(|(name, place)| named_context(&name, &place).map(|context| (name, context)));
     Ok(BuildOptions {
+        contexts: contexts.collect::<ApiResult<_>>()?,
         dockerfile: params.get("dockerfile").map(str::to_owned),
         target: params.get("target").map(str::to_owned),
         runs_unnamed_stages: !params.flag("skipunused")
@@ -72,6 +71,7 @@ pub(crate) fn options(params: &Params, headers: &HeaderMap) -> ApiResult<BuildOp
         host: host(params)?,
         credentials: credentials(headers),
         secrets: secrets(headers)?,
+        ..BuildOptions::default()
     })
 }
 
@@ -82,6 +82,39 @@ fn cache_export(text: &str) -> ApiResult<Option<CacheExport>> {
         fields.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
     let kind = fields.remove("type").unwrap_or_else(|| "registry".to_owned());
     CacheExport::new(&kind, &fields).map_err(|err| ApiError::field("cacheto", err))
+}
+
+/// The value of `--build-context`, as BuildKit's clients send it.
+pub(crate) fn named_context(name: &str, place: &str) -> ApiResult<NamedContext> {
+    match place.split_once(':').unwrap_or_default() {
+        ("local", directory) => Ok(NamedContext::Directory(directory.to_owned())),
+        ("docker-image", image) => {
+            Ok(NamedContext::Image(image.trim_start_matches('/').to_owned()))
+        }
+        ("http" | "https" | "git" | "ssh", _) => Ok(NamedContext::Remote(place.to_owned())),
+        (user, _) if user.starts_with("git@") => Ok(NamedContext::Remote(place.to_owned())),
+        (kind, _) => Err(ApiError::not_implemented(format!(
+            "the context `{name}` is of the unsupported kind `{kind}`: use a directory, a URL or docker-image://"
+        ))),
+    }
+}
+
+/// The type and attributes of each output. Without any, the image stays on this node.
+pub(crate) fn outputs(params: &Params) -> ApiResult<Vec<(String, BTreeMap<String, String>)>> {
+    let mut outputs = Vec::new();
+    for mut output in
+        Fields::of(json!({ "outputs": json_param(params, "outputs")? }))?.objects("outputs")?
+    {
+        outputs.push((output.string("Type")?, output.labels("Attrs")?));
+    }
+    if outputs.is_empty() {
+        outputs.push(("moby".to_owned(), BTreeMap::new()));
+    }
+    let names = params.all("t").join(",");
+    for (_, attributes) in outputs.iter_mut().filter(|_| !names.is_empty()) {
+        attributes.insert("name".to_owned(), names.clone());
+    }
+    Ok(outputs)
 }
 
 fn json_param(params: &Params, name: &str) -> ApiResult<Value> {

@@ -1,6 +1,11 @@
 //! The builder's classic door, and its cache. Programs parse these lines, so they keep Docker's wording.
 
-use super::buildkit::WAY_OUT;
+use crate::buildkit::export::export;
+use crate::buildkit::grpc::Status;
+use crate::buildkit::job::{Job, Order};
+use crate::buildkit::session::Session;
+use crate::buildkit::solve;
+use crate::buildkit::table::{ARRIVAL_MAX, random_id};
 use crate::convert::image_in::{body_reader, switch};
 use crate::convert::{build_in, image_out};
 use crate::error::{ApiError, ApiResult, chain};
@@ -14,83 +19,214 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
-use futures_util::FutureExt as _;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
+use futures_util::{FutureExt as _, TryFutureExt as _};
 use serde_json::{Value, json};
 use shoal_build::{
-    Build, BuildError, CacheUsage, ContextSource, Progress, PruneOptions, StepEvent,
+    Archive, Build, BuildError, BuildOptions, CacheUsage, Context, ContextSource, Progress,
+    PruneOptions, StepEvent,
 };
 use shoal_engine::image::{Digest, Reference};
 use shoal_engine::{EventType, StdStream};
 use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+use tokio_util::io::InspectReader;
+use tokio_util::sync::CancellationToken;
 
 /// Events that wait for the client. Then the build waits.
 const EVENTS_MAX: usize = 64;
 
 pub(super) fn routes() -> Router<Api> {
-    Router::new().route("/build", post(build)).route("/build/prune", post(prune))
+    Router::new()
+        .route("/build", post(build))
+        .route("/build/cancel", post(cancel))
+        .route("/build/prune", post(prune))
 }
 
 async fn build(State(api): State<Api>, params: Params, request: Request) -> ApiResult {
-    let options = build_in::options(&params, request.headers())?;
-    let source = match params.get("remote") {
-        Some("client-session" | "upload-request") => {
-            return Err(ApiError::not_implemented(WAY_OUT));
+    let id = params.get("buildid").map_or_else(random_id, str::to_owned);
+    if let Some(id) = id.strip_prefix("upload-request:") {
+        return offer_upload(&api, id, Box::new(body_reader(request))).await;
+    }
+    let mut options = build_in::options(&params, request.headers())?;
+    let order = Order {
+        session: params.text("session"),
+        exporters: build_in::outputs(&params)?,
+        ..Order::default()
+    };
+    let job = Job::new(id, order, api.stopping.child_token());
+    // The body is dropped when the client leaves.
+    let guard = job.cancel.clone().drop_guard();
+    let session = solve::session(&api, &job).await?;
+    solve::complete(&mut options, &job, session.clone())?;
+    let source = source(&api, &job, &params, request).await?;
+    options.dockerfile_directory =
+        matches!(source, ContextSource::Directory(_)).then(|| "dockerfile".to_owned());
+    let (names, quiet) = (options.names.clone(), params.flag("q"));
+    let is_upload = matches!(source, ContextSource::Archive(_));
+    let builder = Arc::clone(&api.builder);
+    let mut receiving =
+        async move { Ok((builder.receive(source, &options).await?, options)) }.boxed();
+    // An upload is read before the answer begins. A download comes after that, when a hang-up is noticed.
+    if is_upload {
+        receiving = std::future::ready(Ok(receiving.await?)).boxed();
+    }
+    let work = Work { api, job, session };
+    let (steps, work) = if params.get("version") == Some("2") {
+        work.traced(receiving)?
+    } else {
+        let mut preparing =
+            receiving.and_then(|(context, options)| Build::new(context, options)).boxed();
+        if is_upload {
+            preparing = std::future::ready(Ok(preparing.await?)).boxed();
+        }
+        if params.flag("check") {
+            let report = async move {
+                let _guard = guard;
+                check_lines(&work.api, &preparing.await?).await
+            };
+            let lines = report.map(|lines| lines.unwrap_or_else(|err| error_lines(failure(err))));
+            return Ok(answer(stream::once(lines).flat_map(stream::iter).boxed()));
+        }
+        work.classic(preparing, params.flag("steps"))
+    };
+    let end = stream::once(async move {
+        let _guard = guard;
+        let built = work.await.unwrap_or_else(|_| Err(failure(BuildError::Cancelled)));
+        built.map_or_else(error_lines, |id| last_lines(&id, &names, &params))
+    });
+    let steps = steps.filter(move |_| std::future::ready(!quiet));
+    Ok(answer(steps.chain(end.flat_map(stream::iter)).boxed()))
+}
+
+async fn source(
+    api: &Api,
+    job: &Job,
+    params: &Params,
+    request: Request,
+) -> ApiResult<ContextSource> {
+    Ok(match params.get("remote") {
+        Some("client-session") if job.order.session.is_empty() => {
+            return Err(ApiError::field("remote", "it needs a `session`"));
+        }
+        Some("client-session") => ContextSource::Directory("context".to_owned()),
+        Some("upload-request") => {
+            let upload = api.buildkit.uploads.wait_for(&job.id).await?.lock().await.take();
+            ContextSource::Archive(
+                upload.ok_or_else(|| ApiError::field("buildid", "it is in use"))?,
+            )
         }
         Some(url) => ContextSource::Remote(url.to_owned()),
         None => ContextSource::Archive(Box::new(body_reader(request))),
-    };
-    let (names, quiet) = (options.names.clone(), params.flag("q"));
-    let (builder, is_upload) =
-        (Arc::clone(&api.builder), matches!(source, ContextSource::Archive(_)));
-    let mut preparing = async move { builder.prepare(source, options).await }.boxed();
-    // An upload is read before the answer begins. A download comes after that, when a hang-up is noticed.
-    if is_upload {
-        preparing = std::future::ready(Ok(preparing.await?)).boxed();
-    }
-    let (sink, mut progress) = mpsc::channel(EVENTS_MAX);
-    let cancel = api.stopping.child_token();
-    // The body is dropped when the client leaves.
-    let guard = cancel.clone().drop_guard();
-    if params.flag("check") {
-        let report = async move { check_lines(&api, &preparing.await?).await };
-        return Ok(answer(
-            stream::once(report.map(|lines| lines.unwrap_or_else(error_lines))).boxed(),
-        ));
-    }
-    // Our own client draws the steps itself.
-    let is_structured = params.flag("steps");
-    let work = tokio::spawn(async move {
-        let build = cancel.run_until_cancelled(preparing).await.ok_or(BuildError::Cancelled)??;
-        if is_structured {
-            for finding in api.builder.check(&build, false).await? {
-                let event = StepEvent::Warning(finding.to_string());
-                sink.send(Progress { step: 0, event }).await.map_err(|_| BuildError::Cancelled)?;
-            }
-        }
-        api.builder.run(build, sink, &cancel).await
-    });
-    let mut shown = 0;
-    let steps = stream::poll_fn(move |cx| progress.poll_recv(cx)).map(move |event| {
-        match (quiet, is_structured) {
-            (true, _) => Vec::new(),
-            (false, true) => vec![step_object(event)],
-            (false, false) => step_lines(event, &mut shown),
-        }
-    });
-    let end = stream::once(async move {
-        let _guard = guard;
-        let built = work.await.unwrap_or(Err(BuildError::Cancelled));
-        built.map_or_else(error_lines, |image| last_lines(&image.id, &names, &params))
-    });
-    Ok(answer(steps.chain(end).boxed()))
+    })
 }
 
-fn answer(lines: BoxStream<'static, Vec<Value>>) -> Response {
-    let lines = lines.flat_map(stream::iter).map(|line| Ok::<_, Infallible>(json_line(&line)));
+fn answer(lines: BoxStream<'static, Value>) -> Response {
+    let lines = lines.map(|line| Ok::<_, Infallible>(json_line(&line)));
     ([(http::header::CONTENT_TYPE, "application/json")], Body::from_stream(lines)).into_response()
+}
+
+/// A message, and the code that Docker's client exits with.
+type Failure = (String, i32);
+/// The lines of a build's progress, and the id of its image.
+type Running = (BoxStream<'static, Value>, JoinHandle<Result<Digest, Failure>>);
+
+fn failure(err: BuildError) -> Failure {
+    (chain(&err), err.exit_code().unwrap_or(1))
+}
+
+/// A build that is about to start.
+struct Work {
+    api: Api,
+    job: Arc<Job>,
+    session: Option<Session>,
+}
+
+type Later<T> = BoxFuture<'static, Result<T, BuildError>>;
+
+impl Work {
+    /// With `is_structured`, our own client draws the steps itself.
+    fn classic(self, preparing: Later<Build>, is_structured: bool) -> Running {
+        let Self { api, job, session } = self;
+        let (sink, mut progress) = mpsc::channel(EVENTS_MAX);
+        let work = tokio::spawn(async move {
+            let built = async {
+                let build = job
+                    .cancel
+                    .run_until_cancelled(preparing)
+                    .await
+                    .ok_or(BuildError::Cancelled)??;
+                if is_structured {
+                    for finding in api.builder.check(&build, false).await? {
+                        let event = StepEvent::Warning(finding.to_string());
+                        sink.send(Progress { step: 0, event })
+                            .await
+                            .map_err(|_| BuildError::Cancelled)?;
+                    }
+                }
+                api.builder.run(build, sink, &job.cancel).await
+            };
+            let built = built.await.map_err(failure)?;
+            let exported = export(&api.engine, &job, session.as_ref(), &built.image).await;
+            exported.map(|_| built.image.id).map_err(|status| (status.message, 1))
+        });
+        let mut shown = 0;
+        let steps = stream::poll_fn(move |cx| progress.poll_recv(cx));
+        let lines = move |event| match is_structured {
+            true => vec![step_object(event)],
+            false => step_lines(event, &mut shown),
+        };
+        (steps.map(lines).flat_map(stream::iter).boxed(), work)
+    }
+
+    /// Version 2: the progress is BuildKit's.
+    fn traced(self, receiving: Later<(Context, BuildOptions)>) -> ApiResult<Running> {
+        let Self { api, job, session } = self;
+        api.buildkit.jobs.insert(&job.id, Arc::clone(&job))?;
+        let trace = |update| json!({ "id": "moby.buildkit.trace", "aux": STANDARD.encode(update) });
+        let steps = job.updates().map(trace).boxed();
+        let work = tokio::spawn(async move {
+            let outcome = async {
+                let built =
+                    solve::build(&api, &job, solve::prepare(&job, receiving).await?).await?;
+                let response = export(&api.engine, &job, session.as_ref(), &built.image).await?;
+                Ok::<_, Status>((built.image.id, response))
+            };
+            let outcome = outcome.await;
+            api.buildkit.finish(&job, outcome.clone().map(|(_, response)| response));
+            outcome.map(|(id, _)| id).map_err(|status| (status.message, 1))
+        });
+        Ok((steps, work))
+    }
+}
+
+/// Docker 20.10 sends a context from standard input beside the request that builds it.
+async fn offer_upload(api: &Api, id: &str, tar: Archive) -> ApiResult {
+    let read = CancellationToken::new();
+    let guard = read.clone().drop_guard();
+    let tar: Archive = Box::new(InspectReader::new(tar, move |_| {
+        let _until_dropped = &guard;
+    }));
+    let upload = Arc::new(tokio::sync::Mutex::new(Some(tar)));
+    api.buildkit.uploads.insert(id, Arc::clone(&upload))?;
+    let is_late = tokio::time::timeout(ARRIVAL_MAX, read.cancelled()).await.is_err();
+    api.buildkit.uploads.remove(id);
+    if is_late && upload.lock().await.take().is_some() {
+        return Err(ApiError::not_found(format!("no such build: `{id}`")));
+    }
+    read.cancelled().await;
+    Ok(().into_response())
+}
+
+async fn cancel(State(api): State<Api>, params: Params) -> ApiResult<()> {
+    let id = params.get("id").ok_or_else(|| ApiError::bad_request("build ID not provided"))?;
+    api.buildkit.jobs.all().iter().filter(|job| job.id == id).for_each(|job| job.cancel.cancel());
+    Ok(())
 }
 
 async fn check_lines(api: &Api, build: &Build) -> Result<Vec<Value>, BuildError> {
@@ -157,10 +293,8 @@ fn step_lines(Progress { step, event }: Progress, shown: &mut usize) -> Vec<Valu
     lines
 }
 
-/// Docker's client exits with the code.
-fn error_lines(err: BuildError) -> Vec<Value> {
-    let detail = json!({ "message": chain(&err), "code": err.exit_code().unwrap_or(1) });
-    vec![json!({ "errorDetail": detail, "error": chain(&err) })]
+fn error_lines((message, code): Failure) -> Vec<Value> {
+    vec![json!({ "errorDetail": { "message": message, "code": code }, "error": message })]
 }
 
 fn last_lines(id: &Digest, names: &[Reference], params: &Params) -> Vec<Value> {
@@ -180,6 +314,26 @@ fn last_lines(id: &Digest, names: &[Reference], params: &Params) -> Vec<Value> {
 }
 
 async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
+    let removed = prune_cache(&api, &params).await?;
+    let ids = (!removed.is_empty())
+        .then(|| removed.iter().map(|entry| entry.id.short()).collect::<Value>());
+    Ok(Json(json!({ "CachesDeleted": ids, "SpaceReclaimed": own_bytes(&removed) })).into_response())
+}
+
+/// Returns the removed entries.
+pub(super) async fn prune_cache(api: &Api, params: &Params) -> ApiResult<Vec<CacheUsage>> {
+    let (select, keep_bytes) = (selection(params)?, bytes_to_keep(api, params).await?);
+    let removed = api.builder.prune(PruneOptions { select: &select, keep_bytes }).await?;
+    api.engine.tell_of_prune(EventType::Builder, own_bytes(&removed)).await;
+    Ok(removed)
+}
+
+fn own_bytes(entries: &[CacheUsage]) -> u64 {
+    entries.iter().map(CacheUsage::own_bytes).fold(0, u64::saturating_add)
+}
+
+/// Whether the filters select an entry.
+pub(super) fn selection(params: &Params) -> ApiResult<impl Fn(&CacheUsage) -> bool + Sync + use<>> {
     let filters = params.filters(&[
         "until",
         "unused-for",
@@ -199,7 +353,7 @@ async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
     let shared =
         switch(&filters, "shared")?.or(switch(&filters, "private")?.map(|private| !private));
     let shared = shared.or((!params.flag("all")).then_some(false));
-    let select = |entry: &CacheUsage| {
+    Ok(move |entry: &CacheUsage| {
         shared != Some(!entry.shared)
             && until.is_none_or(|until| entry.used < until)
             && passes(&filters, "id", |id| entry.id.hex().starts_with(id))
@@ -207,16 +361,7 @@ async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
             && passes(&filters, "description", |text| entry.description.contains(text))
             // `system prune` passes on its filters. Entries have no labels.
             && passes(&filters, "label", |_| false)
-    };
-    let removed = api
-        .builder
-        .prune(PruneOptions { select: &select, keep_bytes: bytes_to_keep(&api, &params).await? })
-        .await?;
-    let reclaimed = removed.iter().map(CacheUsage::own_bytes).fold(0, u64::saturating_add);
-    api.engine.tell_of_prune(EventType::Builder, reclaimed).await;
-    let ids = (!removed.is_empty())
-        .then(|| removed.iter().map(|entry| entry.id.short()).collect::<Value>());
-    Ok(Json(json!({ "CachesDeleted": ids, "SpaceReclaimed": reclaimed })).into_response())
+    })
 }
 
 async fn bytes_to_keep(api: &Api, params: &Params) -> ApiResult<Option<u64>> {
@@ -226,13 +371,7 @@ async fn bytes_to_keep(api: &Api, params: &Params) -> ApiResult<Option<u64>> {
         let disk = nix::sys::statvfs::statvfs(&api.engine.options().data_root);
         let disk = disk
             .map_err(|err| ApiError::internal(format!("failed to read the free space: {err}")))?;
-        let own = api
-            .builder
-            .usage()
-            .await?
-            .iter()
-            .map(CacheUsage::own_bytes)
-            .fold(0, u64::saturating_add);
+        let own = own_bytes(&api.builder.usage().await?);
         let room = own
             .saturating_add(disk.blocks_available() * disk.fragment_size())
             .saturating_sub(wanted);
@@ -241,7 +380,7 @@ async fn bytes_to_keep(api: &Api, params: &Params) -> ApiResult<Option<u64>> {
     Ok(most.max(bytes("reserved-space")?).max(bytes("keep-storage")?))
 }
 
-fn cache_type(entry: &CacheUsage) -> &'static str {
+pub(super) fn cache_type(entry: &CacheUsage) -> &'static str {
     if entry.is_mount { "exec.cachemount" } else { "regular" }
 }
 

@@ -1,85 +1,134 @@
-//! Tells BuildKit's clients the way to the classic door.
-//!
-//! If `/grpc` fails as a request, buildx shows no error. It starts BuildKit in a privileged container instead, which
-//! neither sees this node's images nor stores the result. So the upgrade succeeds, and each call gets the reason.
-//! Older clients open `/session` first. It carries nothing, but lets them reach `/build` and its refusal.
+//! The ways into BuildKit's door: two upgrades of HTTP/1, and HTTP/2 from a connection's first byte.
 
-use crate::error::ApiError;
+use super::build::{cache_type, prune_cache, selection};
+use crate::buildkit::control::{self, SESSION_HEADER};
+use crate::buildkit::gateway;
+use crate::buildkit::grpc::{self, Call, Connection, Status};
+use crate::buildkit::proto::{Encoded, Message, message};
+use crate::error::{ApiError, ApiResult};
+use crate::request::Params;
 use crate::state::Api;
 use axum::Router;
-use axum::extract::Request;
-use axum::response::{IntoResponse, Response};
+use axum::extract::{Request, State};
+use axum::response::IntoResponse;
 use axum::routing::post;
+use futures_util::future::BoxFuture;
 use http::{StatusCode, header};
-use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use std::io;
-use std::time::Duration;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-
-pub(super) const WAY_OUT: &str =
-    "this daemon does not speak BuildKit's protocol: set DOCKER_BUILDKIT=0, or use `shoal build`";
-const CONNECTION_TIME_MAX: Duration = Duration::from_secs(30);
-
-// HTTP/2, RFC 9113.
-const PREFACE_BYTES: usize = 24;
-const HEADERS: u8 = 1;
-const SETTINGS: u8 = 4;
-const ACK: u8 = 1;
-const END_OF_HEADERS_AND_STREAM: u8 = 5;
+use serde_json::{Map, Value};
+use shoal_build::CacheUsage;
+use std::sync::Arc;
 
 pub(super) fn routes() -> Router<Api> {
-    Router::new().route("/grpc", post(grpc)).route("/session", post(grpc))
+    Router::new().route("/grpc", post(grpc)).route("/session", post(session))
 }
 
-async fn grpc(mut request: Request) -> Response {
-    if request.headers().get(header::UPGRADE).is_none_or(|protocol| protocol != "h2c") {
-        return ApiError::not_implemented(WAY_OUT).into_response();
-    }
-    // It ends with an error in any case: the client hangs up, or the time is over.
-    tokio::spawn(tokio::time::timeout(
-        CONNECTION_TIME_MAX,
-        refuse_calls(hyper::upgrade::on(&mut request)),
-    ));
-    (StatusCode::SWITCHING_PROTOCOLS, [(header::CONNECTION, "Upgrade"), (header::UPGRADE, "h2c")])
-        .into_response()
+async fn grpc(State(api): State<Api>, request: Request) -> ApiResult {
+    upgrade(request, Box::new(move |connection| serve_grpc(api, connection)))
 }
 
-async fn refuse_calls(upgrade: OnUpgrade) -> io::Result<()> {
-    let mut client = TokioIo::new(upgrade.await.map_err(io::Error::other)?);
-    let mut refusal = Vec::new();
-    // Literal fields of less than 127 bytes need no compression state (RFC 7541, 6.2.2). 9 is FAILED_PRECONDITION.
-    const { assert!(WAY_OUT.len() < 127) };
-    for (name, value) in [
-        (":status", "200"),
-        ("content-type", "application/grpc"),
-        ("grpc-status", "9"),
-        ("grpc-message", WAY_OUT),
-    ] {
-        refusal.extend(
-            [&[0, name.len() as u8], name.as_bytes(), &[value.len() as u8], value.as_bytes()]
-                .concat(),
-        );
+async fn session(State(api): State<Api>, request: Request) -> ApiResult {
+    let id = grpc::header(request.headers(), SESSION_HEADER).to_owned();
+    let host = async move |connection| {
+        if let Err(err) = api.buildkit.host_session(&id, connection, &api.stopping).await {
+            tracing::debug!(%err, "the session of a build was refused");
+        }
+    };
+    upgrade(request, Box::new(|connection| Box::pin(async move { host(connection).await })))
+}
+
+type Protocol = Box<dyn FnOnce(Box<dyn Connection>) -> BoxFuture<'static, ()> + Send>;
+
+fn upgrade(mut request: Request, protocol: Protocol) -> ApiResult {
+    match grpc::header(request.headers(), "upgrade") {
+        "h2c" => {}
+        "" => return Err(ApiError::bad_request("no upgrade proto in request")),
+        other => return Err(ApiError::bad_request(format!("protocol {other} not supported"))),
     }
-    client.read_exact(&mut [0; PREFACE_BYTES]).await?;
-    let mut answer = frame(SETTINGS, 0, [0; 4], &[]);
-    loop {
-        client.write_all(&answer).await?;
-        client.flush().await?;
-        let mut head = [0; 9];
-        client.read_exact(&mut head).await?;
-        let [0, high, low, kind, flags, stream @ ..] = head else {
-            return Err(io::ErrorKind::InvalidData.into());
-        };
-        client.read_exact(&mut vec![0; u16::from_be_bytes([high, low]).into()]).await?;
-        answer = match kind {
-            HEADERS => frame(HEADERS, END_OF_HEADERS_AND_STREAM, stream, &refusal),
-            SETTINGS if flags != ACK => frame(SETTINGS, ACK, stream, &[]),
-            _ => Vec::new(),
-        };
+    let upgraded = hyper::upgrade::on(&mut request);
+    tokio::spawn(async move {
+        if let Ok(connection) = upgraded.await {
+            protocol(Box::new(TokioIo::new(connection))).await;
+        }
+    });
+    let headers = [(header::CONNECTION, "Upgrade"), (header::UPGRADE, "h2c")];
+    Ok((StatusCode::SWITCHING_PROTOCOLS, headers).into_response())
+}
+
+/// Answers gRPC calls until the connection ends.
+pub(crate) fn serve_grpc(api: Api, connection: Box<dyn Connection>) -> BoxFuture<'static, ()> {
+    let stop = api.stopping.clone();
+    Box::pin(grpc::serve(
+        connection,
+        Arc::new(move |call| Box::pin(answer(api.clone(), call))),
+        stop,
+    ))
+}
+
+async fn answer(api: Api, mut call: Call) -> grpc::Result<()> {
+    let path = std::mem::take(&mut call.path);
+    match path.rsplit_once('/').unwrap_or_default() {
+        ("/moby.buildkit.v1.Control", "Session") => control::session(&api, call).await,
+        ("/moby.buildkit.v1.Control", "DiskUsage") => {
+            let params = cache_params(&call.input.one().await?, false);
+            let (select, all) =
+                (selection(&params)?, api.builder.usage().await.map_err(ApiError::from)?);
+            call.output
+                .send(message().each(1, all.iter().filter(|entry| select(entry)).map(usage)))
+                .await
+        }
+        ("/moby.buildkit.v1.Control", "Prune") => {
+            for entry in prune_cache(&api, &cache_params(&call.input.one().await?, true)).await? {
+                if entry.bytes > 0 {
+                    call.output.send(usage(&entry)).await?;
+                }
+            }
+            Ok(())
+        }
+        ("/moby.buildkit.v1.Control", method) => control::answer(&api, method, &mut call).await,
+        ("/moby.buildkit.v1.frontend.LLBBridge", method) => {
+            gateway::answer(&api, method, &mut call).await
+        }
+        // 1 is SERVING.
+        ("/grpc.health.v1.Health", "Check") => call.output.send(message().number(1, 1)).await,
+        _ => Err(Status::unsupported(format!("unknown method `{path}`"))),
     }
 }
 
-fn frame(kind: u8, flags: u8, stream: [u8; 4], payload: &[u8]) -> Vec<u8> {
-    [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream, payload].concat()
+/// A `PruneRequest` or a `DiskUsageRequest` as the parameters of `POST /build/prune`.
+fn cache_params(request: &Message, is_prune: bool) -> Params {
+    let (mut filters, conditions) = (Map::new(), request.texts(1).join(","));
+    for condition in conditions.split(',').filter(|condition| !condition.is_empty()) {
+        let (key, value) = condition
+            .split_once("==")
+            .or(condition.split_once("~="))
+            .unwrap_or((condition, "true"));
+        filters.insert(key.to_owned(), Value::from([value.trim_matches('"')]));
+    }
+    let age_ns = request.number(if is_prune { 3 } else { 2 });
+    if age_ns > 0 {
+        filters.insert("until".to_owned(), Value::from([format!("{}ms", age_ns / 1_000_000)]));
+    }
+    Params::of(vec![
+        ("filters", Value::from(filters).to_string()),
+        ("all", (!is_prune || request.flag(2)).to_string()),
+        ("reserved-space", request.number(4).to_string()),
+        ("max-used-space", request.number(5).to_string()),
+        ("min-free-space", request.number(6).to_string()),
+    ])
+}
+
+/// Writes a `UsageRecord`.
+fn usage(entry: &CacheUsage) -> Encoded {
+    message()
+        .put(1, entry.id.short())
+        .flag(2, entry.is_mount)
+        .flag(3, entry.in_use)
+        .number(4, entry.bytes)
+        .time(6, Some(entry.created))
+        .time(7, Some(entry.used))
+        .number(8, entry.uses)
+        .put(9, &entry.description)
+        .put(10, cache_type(entry))
+        .flag(11, entry.shared)
 }

@@ -27,6 +27,8 @@ mod tasks;
 mod usage;
 mod volumes;
 
+pub(crate) use buildkit::serve_grpc;
+
 use crate::error::{ApiError, ApiResult};
 use crate::state::Api;
 use axum::Router;

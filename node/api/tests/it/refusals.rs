@@ -73,7 +73,7 @@ async fn bad_requests_get_clear_answers() {
         ("GET", "/containers/nope/logs", "", 400, "at least one stream"),
         ("POST", "/networks/create", "{}", 400, "`Name`"),
         ("POST", "/build", "", 400, "Cannot locate specified Dockerfile"),
-        ("POST", "/build?version=2&remote=client-session", "", 501, "DOCKER_BUILDKIT=0"),
+        ("POST", "/build?version=2&remote=client-session", "", 400, "needs a `session`"),
         ("GET", "/images/search?term=a&limit=101", "", 400, "outside the range"),
         ("GET", "/services", "", 503, "This node is not a swarm manager."),
         ("POST", "/swarm/leave", "", 503, "This node is not part of a swarm"),

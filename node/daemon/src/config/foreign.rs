@@ -15,7 +15,7 @@ pub(super) const TABLE: &[Setting] = &[
     one("").key("containerd-plugin-namespace").needless(NO_CONTAINERD),
     one("storage-driver").short('s').needless("layers are always kept for overlayfs"),
     many("exec-opt", "exec-opts").needless("cgroups are always managed through cgroupfs"),
-    map("", "builder").needless("there is no BuildKit"),
+    map("", "builder").needless("the builder has no settings"),
     map("add-runtime", "runtimes").needless("a container that asks for another runtime is refused"),
     one("userland-proxy-path").needless("there is no separate proxy program"),
     one("firewall-backend").needless("rules always go into nftables tables of our own"),

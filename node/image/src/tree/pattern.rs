@@ -107,6 +107,7 @@ pub struct IgnoreRules(Vec<Rule>);
 
 #[derive(Debug, Clone)]
 struct Rule {
+    text: String,
     glob: Glob,
     /// For an exception, its text up to the first wildcard.
     exception: Option<String>,
@@ -136,9 +137,20 @@ impl IgnoreRules {
             let pattern = &pattern.to_string_lossy()[1..];
             let exception =
                 exception.and(pattern.split(['*', '?', '[', '\\']).next()).map(str::to_owned);
-            rules.push(Rule { glob: Glob::for_paths(pattern)?, exception });
+            rules.push(Rule {
+                text: pattern.to_owned(),
+                glob: Glob::for_paths(pattern)?,
+                exception,
+            });
         }
         Ok(Self(rules))
+    }
+
+    /// The rules as clean, relative patterns, with `!` in front of exceptions.
+    pub fn patterns(&self) -> Vec<String> {
+        let write =
+            |rule: &Rule| format!("{}{}", rule.exception.as_ref().map_or("", |_| "!"), rule.text);
+        self.0.iter().filter(|rule| !rule.text.is_empty()).map(write).collect()
     }
 
     /// Whether a relative path is excluded.

@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The variable that names a program to the tests, its Go module, and the package of its command.
-const PROGRAMS: [(&str, &str, &str); 2] = [
+const PROGRAMS: [(&str, &str, &str); 3] = [
     ("SHOAL_DOCKER", "github.com/docker/cli@v29.5.2+incompatible", "./cmd/docker"),
+    ("SHOAL_BUILDX", "github.com/docker/buildx@v0.34.1", "./cmd/buildx"),
     ("SHOAL_COMPOSE", "github.com/docker/compose/v5@v5.5.1", "./cmd"),
 ];
 const PYTHON_PACKAGES: [&str; 3] = ["docker==7.2.0", "testcontainers==4.15.0", "ansible==12.3.0"];
@@ -39,7 +40,7 @@ pub(crate) fn install(dir: &Path, run: Run) -> Result<Vec<(&'static str, PathBuf
     Ok(variables)
 }
 
-/// Builds a copy of the module. `go install` takes neither of them: Compose excludes versions, and the client calls
+/// Builds a copy of the module. `go install` takes not all of them: Compose excludes versions, and the client calls
 /// its `go.mod` `vendor.mod`.
 fn build(dir: &Path, module: &str, package: &str, run: Run) -> Result<PathBuf> {
     let copy = dir.join(module.replace(['/', '@'], "-"));
@@ -52,7 +53,9 @@ fn build(dir: &Path, module: &str, package: &str, run: Run) -> Result<PathBuf> {
         std::fs::rename(copy.join("vendor.sum"), copy.join("go.sum"))?;
     }
     let mut go = Command::new("go");
-    go.args(["build", "-mod=readonly", "-buildvcs=false", "-o", "program", package]);
+    // Compose refuses a buildx that does not know its own version.
+    let stamp = format!("-ldflags=-X {}", module.replace('@', "/version.Version="));
+    go.args(["build", "-mod=readonly", "-buildvcs=false", &stamp, "-o", "program", package]);
     run(go.env("CGO_ENABLED", "0").current_dir(&copy))?;
     Ok(copy.join("program"))
 }

@@ -17,7 +17,7 @@ usage: cargo xtask COMMAND
   long [FILTER…]   the tests across hosts that take minutes, which `test` leaves out
   clients [FILTER…]
                    the scenes of tests/it/scenes with today's Docker client, Compose and libraries (needs Go, or
-                   ready programs in SHOAL_DOCKER and SHOAL_COMPOSE)
+                   ready programs in SHOAL_DOCKER, SHOAL_BUILDX and SHOAL_COMPOSE)
   escape           attack the container boundary (docs/security.md); also part of `test`
   soak [MINUTES] [SEED]
                    random faults on four hosts, for 15 minutes by default; a failure keeps the seed and the logs
@@ -48,6 +48,7 @@ const PACKAGES: &[(&str, &str)] = &[
     ("systemd", "journalctl"),
     ("openssl", "openssl"),
     ("git", "git"),
+    ("openssh-client", "ssh-agent"),
     ("skopeo", "skopeo"),
     ("umoci", "umoci"),
     ("xz-utils", "xz"),

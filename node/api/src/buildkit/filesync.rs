@@ -1,0 +1,273 @@
+//! BuildKit's way to move a directory: the sender lists its files, and the receiver asks for contents by their places in
+//! that list. Everything here blocks. What is received only goes to a [`Sink`], never to a path.
+
+use super::grpc::{CHUNK_BYTES, Incoming, Outgoing, Result, Status};
+use super::proto::{Encoded, Message, message};
+use bytes::{Buf as _, Bytes};
+use shoal_engine::image::tree::{Entry, Kind, Packer, PathBudget, Root, Sink, path_of};
+use std::collections::{BTreeMap, VecDeque};
+use std::io::{self, BufRead, BufReader, Read};
+use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
+
+/// The list is kept in memory: about a million files.
+const LIST_BYTES_MAX: usize = 128 << 20;
+/// Files that are asked for before their turn. The sender takes 128 requests without blocking.
+const AHEAD_FILES_MAX: usize = 100;
+const AHEAD_BYTES_MAX: u64 = 4 << 20;
+
+// The types of a `Packet`.
+const STAT: u64 = 0;
+const REQUEST: u64 = 1;
+const DATA: u64 = 2;
+const FINISH: u64 = 3;
+const ERROR: u64 = 4;
+
+/// The bits of Go's `FileMode`.
+const KINDS: [(Kind, u64); 5] = [
+    (Kind::Directory, 1 << 31),
+    (Kind::Symlink, 1 << 27),
+    (Kind::CharDevice, 1 << 26 | 1 << 21),
+    (Kind::BlockDevice, 1 << 26),
+    (Kind::Fifo, 1 << 25),
+];
+const SPECIAL_MODES: [(u32, u64); 3] = [(0o4000, 1 << 23), (0o2000, 1 << 22), (0o1000, 1 << 20)];
+const NANOS: i64 = 1_000_000_000;
+
+/// A call whose messages are `Packet`s, for use on a blocking thread.
+pub(crate) struct Packets {
+    pub(crate) call: (Outgoing, Incoming),
+    pub(crate) runtime: Handle,
+    pub(crate) cancel: CancellationToken,
+}
+
+impl Packets {
+    fn send(&mut self, kind: u64, rest: Encoded) -> Result<()> {
+        let (output, input) = &mut self.call;
+        wait(&self.runtime, &self.cancel, async {
+            match output.send(rest.number(1, kind)).await {
+                Err(closed) => input.end().await.and(Err(closed)),
+                sent => sent,
+            }
+        })
+    }
+
+    fn next(&mut self) -> Result<Message> {
+        let packet = wait(&self.runtime, &self.cancel, self.call.1.one())?;
+        if packet.number(1) == ERROR { Err(Status::invalid(packet.text(4))) } else { Ok(packet) }
+    }
+
+    fn finish(mut self) -> Result<()> {
+        self.send(FINISH, message())?;
+        let (output, mut input) = self.call;
+        drop(output);
+        wait(&self.runtime, &self.cancel, input.end())
+    }
+}
+
+fn wait<T>(
+    runtime: &Handle,
+    cancel: &CancellationToken,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    runtime.block_on(cancel.run_until_cancelled(work)).unwrap_or_else(|| Err(Status::cancelled()))
+}
+
+/// Passes the sender's files to `sink` in their order, and returns the bytes of their contents.
+pub(crate) fn receive(mut packets: Packets, sink: &mut Sink<'_>) -> io::Result<u64> {
+    let (mut list, mut list_bytes) = (Vec::new(), 0);
+    while let Some(stat) = packets.next()?.all(2).next().cloned() {
+        list_bytes += stat.len() + 2 * size_of::<Bytes>();
+        if list_bytes > LIST_BYTES_MAX {
+            return Err(io::Error::other("the context has too many files: use a .dockerignore"));
+        }
+        list.push(Bytes::copy_from_slice(&stat));
+    }
+    let mut entries = list.into_iter().map(entry).zip(0..).peekable();
+    let mut contents = Contents { packets, asked: BTreeMap::new() };
+    let (mut ahead, mut ahead_bytes, mut total) = (VecDeque::new(), 0_u64, 0_u64);
+    loop {
+        while let Some((next, id)) = entries.next_if(|(next, _)| {
+            let size = next.as_ref().map_or(0, |next| next.size);
+            ahead.is_empty()
+                || (ahead.len() < AHEAD_FILES_MAX
+                    && ahead_bytes.saturating_add(size) <= AHEAD_BYTES_MAX)
+        }) {
+            let next = next?;
+            if next.size > 0 {
+                contents.packets.send(REQUEST, message().number(3, id))?;
+                contents.asked.insert(id, Asked { room: next.size, ..Asked::default() });
+            }
+            ahead_bytes += next.size;
+            ahead.push_back((next, id));
+        }
+        let Some((entry, id)) = ahead.pop_front() else { break };
+        (ahead_bytes, total) = (ahead_bytes - entry.size, total.saturating_add(entry.size));
+        let name = String::from_utf8_lossy(&entry.path).into_owned();
+        let capacity = entry.size.min(CHUNK_BYTES as u64) as usize;
+        let content = Content { all: &mut contents, id, name };
+        sink(entry, &mut BufReader::with_capacity(capacity, content))?;
+        contents.asked.remove(&id);
+    }
+    contents.packets.finish()?;
+    Ok(total)
+}
+
+/// The sender interleaves the files that were asked for.
+struct Contents {
+    packets: Packets,
+    asked: BTreeMap<u64, Asked>,
+}
+
+#[derive(Default)]
+struct Asked {
+    waiting: bytes::BytesMut,
+    /// Bytes that are still to come. What a file has grown since it was listed is left out.
+    room: u64,
+    ended: bool,
+}
+
+struct Content<'a> {
+    all: &'a mut Contents,
+    id: u64,
+    name: String,
+}
+
+impl Read for Content<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while let Some(own) = self.all.asked.get_mut(&self.id) {
+            if !own.waiting.is_empty() || own.room == 0 {
+                let count = own.waiting.len().min(buffer.len());
+                own.waiting.copy_to_slice(&mut buffer[..count]);
+                return Ok(count);
+            }
+            if own.ended {
+                let name = &self.name;
+                return Err(io::Error::other(format!(
+                    "the client can't read `{name}`, or it shrank"
+                )));
+            }
+            let packet = self.all.packets.next()?;
+            if let Some(file) = self.all.asked.get_mut(&packet.number(3))
+                && packet.number(1) == DATA
+            {
+                let data = packet.bytes(4);
+                let count = file.room.min(data.len() as u64);
+                file.waiting.extend_from_slice(&data[..count as usize]);
+                (file.room, file.ended) = (file.room - count, data.is_empty());
+            }
+        }
+        Ok(0)
+    }
+}
+
+/// Sends the files of `root`, as far as the receiver wants them.
+pub(crate) fn send(mut packets: Packets, root: &Root) -> io::Result<()> {
+    let (mut paths, mut budget) = (Vec::new(), PathBudget::default());
+    let mut list = |entry: Entry, _: &mut dyn BufRead| {
+        budget.spend(&entry.path)?;
+        packets.send(STAT, message().put(2, stat(&entry)))?;
+        paths.push(entry.path);
+        Ok(())
+    };
+    let mut packer = Packer::new(&mut list);
+    root.top()?.walk(&mut |path, node| {
+        if path.is_empty() { Ok(true) } else { packer.add(path, node).map(|()| true) }
+    })?;
+    packets.send(STAT, message())?;
+    let mut buffer = vec![0; CHUNK_BYTES];
+    loop {
+        let packet = packets.next()?;
+        if packet.number(1) == FINISH {
+            return Ok(packets.finish()?);
+        }
+        let id = packet.number(3);
+        let path = paths.get(id as usize).ok_or_else(|| Status::invalid("invalid file id"))?;
+        let mut file = root.node(path_of(path))?.open()?;
+        loop {
+            let count = file.read(&mut buffer)?;
+            packets.send(DATA, message().number(3, id).put(4, &buffer[..count]))?;
+            if count == 0 {
+                break;
+            }
+        }
+    }
+}
+
+/// Reads a `Stat`.
+fn entry(stat: Bytes) -> Result<Entry> {
+    let stat = Message::parse(stat)?;
+    let (mode, link, time) = (stat.number(2), stat.bytes(7), stat.number(6).cast_signed());
+    let plain = if link.is_empty() { Kind::File } else { Kind::HardLink };
+    let kind = KINDS.iter().find(|(_, bits)| mode & bits == *bits).map_or(plain, |(kind, _)| *kind);
+    let special = SPECIAL_MODES.iter().filter(|(_, go)| mode & go != 0).map(|(unix, _)| unix);
+    let xattrs = stat.messages(10)?.into_iter();
+    Ok(Entry {
+        link: link.into(),
+        mtime: (time.div_euclid(NANOS), time.rem_euclid(NANOS) as u32),
+        size: if kind == Kind::File { stat.number(5) } else { 0 },
+        device: (stat.number(8) as u32, stat.number(9) as u32),
+        xattrs: xattrs.map(|pair| (pair.bytes(1).into(), pair.bytes(2).into())).collect(),
+        ..Entry::new(stat.bytes(1), kind, special.sum::<u32>() | (mode as u32 & 0o777))
+    })
+}
+
+/// Writes a `Stat`.
+pub(crate) fn stat(entry: &Entry) -> Encoded {
+    let kind = KINDS.iter().find(|(kind, _)| *kind == entry.kind).map_or(0, |(_, bits)| *bits);
+    let special = SPECIAL_MODES.iter().filter(|(unix, _)| entry.mode & unix != 0).map(|(_, go)| go);
+    let time = entry.mtime.0.saturating_mul(NANOS).saturating_add(entry.mtime.1.into());
+    message()
+        .put(1, &entry.path)
+        .number(2, kind | special.sum::<u64>() | u64::from(entry.mode & 0o777))
+        .number(3, entry.uid.into())
+        .number(4, entry.gid.into())
+        .number(5, entry.size)
+        .number(6, time.cast_unsigned())
+        .put(7, &entry.link)
+        .number(8, entry.device.0.into())
+        .number(9, entry.device.1.into())
+        .map(10, entry.xattrs.iter().map(|(name, value)| (name, value)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::buildkit::grpc::{Call, Channel, Handler, serve};
+    use std::sync::Arc;
+
+    /// What is received from a sender that lists files of these sizes, and then sends these pieces unasked.
+    async fn received(sizes: &'static [u64], pieces: &'static [(u64, &str)]) -> String {
+        let sender = move |mut call: Call| async move {
+            for (id, size) in sizes.iter().enumerate() {
+                let entry = Entry { size: *size, ..Entry::new(id.to_string(), Kind::File, 0o644) };
+                call.output.send(message().put(2, stat(&entry))).await?;
+            }
+            call.output.send(message()).await?;
+            for (id, data) in pieces {
+                call.output.send(message().number(1, DATA).number(3, *id).put(4, data)).await?;
+            }
+            call.input.end().await
+        };
+        let ((near, far), cancel) = (tokio::io::duplex(CHUNK_BYTES), CancellationToken::new());
+        let handler: Handler = Arc::new(move |call| Box::pin(sender(call)));
+        tokio::spawn(serve(Box::new(far), handler, cancel.clone()));
+        let (channel, carrying) = Channel::open(Box::new(near)).await.unwrap();
+        tokio::spawn(carrying);
+        let call = channel.call("/", &[]).await.unwrap();
+        let packets = Packets { call, runtime: Handle::current(), cancel };
+        let work = tokio::task::spawn_blocking(move || {
+            let mut text = String::new();
+            let read = receive(packets, &mut |_, data| data.read_to_string(&mut text).map(drop));
+            read.map_or_else(|err| err.to_string(), |_| text)
+        });
+        work.await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn files_keep_their_order_and_listed_sizes_whatever_the_sender_does() {
+        assert_eq!(received(&[2, 0, 2], &[(2, "c"), (0, "a"), (2, "d"), (0, "b")]).await, "abcd");
+        assert_eq!(received(&[1, 1], &[(9, "x"), (1, "bxx"), (1, "x"), (0, "ax")]).await, "ab");
+        assert!(received(&[u64::MAX, 9], &[(0, "a"), (0, "")]).await.contains("`0`, or it shrank"));
+    }
+}

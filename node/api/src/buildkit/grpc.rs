@@ -1,0 +1,445 @@
+//! gRPC over HTTP/2, as a server and as a client. Messages are bounded, and a sender waits for its receiver.
+
+use super::proto::{Encoded, Malformed, Message, message};
+use crate::error::ApiError;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use bytes::{Buf as _, Bytes, BytesMut};
+use futures_util::future::BoxFuture;
+use h2::client::{ResponseFuture, SendRequest};
+use h2::server::SendResponse;
+use h2::{RecvStream, SendStream};
+use http::{HeaderMap, HeaderValue, StatusCode};
+use std::future::poll_fn;
+use std::io;
+use std::sync::Arc;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+
+/// BuildKit's own limit.
+const MESSAGE_BYTES_MAX: usize = 16 << 20;
+/// `bake` keeps three calls open for each target.
+const CALLS_MAX: u32 = 4096;
+const CALL_WINDOW_BYTES: u32 = 1 << 20;
+const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
+const PREFIX_BYTES: usize = 5;
+pub(crate) const CHUNK_BYTES: usize = 32 << 10;
+
+/// The codes that this daemon gives or looks at.
+pub(crate) mod code {
+    pub(crate) const CANCELLED: u64 = 1;
+    pub(crate) const UNKNOWN: u64 = 2;
+    pub(crate) const INVALID_ARGUMENT: u64 = 3;
+    pub(crate) const NOT_FOUND: u64 = 5;
+    pub(crate) const RESOURCE_EXHAUSTED: u64 = 8;
+    pub(crate) const UNIMPLEMENTED: u64 = 12;
+}
+
+/// How a call failed.
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("{message}")]
+pub(crate) struct Status {
+    pub(crate) code: u64,
+    pub(crate) message: String,
+    /// Each is a `google.protobuf.Any`.
+    pub(crate) details: Vec<Bytes>,
+}
+
+pub(crate) type Result<T, E = Status> = std::result::Result<T, E>;
+
+impl Status {
+    pub(crate) fn new(code: u64, message: impl Into<String>) -> Self {
+        Self { code, message: message.into(), details: Vec::new() }
+    }
+
+    pub(crate) fn invalid(message: impl Into<String>) -> Self {
+        Self::new(code::INVALID_ARGUMENT, message)
+    }
+
+    pub(crate) fn unsupported(message: impl Into<String>) -> Self {
+        Self::new(code::UNIMPLEMENTED, message)
+    }
+
+    pub(crate) fn cancelled() -> Self {
+        Self::new(code::CANCELLED, "context canceled")
+    }
+
+    /// As a `google.rpc.Status`.
+    pub(crate) fn encode(&self) -> Encoded {
+        message().number(1, self.code).put(2, &self.message).each(3, &self.details)
+    }
+
+    pub(crate) fn decode(status: &Message) -> Self {
+        let details = status.all(3).cloned().collect();
+        Self { code: status.number(1).max(1), message: status.text(2), details }
+    }
+
+    fn trailers(outcome: &Result<()>) -> HeaderMap {
+        let mut fields = vec![("grpc-status", "0".to_owned())];
+        if let Err(status) = outcome {
+            let text: String = form_urlencoded::byte_serialize(status.message.as_bytes()).collect();
+            fields = vec![
+                ("grpc-status", status.code.to_string()),
+                ("grpc-message", text.replace('+', "%20")),
+                ("grpc-status-details-bin", STANDARD_NO_PAD.encode(status.encode())),
+            ];
+        }
+        let valid = |(name, value): (&'static str, String)| {
+            Some((http::HeaderName::from_static(name), HeaderValue::try_from(value).ok()?))
+        };
+        fields.into_iter().filter_map(valid).collect()
+    }
+
+    fn of_trailers(trailers: &HeaderMap) -> Result<()> {
+        match header(trailers, "grpc-status").parse().unwrap_or(code::UNKNOWN) {
+            0 => Ok(()),
+            code => {
+                let text = header(trailers, "grpc-message").replace('+', "%2B");
+                let text = text.replace('&', "%26").replace('=', "%3D");
+                let decoded = form_urlencoded::parse(text.as_bytes()).next();
+                Err(Self::new(code, decoded.map_or("the call broke off".into(), |(text, _)| text)))
+            }
+        }
+    }
+}
+
+impl From<Malformed> for Status {
+    fn from(err: Malformed) -> Self {
+        Self::invalid(err.to_string())
+    }
+}
+
+impl From<h2::Error> for Status {
+    fn from(err: h2::Error) -> Self {
+        Self::new(code::UNKNOWN, format!("the connection between client and daemon broke: {err}"))
+    }
+}
+
+impl From<io::Error> for Status {
+    fn from(err: io::Error) -> Self {
+        err.downcast().unwrap_or_else(|err| Self::new(code::UNKNOWN, err.to_string()))
+    }
+}
+
+impl From<Status> for io::Error {
+    fn from(status: Status) -> Self {
+        Self::other(status)
+    }
+}
+
+impl From<ApiError> for Status {
+    fn from(err: ApiError) -> Self {
+        let code = match err.status() {
+            StatusCode::BAD_REQUEST => code::INVALID_ARGUMENT,
+            StatusCode::NOT_FOUND => code::NOT_FOUND,
+            StatusCode::NOT_IMPLEMENTED => code::UNIMPLEMENTED,
+            _ => code::UNKNOWN,
+        };
+        Self::new(code, err.message())
+    }
+}
+
+impl From<Status> for ApiError {
+    fn from(status: Status) -> Self {
+        match status.code {
+            code::INVALID_ARGUMENT => Self::bad_request(status.message),
+            code::NOT_FOUND => Self::not_found(status.message),
+            code::UNIMPLEMENTED => Self::not_implemented(status.message),
+            code::CANCELLED | code::RESOURCE_EXHAUSTED => Self::unavailable(status.message),
+            _ => Self::internal(status.message),
+        }
+    }
+}
+
+impl From<shoal_engine::EngineError> for Status {
+    fn from(err: shoal_engine::EngineError) -> Self {
+        ApiError::from(err).into()
+    }
+}
+
+/// Empty if it is absent.
+pub(crate) fn header<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
+    headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
+}
+
+/// A connection of any kind.
+pub(crate) trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
+
+/// The sending half of a call.
+pub(crate) struct Outgoing(mpsc::Sender<Encoded>);
+
+impl Outgoing {
+    pub(crate) async fn send(&self, message: Encoded) -> Result<()> {
+        self.0.send(message).await.map_err(|_| Status::cancelled())
+    }
+}
+
+/// Sends what the channel brings until it is closed. It fails as soon as the other side gives up the call.
+async fn pump(stream: &mut SendStream<Bytes>, mut messages: mpsc::Receiver<Encoded>) -> Result<()> {
+    loop {
+        let next = tokio::select! {
+            biased;
+            next = messages.recv() => next,
+            _ = poll_fn(|cx| stream.poll_reset(cx)) => return Err(Status::cancelled()),
+        };
+        let Some(Encoded(body)) = next else { return Ok(()) };
+        let mut rest = Bytes::from([&[0], &(body.len() as u32).to_be_bytes()[..], &body].concat());
+        while !rest.is_empty() {
+            stream.reserve_capacity(rest.len());
+            while stream.capacity() == 0 {
+                poll_fn(|cx| stream.poll_capacity(cx)).await.ok_or_else(Status::cancelled)??;
+            }
+            stream.send_data(rest.split_to(stream.capacity().min(rest.len())), false)?;
+        }
+    }
+}
+
+/// The receiving half of a call.
+pub(crate) struct Incoming {
+    /// Until the head of a response has arrived.
+    response: Option<ResponseFuture>,
+    body: Option<RecvStream>,
+    is_response: bool,
+    buffer: BytesMut,
+}
+
+impl Incoming {
+    /// `None`: the other side has finished, without an error.
+    pub(crate) async fn next(&mut self) -> Result<Option<Message>> {
+        if let Some(response) = &mut self.response {
+            let response = response.await;
+            self.response = None;
+            let (head, body) = response?.into_parts();
+            if head.headers.contains_key("grpc-status") {
+                return Status::of_trailers(&head.headers).map(|()| None);
+            }
+            self.body = Some(body);
+        }
+        let Some(body) = &mut self.body else { return Ok(None) };
+        loop {
+            if let Some(message) = take_message(&mut self.buffer)? {
+                return Ok(Some(message));
+            }
+            let Some(chunk) = body.data().await.transpose()? else { break };
+            body.flow_control().release_capacity(chunk.len())?;
+            self.buffer.extend_from_slice(&chunk);
+        }
+        if self.is_response {
+            Status::of_trailers(&body.trailers().await?.unwrap_or_default())?;
+        }
+        self.body = None;
+        if self.buffer.is_empty() { Ok(None) } else { Err(Malformed.into()) }
+    }
+
+    /// A message that must come.
+    pub(crate) async fn one(&mut self) -> Result<Message> {
+        self.next().await?.ok_or_else(|| Status::invalid("the call ended before its message"))
+    }
+
+    /// Waits for the outcome of the call.
+    pub(crate) async fn end(&mut self) -> Result<()> {
+        while self.next().await?.is_some() {}
+        Ok(())
+    }
+}
+
+fn take_message(buffer: &mut BytesMut) -> Result<Option<Message>> {
+    let Some([compressed, length @ ..]) = buffer.first_chunk::<PREFIX_BYTES>() else {
+        return Ok(None);
+    };
+    let length = u32::from_be_bytes(*length) as usize;
+    if *compressed != 0 {
+        return Err(Status::unsupported("compressed gRPC messages are not supported"));
+    }
+    if length > MESSAGE_BYTES_MAX {
+        let text = format!("a gRPC message is larger than {MESSAGE_BYTES_MAX} bytes");
+        return Err(Status::new(code::RESOURCE_EXHAUSTED, text));
+    }
+    if buffer.len() < PREFIX_BYTES + length {
+        return Ok(None);
+    }
+    buffer.advance(PREFIX_BYTES);
+    // A copy: a small message that is kept must not keep the whole buffer.
+    let bytes = Bytes::copy_from_slice(&buffer[..length]);
+    buffer.advance(length);
+    Ok(Some(Message::parse(bytes)?))
+}
+
+/// Joins a connection to a call whose messages are `BytesMessage`s, until the other side of the call has finished.
+pub(crate) async fn bridge(
+    connection: Box<dyn Connection>,
+    output: Outgoing,
+    mut input: Incoming,
+) -> Result<()> {
+    let (mut reader, mut writer) = tokio::io::split(connection);
+    let outwards = async move {
+        let mut buffer = vec![0; CHUNK_BYTES];
+        while let count @ 1.. = reader.read(&mut buffer).await? {
+            output.send(message().put(1, &buffer[..count])).await?;
+        }
+        Ok(())
+    };
+    let is_response = input.is_response;
+    let mut inwards = std::pin::pin!(async move {
+        while let Some(chunk) = input.next().await? {
+            writer.write_all(&chunk.bytes(1)).await?;
+        }
+        Ok(())
+    });
+    tokio::select! {
+        ended = &mut inwards => ended,
+        // A caller that has no more to say still gets its answers.
+        ended = outwards => if is_response { inwards.await } else { ended },
+    }
+}
+
+/// A call that a server has received.
+pub(crate) struct Call {
+    /// `/package.Service/Method`.
+    pub(crate) path: String,
+    pub(crate) headers: HeaderMap,
+    pub(crate) input: Incoming,
+    pub(crate) output: Outgoing,
+    /// The caller has given up, or the server stops. A handler is never dropped, so that it can clean up.
+    pub(crate) cancel: CancellationToken,
+}
+
+pub(crate) type Handler = Arc<dyn Fn(Call) -> BoxFuture<'static, Result<()>> + Send + Sync>;
+
+/// Answers calls until the connection ends or `stop` is cancelled.
+pub(crate) async fn serve(
+    connection: Box<dyn Connection>,
+    handler: Handler,
+    stop: CancellationToken,
+) {
+    let calls = stop.child_token();
+    let serving = async {
+        let mut server = h2::server::Builder::new()
+            .max_concurrent_streams(CALLS_MAX)
+            .initial_window_size(CALL_WINDOW_BYTES)
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .handshake(connection)
+            .await?;
+        while let Some((request, respond)) = server.accept().await.transpose()? {
+            tokio::spawn(answer(request, respond, Arc::clone(&handler), calls.child_token()));
+        }
+        Ok::<_, h2::Error>(())
+    };
+    if let Some(Err(err)) = stop.run_until_cancelled(serving).await {
+        tracing::debug!(%err, "a gRPC connection ended with an error");
+    }
+    calls.cancel();
+}
+
+async fn answer(
+    request: http::Request<RecvStream>,
+    mut respond: SendResponse<Bytes>,
+    handler: Handler,
+    cancel: CancellationToken,
+) -> Result<()> {
+    let mut response = http::Response::new(());
+    response.headers_mut().insert("content-type", HeaderValue::from_static("application/grpc"));
+    let mut stream = respond.send_response(response, false)?;
+    let ((head, body), (output, messages)) = (request.into_parts(), mpsc::channel(1));
+    let call = Call {
+        path: head.uri.path().to_owned(),
+        headers: head.headers,
+        input: Incoming {
+            response: None,
+            body: Some(body),
+            is_response: false,
+            buffer: BytesMut::new(),
+        },
+        output: Outgoing(output),
+        cancel: cancel.clone(),
+    };
+    let sending = async { pump(&mut stream, messages).await.inspect_err(|_| cancel.cancel()) };
+    let (outcome, sent) = tokio::join!(handler(call), sending);
+    sent?;
+    Ok(stream.send_trailers(Status::trailers(&outcome))?)
+}
+
+/// Makes calls on one connection.
+#[derive(Clone)]
+pub(crate) struct Channel(SendRequest<Bytes>);
+
+impl Channel {
+    /// The future carries the calls, and ends with the connection.
+    pub(crate) async fn open(
+        connection: Box<dyn Connection>,
+    ) -> Result<(Self, impl Future<Output = Result<(), h2::Error>>)> {
+        let (calls, carrying) = h2::client::Builder::new()
+            .enable_push(false)
+            .initial_window_size(CALL_WINDOW_BYTES)
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .handshake(connection)
+            .await?;
+        Ok((Self(calls), carrying))
+    }
+
+    /// Dropping the first half ends the request. Dropping both gives up the call.
+    pub(crate) async fn call(
+        &self,
+        path: &str,
+        headers: &[(&str, String)],
+    ) -> Result<(Outgoing, Incoming)> {
+        let mut request = http::Request::post(format!("http://localhost{path}"))
+            .header("content-type", "application/grpc")
+            .header("te", "trailers");
+        for (name, value) in headers {
+            request = request.header(*name, value);
+        }
+        let request = request.body(()).map_err(|err| Status::invalid(format!("{path}: {err}")))?;
+        let (response, mut stream) = self.0.clone().ready().await?.send_request(request, false)?;
+        let (output, messages) = mpsc::channel(1);
+        // Its failure shows in the response.
+        tokio::spawn(async move {
+            pump(&mut stream, messages).await?;
+            Ok::<_, Status>(stream.send_data(Bytes::new(), true)?)
+        });
+        let (response, buffer) = (Some(response), BytesMut::new());
+        Ok((Outgoing(output), Incoming { response, body: None, is_response: true, buffer }))
+    }
+
+    /// One message each way.
+    pub(crate) async fn ask(&self, path: &str, request: Encoded) -> Result<Message> {
+        let (output, mut input) = self.call(path, &[]).await?;
+        // A refusal may come first, and says more.
+        drop(output.send(request).await);
+        drop(output);
+        let answer = input.one().await?;
+        input.end().await.map(|()| answer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn echo(mut call: Call) -> Result<()> {
+        let request = call.input.one().await?;
+        match call.path.as_str() {
+            "/echo" => call.output.send(message().put(1, request.bytes(1))).await,
+            _ => Err(Status::new(code::NOT_FOUND, request.text(1))),
+        }
+    }
+
+    #[tokio::test]
+    async fn messages_beyond_the_window_and_any_error_text_arrive_but_oversized_ones_do_not() {
+        let (near, far) = tokio::io::duplex(CHUNK_BYTES);
+        let handler: Handler = Arc::new(|call| Box::pin(echo(call)));
+        tokio::spawn(serve(Box::new(far), handler, CancellationToken::new()));
+        let (channel, carrying) = Channel::open(Box::new(near)).await.unwrap();
+        tokio::spawn(carrying);
+        let large = vec![7; 3 * CALL_WINDOW_BYTES as usize];
+        assert!(channel.ask("/echo", message().put(1, &large)).await.unwrap().bytes(1) == large);
+        let text = "a+b=c & 100% é\nnext";
+        let failed = channel.ask("/fail", message().put(1, text)).await.unwrap_err();
+        assert_eq!((failed.code, failed.message.as_str()), (code::NOT_FOUND, text));
+        let refused = channel.ask("/echo", message().put(1, vec![0; MESSAGE_BYTES_MAX])).await;
+        assert_eq!(refused.unwrap_err().code, code::RESOURCE_EXHAUSTED);
+    }
+}

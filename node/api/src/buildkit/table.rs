@@ -1,0 +1,62 @@
+//! Things that one request makes and another one uses. The second request may arrive first.
+
+use super::grpc::{Result, Status, code};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+const ENTRIES_MAX: usize = 1024;
+const ID_BYTES_MAX: usize = 256;
+/// How much later than its user an entry may come.
+pub(crate) const ARRIVAL_MAX: Duration = Duration::from_secs(20);
+
+pub(crate) fn random_id() -> String {
+    format!("{:032x}", rand::random::<u128>())
+}
+
+/// Entries by the ids that clients chose.
+pub(crate) struct Table<T> {
+    /// For errors.
+    noun: &'static str,
+    pub(crate) entries: watch::Sender<BTreeMap<String, Arc<T>>>,
+}
+
+impl<T> Table<T> {
+    pub(crate) fn new(noun: &'static str) -> Self {
+        Self { noun, entries: watch::Sender::default() }
+    }
+
+    pub(crate) fn insert(&self, id: &str, entry: Arc<T>) -> Result<()> {
+        let (noun, mut outcome) = (self.noun, Ok(()));
+        self.entries.send_modify(|entries| {
+            if id.is_empty() || id.len() > ID_BYTES_MAX || entries.contains_key(id) {
+                outcome =
+                    Err(Status::invalid(format!("the {noun} `{id:.64}` needs a new, short id")));
+            } else if entries.len() >= ENTRIES_MAX {
+                let text = format!("the daemon is at its limit of {ENTRIES_MAX} {noun}s");
+                outcome = Err(Status::new(code::RESOURCE_EXHAUSTED, text));
+            } else {
+                entries.insert(id.to_owned(), entry);
+            }
+        });
+        outcome
+    }
+
+    pub(crate) fn remove(&self, id: &str) {
+        self.entries.send_modify(|entries| drop(entries.remove(id)));
+    }
+
+    pub(crate) fn all(&self) -> Vec<Arc<T>> {
+        self.entries.borrow().values().cloned().collect()
+    }
+
+    pub(crate) async fn wait_for(&self, id: &str) -> Result<Arc<T>> {
+        let mut entries = self.entries.subscribe();
+        let arrival = entries.wait_for(|entries| entries.contains_key(id));
+        let found = tokio::time::timeout(ARRIVAL_MAX, arrival).await.ok().and_then(Result::ok);
+        found.and_then(|entries| entries.get(id).cloned()).ok_or_else(|| {
+            Status::new(code::NOT_FOUND, format!("no such {}: `{id:.64}`", self.noun))
+        })
+    }
+}

@@ -1,0 +1,64 @@
+//! All that the door remembers. Nothing of it outlives the daemon.
+
+use super::grpc::{Channel, Connection, Result, Status};
+use super::job::Job;
+use super::proto::Attributes;
+use super::table::Table;
+use shoal_build::Archive;
+use std::sync::Arc;
+use tokio::sync::Mutex;
+use tokio_util::sync::CancellationToken;
+
+/// The history: finished builds, and the bytes that they hold.
+const HISTORY_BUILDS_MAX: usize = 64;
+const HISTORY_BYTES_MAX: usize = 4 << 20;
+
+pub(crate) struct Tables {
+    pub(crate) sessions: Table<Channel>,
+    pub(crate) jobs: Table<Job>,
+    /// Contexts that Docker 20.10 sends in a request of their own.
+    pub(crate) uploads: Table<Mutex<Option<Archive>>>,
+}
+
+impl Tables {
+    pub(crate) fn new() -> Self {
+        Self {
+            sessions: Table::new("session"),
+            jobs: Table::new("build"),
+            uploads: Table::new("upload"),
+        }
+    }
+
+    /// Keeps a session until its connection ends. On that connection the daemon is the caller.
+    pub(crate) async fn host_session(
+        &self,
+        id: &str,
+        connection: Box<dyn Connection>,
+        stop: &CancellationToken,
+    ) -> Result<()> {
+        let (channel, carrying) = Channel::open(connection).await?;
+        self.sessions.insert(id, Arc::new(channel))?;
+        // Clients end a session by hanging up, so an error is the usual end.
+        stop.run_until_cancelled(carrying).await;
+        self.sessions.remove(id);
+        Ok(())
+    }
+
+    /// Ends a job, and forgets the oldest of the finished ones.
+    pub(crate) fn finish(&self, job: &Job, outcome: Result<Attributes, Status>) {
+        job.end(outcome);
+        self.jobs.entries.send_modify(|jobs| {
+            let mut finished: Vec<_> =
+                jobs.values().filter(|job| job.has_ended()).cloned().collect();
+            finished.sort_unstable_by_key(|job| std::cmp::Reverse(job.created));
+            let mut bytes = 0;
+            for (place, old) in finished.iter().enumerate() {
+                bytes += old.bytes();
+                // The client of the last one may not have asked for its progress yet.
+                if (place >= HISTORY_BUILDS_MAX || bytes > HISTORY_BYTES_MAX) && old.id != job.id {
+                    jobs.remove(&old.id);
+                }
+            }
+        });
+    }
+}

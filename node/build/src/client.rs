@@ -1,0 +1,50 @@
+//! What a client can lend to a build while it runs. The builder asks only for what a step needs.
+
+use crate::error::{Result, invalid};
+use futures_util::future::BoxFuture;
+use shoal_engine::image::{Reference, RegistryAuth};
+use std::io;
+use tokio::io::AsyncRead;
+use tokio::net::UnixStream;
+
+/// A tar archive.
+pub type Archive = Box<dyn AsyncRead + Send + Unpin>;
+
+/// Something that a build is about to read.
+#[derive(Debug, Clone, Copy)]
+pub enum Input<'a> {
+    Image(&'a Reference),
+    Git(&'a str),
+    Url(&'a str),
+    Directory(&'a str),
+}
+
+/// The way back to the client, through whatever protocol the door speaks. Its answers are hostile.
+pub trait Client: Send + Sync {
+    /// Fails if the client's policy forbids the input.
+    fn permit<'a>(&'a self, input: Input<'a>) -> BoxFuture<'a, io::Result<()>>;
+
+    /// The files of one of its directories that `paths` match or lead to; all, if there is no path.
+    fn directory(&self, name: &str, paths: &[String], excluded: &[String]) -> Archive;
+
+    /// `None`: the URL does not stand for an archive of the client.
+    fn upload(&self, url: &str) -> Option<Archive>;
+
+    /// `None`: it has none for this registry.
+    fn credentials<'a>(&'a self, registry: &'a str) -> BoxFuture<'a, Option<RegistryAuth>>;
+
+    /// `None`: it has no such secret.
+    fn secret<'a>(&'a self, id: &'a str) -> BoxFuture<'a, io::Result<Option<Vec<u8>>>>;
+
+    /// Whether it forwards an ssh agent with this id.
+    fn has_agent<'a>(&'a self, id: &'a str) -> BoxFuture<'a, bool>;
+
+    /// Joins a connection to that agent, until either ends.
+    fn forward_agent(&self, id: &str, connection: UnixStream)
+    -> BoxFuture<'static, io::Result<()>>;
+}
+
+pub(crate) async fn permit(client: Option<&dyn Client>, input: Input<'_>) -> Result<()> {
+    let Some(client) = client else { return Ok(()) };
+    client.permit(input).await.map_err(|err| invalid(err.to_string()))
+}

@@ -1,0 +1,205 @@
+//! Private copies of the files that a build reads: from an archive, a URL, or a directory of the client.
+
+use crate::client::{Archive, Client, Input, permit};
+use crate::error::{Result, blocking, failed, invalid};
+use crate::fetch;
+use crate::workspace::{Scratch, Workspace, private_dir, set_access};
+use shoal_engine::image::tree::{Clash, Entry, Extractor, IgnoreRules, Root, normal, read_archive};
+use shoal_engine::image::{Algorithm, ChunkReader, ImageStore};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, BufRead};
+use std::path::Path;
+use std::sync::Arc;
+use tokio::sync::Mutex;
+
+/// Longest Dockerfile and `.dockerignore`.
+const TEXT_BYTES_MAX: u64 = 4 << 20;
+/// With more paths than this, a step asks for the whole directory.
+const PATHS_MAX: usize = 256;
+const READING: &str = "read the build context";
+
+/// Files on this machine. They are removed when the value is dropped.
+pub struct Files {
+    pub root: Arc<Root>,
+    pub(crate) origin: Origin,
+    _dir: Scratch,
+}
+
+#[derive(PartialEq)]
+pub(crate) enum Origin {
+    Archive,
+    Git,
+    /// A download that is no archive.
+    File,
+}
+
+/// What is needed to get files.
+#[derive(Clone, Copy)]
+pub(crate) struct Fetcher<'a> {
+    pub(crate) workspace: &'a Workspace,
+    pub(crate) store: &'a ImageStore,
+    pub(crate) client: Option<&'a dyn Client>,
+}
+
+impl Fetcher<'_> {
+    pub(crate) async fn archive(self, tar: Archive) -> Result<Files> {
+        // The thread owns the directory, so that it is removed only after the last write.
+        let dir = self.workspace.scratch().await?;
+        blocking(READING, move || unpack(&mut ChunkReader::feed(tar), dir)).await
+    }
+
+    /// A repository or an archive. Any other download becomes the file `name`.
+    pub(crate) async fn remote(self, url: &str, name: &str) -> Result<Files> {
+        let is_git = fetch::is_git(url) || url.starts_with("github.com/");
+        permit(self.client, if is_git { Input::Git(url) } else { Input::Url(url) }).await?;
+        if let Some(tar) = self.client.and_then(|client| client.upload(url)) {
+            return self.archive(tar).await;
+        }
+        if is_git {
+            let scheme = if fetch::is_git(url) { "" } else { "https://" };
+            let dir = self.workspace.scratch().await?;
+            let root = fetch::clone(&format!("{scheme}{url}"), &dir.0, fetch::Asker::Client)
+                .await?
+                .root
+                .into();
+            return Ok(Files { root, origin: Origin::Git, _dir: dir });
+        }
+        let (files, name) = (self.download(url, name).await?, name.to_owned());
+        let dir = self.workspace.scratch().await?;
+        blocking(READING, move || {
+            let file = files.root.node(Path::new(&name))?;
+            match fetch::holds_archive(&file)? {
+                true => unpack(&mut fetch::decompressed(file.open()?)?, dir),
+                false => Ok(files),
+            }
+        })
+        .await
+    }
+
+    pub(crate) async fn download(self, url: &str, name: &str) -> Result<Files> {
+        let name = Path::new(name).file_name();
+        let name =
+            name.ok_or_else(|| invalid(format!("the download `{url}` needs a file name")))?;
+        let dir = self.workspace.scratch().await?;
+        fetch::download(self.store, url, &dir.0.join(name), Algorithm::Sha256).await?;
+        let root = Root::open(&dir.0).map_err(failed(READING))?.into();
+        Ok(Files { root, origin: Origin::File, _dir: dir })
+    }
+
+    pub(crate) async fn directory(
+        self,
+        name: &str,
+        paths: &[String],
+        excluded: &[String],
+    ) -> Result<Files> {
+        let client = self.client.ok_or_else(|| {
+            invalid(format!("the directory `{name}` is at the client, which has opened no session"))
+        })?;
+        permit(self.client, Input::Directory(name)).await?;
+        self.archive(client.directory(name, paths, excluded)).await
+    }
+}
+
+/// A context. It is fetched when a step first reads it, and from a directory only as far as that step reads.
+pub(crate) struct Supply {
+    from: Place,
+    state: Mutex<Fetched>,
+}
+
+pub(crate) enum Place {
+    Here(Files),
+    Remote(String),
+    Directory(String),
+}
+
+#[derive(Default)]
+struct Fetched {
+    /// `None`: `.dockerignore` is not read yet.
+    rules: Option<IgnoreRules>,
+    /// By the paths that were asked for. Without any, it has all files.
+    copies: BTreeMap<Vec<String>, Files>,
+}
+
+impl Supply {
+    /// `rules` take the place of a directory's `.dockerignore`.
+    pub(crate) fn new(from: Place, rules: Option<IgnoreRules>) -> Self {
+        Self { from, state: Mutex::new(Fetched { rules, ..Fetched::default() }) }
+    }
+
+    /// What its `.dockerignore` excludes.
+    pub(crate) async fn rules(&self, fetcher: Fetcher<'_>) -> Result<IgnoreRules> {
+        let mut state = self.state.lock().await;
+        if let Some(rules) = &state.rules {
+            return Ok(rules.clone());
+        }
+        let fetched;
+        let root = Arc::clone(match &self.from {
+            Place::Here(files) => &files.root,
+            Place::Remote(_) => return Ok(IgnoreRules::default()),
+            Place::Directory(name) => {
+                fetched = fetcher.directory(name, &[".dockerignore".to_owned()], &[]).await?;
+                &fetched.root
+            }
+        });
+        let rules = blocking(READING, move || read_rules(&root, ".dockerignore")).await?;
+        Ok(state.rules.insert(rules.unwrap_or_default()).clone())
+    }
+
+    /// A root with at least the files that `paths` match.
+    pub(crate) async fn root(&self, fetcher: Fetcher<'_>, paths: &[String]) -> Result<Arc<Root>> {
+        let excluded = match self.from {
+            Place::Directory(_) => self.rules(fetcher).await?.patterns(),
+            Place::Here(_) | Place::Remote(_) => Vec::new(),
+        };
+        let (mut state, mut paths) = (self.state.lock().await, selection(paths));
+        if let Some(files) = state.copies.get(&Vec::new()).or(state.copies.get(&paths)) {
+            return Ok(Arc::clone(&files.root));
+        }
+        let files = match &self.from {
+            Place::Here(files) => return Ok(Arc::clone(&files.root)),
+            Place::Remote(url) => {
+                paths.clear();
+                fetcher.remote(url, "context").await?
+            }
+            Place::Directory(name) => fetcher.directory(name, &paths, &excluded).await?,
+        };
+        Ok(Arc::clone(&state.copies.entry(paths).or_insert(files).root))
+    }
+}
+
+/// The paths as patterns for the client. Empty: everything, also if it would misread one of them.
+pub(crate) fn selection(paths: &[String]) -> Vec<String> {
+    let relative = |path: &String| normal(Path::new(path)).to_string_lossy()[1..].to_owned();
+    let paths: BTreeSet<_> = paths.iter().map(relative).collect();
+    let is_plain = |path: &String| {
+        let is_usual = |c: char| c.is_alphanumeric() || "/.*?_-@ ".contains(c);
+        !path.is_empty() && path.trim() == path && path.chars().all(is_usual)
+    };
+    let fits = paths.len() <= PATHS_MAX && paths.iter().all(is_plain);
+    paths.into_iter().filter(|_| fits).collect()
+}
+
+fn unpack(tar: &mut dyn BufRead, scratch: Scratch) -> io::Result<Files> {
+    let dir = scratch.0.join("context");
+    private_dir(&dir)?;
+    set_access(&dir, (0, 0), 0o755)?;
+    let root = Root::open(&dir)?;
+    let mut extractor = Extractor::new(&root, Path::new("/"), Clash::Replace);
+    read_archive(tar, &mut |entry, data| extractor.put(Entry { uid: 0, gid: 0, ..entry }, data))?;
+    extractor.finish()?;
+    Ok(Files { root: root.into(), origin: Origin::Archive, _dir: scratch })
+}
+
+pub(crate) fn read_rules(root: &Root, name: &str) -> io::Result<Option<IgnoreRules>> {
+    read_text(root, name)?.map(|text| IgnoreRules::parse(&text)).transpose()
+}
+
+pub(crate) fn read_text(root: &Root, name: &str) -> io::Result<Option<String>> {
+    match root.read(Path::new(name), TEXT_BYTES_MAX + 1)? {
+        Some(bytes) if bytes.len() as u64 > TEXT_BYTES_MAX => Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("`{name}` is larger than {TEXT_BYTES_MAX} bytes"),
+        )),
+        bytes => Ok(bytes.map(|bytes| String::from_utf8_lossy(&bytes).into_owned())),
+    }
+}

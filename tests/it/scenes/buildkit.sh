@@ -1,0 +1,15 @@
+# Clients from 23 on leave BuildKit to buildx, so this scene takes Debian's.
+if [[ $(/usr/bin/docker --version) != *' 20.10.'* ]]; then
+    echo 'skipped: /usr/bin/docker is not 20.10' >&2
+    exit
+fi
+. "$scenes/building.sh"
+export DOCKER_BUILDKIT=1
+build() { /usr/bin/docker build --progress plain "$@"; }
+context_arrives_whole
+other_contexts
+secrets_and_agents
+files_are_exported
+steps 'RUN echo said; exit 7'
+refused '\[first 2/2\] RUN echo said*said*Dockerfile:2: process*exit code: 7' build .
+interrupt_ends_the_step /usr/bin/docker build
