@@ -11,6 +11,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::runtime::Handle;
 
+/// Longest time for a request or a piece to travel.
+pub(super) const PIECE_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Longest time for the leader's answer. A new leader may wait for the lists of the nodes first.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(5);
 

@@ -1,6 +1,6 @@
 //! Gives documents and pieces to the nodes that the leader permits.
 
-use super::link::{Link, blocking, locked, unavailable};
+use super::link::{Link, PIECE_WAIT_MAX, blocking, locked, unavailable};
 use super::stock::Stock;
 use super::uploads::{Upload, Uploads};
 use shoal_engine::image::share::StepLookup;
@@ -17,8 +17,6 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
 
-/// Longest time for a request or a piece to travel.
-pub(super) const PIECE_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Pieces that one frame of a watch announces.
 const PIECES_PER_FRAME_MAX: usize = 1024;
 

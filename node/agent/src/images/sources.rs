@@ -1,8 +1,7 @@
 //! The calls that bring documents and pieces: to other nodes, and to the registry.
 
 use super::board::Ask;
-use super::link::{Link, blocking, stopping, unavailable};
-use super::serve::PIECE_WAIT_MAX;
+use super::link::{Link, PIECE_WAIT_MAX, blocking, stopping, unavailable};
 use super::stock::{Stock, piece_bytes, pieces};
 use futures_util::{StreamExt, TryStreamExt};
 use shoal_engine::EngineHandle;

@@ -1,7 +1,6 @@
 //! Passes the results of build steps between the nodes that the leader calls builders.
 
-use super::link::{Link, unavailable};
-use super::serve::PIECE_WAIT_MAX;
+use super::link::{Link, PIECE_WAIT_MAX, unavailable};
 use super::sources::{addresses, answer, open};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
