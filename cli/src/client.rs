@@ -145,6 +145,10 @@ impl Call {
         self.json_header("X-Registry-Auth", &serde_json::json!(auth))
     }
 
+    pub(crate) fn with_header(self, name: &str, value: &str) -> Self {
+        Self { head: self.head.header(name, value), ..self }
+    }
+
     /// A header that holds JSON in base64.
     pub(crate) fn json_header(self, name: &str, value: &Value) -> Self {
         let value = base64::engine::general_purpose::URL_SAFE.encode(value.to_string());
@@ -196,7 +200,7 @@ impl Call {
         hyper::upgrade::on(response).await.map(TokioIo::new).map_err(protocol)
     }
 
-    async fn bytes(self) -> Result<Bytes> {
+    pub(crate) async fn bytes(self) -> Result<Bytes> {
         Ok(BodyExt::collect(self.response().await?).await.map_err(protocol)?.to_bytes())
     }
 

@@ -1,7 +1,7 @@
 //! The user's terminal.
 
 use crate::error::{CliError, Result};
-use nix::sys::termios::{SetArg, Termios, cfmakeraw, tcgetattr, tcsetattr};
+use nix::sys::termios::{LocalFlags, SetArg, Termios, cfmakeraw, tcgetattr, tcsetattr};
 use std::io;
 
 /// Raw mode for as long as it lives; the terminal is given back as it was.
@@ -24,6 +24,22 @@ impl Drop for RawMode {
         // Without a terminal any more there is nothing to give back.
         tcsetattr(io::stdin(), SetArg::TCSANOW, &self.0).unwrap_or_default();
     }
+}
+
+/// Reads a line. A terminal shows `prompt`, and not what is typed.
+pub(crate) fn read_secret(prompt: &str) -> Result<String> {
+    let hidden = tcgetattr(io::stdin()).ok().map(RawMode);
+    if let Some(RawMode(before)) = &hidden {
+        let mut silent = before.clone();
+        silent.local_flags.remove(LocalFlags::ECHO);
+        silent.local_flags.insert(LocalFlags::ECHONL);
+        tcsetattr(io::stdin(), SetArg::TCSANOW, &silent)
+            .map_err(|errno| CliError::io("hide the input")(errno.into()))?;
+        eprint!("{prompt}");
+    }
+    let mut line = String::new();
+    io::stdin().read_line(&mut line).map_err(CliError::io("read from standard input"))?;
+    Ok(line.trim().to_owned())
 }
 
 /// Rows and columns.

@@ -20,6 +20,17 @@ pub trait WallClock: Send + Sync + 'static {
 pub trait IdSource: Send + Sync + 'static {
     /// 128 fresh bits.
     fn bits(&self) -> u128;
+
+    /// The secret half of a join token: 128 bits as 25 digits of base 36.
+    fn secret(&self) -> shoal_model::cluster::Redacted<String> {
+        shoal_transport::JoinToken::secret_from_bits(self.bits())
+    }
+
+    /// A new unlock key.
+    fn unlock_key(&self) -> shoal_model::cluster::UnlockKey {
+        let halves = [self.bits().to_le_bytes(), self.bits().to_le_bytes()];
+        shoal_model::cluster::Redacted(std::array::from_fn(|at| halves[at / 16][at % 16]))
+    }
 }
 
 /// This manager's view of the leadership.

@@ -8,6 +8,7 @@ mod bootstrap;
 mod handler;
 mod member;
 mod place;
+mod recovery;
 mod system;
 #[cfg(test)]
 mod tests;
@@ -15,6 +16,7 @@ mod tests;
 pub use bootstrap::{Founding, FoundingError, FoundingRequest, found};
 pub use member::{RecordError, forget};
 pub use place::JoinPlaceError;
+pub use recovery::{Recovery, RecoveryError, read_backup, write_backup};
 pub use system::{RandomIds, SystemClock};
 
 use crate::ca_server::CaServer;
@@ -28,14 +30,15 @@ use crate::raft::{
     Disk, KeyError, Placement, RaftHandle, RaftKey, RaftOptions, StartError, Timing,
 };
 use crate::role_manager::RoleManager;
-use crate::store::Store;
+use crate::store::{State, Store};
 use futures_util::future::BoxFuture;
 use member::MemberRecord;
 use shoal_model::command::StoreAction;
-use shoal_model::control::{CertificateResponse, RenewRequest};
+use shoal_model::control::request::GetCluster;
+use shoal_model::control::{RenewRequest, Response as _};
 use shoal_model::rpc::RpcError;
 use shoal_model::session::ManagerPeer;
-use shoal_model::{ClusterSpec, NodeId, RaftNodeId};
+use shoal_model::{Cluster, ClusterSpec, NodeId, RaftNodeId};
 use shoal_transport::Connector;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -50,8 +53,8 @@ const SHUTDOWN_WAIT_MAX: Duration = Duration::from_secs(5);
 pub struct ManagerOptions {
     /// Own directory: log, snapshots, the record of the place in Raft.
     pub data_dir: PathBuf,
-    /// File of the key that encrypts them.
-    pub key_path: PathBuf,
+    /// Encrypts them.
+    pub key: RaftKey,
     pub node_id: NodeId,
     /// Where others reach this node's control port.
     pub advertise: SocketAddr,
@@ -169,15 +172,13 @@ async fn start_raft(
     raft_id: RaftNodeId,
     store: &Store,
 ) -> Result<RaftHandle, ManagerError> {
-    let key =
-        RaftKey::load_or_create(&*options.disk, &options.key_path).map_err(ManagerError::Key)?;
     RaftHandle::start(RaftOptions {
         // Ids are never used twice: neither is a log.
         data_dir: options.data_dir.join(member::log_dir_name(raft_id)),
         raft_id,
         node_id: options.node_id,
         advertise: options.advertise,
-        key,
+        key: options.key.clone(),
         timing: options.timing,
         snapshot_interval_entries: ClusterSpec::default().snapshot_interval_entries,
         connector: Arc::clone(&options.connector),
@@ -289,9 +290,25 @@ impl ManagerHandle {
     ///
     /// # Errors
     /// The store does not know the key as a manager's, or holds no cluster yet.
-    pub fn renew_own(&self, request: &RenewRequest) -> Result<CertificateResponse, RpcError> {
-        let renewed = self.parts.ca.renew_own(request);
+    pub fn renew_own(&self, request: &RenewRequest, root_der: &[u8]) -> Result<Vec<u8>, RpcError> {
+        let renewed = self.parts.ca.renew_own(request, root_der);
         renewed.map_err(|failure| failure.error)
+    }
+
+    /// The cluster object as a majority confirms it. This manager's own store may be far behind.
+    pub fn confirmed_cluster(&self) -> BoxFuture<'_, Result<Cluster, RpcError>> {
+        Box::pin(async move {
+            let answer = self.control().answer(self.parts.node_id, GetCluster.into()).await?;
+            Cluster::from_frames(answer.collect().await?)
+        })
+    }
+
+    /// The state after every entry that this manager has, committed or not. It also answers after a shutdown.
+    ///
+    /// # Errors
+    /// [`RecoveryError::Log`].
+    pub fn newest_state(&self) -> Result<State, RecoveryError> {
+        self.parts.raft.newest_state().map_err(|reason| RecoveryError::Log { reason })
     }
 
     /// Hands leadership over if this manager leads, ends every loop and session, and closes the log.

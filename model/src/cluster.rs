@@ -43,6 +43,12 @@ pub struct ClusterSpec {
     /// The WireGuard port of nodes that don't set their own. Set when the cluster is made.
     #[serde(default, with = "Setting::<3, 49>")]
     pub data_path_port: Option<u16>,
+    /// Managers seal their keys with [`Cluster::unlock_key`].
+    #[serde(default, with = "Setting::<3, 60>")]
+    pub autolock: bool,
+    /// A change of this number replaces the certificate authority.
+    #[serde(default, with = "Setting::<3, 61>")]
+    pub force_rotate: u64,
 }
 
 /// A `stop` task may overrun its lease by this, in milliseconds, before its replacement starts.
@@ -77,6 +83,8 @@ impl Default for ClusterSpec {
             log_entries_kept: 0,
             manual_ingress: false,
             data_path_port: None,
+            autolock: false,
+            force_rotate: 0,
         }
     }
 }
@@ -100,6 +108,37 @@ pub struct RootCa {
     /// PKCS#8 DER of its key.
     pub key_der: Redacted<Vec<u8>>,
 }
+
+/// A change of the certificate authority. A step ends when every node has reported its [`Trust`], so any two nodes
+/// accept each other at all times.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RootRotation {
+    /// Nodes learn to trust this next authority. It signs nothing yet.
+    Announcing(RootCa),
+    /// The next authority has become [`Cluster::root_ca`]. Nodes still trust this former one.
+    Retiring(RootCa),
+}
+
+impl RootRotation {
+    /// The authority that is trusted but does not sign.
+    pub const fn other(&self) -> &RootCa {
+        match self {
+            Self::Announcing(other) | Self::Retiring(other) => other,
+        }
+    }
+}
+
+/// The root certificates that a node accepts, as DER.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Trust {
+    /// The root that signed the node's own certificate.
+    pub root_der: Vec<u8>,
+    /// The second root during a [`RootRotation`].
+    pub other_root_der: Option<Vec<u8>>,
+}
+
+/// A key that an operator keeps: it opens a locked manager or a backup.
+pub type UnlockKey = Redacted<[u8; 32]>;
 
 /// The secret half of a join token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -129,6 +168,17 @@ pub struct Cluster {
     pub last_raft_id: u64,
     /// The lease before it was shortened.
     pub former_lease: Option<FormerLease>,
+    /// The key that managers seal their own keys with.
+    #[serde(default, with = "Setting::<3, 62>")]
+    pub unlock_key: Option<UnlockKey>,
+    #[serde(default, with = "Setting::<3, 63>")]
+    pub root_rotation: Option<RootRotation>,
+    /// Replaces `unlock_key` once a user has received it. Until then a crash would leave a key that nobody knows.
+    #[serde(default, with = "Setting::<3, 68>")]
+    pub next_unlock_key: Option<UnlockKey>,
+    /// The version before that happened. Updates may still name it: to a client, reading a key changes nothing.
+    #[serde(default, with = "Setting::<3, 70>")]
+    pub version_before_key: Option<crate::Version>,
 }
 
 /// A lease that nodes may still go by which have not heard of a shorter one.
@@ -141,6 +191,15 @@ pub struct FormerLease {
 }
 
 impl Cluster {
+    /// The roots that every node should have now.
+    pub fn trust(&self) -> Trust {
+        let other = self.root_rotation.as_ref().map(RootRotation::other);
+        Trust {
+            root_der: self.root_ca.certificate_der.clone(),
+            other_root_der: other.map(|other| other.certificate_der.clone()),
+        }
+    }
+
     /// Changes the settings.
     pub fn set_spec(&mut self, spec: ClusterSpec, now: Timestamp) {
         if spec.lease_ms < self.spec.lease_ms {

@@ -76,6 +76,9 @@ pub struct CertificateResponse {
     /// See [`crate::ClusterSpec::data_path_port`].
     #[serde(default, with = "crate::codec::Added::<3, 50>")]
     pub data_path_port: Option<u16>,
+    /// As [`crate::cluster::Trust::other_root_der`].
+    #[serde(default, with = "crate::codec::Added::<3, 65>")]
+    pub other_root_der: Option<Vec<u8>>,
 }
 
 /// Asks for a new certificate with the key of the old one.

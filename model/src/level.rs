@@ -77,7 +77,8 @@ fn holds(node: &Node) -> bool {
     node.spec.labels.contains_key(HOLD_LABEL)
 }
 
-fn names(nodes: &[&Node], chosen: impl Fn(&Node) -> bool) -> Option<String> {
+/// The first few names of the `chosen` nodes, for a message.
+pub fn names(nodes: &[&Node], chosen: impl Fn(&Node) -> bool) -> Option<String> {
     let chosen = nodes.iter().filter(|node| chosen(node));
     let mut names: Vec<_> = chosen.map(|node| format!("`{}`", node.display_name())).collect();
     names.sort();

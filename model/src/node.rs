@@ -1,5 +1,6 @@
 //! Machines.
 
+use crate::cluster::Trust;
 use crate::codec::Added;
 use crate::network::{MeshAddress, WireGuardDescription};
 use crate::resources::{GenericResource, GenericResources};
@@ -101,6 +102,9 @@ pub struct NodeDescription {
     pub local_addresses: Vec<IpAddr>,
     #[serde(default, with = "Added::<3, 46>")]
     pub generic_resources: GenericResources,
+    /// The roots that it has on its disk.
+    #[serde(default, with = "Added::<3, 64>")]
+    pub trust: Option<Trust>,
 }
 
 /// Whether managers hear from a node.

@@ -101,6 +101,9 @@ pub enum ManagerMessage {
     /// The hold is in the store: the lease lasts for [`HELD_LEASE`] from when the node sent it. The node ends the hold
     /// once no container has that deadline any more. Sent from [`crate::level::HELD_LEASES`] on.
     Held,
+    /// The roots in the node's description are outdated: a new certificate brings the right ones. Sent only during and
+    /// after a rotation of the root, which needs feature level 3.
+    Renew,
 }
 
 /// A manager's address.

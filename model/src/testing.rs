@@ -25,6 +25,10 @@ pub fn cluster(spec: ClusterSpec) -> Cluster {
         manager_secret: secret(),
         last_raft_id: 0,
         former_lease: None,
+        unlock_key: None,
+        next_unlock_key: None,
+        version_before_key: None,
+        root_rotation: None,
     }
 }
 

@@ -165,6 +165,23 @@ fn root_flows_outlive_daemons_managers_keys_and_updates_of_others() {
 }
 
 #[test]
+fn root_nothing_is_lost_while_authority_unlock_key_and_wireguard_keys_rotate() {
+    netcheck::with_cluster(3, 2, async |test| {
+        let udp = format!("{PORT}:{PORT}/udp");
+        let words = ["--constraint", &on("worker1"), "--publish", &udp, "--on-partition", "stop"];
+        let stage = Stage::set(test, 1, "worker2", &words).await;
+        test.docker("manager1", &["swarm", "update", "--autolock"]).await;
+        let flows = Flows::start(test, &stage).await;
+        for host in ["manager1", "manager2"] {
+            test.docker(host, &["swarm", "ca", "--rotate", "--quiet"]).await;
+            test.docker(host, &["swarm", "unlock-key", "--rotate"]).await;
+            change_keys(test).await;
+        }
+        flows.end().await;
+    });
+}
+
+#[test]
 #[ignore = "long: the race needs many rotations"]
 fn root_no_datagram_is_lost_when_both_ends_change_their_keys_at_once() {
     netcheck::with_cluster(1, 2, async |test| {

@@ -64,7 +64,8 @@ async fn authority(test: &TestCluster, host: &str) -> Authority {
     let own = stored(test, host);
     let manager = Manager::start(ManagerOptions {
         data_dir: copy.join("raft"),
-        key_path: copy.join("certs/raft.key"),
+        key: shoal_manager::raft::RaftKey::load_or_create(&RealDisk, &copy.join("certs/raft.key"))
+            .unwrap(),
         node_id: own.node_id(),
         advertise: SocketAddr::new(test.cluster().host(host).unwrap().address.into(), 2377),
         start: Start::Join(Vec::new()),

@@ -5,6 +5,7 @@
 #![expect(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
 mod attachments;
+mod authority;
 mod bridges;
 mod builds;
 mod busybox;
@@ -46,6 +47,7 @@ mod parameters;
 mod placement;
 mod pulls;
 mod reach;
+mod recovery;
 mod recreate;
 mod redis;
 mod registry;

@@ -230,7 +230,7 @@ fn root_a_client_that_watches_does_not_keep_the_port_of_a_cluster_that_was_left(
     crate::flags::play(
         r#"
         post /swarm/init '{"ForceNewCluster":true,"AdvertiseAddr":"127.0.0.1:2377","DataPathAddr":"127.0.0.1"}'
-        fails ForceNewCluster post /swarm/init '{"ForceNewCluster":true}'
+        post /swarm/init '{"ForceNewCluster":true}'
         is '{"UnlockKey":""}' curl -s --unix-socket $socket http://x/swarm/unlockkey
         curl -gsv -m 60 --unix-socket $socket 'http://x/events?filters={"type":["service"]}' >head 2>&1 &
         timeout 30 sh -c 'until grep -qs "200 OK" head; do sleep 0.02; done'

@@ -1,6 +1,6 @@
 //! The identity on disk: `<data-root>/certs/node.key` and `node.crt`, both PEM.
 //!
-//! `node.crt` holds the node's certificate followed by the root, so that one rename changes both. Every file is
+//! `node.crt` holds the node's certificate followed by the roots, so that one rename changes all. Every file is
 //! written under a temporary name, synced, renamed, and its folder synced.
 
 use crate::identity::{Identity, IdentityError, NodeKey};
@@ -9,10 +9,12 @@ use base64::engine::general_purpose::STANDARD;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use shoal_atomic_file::Durability;
+use shoal_model::cluster::Trust;
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 const KEY_FILE: &str = "node.key";
 const CERTIFICATE_FILE: &str = "node.crt";
@@ -55,12 +57,46 @@ pub enum FilesError {
 #[derive(Debug, Clone)]
 pub struct IdentityFiles {
     folder: PathBuf,
+    /// The key, while it must not be on disk in the clear.
+    held: Arc<Mutex<Option<NodeKey>>>,
 }
 
 impl IdentityFiles {
     /// Names the folder (`<data-root>/certs`); nothing is read yet.
     pub fn new(folder: impl Into<PathBuf>) -> Self {
-        Self { folder: folder.into() }
+        Self { folder: folder.into(), held: Arc::default() }
+    }
+
+    /// Whether there is a certificate, but its key is neither on disk nor held.
+    pub fn lacks_key(&self) -> bool {
+        self.folder.join(CERTIFICATE_FILE).exists() && matches!(self.load_key(), Ok(None))
+    }
+
+    /// Keeps `key` in memory only. The caller has stored it in another way.
+    ///
+    /// # Errors
+    /// [`FilesError::Write`].
+    pub fn hold_key(&self, key: NodeKey) -> Result<(), FilesError> {
+        let mut held = self.held();
+        *held = Some(key);
+        self.delete(KEY_FILE)
+    }
+
+    /// Writes a key that is held back to its file.
+    ///
+    /// # Errors
+    /// [`FilesError::Write`].
+    pub fn release_key(&self) -> Result<(), FilesError> {
+        let mut held = self.held();
+        if let Some(key) = &*held {
+            self.write(KEY_FILE, &pem("PRIVATE KEY", key.pkcs8_der()))?;
+        }
+        *held = None;
+        Ok(())
+    }
+
+    fn held(&self) -> MutexGuard<'_, Option<NodeKey>> {
+        self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The node's key; made and stored if there is none.
@@ -83,6 +119,10 @@ impl IdentityFiles {
     /// # Errors
     /// See [`FilesError`].
     pub fn load_key(&self) -> Result<Option<NodeKey>, FilesError> {
+        let held = self.held();
+        if held.is_some() {
+            return Ok(held.clone());
+        }
         let path = self.folder.join(KEY_FILE);
         let Some(bytes) = read(&path)? else {
             return Ok(None);
@@ -114,10 +154,13 @@ impl IdentityFiles {
         let chain: Vec<CertificateDer<'static>> = CertificateDer::pem_slice_iter(&bytes)
             .collect::<Result<_, _>>()
             .map_err(|_| damaged())?;
-        let [certificate, root] = chain.as_slice() else {
-            return Err(damaged());
+        let (certificate, root, other_root_der) = match chain.as_slice() {
+            [certificate, root] => (certificate, root, None),
+            [certificate, root, other] => (certificate, root, Some(other.to_vec())),
+            _ => return Err(damaged()),
         };
-        Identity::new(key, certificate.to_vec(), root.to_vec())
+        let trust = Trust { root_der: root.to_vec(), other_root_der };
+        Identity::trusting(key, certificate.to_vec(), trust)
             .map(Some)
             .map_err(|err| FilesError::Unusable { path: path.clone(), err })
     }
@@ -128,8 +171,11 @@ impl IdentityFiles {
     /// [`FilesError::Write`].
     pub fn store(&self, identity: &Identity) -> Result<(), FilesError> {
         let mut text = pem("CERTIFICATE", identity.certificate_der());
-        text.push_str(&pem("CERTIFICATE", identity.root_der()));
-        self.write(KEY_FILE, &pem("PRIVATE KEY", identity.key().pkcs8_der()))?;
+        text.extend(identity.roots().map(|root| pem("CERTIFICATE", root)));
+        let held = self.held();
+        if held.is_none() {
+            self.write(KEY_FILE, &pem("PRIVATE KEY", identity.key().pkcs8_der()))?;
+        }
         self.write(CERTIFICATE_FILE, &text)
     }
 
@@ -139,6 +185,7 @@ impl IdentityFiles {
     /// [`FilesError::Write`].
     pub fn remove(&self) -> Result<(), FilesError> {
         self.remove_certificate()?;
+        *self.held() = None;
         self.delete(KEY_FILE)
     }
 
@@ -180,7 +227,8 @@ fn write_atomically(folder: &Path, path: &Path, bytes: &[u8]) -> io::Result<()> 
     shoal_atomic_file::replace(path, bytes, 0o600, Durability::Synced)
 }
 
-fn pem(label: &str, der: &[u8]) -> String {
+/// The PEM text of `der`.
+pub fn pem(label: &str, der: &[u8]) -> String {
     let body = STANDARD.encode(der);
     let mut text = format!("-----BEGIN {label}-----\n");
     for line in body.as_bytes().chunks(PEM_LINE_CHARS) {

@@ -6,6 +6,7 @@ use der::oid::db::rfc4519::{CN, O, OU};
 use der::{Decode, Encode};
 use ring::hmac;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
+use shoal_model::cluster::Trust;
 use shoal_model::control::CertificateResponse;
 use shoal_model::{ClusterId, NodeId, NodeRole, Timestamp};
 use std::sync::Arc;
@@ -180,7 +181,7 @@ pub struct Identity(Arc<IdentityInner>);
 struct IdentityInner {
     key: NodeKey,
     certificate_der: Vec<u8>,
-    root_der: Vec<u8>,
+    trust: Trust,
     peer: PeerIdentity,
     not_before: Timestamp,
     not_after: Timestamp,
@@ -205,12 +206,27 @@ impl Identity {
         certificate_der: Vec<u8>,
         root_der: Vec<u8>,
     ) -> Result<Self, IdentityError> {
+        Self::trusting(key, certificate_der, Trust { root_der, other_root_der: None })
+    }
+
+    /// As [`Self::new`], for a node that may accept a second root.
+    ///
+    /// # Errors
+    /// As [`Self::new`].
+    pub fn trusting(
+        key: NodeKey,
+        certificate_der: Vec<u8>,
+        trust: Trust,
+    ) -> Result<Self, IdentityError> {
+        if let Some(other) = &trust.other_root_der {
+            decode(other).map_err(IdentityError::ReadCertificate)?;
+        }
         let (parsed, certificate) = parse(&certificate_der)?;
         let node_id = parsed.identity.node_id;
         if parsed.identity.public_key_digest != key.public_key_digest() {
             return Err(IdentityError::KeyMismatch { node_id });
         }
-        let (_, root_key) = decode(&root_der).map_err(IdentityError::ReadCertificate)?;
+        let (_, root_key) = decode(&trust.root_der).map_err(IdentityError::ReadCertificate)?;
         root_key
             .verify(&certificate.tbs_certificate, &certificate.signature)
             .map_err(|_| IdentityError::NotSigned { node_id })?;
@@ -220,7 +236,7 @@ impl Identity {
             not_after: parsed.not_after,
             key,
             certificate_der,
-            root_der,
+            trust,
         })))
     }
 
@@ -232,7 +248,11 @@ impl Identity {
         key: NodeKey,
         response: &CertificateResponse,
     ) -> Result<Self, IdentityError> {
-        Self::new(key, response.certificate_der.clone(), response.root_der.clone())
+        let trust = Trust {
+            root_der: response.root_der.clone(),
+            other_root_der: response.other_root_der.clone(),
+        };
+        Self::trusting(key, response.certificate_der.clone(), trust)
     }
 
     /// The key.
@@ -267,7 +287,17 @@ impl Identity {
 
     /// DER of the cluster's root certificate.
     pub fn root_der(&self) -> &[u8] {
-        &self.0.root_der
+        &self.0.trust.root_der
+    }
+
+    /// The roots that this node accepts.
+    pub fn trust(&self) -> &Trust {
+        &self.0.trust
+    }
+
+    /// DER of each of them, its own first.
+    pub(crate) fn roots(&self) -> impl Iterator<Item = &[u8]> {
+        std::iter::once(self.root_der()).chain(self.0.trust.other_root_der.as_deref())
     }
 
     /// SHA-256 of the root certificate, as join tokens carry it.
@@ -298,7 +328,7 @@ impl Identity {
     pub(crate) fn chain(&self) -> Vec<CertificateDer<'static>> {
         vec![
             CertificateDer::from(self.0.certificate_der.clone()),
-            CertificateDer::from(self.0.root_der.clone()),
+            CertificateDer::from(self.root_der().to_vec()),
         ]
     }
 }

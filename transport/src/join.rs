@@ -1,5 +1,6 @@
 //! The client side of joining, re-admission and renewal.
 
+use crate::ca::sha256;
 use crate::endpoint::Endpoint;
 use crate::identity::{Identity, IdentityError, NodeKey};
 use crate::rpc::{CallError, Connector, Expect, TransportError, call, exchange};
@@ -77,7 +78,7 @@ pub async fn join(
     let response =
         ask_anonymously(connector, addr, token.root_digest, (Method::Join, &request), deadline)
             .await?;
-    let identity = accept(addr, key, token.root_digest, &response)?;
+    let identity = accept(addr, key, &[token.root_digest], &response)?;
     Ok((identity, response))
 }
 
@@ -92,10 +93,15 @@ pub async fn readmit(
     deadline: Duration,
 ) -> Result<Identity, JoinError> {
     let request = RenewRequest { signing_request_der: old.key().signing_request()? };
-    let digest = old.root_digest();
-    let response =
-        ask_anonymously(connector, addr, digest, (Method::Readmit, &request), deadline).await?;
-    accept(addr, old.key(), digest, &response)
+    let ask = |root| {
+        ask_anonymously(connector, addr, sha256(root), (Method::Readmit, &request), deadline)
+    };
+    let response = match (ask(old.root_der()).await, &old.trust().other_root_der) {
+        // The managers may have changed to the other root meanwhile.
+        (Err(CallError::Transport(_)), Some(other)) => ask(other).await?,
+        (answer, _) => answer?,
+    };
+    accept(addr, old.key(), &digests(old), &response)
 }
 
 /// Asks for a new certificate while the old one is good.
@@ -112,7 +118,7 @@ pub async fn renew(
     let response =
         call(connector, addr, Expect::AnyManager, Method::RenewCertificate, &request, deadline)
             .await?;
-    accept(addr, old.key(), old.root_digest(), &response)
+    accept(addr, old.key(), &digests(old), &response)
 }
 
 async fn ask_anonymously<Req: Serialize + Sync>(
@@ -129,14 +135,19 @@ async fn ask_anonymously<Req: Serialize + Sync>(
     tokio::time::timeout(deadline, ask).await.map_err(|_| CallError::TimedOut { addr, deadline })?
 }
 
+fn digests(identity: &Identity) -> Vec<[u8; 32]> {
+    identity.roots().map(sha256).collect()
+}
+
+/// One step of a rotation always keeps a root that is `known`.
 fn accept(
     addr: SocketAddr,
     key: &NodeKey,
-    root_digest: [u8; 32],
+    known: &[[u8; 32]],
     response: &CertificateResponse,
 ) -> Result<Identity, JoinError> {
     let identity = Identity::from_response(key.clone(), response)?;
-    if identity.root_digest() != root_digest {
+    if !identity.roots().any(|root| known.contains(&sha256(root))) {
         return Err(JoinError::WrongRoot { addr });
     }
     Ok(identity)

@@ -13,6 +13,7 @@ pub mod ca;
 pub mod endpoint;
 pub mod files;
 pub mod identity;
+pub mod import;
 pub mod join;
 mod pool;
 pub mod renewal;

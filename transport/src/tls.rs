@@ -2,8 +2,8 @@
 //!
 //! A resumed session would skip the check of the peer's certificate, so tickets are neither given nor taken.
 
-use crate::ca::sha256;
 use crate::identity::Identity;
+use crate::x509::sha256;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
@@ -36,7 +36,7 @@ fn provider() -> Arc<CryptoProvider> {
 /// For a node that serves peers. Certificates are requested; peers with and without one are distinguished later.
 pub(crate) fn server(identity: &Identity) -> Result<ServerConfig, Error> {
     let provider = provider();
-    let roots = Arc::new(roots(identity.root_der())?);
+    let roots = Arc::new(roots(identity.roots())?);
     let verifier = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&provider))
         .allow_unauthenticated()
         .build()
@@ -53,7 +53,7 @@ pub(crate) fn server(identity: &Identity) -> Result<ServerConfig, Error> {
 
 /// For a node of the cluster that calls another one.
 pub(crate) fn client(identity: &Identity) -> Result<ClientConfig, Error> {
-    let trust = Trust::Root(roots(identity.root_der())?);
+    let trust = Trust::Root(roots(identity.roots())?);
     let config = client_builder(trust)?
         .with_client_auth_cert(identity.chain(), identity.key().to_rustls())?;
     Ok(finish_client(config))
@@ -83,9 +83,20 @@ fn finish_client(mut config: ClientConfig) -> ClientConfig {
     config
 }
 
-fn roots(der: &[u8]) -> Result<RootCertStore, Error> {
+/// Checks that peers would accept `identity` at the time `now`.
+pub(crate) fn check(identity: &Identity, now: UnixTime) -> Result<(), Error> {
+    let (chain, roots) = (identity.chain(), roots(identity.roots())?);
+    let certificate = CertificateDer::from(identity.certificate_der());
+    let algorithms = provider().signature_verification_algorithms.all;
+    let parsed = ParsedCertificate::try_from(&certificate)?;
+    verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &chain[1..], now, algorithms)
+}
+
+fn roots<'a>(ders: impl IntoIterator<Item = &'a [u8]>) -> Result<RootCertStore, Error> {
     let mut roots = RootCertStore::empty();
-    roots.add(CertificateDer::from(der.to_vec()))?;
+    for der in ders {
+        roots.add(CertificateDer::from(der))?;
+    }
     Ok(roots)
 }
 
@@ -121,7 +132,7 @@ impl ServerCertVerifier for NodeVerifier {
                     .last()
                     .filter(|root| sha256(root) == *digest)
                     .ok_or(Error::InvalidCertificate(CertificateError::UnknownIssuer))?;
-                presented = self::roots(root)?;
+                presented = self::roots([root.as_ref()])?;
                 &presented
             }
         };

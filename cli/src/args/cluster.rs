@@ -2,6 +2,7 @@
 
 use crate::args::output::{FormatArgs, ListArgs, PruneArgs};
 use clap::{Args, Subcommand, ValueEnum};
+use std::path::PathBuf;
 
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
@@ -112,6 +113,83 @@ pub(crate) struct InitArgs {
     /// Interval between WireGuard key rotations (default 168h)
     #[arg(long, value_name = "DURATION")]
     pub(crate) key_rotation: Option<String>,
+    /// Require a key to start a stopped manager
+    #[arg(long)]
+    pub(crate) autolock: bool,
+    /// Make this manager the only one, after the others are lost for good
+    #[arg(long)]
+    pub(crate) force_new_cluster: bool,
+    /// Only show what the new cluster would keep and lose
+    #[arg(long, requires = "force_new_cluster")]
+    pub(crate) dry_run: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct SwarmUpdateArgs {
+    /// Require a key to start a stopped manager
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) autolock: Option<bool>,
+    /// Validity period of node certificates
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) cert_expiry: Option<String>,
+    /// Period of the nodes' heartbeats
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) dispatcher_heartbeat: Option<String>,
+    /// Number of log entries between Raft snapshots
+    #[arg(long, value_name = "NUMBER")]
+    pub(crate) snapshot_interval: Option<u64>,
+    /// Number of finished tasks kept per slot
+    #[arg(long, value_name = "NUMBER")]
+    pub(crate) task_history_limit: Option<u64>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct CaArgs {
+    /// Replace the root certificate; a new one is generated unless one is given
+    #[arg(long)]
+    pub(crate) rotate: bool,
+    /// The new root certificate, in PEM
+    #[arg(long, value_name = "FILE", requires_all = ["rotate", "ca_key"])]
+    pub(crate) ca_cert: Option<PathBuf>,
+    /// Its ECDSA P-256 key, in PEM
+    #[arg(long, value_name = "FILE", requires = "ca_cert")]
+    pub(crate) ca_key: Option<PathBuf>,
+    /// Do not wait for the rotation to finish
+    #[arg(short, long, requires = "rotate")]
+    pub(crate) detach: bool,
+    /// Do not show progress
+    #[arg(short, long)]
+    pub(crate) quiet: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct BackupArgs {
+    /// File with the key that encrypts the backup; created if it does not exist
+    #[arg(long, value_name = "FILE")]
+    pub(crate) key_file: PathBuf,
+    /// Back up this manager's state even if there is no quorum
+    #[arg(short, long)]
+    pub(crate) force: bool,
+    /// The file to write
+    pub(crate) file: PathBuf,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RestoreArgs {
+    /// File with the key of the backup
+    #[arg(long, value_name = "FILE")]
+    pub(crate) key_file: PathBuf,
+    /// Only verify the backup, and show what it holds
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Address advertised to other nodes
+    #[arg(long)]
+    pub(crate) advertise_addr: Option<String>,
+    /// Address to listen on
+    #[arg(long)]
+    pub(crate) listen_addr: Option<String>,
+    /// The backup
+    pub(crate) file: PathBuf,
 }
 
 #[derive(Debug, Args)]

@@ -20,6 +20,32 @@ pub(crate) enum SwarmCommand {
 
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
+pub(crate) enum SwarmGroup {
+    #[command(flatten)]
+    Membership(SwarmCommand),
+    /// Change the settings of the cluster
+    Update(cluster::SwarmUpdateArgs),
+    /// Unlock this manager; reads the key from standard input
+    Unlock,
+    /// Show or rotate the unlock key
+    UnlockKey {
+        /// Replace the key
+        #[arg(long)]
+        rotate: bool,
+        /// Only display the key
+        #[arg(short, long)]
+        quiet: bool,
+    },
+    /// Show or rotate the root certificate
+    Ca(cluster::CaArgs),
+    /// Write the cluster's state to an encrypted file
+    Backup(cluster::BackupArgs),
+    /// Make this machine the only manager of the cluster in a backup
+    Restore(cluster::RestoreArgs),
+}
+
+#[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum ContainerCommand {
     /// List containers
     #[command(visible_aliases = ["list", "ps"])]

@@ -57,9 +57,9 @@ pub(crate) enum Command {
     Node(cluster::NodeCommand),
     #[command(flatten)]
     Membership(groups::SwarmCommand),
-    /// Manage this machine's membership, by Docker's name for it
+    /// Manage the cluster: membership, settings, keys and backups
     #[command(subcommand)]
-    Swarm(groups::SwarmCommand),
+    Swarm(groups::SwarmGroup),
     /// Manage containers
     #[command(subcommand)]
     Container(groups::ContainerCommand),

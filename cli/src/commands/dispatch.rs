@@ -2,7 +2,7 @@
 
 use crate::args::build::BuilderCommand;
 use crate::args::groups::{
-    ContainerAction, ContainerCommand, ImageAction, ImageCommand, SwarmCommand,
+    ContainerAction, ContainerCommand, ImageAction, ImageCommand, SwarmGroup,
 };
 use crate::args::system::SystemCommand;
 use crate::args::{Cli, Command};
@@ -36,12 +36,10 @@ async fn on_daemon(client: &Client, command: Command) -> Result<()> {
         Command::Secret(command) => secret::dispatch(client, SecretKind::Secret, command).await,
         Command::Config(command) => secret::dispatch(client, SecretKind::Config, command).await,
         Command::Node(command) => node::dispatch(client, command).await,
-        Command::Swarm(command) | Command::Membership(command) => match command {
-            SwarmCommand::Init(args) => swarm::init(client, args).await,
-            SwarmCommand::Join(args) => swarm::join(client, args).await,
-            SwarmCommand::JoinToken(args) => swarm::join_token(client, args).await,
-            SwarmCommand::Leave(args) => swarm::leave(client, args).await,
-        },
+        Command::Membership(command) => {
+            swarm::dispatch(client, SwarmGroup::Membership(command)).await
+        }
+        Command::Swarm(command) => swarm::dispatch(client, command).await,
         Command::Volume(command) => volume::dispatch(client, command).await,
         Command::Network(command) => network::dispatch(client, command).await,
         Command::Net(command) => net::dispatch(client, command).await,

@@ -1,5 +1,7 @@
 //! The client commands: parse, one request, render.
 
+mod authority;
+mod backup;
 mod build;
 mod build_session;
 mod change;

@@ -1,11 +1,14 @@
 //! Membership: init, join, join-token, leave.
 
 use crate::args::cluster::{InitArgs, JoinArgs, JoinTokenArgs, LeaveArgs, Role};
+use crate::args::groups::{SwarmCommand, SwarmGroup};
 use crate::client::{Client, escaped};
-use crate::commands::print;
+use crate::commands::{authority, backup, print};
 use crate::error::{CliError, Result};
 use crate::spec::parse;
-use bollard_stubs::models::{Swarm, SwarmInfo, SwarmInitRequest, SwarmJoinRequest, SwarmSpec};
+use bollard_stubs::models::{
+    Swarm, SwarmInfo, SwarmInitRequest, SwarmJoinRequest, SwarmSpec, SwarmSpecEncryptionConfig,
+};
 use bollard_stubs::query_parameters::LeaveSwarmOptions;
 use hyper::Method;
 use serde_json::Value;
@@ -18,7 +21,27 @@ const LABEL_KEY_ROTATION: &str = "shoal.key-rotation";
 /// Port of the control channel when an address has none.
 const CONTROL_PORT: u16 = 2377;
 
+pub(super) async fn dispatch(client: &Client, command: SwarmGroup) -> Result<()> {
+    match command {
+        SwarmGroup::Membership(SwarmCommand::Init(args)) => init(client, args).await,
+        SwarmGroup::Membership(SwarmCommand::Join(args)) => join(client, args).await,
+        SwarmGroup::Membership(SwarmCommand::JoinToken(args)) => join_token(client, args).await,
+        SwarmGroup::Membership(SwarmCommand::Leave(args)) => leave(client, args).await,
+        SwarmGroup::Update(args) => authority::update(client, args).await,
+        SwarmGroup::Unlock => authority::unlock(client).await,
+        SwarmGroup::UnlockKey { rotate, quiet } => {
+            authority::unlock_key(client, rotate, quiet).await
+        }
+        SwarmGroup::Ca(args) => authority::ca(client, args).await,
+        SwarmGroup::Backup(args) => backup::write(client, args).await,
+        SwarmGroup::Restore(args) => backup::restore(client, args).await,
+    }
+}
+
 pub(crate) async fn init(client: &Client, args: InitArgs) -> Result<()> {
+    if args.dry_run {
+        return backup::preview(client).await;
+    }
     let mut labels = HashMap::new();
     if let Some(pool) = args.mesh_pool {
         labels.insert(LABEL_MESH_POOL.to_owned(), pool);
@@ -28,13 +51,19 @@ pub(crate) async fn init(client: &Client, args: InitArgs) -> Result<()> {
         labels.insert(LABEL_KEY_ROTATION.to_owned(), span);
     }
     let request = SwarmInitRequest {
+        force_new_cluster: args.force_new_cluster.then_some(true),
         listen_addr: args.listen_addr,
         advertise_addr: args.advertise_addr,
         default_addr_pool: (!args.address_pools.is_empty()).then_some(args.address_pools),
         data_path_port: args.data_path_port.map(u32::from),
         subnet_size: args.subnet_length.map(u32::from),
-        spec: (!labels.is_empty())
-            .then(|| SwarmSpec { labels: Some(labels), ..SwarmSpec::default() }),
+        spec: Some(SwarmSpec {
+            labels: Some(labels),
+            encryption_config: Some(SwarmSpecEncryptionConfig {
+                auto_lock_managers: Some(args.autolock),
+            }),
+            ..SwarmSpec::default()
+        }),
         ..SwarmInitRequest::default()
     };
     let node = client.post(&["swarm", "init"]).body(&request).json::<String>().await?;
@@ -44,7 +73,12 @@ pub(crate) async fn init(client: &Client, args: InitArgs) -> Result<()> {
     print_join_command(client, Role::Worker).await?;
     print(
         "\nTo add a manager to this swarm, run 'shoal join-token manager' and follow the instructions.\n",
-    )
+    )?;
+    if args.autolock {
+        print("\n")?;
+        authority::unlock_key(client, false, false).await?;
+    }
+    Ok(())
 }
 
 pub(crate) async fn join(client: &Client, args: JoinArgs) -> Result<()> {

@@ -13,7 +13,7 @@ use crate::control::{Effect, Failure, rpc_error};
 use crate::role_manager::manager_peers;
 use crate::store::{State, role_now};
 use serde::{Serialize, de::DeserializeOwned};
-use shoal_model::cluster::{JoinSecret, Redacted};
+use shoal_model::cluster::{JoinSecret, Redacted, RootRotation};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::{CertificateResponse, JoinRequest, RenewRequest};
 use shoal_model::level;
@@ -138,7 +138,6 @@ impl CaServer {
         if let Some(reason) = level::refusal(request.feature_level_max, state.feature_level()) {
             return Err(Failure::new(ErrorCode::FailedPrecondition, reason));
         }
-        let authority = load_authority(cluster)?;
         let digest = signing_request.public_key_digest();
         let (node_id, role) = match node_of_key(&state, digest) {
             // An earlier attempt has used the token, and ended before the node was in place: the same key is the same
@@ -151,7 +150,9 @@ impl CaServer {
             }
         };
         let subject = Subject { node_id, role, cluster_id: cluster.id };
-        self.issue(&state, &authority, &subject, &signing_request)
+        // From here on a rotation of the root waits for this node. Before, it may have taken a step.
+        let state = self.context.store.view();
+        self.issue(&state, &load_authority(cluster_of(&state)?)?, &subject, &signing_request)
     }
 
     async fn create_node(
@@ -212,11 +213,16 @@ impl CaServer {
     /// A new certificate for this manager out of its own store, for when its old one has expired and no manager can be
     /// asked: a cluster that was switched off for longer than certificates live has no manager with a good one.
     ///
-    /// This grants no new rights: anyone with this store has the authority's key.
+    /// This grants no new rights: anyone with this store has the authority's key. The store may lag behind the
+    /// node, so the caller names the root to sign with.
     ///
     /// # Errors
     /// The store does not know the key as a manager's, or holds no cluster yet.
-    pub(crate) fn renew_own(&self, request: &RenewRequest) -> Result<CertificateResponse, Failure> {
+    pub(crate) fn renew_own(
+        &self,
+        request: &RenewRequest,
+        root_der: &[u8],
+    ) -> Result<Vec<u8>, Failure> {
         let state = self.context.store.view();
         let signing_request = parse_request(&request.signing_request_der)?;
         let cluster = cluster_of(&state)?;
@@ -227,8 +233,13 @@ impl CaServer {
             Failure::new(ErrorCode::PermissionDenied, text)
         })?;
         let subject = Subject { node_id: own.id, role: NodeRole::Manager, cluster_id: cluster.id };
-        let authority = load_authority(cluster)?;
-        self.issue(&state, &authority, &subject, &signing_request)
+        let mut roots =
+            cluster.root_rotation.iter().map(RootRotation::other).chain([&cluster.root_ca]);
+        let root = roots.find(|root| root.certificate_der == root_der).ok_or_else(|| {
+            Failure::precondition("this node's own store does not have the key of its root")
+        })?;
+        let authority = Authority::load(root).map_err(|err| internal(&err))?;
+        Ok(self.issue(&state, &authority, &subject, &signing_request)?.certificate_der)
     }
 
     fn issue(
@@ -250,6 +261,7 @@ impl CaServer {
             root_der: cluster.root_ca.certificate_der.clone(),
             managers: manager_peers(state),
             data_path_port: cluster.spec.data_path_port,
+            other_root_der: cluster.trust().other_root_der,
         })
     }
 }

@@ -1,13 +1,15 @@
-//! Settings of the cluster and join tokens.
+//! Settings of the cluster, its join tokens, its unlock key and its authority.
 
-use super::error::{Failure, no_cluster};
+use super::error::{Failure, no_cluster, rpc_error};
 use super::handler::{Call, Handler};
 use super::validate;
 use crate::context::Context;
-use shoal_model::cluster::{JoinSecret, Redacted};
+use shoal_model::Cluster;
+use shoal_model::cluster::{JoinSecret, RootRotation};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{GetCluster, UpdateCluster};
-use shoal_model::{Cluster, TaskId};
+use shoal_model::rpc::ErrorCode;
+use shoal_transport::ca::Authority;
 
 impl Handler for GetCluster {
     async fn handle(self, call: Call<'_>) -> Result<Cluster, Failure> {
@@ -18,72 +20,117 @@ impl Handler for GetCluster {
 
 impl Handler for UpdateCluster {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
-        let Self {
-            version,
-            spec,
-            rotate_worker_token,
-            rotate_manager_token,
-            token_expires_at,
-            token_uses,
-        } = self;
         let Call { context, state, repeated, .. } = call;
         let stored = state.cluster().ok_or_else(no_cluster)?;
-        let rotates = rotate_worker_token || rotate_manager_token;
-        // An earlier attempt may have made the change. Generating another token does no harm to a caller that wants a
-        // new one.
-        let has_effect = repeated && *spec == stored.spec;
-        if has_effect && !rotates {
-            return Ok(());
-        }
-        if stored.meta.version != version && !has_effect {
+        // An earlier attempt may have made the change. Generating another token or key does no harm to a caller that
+        // wants a new one.
+        let has_effect = repeated && *self.spec == stored.spec;
+        let is_current =
+            [Some(stored.meta.version), stored.version_before_key].contains(&Some(self.version));
+        if !is_current && !has_effect {
             return Err(Failure::out_of_date("cluster", &stored.spec.name));
         }
-        validate::cluster(&spec)?;
-        if spec.mesh_pool != stored.spec.mesh_pool {
+        validate::cluster(&self.spec)?;
+        if self.spec.mesh_pool != stored.spec.mesh_pool {
             return Err(Failure::invalid(format!(
                 "`MeshPool`: {}: the nodes already use {}: the pool can only be set when the \
                  cluster is created",
-                spec.mesh_pool, stored.spec.mesh_pool
+                self.spec.mesh_pool, stored.spec.mesh_pool
             )));
         }
-        if !rotates && (token_expires_at.is_some() || token_uses.is_some()) {
-            return Err(Failure::invalid(
-                "an expiry or a use limit only applies when a token is rotated: rotate the \
-                 worker or the manager token",
-            ));
-        }
-        if token_uses == Some(0) {
-            return Err(Failure::invalid(
-                "a token with 0 uses can't be used to join: specify at least 1, or leave it out \
-                 for no limit",
-            ));
-        }
-        if token_expires_at.is_some_and(|end| end <= context.clock.now()) {
-            return Err(Failure::invalid(
-                "the token's expiry is in the past: specify a later time",
-            ));
-        }
-        let fresh = || JoinSecret {
-            secret: context.new_secret(),
-            expires_at: token_expires_at,
-            uses_left: token_uses,
-        };
         let mut cluster = Cluster::clone(stored);
-        cluster.set_spec(*spec, context.clock.now());
-        if rotate_worker_token {
-            cluster.worker_secret = fresh();
-        }
-        if rotate_manager_token {
-            cluster.manager_secret = fresh();
+        rotate_tokens(&self, context, &mut cluster)?;
+        change_unlock_key(&self, context, &mut cluster)?;
+        rotate_root(&self, context, &mut cluster)?;
+        cluster.set_spec(*self.spec, context.clock.now());
+        if has_effect && cluster == **stored {
+            return Ok(());
         }
         context.propose(vec![StoreAction::Update(Object::Cluster(Box::new(cluster)))]).await?;
         Ok(())
     }
 }
 
-impl Context {
-    /// 128 bits as 25 digits of base 36, the text form of every id.
-    fn new_secret(&self) -> Redacted<String> {
-        Redacted(TaskId::from_bits(self.ids.bits()).to_string())
+fn rotate_tokens(
+    request: &UpdateCluster,
+    context: &Context,
+    cluster: &mut Cluster,
+) -> Result<(), Failure> {
+    let (expires_at, uses_left) = (request.token_expires_at, request.token_uses);
+    let rotates = request.rotate_worker_token || request.rotate_manager_token;
+    if !rotates && (expires_at.is_some() || uses_left.is_some()) {
+        return Err(Failure::invalid(
+            "an expiry or a use limit only applies when a token is rotated: rotate the \
+             worker or the manager token",
+        ));
     }
+    if uses_left == Some(0) {
+        return Err(Failure::invalid(
+            "a token with 0 uses can't be used to join: specify at least 1, or leave it out \
+             for no limit",
+        ));
+    }
+    if expires_at.is_some_and(|end| end <= context.clock.now()) {
+        return Err(Failure::invalid("the token's expiry is in the past: specify a later time"));
+    }
+    let fresh = || JoinSecret { secret: context.ids.secret(), expires_at, uses_left };
+    if request.rotate_worker_token {
+        cluster.worker_secret = fresh();
+    }
+    if request.rotate_manager_token {
+        cluster.manager_secret = fresh();
+    }
+    Ok(())
+}
+
+fn change_unlock_key(
+    request: &UpdateCluster,
+    context: &Context,
+    cluster: &mut Cluster,
+) -> Result<(), Failure> {
+    cluster.version_before_key = None;
+    if !request.spec.autolock {
+        if request.rotate_unlock_key {
+            return Err(Failure::invalid(
+                "the unlock key can't be rotated while autolock is off: turn it on with `shoal \
+                 swarm update --autolock`",
+            ));
+        }
+        (cluster.unlock_key, cluster.next_unlock_key) = (None, None);
+    } else if request.rotate_unlock_key || !cluster.spec.autolock {
+        cluster.next_unlock_key = Some(context.ids.unlock_key());
+    } else if let Some(received) = &request.received_unlock_key
+        && let Some(key) = cluster.next_unlock_key.take_if(|next| next == received)
+    {
+        cluster.unlock_key = Some(key);
+        cluster.version_before_key = Some(cluster.meta.version);
+    }
+    Ok(())
+}
+
+/// Starts a rotation; the role manager takes the further steps.
+fn rotate_root(
+    request: &UpdateCluster,
+    context: &Context,
+    cluster: &mut Cluster,
+) -> Result<(), Failure> {
+    let target = match &cluster.root_rotation {
+        Some(RootRotation::Announcing(next)) => next,
+        Some(RootRotation::Retiring(_)) | None => &cluster.root_ca,
+    };
+    let next = match &request.signing_ca {
+        Some(own) if own.certificate_der == target.certificate_der => return Ok(()),
+        Some(own) => own.clone(),
+        None if request.spec.force_rotate == cluster.spec.force_rotate => return Ok(()),
+        None => Authority::generate(cluster.id, context.clock.now())
+            .map_err(|err| rpc_error(ErrorCode::Internal, &err))?,
+    };
+    if cluster.root_rotation.is_some() {
+        return Err(Failure::precondition(
+            "a rotation of the root certificate is in progress, and waits for every node: start \
+             or remove the nodes that are down",
+        ));
+    }
+    cluster.root_rotation = Some(RootRotation::Announcing(next));
+    Ok(())
 }

@@ -156,6 +156,9 @@ async fn a_change_of_settings_whose_answer_is_lost_succeeds() {
         let version = world.consensus.propose(vec![create]).await.unwrap();
         world.consensus.fail_next(unknown(), Applied::Yes);
         let request = UpdateCluster {
+            rotate_unlock_key: false,
+            signing_ca: None,
+            received_unlock_key: None,
             version,
             spec: Box::new(ClusterSpec { task_history_max: 7, ..ClusterSpec::default() }),
             rotate_worker_token,

@@ -22,7 +22,7 @@ pub(super) struct Pending {
     pub(super) complete: bool,
     /// The list of managers has changed.
     pub(super) managers: bool,
-    /// The role may have changed.
+    /// The role or the roots may have changed.
     pub(super) role: bool,
     /// Batches of statuses that are in the store.
     pub(super) acks: Vec<u64>,

@@ -82,6 +82,9 @@ fn route(term: &Term, batch: &ChangeBatch, known: &mut Vec<ManagerPeer>) {
                 let sessions = live.sessions.values();
                 sessions.for_each(|session| session.outbox.close(reason.to_owned()));
             }
+            ObjectKey::Cluster if trust_changed(change) => {
+                live.sessions.values().for_each(|session| session.outbox.role());
+            }
             _ => {}
         }
     }
@@ -112,6 +115,14 @@ fn timing_changed(change: &Change) -> bool {
         _ => None,
     };
     timing(&change.before) != timing(&change.after)
+}
+
+fn trust_changed(change: &Change) -> bool {
+    let trust = |entity: &Option<Entity>| match entity {
+        Some(Entity::Cluster(cluster)) => Some(cluster.trust()),
+        _ => None,
+    };
+    trust(&change.before) != trust(&change.after)
 }
 
 fn resync(term: &Term, known: &mut Vec<ManagerPeer>) {

@@ -5,6 +5,7 @@ use super::writer::Report;
 use super::{Term, assignments, lock};
 use crate::role_manager::manager_peers;
 use crate::store::{State, role_now};
+use shoal_model::cluster::Trust;
 use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::level;
 use shoal_model::node::{NodeDescription, NodeState, NodeStatus};
@@ -62,6 +63,8 @@ struct Active {
     changes_sent_at: Option<Instant>,
     /// The description, while the feature level leaves its newer fields out of the store.
     partly_stored: Option<Box<NodeDescription>>,
+    /// From the node's last description.
+    trust: Option<Trust>,
 }
 
 /// Whether the session goes on.
@@ -100,6 +103,7 @@ pub(super) async fn run(term: Arc<Term>, peer: Peer, mut stream: RpcStream) {
         sequence: 0,
         changes_sent_at: None,
         partly_stored: None,
+        trust: description.trust.clone(),
         term: Arc::clone(&term),
     };
     active.register(&state, description, volumes);
@@ -249,6 +253,11 @@ impl Active {
     }
 
     async fn send_role(&mut self, state: &State) -> Result<(), SessionError> {
+        if let (Some(trust), Some(cluster)) = (&self.trust, state.cluster())
+            && *trust != cluster.trust()
+        {
+            self.send(&ManagerMessage::Renew).await?;
+        }
         match state.node(self.node_id) {
             Some(node) => {
                 let role = role_now(node);
@@ -308,6 +317,10 @@ impl Active {
             NodeMessage::Statuses { batch, statuses } => self.statuses(batch, statuses)?,
             NodeMessage::Describe { description, volumes } => {
                 let state = self.term.context.store.view();
+                if self.trust != description.trust {
+                    self.trust.clone_from(&description.trust);
+                    self.outbox.role();
+                }
                 self.register(&state, description, volumes);
             }
             NodeMessage::Hold { duration_ms } => self.hold(Duration::from_millis(duration_ms)),

@@ -3,14 +3,14 @@
 use crate::ca_server::new_node;
 use crate::consensus::{IdSource, WallClock};
 use crate::control::validate::{self, Invalid};
-use shoal_model::cluster::{JoinSecret, Redacted};
+use shoal_model::cluster::{JoinSecret, RootCa};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::CertificateResponse;
 use shoal_model::level::FEATURE_LEVEL;
 use shoal_model::node::ManagerStatus;
 use shoal_model::session::ManagerPeer;
 use shoal_model::{
-    Availability, Cluster, ClusterId, ClusterSpec, Meta, NodeId, NodeRole, RaftNodeId, TaskId,
+    Availability, Cluster, ClusterId, ClusterSpec, Meta, NodeId, NodeRole, RaftNodeId,
 };
 use shoal_transport::ca::{Authority, CaError, SigningRequest, Subject};
 use std::net::SocketAddr;
@@ -29,6 +29,8 @@ pub struct FoundingRequest {
     /// Whether it takes tasks.
     pub availability: Availability,
     pub spec: ClusterSpec,
+    /// The user's own authority.
+    pub signing_ca: Option<RootCa>,
 }
 
 /// A new cluster, not written anywhere yet.
@@ -74,7 +76,8 @@ pub fn found(
     let signing_request = SigningRequest::parse(&request.signing_request_der)?;
     let cluster_id = ClusterId::from_bits(ids.bits());
     let node_id = NodeId::from_bits(ids.bits());
-    let root_ca = Authority::generate(cluster_id, now)?;
+    let root_ca =
+        request.signing_ca.clone().map_or_else(|| Authority::generate(cluster_id, now), Ok)?;
     let subject = Subject { node_id, role: NodeRole::Manager, cluster_id };
     let life = Duration::from_secs(request.spec.node_cert_expiry_s);
     let certificate_der =
@@ -93,6 +96,7 @@ pub fn found(
         root_der: root_ca.certificate_der.clone(),
         managers: vec![ManagerPeer { node_id, addr }],
         data_path_port: request.spec.data_path_port,
+        other_root_der: None,
     };
     let cluster = Cluster {
         id: cluster_id,
@@ -103,6 +107,10 @@ pub fn found(
         manager_secret: new_secret(ids),
         last_raft_id: FIRST_RAFT_ID.0,
         former_lease: None,
+        unlock_key: None,
+        next_unlock_key: request.spec.autolock.then(|| ids.unlock_key()),
+        version_before_key: None,
+        root_rotation: None,
     };
     // The level comes first: the settings, and a request right after `init`, may need it.
     let first = vec![
@@ -116,10 +124,5 @@ pub fn found(
 }
 
 fn new_secret(ids: &dyn IdSource) -> JoinSecret {
-    JoinSecret {
-        // 128 bits as 25 digits of base 36, the text form of every id.
-        secret: Redacted(TaskId::from_bits(ids.bits()).to_string()),
-        expires_at: None,
-        uses_left: None,
-    }
+    JoinSecret { secret: ids.secret(), expires_at: None, uses_left: None }
 }

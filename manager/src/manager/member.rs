@@ -75,6 +75,11 @@ pub(super) fn log_dir_name(raft_id: RaftNodeId) -> String {
 /// The disk failed; the record goes first, so that what remains is never taken for a place.
 pub fn forget(disk: &dyn Disk, data_dir: &Path) -> Result<(), RecordError> {
     remove(disk, &data_dir.join(RECORD_NAME))?;
+    remove_logs(disk, data_dir, "")
+}
+
+/// Deletes every log but the one in the directory `kept`.
+pub(super) fn remove_logs(disk: &dyn Disk, data_dir: &Path, kept: &str) -> Result<(), RecordError> {
     let names = match disk.list(data_dir) {
         Ok(names) => names,
         Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -82,7 +87,7 @@ pub fn forget(disk: &dyn Disk, data_dir: &Path) -> Result<(), RecordError> {
             return Err(RecordError::Io { verb: "list", path: data_dir.to_owned(), err });
         }
     };
-    for name in names.iter().filter(|name| name.starts_with("log-")) {
+    for name in names.iter().filter(|name| name.starts_with("log-") && *name != kept) {
         let directory = data_dir.join(name);
         let files = disk.list(&directory).map_err(|err| RecordError::Io {
             verb: "list",

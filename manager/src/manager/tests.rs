@@ -69,7 +69,7 @@ impl Host {
     fn options(&self, start: Start) -> ManagerOptions {
         ManagerOptions {
             data_dir: self.directory.path().join("raft"),
-            key_path: self.directory.path().join("raft.key"),
+            key: crate::raft::RaftKey::from_bytes([7; 32]),
             node_id: self.node_id(),
             advertise: self.addr(),
             start,
@@ -91,6 +91,7 @@ impl Host {
 
     fn founding(&self) -> Founding {
         let request = FoundingRequest {
+            signing_ca: None,
             signing_request_der: self.key.signing_request().unwrap(),
             advertise: self.addr(),
             availability: Availability::Active,

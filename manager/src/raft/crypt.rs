@@ -90,12 +90,23 @@ impl RaftKey {
     }
 
     fn create(disk: &dyn Disk, path: &Path) -> Result<Self, KeyError> {
+        let key = Self::from_bytes(random().map_err(|_| KeyError::Random)?);
+        key.save(disk, path)?;
+        Ok(key)
+    }
+
+    /// Writes the key file, mode 0600.
+    ///
+    /// # Errors
+    /// [`KeyError::Io`].
+    pub fn save(&self, disk: &dyn Disk, path: &Path) -> Result<(), KeyError> {
         let fail = |err| KeyError::Io { verb: "write", path: path.to_owned(), err };
-        let key = random::<KEY_BYTES>().map_err(|_| KeyError::Random)?;
-        let mut bytes = vec![KEY_FORMAT, KEY_PLAIN];
-        bytes.extend(key);
-        disk.replace(path, &bytes).map_err(fail)?;
-        Ok(Self(Redacted(key)))
+        disk.replace(path, &[&[KEY_FORMAT, KEY_PLAIN], &self.as_bytes()[..]].concat()).map_err(fail)
+    }
+
+    /// The key itself.
+    pub const fn as_bytes(&self) -> &[u8; KEY_BYTES] {
+        &self.0.0
     }
 
     /// A fingerprint of the key, safe to store in the open.

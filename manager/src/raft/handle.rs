@@ -4,7 +4,7 @@ use super::commands::Commands;
 use super::contact::Contacts;
 use super::error::{StartError, chain};
 use super::intake::{GATHERING_MAX, Intake, Waiting};
-use super::journal::Journal;
+use super::journal::{Journal, LogImage};
 use super::leadership::{self, Watcher};
 use super::log_store::LogStore;
 use super::network::{AddressBook, Network};
@@ -13,13 +13,13 @@ use super::reads::ReadRounds;
 use super::runtime::Executor;
 use super::segment::SEGMENT_BYTES;
 use super::server::Server;
-use super::state_machine::{Applier, Files};
+use super::state_machine::{Applier, Files, decode_commands};
 use super::stop::StopCause;
-use super::types::{Proposal, RaftPeer, TypeConfig};
+use super::types::{Payload, Proposal, RaftPeer, TypeConfig};
 use super::writer::WriterHandle;
 use super::{LogError, Raft};
 use crate::consensus::{Leadership, ProposeError, WallClock};
-use crate::store::Store;
+use crate::store::{State, Store};
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::error::{
     ClientWriteError, ForwardReason, ForwardToLeader, LinearizableReadError, RaftError,
@@ -106,6 +106,7 @@ pub(crate) struct Inner {
     pub(crate) advertise: SocketAddr,
     pub(crate) timing: Timing,
     store: Store,
+    log: Arc<std::sync::Mutex<LogImage>>,
     clock: Arc<dyn WallClock>,
     executor: Executor,
     server: Server,
@@ -157,7 +158,7 @@ impl RaftHandle {
         let cancel = CancellationToken::new();
         let watcher = Watcher {
             raft: raft.clone(),
-            log,
+            log: log.clone(),
             files: files.clone(),
             node_id: options.node_id,
             timing: options.timing,
@@ -177,6 +178,7 @@ impl RaftHandle {
             advertise: options.advertise,
             timing: options.timing,
             store: options.store,
+            log: log.shared_image(),
             clock: options.clock,
             executor,
             server,
@@ -245,6 +247,31 @@ impl RaftHandle {
             }
             Err(err) => tracing::debug!(%err, "a Raft stream was closed by shutdown"),
         }
+    }
+
+    /// The state after every entry in this member's log, also after [`Self::shutdown`]. A lost leader may have
+    /// acknowledged entries that this member does not know to be committed.
+    ///
+    /// # Errors
+    /// An entry can't be read, or a snapshot is being installed.
+    pub(crate) fn newest_state(&self) -> Result<State, String> {
+        let applied = self.metrics().last_applied.map_or(0, |id| id.index);
+        let log = self.inner.log.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut state = State::clone(&self.inner.store.view());
+        let applied = applied.max(state.version().0);
+        if log.purged.is_some_and(|purged| purged.index > applied) {
+            return Err("it is installing a snapshot: try again".to_owned());
+        }
+        let rest: Vec<_> = log.range(applied + 1, u64::MAX).cloned().collect();
+        drop(log);
+        for entry in rest {
+            if let Payload::Normal(proposal) = &entry.payload {
+                for command in decode_commands(entry.log_id.index, proposal)? {
+                    state.apply(entry.log_id.index, &command);
+                }
+            }
+        }
+        Ok(state)
     }
 
     /// How many entries stay in the log after a snapshot from now on; zero: the default.
@@ -574,7 +601,7 @@ async fn start_library(
         .map_err(|err| err.to_string())
 }
 
-type Opened = (Journal, super::journal::LogImage, Applier);
+type Opened = (Journal, LogImage, Applier);
 
 async fn open_files(
     executor: &Executor,

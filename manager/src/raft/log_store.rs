@@ -32,6 +32,11 @@ impl LogStore {
         self.image.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// The log in memory, without keeping its writer alive.
+    pub(crate) fn shared_image(&self) -> Arc<Mutex<LogImage>> {
+        Arc::clone(&self.image)
+    }
+
     async fn write(&self, records: Vec<Record>, bytes: usize, done: Done) -> io::Result<()> {
         self.writer.send(Job { records, bytes, done }).await
     }

@@ -9,6 +9,7 @@ mod commands;
 mod contact;
 mod crypt;
 mod disk;
+mod envelope;
 mod error;
 mod handle;
 mod intake;
@@ -20,6 +21,7 @@ mod network;
 mod options;
 mod reads;
 mod runtime;
+mod seed;
 mod segment;
 mod server;
 mod snapshot;
@@ -34,10 +36,12 @@ mod writer;
 pub use crypt::{KeyError, RaftKey};
 pub(crate) use disk::read_all;
 pub use disk::{Disk, DiskFile, RealDisk};
+pub use envelope::{Envelope, OpenError};
 pub use error::{LogError, StartError};
 pub use handle::RaftHandle;
 pub use options::{COMMAND_BYTES_MAX, RaftOptions, Timing};
 pub use runtime::{Placement, Priority, RaftRuntime, SetPriority};
+pub(crate) use seed::seed;
 
 /// The library's handle.
 type Raft = openraft::Raft<types::TypeConfig, state_machine::Applier>;

@@ -110,7 +110,7 @@ fn decode_state(pages: &[Bytes]) -> Result<State, ImportError> {
 }
 
 /// The commands of an entry; the error explains to the user why this binary can't read it.
-fn decode_commands(index: u64, proposal: &Proposal) -> Result<Vec<Command>, String> {
+pub(super) fn decode_commands(index: u64, proposal: &Proposal) -> Result<Vec<Command>, String> {
     if proposal.level > FEATURE_LEVEL {
         return Err(format!(
             "entry {index} needs store feature level {}, but this binary reads up to \

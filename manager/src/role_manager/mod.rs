@@ -6,6 +6,7 @@
 //! and the membership again and does the next step for each node: nothing is remembered between passes.
 
 mod join;
+mod root;
 #[cfg(test)]
 mod tests;
 
@@ -13,11 +14,11 @@ use crate::consensus::{Leadership, Member, ProposeError};
 use crate::context::Context;
 use crate::control::quorum_loss;
 use crate::store::{Entity, State, WatchItem};
-use shoal_model::command::StoreAction;
+use shoal_model::command::{Object, StoreAction};
 use shoal_model::level::{self, FEATURE_LEVEL};
 use shoal_model::node::ManagerStatus;
 use shoal_model::session::ManagerPeer;
-use shoal_model::{Node, NodeId, NodeRole, RaftNodeId};
+use shoal_model::{Cluster, Node, NodeId, NodeRole, RaftNodeId};
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -66,6 +67,8 @@ enum Step {
     Wait { node_id: NodeId, reason: String },
     /// Every node supports this level.
     Raise(u32),
+    /// Every node has the roots that this step of a rotation asks for.
+    Rotate(Box<Cluster>),
 }
 
 impl RoleManager {
@@ -162,6 +165,14 @@ impl RoleManager {
                 consensus.propose(vec![StoreAction::RaiseFeatureLevel(*level)]).await?;
                 info!(level, "feature level raised");
             }
+            Step::Rotate(cluster) => {
+                let next = root::advanced(cluster, &*self.context.ids);
+                let finished = next.root_rotation.is_none();
+                consensus
+                    .propose(vec![StoreAction::Update(Object::Cluster(Box::new(next)))])
+                    .await?;
+                info!(finished, "the rotation of the root certificate took a step");
+            }
         }
         Ok(())
     }
@@ -175,9 +186,10 @@ async fn lost(leadership: &mut tokio::sync::watch::Receiver<Leadership>) {
 fn concerns_nodes(item: &WatchItem) -> bool {
     match item {
         WatchItem::Resync => true,
-        WatchItem::Changes(batch) => {
-            batch.changes.iter().any(|change| matches!(change.newest(), Some(Entity::Node(_))))
-        }
+        WatchItem::Changes(batch) => batch
+            .changes
+            .iter()
+            .any(|change| matches!(change.newest(), Some(Entity::Node(_) | Entity::Cluster(_)))),
     }
 }
 
@@ -187,6 +199,7 @@ fn steps(state: &State, members: &[Member], own: NodeId) -> Vec<Step> {
     let mut steps: Vec<_> = state.nodes().filter_map(|node| joining_step(node, members)).collect();
     steps.extend(leaving_step(state, members, own));
     steps.extend(raise_step(state));
+    steps.extend(root::due(state).map(|cluster| Step::Rotate(Box::new(cluster.clone()))));
     steps
 }
 

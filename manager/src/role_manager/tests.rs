@@ -61,6 +61,7 @@ fn check(nodes: &str, raft: &str, expected: &str) {
             Step::Forget { node_id, .. } => format!("forget {}", node_id.bits()),
             Step::Wait { node_id, .. } => format!("wait {}", node_id.bits()),
             Step::Raise(level) => format!("raise {level}"),
+            Step::Rotate(_) => "rotate".to_owned(),
         })
         .collect();
     assert_eq!(found.join(", "), expected, "{nodes} {raft}");

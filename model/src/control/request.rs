@@ -77,6 +77,14 @@ requests! {
         token_expires_at: Option<Timestamp>,
         /// Uses of tokens that are rotated.
         token_uses: Option<u64>,
+        #[serde(default, with = "crate::codec::Setting::<3, 66>")]
+        rotate_unlock_key: bool,
+        /// The user's own authority, to rotate to.
+        #[serde(default, with = "crate::codec::Setting::<3, 67>")]
+        signing_ca: Option<crate::cluster::RootCa>,
+        /// The user has received this key.
+        #[serde(default, with = "crate::codec::Setting::<3, 69>")]
+        received_unlock_key: Option<crate::cluster::UnlockKey>,
     } -> ();
     /// All nodes, with the leader named.
     ListNodes -> Vec<NodeView>;
@@ -195,6 +203,23 @@ impl ControlRequest {
                 | Self::RemoveSecret(_)
         );
         if of_secrets { crate::level::SECRETS } else { 1 }
+    }
+}
+
+impl UpdateCluster {
+    /// A request that changes nothing.
+    pub fn of(cluster: &Cluster) -> Self {
+        Self {
+            version: cluster.meta.version,
+            spec: Box::new(cluster.spec.clone()),
+            rotate_worker_token: false,
+            rotate_manager_token: false,
+            token_expires_at: None,
+            token_uses: None,
+            rotate_unlock_key: false,
+            signing_ca: None,
+            received_unlock_key: None,
+        }
     }
 }
 

@@ -16,6 +16,7 @@ use crate::tasks::Tasks;
 use futures_util::future::BoxFuture;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
+use shoal_model::cluster::Trust;
 use shoal_model::node::NodeDescription;
 use shoal_model::session::ManagerPeer;
 use shoal_model::{NodeRole, TaskId, TaskStatus};
@@ -77,6 +78,7 @@ pub struct AgentHandle {
     description: Arc<watch::Sender<NodeDescription>>,
     announcements: mpsc::Sender<(Announcement, oneshot::Sender<()>)>,
     role: watch::Receiver<Option<NodeRole>>,
+    renewal: Arc<Notify>,
     state: watch::Receiver<SessionState>,
     cancel: CancellationToken,
     tracker: TaskTracker,
@@ -126,10 +128,8 @@ impl Agent {
                     network,
                     session: session_state.clone(),
                 };
-                let running = cancel.clone();
-                tracker.spawn(async move { running.run_until_cancelled(lease).await });
-                let running = cancel.clone();
-                tracker.spawn(async move { running.run_until_cancelled(feed.run()).await });
+                tracker.spawn(cancel.clone().run_until_cancelled_owned(lease));
+                tracker.spawn(cancel.clone().run_until_cancelled_owned(feed.run()));
             }
             let search = Search {
                 connector: options.connector,
@@ -138,7 +138,9 @@ impl Agent {
                 description: described,
                 state: state.clone(),
             };
+            let renewal = Arc::<Notify>::default();
             let session = SessionLoop {
+                renewal: Arc::clone(&renewal),
                 search: Arc::new(search),
                 tasks: tasks.clone(),
                 announcements: announced,
@@ -147,8 +149,7 @@ impl Agent {
                 restarting: false,
                 random: StdRng::seed_from_u64(options.seed),
             };
-            let running = cancel.clone();
-            tracker.spawn(async move { running.run_until_cancelled(session.run()).await });
+            tracker.spawn(cancel.clone().run_until_cancelled_owned(session.run()));
             let keeper = tasks.clone();
             let disk = options.disk;
             tracker.spawn(async move { keeper.keep_on_disk(disk).await });
@@ -157,6 +158,7 @@ impl Agent {
                 description: Arc::new(description),
                 announcements,
                 role: wanted_role,
+                renewal,
                 state: session_state,
                 cancel,
                 tracker,
@@ -193,9 +195,21 @@ impl AgentHandle {
         tokio::time::timeout(ANNOUNCEMENT_TIMEOUT, tell).await.unwrap_or(false)
     }
 
-    /// Sends this node's current description to the managers.
+    /// Sends this node's current description to the managers. Its roots are left to [`Self::describe_trust`].
     pub fn describe(&self, description: NodeDescription) {
-        self.description.send_replace(description);
+        self.description
+            .send_modify(|old| *old = NodeDescription { trust: old.trust.take(), ..description });
+    }
+
+    /// Tells the managers which roots this node has on its disk.
+    pub fn describe_trust(&self, trust: &Trust) {
+        self.description
+            .send_if_modified(|old| old.trust.replace(trust.clone()).as_ref() != Some(trust));
+    }
+
+    /// Waits until the managers ask this node to get a new certificate.
+    pub async fn renewal_wanted(&self) {
+        self.renewal.notified().await;
     }
 
     /// The role that the managers want this node to have; `None` until they send it.

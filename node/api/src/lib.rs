@@ -45,7 +45,9 @@ pub use handover::OpenStreams;
 pub use keeper::streams_main;
 pub use listener::{BindError, Listener, TlsFiles};
 pub use metrics::{MetricsBindError, MetricsServer};
-pub use ops::{ClusterOps, ControlFrames, InitOptions, JoinOptions, LocalNode, LocalState};
+pub use ops::{
+    ClusterOps, ControlFrames, InitOptions, JoinOptions, LocalNode, LocalState, StateSummary,
+};
 pub use server::{ApiOptions, ApiServer};
 pub use settings::DaemonSettings;
 pub use version::SERVER_VERSION;

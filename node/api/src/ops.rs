@@ -4,6 +4,7 @@ use async_trait::async_trait;
 use futures_util::stream::BoxStream;
 use shoal_engine::image::share::{Step, StepLookup};
 use shoal_engine::image::{Digest, Distribution, Layer, Reference, RegistryAuth};
+use shoal_model::cluster::{RootCa, UnlockKey};
 use shoal_model::control::{
     ControlRequest, ControlResponse, LogLine, LogsRequest, WatchEvent, WatchRequest,
 };
@@ -77,8 +78,26 @@ pub struct InitOptions {
     /// Start a new cluster of one manager from the state of a lost quorum.
     pub force_new_cluster: bool,
     pub spec: ClusterSpec,
+    /// The user's own certificate authority.
+    pub signing_ca: Option<RootCa>,
     /// The node's initial availability.
     pub availability: Availability,
+}
+
+/// The state that a recovered cluster starts from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StateSummary {
+    pub cluster_id: String,
+    /// The newest change of an object in it, in RFC 3339. Later changes are lost.
+    pub changed_at: String,
+    /// Their names.
+    pub services: Vec<String>,
+    pub nodes: usize,
+    pub networks: usize,
+    /// Secrets and configs.
+    pub secrets: usize,
+    /// The names of the managers that become workers.
+    pub demoted: Vec<String>,
 }
 
 /// `swarm join`.
@@ -112,6 +131,26 @@ pub trait ClusterOps: Send + Sync + 'static {
 
     /// Leaves the cluster; a manager only with `force`.
     async fn leave(&self, force: bool) -> Result<(), RpcError>;
+
+    /// Opens the keys of a locked manager.
+    async fn unlock(&self, key: UnlockKey) -> Result<(), RpcError>;
+
+    /// Returns once this manager's keys are sealed as the cluster wants.
+    async fn settle_keys(&self) -> Result<(), RpcError>;
+
+    /// What `ForceNewCluster` would keep.
+    async fn preview_new_cluster(&self) -> Result<StateSummary, RpcError>;
+
+    /// The cluster's state, sealed with `key`. Without a quorum it takes `force`.
+    async fn backup(&self, key: UnlockKey, force: bool) -> Result<Vec<u8>, RpcError>;
+
+    /// Checks a backup. With `options`, makes this node the only manager of the cluster in it.
+    async fn restore(
+        &self,
+        backup: Vec<u8>,
+        key: UnlockKey,
+        options: Option<InitOptions>,
+    ) -> Result<StateSummary, RpcError>;
 
     /// Asks the managers. The stream ends after the answer; the closing `End` of a list is not part of it.
     async fn control(&self, request: ControlRequest) -> Result<ControlFrames, RpcError>;

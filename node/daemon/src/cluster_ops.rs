@@ -6,10 +6,13 @@ use crate::{calls, metrics};
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
 use shoal_agent::images::Spread;
-use shoal_api::{ClusterOps, ControlFrames, DaemonSettings, InitOptions, JoinOptions, LocalNode};
+use shoal_api::{
+    ClusterOps, ControlFrames, DaemonSettings, InitOptions, JoinOptions, LocalNode, StateSummary,
+};
 use shoal_engine::EngineHandle;
 use shoal_engine::image::share::{Step, StepLookup};
 use shoal_engine::image::{Digest, Distribution, Layer, Reference, RegistryAuth};
+use shoal_model::cluster::UnlockKey;
 use shoal_model::control::{ControlRequest, LogLine, LogsRequest, WatchEvent, WatchRequest};
 use shoal_model::error::chain;
 use shoal_model::images::Source;
@@ -52,6 +55,31 @@ impl ClusterOps for Daemon {
 
     async fn leave(&self, force: bool) -> Result<(), RpcError> {
         self.lifecycle.leave(force).await
+    }
+
+    async fn unlock(&self, key: UnlockKey) -> Result<(), RpcError> {
+        self.lifecycle.unlock(key).await
+    }
+
+    async fn settle_keys(&self) -> Result<(), RpcError> {
+        self.lifecycle.settle_keys().await
+    }
+
+    async fn preview_new_cluster(&self) -> Result<StateSummary, RpcError> {
+        self.lifecycle.preview_new_cluster().await
+    }
+
+    async fn backup(&self, key: UnlockKey, force: bool) -> Result<Vec<u8>, RpcError> {
+        self.lifecycle.backup(key, force).await
+    }
+
+    async fn restore(
+        &self,
+        backup: Vec<u8>,
+        key: UnlockKey,
+        options: Option<InitOptions>,
+    ) -> Result<StateSummary, RpcError> {
+        self.lifecycle.restore(backup, key, options).await
     }
 
     async fn control(&self, request: ControlRequest) -> Result<ControlFrames, RpcError> {

@@ -80,6 +80,7 @@ impl Handler {
             node_id: subject.node_id,
             role: subject.role,
             certificate_der: self.cluster.authority.issue(&subject, &request, now(), LIFE).unwrap(),
+            other_root_der: None,
             root_der: self.cluster.root.certificate_der.clone(),
             managers: Vec::new(),
         })

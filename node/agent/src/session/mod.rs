@@ -21,7 +21,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{debug, info, warn};
 
@@ -43,6 +43,7 @@ pub(crate) struct SessionLoop {
     pub(crate) tasks: Tasks,
     pub(crate) announcements: mpsc::Receiver<(Announcement, oneshot::Sender<()>)>,
     pub(crate) role: watch::Sender<Option<NodeRole>>,
+    pub(crate) renewal: Arc<Notify>,
     pub(crate) state: watch::Sender<SessionState>,
     /// This daemon has announced its own restart.
     pub(crate) restarting: bool,
@@ -197,6 +198,7 @@ impl SessionLoop {
             ManagerMessage::Role(role) => {
                 self.role.send_replace(Some(role));
             }
+            ManagerMessage::Renew => self.renewal.notify_one(),
             ManagerMessage::Assignments(message) => match self.tasks.apply(message) {
                 Ok(true) => open.synced = true,
                 Ok(false) => {}

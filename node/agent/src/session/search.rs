@@ -154,6 +154,7 @@ impl Search {
                 ManagerMessage::Removed => return Err(SessionError::Removed),
                 ManagerMessage::Role(_)
                 | ManagerMessage::Held
+                | ManagerMessage::Renew
                 | ManagerMessage::Assignments(_)
                 | ManagerMessage::HeartbeatAck { .. }
                 | ManagerMessage::StatusesAck { .. } => {}

@@ -5,9 +5,13 @@ use super::service_in::{LABEL_DOWN_LIMIT, take_ms};
 use crate::error::ApiResult;
 use crate::fields::Fields;
 use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use ipnet::Ipv4Net;
 use serde_json::{Value, json};
+use shoal_model::cluster::{RootCa, RootRotation, Trust};
 use shoal_model::{Cluster, ClusterSpec};
+use shoal_transport::files::pem;
+use shoal_transport::import::{self, ImportError};
 
 /// Label of the cluster with how long an answered heartbeat is good for.
 const LABEL_LEASE: &str = "shoal.lease";
@@ -21,11 +25,15 @@ const SUBNET_SIZE_MAX: u8 = 29;
 const MS_PER_S: u64 = 1_000;
 const NS_PER_MS: u64 = 1_000_000;
 const NS_PER_S: u64 = 1_000_000_000;
-/// Characters in a line of PEM.
-const PEM_LINE_LEN: usize = 64;
+/// Docker's defaults. They describe Raft's times here too, with a tick of 50 ms.
+const ELECTION_TICKS: u64 = 10;
+const HEARTBEAT_TICKS: u64 = 1;
 
-/// Reads the settings; absent or zero fields keep their value from `base`.
-pub(crate) fn cluster_spec(mut body: Fields, base: &ClusterSpec) -> ApiResult<ClusterSpec> {
+/// Reads the settings, and the authority that the user brings. Absent or zero fields keep their value from `base`.
+pub(crate) fn cluster_spec(
+    mut body: Fields,
+    base: &ClusterSpec,
+) -> ApiResult<(ClusterSpec, Option<RootCa>)> {
     let mut labels = body.labels("Labels")?;
     let mut spec = base.clone();
     if let Some(ms) = take_ms(&body, &mut labels, LABEL_LEASE)? {
@@ -52,35 +60,52 @@ pub(crate) fn cluster_spec(mut body: Fields, base: &ClusterSpec) -> ApiResult<Cl
         })?;
     }
     orchestration.done()?;
-    let mut raft = body.object_or_empty("Raft")?;
-    non_zero(raft.int("SnapshotInterval")?, &mut spec.snapshot_interval_entries);
-    non_zero(raft.int("LogEntriesForSlowFollowers")?, &mut spec.log_entries_kept);
-    raft.refuse(&[
-        ("KeepOldSnapshots", "only one snapshot is kept"),
-        ("ElectionTick", "Shoal does not measure elections in ticks"),
-        ("HeartbeatTick", "Shoal does not measure elections in ticks"),
-    ])?;
-    raft.done()?;
+    raft(body.object_or_empty("Raft")?, &mut spec)?;
     let mut dispatcher = body.object_or_empty("Dispatcher")?;
     let period_ns: u64 = dispatcher.int("HeartbeatPeriod")?;
     non_zero(period_ns / NS_PER_MS, &mut spec.heartbeat_period_ms);
     dispatcher.done()?;
-    let mut ca = body.object_or_empty("CAConfig")?;
-    let expiry_ns: u64 = ca.int("NodeCertExpiry")?;
-    non_zero(expiry_ns / NS_PER_S, &mut spec.node_cert_expiry_s);
-    ca.refuse(&[
-        ("ExternalCAs", "the cluster has its own certificate authority"),
-        ("SigningCACert", "root CA rotation is not supported yet"),
-        ("SigningCAKey", "root CA rotation is not supported yet"),
-        ("ForceRotate", "root CA rotation is not supported yet"),
-    ])?;
-    ca.done()?;
-    body.refuse(&[
-        ("TaskDefaults", "the node's own log driver is the default"),
-        ("EncryptionConfig", "autolock is not supported yet"),
-    ])?;
+    let signing_ca = authority(body.object_or_empty("CAConfig")?, &mut spec)?;
+    let mut encryption = body.object_or_empty("EncryptionConfig")?;
+    spec.autolock = encryption.opt_bool("AutoLockManagers")?.unwrap_or(spec.autolock);
+    encryption.done()?;
+    body.refuse(&[("TaskDefaults", "the node's own log driver is the default")])?;
     body.done()?;
-    Ok(spec)
+    Ok((spec, signing_ca))
+}
+
+fn raft(mut body: Fields, spec: &mut ClusterSpec) -> ApiResult<()> {
+    non_zero(body.int("SnapshotInterval")?, &mut spec.snapshot_interval_entries);
+    non_zero(body.int("LogEntriesForSlowFollowers")?, &mut spec.log_entries_kept);
+    for (name, fixed) in [("ElectionTick", ELECTION_TICKS), ("HeartbeatTick", HEARTBEAT_TICKS)] {
+        let ticks: u64 = body.int(name)?;
+        if ticks != 0 && ticks != fixed {
+            return Err(
+                body.error(name, format!("{ticks}: only the default, {fixed}, is supported"))
+            );
+        }
+    }
+    body.refuse(&[("KeepOldSnapshots", "only one snapshot is kept: use `shoal swarm backup`")])?;
+    body.done()
+}
+
+fn authority(mut body: Fields, spec: &mut ClusterSpec) -> ApiResult<Option<RootCa>> {
+    let expiry_ns: u64 = body.int("NodeCertExpiry")?;
+    non_zero(expiry_ns / NS_PER_S, &mut spec.node_cert_expiry_s);
+    non_zero(body.int("ForceRotate")?, &mut spec.force_rotate);
+    body.refuse(&[(
+        "ExternalCAs",
+        "the managers sign certificates themselves: use `--ca-cert` with `--ca-key`",
+    )])?;
+    let (certificate, key) = (body.string("SigningCACert")?, body.string("SigningCAKey")?);
+    let own = (!certificate.is_empty() || !key.is_empty())
+        .then(|| import::authority(&certificate, &key, crate::time::now()));
+    let own = own.transpose().map_err(|err| match err {
+        ImportError::Key => body.error("SigningCAKey", err),
+        _ => body.error("SigningCACert", err),
+    })?;
+    body.done()?;
+    Ok(own)
 }
 
 /// Reads the pools for network subnets, which are set once, when the cluster is created.
@@ -146,13 +171,17 @@ fn spec(spec: &ClusterSpec) -> Value {
         "Raft": {
             "SnapshotInterval": spec.snapshot_interval_entries,
             "LogEntriesForSlowFollowers": spec.log_entries_kept,
-            "ElectionTick": 0,
-            "HeartbeatTick": 0,
+            "KeepOldSnapshots": 0,
+            "ElectionTick": ELECTION_TICKS,
+            "HeartbeatTick": HEARTBEAT_TICKS,
         },
         "Dispatcher": { "HeartbeatPeriod": spec.heartbeat_period_ms.saturating_mul(NS_PER_MS) },
-        "CAConfig": { "NodeCertExpiry": spec.node_cert_expiry_s.saturating_mul(NS_PER_S) },
+        "CAConfig": {
+            "NodeCertExpiry": spec.node_cert_expiry_s.saturating_mul(NS_PER_S),
+            "ForceRotate": spec.force_rotate,
+        },
         "TaskDefaults": {},
-        "EncryptionConfig": { "AutoLockManagers": false },
+        "EncryptionConfig": { "AutoLockManagers": spec.autolock },
     })
 }
 
@@ -160,11 +189,16 @@ fn spec(spec: &ClusterSpec) -> Value {
 pub(crate) fn info(cluster: &Cluster) -> Value {
     let pools = cluster.spec.address_pools.iter();
     let pools: Vec<String> = pools.map(ToString::to_string).collect();
+    // Docker's client shows the progress of a rotation by comparing each node with this.
+    let issuer = match &cluster.root_rotation {
+        Some(RootRotation::Announcing(next)) => next,
+        Some(RootRotation::Retiring(_)) | None => &cluster.root_ca,
+    };
     let mut out = json!({
         "ID": cluster.id.to_string(),
         "Spec": spec(&cluster.spec),
-        "TLSInfo": { "TrustRoot": pem(&cluster.root_ca.certificate_der) },
-        "RootRotationInProgress": false,
+        "TLSInfo": tls_info(&cluster.trust(), &issuer.certificate_der),
+        "RootRotationInProgress": cluster.root_rotation.is_some(),
         "DefaultAddrPool": pools,
         "SubnetSize": cluster.spec.subnet_prefix_len,
         "DataPathPort": cluster.spec.data_path_port.unwrap_or(shoal_model::cluster::DEFAULT_DATA_PATH_PORT),
@@ -180,16 +214,13 @@ pub(crate) fn swarm(cluster: &Cluster, worker_token: &str, manager_token: &str) 
     out
 }
 
-fn pem(der: &[u8]) -> String {
-    let text = base64::engine::general_purpose::STANDARD.encode(der);
-    let mut out = String::from("-----BEGIN CERTIFICATE-----\n");
-    let mut rest = text.as_str();
-    while !rest.is_empty() {
-        let (line, tail) = rest.split_at(rest.len().min(PEM_LINE_LEN));
-        out.push_str(line);
-        out.push('\n');
-        rest = tail;
-    }
-    out.push_str("-----END CERTIFICATE-----\n");
-    out
+/// Writes the roots that a node or the cluster trusts, and the one that signs its certificates.
+pub(super) fn tls_info(trust: &Trust, issuer_der: &[u8]) -> Value {
+    let roots = [&trust.root_der].into_iter().chain(&trust.other_root_der);
+    let (subject, key) = import::subject_and_key(issuer_der).unwrap_or_default();
+    json!({
+        "TrustRoot": roots.map(|der| pem("CERTIFICATE", der)).collect::<String>(),
+        "CertIssuerSubject": STANDARD.encode(subject),
+        "CertIssuerPublicKey": STANDARD.encode(key),
+    })
 }

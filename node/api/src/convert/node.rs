@@ -1,5 +1,6 @@
 //! Reads and writes machines of the cluster.
 
+use super::cluster::tls_info;
 use super::common;
 use super::local_out::NETWORK_DRIVERS;
 use crate::error::ApiResult;
@@ -91,6 +92,6 @@ fn description(description: &NodeDescription) -> Value {
         "Platform": { "Architecture": architecture, "OS": description.os },
         "Resources": resources,
         "Engine": engine,
-        "TLSInfo": {},
+        "TLSInfo": description.trust.as_ref().map_or_else(|| json!({}), |it| tls_info(it, &it.root_der)),
     })
 }

@@ -125,6 +125,7 @@ fn what_docker_clients_send_is_accepted() {
                 let mut body = body;
                 let spec = body.object_or_empty("Spec").unwrap();
                 cluster::cluster_spec(spec, &ClusterSpec::default())
+                    .map(|(spec, _)| spec)
                     .map(|spec| assert_eq!(spec, ClusterSpec::default()))
             }
             "/exec/e1/start" => Ok(()),
@@ -555,7 +556,7 @@ fn the_cluster_is_written_and_read_in_dockers_types() {
     let written = cluster::swarm(&cluster, "w", "m");
     conforms::<docker::Swarm>(&written);
     let read = cluster::cluster_spec(fields(&written["Spec"]), &cluster.spec).unwrap();
-    assert_eq!(read, cluster.spec);
+    assert_eq!(read, (cluster.spec.clone(), None));
     let pem = written["TLSInfo"]["TrustRoot"].as_str().unwrap();
     assert!(pem.lines().all(|line| line.len() <= 64), "{pem}");
 }

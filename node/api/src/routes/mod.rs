@@ -17,6 +17,7 @@ mod logs;
 mod networks;
 mod nodes;
 mod observe;
+mod recovery;
 mod secrets;
 mod service_events;
 mod services;
@@ -51,6 +52,7 @@ pub(crate) fn router(api: Api) -> Router {
         .merge(networks::routes())
         .merge(nodes::routes())
         .merge(observe::routes())
+        .merge(recovery::routes())
         .merge(secrets::routes())
         .merge(services::routes())
         .merge(shoal::routes())

@@ -122,12 +122,11 @@ async fn rotate_token(State(api): State<Api>, params: Params) -> ApiResult {
         .map(|seconds| crate::time::now().plus(Duration::from_secs(seconds)));
     let current = cluster::cluster(&api).await?;
     let request = UpdateCluster {
-        version: current.meta.version,
-        spec: Box::new(current.spec),
         rotate_worker_token: role == NodeRole::Worker,
         rotate_manager_token: role == NodeRole::Manager,
         token_expires_at: expires_at,
         token_uses: params.number("uses")?,
+        ..UpdateCluster::of(&current)
     };
     ask(&api, request).await?;
     let changed = cluster::cluster(&api).await?;

@@ -32,20 +32,6 @@ pub(super) fn routes() -> Router<Api> {
         .route("/swarm/join", post(join))
         .route("/swarm/leave", post(leave))
         .route("/swarm/update", post(update))
-        .route("/swarm/unlockkey", get(unlock_key))
-        .route("/swarm/unlock", post(no_autolock))
-}
-
-/// A cluster without autolock has no key. Tools ask in order to find that out.
-async fn unlock_key(State(api): State<Api>) -> ApiResult {
-    require_manager(&api)?;
-    Ok(Json(serde_json::json!({ "UnlockKey": "" })).into_response())
-}
-
-async fn no_autolock() -> ApiError {
-    ApiError::not_implemented(
-        "autolock is not supported yet: the managers' keys are not wrapped by an unlock key",
-    )
 }
 
 async fn inspect(State(api): State<Api>) -> ApiResult {
@@ -93,18 +79,21 @@ async fn init(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult
         1..1024 => return Err(body.error("DataPathPort", "expected a port from 1024 to 65535")),
         port => Some(port),
     };
-    body.refuse(&[("AutoLockManagers", "autolock is not supported yet")])?;
-    let spec = body.object_or_empty("Spec")?;
+    let (mut spec, signing_ca) = convert::cluster_spec(body.object_or_empty("Spec")?, &base)?;
+    spec.autolock |= body.bool("AutoLockManagers")?;
     let options = InitOptions {
         listen_addr: body.string("ListenAddr")?,
         advertise_addr: advertise_addr(&mut body)?,
         force_new_cluster: body.bool("ForceNewCluster")?,
-        spec: convert::cluster_spec(spec, &base)?,
+        spec,
+        signing_ca,
         availability: body.word("Availability", &AVAILABILITIES)?.unwrap_or_default(),
     };
     body.done()?;
     if !options.force_new_cluster {
         require_no_cluster(&api)?;
+    } else if api.cluster.local().state != LocalState::Inactive {
+        require_manager(&api)?;
     }
     let node_id = api.cluster.init(options).await?;
     // Scripts inspect the node, or create a global service, right away.
@@ -166,19 +155,22 @@ pub(super) fn version(params: &Params) -> ApiResult<Version> {
 }
 
 async fn update(State(api): State<Api>, params: Params, JsonBody(body): JsonBody) -> ApiResult {
-    if params.flag("rotateManagerUnlockKey") {
-        return Err(no_autolock().await);
-    }
     require_manager(&api)?;
     let current = cluster::cluster(&api).await?;
+    let (spec, signing_ca) = convert::cluster_spec(body, &current.spec)?;
+    let unseals = current.spec.autolock && !spec.autolock;
     let request = UpdateCluster {
         version: version(&params)?,
-        spec: Box::new(convert::cluster_spec(body, &current.spec)?),
+        spec: Box::new(spec),
+        signing_ca,
+        rotate_unlock_key: params.flag("rotateManagerUnlockKey"),
         rotate_worker_token: params.flag("rotateWorkerToken"),
         rotate_manager_token: params.flag("rotateManagerToken"),
-        token_expires_at: None,
-        token_uses: None,
+        ..UpdateCluster::of(&current)
     };
     ask(&api, request).await?;
+    if unseals {
+        api.cluster.settle_keys().await?;
+    }
     Ok(StatusCode::OK.into_response())
 }

@@ -116,8 +116,8 @@ async fn info(State(api): State<Api>, version: ApiVersion) -> ApiResult {
         let swarm = &mut out["Swarm"];
         match tokio::time::timeout(OVERVIEW_TIMEOUT, overview(&api)).await {
             Ok(Ok((nodes, cluster))) => {
-                swarm["Cluster"] = cluster;
-                add_nodes(&mut out, &nodes);
+                swarm["Cluster"] = convert::cluster::info(&cluster);
+                add_nodes(&mut out, &nodes, &cluster);
             }
             Ok(Err(err)) => swarm["Error"] = json!(err.message()),
             Err(_) => swarm["Error"] = json!("the managers are not responding: is there a quorum?"),
@@ -127,20 +127,26 @@ async fn info(State(api): State<Api>, version: ApiVersion) -> ApiResult {
     Ok(Json(out).into_response())
 }
 
-/// The nodes, and the cluster without its secrets.
-async fn overview(api: &Api) -> ApiResult<(Vec<NodeView>, serde_json::Value)> {
-    let nodes = cluster::nodes(api).await?;
-    let cluster = cluster::cluster(api).await?;
-    Ok((nodes, convert::cluster::info(&cluster)))
+async fn overview(api: &Api) -> ApiResult<(Vec<NodeView>, shoal_model::Cluster)> {
+    Ok((cluster::nodes(api).await?, cluster::cluster(api).await?))
 }
 
-fn add_nodes(info: &mut serde_json::Value, views: &[NodeView]) {
+fn add_nodes(info: &mut serde_json::Value, views: &[NodeView], cluster: &shoal_model::Cluster) {
     let nodes: Vec<_> = views.iter().map(|view| &view.node).collect();
     let level = views.first().map_or(1, |view| view.cluster_level.max(1));
     info["Swarm"]["Nodes"] = json!(nodes.len());
     info["Swarm"]["Managers"] = json!(nodes.iter().filter(|node| node.manager.is_some()).count());
     info["Swarm"]["FeatureLevel"] = json!(level);
-    if let Some(warning) = level::warning(&nodes, level) {
+    let unread_key = cluster.next_unlock_key.as_ref().map(|_| {
+        "the new unlock key is not in force until it has been read: run `shoal swarm unlock-key`".to_owned()
+    });
+    let trust = Some(cluster.trust());
+    let late =
+        level::names(&nodes, |node| node.description.as_ref().is_none_or(|it| it.trust != trust));
+    let rotation = late.filter(|_| cluster.root_rotation.is_some());
+    let rotation =
+        rotation.map(|names| format!("the rotation of the root certificate waits for {names}"));
+    for warning in [level::warning(&nodes, level), unread_key, rotation].into_iter().flatten() {
         let mut warnings = info["Warnings"].as_array().cloned().unwrap_or_default();
         warnings.push(json!(format!("WARNING: {warning}")));
         info["Warnings"] = json!(warnings);

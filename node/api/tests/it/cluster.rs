@@ -304,6 +304,35 @@ impl ClusterOps for FakeCluster {
         Ok(NODE)
     }
 
+    async fn unlock(&self, _: shoal_model::cluster::UnlockKey) -> Result<(), RpcError> {
+        Err(error(ErrorCode::Unavailable, "this cluster has no files"))
+    }
+
+    async fn settle_keys(&self) -> Result<(), RpcError> {
+        Err(error(ErrorCode::Unavailable, "this cluster has no files"))
+    }
+
+    async fn preview_new_cluster(&self) -> Result<shoal_api::StateSummary, RpcError> {
+        Err(error(ErrorCode::Unavailable, "this cluster has no files"))
+    }
+
+    async fn backup(
+        &self,
+        _: shoal_model::cluster::UnlockKey,
+        _: bool,
+    ) -> Result<Vec<u8>, RpcError> {
+        Err(error(ErrorCode::Unavailable, "this cluster has no files"))
+    }
+
+    async fn restore(
+        &self,
+        _: Vec<u8>,
+        _: shoal_model::cluster::UnlockKey,
+        _: Option<InitOptions>,
+    ) -> Result<shoal_api::StateSummary, RpcError> {
+        Err(error(ErrorCode::Unavailable, "this cluster has no files"))
+    }
+
     async fn join(&self, _: JoinOptions) -> Result<(), RpcError> {
         Err(error(ErrorCode::PermissionDenied, "invalid join token"))
     }

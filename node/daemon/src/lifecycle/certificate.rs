@@ -54,6 +54,21 @@ pub(super) async fn follow_wanted_role(member: Arc<Member>, renewal: RenewalHand
     }
 }
 
+/// Reports the node's roots, and requests a renewal when the managers find them outdated.
+pub(super) async fn follow_roots(member: Arc<Member>, renewal: RenewalHandle) {
+    let mut certificates = member.ports.identity().subscribe();
+    loop {
+        if let Some(identity) = &*certificates.borrow_and_update() {
+            member.agent.describe_trust(identity.trust());
+        }
+        tokio::select! {
+            biased;
+            changed = certificates.changed() => if changed.is_err() { return },
+            () = member.agent.renewal_wanted() => renewal.renew_now(),
+        }
+    }
+}
+
 /// Renews the certificate before it expires, and on request.
 pub(super) async fn keep_renewed(node: Arc<Context>, member: Arc<Member>, handle: RenewalHandle) {
     let clock = node.machine.wall_clock();
@@ -80,7 +95,13 @@ async fn renew(node: &Context, member: &Member, old: Identity) -> Result<Identit
             join::renew(&*calls, peer.addr, &old, RENEW_DEADLINE).await
         };
         match asked {
-            Ok(new) => return Ok(new),
+            Ok(new) => {
+                // A rotation goes on once the node reports its roots, so they must survive a restart.
+                if new.trust() != old.trust() {
+                    node.files.identity.store(&new)?;
+                }
+                return Ok(new);
+            }
             Err(err) => failure = err.into(),
         }
         if failure.is_refusal() {
@@ -100,11 +121,11 @@ fn renew_own(
     unreachable: RenewError,
 ) -> Result<Identity, RenewError> {
     let request = RenewRequest { signing_request_der: old.key().signing_request()? };
-    let response = manager
-        .renew_own(&request)
+    let certificate_der = manager
+        .renew_own(&request, old.root_der())
         .map_err(|err| RenewError::Own { unreachable: Box::new(unreachable), err })?;
     tracing::warn!("no manager was reachable, so this manager issued its own certificate");
-    Ok(Identity::from_response(old.key().clone(), &response)?)
+    Ok(Identity::trusting(old.key().clone(), certificate_der, old.trust().clone())?)
 }
 
 /// Why no manager gave a new certificate.
@@ -122,6 +143,8 @@ enum RenewError {
     },
     #[error("failed to use the certificate that this manager issued to itself")]
     Identity(#[from] IdentityError),
+    #[error("failed to store the new roots")]
+    Store(#[from] shoal_transport::files::FilesError),
 }
 
 impl RenewError {

@@ -1,9 +1,11 @@
 //! Why a node could not enter or leave a cluster.
 
 use super::address::AddressError;
+use super::keys::SealError;
 use super::record::RecordError;
 use crate::machine::PortError;
-use shoal_manager::manager::ManagerError;
+use shoal_manager::manager::{ManagerError, RecoveryError};
+use shoal_manager::raft::OpenError;
 use shoal_model::error::chain;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_transport::CallError;
@@ -42,6 +44,10 @@ pub(super) enum LifecycleError {
     },
     #[error("no manager address was given")]
     NoRemote,
+    #[error(transparent)]
+    Seal(#[from] SealError),
+    #[error(transparent)]
+    Recovery(#[from] RecoveryError),
 }
 
 impl LifecycleError {
@@ -65,9 +71,12 @@ impl LifecycleError {
     fn code(&self) -> ErrorCode {
         use shoal_transport::join::JoinError;
         match self {
-            Self::Address(_) | Self::Token(_) | Self::NoRemote | Self::Found(_) => {
-                ErrorCode::InvalidArgument
-            }
+            Self::Seal(SealError::Open(OpenError::WrongKey))
+            | Self::Recovery(RecoveryError::Open(_) | RecoveryError::Import(_))
+            | Self::Address(_)
+            | Self::Token(_)
+            | Self::NoRemote
+            | Self::Found(_) => ErrorCode::InvalidArgument,
             Self::Join { err, .. } => match &**err {
                 JoinError::Call(CallError::Remote(error)) => error.code,
                 JoinError::Call(_) | JoinError::Identity(_) | JoinError::WrongRoot { .. } => {
@@ -80,6 +89,8 @@ impl LifecycleError {
             | Self::Ports(_)
             | Self::Manager(_)
             | Self::Agent(_)
+            | Self::Seal(_)
+            | Self::Recovery(_)
             | Self::Identity(_)
             | Self::Forget(_) => ErrorCode::Internal,
         }

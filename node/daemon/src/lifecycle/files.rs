@@ -4,6 +4,7 @@
 //! removed after them. A certificate without a record therefore marks leftovers, which the next start discards.
 
 use super::error::LifecycleError;
+use super::keys::Keys;
 use super::record::NodeRecord;
 use shoal_manager::manager::{RecordError, forget};
 use shoal_manager::raft::Disk;
@@ -13,21 +14,20 @@ use std::sync::Arc;
 
 pub(super) struct NodeFiles {
     pub(super) identity: IdentityFiles,
+    pub(super) keys: Keys,
     root: PathBuf,
     raft_disk: Arc<dyn Disk>,
 }
 
 impl NodeFiles {
     pub(super) fn new(root: &Path, raft_disk: Arc<dyn Disk>) -> Self {
-        Self { identity: IdentityFiles::new(root.join("certs")), root: root.to_owned(), raft_disk }
+        let identity = IdentityFiles::new(root.join("certs"));
+        let keys = Keys::new(identity.clone(), root.join("certs"), raft_disk.clone());
+        Self { identity, keys, root: root.to_owned(), raft_disk }
     }
 
     pub(super) fn raft_folder(&self) -> PathBuf {
         self.root.join("raft")
-    }
-
-    pub(super) fn raft_key(&self) -> PathBuf {
-        self.root.join("certs/raft.key")
     }
 
     pub(super) fn agent_folder(&self) -> PathBuf {
@@ -46,15 +46,22 @@ impl NodeFiles {
 
     /// Deletes the membership. The key stays, because a cluster may already know the node by it.
     pub(super) fn discard(&self) -> Result<(), LifecycleError> {
-        NodeRecord::remove(&self.root)?;
-        self.forget_raft()?;
-        Ok(self.identity.remove_certificate()?)
+        self.remove_membership()?;
+        self.identity.release_key()?;
+        Ok(self.keys.forget()?)
     }
 
     /// Deletes the membership and the keys: the machine comes back as another node.
     pub(super) fn wipe(&self) -> Result<(), LifecycleError> {
-        self.discard()?;
+        self.remove_membership()?;
         self.identity.remove()?;
+        self.keys.forget()?;
         Ok(shoal_overlay_net::mesh::forget_keys(&self.root.join("certs"))?)
+    }
+
+    fn remove_membership(&self) -> Result<(), LifecycleError> {
+        NodeRecord::remove(&self.root)?;
+        self.forget_raft()?;
+        Ok(self.identity.remove_certificate()?)
     }
 }

@@ -1,16 +1,19 @@
 //! Runs the transitions one at a time. Only the daemon's shutdown interrupts one, which is as safe as a crash.
 
 use super::context::Context;
+use super::error::LifecycleError;
 use super::files::NodeFiles;
 use super::state::{SharedState, State};
-use super::{member, transitions};
+use super::{autolock, member, recovery, transitions};
 use crate::machine::Machine;
 use crate::options::NodeOptions;
 use futures_util::future::BoxFuture;
 use shoal_agent::AgentHandle;
-use shoal_api::{InitOptions, JoinOptions, LocalNode};
+use shoal_api::{InitOptions, JoinOptions, LocalNode, StateSummary};
 use shoal_manager::ManagerHandle;
+use shoal_manager::manager::{RecoveryError, read_backup, write_backup};
 use shoal_model::NodeId;
+use shoal_model::cluster::UnlockKey;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -47,7 +50,15 @@ impl Lifecycle {
         if !matches!(files.identity.load(), Ok(None)) {
             state.set(State::Pending);
         }
-        let node = Arc::new(Context { options, machine, files, state });
+        let node = Arc::new(Context {
+            options,
+            machine,
+            files,
+            state,
+            seal_turn: Mutex::default(),
+            role_turn: Mutex::default(),
+            role_turn_wanted: Default::default(),
+        });
         Self { node, turn: Arc::default(), stopping: CancellationToken::new() }
     }
 
@@ -85,6 +96,60 @@ impl Lifecycle {
     pub fn leave(&self, force: bool) -> BoxFuture<'static, Result<(), RpcError>> {
         let node = self.node.clone();
         self.run(Box::pin(async move { transitions::leave(&node, force).await }))
+    }
+
+    /// Opens the keys of a locked manager, and returns to its cluster.
+    pub(crate) async fn unlock(&self, key: UnlockKey) -> Result<(), RpcError> {
+        let this = self.clone();
+        self.run(Box::pin(async move {
+            transitions::unlock(&this.node, &key)?;
+            if transitions::resume(&this.node).await.is_continue() {
+                drop(tokio::spawn(this.resume()));
+            }
+            Ok(())
+        }))
+        .await
+    }
+
+    /// Returns once this manager's keys are sealed as the cluster wants.
+    pub(crate) async fn settle_keys(&self) -> Result<(), RpcError> {
+        let node = self.node.clone();
+        self.run(Box::pin(async move {
+            let (manager, _) = node.state.get().require_manager()?;
+            autolock::settle(&node, &manager).await
+        }))
+        .await
+    }
+
+    /// What a new cluster from this manager's log would keep.
+    pub(crate) async fn preview_new_cluster(&self) -> Result<StateSummary, RpcError> {
+        recovery::preview(&self.node).await
+    }
+
+    /// Seals the state that this manager has. Without a quorum that may be old, so it takes `force`.
+    pub(crate) async fn backup(&self, key: UnlockKey, force: bool) -> Result<Vec<u8>, RpcError> {
+        let (manager, _) = self.state().require_manager()?;
+        if !force && let Err(err) = manager.confirmed_cluster().await {
+            let text = format!("{err}; use --force to back up the state that this manager has");
+            return Err(RpcError::new(err.code, text));
+        }
+        aside(move || write_backup(&manager.newest_state()?, &key)).await
+    }
+
+    /// Checks a backup. With `options`, makes this node the only manager of the cluster in it.
+    pub(crate) async fn restore(
+        &self,
+        backup: Vec<u8>,
+        key: UnlockKey,
+        options: Option<InitOptions>,
+    ) -> Result<StateSummary, RpcError> {
+        let state = aside(move || read_backup(&backup, &key)).await?;
+        let (summary, node) = (recovery::summary(&self.node, &state), self.node.clone());
+        if let Some(options) = options {
+            self.run(Box::pin(async move { transitions::restore(&node, state, &options).await }))
+                .await?;
+        }
+        Ok(summary)
     }
 
     /// Ends the transition in progress and refuses later ones. [`Self::shutdown`] must follow.
@@ -139,4 +204,13 @@ impl Lifecycle {
             })
         })
     }
+}
+
+/// Walks over a whole state on a thread that may block.
+async fn aside<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, RecoveryError> + Send + 'static,
+) -> Result<T, RpcError> {
+    let done = tokio::task::spawn_blocking(work).await;
+    let done = done.map_err(|err| RpcError::new(ErrorCode::Internal, err.to_string()))?;
+    Ok(done.map_err(LifecycleError::Recovery)?)
 }

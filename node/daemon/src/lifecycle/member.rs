@@ -53,7 +53,7 @@ pub(super) async fn start(
     record: NodeRecord,
 ) -> Result<(), LifecycleError> {
     let (machine, node_id, advertise) = (&node.machine, identity.node_id(), record.advertise);
-    let mut description = describe(node, advertise).await;
+    let mut description = describe(node, advertise, identity).await;
     let managers = node.state.known_managers();
     let mesh =
         SocketAddr::new(advertise.ip(), record.data_path_port.unwrap_or(DEFAULT_DATA_PATH_PORT));
@@ -91,8 +91,9 @@ pub(super) async fn start(
 fn spawn_loops(node: &Arc<Context>, member: &Arc<Member>, description: NodeDescription) {
     let renewal = RenewalHandle::new();
     let (overlay, agent) = (member.overlay.clone(), member.agent.clone());
-    let loops: [BoxFuture<'static, ()>; 4] = [
+    let loops: [BoxFuture<'static, ()>; 5] = [
         Box::pin(certificate::keep_renewed(node.clone(), member.clone(), renewal.clone())),
+        Box::pin(certificate::follow_roots(member.clone(), renewal.clone())),
         Box::pin(certificate::follow_wanted_role(member.clone(), renewal)),
         Box::pin(role::follow_certificate(node.clone(), member.clone())),
         Box::pin(async move { overlay.follow(agent, description).await }),
@@ -103,7 +104,7 @@ fn spawn_loops(node: &Arc<Context>, member: &Arc<Member>, description: NodeDescr
 }
 
 /// The node's description without its network part.
-async fn describe(node: &Context, advertise: SocketAddr) -> NodeDescription {
+async fn describe(node: &Context, advertise: SocketAddr, identity: &Identity) -> NodeDescription {
     let architecture = shoal_model::platform::oci_architecture(std::env::consts::ARCH);
     let bulk_port = advertise.port().saturating_add(1);
     NodeDescription {
@@ -120,6 +121,7 @@ async fn describe(node: &Context, advertise: SocketAddr) -> NodeDescription {
         local_networks: Vec::new(),
         local_addresses: Vec::new(),
         generic_resources: node.options.generic_resources.clone(),
+        trust: Some(identity.trust().clone()),
     }
 }
 
@@ -135,7 +137,7 @@ pub(super) async fn announce_restart(node: &Context) {
 /// Stops a starting or active node, which is then [`State::Pending`]. Containers keep running.
 pub(super) async fn stop(node: &Context) {
     let ports = match &*node.state.get() {
-        State::Alone | State::Pending | State::Stranded(_) => return,
+        State::Alone | State::Pending | State::Stranded(_) | State::Locked => return,
         State::Starting(ports, _) => ports.clone(),
         State::Active(member, _) => {
             member.cancel.cancel();

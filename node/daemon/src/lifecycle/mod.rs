@@ -4,15 +4,18 @@
 //! unchanged.
 
 mod address;
+mod autolock;
 mod certificate;
 mod context;
 mod control_port;
 mod error;
 mod files;
 mod handle;
+mod keys;
 mod leaving;
 mod member;
 mod record;
+mod recovery;
 mod role;
 mod state;
 mod transitions;

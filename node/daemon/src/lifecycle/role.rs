@@ -1,5 +1,6 @@
 //! Starts and stops the manager according to the role in the certificate.
 
+use super::autolock;
 use super::context::Context;
 use super::state::{Member, Role};
 use crate::machine::Ports;
@@ -22,6 +23,7 @@ pub(super) async fn follow_certificate(node: Arc<Context>, member: Arc<Member>) 
     let mut changes = member.ports.identity().subscribe();
     let mut retry = MANAGER_RETRY_MIN;
     loop {
+        let _turn = node.role_turn.lock().await;
         changes.mark_unchanged();
         let role = member.certified_role();
         match role {
@@ -29,7 +31,12 @@ pub(super) async fn follow_certificate(node: Arc<Context>, member: Arc<Member>) 
             NodeRole::Manager => promote(&node, &member).await,
             // Also when no manager runs: a node that was demoted while its daemon was down, or whose log is damaged,
             // must not take up its old place when it is promoted again.
-            NodeRole::Worker => demote(&node).await,
+            NodeRole::Worker => {
+                demote(&node).await;
+                if let Err(err) = node.files.keys.seal_with(None) {
+                    tracing::error!(err = %chain(&err), "failed to unseal the keys of a former manager");
+                }
+            }
         }
         let manager = node.state.manager();
         if manager.is_some() {
@@ -41,6 +48,8 @@ pub(super) async fn follow_certificate(node: Arc<Context>, member: Arc<Member>) 
             () = tokio::time::sleep(retry), if failed => {
                 retry = (retry * 2).min(MANAGER_RETRY_MAX);
             }
+            () = node.role_turn_wanted.notified() => {}
+            () = autolock::follow(&node, manager.as_ref()) => {}
             reason = has_no_room(manager.as_ref()) => {
                 tracing::error!(%reason, "the manager has stopped; it will restart once disk space is available");
                 let text = format!("{reason}; it will restart once disk space is available");
@@ -89,7 +98,7 @@ pub(super) async fn start_manager(
 ) -> Result<(), ManagerError> {
     let manager = Manager::start(ManagerOptions {
         data_dir: node.files.raft_folder(),
-        key_path: node.files.raft_key(),
+        key: node.files.keys.raft().map_err(ManagerError::Key)?,
         node_id,
         advertise,
         start,
@@ -105,7 +114,7 @@ pub(super) async fn start_manager(
     Ok(())
 }
 
-async fn stop_manager(node: &Context, next: Role) {
+pub(super) async fn stop_manager(node: &Context, next: Role) {
     let manager = node.state.manager();
     node.state.set_role(next);
     if let Some(manager) = manager {

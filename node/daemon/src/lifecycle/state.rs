@@ -40,6 +40,8 @@ pub(crate) enum State {
     Active(Arc<Member>, Role),
     /// The node has a membership on disk, but can't resume it for this reason.
     Stranded(String),
+    /// The node's keys are sealed. It serves nothing until it is unlocked, and then resumes.
+    Locked,
 }
 
 /// The role that the node performs. It follows the role in the certificate.
@@ -73,14 +75,16 @@ impl State {
     pub(super) fn member(&self) -> Option<&Arc<Member>> {
         match self {
             Self::Active(member, _) => Some(member),
-            Self::Alone | Self::Pending | Self::Starting(..) | Self::Stranded(_) => None,
+            Self::Alone | Self::Pending | Self::Starting(..) | Self::Stranded(_) | Self::Locked => {
+                None
+            }
         }
     }
 
     pub(super) fn role(&self) -> &Role {
         match self {
             Self::Starting(_, role) | Self::Active(_, role) => role,
-            Self::Alone | Self::Pending | Self::Stranded(_) => &Role::Worker,
+            Self::Alone | Self::Pending | Self::Stranded(_) | Self::Locked => &Role::Worker,
         }
     }
 
@@ -104,6 +108,7 @@ impl State {
     pub(super) fn local(&self) -> LocalNode {
         let state = match self {
             Self::Alone => LocalState::Inactive,
+            Self::Locked => LocalState::Locked,
             Self::Pending | Self::Starting(..) => LocalState::Pending,
             Self::Stranded(reason) => LocalState::Error(reason.clone()),
             Self::Active(member, role) => return member.local(role),

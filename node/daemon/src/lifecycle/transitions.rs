@@ -5,11 +5,13 @@ use super::context::Context;
 use super::error::LifecycleError;
 use super::record::{NodeRecord, RecordError};
 use super::state::{Role, State};
-use super::{leaving, member, role};
+use super::{leaving, member, recovery, role};
 use crate::machine::Ports;
 use shoal_api::{InitOptions, JoinOptions};
 use shoal_manager::Start;
 use shoal_manager::manager::{FoundingRequest, found};
+use shoal_manager::store;
+use shoal_model::cluster::UnlockKey;
 use shoal_model::control::CertificateResponse;
 use shoal_model::error::chain;
 use shoal_model::rpc::{ErrorCode, RpcError};
@@ -24,14 +26,54 @@ const JOIN_DEADLINE: Duration = Duration::from_secs(20);
 
 pub(super) async fn init(node: &Arc<Context>, options: InitOptions) -> Result<NodeId, RpcError> {
     if options.force_new_cluster && !matches!(*node.state.get(), State::Alone) {
-        let text = "ForceNewCluster is not supported yet on a member of a cluster";
-        return Err(RpcError::new(ErrorCode::InvalidArgument, text));
+        return recovery::force_new_cluster(node, &options).await;
     }
+    from_alone(node, try_init(node, options)).await
+}
+
+/// Makes this node the only manager of the cluster in a backup.
+pub(super) async fn restore(
+    node: &Arc<Context>,
+    state: store::State,
+    options: &InitOptions,
+) -> Result<NodeId, RpcError> {
+    if node.state.get().member().is_some() {
+        return recovery::restore_in_place(node, state, options).await;
+    }
+    from_alone(node, try_restore(node, state, options)).await
+}
+
+async fn try_restore(
+    node: &Arc<Context>,
+    state: store::State,
+    options: &InitOptions,
+) -> Result<NodeId, LifecycleError> {
+    let (listen, advertise) =
+        address::choose(&node.options, &options.listen_addr, &options.advertise_addr)?;
+    let key = node.files.identity.load_or_make_key()?;
+    let (plan, identity) = recovery::plan(node, state, &key, advertise)?;
+    let ports = member::open_ports(node, listen, &key, Some(identity.clone()))?;
+    node.files.identity.store(&identity)?;
+    recovery::write(node, &plan)?;
+    let mut record = NodeRecord::new(listen, advertise, plan.certificate.managers);
+    record.data_path_port = plan.certificate.data_path_port;
+    record.save(&node.options.data_root)?;
+    role::start_manager(node, &*ports, identity.node_id(), advertise, Start::Join(Vec::new()))
+        .await?;
+    member::start(node, ports, &identity, record).await?;
+    Ok(identity.node_id())
+}
+
+/// Runs `founding` on a node that is in no cluster, and undoes it if it fails.
+async fn from_alone(
+    node: &Arc<Context>,
+    founding: impl Future<Output = Result<NodeId, LifecycleError>>,
+) -> Result<NodeId, RpcError> {
     if !matches!(*node.state.get(), State::Alone) {
         return Err(already_a_member());
     }
     node.state.set(State::Pending);
-    let founded = try_init(node, options).await;
+    let founded = founding.await;
     if founded.is_err() {
         member::stop(node).await;
         become_alone(node, node.files.undo())?;
@@ -48,6 +90,7 @@ async fn try_init(node: &Arc<Context>, options: InitOptions) -> Result<NodeId, L
         advertise,
         availability: options.availability,
         spec: options.spec,
+        signing_ca: options.signing_ca,
     };
     let founding = found(&request, &*node.machine.wall_clock(), &*node.machine.ids())?;
     let identity = Identity::from_response(key.clone(), &founding.certificate)?;
@@ -67,7 +110,9 @@ pub(super) async fn join(node: &Arc<Context>, options: JoinOptions) -> Result<()
     let stranded = match &*node.state.get() {
         State::Alone => None,
         State::Stranded(reason) => Some(reason.clone()),
-        State::Pending | State::Starting(..) | State::Active(..) => return Err(already_a_member()),
+        State::Pending | State::Starting(..) | State::Active(..) | State::Locked => {
+            return Err(already_a_member());
+        }
     };
     node.state.set(State::Pending);
     let joined = try_join(node, &options, stranded.is_some()).await;
@@ -154,7 +199,25 @@ pub(super) async fn resume(node: &Arc<Context>) -> ControlFlow<()> {
     if error.may_pass() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
 }
 
+/// Opens the keys of a locked node. [`resume`] must follow.
+pub(super) fn unlock(node: &Context, key: &UnlockKey) -> Result<(), RpcError> {
+    if !matches!(*node.state.get(), State::Locked) {
+        return Err(RpcError::new(ErrorCode::Conflict, "swarm is not locked"));
+    }
+    node.files.keys.unlock(key).map_err(LifecycleError::Seal)?;
+    node.state.set(State::Pending);
+    Ok(())
+}
+
 async fn try_resume(node: &Arc<Context>) -> Result<(), LifecycleError> {
+    if node.files.keys.is_locked() {
+        if matches!(NodeRecord::load(&node.options.data_root), Ok(None)) {
+            return become_alone(node, node.files.wipe());
+        }
+        tracing::warn!("this manager is locked: unlock it with `shoal swarm unlock`");
+        node.state.set(State::Locked);
+        return Ok(());
+    }
     let Some(identity) = node.files.identity.load()? else {
         node.state.set(State::Alone);
         return Ok(());
@@ -214,6 +277,13 @@ pub(super) async fn leave(node: &Context, force: bool) -> Result<(), RpcError> {
             return Err(RpcError::new(ErrorCode::FailedPrecondition, text));
         }
         // The node has no means to notify the cluster.
+        leaving::remove_tasks(node).await;
+    } else if matches!(*state, State::Locked) {
+        if !force {
+            let text = "Swarm is encrypted and locked. Please unlock it first or use `--force` to \
+                 ignore this message.";
+            return Err(RpcError::new(ErrorCode::FailedPrecondition, text));
+        }
         leaving::remove_tasks(node).await;
     } else {
         let member = state.require_member()?;

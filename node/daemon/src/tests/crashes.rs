@@ -1,8 +1,11 @@
 //! A daemon restarts from the files of each step of a transition. It must be wholly inside the cluster or outside.
 
 use super::host::Host;
-use shoal_api::LocalState;
+use crate::calls;
+use futures_util::StreamExt as _;
+use shoal_api::{InitOptions, LocalState};
 use shoal_model::NodeRole;
+use shoal_model::control::request::UpdateCluster;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -46,6 +49,55 @@ async fn a_crash_during_join_never_makes_a_second_node() {
         host.node.shutdown().await;
     }
     assert_eq!(outcomes, ["active", "inactive"].into());
+}
+
+#[tokio::test]
+async fn a_crash_during_force_new_cluster_leaves_the_old_log_or_the_new_one() {
+    let host = Host::founded().await;
+    let options = InitOptions { force_new_cluster: true, ..InitOptions::default() };
+    let crashes =
+        crashes_during(&host, async { host.node.init(options).await.map(drop).unwrap() }).await;
+    let mut outcomes = BTreeSet::new();
+    for root in crashes {
+        let host = Host::open(root, host.addr);
+        host.resume().await;
+        let cluster = host.node.manager().unwrap().confirmed_cluster().await.unwrap();
+        outcomes.insert(cluster.last_raft_id == 1);
+        host.node.shutdown().await;
+    }
+    assert_eq!(outcomes, [false, true].into());
+}
+
+#[tokio::test]
+async fn a_crash_while_autolock_changes_leaves_a_manager_that_the_key_opens() {
+    let host = Host::founded().await;
+    let set = async |autolock, received_unlock_key| {
+        let mut request = UpdateCluster::of(host.store().cluster().unwrap());
+        (request.spec.autolock, request.received_unlock_key) = (autolock, received_unlock_key);
+        let answer = calls::control(host.node.manager().unwrap(), host.id(), request.into());
+        answer.await.unwrap().next().await.unwrap().unwrap();
+        host.node.settle_keys().await.unwrap();
+    };
+    set(true, None).await;
+    let key = host.store().cluster().unwrap().next_unlock_key.clone().unwrap();
+    let on_and_off = async {
+        set(true, Some(key.clone())).await;
+        set(false, None).await;
+        // No seam follows the last file.
+        host.machine.step();
+    };
+    let mut outcomes = BTreeSet::new();
+    for root in crashes_during(&host, on_and_off).await {
+        let host = Host::open(root, host.addr);
+        host.resume().await;
+        outcomes.insert(host.state().as_str());
+        if host.state() == LocalState::Locked {
+            host.node.unlock(key.clone()).await.unwrap();
+        }
+        host.wait_managing().await;
+        host.node.shutdown().await;
+    }
+    assert_eq!(outcomes, ["active", "locked"].into());
 }
 
 async fn assert_all_or_nothing(crashed: &Host, crashes: Vec<TempDir>) {

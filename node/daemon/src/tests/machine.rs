@@ -25,7 +25,7 @@ impl TestMachine {
         *self.0.lock().unwrap() = hook;
     }
 
-    fn step(&self) {
+    pub(super) fn step(&self) {
         if let Some(hook) = &mut *self.0.lock().unwrap() {
             hook();
         }

@@ -1,0 +1,189 @@
+//! Backups, and a cluster of one manager from a backup or from a survivor's log.
+
+use super::member::{self, MemberRecord, RecordError};
+use crate::ca_server::new_node;
+use crate::consensus::{IdSource, WallClock};
+use crate::raft::{self, Disk, Envelope, KeyError, OpenError, RaftKey};
+use crate::store::snapshot::{ImportError, Importer, export};
+use crate::store::{State, Violation, check_invariants};
+use shoal_model::cluster::UnlockKey;
+use shoal_model::codec::CodecError;
+use shoal_model::command::{Command, Object, Outcome, Rejection, StoreAction};
+use shoal_model::control::CertificateResponse;
+use shoal_model::node::ManagerStatus;
+use shoal_model::session::ManagerPeer;
+use shoal_model::{Availability, Cluster, Node, NodeId, NodeRole, RaftNodeId, Timestamp};
+use shoal_transport::ca::{Authority, CaError, SigningRequest, Subject};
+use std::io;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Holds the pages of a snapshot, each after its length as a `u64`.
+const BACKUP: Envelope = Envelope(b"SHOALBAK");
+
+/// Why a backup or a recovery failed.
+#[derive(Debug, thiserror::Error)]
+pub enum RecoveryError {
+    #[error("failed to encode the state")]
+    Encode(#[from] CodecError),
+    #[error("failed to seal the backup")]
+    Seal(#[from] KeyError),
+    #[error("failed to open the backup")]
+    Open(#[from] OpenError),
+    #[error("failed to read the state in the backup")]
+    Import(#[from] ImportError),
+    #[error("the state is inconsistent: {0}")]
+    Inconsistent(Violation),
+    #[error("failed to read this manager's log: {reason}")]
+    Log { reason: String },
+    #[error("the state holds no cluster")]
+    NoCluster,
+    #[error("failed to use the cluster's authority")]
+    Authority(#[from] CaError),
+    #[error("failed to make this node the only manager")]
+    Rejected(#[source] Rejection),
+    #[error("failed to write a new log to `{path}`")]
+    Write {
+        path: PathBuf,
+        #[source]
+        err: io::Error,
+    },
+    #[error(transparent)]
+    Record(#[from] RecordError),
+}
+
+/// Seals `state`, and checks that [`read_backup`] takes the result.
+///
+/// # Errors
+/// See [`RecoveryError`].
+pub fn write_backup(state: &State, key: &UnlockKey) -> Result<Vec<u8>, RecoveryError> {
+    let mut plain = Vec::new();
+    for page in export(state) {
+        let page = page?;
+        plain.extend((page.len() as u64).to_le_bytes());
+        plain.extend(page);
+    }
+    let backup = BACKUP.seal(key, &plain)?;
+    read_backup(&backup, key)?;
+    Ok(backup)
+}
+
+/// Opens a backup, and checks its state and its authority.
+///
+/// # Errors
+/// See [`RecoveryError`].
+pub fn read_backup(backup: &[u8], key: &UnlockKey) -> Result<State, RecoveryError> {
+    let plain = BACKUP.open(key, backup)?;
+    let (mut rest, mut importer) = (plain.as_slice(), Importer::new());
+    while let Some((length, tail)) = rest.split_first_chunk() {
+        let length = usize::try_from(u64::from_le_bytes(*length)).unwrap_or(usize::MAX);
+        let (page, tail) = tail.split_at_checked(length).ok_or(OpenError::Damaged)?;
+        importer.push(page)?;
+        rest = tail;
+    }
+    let state = importer.finish()?;
+    Authority::load(&state.cluster().ok_or(RecoveryError::NoCluster)?.root_ca)?;
+    match check_invariants(&state).pop() {
+        Some(violation) => Err(RecoveryError::Inconsistent(violation)),
+        None => Ok(state),
+    }
+}
+
+/// A state with one manager, not written anywhere yet.
+#[derive(Debug)]
+pub struct Recovery {
+    /// That manager's certificate.
+    pub certificate: CertificateResponse,
+    own: ManagerPeer,
+    raft_id: RaftNodeId,
+    state: State,
+}
+
+impl Recovery {
+    /// Makes the node that signed the request the only manager, and all other managers workers. A key that `state`
+    /// does not know becomes a new node. The unlock key that its files are `sealed_with` stays in force.
+    ///
+    /// # Errors
+    /// See [`RecoveryError`].
+    pub fn plan(
+        mut state: State,
+        (signing_request_der, addr): (&[u8], SocketAddr),
+        sealed_with: Option<UnlockKey>,
+        clock: &dyn WallClock,
+        ids: &dyn IdSource,
+    ) -> Result<Self, RecoveryError> {
+        let (request, now) = (SigningRequest::parse(signing_request_der)?, clock.now());
+        let cluster = Arc::clone(state.cluster().ok_or(RecoveryError::NoCluster)?);
+        // The lost history has used Raft ids and versions beyond this state's. The clock is ahead of both, so the former
+        // managers' messages never reach this log, and no node sees a version twice.
+        let now_ms = u64::try_from(now.since(Timestamp(0)).as_millis()).unwrap_or_default();
+        let raft_id = RaftNodeId(now_ms.max(cluster.last_raft_id + 1));
+        let index = now_ms.max(state.version().0 + 1);
+        let digest = request.public_key_digest();
+        let known = state.nodes().find(|node| node.public_key_digest == digest);
+        let node_id = known.map_or_else(|| NodeId::from_bits(ids.bits()), |node| node.id);
+        let role = NodeRole::Manager;
+        let mut actions: Vec<_> = state.nodes().filter_map(|node| recast(node, node_id)).collect();
+        if known.is_none() {
+            let node = new_node(node_id, digest, role, Availability::Active);
+            actions.push(StoreAction::Create(Object::Node(Box::new(node))));
+        }
+        if cluster.spec.autolock && cluster.unlock_key != sealed_with {
+            // The operator may have thrown the stored key away since.
+            let next_unlock_key = sealed_with.is_none().then(|| ids.unlock_key());
+            let next =
+                Cluster { unlock_key: sealed_with, next_unlock_key, ..Cluster::clone(&cluster) };
+            actions.push(StoreAction::Update(Object::Cluster(Box::new(next))));
+        }
+        let manager = Some(ManagerStatus { raft_id, addr });
+        actions.push(StoreAction::SetNodeRole { node_id, role, manager });
+        if let (Outcome::Rejected(why), _) = state.apply(index, &Command { time: now, actions }) {
+            return Err(RecoveryError::Rejected(why));
+        }
+        let subject = Subject { node_id, role, cluster_id: cluster.id };
+        let life = Duration::from_secs(cluster.spec.node_cert_expiry_s);
+        let (own, trust) = (ManagerPeer { node_id, addr }, cluster.trust());
+        let certificate = CertificateResponse {
+            node_id,
+            role,
+            certificate_der: Authority::load(&cluster.root_ca)?
+                .issue(&subject, &request, now, life)?,
+            data_path_port: cluster.spec.data_path_port,
+            root_der: trust.root_der,
+            other_root_der: trust.other_root_der,
+            managers: vec![own.clone()],
+        };
+        Ok(Self { certificate, own, raft_id, state })
+    }
+
+    /// Replaces the log in `data_dir`. A crash leaves the old one or the new one. No manager may be running.
+    ///
+    /// # Errors
+    /// [`RecoveryError::Write`], [`RecoveryError::Record`].
+    pub fn write(
+        &self,
+        disk: &Arc<dyn Disk>,
+        data_dir: &Path,
+        key: &RaftKey,
+    ) -> Result<(), RecoveryError> {
+        let name = member::log_dir_name(self.raft_id);
+        let path = data_dir.join(&name);
+        raft::seed(disk, &path, key, (self.raft_id, &self.own), &self.state)
+            .map_err(|err| RecoveryError::Write { path, err })?;
+        MemberRecord { raft_id: self.raft_id }.save(&**disk, data_dir)?;
+        if let Err(err) = member::remove_logs(&**disk, data_dir, &name) {
+            tracing::warn!(err = &err as &dyn std::error::Error, "failed to delete the former log");
+        }
+        Ok(())
+    }
+}
+
+/// Gives `node` its role in a cluster whose only manager is `own`.
+fn recast(node: &Node, own: NodeId) -> Option<StoreAction> {
+    let role = if node.id == own { NodeRole::Manager } else { NodeRole::Worker };
+    let mut next = Node { role, manager: None, ..node.clone() };
+    next.spec.role = role;
+    (next != *node).then(|| StoreAction::Update(Object::Node(Box::new(next))))
+}

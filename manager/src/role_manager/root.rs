@@ -1,0 +1,28 @@
+//! The steps of a rotation of the root certificate: all nodes trust the next root, then it signs, then the former one
+//! is dropped. A node that is down holds the rotation at a step from which it can still return.
+
+use crate::consensus::IdSource;
+use crate::store::State;
+use shoal_model::Cluster;
+use shoal_model::cluster::RootRotation;
+
+/// The cluster, if a rotation can take its next step.
+pub(super) fn due(state: &State) -> Option<&Cluster> {
+    let cluster = state.cluster().filter(|cluster| cluster.root_rotation.is_some())?;
+    let trust = Some(cluster.trust());
+    let mut descriptions = state.nodes().map(|node| node.description.as_ref());
+    descriptions.all(|it| it.is_some_and(|it| it.trust == trust)).then_some(cluster)
+}
+
+/// The cluster after that step.
+pub(super) fn advanced(cluster: &Cluster, ids: &dyn IdSource) -> Cluster {
+    let mut cluster = cluster.clone();
+    if let Some(RootRotation::Announcing(next)) = cluster.root_rotation.take() {
+        let former = std::mem::replace(&mut cluster.root_ca, next);
+        cluster.root_rotation = Some(RootRotation::Retiring(former));
+        // The digest in a token is public, so an old secret could be joined to the new one.
+        cluster.worker_secret.secret = ids.secret();
+        cluster.manager_secret.secret = ids.secret();
+    }
+    cluster
+}

@@ -1,0 +1,139 @@
+//! The operator's keys and what they open: locked managers and backups.
+
+use crate::cluster::{self, ask, require_manager};
+use crate::error::{ApiError, ApiResult};
+use crate::json::Json;
+use crate::ops::{InitOptions, LocalState, StateSummary};
+use crate::request::{JsonBody, Params};
+use crate::state::Api;
+use axum::Router;
+use axum::body::Body;
+use axum::extract::State;
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use futures_util::{StreamExt as _, stream};
+use http::{HeaderMap, StatusCode, header};
+use serde_json::json;
+use shoal_model::cluster::{Redacted, UnlockKey};
+use shoal_model::control::request::UpdateCluster;
+use std::io;
+
+/// As in Docker, since scripts look for it.
+const KEY_PREFIX: &str = "SWMKEY-1-";
+/// Carries the key of a backup.
+const KEY_HEADER: &str = "x-shoal-backup-key";
+/// Maximum bytes of a backup that is restored. It is checked in memory.
+const BACKUP_BYTES_MAX: usize = 2 << 30;
+/// Attempts to put a key in force while others change the cluster.
+const ATTEMPTS_MAX: u32 = 5;
+
+pub(super) fn routes() -> Router<Api> {
+    Router::new()
+        .route("/swarm/unlockkey", get(unlock_key))
+        .route("/swarm/unlock", post(unlock))
+        .route("/shoal/v1/swarm/survivor", get(preview))
+        .route("/shoal/v1/swarm/backup", get(backup))
+        .route("/shoal/v1/swarm/restore", post(restore))
+}
+
+/// A new key is put in force after it was sent, and before the response ends. A crash then never leaves a manager
+/// locked with a key that nobody has seen.
+async fn unlock_key(State(api): State<Api>) -> ApiResult {
+    let cluster = cluster::cluster(&api).await?;
+    let key = cluster.next_unlock_key.as_ref().or(cluster.unlock_key.as_ref());
+    let text = key.map(|key| format!("{KEY_PREFIX}{}", STANDARD_NO_PAD.encode(key.0)));
+    let answer = json!({ "UnlockKey": text.unwrap_or_default() });
+    let Some(next) = cluster.next_unlock_key else {
+        return Ok(Json(answer).into_response());
+    };
+    let rest = async move {
+        // Spawned, because a client may hang up once it has the key.
+        if let Err(err) = tokio::spawn(put_in_force(api, next)).await? {
+            tracing::error!(err = err.message(), "failed to put the new unlock key in force");
+            return Err(io::Error::other(err.message().to_owned()));
+        }
+        Ok("\n".to_owned())
+    };
+    let body = stream::iter([Ok(answer.to_string())]).chain(stream::once(rest));
+    Ok(([(header::CONTENT_TYPE, "application/json")], Body::from_stream(body)).into_response())
+}
+
+async fn put_in_force(api: Api, key: UnlockKey) -> ApiResult<()> {
+    for attempt in 1..=ATTEMPTS_MAX {
+        let unchanged = UpdateCluster::of(&cluster::cluster(&api).await?);
+        match ask(&api, UpdateCluster { received_unlock_key: Some(key.clone()), ..unchanged }).await
+        {
+            Ok(()) => break,
+            Err(err) if attempt == ATTEMPTS_MAX => return Err(err),
+            Err(_) => {}
+        }
+    }
+    Ok(api.cluster.settle_keys().await?)
+}
+
+fn parse_key(text: &str) -> ApiResult<UnlockKey> {
+    let bytes = text.trim().strip_prefix(KEY_PREFIX).and_then(|it| STANDARD_NO_PAD.decode(it).ok());
+    bytes.and_then(|bytes| bytes.try_into().ok()).map(Redacted).ok_or_else(|| {
+        ApiError::bad_request(format!(
+            "invalid key string: expected `{KEY_PREFIX}` and 43 characters"
+        ))
+    })
+}
+
+async fn unlock(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult {
+    let key = body.string("UnlockKey")?;
+    body.done()?;
+    if api.cluster.local().state != LocalState::Locked {
+        require_manager(&api)?;
+        return Err(ApiError::new(StatusCode::CONFLICT, "swarm is not locked"));
+    }
+    api.cluster.unlock(parse_key(&key)?).await?;
+    Ok(StatusCode::OK.into_response())
+}
+
+async fn preview(State(api): State<Api>) -> ApiResult {
+    require_manager(&api)?;
+    Ok(summary(&api.cluster.preview_new_cluster().await?))
+}
+
+fn backup_key(headers: &HeaderMap) -> ApiResult<UnlockKey> {
+    parse_key(headers.get(KEY_HEADER).and_then(|value| value.to_str().ok()).unwrap_or_default())
+}
+
+async fn backup(State(api): State<Api>, params: Params, headers: HeaderMap) -> ApiResult {
+    require_manager(&api)?;
+    Ok(api.cluster.backup(backup_key(&headers)?, params.flag("force")).await?.into_response())
+}
+
+async fn restore(
+    State(api): State<Api>,
+    params: Params,
+    headers: HeaderMap,
+    body: Body,
+) -> ApiResult {
+    let key = backup_key(&headers)?;
+    let backup = axum::body::to_bytes(body, BACKUP_BYTES_MAX).await;
+    let backup =
+        backup.map_err(|err| ApiError::bad_request(format!("failed to read the backup: {err}")))?;
+    let options = (!params.flag("dryRun")).then(|| InitOptions {
+        listen_addr: params.text("listenAddr"),
+        advertise_addr: params.text("advertiseAddr"),
+        ..InitOptions::default()
+    });
+    Ok(summary(&api.cluster.restore(backup.into(), key, options).await?))
+}
+
+fn summary(state: &StateSummary) -> Response {
+    Json(json!({
+        "ClusterID": state.cluster_id,
+        "ChangedAt": state.changed_at,
+        "Services": state.services,
+        "Nodes": state.nodes,
+        "Networks": state.networks,
+        "Secrets": state.secrets,
+        "Demoted": state.demoted,
+    }))
+    .into_response()
+}

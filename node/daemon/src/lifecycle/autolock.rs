@@ -1,0 +1,46 @@
+//! Keeps a manager's keys sealed with the cluster's unlock key.
+
+use super::context::Context;
+use super::error::LifecycleError;
+use shoal_manager::ManagerHandle;
+use shoal_model::rpc::RpcError;
+use std::time::Duration;
+
+/// Wait before another attempt, and while this manager's store catches up.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// Follows the store of `manager`. Never returns.
+pub(super) async fn follow(node: &Context, manager: Option<&ManagerHandle>) {
+    let Some(manager) = manager else {
+        return std::future::pending().await;
+    };
+    let mut watcher = manager.store().watch();
+    let is_outdated = || {
+        let view = manager.store().view();
+        view.cluster().is_some_and(|it| !node.files.keys.are_sealed_with(it.unlock_key.as_ref()))
+    };
+    let mut failing = false;
+    loop {
+        if !is_outdated() {
+            if watcher.next().await.is_none() {
+                return std::future::pending().await;
+            }
+            continue;
+        }
+        let failure = settle(node, manager).await.err();
+        if let Some(err) = failure.as_ref().filter(|_| !failing) {
+            tracing::warn!(%err, "failed to follow the cluster's unlock key; retrying");
+        }
+        failing = failure.is_some();
+        if is_outdated() {
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+}
+
+/// Asks a majority for the key: a store that replays its log passes through keys that the operator has thrown away.
+pub(super) async fn settle(node: &Context, manager: &ManagerHandle) -> Result<(), RpcError> {
+    let _turn = node.seal_turn.lock().await;
+    let cluster = manager.confirmed_cluster().await?;
+    Ok(node.files.keys.seal_with(cluster.unlock_key.as_ref()).map_err(LifecycleError::Seal)?)
+}

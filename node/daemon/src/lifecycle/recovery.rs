@@ -1,0 +1,171 @@
+//! Makes a member the only manager of its cluster: from its own log, or from a backup. Its agent and its tasks go on.
+
+use super::address;
+use super::context::Context;
+use super::error::LifecycleError;
+use super::role;
+use super::state::{Member, Role, State};
+use shoal_api::{InitOptions, StateSummary};
+use shoal_manager::manager::{ManagerError, Recovery};
+use shoal_manager::{ManagerHandle, Start, store};
+use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_model::{ClusterSpec, NodeId, NodeRole};
+use shoal_transport::{Identity, NodeKey};
+use std::net::SocketAddr;
+use tokio::sync::MutexGuard;
+
+pub(super) async fn force_new_cluster(
+    node: &Context,
+    options: &InitOptions,
+) -> Result<NodeId, RpcError> {
+    let member = node.state.get().require_member()?;
+    check_options(node, &member, options)?;
+    let _turn = role_turn(node).await;
+    let manager = survivor(node).await?;
+    // If anything fails, the role loop starts the manager again.
+    role::stop_manager(node, Role::FailedManager("it is becoming the only manager".to_owned()))
+        .await;
+    let state = manager.newest_state().map_err(LifecycleError::Recovery)?;
+    Ok(take_over(node, &member, state).await?)
+}
+
+/// What [`force_new_cluster`] would keep.
+pub(super) async fn preview(node: &Context) -> Result<StateSummary, RpcError> {
+    let state = survivor(node).await?.newest_state().map_err(LifecycleError::Recovery)?;
+    Ok(summary(node, &state))
+}
+
+/// For a manager whose log is lost. It stays the same node, so its volumes stay its own.
+pub(super) async fn restore_in_place(
+    node: &Context,
+    state: store::State,
+    options: &InitOptions,
+) -> Result<NodeId, RpcError> {
+    let member = node.state.get().require_member()?;
+    check_options(node, &member, options)?;
+    let _turn = role_turn(node).await;
+    if !matches!(*node.state.get(), State::Active(_, Role::FailedManager(_))) {
+        return Err(refused(
+            "a backup is restored on a node that is in no cluster, or on a manager that can't \
+             start: leave the cluster first with `shoal leave --force`",
+        ));
+    }
+    if state.node(member.node_id).is_none() {
+        return Err(refused(
+            "this node is not in the backup: leave its cluster first with `shoal leave --force`",
+        ));
+    }
+    if *member.agent.session_state().borrow() != shoal_agent::agent::SessionState::Searching {
+        return Err(refused(
+            "other managers of this cluster still have a leader: run `shoal node demote` and \
+             `shoal node promote` for this node on one of them",
+        ));
+    }
+    Ok(take_over(node, &member, state).await?)
+}
+
+/// This node's manager, unless others could go on without it: that would be two clusters.
+async fn survivor(node: &Context) -> Result<ManagerHandle, RpcError> {
+    let (manager, node_id) = node.state.get().require_manager()?;
+    let has_quorum = manager.confirmed_cluster().await.is_ok();
+    let members = manager.consensus().members();
+    let alone = matches!(members.as_slice(), [only] if only.node_id == node_id);
+    if has_quorum && !alone {
+        return Err(refused(
+            "the managers have a quorum, so a new cluster would run beside theirs: use `shoal \
+             node demote` to have fewer managers",
+        ));
+    }
+    Ok(manager)
+}
+
+async fn role_turn(node: &Context) -> MutexGuard<'_, ()> {
+    // The lock is fair, and this caller waits for it before the role loop lets go.
+    let ask = async { node.role_turn_wanted.notify_one() };
+    futures_util::future::join(node.role_turn.lock(), ask).await.0
+}
+
+fn check_options(node: &Context, member: &Member, options: &InitOptions) -> Result<(), RpcError> {
+    let invalid = |text: String| Err(RpcError::new(ErrorCode::InvalidArgument, text));
+    if options.spec != ClusterSpec::default() || options.signing_ca.is_some() {
+        let text = "`Spec`: the cluster keeps its settings: change them afterwards with `docker swarm update`";
+        return invalid(text.to_owned());
+    }
+    if options.advertise_addr.is_empty() {
+        return Ok(());
+    }
+    let (_, wanted) = address::choose(&node.options, &options.listen_addr, &options.advertise_addr)
+        .map_err(LifecycleError::Address)?;
+    if wanted != member.advertise {
+        return invalid(format!(
+            "`AdvertiseAddr`: {wanted}: the other nodes look for this manager at {}: give that, or none",
+            member.advertise
+        ));
+    }
+    Ok(())
+}
+
+async fn take_over(
+    node: &Context,
+    member: &Member,
+    state: store::State,
+) -> Result<NodeId, LifecycleError> {
+    let key = node.files.identity.load_or_make_key()?;
+    let (plan, identity) = plan(node, state, &key, member.advertise)?;
+    write(node, &plan)?;
+    node.files.identity.store(&identity)?;
+    member.ports.identity().swap(Some(identity));
+    let start = Start::Join(Vec::new());
+    role::start_manager(node, &*member.ports, member.node_id, member.advertise, start).await?;
+    tracing::warn!("this node is the only manager of its cluster now");
+    Ok(member.node_id)
+}
+
+pub(super) fn plan(
+    node: &Context,
+    state: store::State,
+    key: &NodeKey,
+    advertise: SocketAddr,
+) -> Result<(Recovery, Identity), LifecycleError> {
+    let (clock, ids) = (node.machine.wall_clock(), node.machine.ids());
+    let plan = Recovery::plan(
+        state,
+        (&key.signing_request()?, advertise),
+        node.files.keys.unlock_key(),
+        &*clock,
+        &*ids,
+    )?;
+    let identity = Identity::from_response(key.clone(), &plan.certificate)?;
+    Ok((plan, identity))
+}
+
+pub(super) fn write(node: &Context, plan: &Recovery) -> Result<(), LifecycleError> {
+    let key = node.files.keys.raft().map_err(ManagerError::Key)?;
+    Ok(plan.write(&node.machine.raft_disk(), &node.files.raft_folder(), &key)?)
+}
+
+pub(super) fn summary(node: &Context, state: &store::State) -> StateSummary {
+    let own = node.state.get().member().map(|member| member.node_id);
+    let managers =
+        state.nodes().filter(|it| it.manager.is_some() || it.spec.role == NodeRole::Manager);
+    let metas = state.services().map(|it| it.meta).chain(state.nodes().map(|it| it.meta));
+    let metas =
+        metas.chain(state.tasks().map(|it| it.meta)).chain(state.secrets().map(|it| it.meta));
+    let metas =
+        metas.chain(state.networks().map(|it| it.meta)).chain(state.cluster().map(|it| it.meta));
+    let mut services: Vec<_> = state.services().map(|it| it.spec.name.clone()).collect();
+    services.sort();
+    StateSummary {
+        cluster_id: state.cluster().map(|cluster| cluster.id.to_string()).unwrap_or_default(),
+        changed_at: metas.map(|meta| meta.updated_at).max().unwrap_or_default().rfc3339(),
+        services,
+        nodes: state.nodes().count(),
+        networks: state.networks().count(),
+        secrets: state.secrets().count(),
+        demoted: managers.filter(|it| Some(it.id) != own).map(|it| it.display_name()).collect(),
+    }
+}
+
+fn refused(text: &str) -> RpcError {
+    RpcError::new(ErrorCode::FailedPrecondition, text)
+}

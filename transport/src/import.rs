@@ -1,0 +1,94 @@
+//! Reads a certificate authority that a user brings, and tries it out before any node depends on it.
+
+use crate::ca::{Authority, SigningRequest, Subject};
+use crate::identity::{Identity, NodeKey};
+use crate::tls;
+use der::asn1::OctetString;
+use der::oid::db::rfc5912::{ID_EC_PUBLIC_KEY, SECP_256_R_1};
+use der::{Any, Decode, Encode, Tag};
+use rustls_pki_types::pem::PemObject;
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use shoal_model::cluster::{Redacted, RootCa};
+use shoal_model::error::chain;
+use shoal_model::{ClusterId, NodeId, NodeRole, Timestamp};
+use std::error::Error;
+use std::time::Duration;
+use x509_cert::Certificate;
+use x509_cert::ext::pkix::BasicConstraints;
+
+/// An authority must have this much of its life left, as in Docker.
+const LIFE_LEFT_MIN: Duration = Duration::from_secs(365 * 24 * 3600);
+
+/// Maximum bytes of a root certificate. Every node's description holds a copy.
+const CERTIFICATE_BYTES_MAX: usize = 4096;
+
+/// Why an authority can't be used.
+#[derive(Debug, thiserror::Error)]
+pub enum ImportError {
+    #[error("expected one PEM certificate of at most {CERTIFICATE_BYTES_MAX} bytes")]
+    Certificate,
+    #[error("expected an unencrypted ECDSA P-256 key in PEM; RSA is not supported")]
+    Key,
+    #[error("the certificate is not that of an authority: it lacks `CA:TRUE`")]
+    NotAuthority,
+    #[error("the certificate must be valid now, and for at least another year")]
+    Life,
+    #[error("nodes would not accept what this certificate and key sign: {reason}")]
+    Trial { reason: String },
+}
+
+/// Reads an authority from PEM texts.
+///
+/// # Errors
+/// See [`ImportError`].
+pub fn authority(certificate: &str, key: &str, now: Timestamp) -> Result<RootCa, ImportError> {
+    let mut all = CertificateDer::pem_slice_iter(certificate.as_bytes());
+    let certificate_der = match (all.next(), all.next()) {
+        (Some(Ok(der)), None) if der.len() <= CERTIFICATE_BYTES_MAX => der.to_vec(),
+        _ => return Err(ImportError::Certificate),
+    };
+    let key_der = match PrivateKeyDer::from_pem_slice(key.as_bytes()) {
+        Ok(PrivateKeyDer::Pkcs8(key)) => key.secret_pkcs8_der().to_vec(),
+        Ok(PrivateKeyDer::Sec1(key)) => {
+            pkcs8(key.secret_sec1_der()).map_err(|_| ImportError::Key)?
+        }
+        _ => return Err(ImportError::Key),
+    };
+    NodeKey::from_pkcs8_der(&key_der).map_err(|_| ImportError::Key)?;
+    let parsed = Certificate::from_der(&certificate_der).map_err(|_| ImportError::Certificate)?;
+    let parsed = parsed.tbs_certificate;
+    if !matches!(parsed.get::<BasicConstraints>(), Ok(Some((_, limits))) if limits.ca) {
+        return Err(ImportError::NotAuthority);
+    }
+    let from = Timestamp::from_unix(parsed.validity.not_before.to_unix_duration());
+    let until = Timestamp::from_unix(parsed.validity.not_after.to_unix_duration());
+    if from > now || until.since(now) < LIFE_LEFT_MIN {
+        return Err(ImportError::Life);
+    }
+    let root = RootCa { certificate_der, key_der: Redacted(key_der) };
+    try_out(&root, now).map_err(|err| ImportError::Trial { reason: chain(&*err) })?;
+    Ok(root)
+}
+
+/// DER of the subject and of the public key of a certificate.
+pub fn subject_and_key(certificate_der: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
+    let parsed = Certificate::from_der(certificate_der).ok()?.tbs_certificate;
+    Some((parsed.subject.to_der().ok()?, parsed.subject_public_key_info.to_der().ok()?))
+}
+
+fn try_out(root: &RootCa, now: Timestamp) -> Result<(), Box<dyn Error>> {
+    let key = NodeKey::generate()?;
+    let request = SigningRequest::parse(&key.signing_request()?)?;
+    let (node_id, cluster_id) = (NodeId::from_bits(1), ClusterId::from_bits(1));
+    let subject = Subject { node_id, role: NodeRole::Worker, cluster_id };
+    let der = Authority::load(root)?.issue(&subject, &request, now, LIFE_LEFT_MIN)?;
+    let identity = Identity::new(key, der, root.certificate_der.clone())?;
+    Ok(tls::check(&identity, UnixTime::since_unix_epoch(now.since(Timestamp(0))))?)
+}
+
+/// Wraps a key as `openssl ecparam` writes it (RFC 5915) in a `PrivateKeyInfo` (RFC 5208).
+fn pkcs8(sec1: &[u8]) -> der::Result<Vec<u8>> {
+    let sequence = |parts: &[Vec<u8>]| Any::new(Tag::Sequence, parts.concat())?.to_der();
+    let algorithm = sequence(&[ID_EC_PUBLIC_KEY.to_der()?, SECP_256_R_1.to_der()?])?;
+    sequence(&[0u8.to_der()?, algorithm, OctetString::new(sec1)?.to_der()?])
+}
