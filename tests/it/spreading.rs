@@ -148,6 +148,17 @@ fn root_name_of_a_worker_yields_to_managers_and_registries_and_a_dispute_is_refu
             test.shoal("manager1", &format!("svc inspect -f {format} {service}")).await
         };
         assert_eq!(pinned("up").await.trim(), format!("{name}@{digest}"));
+        // Whether or not some node can supply the registry's image, the worker's must not get the name.
+        drop(
+            test.cluster()
+                .host("manager1")
+                .unwrap()
+                .client(["image", "push", "--cluster", &name])
+                .output()
+                .await,
+        );
+        let id = test.shoal("worker1", &format!("images -q {name}")).await;
+        assert_ne!(id, test.shoal("worker2", &format!("images -q {name}")).await);
         registry.stop(test).await;
         assert_eq!(pinned("down").await.trim(), name);
     });

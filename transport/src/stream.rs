@@ -178,7 +178,7 @@ impl RpcStream {
         self
     }
 
-    pub(crate) fn set_frame_bytes_max(&mut self, bytes: usize) {
+    pub fn set_frame_bytes_max(&mut self, bytes: usize) {
         self.receiver.frame_bytes_max = bytes;
     }
 

@@ -29,6 +29,10 @@ const SETTLING_MS: u64 = 3_000;
 /// Time between two orders. Managers keep the spare copies, so they hear sooner.
 const MANAGER_ORDERS_PERIOD: Duration = Duration::from_secs(1);
 const WORKER_ORDERS_PERIOD: Duration = Duration::from_secs(5);
+/// The longest list of images fits. Decoded names take many times the room of their bytes.
+const FRAME_BYTES_MAX: usize = 5 << 20;
+/// Tags or dropped nodes of one request that are looked at.
+const ENTRIES_MAX: usize = 1_024;
 
 /// Serves [`shoal_model::rpc::Method::Images`].
 pub(crate) struct Tracker {
@@ -54,14 +58,19 @@ impl Tracker {
         caller: NodeId,
         mut stream: RpcStream,
     ) -> Result<(), StreamError> {
+        stream.set_frame_bytes_max(FRAME_BYTES_MAX);
         match stream.recv::<ImageRequest>().await? {
             None => Ok(()),
             Some(ImageRequest::Announce(holdings)) => self.listen(caller, holdings, stream).await,
             Some(ImageRequest::Resolve(name)) => {
                 stream.reply(&self.resolve(caller, &name).await).await
             }
-            Some(ImageRequest::Want(want)) => stream.reply(&self.guide(caller, &want)).await,
-            Some(ImageRequest::Permit { peer, image, tags }) => {
+            Some(ImageRequest::Want(mut want)) => {
+                want.dropped.truncate(ENTRIES_MAX);
+                stream.reply(&self.guide(caller, &want)).await
+            }
+            Some(ImageRequest::Permit { peer, image, mut tags }) => {
+                tags.truncate(ENTRIES_MAX);
                 let permit = self.with(|term, state, now_ms| {
                     Ok(term.swarms.permits(state, peer, &image, &tags, now_ms))
                 });

@@ -23,6 +23,11 @@ pub struct Distribution {
 }
 
 impl ImageStore {
+    /// Whether the registry of `reference` answers at all, even if it is too busy to serve.
+    pub async fn registry_answers(&self, reference: &Reference) -> bool {
+        Registry::reach(&self.inner.options, reference, None, false).await.is_ok()
+    }
+
     /// Resolves `reference` in its registry.
     ///
     /// # Errors

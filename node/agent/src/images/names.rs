@@ -11,6 +11,8 @@ use std::time::Duration;
 
 /// Longest wait for a registry while a node has a claim to the name.
 const REGISTRY_WAIT_MAX: Duration = Duration::from_secs(5);
+/// Longest wait for any sign of it after that.
+const PROBE_WAIT_MAX: Duration = Duration::from_secs(2);
 
 pub(super) async fn made_here(
     store: &ImageStore,
@@ -42,7 +44,12 @@ pub(super) async fn decide(
             Err(_) => {
                 let reason =
                     format!("the registry of `{}` did not respond in time", name.familiar());
-                (Silence::Unreachable, RpcError::new(ErrorCode::Unavailable, reason))
+                // The time may have gone into the pauses that a busy registry asks for.
+                let answers =
+                    tokio::time::timeout(PROBE_WAIT_MAX, store.registry_answers(name)).await;
+                let silence =
+                    if answers == Ok(true) { Silence::Troubled } else { Silence::Unreachable };
+                (silence, RpcError::new(ErrorCode::Unavailable, reason))
             }
         };
         if !stands(naming.rank, name, silence) {

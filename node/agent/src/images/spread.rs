@@ -222,8 +222,16 @@ impl Spread {
                 (None, None) => {
                     let none = format!("No such image: {}", name.familiar());
                     let naming = names::claims(&link, &name).await?;
-                    names::pin(&name, &naming.ok_or(RpcError::new(ErrorCode::NotFound, none))?)?
-                        .digest
+                    let naming = naming.ok_or(RpcError::new(ErrorCode::NotFound, none))?;
+                    let claimed = names::pin(&name, &naming)?.digest;
+                    // A worker can announce any name, and all nodes are about to get the tag.
+                    let store = self.0.engine.image_store();
+                    match naming.rank {
+                        shoal_model::images::Rank::MadeOnWorker => {
+                            names::decide(store, &name, Some(naming), None).await?.digest
+                        }
+                        _ => claimed,
+                    }
                 }
             };
             let name = if name.tag().is_some() { name.without_digest() } else { name };

@@ -104,6 +104,15 @@ fn scarce_pieces_go_out_once_and_bandwidth_is_bounded() {
 }
 
 #[test]
+fn one_peer_can_not_take_all_uploads() {
+    let upload = |peer, piece| Upload { peer: node(peer), hash: [piece; 32], began_us: 0 };
+    let mut uploads = Uploads::new(0);
+    let admitted = (0..20).filter(|piece| uploads.admit(upload('a', *piece), false).is_ok());
+    assert_eq!(admitted.count(), 6);
+    assert_eq!(uploads.admit(upload('b', 99), false), Ok(0));
+}
+
+#[test]
 fn registry_is_the_last_resort() {
     use RegistryUse::{Able, Fetching, Unable};
     let source = Source { node_id: node('A'), addr: ([127, 0, 0, 1], 1).into(), origin: true };

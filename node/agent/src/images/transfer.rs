@@ -39,6 +39,8 @@ const WATCHED_MAX: usize = 16;
 const ATTEMPTS_MAX: usize = 5;
 /// Maximum number of documents of an image: indexes, manifests, configuration.
 const DOCUMENTS_MAX: usize = 64;
+/// Less than this in [`STARVED_AFTER_MS`] is a trickle, and the leader is told as if nothing came.
+const PROGRESS_BYTES_MIN: u64 = 2 << 20;
 const NEWS_MAX: usize = 64;
 
 /// An image to get.
@@ -80,6 +82,8 @@ struct State {
     dropped: Vec<NodeId>,
     /// When something last arrived.
     fed: Instant,
+    /// When the transfer last made real progress, and the bytes that it had then.
+    progress: (Instant, u64),
     from_peers: u64,
     from_registry: u64,
 }
@@ -94,6 +98,7 @@ impl Transfer {
             registry_failure: None,
             dropped: Vec::new(),
             fed: Instant::now(),
+            progress: (Instant::now(), 0),
             from_peers: 0,
             from_registry: 0,
         };
@@ -138,7 +143,7 @@ impl Transfer {
                 image: self.order.image.clone(),
                 name: self.order.name.clone(),
                 registry: state.registry,
-                starved: state.idle_ms() >= STARVED_AFTER_MS,
+                starved: state.progress.0.elapsed() >= Duration::from_millis(STARVED_AFTER_MS),
                 dropped: state.dropped.clone(),
             }
         };
@@ -224,7 +229,7 @@ impl Transfer {
             outline = from_peers => outline,
         };
         let mut state = locked(&self.state);
-        state.fed = Instant::now();
+        state.restart_clocks();
         if state.registry == RegistryUse::Fetching && state.upstream.is_none() {
             state.registry = RegistryUse::Able;
         }
@@ -330,7 +335,7 @@ impl Transfer {
             let image = self.order.name.familiar();
             tracing::warn!(%node_id, image, reason, "a node is dropped as a source of an image");
             state.dropped.push(node_id);
-            state.fed = Instant::now();
+            state.restart_clocks();
         }
     }
 }
@@ -338,6 +343,11 @@ impl Transfer {
 impl State {
     fn idle_ms(&self) -> u64 {
         u64::try_from(self.fed.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    fn restart_clocks(&mut self) {
+        self.fed = Instant::now();
+        self.progress = (self.fed, self.from_peers + self.from_registry);
     }
 
     fn lose_registry(&mut self, error: RpcError) {
@@ -438,6 +448,9 @@ impl Gathering<'_> {
         let mut state = locked(&self.transfer.state);
         *counter(&mut state) += piece_bytes(blob, piece.index) as u64;
         state.fed = Instant::now();
+        if state.from_peers + state.from_registry >= state.progress.1 + PROGRESS_BYTES_MIN {
+            state.restart_clocks();
+        }
     }
 
     fn part_with(&mut self, peer: NodeId) {
@@ -453,7 +466,7 @@ impl Gathering<'_> {
         while self.calls.try_join_next().is_some() {}
         if self.board.is_complete() {
             // Unpacking takes its time.
-            locked(&self.transfer.state).fed = Instant::now();
+            locked(&self.transfer.state).restart_clocks();
             return Ok(());
         }
         if self.transfer.steer()? {

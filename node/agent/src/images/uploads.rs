@@ -48,7 +48,12 @@ impl Uploads {
         let own = self.open.iter().filter(|upload| upload.peer == new.peer).count();
         let wait_us = self.spent_until_us.saturating_sub(now_us);
         // The end of an upload may be heard after the peer's next request.
-        if fresh.clone().count() >= UPLOADS_MAX
+        // No peer counts for more than an honest one asks for, so that none can take all places.
+        let counts = |(at, upload): &(usize, &Upload)| {
+            let earlier = fresh.clone().take(*at).filter(|it| it.peer == upload.peer);
+            upload.peer == new.peer || earlier.count() < ASKED_PER_PEER_MAX
+        };
+        if fresh.clone().enumerate().filter(counts).count() >= UPLOADS_MAX
             || own >= 2 * ASKED_PER_PEER_MAX
             || wait_us > WAIT_MAX_US
         {

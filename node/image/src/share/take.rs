@@ -2,6 +2,7 @@
 
 use super::outline::Outline;
 use crate::content::{ContentError, READ_BYTES, TmpPath, sync_dir};
+use crate::hash::Hasher;
 use crate::image::Layer;
 use crate::index::{ImageRecord, Index, Standing};
 use crate::layer::{DOWNLOAD_CHUNKS_MAX, LayerError, Source, StagedLayer, stage_layer};
@@ -17,6 +18,10 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
+
+/// Before its digest is checked, a blob may unpack to this many times its size, plus [`UNCHECKED_BYTES`].
+const UNCHECKED_RATIO_MAX: u64 = 20;
+const UNCHECKED_BYTES: u64 = 64 << 20;
 
 /// An image on its way in. Layers that are complete stay while this lives.
 #[derive(Debug)]
@@ -90,6 +95,19 @@ impl Part {
     /// The file, to read what has been written.
     pub fn file(&self) -> &File {
         &self.file
+    }
+
+    /// Waits for all bytes, and hashes them.
+    async fn digest(self: Arc<Self>) -> io::Result<Digest> {
+        let (sender, mut chunks) = mpsc::channel::<io::Result<Bytes>>(1);
+        let mut hasher = Hasher::new(self.blob.algorithm());
+        let hash = async move {
+            while let Some(chunk) = chunks.recv().await {
+                hasher.update(&chunk?);
+            }
+            Ok(hasher.finish())
+        };
+        tokio::join!(hash, self.feed(sender)).0
     }
 
     /// Sends the bytes in order, as they become whole.
@@ -228,19 +246,44 @@ impl Intake {
         parts: &[Arc<Part>],
     ) -> Result<Option<(StagedLayer, Arc<Part>)>, TakeError> {
         let Some(part) = parts.iter().find(|part| part.blob == layer.blob) else { return Ok(None) };
+        // Until the digest is checked, the bytes may be a peer's bomb.
+        let trusted =
+            part.bytes.saturating_mul(UNCHECKED_RATIO_MAX).saturating_add(UNCHECKED_BYTES);
+        let mut staged = self.unpack(layer, part, trusted).await;
+        if let Err(LayerError::Unpack(UnpackError::Limit { .. } | UnpackError::DiskFull { .. })) =
+            staged
+        {
+            let found = Arc::clone(part).digest().await.map_err(LayerError::Read)?;
+            staged = match found == part.blob {
+                true => self.unpack(layer, part, u64::MAX).await,
+                false => Err(LayerError::BlobDigest { expected: part.blob.clone(), found }),
+            };
+        }
+        match staged {
+            Ok(staged) => Ok(Some((staged, Arc::clone(part)))),
+            Err(
+                err @ (LayerError::Content(_)
+                | LayerError::Thread(_)
+                | LayerError::Unpack(UnpackError::DiskFull { .. })),
+            ) => Err(err.into()),
+            Err(err) => Err(TakeError::Bytes { blob: layer.blob.clone(), err }),
+        }
+    }
+
+    async fn unpack(
+        &self,
+        layer: &Layer,
+        part: &Arc<Part>,
+        bytes_max: u64,
+    ) -> Result<StagedLayer, LayerError> {
         let (sender, receiver) = mpsc::channel(DOWNLOAD_CHUNKS_MAX / 4);
-        let (job, _cancel) = self.store.job(layer, Source::Stream(receiver), Box::new(|_| {}));
+        let (mut job, _cancel) = self.store.job(layer, Source::Stream(receiver), Box::new(|_| {}));
+        job.limits.total_bytes_max = job.limits.total_bytes_max.min(bytes_max);
         let mut feed = tokio::task::JoinSet::new();
         feed.spawn(Arc::clone(part).feed(sender));
         let content = Arc::clone(&self.store.inner.content);
         let staged = tokio::task::spawn_blocking(move || stage_layer(&content, job)).await;
-        match staged.map_err(LayerError::Thread)? {
-            Ok(staged) => Ok(Some((staged, Arc::clone(part)))),
-            Err(
-                err @ (LayerError::Content(_) | LayerError::Unpack(UnpackError::DiskFull { .. })),
-            ) => Err(err.into()),
-            Err(err) => Err(TakeError::Bytes { blob: layer.blob.clone(), err }),
-        }
+        staged.map_err(LayerError::Thread)?
     }
 }
 
