@@ -165,7 +165,7 @@ impl Cache {
                     let (dir, tmp) =
                         (self.mount_dir(&entry.id), self.dir.join("tmp").join(entry.id.hex()));
                     blocking("remove a cache mount", move || {
-                        private_dir(&tmp).and_then(|()| std::fs::rename(dir, &tmp))?;
+                        private_dir(&tmp).and_then(|()| std::fs::rename(dir, tmp.join("old")))?;
                         remove_tree(&tmp)
                     })
                     .await?;

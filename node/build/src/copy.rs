@@ -213,6 +213,7 @@ async fn remote(
     permit(job.options.client.as_deref(), input).await?;
     let checksum = instruction.flag("checksum");
     let mismatch = |found: &str| {
+        let url = shoal_engine::image::mask_credentials(url);
         invalid(format!("digest mismatch: `{url}` has {found}, which is not its --checksum"))
     };
     if fetch::is_git(url) {
@@ -309,6 +310,9 @@ impl Destination {
 
     fn write(&self, source: &Source, root: &Root) -> io::Result<()> {
         let node = source.node()?;
+        if !node.is_dir() && self.excluded.excludes(source.name.as_os_str().as_encoded_bytes()) {
+            return Ok(());
+        }
         let is_archive = source.unpack && fetch::holds_archive(&node)?;
         let is_tree = is_archive || node.is_dir();
         let is_inside = self.parents

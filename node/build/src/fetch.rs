@@ -93,6 +93,11 @@ pub(crate) async fn clone(address: &str, scratch: &Path, asker: Asker) -> Result
     run(&["checkout", "-q", "FETCH_HEAD"]).await?;
     run(&["submodule", "-q", "update", "--init", "--recursive"]).await?;
     let keeps_git_dir = asker == Asker::Dockerfile { keeps_git_dir: true };
+    if keeps_git_dir && mask_credentials(url) != url && dir.join(".gitmodules").exists() {
+        return Err(invalid(
+            "the submodules would keep the URL's password in the image: leave out --keep-git-dir, or clone in a RUN with a secret",
+        ));
+    }
     if keeps_git_dir {
         // Neither a password nor the times of this checkout belong into an image.
         run(&["remote", "set-url", "--", "origin", &mask_credentials(url)]).await?;

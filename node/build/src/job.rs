@@ -24,7 +24,9 @@ use tokio::sync::{Mutex, Notify, OnceCell, Semaphore, SetOnce, mpsc};
 use tokio_util::sync::CancellationToken;
 
 /// A part of every key. It changes when the same inputs give another result.
-const KEY_VERSION: u32 = 2;
+const KEY_VERSION: u32 = 3;
+/// The shortest prefix of an id that names an image in a Dockerfile.
+const ID_DIGITS_MIN: usize = 12;
 
 pub(crate) struct Job<'a> {
     pub(crate) engine: &'a EngineHandle,
@@ -153,7 +155,11 @@ impl Job<'_> {
         let fits = |image: &Image| {
             !self.options.pull && platform.as_ref().is_none_or(|wanted| *wanted == image.platform())
         };
-        let image = match self.engine.image_inspect(name).ok().filter(fits) {
+        // With a few digits, a Dockerfile could guess the steps of other people's builds.
+        let digits = name.strip_prefix("sha256:").unwrap_or(name);
+        let is_meant =
+            |image: &Image| digits.len() >= ID_DIGITS_MIN || !image.id.hex().starts_with(digits);
+        let image = match self.engine.image_inspect(name).ok().filter(fits).filter(is_meant) {
             Some(image) => image,
             None => self.pull(name, platform.unwrap_or_default(), step).await?,
         };
@@ -234,9 +240,13 @@ impl Job<'_> {
             return Ok(Some(miss));
         }
         let known = self.cache.touch(&miss.key, None).await;
-        let Some(found) = self.find(&miss.key, stage, known.as_ref()).await? else {
-            return Ok(Some(miss));
+        let imported = self.find_imported(&miss.key, stage).await?;
+        let is_imported = imported.is_some();
+        let found = match imported {
+            None => self.find(&miss.key, stage, known.as_ref()).await?,
+            found => found,
         };
+        let Some(found) = found else { return Ok(Some(miss)) };
         let files = match &found.layer {
             Some(layer) => Some(self.stack(stage, layer, known.as_ref()).await?),
             None => None,
@@ -245,9 +255,24 @@ impl Job<'_> {
         if known.is_some_and(|known| (known.created, known.image.as_ref()) == (found.created, id)) {
             stage.advance(&miss.key, text, self.time(found.created), files);
         } else {
-            self.remember(stage, miss, found.created, files).await?;
+            // Only this build has chosen to trust its imports. A key that no step has keeps their layers from being swept.
+            let own_key = if is_imported {
+                sha256(format!("imported {}", miss.key))
+            } else {
+                miss.key.clone()
+            };
+            self.remember(stage, (miss, own_key), found.created, files).await?;
         }
         self.tell(stage.step, StepEvent::Cached).await.map(|()| None)
+    }
+
+    async fn find_imported(&self, key: &Digest, stage: &Stage) -> Result<Option<CachedStep>> {
+        for source in self.imports.get_or_try_init(|| self.open_imports(stage.step)).await? {
+            if let Some(found) = self.ask(source.as_ref(), key, stage).await? {
+                return Ok(Some(found));
+            }
+        }
+        Ok(None)
     }
 
     async fn find(
@@ -257,11 +282,6 @@ impl Job<'_> {
         known: Option<&Record>,
     ) -> Result<Option<CachedStep>> {
         let store = self.engine.image_store();
-        for source in self.imports.get_or_try_init(|| self.open_imports(stage.step)).await? {
-            if let Some(found) = self.ask(source.as_ref(), key, stage).await? {
-                return Ok(Some(found));
-            }
-        }
         let own = known
             .and_then(|known| CachedStep::on_top_of(store, known.image.as_ref(), known.created));
         match (own, self.neighbours) {
@@ -327,13 +347,14 @@ impl Job<'_> {
                 self.create(stage.base.machine(), &stage.files.layers, changes, Role::Step).await?;
             files = (image.layers.len() > stage.files.layers.len()).then_some(image);
         }
-        self.remember(stage, miss, crate::cache::now(), files).await
+        let own_key = miss.key.clone();
+        self.remember(stage, (miss, own_key), crate::cache::now(), files).await
     }
 
     async fn remember(
         &self,
         stage: &mut Stage,
-        miss: Miss,
+        (miss, own_key): (Miss, Digest),
         created: Timestamp,
         files: Option<Image>,
     ) -> Result<()> {
@@ -344,7 +365,7 @@ impl Job<'_> {
         }
         stage.advance(&miss.key, &miss.text, self.time(created), files);
         record.top = stage.top().cloned();
-        self.cache.insert(miss.key, record).await
+        self.cache.insert(own_key, record).await
     }
 
     /// Adds a step that changes no file. Its time is cached, so that the same build gives the same image id.

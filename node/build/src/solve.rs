@@ -9,6 +9,9 @@ use crate::{copy, run};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use shoal_engine::image::dockerfile::{Dockerfile, Instruction, Keyword, Settings};
 
+/// Most bytes of the options and paths of one instruction, once they are expanded.
+const ARGUMENT_BYTES_MAX: usize = 4 << 20;
+
 /// Returns the target, or the first error. No step is running any more by then.
 pub(crate) async fn solve(job: &Job<'_>) -> Result<Stage> {
     let (target, over) = (job.plan.target, &job.cancel.child_token());
@@ -152,6 +155,16 @@ async fn carry_out(
     escape: char,
 ) -> Result<()> {
     let scope = stage.scope(escape);
+    // Each word has a bound of its own, but there can be thousands. The shell expands the command of a RUN.
+    let copies = matches!(instruction.keyword, Keyword::Add | Keyword::Copy);
+    let mut bytes = 0;
+    for word in instruction.flags.iter().chain(instruction.args.iter().filter(|_| copies)) {
+        let forms = [scope.word(word), scope.document(word)];
+        bytes += forms.into_iter().flatten().map(|text| text.len()).max().unwrap_or(0);
+        if bytes > ARGUMENT_BYTES_MAX {
+            return Err(invalid("with their variables, the arguments are longer than 4 MiB"));
+        }
+    }
     match instruction.keyword {
         Keyword::Run => return Box::pin(run::run(job, stage, instruction, &scope)).await,
         Keyword::Add | Keyword::Copy => {

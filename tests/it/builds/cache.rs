@@ -70,7 +70,9 @@ fn root_a_cache_in_a_registry_serves_a_machine_without_one() {
             forget() { shoal rmi built; shoal image prune -f; shoal builder prune -af; }
             has 'failed to import the cache' build --cache-from $hub/c:max --cache-to type=registry,ref=$hub/c:max,mode=max --cache-to type=inline
             id=$(build -q); made=$(within 'echo $(cat /one /two)')
-            forget; is 0 ran --cache-from type=registry,ref=$hub/c:max; is $id build -q
+            forget; is 0 ran --cache-from type=registry,ref=$hub/c:max; is $id build -q --cache-from $hub/c:max
+            # A build that names no source does not get what another one has imported.
+            is 3 ran
             forget; echo 2 >input; is 1 ran --cache-from $hub/c:max; is "$made 2" within 'cat /one /two /out'
 
             steps "RUN $unique >/one"; build --cache-to $hub/c:min

@@ -17,6 +17,8 @@ fn root_malformed_dockerfiles_and_bombs_get_an_error() {
         refused Dockerfile:2 'RUN ["/absent"]'
         refused Dockerfile:3 'USER absent' 'RUN true'
         refused 'bytes' 'ENV A=aaaaaaaa' "$(yes 'ENV A=$A$A$A$A$A$A$A$A' | head -20)"
+        refused 'longer than 4 MiB' 'ARG A=aaaaaaaa' "$(yes 'ARG A=$A$A$A$A' | head -8)" "COPY $(yes '$A' | head -900 | xargs) /"
+        refused Dockerfile:2 "COPY --from=$(shoal images -q busybox | cut -c1-11) /bin /b"
         refused 'more than 512 stages' "$(yes 'FROM first' | head -600)"
         yes 'LABEL a=b' | head -100000 >>Dockerfile; fails 'more than 4000 instructions' build -q
         head -c 5000000 /dev/zero >Dockerfile; fails 'larger than' build -q
@@ -177,4 +179,16 @@ fn root_a_full_disk_fails_a_build_clearly_until_there_is_room() {
 #[ignore = "long: run by `cargo xtask long`"]
 fn root_a_build_fails_clearly_at_each_file_that_the_disk_refuses() {
     starved("nr_inodes", "iused", "", 1);
+}
+
+#[test]
+fn root_an_excluded_archive_stays_out_and_a_cache_mount_of_a_file_can_be_pruned() {
+    scene(
+        r#"
+        touch private; tar czf a.tgz private; rm private
+        steps 'ADD --exclude=*.tgz * /app/' 'RUN --mount=type=cache,from=busybox,source=/etc/passwd,target=/x true'
+        build; is Dockerfile within 'ls /app'
+        shoal builder prune -af
+    "#,
+    );
 }

@@ -23,6 +23,8 @@ const MESSAGE_BYTES_MAX: usize = 16 << 20;
 const CALLS_MAX: u32 = 4096;
 const CALL_WINDOW_BYTES: u32 = 1 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
+/// h2 charges each unread small frame up to 256 bytes. A client asks for every file of an export in one such frame.
+const SMALL_FRAMES_BUDGET: usize = 256 << 20;
 const PREFIX_BYTES: usize = 5;
 pub(crate) const CHUNK_BYTES: usize = 32 << 10;
 
@@ -321,6 +323,7 @@ pub(crate) async fn serve(
             .max_concurrent_streams(CALLS_MAX)
             .initial_window_size(CALL_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .data_frame_budget(SMALL_FRAMES_BUDGET)
             .handshake(connection)
             .await?;
         while let Some((request, respond)) = server.accept().await.transpose()? {
@@ -375,6 +378,7 @@ impl Channel {
             .enable_push(false)
             .initial_window_size(CALL_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .data_frame_budget(SMALL_FRAMES_BUDGET)
             .handshake(connection)
             .await?;
         Ok((Self(calls), carrying))
