@@ -16,7 +16,7 @@ mod tests;
 pub use bootstrap::{Founding, FoundingError, FoundingRequest, found};
 pub use member::{RecordError, forget};
 pub use place::JoinPlaceError;
-pub use recovery::{Recovery, RecoveryError, read_backup, write_backup};
+pub use recovery::{Recovery, RecoveryError, read_backup, renew_backup, write_backup};
 pub use system::{RandomIds, SystemClock};
 
 use crate::ca_server::CaServer;

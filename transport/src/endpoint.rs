@@ -243,7 +243,8 @@ impl Endpoint {
             streams_max: self.0.options.streams_max,
             window_bytes: self.0.options.window_bytes,
         };
-        let server = Arc::new(Server::new(handler, limits, self.0.tracker.clone()));
+        let server =
+            Arc::new(Server::new(handler, self.identity().clone(), limits, self.0.tracker.clone()));
         self.0.tracker.spawn(server.run(self.0.quic.clone()))
     }
 

@@ -1,11 +1,11 @@
 //! The serving side: access control for connections and calls, and concurrency limits.
 
-use crate::identity::PeerIdentity;
+use crate::identity::{Identity, IdentityHandle, PeerIdentity};
 use crate::rpc::{Peer, RpcHandler};
 use crate::strangers::Strangers;
 use crate::stream::{OPEN_FRAME_BYTES_MAX, Refused, RpcStream, StreamError, read_header};
 use quinn::{Connection, Incoming, RecvStream, SendStream, VarInt};
-use rustls_pki_types::CertificateDer;
+use rustls_pki_types::{CertificateDer, UnixTime};
 use shoal_model::rpc::Method;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -57,6 +57,7 @@ pub(crate) struct PeerLimits {
 
 pub(crate) struct Server {
     handler: Arc<dyn RpcHandler>,
+    identity: IdentityHandle,
     limits: PeerLimits,
     tracker: TaskTracker,
     connections: AtomicUsize,
@@ -100,11 +101,13 @@ impl Drop for Counted<'_> {
 impl Server {
     pub(crate) fn new(
         handler: Arc<dyn RpcHandler>,
+        identity: IdentityHandle,
         limits: PeerLimits,
         tracker: TaskTracker,
     ) -> Self {
         Self {
             handler,
+            identity,
             limits,
             tracker,
             connections: AtomicUsize::new(0),
@@ -138,6 +141,9 @@ impl Server {
     async fn connection(self: Arc<Self>, incoming: Incoming) {
         let _counted = Counted::new(&self.connections);
         let addr = canonical(incoming.remote_address());
+        // Before the handshake, so that no change falls between the two.
+        let own = self.identity.subscribe();
+        let trusted = own.borrow().clone();
         let Some(connection) = self.handshake(incoming, addr).await else {
             return;
         };
@@ -147,7 +153,11 @@ impl Server {
                     debug!(%addr, err = &err as &dyn std::error::Error, "peer left during the handshake");
                     return;
                 }
-                self.streams(&connection, addr, Some(identity), || ()).await;
+                tokio::select! {
+                    biased;
+                    () = loses_its_root(&connection, own, trusted) => close(&connection),
+                    () = self.streams(&connection, addr, Some(identity), || ()) => {}
+                }
             }
             Ok(None) => {
                 let place = self.anonymous.enter(addr.ip());
@@ -291,6 +301,30 @@ fn close(connection: &Connection) {
 /// IPv4 callers of a dual-stack socket have mapped addresses.
 fn canonical(addr: SocketAddr) -> SocketAddr {
     SocketAddr::new(addr.ip().to_canonical(), addr.port())
+}
+
+/// Ends when the root of the peer's certificate is retired. A certificate is otherwise checked only in the handshake,
+/// so the holder of a stolen key could keep a connection open through a rotation. Honest peers dial again.
+async fn loses_its_root(
+    connection: &Connection,
+    mut own: tokio::sync::watch::Receiver<Option<Identity>>,
+    mut before: Option<Identity>,
+) {
+    while own.changed().await.is_ok() {
+        let Some(now) = own.borrow_and_update().clone() else { continue };
+        let is_retired = |root: &[u8]| now.roots().all(|kept| kept != root);
+        if before.as_ref().is_some_and(|before| before.roots().any(is_retired)) {
+            let chain = connection.peer_identity();
+            let chain = chain.and_then(|it| it.downcast::<Vec<CertificateDer<'static>>>().ok());
+            if chain
+                .is_none_or(|chain| crate::tls::check_chain(&now, &chain, UnixTime::now()).is_err())
+            {
+                return;
+            }
+        }
+        before = Some(now);
+    }
+    std::future::pending().await
 }
 
 /// The identity in the peer's certificate; `None` without a certificate.

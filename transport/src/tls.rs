@@ -85,11 +85,20 @@ fn finish_client(mut config: ClientConfig) -> ClientConfig {
 
 /// Checks that peers would accept `identity` at the time `now`.
 pub(crate) fn check(identity: &Identity, now: UnixTime) -> Result<(), Error> {
-    let (chain, roots) = (identity.chain(), roots(identity.roots())?);
-    let certificate = CertificateDer::from(identity.certificate_der());
+    check_chain(identity, &identity.chain(), now)
+}
+
+/// Checks that `chain` leads to a root that `identity` trusts.
+pub(crate) fn check_chain(
+    identity: &Identity,
+    chain: &[CertificateDer<'_>],
+    now: UnixTime,
+) -> Result<(), Error> {
+    let (certificate, rest) = chain.split_first().ok_or(Error::NoCertificatesPresented)?;
+    let roots = roots(identity.roots())?;
     let algorithms = provider().signature_verification_algorithms.all;
-    let parsed = ParsedCertificate::try_from(&certificate)?;
-    verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &chain[1..], now, algorithms)
+    let parsed = ParsedCertificate::try_from(certificate)?;
+    verify_server_cert_signed_by_trust_anchor(&parsed, &roots, rest, now, algorithms)
 }
 
 fn roots<'a>(ders: impl IntoIterator<Item = &'a [u8]>) -> Result<RootCertStore, Error> {

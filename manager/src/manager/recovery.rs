@@ -91,6 +91,28 @@ pub fn read_backup(backup: &[u8], key: &UnlockKey) -> Result<State, RecoveryErro
     }
 }
 
+/// Withdraws what a backup would otherwise bring back: join tokens that were rotated since, and keys in the clear on a
+/// node that `is_sealed`.
+///
+/// # Errors
+/// See [`RecoveryError`].
+pub fn renew_backup(
+    state: &mut State,
+    is_sealed: bool,
+    clock: &dyn WallClock,
+    ids: &dyn IdSource,
+) -> Result<(), RecoveryError> {
+    let mut cluster = Cluster::clone(state.cluster().ok_or(RecoveryError::NoCluster)?);
+    cluster.worker_secret.secret = ids.secret();
+    cluster.manager_secret.secret = ids.secret();
+    cluster.spec.autolock |= is_sealed && state.feature_level() >= shoal_model::level::SECRETS;
+    let actions = vec![StoreAction::Update(Object::Cluster(Box::new(cluster)))];
+    match state.apply(state.version().0 + 1, &Command { time: clock.now(), actions }) {
+        (Outcome::Rejected(why), _) => Err(RecoveryError::Rejected(why)),
+        _ => Ok(()),
+    }
+}
+
 /// A state with one manager, not written anywhere yet.
 #[derive(Debug)]
 pub struct Recovery {

@@ -32,6 +32,19 @@ async fn streams_live_on_while_the_certificate_is_renewed() {
 }
 
 #[tokio::test]
+async fn a_stream_ends_when_the_root_of_its_caller_is_retired() {
+    let manager = Manager::start();
+    let caller = client(Some(manager.cluster.identity(20, NodeRole::Manager)));
+    let mut stream = caller.open(manager.addr, Expect::AnyManager, Method::Session).await.unwrap();
+    stream.send("before").await.unwrap();
+    assert_eq!(stream.recv::<String>().await.unwrap().unwrap(), "before");
+    let other_root = crate::fixture::Cluster::new(2);
+    manager.endpoint.identity().swap(Some(other_root.identity(10, NodeRole::Manager)));
+    let ended = tokio::time::timeout(DEADLINE, stream.recv::<String>()).await;
+    assert!(ended.expect("the connection is closed").is_err());
+}
+
+#[tokio::test]
 async fn a_server_presents_its_renewed_certificate() {
     let manager = Manager::start();
     let worker_now =

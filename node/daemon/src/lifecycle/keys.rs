@@ -116,6 +116,12 @@ impl Keys {
         Ok(())
     }
 
+    /// Writes only the node's key in the clear. Raft's would open the deleted blocks of the log, and older copies of it.
+    pub(super) fn unseal_without_raft(&self) -> Result<(), SealError> {
+        self.held().raft = None;
+        self.seal_with(None)
+    }
+
     /// Deletes the sealed keys of a node that has left.
     pub(super) fn forget(&self) -> Result<(), SealError> {
         *self.held() = Held::default();

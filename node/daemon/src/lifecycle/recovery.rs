@@ -6,6 +6,7 @@ use super::error::LifecycleError;
 use super::role;
 use super::state::{Member, Role, State};
 use shoal_api::{InitOptions, StateSummary};
+use shoal_manager::consensus::Leadership;
 use shoal_manager::manager::{ManagerError, Recovery};
 use shoal_manager::{ManagerHandle, Start, store};
 use shoal_model::rpc::{ErrorCode, RpcError};
@@ -55,7 +56,17 @@ pub(super) async fn restore_in_place(
             "this node is not in the backup: leave its cluster first with `shoal leave --force`",
         ));
     }
-    if *member.agent.session_state().borrow() != shoal_agent::agent::SessionState::Searching {
+    let root = state.cluster().map(|cluster| &cluster.root_ca.certificate_der);
+    let trusts = |own: Identity| {
+        root == Some(&own.trust().root_der) || root == own.trust().other_root_der.as_ref()
+    };
+    if !member.ports.identity().current().is_none_or(trusts) {
+        return Err(refused(
+            "the root certificate was rotated after this backup, so no node would accept this \
+             manager: use a newer one, or leave with `shoal leave --force` and let all nodes join again",
+        ));
+    }
+    if has_session(&member) {
         return Err(refused(
             "other managers of this cluster still have a leader: run `shoal node demote` and \
              `shoal node promote` for this node on one of them",
@@ -67,7 +78,11 @@ pub(super) async fn restore_in_place(
 /// This node's manager, unless others could go on without it: that would be two clusters.
 async fn survivor(node: &Context) -> Result<ManagerHandle, RpcError> {
     let (manager, node_id) = node.state.get().require_manager()?;
-    let has_quorum = manager.confirmed_cluster().await.is_ok();
+    // A manager that has stopped can't ask the others, but its node may have a session with their leader.
+    let has_stopped =
+        matches!(*manager.consensus().leadership().borrow(), Leadership::Stopped { .. });
+    let is_led = has_session(&*node.state.get().require_member()?);
+    let has_quorum = (has_stopped && is_led) || manager.confirmed_cluster().await.is_ok();
     let members = manager.consensus().members();
     let alone = matches!(members.as_slice(), [only] if only.node_id == node_id);
     if has_quorum && !alone {
@@ -77,6 +92,10 @@ async fn survivor(node: &Context) -> Result<ManagerHandle, RpcError> {
         ));
     }
     Ok(manager)
+}
+
+fn has_session(member: &Member) -> bool {
+    *member.agent.session_state().borrow() != shoal_agent::agent::SessionState::Searching
 }
 
 async fn role_turn(node: &Context) -> MutexGuard<'_, ()> {

@@ -32,8 +32,9 @@ pub(super) async fn follow_certificate(node: Arc<Context>, member: Arc<Member>) 
             // Also when no manager runs: a node that was demoted while its daemon was down, or whose log is damaged,
             // must not take up its old place when it is promoted again.
             NodeRole::Worker => {
-                demote(&node).await;
-                if let Err(err) = node.files.keys.seal_with(None) {
+                if demote(&node).await
+                    && let Err(err) = node.files.keys.unseal_without_raft()
+                {
                     tracing::error!(err = %chain(&err), "failed to unseal the keys of a former manager");
                 }
             }
@@ -81,11 +82,14 @@ async fn promote(node: &Context, member: &Member) {
     }
 }
 
-async fn demote(node: &Context) {
+/// Returns whether the log is gone.
+async fn demote(node: &Context) -> bool {
     stop_manager(node, Role::Worker).await;
-    if let Err(err) = node.files.forget_raft() {
-        tracing::error!(err = %chain(&err), "failed to delete the Raft log of a former manager");
+    let forgotten = node.files.forget_raft();
+    if let Err(err) = &forgotten {
+        tracing::error!(err = %chain(err), "failed to delete the Raft log of a former manager");
     }
+    forgotten.is_ok()
 }
 
 /// Enters [`Role::Manager`].

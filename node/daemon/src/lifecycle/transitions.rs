@@ -34,9 +34,13 @@ pub(super) async fn init(node: &Arc<Context>, options: InitOptions) -> Result<No
 /// Makes this node the only manager of the cluster in a backup.
 pub(super) async fn restore(
     node: &Arc<Context>,
-    state: store::State,
+    mut state: store::State,
     options: &InitOptions,
 ) -> Result<NodeId, RpcError> {
+    let (clock, ids) = (node.machine.wall_clock(), node.machine.ids());
+    let is_sealed = node.files.keys.unlock_key().is_some();
+    shoal_manager::manager::renew_backup(&mut state, is_sealed, &*clock, &*ids)
+        .map_err(LifecycleError::Recovery)?;
     if node.state.get().member().is_some() {
         return recovery::restore_in_place(node, state, options).await;
     }
