@@ -38,11 +38,14 @@ pub(crate) async fn unlock(test: &TestCluster, host: &str, key: &str) -> String 
     String::from_utf8(child.wait_with_output().await.unwrap().stderr).unwrap()
 }
 
+fn key_files(test: &TestCluster, host: &str) -> [bool; 3] {
+    ["node.key", "raft.key", "keys.sealed"].map(|it| certs(test, host).join(it).exists())
+}
+
 /// Waits until the keys of `host` are sealed and differ from `before`, or are in the clear for `None`.
 async fn wait_sealed(test: &TestCluster, host: &str, before: Option<&[u8]>) -> Vec<u8> {
     eventually(&format!("the keys of `{host}` follow the cluster"), async || {
-        let there =
-            ["node.key", "raft.key", "keys.sealed"].map(|it| certs(test, host).join(it).exists());
+        let there = key_files(test, host);
         let sealed = std::fs::read(certs(test, host).join("keys.sealed")).unwrap_or_default();
         let done = match before {
             Some(before) => there == [false, false, true] && sealed != before,
@@ -118,7 +121,14 @@ fn root_a_manager_that_missed_a_new_unlock_key_opens_with_the_old_one_once() {
         start(test, "manager3", "locked").await;
         assert_eq!(unlock(test, "manager3", &new).await, "");
         test.shoal("manager1", "node demote manager3").await;
-        wait_sealed(test, "manager3", None).await;
+        // Raft's key would open old copies of the log, so it never comes back in the clear.
+        eventually("`manager3` has only its own key", async || {
+            let there = key_files(test, "manager3");
+            if there == [true, false, false] { Ok(()) } else { Err(format!("{there:?}")) }
+        })
+        .await;
+        test.shoal("manager1", "node promote manager3").await;
+        wait_sealed(test, "manager3", Some(&[])).await;
     });
 }
 

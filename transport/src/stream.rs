@@ -178,6 +178,7 @@ impl RpcStream {
         self
     }
 
+    /// Longer frames from the peer are refused before they are read.
     pub fn set_frame_bytes_max(&mut self, bytes: usize) {
         self.receiver.frame_bytes_max = bytes;
     }

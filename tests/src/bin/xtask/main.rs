@@ -27,7 +27,7 @@ usage: cargo xtask COMMAND
   check            format, lints, documentation, unused dependencies (installs cargo-machete if it is missing)
   deny             licences, advisories, sources (installs cargo-deny if it is missing)
   bench NAME [ARG…] run a benchmark with the `dist` profile: scheduler, raft, runtime, image; with the whole product, as root:
-                   cluster [network], failover, busy, run, dockerfile, agents, overlay [traffic|rolling|requests|tables],
+                   cluster [network], failover, busy, run, dockerfile, images, agents, overlay [traffic|rolling|requests|tables],
                    netstate [SERVICES], spread [shoal|swarm] [MB]
   bench build [COMMIT…]
                    time the first build and rebuilds of these commits and of HEAD
@@ -76,8 +76,8 @@ const LONG_PACKAGES: &[(&str, &str)] = &[
 ];
 /// What installs the libraries of `clients`.
 const CLIENT_PACKAGES: &[(&str, &str)] = &[("virtualenv", "virtualenv"), ("npm", "npm")];
-/// The client of Docker, wherever it comes from.
-const DOCKER_PACKAGE: (&str, &str) = ("docker.io", "docker");
+/// Docker's client. One scene needs Debian's, even if another one is first in `PATH`.
+const DOCKER_PACKAGE: (&str, &str) = ("docker.io", "/usr/bin/docker");
 
 /// Crates whose tests need neither root nor packages.
 const FAST: &[&str] =
@@ -254,7 +254,7 @@ fn bench(name: &str, further: &[&str]) -> Result<()> {
         "raft" => "shoal-manager",
         "runtime" => "shoal-runtime",
         "image" => "shoal-image",
-        "cluster" | "failover" | "busy" | "run" | "dockerfile" | "agents" | "spread"
+        "cluster" | "failover" | "busy" | "run" | "dockerfile" | "images" | "agents" | "spread"
         | "overlay" | "netstate" => {
             return measure(name, further);
         }
