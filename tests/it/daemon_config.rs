@@ -80,7 +80,8 @@ fn root_containers_stop_with_dockerd_unless_a_reload_turns_live_restore_on() {
         soon grep 'line 2: `mtu`' daemon.log
         is '[a=1] true' docker info -f '{{.Labels}} {{.LiveRestoreEnabled}}'
         refused 'line 2: `mtu`' dockerd --validate
-        down; up --config-file /dev/null --live-restore
+        down; up --config-file /dev/null --live-restore --feature buildkit=false
+        curl -si --unix-socket /run/docker.sock x/_ping | grep -i "builder-version: 1"
         is 'plain wanted' running
     "#,
     );

@@ -10,6 +10,8 @@ pub struct DaemonSettings {
     pub id: String,
     pub debug: bool,
     pub experimental: bool,
+    /// Clients are told to use the classic builder.
+    pub classic_builder: bool,
     pub live_restore: bool,
     pub labels: Vec<String>,
     pub registries: RegistrySettings,

@@ -249,6 +249,7 @@ fn shown(options: &DaemonOptions, id: String) -> Arc<DaemonSettings> {
         id,
         debug: options.debug,
         experimental: options.experimental,
+        classic_builder: options.features.get("buildkit") == Some(&false),
         live_restore: options.live_restore,
         labels: options.labels.clone(),
         registries: options.registries.clone(),

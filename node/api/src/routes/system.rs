@@ -40,6 +40,7 @@ async fn metrics(State(api): State<Api>) -> Response {
 }
 
 async fn ping(State(api): State<Api>) -> Response {
+    let builder = if api.cluster.settings().classic_builder { "1" } else { "2" };
     let local = api.cluster.local();
     let swarm = if local.control_available {
         "active/manager".to_owned()
@@ -53,7 +54,7 @@ async fn ping(State(api): State<Api>) -> Response {
             (header::CACHE_CONTROL, "no-cache, no-store, must-revalidate".to_owned()),
             (header::PRAGMA, "no-cache".to_owned()),
             (header::CONTENT_TYPE, "text/plain; charset=utf-8".to_owned()),
-            (header::HeaderName::from_static("builder-version"), "2".to_owned()),
+            (header::HeaderName::from_static("builder-version"), builder.to_owned()),
             (header::HeaderName::from_static("swarm"), swarm),
         ],
         "OK",

@@ -45,7 +45,7 @@ pub(super) const TABLE: &[Setting] = &[
         push(&mut o.engine.containers.storage_opts, v)
     }),
     map("feature", "features")
-        .does("cdi=false turns CDI off; other features make no difference", feature),
+        .does("cdi=false, or buildkit=false; other features make no difference", feature),
 ];
 
 fn ulimits(value: &Value) -> Result<Vec<String>, &'static str> {

@@ -172,7 +172,8 @@ pub(super) fn summary(node: &Context, state: &store::State) -> StateSummary {
         metas.chain(state.tasks().map(|it| it.meta)).chain(state.secrets().map(|it| it.meta));
     let metas =
         metas.chain(state.networks().map(|it| it.meta)).chain(state.cluster().map(|it| it.meta));
-    let mut services: Vec<_> = state.services().map(|it| it.spec.name.clone()).collect();
+    let mut services: Vec<_> =
+        state.services().filter(|it| !it.pending_delete).map(|it| it.spec.name.clone()).collect();
     services.sort();
     StateSummary {
         cluster_id: state.cluster().map(|cluster| cluster.id.to_string()).unwrap_or_default(),
