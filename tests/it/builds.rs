@@ -37,11 +37,12 @@ fn root_docker_builds_an_image_and_its_child() {
             docker build -t child . >&2
             docker run --rm child; docker run --rm child other
             docker run --rm --entrypoint cat child /data/list own
+            docker build --cache-from 127.0.0.1:1/absent . | grep -c 'Using cache' || true
             steps 'RUN exit 7'; docker build . >&2 || echo $?
             printf 'FROM absent AS skipped\nFROM busybox\nRUN exit 8\nFROM busybox\nCMD x\n' >Dockerfile; docker build . >&2 || echo $?"#;
         assert_eq!(
             test.docker_script(&format!("{PRELUDE}{script}")).await,
-            "default\nother\nindex.html\nhello you\n7\n8\n"
+            "default\nother\nindex.html\nhello you\n0\n7\n8\n"
         );
     });
 }

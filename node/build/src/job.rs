@@ -243,6 +243,7 @@ impl Job<'_> {
         let imported = self.find_imported(&miss.key, stage).await?;
         let is_imported = imported.is_some();
         let found = match imported {
+            None if self.options.is_classic && !self.options.cache_from.is_empty() => None,
             None => self.find(&miss.key, stage, known.as_ref()).await?,
             found => found,
         };

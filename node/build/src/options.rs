@@ -20,8 +20,9 @@ pub struct BuildOptions {
     pub contexts: BTreeMap<String, NamedContext>,
     /// The stage to build; `None`: the last.
     pub target: Option<String>,
-    /// Also build the unused stages that have no name. No `--target` can mean them, so they are there to be run.
-    pub runs_unnamed_stages: bool,
+    /// As in Docker's classic builder: without a target, unused stages without a name are built too, and `cache_from`
+    /// replaces the node's own cache.
+    pub is_classic: bool,
     pub names: Vec<Reference>,
     /// The result is only exported or built upon, and does not appear among the images.
     pub unlisted: bool,

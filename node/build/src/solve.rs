@@ -49,7 +49,8 @@ async fn build_stage(job: &Job<'_>, index: usize) -> Result<Stage> {
     want_sources(job, index, &plan.instructions[steps.clone()]);
     let is_extra = |other: &usize| {
         index == plan.target
-            && job.options.runs_unnamed_stages
+            && job.options.is_classic
+            && job.options.target.is_none()
             && plan.stages[*other].name.is_none()
     };
     let extras: Vec<_> = (0..index).filter(is_extra).collect();

@@ -41,9 +41,7 @@ pub(crate) fn options(params: &Params, headers: &HeaderMap) -> ApiResult<BuildOp
         contexts: contexts.collect::<ApiResult<_>>()?,
         dockerfile: params.get("dockerfile").map(str::to_owned),
         target: params.get("target").map(str::to_owned),
-        runs_unnamed_stages: !params.flag("skipunused")
-            && params.get("target").is_none()
-            && params.get("version") != Some("2"),
+        is_classic: !params.flag("skipunused") && params.get("version") != Some("2"),
         names: names.map(shoal_engine::new_tag).collect::<Result<_, _>>()?,
         args: fields.labels("buildargs")?,
         labels: fields.labels("labels")?,

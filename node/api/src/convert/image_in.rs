@@ -36,14 +36,11 @@ pub(crate) fn body_reader(request: Request) -> impl tokio::io::AsyncRead + Send 
     Box::pin(StreamReader::new(data.map_err(std::io::Error::other)))
 }
 
-/// Reads the credentials of a pull.
-pub(crate) fn registry_auth(headers: &HeaderMap) -> ApiResult<Option<RegistryAuth>> {
-    let Some(header) = headers.get("x-registry-auth") else {
-        return Ok(None);
-    };
-    // A header that is not text is not base64 either.
-    RegistryAuth::from_header(header.to_str().unwrap_or("?"))
-        .map_err(|err| ApiError::bad_request(err.to_string()))
+/// Reads the credentials of a pull or push. As in Docker, a malformed header means none: aiodocker sends `placeholder`.
+pub(crate) fn registry_auth(headers: &HeaderMap) -> Option<RegistryAuth> {
+    let header = headers.get("x-registry-auth")?.to_str().ok()?;
+    let read = RegistryAuth::from_header(header);
+    read.inspect_err(|err| tracing::debug!(%err, "credentials were ignored")).ok()?
 }
 
 /// The name that `repo` and `tag` give to an image.

@@ -34,7 +34,7 @@ pub(super) fn push(api: &Api, name: &str, params: &Params, headers: &HeaderMap) 
         Some(_) => return Err(ApiError::field("compression", "expected gzip or zstd")),
     };
     let platform = image_in::selected_platform(params, "platform")?;
-    let how = Push { auth: registry_auth(headers)?, platform, codec };
+    let how = Push { auth: registry_auth(headers), platform, codec };
     let first = format!("The push refers to repository [{}]", name.repository());
     let (engine, tagged) = (api.engine.clone(), tagged(api, &name));
     let (tagged, failure) =
@@ -112,7 +112,7 @@ async fn list(
     params: Params,
     headers: HeaderMap,
 ) -> ApiResult {
-    let (store, name, auth) = (api.engine.image_store(), name(&params)?, registry_auth(&headers)?);
+    let (store, name, auth) = (api.engine.image_store(), name(&params)?, registry_auth(&headers));
     let found = match list.as_str() {
         "repositories" => store.catalogue(&name, auth.as_ref()).await.map(Value::from),
         "tags" => store.tags(&name, auth.as_ref()).await.map(Value::from),
@@ -130,7 +130,7 @@ async fn list(
 
 async fn remove(State(api): State<Api>, params: Params, headers: HeaderMap) -> ApiResult {
     let name = name(&params)?;
-    let deleted = api.engine.image_store().delete_remote(&name, registry_auth(&headers)?).await;
+    let deleted = api.engine.image_store().delete_remote(&name, registry_auth(&headers)).await;
     let digest = deleted.map_err(|err| failure(&format!("delete `{}`", name.familiar()), &err))?;
     Ok(Json(json!({ "Deleted": name.with_digest(digest).familiar() })).into_response())
 }

@@ -41,7 +41,7 @@ async fn distribution(
     let Some(name) = rest.strip_suffix("/json") else {
         return Err(ApiError::not_found(format!("page not found: GET /distribution/{rest}")));
     };
-    let auth = registry_auth(&headers)?;
+    let auth = registry_auth(&headers);
     if let Ok(name) = Reference::parse(name)
         && let Some(found) = api.cluster.resolve_image(name, auth.clone()).await?
     {
@@ -78,8 +78,7 @@ async fn search(State(api): State<Api>, params: Params, headers: HeaderMap) -> A
     };
     let place = Reference::parse(&format!("{registry}/search"))
         .map_err(|err| ApiError::field("term", err))?;
-    let found =
-        api.engine.image_store().search(&place, term, limit, registry_auth(&headers)?).await;
+    let found = api.engine.image_store().search(&place, term, limit, registry_auth(&headers)).await;
     let mut found = found.map_err(|err| ApiError::internal(chain(&err)))?;
     found.retain(|row| {
         row.stars >= stars && official != Some(!row.is_official) && automated != Some(true)
@@ -121,7 +120,7 @@ async fn create(
 
 async fn pull(api: &Api, image: &str, params: &Params, headers: &HeaderMap) -> ApiResult {
     let platform = image_in::target_platform(params)?.unwrap_or_default();
-    let auth = registry_auth(headers)?;
+    let auth = registry_auth(headers);
     let names = names_to_pull(api, with_tag(image, params), auth.as_ref()).await?;
     let (sink, progress) = mpsc::channel(PROGRESS_EVENTS_MAX);
     let engine = api.engine.clone();
