@@ -195,6 +195,7 @@ async fn containers(test: &TestCluster, host: &str) -> BTreeSet<String> {
 #[test]
 fn root_damaged_files_of_a_worker_cost_no_container() {
     with_cluster(1, 1, async |test| {
+        test.allow_slow_restarts().await;
         let line =
             format!("svc create --name web --replicas 3 --constraint node.role==worker {SLEEP}");
         test.shoal("manager1", &line).await;

@@ -122,6 +122,7 @@ impl Flows {
 #[test]
 fn root_flows_outlive_daemons_managers_keys_and_updates_of_others() {
     netcheck::with_cluster(3, 2, async |test| {
+        test.allow_slow_restarts().await;
         let udp = format!("{PORT}:{PORT}/udp");
         let words = ["--constraint", &on("worker1"), "--publish", &udp];
         let stage = Stage::set(test, 1, "worker2", &words).await;

@@ -1,6 +1,7 @@
 //! Clusters for tests, and waiting for conditions.
 
 use crate::busybox::busybox_root;
+use serde_json::{Value, json};
 use shoal_playground::{Cluster, ClusterOptions, DaemonOptions, PlaygroundError};
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -212,6 +213,26 @@ impl TestCluster {
             let shown = self.shoal("manager1", "node ls --format {{.Status}}").await;
             let ready = shown.lines().filter(|line| *line == "Ready").count();
             if ready == count { Ok(()) } else { Err(shown) }
+        })
+        .await;
+    }
+
+    /// For tests that restart a daemon and expect its tasks to stay. Unoptimised daemons on busy cores may need more than
+    /// the default lease and down limit.
+    pub(crate) async fn allow_slow_restarts(&self) {
+        let socket = self.cluster().host("manager1").unwrap().socket();
+        let curl = async |args: &[&str]| {
+            let mut curl = tokio::process::Command::new("curl");
+            curl.args(["-sS", "--fail-with-body", "-m", "10", "--unix-socket"]).arg(&socket);
+            let output = curl.args(args).output().await.unwrap();
+            let text = String::from_utf8_lossy(&output.stdout).into_owned();
+            if output.status.success() { Ok(text) } else { Err(text) }
+        };
+        eventually("the cluster has a long lease", async || {
+            let mut swarm: Value = curl(&["http://shoal/swarm"]).await?.parse().unwrap();
+            swarm["Spec"]["Labels"] = json!({ "shoal.lease": "20s", "shoal.down-limit": "21s" });
+            let url = format!("http://shoal/swarm/update?version={}", swarm["Version"]["Index"]);
+            curl(&["--json", &swarm["Spec"].to_string(), &url]).await
         })
         .await;
     }

@@ -429,6 +429,7 @@ fn root_containers_are_attached_by_name_with_address_and_aliases() {
 #[test]
 fn root_names_and_new_connections_live_on_without_daemons() {
     with_cluster(1, 2, async |test| {
+        test.allow_slow_restarts().await;
         test.shoal("manager1", "network create -d overlay backend").await;
         let on_worker1 = ["--network", "backend", "--constraint", "node.hostname==worker1"];
         create_who(test, "web", 1, &on_worker1).await;

@@ -73,6 +73,7 @@ impl Reader {
 #[test]
 fn root_followed_service_logs_show_tasks_and_containers_that_come_later() {
     with_cluster(1, 2, async |test| {
+        test.allow_slow_restarts().await;
         let script = "echo hello from $(hostname); exec sleep 100000";
         let host = test.cluster().host("manager1").unwrap();
         host.shoal([

@@ -171,7 +171,8 @@ impl<'a> Run<'a> {
         test.cluster().join_all().await.unwrap();
         test.wait_ready(5).await;
         if !is_past_level_1(test, "manager1").await {
-            lengthen_lease(test).await;
+            // At feature level 1 even an announced restart must fit into the lease.
+            test.allow_slow_restarts().await;
         }
         let udp = format!("{PORT}:{PORT}/udp");
         let stage = Stage::set(test, 5, "manager2", &["--publish", &udp]).await;
@@ -315,17 +316,6 @@ async fn replace_binary(test: &mut TestCluster, name: &str, binary: &Path) {
     std::fs::rename(staged, &host.exe).unwrap();
     host.stop_daemon().await.unwrap();
     test.cluster_mut().restart_daemon(name).await.unwrap();
-}
-
-/// At feature level 1 a restart must fit into the lease. Unoptimised daemons on two busy cores need more than 2 s.
-async fn lengthen_lease(test: &TestCluster) {
-    let mut swarm = get(test, "manager1", "/swarm").await;
-    swarm["Spec"]["Labels"] = json!({ "shoal.lease": "20s", "shoal.down-limit": "21s" });
-    let path = format!("/swarm/update?version={}", swarm["Version"]["Index"]);
-    assert_eq!(
-        post(&test.cluster().host("manager1").unwrap().socket(), &path, &swarm["Spec"]).await,
-        ""
-    );
 }
 
 async fn all_processes(test: &TestCluster) -> BTreeSet<String> {

@@ -12,7 +12,7 @@ use std::time::Duration;
 const BURST: u64 = 64;
 /// Pause between them.
 const PERIOD: Duration = Duration::from_millis(2);
-/// Longest wait for a connection, and for the end of one.
+/// Longest wait for a connection, a read or a write.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The reader's observations.
@@ -28,6 +28,9 @@ struct Heard {
 pub(crate) fn run(to: SocketAddr, ended: &AtomicBool) -> Result<()> {
     let mut stream = TcpStream::connect_timeout(&to, PATIENCE).context("failed to connect")?;
     stream.set_nodelay(true)?;
+    // A read or write that has begun keeps its timeout, so a black hole would hang the report.
+    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_write_timeout(Some(PATIENCE))?;
     stream.write_all(&[ECHO])?;
     let reading = stream.try_clone()?;
     let reader = std::thread::spawn(move || listen(reading));
@@ -46,7 +49,6 @@ pub(crate) fn run(to: SocketAddr, ended: &AtomicBool) -> Result<()> {
     if let Err(error) = stream.shutdown(Shutdown::Write) {
         send_error = format!("{send_error} {error}");
     }
-    stream.set_read_timeout(Some(PATIENCE))?;
     let heard = reader.join().unwrap_or_default();
     Report::default()
         .number("sent", sent.into())
