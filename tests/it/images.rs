@@ -34,6 +34,24 @@ fn root_commit_and_export_keep_every_kind_of_change() {
 }
 
 #[test]
+fn root_archives_may_be_xz_or_bzip2() {
+    play(
+        r#"
+        mkdir app; head -c 300000 /dev/urandom >app/noise; printf 'FROM busybox\nCOPY noise /\n' >app/Dockerfile
+        sum=$(sha256sum <app/noise); has_noise() { has "$sum" shoal run --rm $1 sh -c 'sha256sum </noise'; }
+        for program in xz bzip2; do
+            tar -C app -c . | $program -1 >context
+            shoal build -t built - <context; has_noise built
+            DOCKER_BUILDKIT=0 docker build -t classic - <context; has_noise classic
+            shoal save built | $program -1 >saved; shoal rmi built classic; shoal load -i saved; has_noise built
+            shoal export $(shoal create built true) | $program -1 | shoal import - imported; has_noise imported
+            head -c -9000 saved >cut; fails 'damaged' shoal load -i cut; fails 'damaged' shoal import cut
+        done
+    "#,
+    );
+}
+
+#[test]
 fn root_saved_images_pass_through_skopeo() {
     play(
         r#"

@@ -90,6 +90,12 @@ fn root_buildx_bake_and_compose_build() {
 }
 
 #[test]
+#[ignore = "needs buildx and BuildKit: run by `cargo xtask clients`"]
+fn root_buildx_runs_buildkit_in_a_container() {
+    play("buildx_container");
+}
+
+#[test]
 fn root_shoal_prints_what_docker_prints() {
     play("same_output");
 }

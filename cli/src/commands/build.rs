@@ -26,8 +26,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tokio::time::MissedTickBehavior;
 
-/// Enough of standard input to tell an archive from a Dockerfile: more than a block of zstd.
-const PEEK_BYTES: u64 = 256 << 10;
+/// Enough of standard input to tell an archive from a Dockerfile: more than a block of bzip2.
+const PEEK_BYTES: u64 = 1 << 20;
 const REDRAW_PERIOD: Duration = Duration::from_millis(100);
 /// Secrets travel in a header.
 const SECRETS_BYTES_MAX: usize = 128 << 10;
@@ -225,7 +225,7 @@ type Packed = (Option<String>, Chunks);
 
 fn from_input(args: &BuildArgs) -> Result<Packed> {
     let mut start = read_input(PEEK_BYTES)?;
-    if is_archive(&mut start.as_slice()) {
+    if is_archive(&mut start.as_slice()).map_err(CliError::io("read standard input".to_owned()))? {
         let tar =
             chunks(move |sink| read_archive(&mut start.as_slice().chain(io::stdin().lock()), sink));
         return Ok((args.file.clone(), tar));

@@ -342,7 +342,7 @@ impl Destination {
         };
         match is_archive {
             true => read_archive(
-                &mut fetch::decompressed(node.open()?)?,
+                &mut io::BufReader::new(node.open()?),
                 &mut cancellable(&self.cancel, &mut sink),
             )?,
             false => {

@@ -1,26 +1,24 @@
-//! Sources on other machines, and the programs of the host that some sources need: `git`, `xz` and `bzip2`.
+//! Sources on other machines: URLs, and repositories by the host's `git`.
 //!
 //! Dropping one of these futures ends its download or kills its processes.
 
 use crate::error::{Result, blocking, failed, invalid};
 use futures_util::TryStreamExt as _;
+use nix::sys::resource::{Resource, setrlimit};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use shoal_engine::image::tree::{Node, Root, is_archive, path_of};
 use shoal_engine::image::{
     Algorithm, Digest, Hasher, ImageStore, LAYER_FILE_BYTES_MAX, mask_credentials, remove_tree,
 };
-use std::fs::File;
-use std::io::{self, BufRead, BufReader};
-use std::os::unix::fs::FileExt as _;
-use std::os::unix::process::CommandExt as _;
+use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::Command;
 
-/// The user and group of a decompressor.
-const NOBODY: u32 = 65534;
+/// Memory of each `git` process. A repository of a few kilobytes can name billions of files.
+const GIT_MEMORY_BYTES_MAX: u64 = 2 << 30;
 /// A server can make `git` print without end.
 const GIT_OUTPUT_BYTES_MAX: u64 = 64 << 10;
 
@@ -163,6 +161,8 @@ async fn git(dir: &Path, asker: Asker, args: &[&str]) -> Result<String> {
             .env("HOME", "/dev/null")
             .env_remove("GIT_ASKPASS");
     }
+    // SAFETY: the closure only makes system calls.
+    unsafe { command.pre_exec(confine) };
     let mut child =
         command.spawn().map_err(failed("run `git`: install it on the daemon's machine"))?;
     let mut group = KillOnDrop(child.id());
@@ -174,6 +174,14 @@ async fn git(dir: &Path, asker: Asker, args: &[&str]) -> Result<String> {
         true => output,
         false => Err(invalid(format!("`git {}` failed: {:.2000}", args[0], errors?))),
     }
+}
+
+/// Bounds the calling process, and ends it with the daemon.
+fn confine() -> io::Result<()> {
+    setrlimit(Resource::RLIMIT_DATA, GIT_MEMORY_BYTES_MAX, GIT_MEMORY_BYTES_MAX)?;
+    setrlimit(Resource::RLIMIT_FSIZE, LAYER_FILE_BYTES_MAX, LAYER_FILE_BYTES_MAX)?;
+    setrlimit(Resource::RLIMIT_CORE, 0, 0)?;
+    Ok(nix::sys::prctl::set_pdeathsig(Signal::SIGKILL)?)
 }
 
 /// Reads a pipe to its end, and returns the first bytes.
@@ -202,52 +210,5 @@ impl Drop for KillOnDrop {
 
 /// Whether a file is a tar archive in any compression that Docker knows. Blocks.
 pub(crate) fn holds_archive(file: &Node) -> io::Result<bool> {
-    Ok(file.is_file() && is_archive(&mut decompressed(file.open()?)?))
-}
-
-/// Undoes xz and bzip2. The reader of archives knows the other compressions itself. Blocks.
-pub(crate) fn decompressed(file: File) -> io::Result<Box<dyn BufRead>> {
-    let mut magic = [0; 6];
-    let count = file.read_at(&mut magic, 0)?;
-    let program = match magic[..count] {
-        [0xfd, b'7', b'z', b'X', b'Z', 0] => "xz",
-        [b'B', b'Z', b'h', _, b'1', b'A'] => "bzip2",
-        _ => return Ok(Box::new(BufReader::new(file))),
-    };
-    let mut command = std::process::Command::new(program);
-    command
-        .arg("-dc")
-        // An archive may ask for gigabytes. `xz -9` needs 65 MiB.
-        .env("XZ_OPT", "--memlimit-decompress=512MiB")
-        .stdin(file)
-        .stdout(Stdio::piped())
-        .stderr(Stdio::null())
-        .uid(NOBODY)
-        .gid(NOBODY);
-    let child = command.spawn().map_err(|err| {
-        io::Error::other(format!("`{program}`: {err}; install it on the daemon's machine"))
-    })?;
-    Ok(Box::new(BufReader::new(Filter(child))))
-}
-
-/// The output of a program.
-struct Filter(std::process::Child);
-
-impl io::Read for Filter {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        match self.0.stdout.as_mut().map_or(Ok(0), |output| output.read(buffer))? {
-            0 if !self.0.wait()?.success() => {
-                Err(io::Error::other("the compressed data is damaged"))
-            }
-            count => Ok(count),
-        }
-    }
-}
-
-impl Drop for Filter {
-    fn drop(&mut self) {
-        if let Err(err) = self.0.kill().and_then(|()| self.0.wait()) {
-            tracing::warn!(%err, "failed to end a decompressor");
-        }
-    }
+    Ok(file.is_file() && is_archive(&mut BufReader::new(file.open()?))?)
 }

@@ -69,7 +69,7 @@ impl Fetcher<'_> {
         blocking(READING, move || {
             let file = files.root.node(Path::new(&name))?;
             match fetch::holds_archive(&file)? {
-                true => unpack(&mut fetch::decompressed(file.open()?)?, dir),
+                true => unpack(&mut std::io::BufReader::new(file.open()?), dir),
                 false => Ok(files),
             }
         })

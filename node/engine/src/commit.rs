@@ -6,7 +6,7 @@ use crate::error::{EngineError, ErrorKind, Result};
 use crate::handle::EngineHandle;
 use crate::images::{image_error, resolve_error};
 use crate::info::{ContainerInfo, ContainerStatus};
-use crate::rootfs::{Layers, Root};
+use crate::rootfs::{Layers, Root, mount_writable};
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use serde_json::{Value, json};
@@ -160,11 +160,10 @@ impl EngineHandle {
         let upper = dir.map(|dir| (dir.join("upper"), dir.join("work")));
         let layers = Layers { lower: self.engine.env.lower(image).await?, upper };
         blocking("image mount", move || {
-            if let Some((upper, work)) = &layers.upper {
-                disk::create_dir_all(upper, 0o755)?;
-                disk::create_dir_all(work, 0o700)?;
-            }
-            layers.mount()
+            let Some((upper, work)) = &layers.upper else { return layers.mount() };
+            disk::create_dir_all(upper, 0o755)?;
+            disk::create_dir_all(work, 0o700)?;
+            mount_writable(&layers).map(Root::from_fd).map_err(EngineError::disk("mount", upper))
         })
         .await
     }

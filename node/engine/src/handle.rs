@@ -240,6 +240,7 @@ impl EngineHandle {
     ) -> Result<impl Future<Output = WaitResult> + Send + 'static> {
         let mut snapshots = self.entry(name).await?.snapshots;
         let before = snapshots.borrow_and_update().exits;
+        snapshots.borrow().awaited.notify_one();
         Ok(async move {
             let holds = |now: &Snapshot| match condition {
                 _ if now.gone => true,

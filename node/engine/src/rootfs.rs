@@ -8,6 +8,7 @@ use nix::fcntl::{AT_FDCWD, OFlag, openat};
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::stat::Mode;
+use nix::sys::statvfs::{FsFlags, fstatvfs};
 use nix::unistd::chdir;
 pub(crate) use shoal_image::tree::Root;
 use std::ffi::CString;
@@ -60,6 +61,15 @@ fn read_text(root: &Root, path: &str) -> Result<String> {
 
 /// Whether this kernel takes layer after layer, as those since 6.8 do.
 static TAKES_LAYERS: OnceLock<bool> = OnceLock::new();
+
+/// As [`mount_overlay`], for writing. overlayfs falls back to read-only if the disk has no room for its work directory.
+pub(crate) fn mount_writable(layers: &Layers) -> io::Result<OwnedFd> {
+    let mount = mount_overlay(layers)?;
+    if fstatvfs(&mount)?.flags().contains(FsFlags::ST_RDONLY) {
+        return Err(Errno::ENOSPC.into());
+    }
+    Ok(mount)
+}
 
 pub(crate) fn mount_overlay(layers: &Layers) -> io::Result<OwnedFd> {
     if TAKES_LAYERS.get() == Some(&false) {

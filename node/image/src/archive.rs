@@ -16,7 +16,7 @@ use crate::manifest::{
 };
 use crate::progress::ProgressSink;
 use crate::store::{Hold, ImageStore, ResolveError, layer_names};
-use crate::tree::compression::Compression;
+use crate::tree::compression::{Compression, decompressed, magic};
 use crate::tree::tarball::{Kind, TarError, TarReader};
 use crate::tree::unpack::clean;
 use crate::variants::{VARIANTS_MAX, Variant, blobs_of};
@@ -25,7 +25,7 @@ use shoal_model::digest::{Algorithm, Digest};
 use shoal_model::reference::{Reference, ReferenceError};
 use shoal_model::spec::Platform;
 use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader, Cursor, Read};
+use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::io::AsyncRead;
@@ -241,13 +241,8 @@ struct Spool {
 }
 
 impl Spool {
-    fn read_archive(content: &Arc<Content>, mut reader: ChunkReader) -> Result<Self, LoadError> {
-        let read = |err| LoadError::Tar(TarError::Read(err));
-        let mut magic = Vec::new();
-        (&mut reader).take(6).read_to_end(&mut magic).map_err(read)?;
-        let compression = Compression::of(&magic).map_err(unsupported)?;
-        let whole = Cursor::new(magic).chain(reader);
-        let decoder = compression.decoder(whole).map_err(read)?;
+    fn read_archive(content: &Arc<Content>, reader: ChunkReader) -> Result<Self, LoadError> {
+        let decoder = decompressed(reader).map_err(|err| LoadError::Tar(TarError::Read(err)))?;
         Self::read_tar(content, BufReader::with_capacity(crate::content::READ_BYTES, decoder))
     }
 
@@ -591,9 +586,8 @@ impl Spool {
     fn publish(&mut self, path: &str) -> Result<(Digest, u64, &'static str), LoadError> {
         let name = self.target(path)?;
         if let Some(Part::File(blob)) = self.parts.remove(&name) {
-            let mut magic = Vec::new();
-            std::fs::File::open(blob.path())
-                .and_then(|file| file.take(6).read_to_end(&mut magic))
+            let magic = std::fs::File::open(blob.path())
+                .and_then(|mut file| magic(&mut file))
                 .map_err(|err| ContentError::io("read", blob.path(), err))?;
             let compression = Compression::of(&magic);
             let compression = compression.map_err(unsupported)?;

@@ -2,7 +2,7 @@
 
 use crate::content::{ContentError, DOCUMENT_BYTES_MAX};
 use crate::dockerfile::{InstructionError, Settings};
-use crate::feed::feed;
+use crate::feed::feed_layer;
 use crate::hash::sha256;
 use crate::image::{Image, Layer};
 use crate::index::{ImageRecord, Standing};
@@ -97,7 +97,7 @@ impl ImageStore {
             "history": [{"created": now, "comment": import.message}],
         });
         let role = Role::Listed { names: import.name.into_iter().collect(), parent: None };
-        let new = NewImage { config, below: Vec::new(), layer: Some(feed(tar)), role };
+        let new = NewImage { config, below: Vec::new(), layer: Some(feed_layer(tar)), role };
         Ok(self.create(new, "an import").await?.0)
     }
 

@@ -2,6 +2,7 @@
 
 use crate::content::READ_BYTES;
 use crate::layer::DOWNLOAD_CHUNKS_MAX;
+use crate::tree::compression::fit_for_layer;
 use bytes::{Buf, Bytes, BytesMut};
 use std::io::{self, BufRead, Read};
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -28,6 +29,28 @@ pub(crate) fn feed(
                 return;
             }
         }
+    });
+    receiver
+}
+
+/// As [`feed`], for an archive that becomes a layer: xz and bzip2 are undone on the way.
+pub(crate) fn feed_layer(
+    source: impl AsyncRead + Send + Unpin + 'static,
+) -> mpsc::Receiver<Result<Bytes, io::Error>> {
+    let (sender, receiver) = mpsc::channel(DOWNLOAD_CHUNKS_MAX);
+    let source = ChunkReader::feed(source);
+    tokio::task::spawn_blocking(move || {
+        let passed = fit_for_layer(source).and_then(|mut layer| {
+            loop {
+                let mut chunk = vec![0; READ_BYTES];
+                let count = layer.read(&mut chunk)?;
+                chunk.truncate(count);
+                if count == 0 || sender.blocking_send(Ok(chunk.into())).is_err() {
+                    return Ok(());
+                }
+            }
+        });
+        passed.or_else(|err| sender.blocking_send(Err(err)))
     });
     receiver
 }

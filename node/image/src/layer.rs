@@ -5,7 +5,7 @@
 
 use crate::content::{BlobStage, Content, ContentError, READ_BYTES, StagedBlob, TmpPath};
 use crate::hash::Hasher;
-use crate::tree::compression::Compression;
+use crate::tree::compression::{Compression, magic};
 use crate::tree::tarball::{TarError, TarReader};
 use crate::tree::unpack::{UnpackError, UnpackLimits, Unpacked, unpack};
 use bytes::Bytes;
@@ -176,8 +176,7 @@ fn decode_and_unpack(
     tree: &std::path::Path,
     limits: &UnpackLimits,
 ) -> Result<Decoded, LayerError> {
-    let mut magic = Vec::new();
-    (&mut *intake).take(6).read_to_end(&mut magic).map_err(LayerError::Read)?;
+    let magic = magic(intake).map_err(LayerError::Read)?;
     let compression = Compression::of(&magic).map_err(|name| LayerError::Compression { name })?;
     let whole = Cursor::new(magic).chain(&mut *intake);
     let decoder = compression.decoder(whole).map_err(LayerError::Read)?;

@@ -16,6 +16,7 @@ const BYTES: u64 = 250_000_000;
 /// Everybody pulls the same blobs from the first registry. The second is emptied before each push.
 const SOURCE: &str = "127.0.0.1:5000/bench:1";
 const TARGET: &str = "127.0.0.1:5001/bench:1";
+const PUSH_AGAIN: &str = "push of a pulled image";
 
 /// A program that moves images.
 struct Tool {
@@ -86,7 +87,7 @@ async fn series(hosts: &Hosts, bytes: u64, times: usize) -> Result<()> {
         bench.time("push", &skopeo, &push("docker-archive:image.tar")).await?;
         let plain = Tool { name: "plain copy by skopeo", argv: skopeo.argv.clone(), daemon: None };
         bench.time("pull", &plain, &format!("{insecure} docker://{SOURCE} dir:plain")).await?;
-        bench.time("push", &plain, &push("dir:plain")).await?;
+        bench.time(PUSH_AGAIN, &plain, &push("dir:plain")).await?;
         std::fs::remove_dir_all(dir.join("plain"))?;
     }
     println!("{} MB in {LAYERS} layers, commit of one; min / median / max", bytes / 1_000_000);
@@ -117,7 +118,10 @@ impl Bench {
         self.time("push", engine, &format!("push {quiet} {TARGET}")).await?;
         engine.run(&format!("rmi {TARGET}"), &dir).await?;
         self.time("pull", engine, &format!("pull {quiet} {SOURCE}")).await?;
-        engine.run(&format!("rmi {SOURCE}"), &dir).await
+        // Nothing has to be compressed, as in the plain copy.
+        engine.run(&format!("tag {SOURCE} {TARGET}"), &dir).await?;
+        self.time(PUSH_AGAIN, engine, &format!("push {quiet} {TARGET}")).await?;
+        engine.run(&format!("rmi {SOURCE} {TARGET}"), &dir).await
     }
 
     /// The memory is the daemon's, or else the program's.

@@ -95,6 +95,24 @@ fn root_git_urls_reach_neither_programs_nor_files_of_the_host() {
 }
 
 #[test]
+#[ignore = "long: git fills 2 GiB of memory"]
+fn root_a_repository_that_names_a_billion_files_gets_an_error() {
+    scene(
+        r#"
+        export GIT_CONFIG_GLOBAL=/dev/null; git init -q --bare ../www/bomb.git; cd ../www/bomb.git
+        entry="100644 blob $(git hash-object -w /dev/null)"
+        for level in $(seq 9); do
+            tree=$(for i in $(seq 0 9); do printf "$entry\t%0250d\n" $i; done | git mktree); entry="040000 tree $tree"
+        done
+        git update-ref HEAD $(git -c user.name=a -c user.email=a@b commit-tree -m a $tree); git update-server-info
+        shoal run -d --network host -v ${PWD%/*}:/www busybox httpd -f -p 8000 -h /www
+        url=http://127.0.0.1:8000/bomb.git; soon "curl --noproxy '*' -sfI $url/HEAD"
+        fails 'memory' shoal build $url
+    "#,
+    );
+}
+
+#[test]
 fn root_ctrl_c_ends_every_process_of_a_build() {
     scene(
         r#"

@@ -19,6 +19,7 @@ use actix::{
     Actor, ActorContext as _, ActorFutureExt as _, AsyncContext as _, Context, Handler,
     SpawnHandle, WrapFuture as _,
 };
+use futures_util::FutureExt as _;
 use shoal_image::ImageLease;
 use shoal_runtime::{ShimError, ShimHandle};
 use std::sync::Arc;
@@ -28,6 +29,10 @@ use tokio::sync::watch;
 const EXIT_LOST: i32 = 255;
 
 const WAIT_RETRY_PAUSE: std::time::Duration = std::time::Duration::from_secs(1);
+
+/// A container with `--rm` is there for at least this long after its start, unless a client has stopped it or waited for
+/// it. SDKs ask for its log and exit code only after the start has returned, and rely on Docker being slower than they are.
+const AUTO_REMOVE_AFTER_MIN: std::time::Duration = std::time::Duration::from_millis(500);
 
 /// A view of a container that can be read at any time without querying its actor.
 #[derive(Debug, Clone)]
@@ -40,6 +45,8 @@ pub(crate) struct Snapshot {
     /// It was removed.
     pub(crate) gone: bool,
     pub(crate) has_execs: bool,
+    /// Notified when a client waits for the container, and so will get its exit code.
+    pub(crate) awaited: Arc<tokio::sync::Notify>,
     /// Held by a start, and by a copy into the stopped container. A second overlay mount of the writable layer
     /// would delete the work directory of the first.
     pub(crate) layer_lock: Arc<tokio::sync::Mutex<()>>,
@@ -125,6 +132,7 @@ impl ContainerActor {
                 last_exit_code: 0,
                 gone: false,
                 has_execs: false,
+                awaited: Arc::default(),
                 layer_lock: Arc::default(),
             }),
             _guard: AbortOnPanic::default(),
@@ -169,6 +177,7 @@ impl ContainerActor {
             info: Arc::new(self.info()),
             exits: self.exits,
             gone: false,
+            awaited: Arc::clone(&self.publisher.borrow().awaited),
             has_execs: self.execs.ids().next().is_some(),
             layer_lock,
         }
@@ -387,6 +396,19 @@ impl ContainerActor {
             }
             actor.publish_with(events, ctx);
             if auto_remove {
+                actor.remove_self_soon(AUTO_REMOVE_AFTER_MIN.saturating_sub(ran), ctx);
+            }
+        }));
+    }
+
+    fn remove_self_soon(&mut self, pause: std::time::Duration, ctx: &mut Context<Self>) {
+        let awaited = Arc::clone(&self.publisher.borrow().awaited);
+        if self.stopping || pause.is_zero() || awaited.notified().now_or_never().is_some() {
+            return self.remove_self(ctx);
+        }
+        let (runs, seen) = (self.runs, async move { awaited.notified().await });
+        ctx.spawn(tokio::time::timeout(pause, seen).into_actor(self).map(move |_, actor, ctx| {
+            if actor.runs == runs && !actor.removing {
                 actor.remove_self(ctx);
             }
         }));

@@ -498,7 +498,9 @@ impl Handler<Remove> for ContainerActor {
         }
         self.removing = true;
         self.publish();
-        let work = removal(self, message.volumes);
+        // It was about to remove itself, with its anonymous volumes.
+        let due = self.record.config.host.auto_remove && self.state.phase == Phase::Exited;
+        let work = removal(self, message.volumes || due);
         AtomicResponse::new(Box::pin(work.into_actor(self).map(|removed, actor, ctx| {
             let answer = match &removed {
                 Ok(()) => Ok(()),

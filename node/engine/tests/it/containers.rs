@@ -14,6 +14,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_container_runs_logs_and_tells_its_exit_code", runs_and_logs),
     ("an_attached_client_misses_nothing", attach_misses_nothing),
     ("auto_remove_leaves_nothing", auto_remove),
+    ("auto_remove_needs_no_waiting_client", auto_remove_unwatched),
     ("exec_runs_beside_and_tells_its_code", exec),
     ("a_missing_program_is_told_and_undone", missing_program),
     ("stop_kills_after_the_grace", stop_grace),
@@ -93,6 +94,28 @@ fn auto_remove() {
         assert_eq!(removed.await.exit_code, 3);
         let gone = engine.inspect(&id).await.unwrap_err();
         assert_eq!(gone.kind(), ErrorKind::NotFound);
+        assert!(engine.volume_list(Default::default()).await.unwrap().is_empty());
+        site.assert_clean().await;
+        site.close(engine).await;
+    });
+}
+
+fn auto_remove_unwatched() {
+    block_on(async {
+        let site = Site::new();
+        let engine = site.engine_with_image().await;
+        let mut config = shell("exit 3");
+        config.host.auto_remove = true;
+        config.volumes.insert("/scratch".to_owned());
+        let id = engine.create(None, config).await.unwrap().id.to_string();
+        let begun = std::time::Instant::now();
+        engine.start_container(&id).await.unwrap();
+        while engine.inspect(&id).await.is_ok() {
+            assert!(begun.elapsed().as_secs() < 60, "the container is never removed");
+            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+        }
+        // A lower bound: a slow machine only adds to it.
+        assert!(begun.elapsed().as_millis() >= 490, "an SDK had no time to ask for the log");
         assert!(engine.volume_list(Default::default()).await.unwrap().is_empty());
         site.assert_clean().await;
         site.close(engine).await;

@@ -1,10 +1,40 @@
 //! Recognises and undoes the compression of an archive.
 
-use std::io::{self, BufRead, Read};
+use super::filter::Filter;
+use std::io::{self, BufRead, Cursor, Read};
 
 /// The largest zstd window that is accepted, as a power of two: 128 MiB, the format's own recommendation.
 const ZSTD_WINDOW_LOG_MAX: u32 = 27;
 
+/// The content of an archive in any compression that Docker knows.
+pub(crate) fn decompressed<'a>(mut source: impl BufRead + 'a) -> io::Result<Box<dyn Read + 'a>> {
+    let magic = magic(&mut source)?;
+    let compression = Compression::of(&magic);
+    let whole = Cursor::new(magic).chain(source);
+    match compression {
+        Ok(compression) => compression.decoder(whole),
+        Err(program) => Ok(Box::new(Filter::start(program, whole)?)),
+    }
+}
+
+/// Undoes only the compressions that a layer can't have.
+pub(crate) fn fit_for_layer<'a>(mut source: impl BufRead + 'a) -> io::Result<Box<dyn Read + 'a>> {
+    let magic = magic(&mut source)?;
+    let compression = Compression::of(&magic);
+    let whole = Cursor::new(magic).chain(source);
+    match compression {
+        Ok(_) => Ok(Box::new(whole)),
+        Err(program) => Ok(Box::new(Filter::start(program, whole)?)),
+    }
+}
+
+/// Takes the bytes by which [`Compression::of`] decides.
+pub(crate) fn magic(source: &mut dyn Read) -> io::Result<Vec<u8>> {
+    let mut magic = Vec::new();
+    source.take(6).read_to_end(&mut magic).map(|_| magic)
+}
+
+/// How a layer is compressed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Compression {
     None,
@@ -13,13 +43,13 @@ pub(crate) enum Compression {
 }
 
 impl Compression {
-    /// The error names a compression that is not supported.
+    /// The error names a compression that a layer can't have, and the program that undoes it.
     pub(crate) fn of(magic: &[u8]) -> Result<Self, &'static str> {
         match magic {
             [0x1f, 0x8b, ..] => Ok(Self::Gzip),
             [0x28, 0xb5, 0x2f, 0xfd, ..] => Ok(Self::Zstd),
             [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Ok(Self::Zstd),
-            [b'B', b'Z', b'h', b'1'..=b'9', ..] => Err("bzip2"),
+            [b'B', b'Z', b'h', b'1'..=b'9', b'1', b'A'] => Err("bzip2"),
             [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => Err("xz"),
             _ => Ok(Self::None),
         }

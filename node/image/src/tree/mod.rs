@@ -8,6 +8,7 @@ mod compare;
 pub(crate) mod compression;
 pub(crate) mod confined;
 mod extract;
+mod filter;
 mod pattern;
 mod read;
 pub(crate) mod remove;

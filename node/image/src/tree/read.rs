@@ -1,11 +1,11 @@
-//! Reads a plain, gzip or zstd archive with the same bounds as a layer. The caller decides where its entries go.
+//! Reads a plain or compressed archive with the same bounds as a layer. The caller decides where its entries go.
 
-use super::compression::Compression;
+use super::compression::decompressed;
 use super::tarball::{Sink, TarReader};
 use super::unpack::{LAYER_BYTES_MAX, LAYER_ENTRIES_MAX, LAYER_FILE_BYTES_MAX};
 use crate::content::READ_BYTES;
 use shoal_model::error::chain;
-use std::io::{self, BufRead, BufReader, Cursor, Read};
+use std::io::{self, BufRead, BufReader, Read};
 
 /// Passes each entry to `sink`. A bad archive is reported as [`io::ErrorKind::InvalidData`].
 pub fn read_archive(source: &mut dyn BufRead, sink: &mut Sink<'_>) -> io::Result<()> {
@@ -31,18 +31,18 @@ pub fn read_archive(source: &mut dyn BufRead, sink: &mut Sink<'_>) -> io::Result
 }
 
 /// Whether `source` starts with an entry that [`read_archive`] can read.
-pub fn is_archive(source: &mut dyn BufRead) -> bool {
-    open(source).is_ok_and(|mut tar| matches!(tar.next_entry(), Ok(Some(_))))
+///
+/// # Errors
+/// When the program for its compression is missing.
+pub fn is_archive(source: &mut dyn BufRead) -> io::Result<bool> {
+    match open(source) {
+        Err(err) if err.kind() == io::ErrorKind::Unsupported => Err(err),
+        tar => Ok(tar.is_ok_and(|mut tar| matches!(tar.next_entry(), Ok(Some(_))))),
+    }
 }
 
 fn open<'a>(source: &'a mut dyn BufRead) -> io::Result<TarReader<BufReader<Box<dyn Read + 'a>>>> {
-    let mut magic = Vec::new();
-    (&mut *source).take(6).read_to_end(&mut magic)?;
-    let compression = Compression::of(&magic).map_err(|name| {
-        malformed(format!("{name} compression is not supported: use gzip or zstd"))
-    })?;
-    let decoder = compression.decoder(Cursor::new(magic).chain(source))?;
-    Ok(TarReader::new(BufReader::with_capacity(READ_BYTES, decoder)))
+    Ok(TarReader::new(BufReader::with_capacity(READ_BYTES, decompressed(source)?)))
 }
 
 pub(super) fn malformed(text: String) -> io::Error {

@@ -6,6 +6,7 @@ use nix::errno::Errno;
 use nix::fcntl::{OFlag, open};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::stat::Mode;
+use nix::sys::statvfs::{FsFlags, statvfs};
 use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd};
@@ -79,6 +80,10 @@ pub(super) fn mount_root(shim: &ShimSpec, target: &Path) -> Result<(), Failure> 
             mount_overlay(prefix, lower, upper, work, target).map_err(|errno| {
                 failed(format!("mount the overlay of {} layers", lower.len()), errno)
             })?;
+            // overlayfs falls back to read-only if the disk has no room for its work directory.
+            if statvfs(target).is_ok_and(|mount| mount.flags().contains(FsFlags::ST_RDONLY)) {
+                return Err(failed(format!("write to `{}`", work.display()), Errno::ENOSPC));
+            }
             if shim.volatile { allow_next_mount(work) } else { Ok(()) }
         }
     }

@@ -6,10 +6,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The variable that names a program to the tests, its Go module, and the package of its command.
-const PROGRAMS: [(&str, &str, &str); 3] = [
+const PROGRAMS: [(&str, &str, &str); 5] = [
     ("SHOAL_DOCKER", "github.com/docker/cli@v29.5.2+incompatible", "./cmd/docker"),
     ("SHOAL_BUILDX", "github.com/docker/buildx@v0.34.1", "./cmd/buildx"),
     ("SHOAL_COMPOSE", "github.com/docker/compose/v5@v5.5.1", "./cmd"),
+    ("SHOAL_BUILDKITD", "github.com/moby/buildkit@v0.32.2", "./cmd/buildkitd"),
+    ("SHOAL_BUILDCTL", "github.com/moby/buildkit@v0.32.2", "./cmd/buildctl"),
 ];
 const PYTHON_PACKAGES: [&str; 3] = ["docker==7.2.0", "testcontainers==4.15.0", "ansible==12.3.0"];
 const NODE_PACKAGE: &str = "dockerode@5.0.1";
@@ -55,7 +57,8 @@ fn build(dir: &Path, module: &str, package: &str, run: Run) -> Result<PathBuf> {
     let mut go = Command::new("go");
     // Compose refuses a buildx that does not know its own version.
     let stamp = format!("-ldflags=-X {}", module.replace('@', "/version.Version="));
-    go.args(["build", "-mod=readonly", "-buildvcs=false", &stamp, "-o", "program", package]);
+    let program = format!("{}.program", package.replace(['.', '/'], ""));
+    go.args(["build", "-mod=readonly", "-buildvcs=false", &stamp, "-o", &program, package]);
     run(go.env("CGO_ENABLED", "0").current_dir(&copy))?;
-    Ok(copy.join("program"))
+    Ok(copy.join(program))
 }

@@ -52,6 +52,7 @@ const PACKAGES: &[(&str, &str)] = &[
     ("skopeo", "skopeo"),
     ("umoci", "umoci"),
     ("xz-utils", "xz"),
+    ("bzip2", "bzip2"),
     ("runc", "runc"),
     ("crun", "crun"),
     ("nftables", "nft"),

@@ -8,7 +8,7 @@ use crate::container::start::check_source;
 use crate::error::{EngineError, Result};
 use crate::info::{ContainerInfo, MountPointKind};
 use crate::mount_config::Submounts;
-use crate::rootfs::{Layers, Root, attach, mount_overlay, owned};
+use crate::rootfs::{Layers, Root, attach, mount_overlay, mount_writable, owned};
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
@@ -104,7 +104,7 @@ fn mount_layers(
     let overlay = match access {
         Access::Write => {
             let overlay =
-                mount_overlay(&Layers { lower, upper: Some((upper.into(), work.into())) })?;
+                mount_writable(&Layers { lower, upper: Some((upper.into(), work.into())) })?;
             cover()?;
             overlay
         }

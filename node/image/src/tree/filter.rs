@@ -1,0 +1,92 @@
+//! xz and bzip2, undone by the host's programs, as in Docker. No layer is ever stored in these formats.
+
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use std::io::{self, BufRead, ErrorKind, Read, Write as _};
+use std::os::fd::AsFd as _;
+use std::os::unix::process::CommandExt as _;
+use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+
+/// The user and group of a decompressor.
+const NOBODY: u32 = 65534;
+
+/// The output of `PROGRAM -dc`. The reading thread also feeds the program, so `source` may be borrowed.
+pub(super) struct Filter<R> {
+    program: &'static str,
+    source: R,
+    child: Child,
+    /// `None` once the program has all that it wants.
+    input: Option<ChildStdin>,
+    output: ChildStdout,
+}
+
+impl<R: BufRead> Filter<R> {
+    pub(super) fn start(program: &'static str, source: R) -> io::Result<Self> {
+        let mut command = Command::new(program);
+        command.arg("-dc").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
+        // An archive may ask for gigabytes. `xz -9` needs 65 MiB.
+        command.env("XZ_OPT", "--memlimit-decompress=512MiB");
+        if nix::unistd::geteuid().is_root() {
+            command.uid(NOBODY).gid(NOBODY);
+        }
+        let mut child = command.spawn().map_err(|err| {
+            let text = format!("failed to run `{program}`: {err}; install it, or use gzip or zstd");
+            io::Error::new(ErrorKind::Unsupported, text)
+        })?;
+        let (input, output) = (child.stdin.take(), child.stdout.take());
+        let filter =
+            Self { program, source, child, input, output: output.ok_or(ErrorKind::BrokenPipe)? };
+        if let Some(input) = &filter.input {
+            fcntl(input, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
+        }
+        Ok(filter)
+    }
+
+    /// Returns when there is output, or no more input.
+    fn feed(&mut self) -> io::Result<()> {
+        while let Some(input) = &mut self.input {
+            let mut ends = [
+                PollFd::new(self.output.as_fd(), PollFlags::POLLIN),
+                PollFd::new(input.as_fd(), PollFlags::POLLOUT),
+            ];
+            match poll(&mut ends, PollTimeout::NONE) {
+                Err(nix::Error::EINTR) => continue,
+                polled => polled?,
+            };
+            if ends[0].any() == Some(true) {
+                break;
+            }
+            match input.write(self.source.fill_buf()?) {
+                Err(err) if err.kind() == ErrorKind::WouldBlock => {}
+                // The end of the source or of the program. The exit code tells which.
+                Ok(0) | Err(_) => self.input = None,
+                Ok(count) => self.source.consume(count),
+            }
+        }
+        Ok(())
+    }
+}
+
+impl<R: BufRead> Read for Filter<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if buffer.is_empty() {
+            return Ok(0);
+        }
+        self.feed()?;
+        match self.output.read(buffer)? {
+            0 if !self.child.wait()?.success() => {
+                let text = format!("the {} data is damaged", self.program);
+                Err(io::Error::new(ErrorKind::InvalidData, text))
+            }
+            count => Ok(count),
+        }
+    }
+}
+
+impl<R> Drop for Filter<R> {
+    fn drop(&mut self) {
+        if let Err(err) = self.child.kill().and_then(|()| self.child.wait()) {
+            tracing::warn!(%err, "failed to end a decompressor");
+        }
+    }
+}
