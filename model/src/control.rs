@@ -5,11 +5,13 @@
 //! items, closed by [`ControlResponse::End`]; every other answer is one frame. Reads are linearizable. A manager that
 //! does not lead passes the request on to the leader with the caller's identity.
 
+mod plan;
 pub mod request;
 mod response;
 mod view;
 
-pub use request::{ControlRequest, Request};
+pub use plan::{PlannedTask, ServicePlan, TaskStep};
+pub use request::{ControlRequest, Request, Steering};
 pub use response::{ControlResponse, PAGE_ITEMS_MAX, Response};
 pub use view::{
     Explanation, NetworkView, NodeNetworkView, NodeRefusal, NodeView, ServiceView, TaskExplanation,

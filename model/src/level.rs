@@ -20,6 +20,9 @@ pub const OWN_INGRESS: u32 = 3;
 /// From this level on, nodes pass images to each other.
 pub const SHARED_IMAGES: u32 = 3;
 
+/// From this level on, the leader makes plans, and updates can be steered.
+pub const STEERING: u32 = 3;
+
 /// The level does not rise while any node has this label, whatever its value.
 pub const HOLD_LABEL: &str = "shoal.hold-feature-level";
 

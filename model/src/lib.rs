@@ -13,6 +13,7 @@ pub mod control;
 pub mod device;
 pub mod digest;
 pub mod error;
+pub mod history;
 pub mod id;
 pub mod images;
 pub mod level;
@@ -25,6 +26,7 @@ pub mod platform;
 pub mod reference;
 pub mod resources;
 pub mod rpc;
+pub mod schedule;
 pub mod secret;
 pub mod service;
 pub mod session;
@@ -34,6 +36,7 @@ pub mod template;
 pub mod testing;
 pub mod time;
 pub mod volume;
+pub mod zone;
 
 pub use cluster::{Cluster, ClusterSpec};
 pub use id::{

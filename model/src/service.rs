@@ -1,10 +1,13 @@
 //! Services as they are stored.
 
 use crate::codec::Added;
+use crate::history::{self, History, Rollout, SpecVersion};
 use crate::network::ServiceVip;
+use crate::schedule::{RunState, Runs};
 use crate::spec::{PortConfig, UpdateConfig, UpdateOrder};
 use crate::{Meta, ServiceId, ServiceSpec, Timestamp};
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
 /// Where the update of a service stands.
 #[derive(
@@ -14,7 +17,7 @@ pub enum UpdateState {
     /// Tasks are being replaced.
     #[default]
     Updating,
-    /// Stopped after a failure; waits for the user.
+    /// Stopped after a failure or by the user; waits for the user.
     Paused,
     /// Every slot runs the newest spec.
     Completed,
@@ -44,7 +47,7 @@ impl UpdateState {
         matches!(self, Self::Updating | Self::RollbackStarted)
     }
 
-    /// It failed, and waits for the user.
+    /// It waits for the user.
     pub const fn is_paused(self) -> bool {
         matches!(self, Self::Paused | Self::RollbackPaused)
     }
@@ -64,6 +67,9 @@ pub struct UpdateStatus {
     pub completed_at: Option<Timestamp>,
     /// Why, in words for the user.
     pub message: String,
+    /// The user has paused it. A change that replaces no task does not resume it.
+    #[serde(default, with = "Added::<3, 82>")]
+    pub held: bool,
 }
 
 impl UpdateStatus {
@@ -74,12 +80,19 @@ impl UpdateStatus {
             started_at,
             completed_at: None,
             message: "update in progress".to_owned(),
+            held: false,
         }
     }
 
     /// A return to the spec before, for the reason in `message`.
     pub const fn rolling_back(started_at: Timestamp, message: String) -> Self {
-        Self { state: UpdateState::RollbackStarted, started_at, completed_at: None, message }
+        Self {
+            state: UpdateState::RollbackStarted,
+            started_at,
+            completed_at: None,
+            message,
+            held: false,
+        }
     }
 }
 
@@ -104,6 +117,12 @@ pub struct Service {
     /// When a job was last run again.
     #[serde(default, with = "Added::<3, 26>")]
     pub rerun_at: Option<Timestamp>,
+    /// Left out in lists of services.
+    #[serde(default, with = "Added::<3, 83>")]
+    pub history: History,
+    /// Of a scheduled job. Left out in lists of services.
+    #[serde(default, with = "Added::<3, 84>")]
+    pub runs: Runs,
 }
 
 impl Service {
@@ -117,6 +136,39 @@ impl Service {
     pub fn starts_first(&self) -> bool {
         self.rollout().order == UpdateOrder::StartFirst
             && self.spec.task.named_volumes().next().is_none()
+    }
+
+    /// It is a scheduled job between two runs.
+    pub fn is_idle(&self) -> bool {
+        self.spec.schedule.is_some() && self.runs.find(RunState::Running).is_none()
+    }
+
+    /// The versions of its spec that it keeps, oldest first. The last is the current one.
+    pub fn versions(&self) -> impl Iterator<Item = SpecVersion> {
+        self.history.earlier.iter().cloned().chain([self.current_version()])
+    }
+
+    /// Replaces the spec and returns the old one. The history notes whether that has `failed`.
+    pub fn set_spec(&mut self, spec: ServiceSpec, failed: bool, now: Timestamp) -> ServiceSpec {
+        if history::restored(&self.spec, &spec) != spec {
+            let version = self.current_version();
+            let rollout = if failed { Rollout::Failed } else { version.rollout };
+            self.history.push(SpecVersion { rollout, ..version }, now);
+        }
+        std::mem::replace(&mut self.spec, spec)
+    }
+
+    fn current_version(&self) -> SpecVersion {
+        SpecVersion {
+            number: self.history.replaced + 1,
+            created_at: self.history.changed_at.unwrap_or(self.meta.created_at),
+            rollout: match &self.update_status {
+                Some(status) if status.state.is_moving() => Rollout::Unfinished,
+                Some(status) if status.state.is_paused() => Rollout::Paused,
+                Some(_) | None => Rollout::Completed,
+            },
+            spec: Arc::new(ServiceSpec { registry_auth: None, ..self.spec.clone() }),
+        }
     }
 
     /// Its spec, and the one that a rollback would restore.

@@ -7,6 +7,7 @@ use crate::cluster::Redacted;
 use crate::codec::Setting;
 use crate::network::NetworkAttachment;
 use crate::resources::ResourceRequirements;
+use crate::schedule::Schedule;
 use crate::secret::{SecretKind, SecretRef};
 use crate::{Labels, NetworkId, SecretId};
 use ipnet::IpNet;
@@ -44,6 +45,12 @@ pub struct ServiceSpec {
     /// Each place of [`Self::mode`] runs to completion once.
     #[serde(default, with = "Setting::<3, 23>")]
     pub job: Option<Job>,
+    /// The job runs at these times, and not when it is created or changed.
+    #[serde(default, with = "Setting::<3, 80>")]
+    pub schedule: Option<Schedule>,
+    /// An update that makes no progress for this long has failed.
+    #[serde(default, with = "Setting::<3, 81>")]
+    pub update_deadline_ms: Option<u64>,
     #[cfg(feature = "next-version")]
     #[serde(default, with = "crate::codec::Setting::<{ crate::level::FEATURE_LEVEL }, 1>")]
     pub owner: String,

@@ -158,6 +158,11 @@ pub fn for_task(service: &Service, task: &Task) -> Option<ContainerSpec> {
     filled(&task.spec.container, |it| it.of_task(service, task))
 }
 
+/// The container that `task` would have if it were made from the service's present spec; `None`: that spec's own.
+pub fn remade(service: &Service, task: &Task) -> Option<ContainerSpec> {
+    filled(&service.spec.task.container, |it| it.of_task(service, task))
+}
+
 /// Fills in the values that are known once a task has its node; `None`: there is nothing to fill in.
 pub fn for_node(spec: &ContainerSpec, node: &Node) -> Option<ContainerSpec> {
     filled(spec, |it| it.of_node(node))

@@ -5,6 +5,8 @@
 //! calls it, so the linker drops it from the binary.
 
 use crate::cluster::{JoinSecret, Redacted, RootCa};
+use crate::history::History;
+use crate::schedule::Runs;
 use crate::spec::OnPartition;
 use crate::{
     Cluster, ClusterId, ClusterSpec, Meta, Node, NodeId, NodeRole, NodeSpec, NodeState, NodeStatus,
@@ -66,6 +68,8 @@ pub fn service(id: ServiceId, spec: ServiceSpec) -> Service {
         ports: Vec::new(),
         pending_delete: false,
         rerun_at: None,
+        history: History::default(),
+        runs: Runs::default(),
     }
 }
 

@@ -36,7 +36,7 @@ pub(crate) async fn on_small_disk(test: &mut TestCluster, name: &str, bytes: u64
 }
 
 /// Takes all but `leave` bytes of the file system of `dir`.
-fn fill(dir: &Path, leave: u64) -> PathBuf {
+pub(crate) fn fill(dir: &Path, leave: u64) -> PathBuf {
     let path = dir.join("ballast");
     let mut file = std::fs::File::create(&path).unwrap();
     let stat = nix::sys::statvfs::statvfs(dir).unwrap();
@@ -85,7 +85,7 @@ fn root_full_data_root_fails_pulls_imports_and_containers_clearly_until_there_is
             let now = (stored("blobs/sha256"), stored("snapshots"));
             assert_eq!(now, before, "{line}");
         }
-        fill_rest(test);
+        fill_rest(test, "manager1");
         let said = test.refused("manager1", "run -d busybox true").await;
         assert!(said.contains("No space left on device"), "{said}");
         assert_eq!(test.shoal("manager1", "ps -a -q").await, "");
@@ -107,10 +107,10 @@ fn root_daemon_starts_on_a_full_disk_so_that_space_can_be_freed_with_it() {
         on_small_disk(test, "manager1", 96 << 20).await;
         test.shoal("manager1", "run --name old busybox true").await;
         fill(&inside(test, "manager1", ""), 0);
-        fill_rest(test);
+        fill_rest(test, "manager1");
         let host = test.cluster_mut().host_mut("manager1").unwrap();
         host.stop_daemon().await.unwrap();
-        fill_rest(test);
+        fill_rest(test, "manager1");
         test.cluster_mut().restart_daemon("manager1").await.unwrap();
         let rest = inside(test, "manager1", "rest");
         assert!(rest.exists(), "the disk is no longer full");
@@ -120,8 +120,8 @@ fn root_daemon_starts_on_a_full_disk_so_that_space_can_be_freed_with_it() {
 }
 
 /// Takes the last byte.
-fn fill_rest(test: &TestCluster) {
-    let path = inside(test, "manager1", "rest");
+pub(crate) fn fill_rest(test: &TestCluster, host: &str) {
+    let path = inside(test, host, "rest");
     let mut file = std::fs::File::create(path).unwrap();
     for chunk in [1 << 16, 1 << 10, 1] {
         while file.write_all(&vec![0xaa; chunk]).is_ok() {}
@@ -206,7 +206,7 @@ fn root_full_disk_leaves_nobody_frozen_by_a_commit_and_lets_images_go() {
         on_small_disk(test, "manager1", 96 << 20).await;
         on_host(test, "idle box; shoal exec box touch /new; shoal commit box spare").await;
         fill(&inside(test, "manager1", ""), 0);
-        fill_rest(test);
+        fill_rest(test, "manager1");
         let script = "fails space shoal commit box; shoal exec box true; shoal rmi spare";
         on_host(test, script).await;
     });

@@ -1,9 +1,11 @@
 //! Updates that go wrong, or meet machines that are off.
 
 use crate::harness::{TestCluster, eventually, with_cluster};
+use crate::socket::request;
+use serde_json::{Value, json};
 
 /// Sleeps without ignoring the stop signal: a busybox applet as process 1 would.
-const SLEEP: &str = "--stop-signal SIGKILL busybox sleep 100000";
+pub(crate) const SLEEP: &str = "--stop-signal SIGKILL busybox sleep 100000";
 
 #[test]
 fn root_update_to_an_image_that_is_not_there_stops_nothing_and_is_no_success() {
@@ -125,12 +127,24 @@ fn replaces_the_only_task(options: &str) {
     });
 }
 
-async fn containers(test: &TestCluster, service: &str) -> Vec<String> {
+/// No node of a busy machine is declared down from now on.
+pub(crate) fn be_patient(test: &TestCluster) {
+    let accepted = (0..10).any(|_| {
+        let (_, swarm) = request(test, "GET /swarm", "");
+        let mut swarm: Value = serde_json::from_str(&swarm).unwrap();
+        swarm["Spec"]["Labels"] = json!({ "shoal.down-limit": "120s" });
+        let line = format!("POST /swarm/update?version={}", swarm["Version"]["Index"]);
+        request(test, &line, swarm["Spec"].to_string()).0 == 200
+    });
+    assert!(accepted, "the cluster's settings can't be changed");
+}
+
+pub(crate) async fn containers(test: &TestCluster, service: &str) -> Vec<String> {
     let shown = test.shoal("manager1", &format!("ps -q --filter name={service}")).await;
     shown.lines().map(str::to_owned).collect()
 }
 
-async fn wait_for_update(test: &TestCluster, service: &str, state: &str) {
+pub(crate) async fn wait_for_update(test: &TestCluster, service: &str, state: &str) {
     eventually(&format!("the update of `{service}` is {state}"), async || {
         let line = format!("svc inspect {service} --format {{{{.UpdateStatus.State}}}}");
         let shown = test.shoal("manager1", &line).await;

@@ -19,8 +19,32 @@ pub(crate) enum ServiceCommand {
     Scale(ScaleArgs),
     /// Update a service
     Update(Box<UpdateArgs>),
-    /// Revert a service to its previous spec
+    /// Revert a service to its previous spec, or to an earlier version
     Rollback(RollbackArgs),
+    /// Pause, resume or abort the update of a service
+    #[command(subcommand)]
+    Rollout(RolloutCommand),
+    /// List the versions of a service's spec
+    History(HistoryArgs),
+    /// Show how two versions of a service's spec differ
+    Diff {
+        /// Name or ID
+        service: String,
+        /// The old version (default: the previous one)
+        from: Option<u64>,
+        /// The new version (default: the current one)
+        to: Option<u64>,
+    },
+    /// List the last runs of a scheduled job, and the next one
+    Runs(HistoryArgs),
+    /// Run a scheduled job now
+    RunNow {
+        /// Exit immediately instead of waiting for the end of the run
+        #[arg(short, long)]
+        detach: bool,
+        /// Name or ID
+        service: String,
+    },
     /// Remove services
     #[command(visible_alias = "remove")]
     Rm {
@@ -49,6 +73,28 @@ pub(crate) enum ServiceCommand {
         #[arg(long)]
         volume: String,
     },
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum RolloutCommand {
+    /// Replace no further tasks
+    Pause {
+        /// Name or ID
+        service: String,
+    },
+    /// Go on with a paused update
+    Resume(WaitArgs),
+    /// Return to the last version that reached every task
+    Abort(WaitArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct HistoryArgs {
+    /// Format the output: table, json, or a Go template
+    #[arg(long)]
+    pub(crate) format: Option<String>,
+    /// Name or ID
+    pub(crate) service: String,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -88,6 +134,15 @@ pub(crate) struct SpecFlags {
     /// Tasks of a replicated job that run at a time (default: all)
     #[arg(long)]
     pub(crate) max_concurrent: Option<u64>,
+    /// Run as a job at these times: "30 2 * * *", @hourly, @daily, "@every 90s", @never
+    #[arg(long)]
+    pub(crate) schedule: Option<String>,
+    /// Time zone of the schedule (e.g. Europe/Berlin; default UTC)
+    #[arg(long)]
+    pub(crate) time_zone: Option<String>,
+    /// When a run is due before the last one has ended: skip (default), queue, replace
+    #[arg(long, value_parser = ["skip", "queue", "replace"], hide_possible_values = true)]
+    pub(crate) overlap: Option<String>,
     /// Override the image's default entrypoint (one argument, split with shell quoting rules)
     #[arg(long, allow_hyphen_values = true)]
     pub(crate) entrypoint: Option<String>,
@@ -182,6 +237,9 @@ pub(crate) struct SpecFlags {
     /// Update order: stop-first or start-first
     #[arg(long, value_parser = ["stop-first", "start-first"], hide_possible_values = true)]
     pub(crate) update_order: Option<String>,
+    /// Fail an update that makes no progress for this long (0 to disable)
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) update_deadline: Option<String>,
     /// Tasks rolled back at a time; 0: all. Without any --rollback-* flag, rollbacks go by --update-*
     #[arg(long)]
     pub(crate) rollback_parallelism: Option<i64>,
@@ -231,6 +289,9 @@ pub(crate) struct SpecFlags {
     /// Do not query the registry to pin the image's digest; each node resolves the tag itself
     #[arg(long)]
     pub(crate) no_resolve_image: bool,
+    /// Show what would change, where the tasks would run and whether they fit; change nothing
+    #[arg(long)]
+    pub(crate) plan: bool,
     /// Exit immediately instead of waiting for the service to converge
     #[arg(short, long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub(crate) detach: Option<bool>,
@@ -338,7 +399,7 @@ pub(crate) struct UpdateArgs {
     #[arg(long)]
     pub(crate) force: bool,
     /// Roll back to the previous spec
-    #[arg(long)]
+    #[arg(long, conflicts_with = "plan")]
     pub(crate) rollback: bool,
     /// Add or update an environment variable
     #[arg(long)]
@@ -500,6 +561,15 @@ pub(crate) struct ScaleArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct RollbackArgs {
+    /// A version from `svc history`; the number of replicas stays
+    #[arg(long, value_name = "VERSION")]
+    pub(crate) to: Option<u64>,
+    #[command(flatten)]
+    pub(crate) wait: WaitArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct WaitArgs {
     /// Exit immediately instead of waiting for the service to converge
     #[arg(short, long)]
     pub(crate) detach: bool,

@@ -104,7 +104,7 @@ impl TaskExplanation {
 }
 
 /// The observed state of a service.
-#[derive(Debug, PartialEq, Eq, Clone)]
+#[derive(Debug, Default, PartialEq, Eq, Clone)]
 struct Progress {
     desired: u64,
     running: u64,
@@ -202,7 +202,11 @@ async fn look(client: &Client, service: &str, goal: Goal) -> Result<Progress> {
     let id = object.id.clone().unwrap_or_default();
     let filter = HashMap::from([("service".to_owned(), vec![id])]);
     let tasks = tasks::fetch(client, &filter).await?;
-    let (_, replicas) = crate::spec::mode::of(&object.spec.unwrap_or_default());
+    let spec = object.spec.unwrap_or_default();
+    if crate::spec::mode::is_scheduled(&spec) {
+        return Ok(Progress { done: true, ..Progress::default() });
+    }
+    let (_, replicas) = crate::spec::mode::of(&spec);
     let run = object.job_status.and_then(|job| job.job_iteration);
     let aim = Some(if run.is_some() { TaskState::COMPLETE } else { TaskState::RUNNING });
     let (updating, failed) = update_of(object.update_status.unwrap_or_default(), goal);

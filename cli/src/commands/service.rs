@@ -9,8 +9,8 @@ use crate::commands::change::{Attempt, until_current, version_of};
 use crate::commands::converge::Goal;
 use crate::commands::pin::Pin;
 use crate::commands::{
-    converge, filters, for_each, logs, print, print_objects, registry, secret, short_id, tasks,
-    until_interrupted,
+    converge, filters, for_each, logs, plan, print, print_objects, registry, rollout, secret,
+    short_id, tasks, until_interrupted,
 };
 use crate::error::{CliError, Result};
 use crate::render::list::{self, Column, ListStyle, Row};
@@ -51,6 +51,15 @@ pub(crate) async fn dispatch(client: &Client, command: ServiceCommand) -> Result
         ServiceCommand::Scale(args) => scale(client, args).await,
         ServiceCommand::Update(args) => update(client, *args).await,
         ServiceCommand::Rollback(args) => rollback(client, args).await,
+        ServiceCommand::Rollout(command) => rollout::dispatch(client, command).await,
+        ServiceCommand::History(args) => rollout::history(client, &args).await,
+        ServiceCommand::Diff { service, from, to } => {
+            rollout::diff(client, &service, from, to).await
+        }
+        ServiceCommand::Runs(args) => rollout::runs(client, &args).await,
+        ServiceCommand::RunNow { detach, service } => {
+            rollout::run_now(client, &service, detach).await
+        }
         ServiceCommand::Rm { services } => {
             for_each(&services, async |name| {
                 client.delete(&["services", name]).send().await?;
@@ -95,6 +104,19 @@ async fn create(client: &Client, args: CreateArgs) -> Result<()> {
         if let Some(pin) = Pin::ask(client, &args.image, own).await? {
             pin.apply(&mut spec);
         }
+    }
+    if args.flags.plan {
+        // The plan would take an existing service for one to update.
+        if let Some(name) = &args.name
+            && inspect_one(client, name)
+                .await
+                .is_ok_and(|it| it.spec.is_some_and(|it| it.name == args.name))
+        {
+            return Err(CliError::Refused(format!(
+                "service {name} already exists: use `svc update --plan`"
+            )));
+        }
+        return plan::show(client, &json!({ "Services": [spec] })).await;
     }
     let answer = client
         .post(&["services", "create"])
@@ -331,7 +353,7 @@ async fn update(client: &Client, args: UpdateArgs) -> Result<()> {
         }
         _ => None,
     };
-    change(client, &args.service, how, |spec| {
+    let work = |spec: &mut ServiceSpec| {
         if !args.rollback {
             spec::service::update(spec, &args, &ids)?;
             secrets.apply(spec)?;
@@ -341,8 +363,13 @@ async fn update(client: &Client, args: UpdateArgs) -> Result<()> {
             pin.apply(spec);
         }
         Ok(())
-    })
-    .await?;
+    };
+    if args.flags.plan {
+        let mut spec = inspect_one(client, &args.service).await?.spec.unwrap_or_default();
+        work(&mut spec)?;
+        return plan::show(client, &json!({ "Services": [spec] })).await;
+    }
+    change(client, &args.service, how, work).await?;
     print(&format!("{}\n", args.service))?;
     if args.flags.detach == Some(true) {
         return Ok(());
@@ -364,6 +391,10 @@ async fn network_ids(client: &Client, args: &UpdateArgs) -> Result<NetworkIds> {
 }
 
 async fn rollback(client: &Client, args: RollbackArgs) -> Result<()> {
+    let RollbackArgs { to, wait: args } = args;
+    if to.is_some() {
+        return rollout::steer(client, &args, "rollback", to).await;
+    }
     let how = Sending { rollback: true, with_auth: false };
     change(client, &args.service, how, |_| Ok(())).await?;
     print(&format!("{}\n", args.service))?;

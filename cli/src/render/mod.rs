@@ -6,5 +6,6 @@ pub(crate) mod disk_usage;
 pub(crate) mod human;
 pub(crate) mod images;
 pub(crate) mod list;
+pub(crate) mod plan;
 pub(crate) mod template;
 pub(crate) mod usage;

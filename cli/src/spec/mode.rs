@@ -10,8 +10,17 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use std::collections::HashMap;
 
+const LABEL_SCHEDULE: &str = "shoal.schedule";
+const LABEL_UPDATE_DEADLINE: &str = "shoal.update-deadline";
+
 /// The mode of a new service. As with `docker`, all tasks of a job run at once unless `--max-concurrent` follows.
-pub(super) fn first(mode: Mode, replicas: Option<u64>) -> Result<ServiceSpecMode> {
+pub(super) fn first(mode: Mode, flags: &SpecFlags) -> Result<ServiceSpecMode> {
+    let replicas = flags.replicas;
+    let mode = match (mode, &flags.schedule) {
+        (Mode::Replicated, Some(_)) => Mode::ReplicatedJob,
+        (Mode::Global, Some(_)) => Mode::GlobalJob,
+        _ => mode,
+    };
     let (mut out, wanted) = (ServiceSpecMode::default(), count(replicas.unwrap_or(1))?);
     match mode {
         Mode::Global | Mode::GlobalJob if replicas.is_some() => {
@@ -48,6 +57,11 @@ pub(crate) fn of(spec: &ServiceSpec) -> (&'static str, Option<u64>) {
     }
 }
 
+/// It runs at its times, so there is nothing to wait for after a change.
+pub(crate) fn is_scheduled(spec: &ServiceSpec) -> bool {
+    spec.labels.as_ref().is_some_and(|labels| labels.contains_key(LABEL_SCHEDULE))
+}
+
 /// Sets the number of replicas, or of a job's completions.
 pub(crate) fn scale(spec: &mut ServiceSpec, replicas: u64) -> Result<()> {
     if of(spec).1.is_none() {
@@ -74,6 +88,18 @@ pub(super) fn apply_flags(spec: &mut ServiceSpec, flags: &SpecFlags) -> Result<(
     let span = |flag, text: &Option<String>| {
         text.as_deref().map(|it| parse::duration(flag, it)).transpose()
     };
+    let labels = spec.labels.get_or_insert_default();
+    for (label, text) in [
+        (LABEL_SCHEDULE, &flags.schedule),
+        ("shoal.time-zone", &flags.time_zone),
+        ("shoal.overlap", &flags.overlap),
+        (LABEL_UPDATE_DEADLINE, &flags.update_deadline),
+    ] {
+        labels.extend(text.clone().map(|text| (label.to_owned(), text)));
+    }
+    if span("--update-deadline", &flags.update_deadline)? == Some(0) {
+        labels.remove(LABEL_UPDATE_DEADLINE);
+    }
     let update = json!({
         "Parallelism": flags.update_parallelism,
         "Delay": span("--update-delay", &flags.update_delay)?,

@@ -44,7 +44,7 @@ pub(crate) fn create(args: &CreateArgs) -> Result<ServiceSpec> {
         name: args.name.clone(),
         labels: Some(parse::pairs(&args.labels)),
         task_template: Some(task),
-        mode: Some(mode::first(args.mode, args.flags.replicas)?),
+        mode: Some(mode::first(args.mode, &args.flags)?),
         endpoint_spec: Some(EndpointSpec::default()),
         ..ServiceSpec::default()
     };

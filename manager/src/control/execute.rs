@@ -46,6 +46,8 @@ impl Context {
             ControlRequest::CreateSecret(it) => it.handle(call).await?.into_frames(),
             ControlRequest::UpdateSecret(it) => it.handle(call).await?.into_frames(),
             ControlRequest::RemoveSecret(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::PlanChanges(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::SteerService(it) => it.handle(call).await?.into_frames(),
         };
         Ok(Answer::Local(frames.into_iter()))
     }

@@ -38,7 +38,7 @@ fn explain(state: &State, service: &Service, now: Timestamp) -> Explanation {
         .take(TASKS_EXPLAINED_MAX)
         .map(|task| explain_task(state, task, placement.as_ref()))
         .collect();
-    if !service.pending_delete {
+    if !service.pending_delete && !service.is_idle() {
         tasks.extend(explain_absence(state, service));
     }
     let mut summary = summary(state, service, misplaced.len());
@@ -62,7 +62,10 @@ fn explain_update(
         false => String::new(),
     };
     if status.state.is_paused() {
-        let fix = format!("correct the service or retry with `shoal svc update {name}`");
+        let fix = match status.held {
+            true => format!("go on with `shoal svc rollout resume {name}`"),
+            false => format!("correct the service or retry with `shoal svc update {name}`"),
+        };
         return Some(format!("{}\n  way out: {fix}{undo}", status.message));
     }
     if !status.state.is_moving() {
@@ -96,6 +99,7 @@ fn summary(state: &State, service: &Service, misplaced: usize) -> String {
         .filter(|task| task.desired == TaskState::Running && serves(state, task))
         .count();
     let wanted = match service.spec.mode {
+        _ if service.is_idle() => format!("between two runs, see `shoal svc runs {name}`"),
         _ if service.spec.job.is_some() => {
             let completed = super::service::view(state, service).completed_tasks;
             format!("{running} tasks running, {completed} completed")

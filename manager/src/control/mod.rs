@@ -14,11 +14,13 @@ pub mod forward;
 mod handler;
 mod network;
 mod node;
+mod plan;
 mod propose;
 mod quorum;
 mod secret;
 mod server;
 mod service;
+mod steer;
 mod task;
 #[cfg(test)]
 mod tests;

@@ -133,7 +133,11 @@ impl Handler for DetachContainer {
 }
 
 /// The actions that create a network; none if it already exists.
-fn creation(state: &State, id: NetworkId, spec: &NetworkSpec) -> Result<Vec<StoreAction>, Failure> {
+pub(super) fn creation(
+    state: &State,
+    id: NetworkId,
+    spec: &NetworkSpec,
+) -> Result<Vec<StoreAction>, Failure> {
     if let Some(stored) = state.network(id) {
         if stored.spec == *spec {
             return Ok(Vec::new());

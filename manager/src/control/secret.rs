@@ -27,19 +27,7 @@ impl Handler for ListSecrets {
 
 impl Handler for CreateSecret {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
-        let Self { id, spec, data } = self;
-        validate::secret(&spec, &data.0)?;
-        let newest = Revision { number: 1, data };
-        let secret = Secret { id, meta: Meta::default(), spec: *spec, newest, older: Vec::new() };
-        let (kind, name) = (secret.spec.kind, &secret.spec.name);
-        let decide = |state: &State| match state.secret_by_name(kind, name) {
-            None => Ok((vec![StoreAction::Create(Object::Secret(Box::new(secret.clone())))], ())),
-            Some(holder) if holder.id == id => Ok((Vec::new(), ())),
-            Some(_) => Err(Failure::new(
-                ErrorCode::AlreadyExists,
-                format!("{kind} {name} already exists: `shoal {kind} update` gives it new data"),
-            )),
-        };
+        let decide = |state: &State| Ok((creation(state, &self)?, ()));
         call.context.propose_decided(call.state, decide).await
     }
 }
@@ -71,7 +59,23 @@ impl Handler for RemoveSecret {
     }
 }
 
-fn update(request: &UpdateSecret, call: Call<'_>) -> Result<Vec<StoreAction>, Failure> {
+pub(super) fn creation(state: &State, request: &CreateSecret) -> Result<Vec<StoreAction>, Failure> {
+    let CreateSecret { id, spec, data } = request.clone();
+    validate::secret(&spec, &data.0)?;
+    let newest = Revision { number: 1, data };
+    let secret = Secret { id, meta: Meta::default(), spec: *spec, newest, older: Vec::new() };
+    let (kind, name) = (secret.spec.kind, &request.spec.name);
+    match state.secret_by_name(kind, name) {
+        None => Ok(vec![StoreAction::Create(Object::Secret(Box::new(secret)))]),
+        Some(holder) if holder.id == id => Ok(Vec::new()),
+        Some(_) => Err(Failure::new(
+            ErrorCode::AlreadyExists,
+            format!("{kind} {name} already exists: `shoal {kind} update` gives it new data"),
+        )),
+    }
+}
+
+pub(super) fn update(request: &UpdateSecret, call: Call<'_>) -> Result<Vec<StoreAction>, Failure> {
     let UpdateSecret { id, version, spec, data, new_revision } = request;
     let kind = spec.kind.as_str();
     let stored = call.state.secret(*id).ok_or_else(|| Failure::not_found(kind, id))?;

@@ -11,8 +11,10 @@ use shoal_model::control::ServiceView;
 use shoal_model::control::request::{
     CreateService, GetService, ListServices, RemoveService, UpdateService,
 };
+use shoal_model::history::History;
 use shoal_model::reference::Reference;
 use shoal_model::rpc::ErrorCode;
+use shoal_model::schedule::Runs;
 use shoal_model::service::UpdateStatus;
 use shoal_model::{
     Meta, NodeState, Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskState, Timestamp,
@@ -22,10 +24,11 @@ use std::sync::Arc;
 impl Handler for ListServices {
     async fn handle(self, call: Call<'_>) -> Result<Vec<ServiceView>, Failure> {
         let Call { state, .. } = call;
-        let views = state
-            .services()
-            .filter(|service| !service.pending_delete)
-            .map(|service| view(state, service));
+        let views = state.services().filter(|service| !service.pending_delete).map(|service| {
+            let mut view = view(state, service);
+            (view.service.history, view.service.runs) = Default::default();
+            view
+        });
         Ok(views.collect())
     }
 }
@@ -45,7 +48,7 @@ impl Handler for CreateService {
         let Call { context, state, .. } = call;
         context
             .propose_decided(state, |state| {
-                let actions = creation(state, id, &spec)?;
+                let actions = creation(state, id, &spec, context.clock.now())?;
                 Ok((actions, id))
             })
             .await
@@ -83,17 +86,7 @@ impl Handler for UpdateService {
                 } else {
                     pinned(state, &spec, Some(&stored.spec))
                 };
-                validate::service(&spec, down_limit_min(state))?;
-                check_change(&stored.spec, &spec)?;
-                check_networks(state, &spec)?;
-                validate::task_files(state, &spec, None)?;
-                let mut service = changed(stored, spec, context.clock.now());
-                if rollback {
-                    mark_rollback(&mut service);
-                }
-                let mut actions = allocator::service::fill(state, &mut service)?;
-                actions.push(StoreAction::Update(Object::Service(Box::new(service))));
-                Ok((actions, ()))
+                Ok((update(state, stored, spec, rollback, context.clock.now())?, ()))
             })
             .await
     }
@@ -108,9 +101,7 @@ impl Handler for RemoveService {
             Err(_) if repeated => return Ok(()),
             Err(failure) => return Err(failure),
         };
-        let mut service = Service::clone(stored);
-        service.pending_delete = true;
-        let mark = StoreAction::Update(Object::Service(Box::new(service)));
+        let mark = removal(stored);
         let mut tasks: Vec<_> = state
             .tasks_by_service(id)
             .map(|task| StoreAction::SetDesired { task_id: task.id, desired: TaskState::Remove })
@@ -126,8 +117,69 @@ impl Handler for RemoveService {
     }
 }
 
+pub(super) fn written(service: Service) -> StoreAction {
+    StoreAction::Update(Object::Service(Box::new(service)))
+}
+
+/// Marks the service as being removed.
+pub(super) fn removal(stored: &Service) -> StoreAction {
+    written(Service { pending_delete: true, ..stored.clone() })
+}
+
+/// The actions that give a service a spec whose secrets are pinned.
+pub(super) fn update(
+    state: &State,
+    stored: &Service,
+    spec: ServiceSpec,
+    rollback: bool,
+    now: Timestamp,
+) -> Result<Vec<StoreAction>, Failure> {
+    validate::service(&spec, down_limit_min(state))?;
+    check_change(&stored.spec, &spec)?;
+    check_networks(state, &spec)?;
+    validate::task_files(state, &spec, None)?;
+    let is_forced = spec.task.force_update > stored.spec.task.force_update;
+    let mut service = changed(stored, spec, now);
+    if rollback {
+        mark_rollback(&mut service);
+    } else if is_forced && service.spec.schedule.is_some() {
+        // Docker's client has no other way to ask for a run.
+        let request = service.spec.task.force_update;
+        request_run(&mut service, request, now)?;
+    }
+    let mut actions = allocator::service::fill(state, &mut service)?;
+    actions.push(written(service));
+    Ok(actions)
+}
+
+/// Adds a run of a scheduled job, which the orchestrator begins.
+pub(super) fn request_run(
+    service: &mut Service,
+    request: u64,
+    now: Timestamp,
+) -> Result<(), Failure> {
+    let name = &service.spec.name;
+    let Some(schedule) = &service.spec.schedule else {
+        return Err(Failure::precondition(format!(
+            "service `{name}` has no schedule: `shoal svc update --force {name}` runs it again"
+        )));
+    };
+    if service.runs.is_busy(schedule.overlap) {
+        return Err(Failure::precondition(format!(
+            "job `{name}` has a run that has not ended: wait for it, or use `--overlap replace`"
+        )));
+    }
+    service.runs.add(now, Some(request), schedule.overlap);
+    Ok(())
+}
+
 /// The actions that create a service; none if it already exists.
-fn creation(state: &State, id: ServiceId, spec: &ServiceSpec) -> Result<Vec<StoreAction>, Failure> {
+pub(super) fn creation(
+    state: &State,
+    id: ServiceId,
+    spec: &ServiceSpec,
+    now: Timestamp,
+) -> Result<Vec<StoreAction>, Failure> {
     if let Some(stored) = state.service(id) {
         if stored.spec == pinned(state, spec, Some(&stored.spec)) && !stored.pending_delete {
             return Ok(Vec::new());
@@ -140,6 +192,7 @@ fn creation(state: &State, id: ServiceId, spec: &ServiceSpec) -> Result<Vec<Stor
     check_networks(state, spec)?;
     let spec = pinned(state, spec, None);
     validate::task_files(state, &spec, None)?;
+    let handled_until = spec.schedule.as_ref().map(|_| now).unwrap_or_default();
     let mut service = Service {
         id,
         meta: Meta::default(),
@@ -151,6 +204,8 @@ fn creation(state: &State, id: ServiceId, spec: &ServiceSpec) -> Result<Vec<Stor
         update_status: None,
         pending_delete: false,
         rerun_at: None,
+        history: History::default(),
+        runs: Runs { handled_until, log: Vec::new() },
     };
     let mut actions = allocator::service::fill(state, &mut service)?;
     actions.push(StoreAction::Create(Object::Service(Box::new(service))));
@@ -159,13 +214,25 @@ fn creation(state: &State, id: ServiceId, spec: &ServiceSpec) -> Result<Vec<Stor
 
 /// The spec with a revision for each secret. Those of `before` stay, so that scaling does not undo a rollback.
 /// `--force` and a new run of a job take the newest.
-fn pinned(state: &State, spec: &ServiceSpec, before: Option<&ServiceSpec>) -> ServiceSpec {
+pub(super) fn pinned(
+    state: &State,
+    spec: &ServiceSpec,
+    before: Option<&ServiceSpec>,
+) -> ServiceSpec {
     let pin = |kept: Option<&ServiceSpec>| {
         let mut spec = spec.clone();
         // Docker's client turns `nginx` into `nginx:latest` with every update. That must not replace the tasks.
         let image = |spec: &ServiceSpec| Reference::parse(&spec.task.container.image).ok();
         if let Some(old) = before.filter(|old| image(old).is_some() && image(old) == image(&spec)) {
             spec.task.container.image.clone_from(&old.task.container.image);
+        }
+        // The request may have come through a machine without tzdata.
+        if let Some((new, old)) =
+            spec.schedule.as_mut().zip(before.and_then(|it| it.schedule.as_ref()))
+            && new.zone.name == old.zone.name
+            && !new.zone.is_known()
+        {
+            new.zone.clone_from(&old.zone);
         }
         for used in &mut spec.task.container.secrets {
             let newest = state.secret(used.id).map_or(0, |secret| secret.newest.number);
@@ -208,7 +275,7 @@ fn check_networks(state: &State, spec: &ServiceSpec) -> Result<(), Failure> {
     Ok(())
 }
 
-fn live_service(state: &State, id: ServiceId) -> Result<&Arc<Service>, Failure> {
+pub(super) fn live_service(state: &State, id: ServiceId) -> Result<&Arc<Service>, Failure> {
     state
         .service(id)
         .filter(|service| !service.pending_delete)
@@ -250,6 +317,12 @@ fn check_change(old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Failure> {
             new.name, old.name
         )));
     }
+    if old.schedule.is_some() != new.schedule.is_some() {
+        return Err(Failure::invalid(
+            "`Labels.shoal.schedule`: a service can't gain or lose its schedule: create a new one, \
+             or suspend it with `--schedule @never`",
+        ));
+    }
     let (old, new) = (old.mode_name(), new.mode_name());
     if old != new {
         return Err(Failure::invalid(format!(
@@ -270,19 +343,25 @@ fn replaces_tasks(old: &ServiceSpec, new: &ServiceSpec) -> bool {
 
 /// The service with its new spec. The count of task versions moves only when tasks are replaced.
 pub(super) fn changed(stored: &Service, spec: ServiceSpec, now: Timestamp) -> Service {
-    let replaces_tasks = replaces_tasks(&stored.spec, &spec);
+    let replaces_tasks = spec.schedule.is_none() && replaces_tasks(&stored.spec, &spec);
     let mut service = stored.clone();
-    if stored.spec != spec {
-        service.previous_spec = Some(Box::new(std::mem::replace(&mut service.spec, spec)));
+    let [old_times, new_times] =
+        [&stored.spec, &spec].map(|it| it.schedule.as_ref().map(|it| (&it.times, &it.zone.name)));
+    if old_times != new_times {
+        // The past times of a new schedule were not missed.
+        service.runs.handled_until = service.runs.handled_until.max(now);
     }
-    // Any change lets an update go on that has paused, and forgets how an earlier one ended.
-    let is_paused = |status: &UpdateStatus| status.state.is_paused();
+    if stored.spec != spec {
+        service.previous_spec = Some(Box::new(service.set_spec(spec, false, now)));
+    }
+    // Any change lets an update go on that a failure has paused, and forgets how an earlier one ended.
+    let is_paused = |status: &UpdateStatus| status.state.is_paused() && !status.held;
     if replaces_tasks && service.spec.job.is_some() {
         service.rerun_at = Some(now);
     } else if replaces_tasks || stored.update_status.as_ref().is_some_and(is_paused) {
         service.update_status = Some(UpdateStatus::updating(now));
     } else {
-        service.update_status.take_if(|status| !status.state.is_moving());
+        service.update_status.take_if(|status| !status.state.is_moving() && !status.held);
     }
     if replaces_tasks {
         service.spec_version = service.spec_version.saturating_add(1);
@@ -331,6 +410,7 @@ pub(super) fn view(state: &State, service: &Service) -> ServiceView {
         running_tasks,
         completed_tasks,
         desired_tasks: match service.spec.mode {
+            _ if service.is_idle() => 0,
             ServiceMode::Replicated { replicas } => service.spec.job.map_or(replicas, |job| {
                 job.max_concurrent.min(replicas.saturating_sub(completed_tasks))
             }),

@@ -9,9 +9,12 @@
 //! * [`enforcer`] takes tasks off nodes that are drained or no longer satisfy the constraints.
 //! * [`allocator`] assigns mesh addresses and reclaims unused addresses.
 //! * [`reaper`] deletes objects that are no longer needed.
+//!
+//! `forecast` runs them on a copy of the store, for plans.
 
 pub mod allocator;
 pub mod enforcer;
+pub(crate) mod forecast;
 pub mod orchestrator;
 pub mod reaper;
 mod runner;

@@ -1,5 +1,6 @@
 //! The requests of the control API, each with the type of its response.
 
+use super::plan::ServicePlan;
 use super::response::Response;
 use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, ServiceView};
 use crate::cluster::Redacted;
@@ -190,11 +191,45 @@ requests! {
     } -> ();
     /// Remove a secret or config that no service uses.
     RemoveSecret(SecretId) -> ();
+    /// What these changes would do to each service that they touch. Nothing is written.
+    #[derive(Default)]
+    PlanChanges {
+        remove: Vec<ServiceId>,
+        networks: Vec<CreateNetwork>,
+        /// One whose id exists gets this data.
+        secrets: Vec<CreateSecret>,
+        /// One whose name exists gets this spec.
+        services: Vec<CreateService>,
+    } -> Vec<ServicePlan>;
+    SteerService {
+        id: ServiceId,
+        steering: Steering,
+    } -> ();
+}
+
+/// What a [`SteerService`] does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Steering {
+    /// No further task is replaced.
+    Pause,
+    Resume,
+    /// Returns to the last version that reached every task.
+    Abort,
+    /// Returns to the version with this number.
+    RollBackTo(u64),
+    /// Runs a scheduled job now.
+    Run {
+        /// Random, so that a repeated request makes one run.
+        request: u64,
+    },
 }
 
 impl ControlRequest {
     /// The feature level that a leader needs to read it.
     pub const fn feature_level(&self) -> u32 {
+        if matches!(self, Self::PlanChanges(_) | Self::SteerService(_)) {
+            return crate::level::STEERING;
+        }
         let of_secrets = matches!(
             self,
             Self::ListSecrets(_)

@@ -1,5 +1,6 @@
 //! The responses of the control API, and the frames that carry them.
 
+use super::plan::ServicePlan;
 use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, ServiceView};
 use crate::codec;
 use crate::rpc::{ErrorCode, RpcError};
@@ -42,6 +43,8 @@ pub enum ControlResponse {
     NetworkCheck(Vec<NodeNetworkView>),
     /// Part of a list of secrets and configs.
     Secrets(Vec<Secret>),
+    /// Part of a plan.
+    Plans(Vec<ServicePlan>),
 }
 
 /// A value that answers a request.
@@ -129,6 +132,7 @@ response!(NetworkCreated(NetworkId));
 response!(Attached(Box<Attachment>));
 response!(NetworkCheck(Vec<NodeNetworkView>));
 response!(Secrets(Vec<Secret>));
+response!(Plans(Vec<ServicePlan>));
 
 fn pages<T: Serialize>(items: Vec<T>, page: fn(Vec<T>) -> ControlResponse) -> Vec<ControlResponse> {
     let mut frames = Vec::new();

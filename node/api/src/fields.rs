@@ -86,6 +86,11 @@ impl Fields {
         self.is_absent
     }
 
+    /// Whether the body belongs to `/shoal/v1`.
+    pub(crate) fn is_own_dialect(&self) -> bool {
+        matches!(self.dialect, Dialect::Shoal)
+    }
+
     /// The version of the API that the client speaks.
     pub(crate) fn version(&self) -> ApiVersion {
         match self.dialect {

@@ -20,6 +20,9 @@ const MEMORY_BYTES_MIN: i64 = 4 << 20;
 /// Down limits of a service, in milliseconds: at most a day.
 const DOWN_LIMIT_MS_MAX: u64 = 24 * 3600 * 1000;
 
+/// Enough to list every minute and hour.
+const SCHEDULE_BYTES_MAX: usize = 512;
+
 /// Thousandths in a whole.
 const PERMILLE_MAX: u32 = 1_000;
 
@@ -56,6 +59,8 @@ pub fn service(spec: &ServiceSpec, down_limit_ms_min: u64) -> Result<(), Invalid
         || "a rollback can't be rolled back: use `pause` or `continue`".to_owned(),
     )?;
     job(spec)?;
+    schedule(spec)?;
+    deadline(spec)?;
     ports::endpoint(&spec.endpoint)?;
     if let Some(limit) = spec.down_limit_ms {
         let range = down_limit_ms_min..=DOWN_LIMIT_MS_MAX;
@@ -87,6 +92,33 @@ fn job(spec: &ServiceSpec) -> Result<(), Invalid> {
         "jobs may not have an update config or a rollback config: a change runs them again"
             .to_owned()
     })
+}
+
+fn schedule(spec: &ServiceSpec) -> Result<(), Invalid> {
+    const FIELD: &str = "Labels.shoal.schedule";
+    let Some(schedule) = &spec.schedule else { return Ok(()) };
+    ensure(spec.job.is_some(), FIELD, || {
+        "only a job has a schedule: use the mode replicated-job or global-job".to_owned()
+    })?;
+    ensure(schedule.times.len() <= SCHEDULE_BYTES_MAX, FIELD, || {
+        format!("at most {SCHEDULE_BYTES_MAX} characters are allowed")
+    })?;
+    let times = schedule.times.escape_debug();
+    schedule.check_times().map_err(|why| Invalid::new(FIELD, format!("`{times}`: {why}")))?;
+    ensure(schedule.zone.is_known(), "Labels.shoal.time-zone", || {
+        format!(
+            "`{}` is not in this manager's /usr/share/zoneinfo: use a name such as Europe/Berlin and \
+             install tzdata, or give the rule itself, such as CET-1CEST,M3.5.0,M10.5.0/3",
+            schedule.zone.name.escape_debug()
+        )
+    })
+}
+
+fn deadline(spec: &ServiceSpec) -> Result<(), Invalid> {
+    const FIELD: &str = "Labels.shoal.update-deadline";
+    let Some(ms) = spec.update_deadline_ms else { return Ok(()) };
+    ensure(spec.job.is_none(), FIELD, || "jobs have no updates: remove it".to_owned())?;
+    duration(FIELD, ms.saturating_mul(1_000_000))
 }
 
 fn task(spec: &TaskSpec) -> Result<(), Invalid> {

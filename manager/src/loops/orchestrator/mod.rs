@@ -4,6 +4,7 @@
 //! decision has stages, each a pure function: the fate of a place's tasks (`places`, `restart`), which places there
 //! must be (`replicated`, `global`), and which are out of date (`updater`).
 
+mod cron;
 mod global;
 mod job;
 mod new_task;
@@ -52,14 +53,18 @@ pub fn plan_service(
         ids,
         silence: Silence::new(state, service, now.wall, down_for),
     };
+    let fill = || match service.spec.mode {
+        ServiceMode::Replicated { replicas } => replicated::plan(&scene, replicas),
+        ServiceMode::Global => global::plan(&scene),
+    };
+    if let Some(schedule) = &service.spec.schedule {
+        return cron::plan(&scene, schedule, fill);
+    }
     let ends = service.spec.job.map(|_| job::end_earlier_runs(&scene)).unwrap_or_default();
     if !ends.is_empty() {
         return Pass { actions: ends, wake_after: None };
     }
-    let mut pass = match service.spec.mode {
-        ServiceMode::Replicated { replicas } => replicated::plan(&scene, replicas),
-        ServiceMode::Global => global::plan(&scene),
-    };
+    let mut pass = fill();
     // An update only advances from a settled state; the decisions above show up in the next pass.
     if pass.actions.is_empty() && service.spec.job.is_none() {
         updater::plan(&scene, &mut pass);

@@ -5,7 +5,9 @@ use super::scene::{Hearing, Scene, is_lost, is_wanted};
 use crate::loops::runner::Pass;
 use crate::store::{State, holds_node};
 use shoal_model::command::StoreAction;
-use shoal_model::{NodeId, Service, ServiceMode, Task, TaskId, TaskState, Timestamp};
+use shoal_model::{
+    NodeId, Service, ServiceMode, Task, TaskId, TaskSpec, TaskState, Timestamp, template,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -85,9 +87,21 @@ pub(crate) fn is_serving(task: &Task) -> bool {
 /// The task runs the service's current spec: it was made from that version, or from an equal one before a rollback.
 pub(crate) fn is_current(service: &Service, task: &Task) -> bool {
     task.spec_version >= service.spec_version
-        || (*task.spec == service.spec.task
+        || (has_spec_of(service, task)
             && task.ports == service.ports
             && task.on_partition == service.spec.effective_on_partition())
+}
+
+/// A task's spec has its placeholders filled in.
+fn has_spec_of(service: &Service, task: &Task) -> bool {
+    let wanted = &service.spec.task;
+    match template::remade(service, task) {
+        None => *task.spec == *wanted,
+        Some(container) => {
+            task.spec.container == container
+                && *task.spec == TaskSpec { container, ..wanted.clone() }
+        }
+    }
 }
 
 /// How much longer the task must serve to have proved itself; `None` if it is not known to serve. The record of a

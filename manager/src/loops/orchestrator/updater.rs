@@ -5,8 +5,8 @@
 //! place counts against the parallelism until the new task has passed its health check or its probation.
 
 use super::new_task::Maker;
-use super::places::{end, is_current, is_live, probation_left};
-use super::progress::{Progress, Stage, Step};
+use super::places::{end, is_current, is_live, is_serving, probation_left};
+use super::progress::{Obstacle, Progress, Stage, Step, obstacle};
 use super::restart::{Verdict, judge};
 use super::scene::{Scene, is_wanted};
 use crate::allocator::{self, AllocationError};
@@ -72,6 +72,14 @@ fn advance(scene: &Scene<'_>, progress: &Progress<'_>, status: &UpdateStatus, pa
     if is_exhausted(progress) {
         finish(scene, progress, status, pass);
         return;
+    }
+    match deadline_left(scene, progress, status) {
+        Some(Duration::ZERO) => {
+            pass.actions.extend(fail(scene, status, &why_late(scene)));
+            return;
+        }
+        Some(left) => pass.wake_after(left),
+        None => {}
     }
     let at_once = match config.parallelism {
         0 => usize::MAX,
@@ -151,6 +159,37 @@ fn delay_left(scene: &Scene<'_>, progress: &Progress<'_>) -> Option<Duration> {
     let last = started.chain(failed).map(|task| task.meta.updated_at).max()?;
     let passed = scene.now.wall.since(last);
     (passed < delay).then(|| delay - passed)
+}
+
+/// The rest of `--update-deadline`. Progress is the end of an old task, or a place's first failure: neither can repeat.
+fn deadline_left(
+    scene: &Scene<'_>,
+    progress: &Progress<'_>,
+    status: &UpdateStatus,
+) -> Option<Duration> {
+    let service = scene.service;
+    let mut allowed = Duration::from_millis(service.spec.update_deadline_ms?);
+    let has_result =
+        |step: &Step<'_>| step.new.is_some_and(is_serving) || !step.failures.is_empty();
+    if progress.steps.iter().any(has_result) {
+        allowed += Duration::from_nanos(service.rollout().window_ns() + service.rollout().delay_ns);
+    }
+    let tasks = scene.state.tasks_by_service(service.id).map(|task| &**task);
+    let retired = tasks.filter(|task| !is_wanted(task) && task.spec_version < service.spec_version);
+    let failed = progress.steps.iter().filter_map(|step| step.failures.first().copied());
+    let last = retired.chain(failed).map(|it| it.meta.updated_at).fold(status.started_at, Ord::max);
+    // Time without a leader is not the update's fault.
+    Some(allowed.saturating_sub(scene.now.wall.since(last).min(scene.now.elapsed)))
+}
+
+fn why_late(scene: &Scene<'_>) -> String {
+    let deadline = Duration::from_millis(scene.service.spec.update_deadline_ms.unwrap_or(0));
+    let cause = match obstacle(scene.state, scene.service, scene.now.wall) {
+        Some(Obstacle::Stuck(task)) => format!(": `{}` is stuck: {}", task.name(), task.status.err),
+        Some(Obstacle::Starting(task)) => format!(": `{}` is not serving", task.name()),
+        Some(Obstacle::OnProbation(_)) | None => String::new(),
+    };
+    format!("no progress within the deadline of {deadline:?}{cause}")
 }
 
 /// Every place has had its turn, except perhaps that of the last good task, which a failing version does not get.
@@ -239,7 +278,7 @@ fn rolled_back(
     why: &str,
 ) -> Result<Vec<StoreAction>, AllocationError> {
     let mut service = scene.service.clone();
-    service.spec = ServiceSpec::clone(previous);
+    service.set_spec(previous.clone(), true, scene.now.wall);
     let mut actions = allocator::service::fill(scene.state, &mut service)?;
     service.previous_spec = None;
     service.spec_version += 1;

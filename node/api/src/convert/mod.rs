@@ -19,9 +19,11 @@ mod mount;
 pub(crate) mod network_in;
 pub(crate) mod network_out;
 pub(crate) mod node;
+mod schedule;
 pub(crate) mod secret;
 pub(crate) mod service_in;
 pub(crate) mod service_out;
+pub(crate) mod spec_diff;
 pub(crate) mod stats_out;
 pub(crate) mod task_out;
 

@@ -7,7 +7,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
 use shoal_model::cluster::Redacted;
 use shoal_model::secret::{OnChange, SecretKind, SecretRef, SecretSpec};
-use shoal_model::{Labels, Secret};
+use shoal_model::{Labels, Secret, SecretId};
 
 pub(crate) const KINDS: [SecretKind; 2] = [SecretKind::Secret, SecretKind::Config];
 
@@ -82,7 +82,12 @@ fn reference(kind: SecretKind, mut fields: Fields) -> ApiResult<SecretRef> {
     }
     let id_field = format!("{}ID", kind.field());
     let id = fields.string(&id_field)?;
-    let id = id.parse().map_err(|_| fields.error(&id_field, format!("{kind} not found: {id}")))?;
+    let id = match id.parse() {
+        Ok(id) => id,
+        // A plan may name one that has no id yet.
+        Err(_) if id.is_empty() && fields.is_own_dialect() => SecretId::MIN,
+        Err(_) => return Err(fields.error(&id_field, format!("{kind} not found: {id}"))),
+    };
     let mut file = fields.object_or_empty("File")?;
     let mut owner = |name| match file.string(name)?.as_str() {
         "" => Ok(0),

@@ -21,6 +21,8 @@ use std::collections::BTreeMap;
 pub(crate) const LABEL_ON_PARTITION: &str = "shoal.on-partition";
 /// Label of a service or of the cluster with the silence after which tasks are replaced: `3s`.
 pub(crate) const LABEL_DOWN_LIMIT: &str = "shoal.down-limit";
+/// Label of a service with how long an update may go without progress: `5m`.
+pub(crate) const LABEL_UPDATE_DEADLINE: &str = "shoal.update-deadline";
 /// Label of a service with how long connections of one client go to one task: `30s`.
 pub(crate) const LABEL_STICKY: &str = "shoal.sticky";
 /// Begins the labels of a service about one published port: `shoal.publish.80:8080/tcp.addr`.
@@ -77,6 +79,8 @@ pub(crate) fn service_spec(mut body: Fields) -> ApiResult<ReadSpec> {
     let mut labels = body.labels("Labels")?;
     let on_partition = take_on_partition(&body, &mut labels)?;
     let down_limit_ms = take_ms(&body, &mut labels, LABEL_DOWN_LIMIT)?;
+    let update_deadline_ms = take_ms(&body, &mut labels, LABEL_UPDATE_DEADLINE)?;
+    let schedule = super::schedule::take_labels(&body, &mut labels)?;
     let mut endpoint = endpoint_spec(body.object_or_empty("EndpointSpec")?)?;
     endpoint.sticky_s = take_sticky(&body, &mut labels)?;
     take_publish(&body, &mut labels, &mut endpoint.ports)?;
@@ -95,6 +99,8 @@ pub(crate) fn service_spec(mut body: Fields) -> ApiResult<ReadSpec> {
         task,
         mode,
         job,
+        schedule,
+        update_deadline_ms,
         update: update_config(
             body.object("UpdateConfig")?,
             UpdateConfig { monitor_ns: 0, ..UpdateConfig::default() },

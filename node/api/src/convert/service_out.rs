@@ -2,7 +2,8 @@
 
 use super::service_in::{
     ENDPOINT_MODES, FAILURE_ACTIONS, LABEL_DOWN_LIMIT, LABEL_ON_PARTITION, LABEL_PUBLISH,
-    LABEL_STICKY, PUBLISH_ADDR, PUBLISH_ALLOW, RESTART_CONDITIONS, UPDATE_ORDERS, port_key,
+    LABEL_STICKY, LABEL_UPDATE_DEADLINE, PUBLISH_ADDR, PUBLISH_ALLOW, RESTART_CONDITIONS,
+    UPDATE_ORDERS, port_key,
 };
 use super::{common, hardware, secret};
 use crate::time::rfc3339;
@@ -146,6 +147,12 @@ fn service_labels(spec: &ServiceSpec) -> Labels {
     }
     if let Some(ms) = spec.down_limit_ms {
         labels.insert(LABEL_DOWN_LIMIT.to_owned(), format!("{ms}ms"));
+    }
+    if let Some(ms) = spec.update_deadline_ms {
+        labels.insert(LABEL_UPDATE_DEADLINE.to_owned(), format!("{ms}ms"));
+    }
+    if let Some(schedule) = &spec.schedule {
+        super::schedule::put_labels(schedule, &mut labels);
     }
     if let Some(seconds) = spec.endpoint.sticky_s {
         labels.insert(LABEL_STICKY.to_owned(), format!("{seconds}s"));

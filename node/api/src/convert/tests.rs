@@ -438,6 +438,7 @@ fn services_are_written_in_dockers_types() {
                 started_at: Timestamp(5),
                 completed_at: Some(Timestamp(6)),
                 message: "m".into(),
+                held: false,
             }),
             ..testing::service(shoal_model::ServiceId::from_bits(1), spec)
         },

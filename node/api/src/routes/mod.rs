@@ -18,6 +18,7 @@ mod networks;
 mod nodes;
 mod observe;
 mod recovery;
+mod rollouts;
 mod secrets;
 mod service_events;
 mod services;
@@ -53,6 +54,7 @@ pub(crate) fn router(api: Api) -> Router {
         .merge(nodes::routes())
         .merge(observe::routes())
         .merge(recovery::routes())
+        .merge(rollouts::routes())
         .merge(secrets::routes())
         .merge(services::routes())
         .merge(shoal::routes())

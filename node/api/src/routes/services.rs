@@ -18,7 +18,8 @@ use shoal_engine::image::RegistryAuth;
 use shoal_model::cluster::Redacted;
 use shoal_model::control::ServiceView;
 use shoal_model::control::request::{CreateService, RemoveService, UpdateService};
-use shoal_model::{ServiceId, ServiceSpec};
+use shoal_model::zone::Zone;
+use shoal_model::{NetworkId, ServiceId, ServiceSpec};
 
 /// Maximum bytes of the credentials of a service.
 const REGISTRY_AUTH_BYTES_MAX: usize = 16 << 10;
@@ -64,28 +65,50 @@ async fn create(State(api): State<Api>, headers: HeaderMap, JsonBody(body): Json
     spec.registry_auth = registry_auth;
     let id = ServiceId::from_bits(rand::random());
     if spec.name.is_empty() {
-        spec.name = format!("service-{}", &id.to_string()[..GENERATED_NAME_DIGITS]);
+        spec.name = generated_name(id);
     }
     let id = ask(&api, CreateService { id, spec }).await?;
     let answer = json!({ "ID": id.to_string(), "Warnings": warnings.take_or_null() });
     Ok((StatusCode::CREATED, Json(answer)).into_response())
 }
 
+pub(super) fn generated_name(id: ServiceId) -> String {
+    format!("service-{}", &id.to_string()[..GENERATED_NAME_DIGITS])
+}
+
+pub(super) async fn network_names(api: &Api) -> ApiResult<Vec<(NetworkId, String)>> {
+    let views = cluster::networks(api).await?.into_iter();
+    Ok(views.map(|view| (view.network.id, view.network.spec.name)).collect())
+}
+
 /// Reads a spec and finds the networks that it names.
 async fn read_spec(api: &Api, body: Fields) -> ApiResult<ServiceSpec> {
     let read = service_in::service_spec(body)?;
-    let known = if read.names_networks() {
-        let views = cluster::networks(api).await?.into_iter();
-        views.map(|view| (view.network.id, view.network.spec.name)).collect()
-    } else {
-        Vec::new()
-    };
-    let spec = read.resolve(&known)?;
+    let known = if read.names_networks() { network_names(api).await? } else { Vec::new() };
+    complete(api, read.resolve(&known)?).await
+}
+
+/// Checks and adds what takes this machine: the log driver, and the rules of a time zone.
+pub(super) async fn complete(api: &Api, mut spec: ServiceSpec) -> ApiResult<ServiceSpec> {
+    if let Some(schedule) = &mut spec.schedule
+        && let Some(zone) = read_zone(&schedule.zone.name).await
+    {
+        schedule.zone = zone;
+    }
     if let Some(log) = spec.task.log_driver.clone() {
         api.engine
             .check_log(&shoal_engine::LogConfig { driver: log.name, options: log.options })?;
     }
     Ok(spec)
+}
+
+/// `None` if this machine does not know the zone. The leader then keeps the rules that it has, or refuses the spec.
+async fn read_zone(name: &str) -> Option<Zone> {
+    let is_plain = |it: char| it.is_ascii_alphanumeric() || "/_+-".contains(it);
+    if !name.chars().all(is_plain) {
+        return None;
+    }
+    Zone::from_tzif(name, &tokio::fs::read(format!("/usr/share/zoneinfo/{name}")).await.ok()?)
 }
 
 /// The credentials that a client sends with a spec; none if they are empty.

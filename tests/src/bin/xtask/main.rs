@@ -63,6 +63,7 @@ const PACKAGES: &[(&str, &str)] = &[
     ("nginx", "nginx"),
     ("socat", "socat"),
     ("procps", "sysctl"),
+    ("tzdata", "/usr/share/zoneinfo/Asia/Kolkata"),
 ];
 /// What the machine of `guest` is made with.
 const GUEST_PACKAGES: &[(&str, &str)] =

@@ -1,0 +1,179 @@
+//! `--plan`: makes changes on a copy of the store, by the code that makes them in earnest, and reports the outcome.
+
+use super::error::{Failure, rpc_error};
+use super::handler::{Call, Handler};
+use super::{network, secret, service};
+use crate::consensus::ProposeError;
+use crate::loops::forecast::Forecast;
+use crate::store::State;
+use shoal_model::command::{Rejection, StoreAction};
+use shoal_model::control::request::{CreateService, PlanChanges, UpdateSecret};
+use shoal_model::control::{PlannedTask, ServicePlan, TaskStep};
+use shoal_model::rpc::ErrorCode;
+use shoal_model::service::UpdateState;
+use shoal_model::{Service, ServiceId, ServiceMode, Task, TaskState};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// An update takes a few rounds for each batch, and each round looks at all tasks of the service.
+const FORECAST_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// Tasks of one service that a plan lists.
+const TASKS_LISTED_MAX: usize = 1_000;
+
+impl Handler for PlanChanges {
+    async fn handle(self, call: Call<'_>) -> Result<Vec<ServicePlan>, Failure> {
+        let (context, before, caller) = (call.context.clone(), call.state.clone(), call.caller);
+        // The threads of this runtime also answer heartbeats.
+        let planned = tokio::task::spawn_blocking(move || {
+            plan(self, Call { context: &context, state: &before, caller, repeated: false })
+        });
+        planned.await.map_err(|err| Failure::from(rpc_error(ErrorCode::Internal, &err)))?
+    }
+}
+
+fn plan(request: PlanChanges, call: Call<'_>) -> Result<Vec<ServicePlan>, Failure> {
+    let end = Instant::now() + FORECAST_TIME_MAX;
+    let ids = Arc::clone(&call.context.ids);
+    let mut forecast = Forecast::new(call.state.clone(), call.context.clock.now(), ids);
+    make_changes(request, call, &mut forecast)?;
+    let declared = forecast.state.clone();
+    let mut unfinished = true;
+    while unfinished && Instant::now() < end {
+        unfinished = forecast.step().map_err(refusal)?;
+    }
+    let plans = forecast.serving_min.iter().map(|(&id, &serving_min)| {
+        let after = declared.service(id).filter(|service| !service.pending_delete);
+        let mut plan = ServicePlan {
+            before: call.state.service(id).map(|service| service.spec.clone()),
+            after: after.map(|service| service.spec.clone()),
+            next_run: after.and_then(|it| it.runs.next_due(it.spec.schedule.as_ref()?)),
+            serving_min,
+            unfinished,
+            ..ServicePlan::default()
+        };
+        compare_tasks(call.state, &forecast.state, id, &mut plan);
+        if let Some((declared, at_end)) = after.zip(forecast.state.service(id)) {
+            judge(&forecast.state, declared, at_end, &mut plan);
+        }
+        plan.unlisted = plan.tasks.len().saturating_sub(TASKS_LISTED_MAX) as u64;
+        plan.tasks.truncate(TASKS_LISTED_MAX);
+        plan
+    });
+    Ok(plans.collect())
+}
+
+/// In the order of a stack's deployment.
+fn make_changes(request: PlanChanges, call: Call<'_>, copy: &mut Forecast) -> Result<(), Failure> {
+    let mut make = |decide: &dyn Fn(&State) -> Result<Vec<StoreAction>, Failure>| {
+        let actions = decide(&copy.state)?;
+        copy.apply(actions).map_err(refusal)
+    };
+    let now = call.context.clock.now();
+    for id in request.remove {
+        make(&|state| Ok(vec![service::removal(service::live_service(state, id)?)]))?;
+    }
+    for new in &request.networks {
+        make(&|state| network::creation(state, new.id, &new.spec))?;
+    }
+    for new in &request.secrets {
+        make(&|state| match state.secret(new.id) {
+            None => secret::creation(state, new),
+            Some(stored) => {
+                let (spec, data) = (new.spec.clone(), Some(new.data.clone()));
+                let version = stored.meta.version;
+                let update = UpdateSecret { id: new.id, version, spec, data, new_revision: true };
+                secret::update(&update, Call { state, ..call })
+            }
+        })?;
+    }
+    for CreateService { id, spec } in &request.services {
+        let made = make(&|state| match state.service_by_name(&spec.name) {
+            None => service::creation(state, *id, spec, now),
+            Some(stored) => {
+                let mut spec = service::pinned(state, spec, Some(&stored.spec));
+                spec.registry_auth.clone_from(&stored.spec.registry_auth);
+                service::update(state, stored, spec, false, now)
+            }
+        });
+        made.map_err(|Failure { error, .. }| {
+            Failure::new(error.code, format!("service `{}`: {}", spec.name, error.message))
+        })?;
+    }
+    Ok(())
+}
+
+fn refusal(rejection: Rejection) -> Failure {
+    ProposeError::Rejected(rejection).into()
+}
+
+/// Lists what happens in each place of the service.
+fn compare_tasks(before: &State, after: &State, id: ServiceId, plan: &mut ServicePlan) {
+    let is_wanted = |task: &Task| task.desired <= TaskState::Running;
+    let is_placed = |task: &Task| task.status.state >= TaskState::Assigned;
+    let place = |task: &Task| (task.slot, task.node_id.filter(|_| task.slot == 0));
+    // The task that is there now, and the one that starts or waits.
+    let mut places: BTreeMap<_, (Option<&Task>, Option<&Task>)> = BTreeMap::new();
+    for task in before.tasks_by_service(id).filter(|it| is_wanted(it) && it.occupies_node()) {
+        if is_placed(task) {
+            let old = &mut places.entry(place(task)).or_default().0;
+            *old = old.filter(|old| old.meta.created_at < task.meta.created_at).or(Some(&**task));
+        }
+    }
+    for task in after.tasks_by_service(id).filter(|task| is_wanted(task)) {
+        let (old, new) = places.entry(place(task)).or_default();
+        let takes_over = old.is_some_and(|old| old.id != task.id);
+        if takes_over || before.task(task.id).is_none_or(|then| !is_placed(then)) {
+            *new = Some(&**task);
+        }
+    }
+    for (old, new) in places.into_values() {
+        let stays = old.and_then(|old| after.task(old.id)).is_some_and(|old| is_wanted(old));
+        plan.kept += u64::from(stays);
+        let (step, task) = match (old, new) {
+            (_, Some(new)) if !is_placed(new) => (TaskStep::Wait, new),
+            (Some(_), _) if stays => continue,
+            (Some(old), Some(new)) if old.node_id == new.node_id => (TaskStep::Replace, new),
+            (Some(_), Some(new)) => (TaskStep::Move, new),
+            (None, Some(new)) => (TaskStep::Start, new),
+            (Some(old), None) => (TaskStep::Stop, old),
+            (None, None) => continue,
+        };
+        let node = |task: &Task| Some(before.node_name(task.node_id.filter(|_| is_placed(task))?));
+        plan.tasks.push(PlannedTask {
+            name: task.name(),
+            step,
+            from: old.filter(|_| !stays).and_then(node),
+            to: new.and_then(node),
+            refusals: task.status.refusals.clone(),
+        });
+    }
+}
+
+/// Notes why the service does not reach its spec, or how long that takes.
+fn judge(state: &State, declared: &Service, at_end: &Service, plan: &mut ServicePlan) {
+    let waiting = plan.tasks.iter().filter(|task| task.step == TaskStep::Wait).count();
+    let was_moving = declared.update_status.as_ref().is_some_and(|it| it.state.is_moving());
+    let update = at_end.update_status.as_ref().filter(|_| was_moving);
+    let mut tasks = state.tasks_by_service(at_end.id);
+    let is_nowhere = at_end.spec.mode == ServiceMode::Global
+        && at_end.spec.schedule.is_none()
+        && !tasks.any(|task| task.desired <= TaskState::Running);
+    plan.waits_s = update.and_then(|it| Some(it.completed_at?.since(it.started_at).as_secs()));
+    plan.obstacle = match update {
+        _ if plan.unfinished => None,
+        Some(update) if update.state.is_moving() => Some("the update gets stuck".to_owned()),
+        Some(update) if update.state != UpdateState::Completed && !is_rollback(declared) => {
+            Some(update.message.clone())
+        }
+        _ if waiting > 0 => Some(format!("no node is found for {waiting} of its tasks")),
+        _ if is_nowhere => Some("no node is eligible".to_owned()),
+        _ => None,
+    };
+}
+
+fn is_rollback(service: &Service) -> bool {
+    service.update_status.as_ref().is_some_and(|status| status.state.is_rollback())
+}

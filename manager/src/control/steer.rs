@@ -1,0 +1,125 @@
+//! The user's hand on a service: pause, resume or abort its update, return to an earlier version, run a job now.
+
+use super::error::Failure;
+use super::handler::{Call, Handler};
+use super::service::{live_service, pinned, update, written};
+use crate::store::State;
+use shoal_model::command::StoreAction;
+use shoal_model::control::Steering;
+use shoal_model::control::request::SteerService;
+use shoal_model::history::{self, SpecVersion};
+use shoal_model::rpc::ErrorCode;
+use shoal_model::service::{UpdateState, UpdateStatus};
+use shoal_model::{Service, Timestamp};
+
+type Decision = Result<Vec<StoreAction>, Failure>;
+
+impl Handler for SteerService {
+    async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+        let decide = |state: &State| {
+            let (stored, now) = (live_service(state, self.id)?, call.context.clock.now());
+            let call = Call { state, ..call };
+            let actions = match self.steering {
+                Steering::Pause => pause(stored),
+                Steering::Resume => resume(stored, call.repeated, now),
+                Steering::Abort => abort(stored, call),
+                Steering::RollBackTo(number) => roll_back_to(stored, number, call),
+                Steering::Run { request } => run(stored, request, now),
+            };
+            Ok((actions?, ()))
+        };
+        call.context.propose_decided(call.state, decide).await
+    }
+}
+
+fn unfinished(service: &Service) -> Result<&UpdateStatus, Failure> {
+    let status = service.update_status.as_ref();
+    status.filter(|it| it.state.is_moving() || it.state.is_paused()).ok_or_else(|| {
+        let name = &service.spec.name;
+        Failure::precondition(format!(
+            "service `{name}` has no unfinished update: `shoal svc history {name}` shows its versions"
+        ))
+    })
+}
+
+fn pause(stored: &Service) -> Decision {
+    let mut status = unfinished(stored)?.clone();
+    if status.state.is_moving() {
+        let (state, what) = match status.state.is_rollback() {
+            true => (UpdateState::RollbackPaused, "rollback"),
+            false => (UpdateState::Paused, "update"),
+        };
+        (status.state, status.message) = (state, format!("{what} paused by the user"));
+    }
+    status.held = true;
+    Ok(vec![written(Service { update_status: Some(status), ..stored.clone() })])
+}
+
+/// Earlier failures are forgotten, and the deadline starts again.
+fn resume(stored: &Service, repeated: bool, now: Timestamp) -> Decision {
+    let status = match unfinished(stored) {
+        Err(_) if repeated => return Ok(Vec::new()),
+        status => status?.state,
+    };
+    let status = match status {
+        UpdateState::Paused => UpdateStatus::updating(now),
+        UpdateState::RollbackPaused => {
+            UpdateStatus::rolling_back(now, "rollback resumed by the user".to_owned())
+        }
+        _ => return Ok(Vec::new()),
+    };
+    Ok(vec![written(Service { update_status: Some(status), ..stored.clone() })])
+}
+
+fn abort(stored: &Service, call: Call<'_>) -> Decision {
+    if call.repeated && stored.update_status.as_ref().is_none_or(|it| it.state.is_rollback()) {
+        return Ok(Vec::new());
+    }
+    unfinished(stored)?;
+    let name = &stored.spec.name;
+    let version = stored.history.last_completed().ok_or_else(|| {
+        Failure::precondition(format!(
+            "service `{name}` remembers no completed version: use `shoal svc rollback {name}`"
+        ))
+    })?;
+    restore(stored, version, call)
+}
+
+fn roll_back_to(stored: &Service, number: u64, call: Call<'_>) -> Decision {
+    let name = &stored.spec.name;
+    let version = stored.versions().find(|version| version.number == number).ok_or_else(|| {
+        let message = format!(
+            "service `{name}` has no version {number}: `shoal svc history {name}` lists those it keeps"
+        );
+        Failure::new(ErrorCode::NotFound, message)
+    })?;
+    restore(stored, &version, call)
+}
+
+fn restore(stored: &Service, version: &SpecVersion, call: Call<'_>) -> Decision {
+    let old = history::restored(&version.spec, &stored.spec);
+    let mut spec = pinned(call.state, &old, Some(&stored.spec));
+    // The data of a secret is kept only for the current spec and the previous one.
+    for (used, then) in spec.task.container.secrets.iter_mut().zip(&old.task.container.secrets) {
+        if stored.specs().any(|kept| kept.task.revision_of(used.id) == Some(then.revision)) {
+            used.revision = then.revision;
+        }
+    }
+    match spec == stored.spec {
+        false => update(call.state, stored, spec, true, call.context.clock.now()),
+        true if call.repeated => Ok(Vec::new()),
+        true => Err(Failure::precondition(format!(
+            "service `{}` already has the spec of version {}",
+            spec.name, version.number
+        ))),
+    }
+}
+
+fn run(stored: &Service, request: u64, now: Timestamp) -> Decision {
+    if stored.runs.log.iter().any(|run| run.request == Some(request)) {
+        return Ok(Vec::new());
+    }
+    let mut service = stored.clone();
+    super::service::request_run(&mut service, request, now)?;
+    Ok(vec![written(service)])
+}

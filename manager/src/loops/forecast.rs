@@ -1,0 +1,131 @@
+//! Runs the real loops on a copy of the store, with nodes on which every task starts at once and stays healthy.
+//!
+//! Nothing is proposed. Waits take no time: the copy's clock jumps to their end.
+
+use super::orchestrator::Orchestrator;
+use super::reaper::Reaper;
+use super::runner::{Moment, Pass, Reconciler as _};
+use super::scheduler::SchedulerLoop;
+use crate::consensus::IdSource;
+use crate::store::{Entity, State, holds_node};
+use shoal_model::command::{Command, Outcome, Rejection, StoreAction};
+use shoal_model::{NodeState, ServiceId, Task, TaskId, TaskState, TaskStatus, Timestamp};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Each round has a time of its own, because the loops order tasks by their times.
+const ROUND: Duration = Duration::from_micros(1);
+
+pub(crate) struct Forecast {
+    pub(crate) state: State,
+    /// For each service that was written, the fewest tasks that served at any time.
+    pub(crate) serving_min: BTreeMap<ServiceId, u64>,
+    now: Moment,
+    ids: Arc<dyn IdSource>,
+    orchestrator: Orchestrator,
+    scheduler: SchedulerLoop,
+    reaper: Reaper,
+    /// Tasks that their nodes have not looked at since they changed.
+    unseen: BTreeSet<TaskId>,
+}
+
+impl Forecast {
+    pub(crate) fn new(state: State, wall: Timestamp, ids: Arc<dyn IdSource>) -> Self {
+        let mut scheduler = SchedulerLoop::default();
+        scheduler.reset(&state);
+        Self {
+            state,
+            serving_min: BTreeMap::new(),
+            now: Moment { wall, elapsed: Duration::ZERO },
+            ids,
+            orchestrator: Orchestrator::default(),
+            scheduler,
+            reaper: Reaper::default(),
+            unseen: BTreeSet::new(),
+        }
+    }
+
+    pub(crate) fn apply(&mut self, actions: Vec<StoreAction>) -> Result<(), Rejection> {
+        if actions.is_empty() {
+            return Ok(());
+        }
+        let command = Command { time: self.now.wall, actions };
+        let (outcome, changes) = self.state.apply(self.state.version().0 + 1, &command);
+        if let Outcome::Rejected(rejection) = outcome {
+            return Err(rejection);
+        }
+        for change in &changes {
+            let service = match change.newest() {
+                Some(Entity::Task(task)) => {
+                    self.unseen.insert(task.id);
+                    self.state.service(task.service_id)
+                }
+                Some(Entity::Service(service)) => {
+                    self.serving_min.entry(service.id).or_insert(u64::MAX);
+                    self.unseen.extend(self.state.tasks_by_service(service.id).map(|it| it.id));
+                    Some(service)
+                }
+                _ => None,
+            };
+            // A schedule has no end.
+            if service.is_none_or(|service| service.spec.schedule.is_none()) {
+                self.orchestrator.note(change, &self.state);
+            }
+            self.scheduler.note(change, &self.state);
+            self.reaper.note(change, &self.state);
+        }
+        Ok(())
+    }
+
+    /// Gives every loop and node one turn. False: nothing more will happen.
+    pub(crate) fn step(&mut self) -> Result<bool, Rejection> {
+        let before = self.state.version();
+        let mut waits = Pass::default();
+        for turn in 0..3 {
+            let (state, ids) = (&self.state, &*self.ids);
+            let pass = match turn {
+                0 => self.orchestrator.plan(state, self.now, ids),
+                1 => self.scheduler.plan(state, self.now, ids),
+                _ => self.reaper.plan(state, self.now, ids),
+            };
+            pass.wake_after.into_iter().for_each(|wait| waits.wake_after(wait));
+            self.apply(pass.actions)?;
+        }
+        for (id, fewest) in &mut self.serving_min {
+            let tasks = self.state.tasks_by_service(*id);
+            let serves = |it: &&Arc<Task>| it.desired == TaskState::Running && it.status.ready;
+            *fewest = (tasks.filter(serves).count() as u64).min(*fewest);
+        }
+        let unseen = std::mem::take(&mut self.unseen).into_iter();
+        let reports = unseen.filter_map(|id| self.report(self.state.task(id)?)).collect();
+        self.apply(reports)?;
+        let wait = if self.state.version() == before { waits.wake_after } else { Some(ROUND) };
+        let Some(wait) = wait else { return Ok(false) };
+        let elapsed = self.now.elapsed.saturating_add(wait);
+        self.now = Moment { wall: self.now.wall.plus(wait), elapsed };
+        Ok(true)
+    }
+
+    fn report(&self, task: &Task) -> Option<StoreAction> {
+        let node = self.state.node(task.node_id.filter(|_| holds_node(task))?)?;
+        if matches!(node.status.state, NodeState::Down | NodeState::Disconnected) {
+            return None;
+        }
+        let is_newest = task.spec_version == self.state.service(task.service_id)?.spec_version;
+        let state = match (task.desired, task.status.state) {
+            (TaskState::Ready, TaskState::Ready) => return None,
+            (TaskState::Ready, _) => TaskState::Ready,
+            (TaskState::Running, TaskState::Running) if task.of_job => TaskState::Complete,
+            // An old task that is unhealthy stays so.
+            (TaskState::Running, TaskState::Running) if task.status.ready || !is_newest => {
+                return None;
+            }
+            (TaskState::Running, _) => TaskState::Running,
+            _ => TaskState::Shutdown,
+        };
+        let (at, ready) = (self.now.wall, state == TaskState::Running);
+        let status = Box::new(TaskStatus { state, at, ready, ..task.status.clone() });
+        Some(StoreAction::SetTaskStatus { task_id: task.id, status })
+    }
+}

@@ -1,0 +1,113 @@
+//! Scheduled jobs: decides when a run begins and ends. In between it is a job like any other.
+//!
+//! One write of the service marks a time as handled and begins its run. The store refuses that write if the service has
+//! changed, so no two leaders can act on the same time.
+
+use super::places::{end, is_live};
+use super::scene::{Hearing, Scene, is_wanted};
+use crate::loops::runner::Pass;
+use crate::store::holds_node;
+use shoal_model::command::{Object, StoreAction};
+use shoal_model::schedule::{Overlap, RunState, Schedule};
+use shoal_model::{NodeState, Service, ServiceMode, Task, TaskState};
+use std::time::Duration;
+
+/// A clock that is further behind the handled times was corrected, and the schedule follows it. Otherwise one wrong
+/// date on a leader would stop the job until that date.
+const CLOCK_SETBACK_MAX: Duration = Duration::from_secs(3_600);
+
+/// `fill` plans the tasks of the current run.
+pub(super) fn plan(scene: &Scene<'_>, schedule: &Schedule, fill: impl FnOnce() -> Pass) -> Pass {
+    let now = scene.now.wall;
+    let mut pass = Pass::default();
+    let mut runs = scene.service.runs.clone();
+    let is_running = runs.find(RunState::Running).is_some();
+    // The tasks of earlier runs stay as history, for their logs.
+    let is_over = |task: &Task| match is_running {
+        true => task.spec_version < scene.service.spec_version && is_wanted(task),
+        false => is_live(task),
+    };
+    let ends = tasks(scene).filter(|task| is_over(task)).map(|task| end(task, TaskState::Shutdown));
+    pass.actions.extend(ends);
+    if is_running && pass.actions.is_empty() && !awaits_earlier_run(scene, &mut pass) {
+        pass = fill();
+        if let Some(outcome) = outcome(scene, &mut pass) {
+            runs.advance(RunState::Running, outcome, now);
+        }
+    }
+    if runs.handled_until.since(now) > CLOCK_SETBACK_MAX {
+        runs.handled_until = now;
+    }
+    match runs.next_due(schedule) {
+        // All times that were missed make one run together.
+        Some(due) if due <= now => {
+            runs.handled_until = now;
+            runs.add(due, None, schedule.overlap);
+        }
+        Some(due) => pass.wake_after(due.since(now)),
+        None => {}
+    }
+    let is_free = runs.find(RunState::Running).is_none() || schedule.overlap == Overlap::Replace;
+    let begins = is_free && runs.find(RunState::Waiting).is_some();
+    if begins || runs != scene.service.runs {
+        let mut service = Service { runs, ..scene.service.clone() };
+        if begins {
+            begin(scene, &mut service);
+            pass.actions.clear();
+        }
+        pass.actions.push(StoreAction::Update(Object::Service(Box::new(service))));
+    }
+    pass
+}
+
+fn begin(scene: &Scene<'_>, service: &mut Service) {
+    let now = scene.now.wall;
+    service.runs.advance(RunState::Running, RunState::Replaced, now);
+    service.runs.advance(RunState::Waiting, RunState::Running, now);
+    service.spec_version += 1;
+    service.rerun_at = Some(now);
+    for used in &mut service.spec.task.container.secrets {
+        used.revision = scene.state.secret(used.id).map_or(used.revision, |it| it.newest.number);
+    }
+}
+
+fn tasks<'a>(scene: &Scene<'a>) -> impl Iterator<Item = &'a Task> + use<'a> {
+    scene.state.tasks_by_service(scene.service.id).map(|task| &**task)
+}
+
+/// Runs never overlap, in whatever slots.
+fn awaits_earlier_run(scene: &Scene<'_>, pass: &mut Pass) -> bool {
+    let mut earlier = tasks(scene).filter(|task| task.spec_version < scene.service.spec_version);
+    earlier.any(|task| holds_node(task) && is_heard_of(scene, task, pass))
+}
+
+fn is_heard_of(scene: &Scene<'_>, task: &Task, pass: &mut Pass) -> bool {
+    let hearing = scene.silence.of(task);
+    if let Hearing::Awaited(wait) | Hearing::Fenced(wait) = hearing {
+        pass.wake_after(wait);
+    }
+    hearing != Hearing::Lost
+}
+
+/// How the current run has ended, if it has. A lost node fails the run of a global job and does not hold up the next.
+fn outcome(scene: &Scene<'_>, pass: &mut Pass) -> Option<RunState> {
+    let own = || tasks(scene).filter(|task| task.spec_version == scene.service.spec_version);
+    let is_open = |task: &Task| is_live(task) || holds_node(task);
+    if !pass.actions.is_empty() || own().any(|task| is_open(task) && is_heard_of(scene, task, pass))
+    {
+        return None;
+    }
+    let wanted = || own().filter(|task| is_wanted(task));
+    let places = match scene.service.spec.mode {
+        ServiceMode::Replicated { replicas } => replicas,
+        // After a change of leaders, nodes take no tasks until they have reported.
+        ServiceMode::Global
+            if scene.state.nodes().any(|it| it.status.state == NodeState::Unknown) =>
+        {
+            return None;
+        }
+        ServiceMode::Global => wanted().count().max(1) as u64,
+    };
+    let completed = wanted().filter(|task| task.status.state == TaskState::Complete).count();
+    Some(if completed as u64 >= places { RunState::Completed } else { RunState::Failed })
+}

@@ -1,0 +1,55 @@
+//! What a change would do to a service.
+
+use crate::task::Refusal;
+use crate::{ServiceSpec, Timestamp};
+use serde::{Deserialize, Serialize};
+
+/// The outcome for one service, if every new task starts and stays healthy.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct ServicePlan {
+    /// `None`: it is created.
+    pub before: Option<ServiceSpec>,
+    /// `None`: it is removed.
+    pub after: Option<ServiceSpec>,
+    pub tasks: Vec<PlannedTask>,
+    /// Tasks beyond the bound of the list.
+    pub unlisted: u64,
+    /// Tasks that go on running.
+    pub kept: u64,
+    /// The fewest tasks that serve at any time.
+    pub serving_min: u64,
+    /// How long the update waits for monitor windows and delays.
+    pub waits_s: Option<u64>,
+    /// Of a scheduled job.
+    pub next_run: Option<Timestamp>,
+    /// Why the service would not reach its spec.
+    pub obstacle: Option<String>,
+    /// The leader gave up before the end of the update.
+    pub unfinished: bool,
+}
+
+/// The change in one slot, or on one node of a global service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlannedTask {
+    pub name: String,
+    pub step: TaskStep,
+    /// The node on which a task stops.
+    pub from: Option<String>,
+    /// The node on which a task starts.
+    pub to: Option<String>,
+    /// Why it waits.
+    pub refusals: Vec<Refusal>,
+}
+
+/// The kind of a [`PlannedTask`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum TaskStep {
+    Start,
+    Stop,
+    /// By a task on the same node.
+    Replace,
+    Move,
+    /// The new task finds no node.
+    Wait,
+}

@@ -1,0 +1,70 @@
+//! The earlier specs of a service.
+
+use crate::{ServiceSpec, Timestamp, codec};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// Earlier versions that a service keeps.
+const VERSIONS_MAX: usize = 10;
+
+/// Their encoded size, unless the last completed one alone is larger. Every write of the service carries them.
+const BYTES_MAX: usize = 64 << 10;
+
+/// The versions of a spec. A change of the replicas or of the registry's credentials makes none.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct History {
+    /// How many versions came before the current one.
+    pub replaced: u64,
+    /// When the current one arrived, unless it is the first.
+    pub changed_at: Option<Timestamp>,
+    /// Oldest first.
+    pub earlier: Vec<SpecVersion>,
+}
+
+/// One version of a spec.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SpecVersion {
+    /// Counts from 1.
+    pub number: u64,
+    pub created_at: Timestamp,
+    pub rollout: Rollout,
+    /// Without credentials.
+    pub spec: Arc<ServiceSpec>,
+}
+
+/// How far a version was rolled out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Rollout {
+    Completed,
+    Unfinished,
+    Paused,
+    /// It was rolled back automatically.
+    Failed,
+}
+
+impl History {
+    /// The newest earlier version that reached every task.
+    pub fn last_completed(&self) -> Option<&SpecVersion> {
+        self.earlier.iter().rfind(|version| version.rollout == Rollout::Completed)
+    }
+
+    /// Adds the version that ends `now`. The last completed one always stays, for `abort`.
+    pub fn push(&mut self, version: SpecVersion, now: Timestamp) {
+        (self.replaced, self.changed_at) = (version.number, Some(now));
+        self.earlier.push(version);
+        let needed = self.last_completed().map(|version| version.number);
+        let bytes = |all: &[SpecVersion]| codec::encode(all).map_or(usize::MAX, |it| it.len());
+        while (self.earlier.len() > VERSIONS_MAX || bytes(&self.earlier) > BYTES_MAX)
+            && let Some(oldest) = self.earlier.iter().position(|it| Some(it.number) != needed)
+        {
+            self.earlier.remove(oldest);
+        }
+    }
+}
+
+/// The spec of `version` with the replicas and the credentials of `current`.
+pub fn restored(version: &ServiceSpec, current: &ServiceSpec) -> ServiceSpec {
+    let (mode, registry_auth) = (current.mode.clone(), current.registry_auth.clone());
+    ServiceSpec { mode, registry_auth, ..version.clone() }
+}

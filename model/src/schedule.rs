@@ -1,0 +1,276 @@
+//! Scheduled jobs: when they are due, and the record of their runs.
+
+use crate::time::{Timestamp, parse_go_duration};
+use crate::zone::{DAY_S, Zone};
+use chrono::{DateTime, Datelike as _};
+use serde::{Deserialize, Serialize};
+
+/// Runs that are remembered, skipped ones included.
+const RUNS_KEPT_MAX: usize = 20;
+
+/// 29 February can be eight years away.
+const DAYS_SEARCHED_MAX: i64 = 8 * 366 + 2;
+
+const MONTHS: [&str; 12] =
+    ["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"];
+const WEEKDAYS: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
+
+/// When a job runs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Schedule {
+    /// As in a crontab, or `@every 90s`, or `@never`.
+    pub times: String,
+    pub zone: Zone,
+    pub overlap: Overlap,
+}
+
+/// What becomes of a run that is due while the last one has not ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum Overlap {
+    #[default]
+    Skip,
+    /// It waits, unless another one does.
+    Queue,
+    /// The last one is stopped.
+    Replace,
+}
+
+/// The managers' state of a scheduled job.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Runs {
+    /// Every time up to this one has been dealt with.
+    pub handled_until: Timestamp,
+    /// Oldest first. At most one is waiting, and at most one is running.
+    pub log: Vec<Run>,
+}
+
+/// One run of a scheduled job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Run {
+    /// Counts from 1, skipped runs included.
+    pub number: u64,
+    pub due: Timestamp,
+    /// The user's request that caused it, so that a repeated request causes no second one.
+    pub request: Option<u64>,
+    pub state: RunState,
+    pub started_at: Option<Timestamp>,
+    pub ended_at: Option<Timestamp>,
+}
+
+/// Where a run stands.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum RunState {
+    Waiting,
+    Running,
+    Completed,
+    Failed,
+    Replaced,
+    Skipped,
+}
+
+impl Runs {
+    /// The newest run in that state.
+    pub fn find(&self, state: RunState) -> Option<&Run> {
+        self.log.iter().rfind(|run| run.state == state)
+    }
+
+    /// Whether a further run would be skipped.
+    pub fn is_busy(&self, overlap: Overlap) -> bool {
+        self.find(RunState::Waiting).is_some()
+            || (overlap == Overlap::Skip && self.find(RunState::Running).is_some())
+    }
+
+    /// Records a run as waiting or skipped.
+    pub fn add(&mut self, due: Timestamp, request: Option<u64>, overlap: Overlap) {
+        let number = self.log.last().map_or(1, |run| run.number + 1);
+        let state = if self.is_busy(overlap) { RunState::Skipped } else { RunState::Waiting };
+        self.log.push(Run { number, due, request, state, started_at: None, ended_at: None });
+        let is_over = |run: &Run| !matches!(run.state, RunState::Waiting | RunState::Running);
+        if self.log.len() > RUNS_KEPT_MAX
+            && let Some(oldest) = self.log.iter().position(is_over)
+        {
+            self.log.remove(oldest);
+        }
+    }
+
+    /// Moves the run that is in state `from`, if there is one.
+    pub fn advance(&mut self, from: RunState, to: RunState, now: Timestamp) {
+        for run in self.log.iter_mut().filter(|run| run.state == from) {
+            run.state = to;
+            let at = if to == RunState::Running { &mut run.started_at } else { &mut run.ended_at };
+            *at = Some(now);
+        }
+    }
+
+    /// The next time that has had no run. The log matters after the clock was set back.
+    pub fn next_due(&self, schedule: &Schedule) -> Option<Timestamp> {
+        let next = |after: &Timestamp| schedule.next_after(*after);
+        let times = std::iter::successors(next(&self.handled_until), next);
+        times.take(RUNS_KEPT_MAX + 1).find(|due| self.log.iter().all(|run| run.due != *due))
+    }
+}
+
+impl Schedule {
+    /// Checks [`Self::times`].
+    ///
+    /// # Errors
+    /// What is wrong, in words for the user.
+    pub fn check_times(&self) -> Result<(), String> {
+        match Times::parse(&self.times)? {
+            Times::Calendar(calendar) if calendar.next_after(0, &Zone::named("")).is_none() => {
+                Err("no year has such a day".to_owned())
+            }
+            Times::Calendar(_) | Times::Every(_) | Times::Never => Ok(()),
+        }
+    }
+
+    /// The first time that is later than `after`.
+    pub fn next_after(&self, after: Timestamp) -> Option<Timestamp> {
+        let after = after.seconds();
+        let next = match Times::parse(&self.times).ok()? {
+            Times::Never => None,
+            Times::Every(period) => (after.div_euclid(period) + 1).checked_mul(period),
+            Times::Calendar(calendar) => calendar.next_after(after, &self.zone),
+        };
+        next.map(Timestamp::from_seconds)
+    }
+}
+
+enum Times {
+    Never,
+    /// At multiples of this many seconds since 1970.
+    Every(i64),
+    Calendar(Calendar),
+}
+
+/// Each field has one bit for each of its values.
+struct Calendar {
+    minutes: u64,
+    hours: u64,
+    days: u64,
+    months: u64,
+    weekdays: u64,
+    /// As in cron: if both kinds of days are restricted, one of them has to match.
+    either_day: bool,
+}
+
+impl Times {
+    fn parse(text: &str) -> Result<Self, String> {
+        let fields = match text.trim() {
+            "@never" => return Ok(Self::Never),
+            "@hourly" => "0 * * * *",
+            "@daily" | "@midnight" => "0 0 * * *",
+            "@weekly" => "0 0 * * 0",
+            "@monthly" => "0 0 1 * *",
+            "@yearly" | "@annually" => "0 0 1 1 *",
+            other => other,
+        };
+        match *fields.split_whitespace().collect::<Vec<_>>() {
+            ["@every", period] => parse_go_duration(period)
+                .filter(|period| period.subsec_nanos() == 0 && !period.is_zero())
+                .and_then(|period| i64::try_from(period.as_secs()).ok())
+                .map(Self::Every)
+                .ok_or_else(|| "expected whole seconds, such as `@every 90s`".to_owned()),
+            [minutes, hours, days, months, weekdays] => {
+                let either_day = !days.starts_with('*') && !weekdays.starts_with('*');
+                let weekdays = field(weekdays, "weekday", (0, 7), &WEEKDAYS)?;
+                Ok(Self::Calendar(Calendar {
+                    minutes: field(minutes, "minute", (0, 59), &[])?,
+                    hours: field(hours, "hour", (0, 23), &[])?,
+                    days: field(days, "day", (1, 31), &[])?,
+                    months: field(months, "month", (1, 12), &MONTHS)?,
+                    // Sunday is 0 and 7.
+                    weekdays: weekdays | weekdays >> 7,
+                    either_day,
+                }))
+            }
+            _ => Err("expected `MINUTE HOUR DAY MONTH WEEKDAY`, @hourly, @daily, @weekly, \
+                      @monthly, @yearly, `@every 90s` or @never"
+                .to_owned()),
+        }
+    }
+}
+
+/// Reads `*`, `5`, `mon-fri`, `*/15`, and lists of them.
+fn field(
+    text: &str,
+    name: &str,
+    (min, max): (usize, usize),
+    words: &[&str],
+) -> Result<u64, String> {
+    let value = |text: &str| {
+        let named = words.iter().position(|word| word.eq_ignore_ascii_case(text));
+        named.map(|at| at + min).or(text.parse().ok()).filter(|it| (min..=max).contains(it))
+    };
+    let bits = |part: &str| {
+        let (range, step) = match part.split_once('/') {
+            Some((range, step)) => {
+                (range, Some(step.parse().ok().filter(|it| (1..=max).contains(it))?))
+            }
+            None => (part, None),
+        };
+        let (first, last) = match range.split_once('-') {
+            Some((first, last)) => (value(first)?, value(last)?),
+            None if range == "*" => (min, max),
+            None => (value(range)?, if step.is_some() { max } else { value(range)? }),
+        };
+        let values = (first..=last).step_by(step.unwrap_or(1));
+        values.map(|value| 1u64 << value).reduce(|all, bit| all | bit)
+    };
+    text.split(',').try_fold(0, |all, part| {
+        let wrong = || format!("`{part}` is no {name}: use numbers from {min} to {max}");
+        Ok(all | bits(part).ok_or_else(wrong)?)
+    })
+}
+
+impl Calendar {
+    fn next_after(&self, after: i64, zone: &Zone) -> Option<i64> {
+        // A local day is less than a day away from the same day in UTC.
+        let first = after.div_euclid(DAY_S) - 1;
+        let mut best: Option<i64> = None;
+        for midnight in (first..=first + DAYS_SEARCHED_MAX).map(|day| day * DAY_S) {
+            if best.is_some_and(|best| best < midnight - DAY_S) {
+                break;
+            }
+            if self.has_day(midnight) {
+                let times = self.times_of_day(midnight, zone)?.into_iter();
+                best = times.filter(|time| *time > after).chain(best).min();
+            }
+        }
+        best
+    }
+
+    fn has_day(&self, midnight: i64) -> bool {
+        DateTime::from_timestamp(midnight, 0).is_some_and(|date| {
+            let day = has(self.days, date.day());
+            let weekday = has(self.weekdays, date.weekday().num_days_from_sunday());
+            has(self.months, date.month())
+                && if self.either_day { day || weekday } else { day && weekday }
+        })
+    }
+
+    /// A time that the clocks jump over is read by the offset before the jump. One that they repeat counts once, unless
+    /// the job runs in every hour.
+    fn times_of_day(&self, midnight: i64, zone: &Zone) -> Option<Vec<i64>> {
+        let (old, new) = (zone.offset_at(midnight - DAY_S)?, zone.offset_at(midnight + 2 * DAY_S)?);
+        let mut times = Vec::new();
+        for hour in (0..24).filter(|hour| has(self.hours, *hour)) {
+            for minute in (0..60).filter(|minute| has(self.minutes, *minute)) {
+                let local = midnight + i64::from(hour * 3_600 + minute * 60);
+                let exists = |offset: i64| zone.offset_at(local - offset) == Some(offset);
+                let as_new = old != new && exists(new);
+                let as_old = !as_new || exists(old);
+                times.extend(as_old.then_some(local - old));
+                if as_new && (!as_old || self.hours.count_ones() == 24) {
+                    times.push(local - new);
+                }
+            }
+        }
+        Some(times)
+    }
+}
+
+const fn has(bits: u64, value: u32) -> bool {
+    bits >> value & 1 == 1
+}

@@ -1,0 +1,78 @@
+//! The differences between two specs of a service, by the fields of Docker's API.
+
+use super::service_out;
+use serde_json::{Value, json};
+use shoal_model::{NetworkId, ServiceSpec};
+use std::collections::{BTreeMap, BTreeSet};
+
+const CONTAINER: &str = "TaskTemplate.ContainerSpec";
+
+type Leaves = BTreeMap<String, Value>;
+
+/// `Field`, `Old` and `New` of each difference; what is not set is null. Without `old`, what differs from the defaults.
+pub(crate) fn changes(
+    old: Option<&ServiceSpec>,
+    new: &ServiceSpec,
+    networks: &[(NetworkId, String)],
+) -> Vec<Value> {
+    let mut plain = ServiceSpec { name: new.name.clone(), ..ServiceSpec::default() };
+    plain.update.monitor_ns = 0;
+    let (before, after) = (leaves(old.unwrap_or(&plain), networks), leaves(new, networks));
+    let fields: BTreeSet<_> = before.keys().chain(after.keys()).collect();
+    let changed = fields.into_iter().filter_map(|field| {
+        let (was, is) = (before.get(field), after.get(field));
+        let shown = was.filter(|_| old.is_some());
+        (was != is && shown != is).then(|| json!({ "Field": field, "Old": shown, "New": is }))
+    });
+    let mut changes: Vec<_> = changed.collect();
+    // Even a new order replaces the tasks.
+    if changes.is_empty() && old.is_some_and(|old| old.task != new.task) {
+        let orders = json!({ "Field": "TaskTemplate", "Old": null, "New": "in another order" });
+        changes.push(orders);
+    }
+    changes
+}
+
+/// Every value by its path. Lists of things that have names are taken apart.
+fn leaves(spec: &ServiceSpec, networks: &[(NetworkId, String)]) -> Leaves {
+    let mut all = Leaves::new();
+    flatten("", service_out::service_spec(spec), &mut all);
+    let is_twin = |field: &str| field.starts_with(&format!("{CONTAINER}.HealthCheck."));
+    all.retain(|field, _| !is_twin(field));
+    for list in ["Env", "Secrets", "Configs"] {
+        all.remove(&format!("{CONTAINER}.{list}"));
+    }
+    for variable in &spec.task.container.env {
+        let (name, value) = variable.split_once('=').unwrap_or((variable, ""));
+        all.insert(format!("{CONTAINER}.Env.{name}"), json!(value));
+    }
+    for used in &spec.task.container.secrets {
+        let (name, revision) = (&used.name, used.revision);
+        let text =
+            format!("{name} version {revision}, {}:{} {:04o}", used.uid, used.gid, used.mode);
+        all.insert(format!("{CONTAINER}.{}s.{}", used.kind.field(), used.path()), json!(text));
+    }
+    for list in [&format!("{CONTAINER}.Mounts"), "TaskTemplate.Networks"] {
+        let Some(Value::Array(items)) = all.remove(list) else { continue };
+        for mut item in items {
+            let target = item.as_object_mut().and_then(|fields| fields.remove("Target"));
+            let target = target.as_ref().and_then(Value::as_str).unwrap_or_default();
+            let network = networks.iter().find(|(id, _)| id.to_string() == target);
+            all.insert(format!("{list}.{}", network.map_or(target, |(_, name)| name)), item);
+        }
+    }
+    all
+}
+
+fn flatten(path: &str, value: Value, all: &mut Leaves) {
+    match value {
+        // `Mode.Global` says something by being there.
+        Value::Object(fields) if !fields.is_empty() || !path.starts_with("Mode.") => {
+            for (name, value) in fields {
+                let dot = if path.is_empty() { "" } else { "." };
+                flatten(&format!("{path}{dot}{name}"), value, all);
+            }
+        }
+        value => drop(all.insert(path.to_owned(), value)),
+    }
+}
