@@ -84,7 +84,14 @@ fn make_changes(request: PlanChanges, call: Call<'_>, copy: &mut Forecast) -> Re
             Some(stored) => {
                 let (spec, data) = (new.spec.clone(), Some(new.data.clone()));
                 let version = stored.meta.version;
-                let update = UpdateSecret { id: new.id, version, spec, data, new_revision: true };
+                let update = UpdateSecret {
+                    id: new.id,
+                    version,
+                    spec,
+                    data,
+                    new_revision: true,
+                    spared: Vec::new(),
+                };
                 secret::update(&update, Call { state, ..call })
             }
         })?;

@@ -9,7 +9,7 @@ use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::control::request::{CreateSecret, ListSecrets, RemoveSecret, UpdateSecret};
 use shoal_model::rpc::ErrorCode;
 use shoal_model::secret::{OnChange, Revision, SecretKind};
-use shoal_model::{Meta, Secret, Service, TaskState, Timestamp};
+use shoal_model::{Meta, Secret, Service, ServiceId, TaskState, Timestamp};
 use std::collections::BTreeSet;
 
 impl Handler for ListSecrets {
@@ -76,7 +76,7 @@ pub(super) fn creation(state: &State, request: &CreateSecret) -> Result<Vec<Stor
 }
 
 pub(super) fn update(request: &UpdateSecret, call: Call<'_>) -> Result<Vec<StoreAction>, Failure> {
-    let UpdateSecret { id, version, spec, data, new_revision } = request;
+    let UpdateSecret { id, version, spec, data, new_revision, spared } = request;
     let kind = spec.kind.as_str();
     let stored = call.state.secret(*id).ok_or_else(|| Failure::not_found(kind, id))?;
     let data = data.as_ref().filter(|data| **data != stored.newest.data);
@@ -104,7 +104,7 @@ pub(super) fn update(request: &UpdateSecret, call: Call<'_>) -> Result<Vec<Store
             validate::task_files(call.state, &user.spec, Some(&secret))?;
         }
         if spec.on_change == OnChange::Restart {
-            services = rolled(call.state, &secret, call.context.clock.now());
+            services = rolled(call.state, &secret, spared, call.context.clock.now());
             let needed = needed_revisions(call.state, &secret, &services);
             secret.older.retain(|revision| needed.contains(&revision.number));
         } else {
@@ -117,9 +117,13 @@ pub(super) fn update(request: &UpdateSecret, call: Call<'_>) -> Result<Vec<Store
 }
 
 /// The users of the secret, updated to its newest revision. A job gets it when the user runs the job again.
-fn rolled(state: &State, secret: &Secret, now: Timestamp) -> Vec<Service> {
+/// Those that are `spared` are written back as they are.
+fn rolled(state: &State, secret: &Secret, spared: &[ServiceId], now: Timestamp) -> Vec<Service> {
     let users = state.secret_users(secret.id).filter(|user| user.spec.job.is_none());
     let updated = users.map(|user| {
+        if spared.contains(&user.id) {
+            return user.clone();
+        }
         let mut spec = user.spec.clone();
         for used in spec.task.container.secrets.iter_mut().filter(|used| used.id == secret.id) {
             used.revision = secret.newest.number;

@@ -188,6 +188,9 @@ requests! {
         data: Option<Redacted<Vec<u8>>>,
         /// Changed data makes a new revision. Otherwise it is refused, as by Docker.
         new_revision: bool,
+        /// Services that the new revision does not roll. The caller updates them, together with their other changes.
+        #[serde(default, with = "crate::codec::Setting::<3, 140>")]
+        spared: Vec<ServiceId>,
     } -> ();
     /// Remove a secret or config that no service uses.
     RemoveSecret(SecretId) -> ();

@@ -22,10 +22,7 @@ async fn a_cluster_of_level_1_has_no_secrets() {
 async fn only_needed_revisions_are_kept_and_none_is_shown() {
     let world = with_user().await;
     for byte in 2..=4 {
-        let (version, data) = (stored(&world).meta.version, Some(Redacted(vec![byte])));
-        let update =
-            UpdateSecret { id: ID, version, spec: creation().spec, data, new_revision: true };
-        world.ask(update).await.unwrap();
+        world.ask(update(&world, byte)).await.unwrap();
     }
     let (secret, service) = (stored(&world), world.service().await.service);
     let data =
@@ -33,6 +30,18 @@ async fn only_needed_revisions_are_kept_and_none_is_shown() {
     assert_eq!((data.collect(), secret.older.len()), (vec![4, 3], 1));
     let shown = world.ask(LIST).await.unwrap().remove(0);
     assert!(shown.newest.data.0.is_empty() && shown.older.is_empty());
+}
+
+#[tokio::test]
+async fn a_spared_service_keeps_its_revision() {
+    let world = with_user().await;
+    let before = world.service().await.service;
+    for byte in 2..=3 {
+        world.ask(UpdateSecret { spared: vec![before.id], ..update(&world, byte) }).await.unwrap();
+    }
+    assert_eq!(world.service().await.service.spec, before.spec);
+    let secret = stored(&world);
+    assert_eq!((secret.revision(1).data.0[0], secret.newest.data.0[0]), (1, 3));
 }
 
 #[tokio::test]
@@ -57,6 +66,18 @@ fn creation() -> CreateSecret {
         on_change: OnChange::Restart,
     };
     CreateSecret { id: ID, spec: Box::new(spec), data: Redacted(vec![1]) }
+}
+
+fn update(world: &World, byte: u8) -> UpdateSecret {
+    let (version, data) = (stored(world).meta.version, Some(Redacted(vec![byte])));
+    UpdateSecret {
+        id: ID,
+        version,
+        spec: creation().spec,
+        data,
+        new_revision: true,
+        spared: vec![],
+    }
 }
 
 fn stored(world: &World) -> Secret {

@@ -23,7 +23,9 @@ impl Rules for Secret {
         let rolls = self.spec.on_change == OnChange::Restart
             && before.is_some_and(|before| before.newest.number < self.newest.number);
         let is_behind = |service: &Service| {
-            service.spec.job.is_none()
+            // One that this very entry has written was not overlooked.
+            service.meta.version <= state.version()
+                && service.spec.job.is_none()
                 && service.spec.task.revision_of(self.id) < Some(self.newest.number)
         };
         if rolls && state.secret_users(self.id).any(is_behind) {

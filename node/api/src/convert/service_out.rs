@@ -59,6 +59,9 @@ pub(crate) fn service(view: &ServiceView, detail: ServiceDetail) -> Value {
     {
         out["Spec"]["Owner"] = json!(service.spec.owner);
     }
+    for used in &service.spec.task.container.secrets {
+        out["Shoal"]["Revisions"][used.id.to_string()] = json!(used.revision);
+    }
     if let Some(previous) = &service.previous_spec {
         out["PreviousSpec"] = service_spec(previous);
     }
