@@ -7,7 +7,7 @@ use clap::CommandFactory as _;
 use std::path::Path;
 
 /// Compares with the file `name`, or writes it.
-fn check(name: &str, found: &str) {
+pub(crate) fn check(name: &str, found: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden").join(name);
     if std::env::var_os("SHOAL_UPDATE_GOLDEN").is_some() {
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -57,6 +57,7 @@ fn golden_help_of_every_command_about_networks() {
         "run",
         "service create",
         "service update",
+        "stack deploy",
     ] {
         let name = words.replace(' ', "-");
         check(&format!("help-{name}.txt"), &help(words));

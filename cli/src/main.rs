@@ -6,6 +6,7 @@ mod archive;
 mod args;
 mod client;
 mod commands;
+mod compose;
 mod connection;
 mod error;
 #[cfg(test)]

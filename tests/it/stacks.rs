@@ -133,6 +133,51 @@ configs: {page: {file: ./page}}
     });
 }
 
+#[test]
+fn root_stack_is_deployed_in_order_updated_and_removed() {
+    with_cluster(1, 0, async |test| play(test, include_str!("stacks/life.sh")).await);
+}
+
+#[test]
+fn root_docker_and_shoal_take_over_each_others_stacks() {
+    with_cluster(1, 0, async |test| {
+        for (name, text) in
+            [("stack.yml", include_str!("stacks/swarm.yaml")), ("key", "a"), ("page", "b")]
+        {
+            std::fs::write(test.dir().join(name), text).unwrap();
+        }
+        let specs =
+            "docker service inspect -f '{{json .Spec}} {{.PreviousSpec}}' shop_web shop_agent";
+        for docker_first in [true, false] {
+            let mut seen = Vec::new();
+            for by_docker in [docker_first, !docker_first] {
+                match by_docker {
+                    true => drop(test.docker_script("docker stack deploy -c stack.yml shop").await),
+                    false => play(test, "shoal stack deploy -d -c stack.yml shop").await,
+                }
+                seen.push(test.docker_script(specs).await);
+            }
+            assert_eq!(seen[0], seen[1]);
+            match docker_first {
+                true => play(test, "shoal stack rm shop").await,
+                false => drop(test.docker_script("docker stack rm shop").await),
+            }
+            let left =
+                "for it in service secret config network; do docker $it ls -qf name=shop; done";
+            assert_eq!(test.docker_script(left).await, "");
+        }
+    });
+}
+
+#[test]
+#[ignore = "takes minutes, and needs the packages of eight images"]
+fn root_example_stacks_are_deployed_updated_and_removed() {
+    let examples = concat!("examples=", env!("CARGO_MANIFEST_DIR"), "/../examples\n");
+    with_cluster(1, 2, async |test| {
+        play(test, &format!("{examples}{}", include_str!("stacks/examples.sh"))).await;
+    });
+}
+
 async fn play(test: &TestCluster, script: &str) {
     on_host(test, &format!("{PRELUDE}{script}")).await;
 }

@@ -157,4 +157,10 @@ pub(crate) struct BuildArgs {
     /// Resource limit of RUN steps: NAME=SOFT[:HARD]
     #[arg(long)]
     pub(crate) ulimit: Vec<String>,
+    /// The text of the Dockerfile, from a Compose file.
+    #[arg(skip)]
+    pub(crate) dockerfile: Option<String>,
+    /// Secrets by id, from a Compose file.
+    #[arg(skip)]
+    pub(crate) given_secrets: Vec<(String, Vec<u8>)>,
 }

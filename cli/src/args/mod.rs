@@ -19,6 +19,7 @@ pub(crate) mod playground;
 pub(crate) mod resources;
 pub(crate) mod secret;
 pub(crate) mod service;
+pub(crate) mod stack;
 pub(crate) mod system;
 
 pub(crate) use output::{FormatArgs, ListArgs, PruneArgs};
@@ -46,6 +47,9 @@ pub(crate) enum Command {
     /// Manage services
     #[command(visible_alias = "svc", subcommand)]
     Service(service::ServiceCommand),
+    /// Manage stacks: the services of Compose files
+    #[command(subcommand)]
+    Stack(stack::StackCommand),
     /// Manage secrets
     #[command(subcommand)]
     Secret(secret::SecretCommand),

@@ -86,7 +86,7 @@ fn request(client: &Client, args: &BuildArgs) -> Result<Call> {
         .repeated("extrahosts", &hosts);
     let call = call
         .json_header("X-Registry-Config", &json!(registry::all()?))
-        .json_header("X-Shoal-Secrets", &secrets(&args.secret)?);
+        .json_header("X-Shoal-Secrets", &secrets(args)?);
     let is_remote = args.context.contains("://")
         || ["git@", "github.com/"].iter().any(|start| args.context.starts_with(start));
     if is_remote && !Path::new(&args.context).is_dir() {
@@ -191,9 +191,9 @@ fn query(client: &Client, args: &BuildArgs) -> Result<Value> {
     }))
 }
 
-fn secrets(texts: &[String]) -> Result<Value> {
-    let (mut secrets, mut total) = (json!({}), 0);
-    for text in texts {
+fn secrets(args: &BuildArgs) -> Result<Value> {
+    let mut secrets = args.given_secrets.clone();
+    for text in &args.secret {
         let wrong = |expected| parse::invalid("--secret", text, expected);
         let mut fields = parse::pairs(&parse::fields(text));
         let [id, kind, src, source, env] =
@@ -211,13 +211,12 @@ fn secrets(texts: &[String]) -> Result<Value> {
             }
             false => std::fs::read(&name).map_err(CliError::file("read", Path::new(&name)))?,
         };
-        total += value.len();
-        if total > SECRETS_BYTES_MAX {
-            return Err(wrong("at most 128 KiB of secrets"));
-        }
-        secrets[id] = URL_SAFE.encode(value).into();
+        secrets.push((id, value));
     }
-    Ok(secrets)
+    if secrets.iter().map(|(_, value)| value.len()).sum::<usize>() > SECRETS_BYTES_MAX {
+        return Err(CliError::Usage("a build takes at most 128 KiB of secrets".to_owned()));
+    }
+    Ok(secrets.into_iter().map(|(id, value)| (id, URL_SAFE.encode(value))).collect())
 }
 
 /// The name of the Dockerfile in an archive, and the archive.
@@ -245,8 +244,9 @@ fn from_directory(args: &BuildArgs) -> Result<Packed> {
     let usual = ["Dockerfile", "dockerfile"].into_iter().find(|name| dir.join(name).exists());
     let path =
         args.file.as_ref().map_or_else(|| dir.join(usual.unwrap_or("Dockerfile")), PathBuf::from);
-    let dockerfile = match args.file.as_deref() {
-        Some("-") => read_input(u64::MAX)?,
+    let dockerfile = match (&args.dockerfile, args.file.as_deref()) {
+        (Some(text), _) => text.clone().into_bytes(),
+        (_, Some("-")) => read_input(u64::MAX)?,
         _ => std::fs::read(&path).map_err(CliError::file("read", &path))?,
     };
     let places = [path.with_added_extension("dockerignore"), dir.join(".dockerignore")];

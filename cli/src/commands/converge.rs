@@ -14,13 +14,15 @@ use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
 
 /// Look again after this long even if no change was announced.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
+pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(500);
+/// Changes within this time lead to one look.
+const BURST: Duration = Duration::from_millis(50);
 /// Without any progress for this long, the reasons are shown while waiting goes on.
-const SHOW_REASONS_AFTER: Duration = Duration::from_secs(3);
+pub(super) const SHOW_REASONS_AFTER: Duration = Duration::from_secs(3);
 /// How long to keep retrying managers that can't answer.
-const NO_ANSWER_MAX: Duration = Duration::from_secs(30);
+pub(super) const NO_ANSWER_MAX: Duration = Duration::from_secs(30);
 /// All tasks must run for this long without an end or a restart: a program that can't run ends at once.
-const STABLE_FOR: Duration = Duration::from_secs(1);
+pub(super) const STABLE_FOR: Duration = Duration::from_secs(1);
 
 /// An answer of `…/explain`.
 #[derive(Debug, Default, Deserialize, serde::Serialize)]
@@ -105,16 +107,28 @@ impl TaskExplanation {
 
 /// The observed state of a service.
 #[derive(Debug, Default, PartialEq, Eq, Clone)]
-struct Progress {
-    desired: u64,
-    running: u64,
-    done: bool,
-    failed: Option<String>,
+pub(super) struct Progress {
+    pub(super) desired: u64,
+    pub(super) running: u64,
+    pub(super) done: bool,
+    pub(super) failed: Option<String>,
     /// Counts only if it lasts: the managers may be about to replace the tasks.
-    job_failure: Option<String>,
+    pub(super) job_failure: Option<String>,
     slots: BTreeMap<String, String>,
     /// Of each task: how many containers have ended, and when the last one did.
     ends: BTreeMap<String, (usize, Option<String>)>,
+}
+
+impl Progress {
+    /// `2 running, 1 starting`
+    pub(super) fn states(&self) -> String {
+        let mut states: BTreeMap<&str, usize> = BTreeMap::new();
+        for state in self.slots.values() {
+            *states.entry(state).or_default() += 1;
+        }
+        let states = states.iter().map(|(state, count)| format!("{count} {state}"));
+        states.collect::<Vec<_>>().join(", ")
+    }
 }
 
 /// The outcome that the user requested.
@@ -202,9 +216,14 @@ async fn look(client: &Client, service: &str, goal: Goal) -> Result<Progress> {
     let id = object.id.clone().unwrap_or_default();
     let filter = HashMap::from([("service".to_owned(), vec![id])]);
     let tasks = tasks::fetch(client, &filter).await?;
+    Ok(progress_of(object, &tasks, goal))
+}
+
+/// How far a service with these tasks has come.
+pub(super) fn progress_of(object: Service, tasks: &[TaskWithHistory], goal: Goal) -> Progress {
     let spec = object.spec.unwrap_or_default();
     if crate::spec::mode::is_scheduled(&spec) {
-        return Ok(Progress { done: true, ..Progress::default() });
+        return Progress { done: true, ..Progress::default() };
     }
     let (_, replicas) = crate::spec::mode::of(&spec);
     let run = object.job_status.and_then(|job| job.job_iteration);
@@ -241,7 +260,7 @@ async fn look(client: &Client, service: &str, goal: Goal) -> Result<Progress> {
         })
         .collect();
     let complete = running as u64 == desired && wanted.len() as u64 == desired;
-    Ok(Progress {
+    Progress {
         desired,
         running: running as u64,
         done: is_over || (complete && !updating),
@@ -249,22 +268,32 @@ async fn look(client: &Client, service: &str, goal: Goal) -> Result<Progress> {
         failed,
         slots,
         ends,
-    })
+    }
 }
 
 /// Announcements of changes; without them the loop looks again by time.
-struct Changes {
+pub(super) struct Changes {
     body: Option<Chunks>,
 }
 
 impl Changes {
-    async fn open(client: &Client, service: &str) -> Self {
+    /// An empty name stands for all services.
+    pub(super) async fn open(client: &Client, service: &str) -> Self {
         let path = format!("/watch?service={}", escaped(service));
         Self { body: client.own(Method::GET, &path).chunks().await.ok() }
     }
 
+    /// Like [`Self::next`], for those who watch a whole cluster: a burst of changes counts as one.
+    pub(super) async fn after_a_pause(&mut self, most: Duration) {
+        self.next(most).await;
+        let end = tokio::time::Instant::now() + BURST;
+        while self.body.is_some() && tokio::time::Instant::now() < end {
+            self.next(end - tokio::time::Instant::now()).await;
+        }
+    }
+
     /// Waits for a change, but not longer than `most`.
-    async fn next(&mut self, most: Duration) {
+    pub(super) async fn next(&mut self, most: Duration) {
         let Some(body) = &mut self.body else {
             tokio::time::sleep(most).await;
             return;
@@ -292,12 +321,7 @@ impl Display {
         if !self.live {
             return Ok(());
         }
-        let mut states: BTreeMap<&str, usize> = BTreeMap::new();
-        for state in progress.slots.values() {
-            *states.entry(state).or_default() += 1;
-        }
-        let states = states.iter().map(|(state, count)| format!("{count} {state}"));
-        let states = states.collect::<Vec<_>>().join(", ");
+        let states = progress.states();
         let line = format!(
             "overall progress: {} out of {} tasks  [{states}]",
             progress.running, progress.desired

@@ -4,6 +4,7 @@ use crate::args::build::BuilderCommand;
 use crate::args::groups::{
     ContainerAction, ContainerCommand, ImageAction, ImageCommand, SwarmGroup,
 };
+use crate::args::stack::StackCommand;
 use crate::args::system::SystemCommand;
 use crate::args::{Cli, Command};
 use crate::client::Client;
@@ -11,7 +12,7 @@ use crate::commands::build::build;
 use crate::commands::prune::{Unused, prune};
 use crate::commands::{
     container, context, copy, image, inspect, logs, net, network, node, playground, registry,
-    remote, run, secret, service, stats, swarm, system, until_interrupted, volume,
+    remote, run, secret, service, stack, stats, swarm, system, until_interrupted, volume,
 };
 use crate::connection::config;
 use crate::error::{CliError, Result};
@@ -26,6 +27,7 @@ pub(crate) async fn dispatch(Cli { flags, command, .. }: Cli) -> Result<()> {
         Command::Playground(command) => playground::dispatch(command).await,
         Command::Context(command) => context::dispatch(&flags, command).await,
         Command::Logout(args) => registry::logout(args),
+        Command::Stack(StackCommand::Config(args)) => stack::config(&args),
         command => on_daemon(&Client::new(&flags)?, command).await,
     }
 }
@@ -33,6 +35,7 @@ pub(crate) async fn dispatch(Cli { flags, command, .. }: Cli) -> Result<()> {
 async fn on_daemon(client: &Client, command: Command) -> Result<()> {
     match command {
         Command::Service(command) => service::dispatch(client, command).await,
+        Command::Stack(command) => stack::dispatch(client, command).await,
         Command::Secret(command) => secret::dispatch(client, SecretKind::Secret, command).await,
         Command::Config(command) => secret::dispatch(client, SecretKind::Config, command).await,
         Command::Node(command) => node::dispatch(client, command).await,

@@ -7,9 +7,10 @@ use bollard_stubs::models::{DistributionInspect, Platform, ServiceSpec};
 use shoal_model::reference::Reference;
 
 /// The image that a name stands for.
+#[derive(Clone)]
 pub(crate) struct Pin {
-    image: String,
-    platforms: Option<Vec<Platform>>,
+    pub(crate) image: String,
+    pub(crate) platforms: Option<Vec<Platform>>,
 }
 
 impl Pin {
@@ -25,26 +26,30 @@ impl Pin {
         else {
             return Ok(None);
         };
-        let name = reference.familiar();
-        match client
-            .get(&["distribution", &name, "json"])
-            .registry_auth(auth)
-            .json::<DistributionInspect>()
-            .await
-        {
-            Ok(found) => Ok(Some(Self {
-                image: match &found.descriptor.digest {
-                    Some(digest) => format!("{name}@{digest}"),
-                    None => image.to_owned(),
-                },
-                platforms: platforms(&found),
-            })),
+        match Self::find(client, &reference, auth).await {
+            Ok(pin) => Ok(Some(pin)),
             Err(err @ CliError::Daemon { status: 409, .. }) => Err(err),
             Err(err) => {
-                eprintln!("{}", warning(&name, &err.to_string()));
+                eprintln!("{}", warning(&reference.familiar(), &err.to_string()));
                 Ok(None)
             }
         }
+    }
+
+    /// Like [`Self::ask`], but any failure is an error.
+    pub(crate) async fn find(
+        client: &Client,
+        reference: &Reference,
+        auth: Option<AuthConfig>,
+    ) -> Result<Self> {
+        let name = reference.familiar();
+        let call = client.get(&["distribution", &name, "json"]).registry_auth(auth);
+        let found = call.json::<DistributionInspect>().await?;
+        let image = match &found.descriptor.digest {
+            Some(digest) => format!("{name}@{digest}"),
+            None => name,
+        };
+        Ok(Self { image, platforms: platforms(&found) })
     }
 
     /// Makes the service run exactly that.

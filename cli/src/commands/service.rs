@@ -135,7 +135,7 @@ async fn create(client: &Client, args: CreateArgs) -> Result<()> {
     converge::wait(client, &id, Goal::NewSpec, args.flags.quiet).await
 }
 
-async fn ls(client: &Client, args: ListArgs) -> Result<()> {
+pub(super) async fn ls(client: &Client, args: ListArgs) -> Result<()> {
     let options = ListServicesOptions { filters: filters(&args.filters)?, status: Some(true) };
     let mut services = client.get(&["services"]).query(&options).json::<Vec<Service>>().await?;
     services.sort_by_key(|service| service.spec.as_ref().and_then(|spec| spec.name.clone()));

@@ -13,9 +13,9 @@ use bollard_stubs::models::{
 use shoal_model::device::Device;
 
 /// Labels of a service through which Docker's API carries settings that it has no field for.
-const LABEL_PRIVILEGED: &str = "shoal.privileged";
-const LABEL_DEVICES: &str = "shoal.devices";
-const LABEL_SHM_SIZE: &str = "shoal.shm-size";
+pub(crate) const LABEL_PRIVILEGED: &str = "shoal.privileged";
+pub(crate) const LABEL_DEVICES: &str = "shoal.devices";
+pub(crate) const LABEL_SHM_SIZE: &str = "shoal.shm-size";
 
 /// The flags that mean the same in `create` and `update`.
 pub(super) fn apply_flags(spec: &mut ServiceSpec, flags: &SpecFlags) -> Result<()> {
@@ -29,17 +29,19 @@ pub(super) fn apply_flags(spec: &mut ServiceSpec, flags: &SpecFlags) -> Result<(
     if let Some(isolation) = &flags.isolation {
         container.isolation = isolation.parse().ok();
     }
-    flags
-        .security_opt
-        .iter()
-        .try_for_each(|text| secure(container.privileges.get_or_insert_default(), text))
+    flags.security_opt.iter().try_for_each(|text| {
+        let wrong =
+            || parse::invalid("--security-opt", text, "not an option of services: see --help");
+        secure(container.privileges.get_or_insert_default(), &parse::security_option(text)?)
+            .ok_or_else(wrong)
+    })
 }
 
-fn secure(privileges: &mut TaskSpecContainerSpecPrivileges, text: &str) -> Result<()> {
+/// Applies a security option, which holds the text of its profile. `None`: services have no such option.
+pub(crate) fn secure(privileges: &mut TaskSpecContainerSpecPrivileges, option: &str) -> Option<()> {
     let seccomp =
         |mode, profile| Some(TaskSpecContainerSpecPrivilegesSeccomp { mode: Some(mode), profile });
-    let option = parse::security_option(text)?;
-    match option.split_once(['=', ':']).unwrap_or((&option, "true")) {
+    match option.split_once(['=', ':']).unwrap_or((option, "true")) {
         ("no-new-privileges", on @ ("true" | "false")) => {
             privileges.no_new_privileges = Some(on == "true")
         }
@@ -55,15 +57,9 @@ fn secure(privileges: &mut TaskSpecContainerSpecPrivileges, text: &str) -> Resul
         ("label", "disable") => {
             privileges.se_linux_context.get_or_insert_default().disable = Some(true)
         }
-        _ => {
-            return Err(parse::invalid(
-                "--security-opt",
-                text,
-                "not an option of services: see --help",
-            ));
-        }
+        _ => return None,
     }
-    Ok(())
+    Some(())
 }
 
 /// Adds and removes devices. A device is known by its path on the node.

@@ -2,7 +2,7 @@
 
 pub(crate) mod container;
 pub(crate) mod endpoint;
-mod hardware;
+pub(crate) mod hardware;
 pub(crate) mod mode;
 pub(crate) mod mount;
 pub(crate) mod network;

@@ -61,6 +61,32 @@ impl Hosts {
         self.wait_whole().await
     }
 
+    /// Replaces the daemons of the first hosts by a Docker Swarm. Returns its manager.
+    pub(crate) async fn become_swarm(&mut self, count: u8, registry: &str) -> Result<Api> {
+        let start = r#"mount -t tmpfs tmpfs /run; mkdir -p /etc/docker; mount -t tmpfs tmpfs /etc/docker
+            /usr/sbin/dockerd --data-root "$0/docker" --exec-root /run/docker -H "unix://$0/docker.sock" --insecure-registry $1 \
+                --exec-opt native.cgroupdriver=cgroupfs --cgroup-parent "/$2" >"$0/dockerd.log" 2>&1 </dev/null &
+            for try in $(seq 600); do docker -H "unix://$0/docker.sock" version >/dev/null 2>&1 && exit; sleep 0.1; done
+            tail "$0/dockerd.log" >&2; exit 1"#;
+        let mut join = "init".to_owned();
+        for host in self.cluster.state.hosts.iter_mut().take(count.into()) {
+            host.stop_daemon().await?;
+            let dir = host.dir.display().to_string();
+            host.run(["sh", "-ec", start, &dir, registry, &host.cgroup_parent]).await?;
+            let line = format!(
+                "docker -H unix://{dir}/docker.sock swarm {join} --advertise-addr {}",
+                host.address
+            );
+            let said = host.run(line.split(' ')).await?;
+            if let Some(line) =
+                said.lines().find_map(|line| line.trim().strip_prefix("docker swarm "))
+            {
+                join = line.to_owned();
+            }
+        }
+        Ok(Api::new(self.host("manager1")?.dir.join("docker.sock")))
+    }
+
     /// Brings an image to every node that is nothing but this program, and whose containers run the server of updates.
     pub(crate) async fn import_self(&self, image: &str) -> Result<()> {
         let archive = self.dir.path().join("self.tar");
@@ -74,7 +100,14 @@ impl Hosts {
         let entrypoint = r#"ENTRYPOINT ["/measure", "serve-polite"]"#;
         let archive = archive.display().to_string();
         for host in &self.cluster.state.hosts {
-            host.shoal(["import", "--change", entrypoint, &archive, image]).await?;
+            let import = ["import", "--change", entrypoint, &archive, image];
+            let docker = host.dir.join("docker.sock");
+            if docker.exists() {
+                let socket = format!("unix://{}", docker.display());
+                host.run(["docker", "-H", &socket].into_iter().chain(import)).await?;
+            } else {
+                host.shoal(import).await?;
+            }
         }
         Ok(())
     }

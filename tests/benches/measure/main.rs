@@ -11,6 +11,7 @@
 //! cargo xtask bench overlay [PART] [TIMES]  networks across hosts: traffic, rolling, requests, tables, or all of it;
 //!                                       needs iperf3, ethtool, wireguard-go, wireguard-tools, conntrack, nginx, wrk and curl
 //! cargo xtask bench spread [shoal|swarm] [MB]  an image from a registry to eight hosts, behind links of 100 Mbit/s
+//! cargo xtask bench stack [TIMES]       10 services with 30 replicas from a Compose file; beside Swarm if dockerd is installed
 //! cargo xtask bench agents              1,000 agents with containers that are none, one manager
 //! cargo xtask bench netstate [SERVICES] a change of one of 1,000 services, until it is in force on every node
 //! ```
@@ -42,6 +43,7 @@ mod overlay;
 mod run;
 mod series;
 mod spread;
+mod stack;
 
 use anyhow::{Context as _, Result, bail};
 
@@ -49,7 +51,7 @@ use anyhow::{Context as _, Result, bail};
 async fn main() -> Result<()> {
     let mut words = std::env::args().skip(1);
     let name = words.next().context(
-        "which measurement? cluster, failover, busy, run, images, dockerfile, agents, spread, overlay or netstate",
+        "which measurement? cluster, failover, busy, run, images, dockerfile, agents, spread, stack, overlay or netstate",
     )?;
     let rest: Vec<_> = words.collect();
     match name.as_str() {
@@ -72,12 +74,13 @@ async fn main() -> Result<()> {
         "run" => run::measure(times).await?,
         "dockerfile" => dockerfile::measure(times).await?,
         "spread" => spread::measure(part, times).await?,
+        "stack" => stack::measure(times).await?,
         "agents" => agents::measure().await?,
         "overlay" => overlay::measure(part, times).await?,
         "netstate" => netstate::measure(times).await?,
         other => {
             bail!(
-                "`{other}` is not one of cluster, failover, busy, run, images, dockerfile, agents, spread, overlay, netstate"
+                "`{other}` is not one of cluster, failover, busy, run, images, dockerfile, agents, spread, stack, overlay, netstate"
             )
         }
     }

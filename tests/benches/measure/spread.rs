@@ -39,27 +39,7 @@ async fn shoal(hosts: &mut Hosts, megabytes: usize) -> Result<()> {
 
 async fn swarm(hosts: &mut Hosts, megabytes: usize) -> Result<()> {
     let image = publish(hosts, megabytes).await?;
-    let start = r#"mount -t tmpfs tmpfs /run; mkdir -p /etc/docker; mount -t tmpfs tmpfs /etc/docker
-        /usr/sbin/dockerd --data-root "$0/docker" --exec-root /run/docker -H "unix://$0/docker.sock" --insecure-registry $1 \
-            --exec-opt native.cgroupdriver=cgroupfs --cgroup-parent "/$2" >"$0/dockerd.log" 2>&1 </dev/null &
-        for try in $(seq 600); do docker -H "unix://$0/docker.sock" version >/dev/null 2>&1 && exit; sleep 0.1; done
-        tail "$0/dockerd.log" >&2; exit 1"#;
-    let mut join = "init".to_owned();
-    for host in hosts.cluster.state.hosts.iter_mut().take(NODES.into()) {
-        host.stop_daemon().await?;
-        let dir = host.dir.display().to_string();
-        host.run(["sh", "-ec", start, &dir, REGISTRY, &host.cgroup_parent]).await?;
-        let line = format!(
-            "docker -H unix://{dir}/docker.sock swarm {join} --advertise-addr {}",
-            host.address
-        );
-        let said = host.run(line.split(' ')).await?;
-        if let Some(line) = said.lines().find_map(|line| line.trim().strip_prefix("docker swarm "))
-        {
-            join = line.to_owned();
-        }
-    }
-    let api = Api::new(hosts.host("manager1")?.dir.join("docker.sock"));
+    let api = hosts.become_swarm(NODES, REGISTRY).await?;
     time("swarm", hosts, &api, &image).await
 }
 

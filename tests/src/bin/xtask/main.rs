@@ -73,6 +73,13 @@ const LONG_PACKAGES: &[(&str, &str)] = &[
     ("postgresql", "pg_ctlcluster"),
     ("docker-compose", "docker-compose"),
     ("redis-server", "redis-server"),
+    ("php-cli", "php"),
+    ("php-pgsql", "/usr/share/doc/php-pgsql"),
+    ("prometheus", "prometheus"),
+    ("prometheus-node-exporter", "prometheus-node-exporter"),
+    ("haproxy", "haproxy"),
+    ("mosquitto", "mosquitto"),
+    ("mosquitto-clients", "mosquitto_pub"),
     ("mmdebstrap", "mmdebstrap"),
     ("dpkg-dev", "dpkg-scanpackages"),
 ];

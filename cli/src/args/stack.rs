@@ -1,0 +1,109 @@
+//! `shoal stack …`
+
+use super::output::ListArgs;
+use clap::{Args, Subcommand, ValueEnum};
+use std::path::PathBuf;
+
+#[derive(Debug, Subcommand)]
+#[command(defer = true)]
+pub(crate) enum StackCommand {
+    /// Create a stack from Compose files, or update it
+    #[command(visible_alias = "up")]
+    Deploy(DeployArgs),
+    /// List stacks
+    #[command(visible_alias = "list")]
+    Ls {
+        /// Format output using a Go template, `table TEMPLATE` or `json`
+        #[arg(long)]
+        format: Option<String>,
+    },
+    /// List the tasks of a stack
+    Ps {
+        #[command(flatten)]
+        list: ListArgs,
+        /// Do not map IDs to names
+        #[arg(long)]
+        no_resolve: bool,
+        stack: String,
+    },
+    /// List the services of a stack
+    Services {
+        #[command(flatten)]
+        list: ListArgs,
+        stack: String,
+    },
+    /// Remove the services, secrets, configs and networks of stacks; volumes stay
+    #[command(visible_aliases = ["remove", "down"])]
+    Rm {
+        /// Do not wait for the tasks to end
+        #[arg(short, long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+        detach: Option<bool>,
+        #[arg(required = true, value_name = "STACK")]
+        stacks: Vec<String>,
+    },
+    /// Check Compose files, and print them as one
+    Config(ConfigArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct FileFlags {
+    /// A Compose file, or - for standard input; later files override earlier ones
+    #[arg(short, long, required = true, value_delimiter = ',', value_name = "FILE")]
+    pub(crate) compose_file: Vec<PathBuf>,
+    /// Read variables from this file instead of the .env beside the first Compose file
+    #[arg(long, value_name = "FILE")]
+    pub(crate) env_file: Vec<PathBuf>,
+    /// Also take the services of this profile, or of all with * (default: $COMPOSE_PROFILES)
+    #[arg(long)]
+    pub(crate) profile: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ConfigArgs {
+    #[command(flatten)]
+    pub(crate) files: FileFlags,
+    /// Only merge the files, and leave variables as they are
+    #[arg(long)]
+    pub(crate) skip_interpolation: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct DeployArgs {
+    #[command(flatten)]
+    pub(crate) files: FileFlags,
+    /// Remove the stack's services that the files no longer have
+    #[arg(long)]
+    pub(crate) prune: bool,
+    /// Show what would change, and whether it fits; change nothing
+    #[arg(long)]
+    pub(crate) plan: bool,
+    /// When to look up the digest of an image
+    #[arg(long, value_enum, default_value_t = Resolve::Always)]
+    pub(crate) resolve_image: Resolve,
+    /// Send registry credentials to the nodes
+    #[arg(long)]
+    pub(crate) with_registry_auth: bool,
+    /// Build also the images that exist already
+    #[arg(long)]
+    pub(crate) build: bool,
+    /// Build no image
+    #[arg(long, conflicts_with = "build")]
+    pub(crate) no_build: bool,
+    /// Exit once every service is sent, instead of waiting for them to converge
+    #[arg(short, long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    pub(crate) detach: Option<bool>,
+    /// Fail if the services have not converged after this long, such as 5m
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) timeout: Option<String>,
+    /// Suppress progress output
+    #[arg(short, long)]
+    pub(crate) quiet: bool,
+    pub(crate) stack: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Resolve {
+    Always,
+    Changed,
+    Never,
+}

@@ -1,0 +1,41 @@
+//! Lines at the bottom of a terminal that are drawn again and again.
+
+use crate::render::human;
+use crate::terminal;
+use std::io::IsTerminal;
+
+pub(super) struct Board {
+    /// Otherwise nothing is drawn.
+    pub(super) is_live: bool,
+    shown: String,
+}
+
+impl Board {
+    pub(super) fn new(quiet: bool) -> Self {
+        Self { is_live: !quiet && std::io::stderr().is_terminal(), shown: String::new() }
+    }
+
+    /// Shows the first lines that fit. None may wrap or scroll away, or it could not be erased.
+    pub(super) fn draw(&mut self, text: &str) {
+        if !self.is_live {
+            return;
+        }
+        let (rows, columns) =
+            terminal::size().filter(|size| size.0 > 1 && size.1 > 1).unwrap_or((24, 80));
+        let lines = text.lines().take(usize::from(rows) - 1);
+        let text: String =
+            lines.map(|line| human::ellipsis(line, usize::from(columns) - 1) + "\n").collect();
+        if text != self.shown {
+            match self.shown.lines().count() {
+                0 => eprint!("{text}"),
+                up => eprint!("\r\x1b[{up}A\x1b[J{text}"),
+            }
+            self.shown = text;
+        }
+    }
+
+    /// Makes room for lines that stay.
+    pub(super) fn clear(&mut self) {
+        self.draw("");
+    }
+}

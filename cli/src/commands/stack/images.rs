@@ -1,0 +1,126 @@
+//! Decides which image each service of a stack runs: builds it, pins its name, or keeps the one that runs.
+
+use crate::args::build::BuildArgs;
+use crate::args::stack::{DeployArgs, Resolve};
+use crate::client::Client;
+use crate::commands::build::build;
+use crate::commands::pin::Pin;
+use crate::commands::{print, registry};
+use crate::compose::{Build, Pull, Service};
+use crate::error::{CliError, Result};
+use clap::{Args as _, FromArgMatches as _};
+use futures_util::future;
+use serde_json::{Value, json};
+use shoal_model::reference::Reference;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Builds what has to be built, each image once. Returns their names.
+pub(super) async fn build_all(
+    client: &Client,
+    args: &DeployArgs,
+    services: &[Service],
+) -> Result<BTreeSet<String>> {
+    let mut built = BTreeMap::<&str, &Build>::new();
+    for service in services.iter().filter(|_| !args.no_build) {
+        let (Some(wanted), image) = (&service.build, service.image()) else { continue };
+        let failed = |why: &str| {
+            CliError::Refused(format!("{}: failed to build `{image}`: {why}", service.place))
+        };
+        match built.get(image) {
+            Some(other) if *other == wanted => continue,
+            Some(_) => return Err(failed("another service builds something else under this name")),
+            None if args.build
+                || service.pull == Some(Pull::Build)
+                || !exists(client, image).await => {}
+            None => continue,
+        }
+        built.insert(image, wanted);
+        if args.plan {
+            print(&format!(
+                "image {image}: build; if the result is new, its tasks are replaced too\n"
+            ))?;
+            continue;
+        }
+        print(&format!("Building image {image}\n"))?;
+        let outcome = async { build(client, &arguments(wanted, args.quiet)?).await };
+        outcome.await.map_err(|error| failed(&error.text().unwrap_or_default()))?;
+    }
+    Ok(built.into_keys().map(str::to_owned).collect())
+}
+
+async fn exists(client: &Client, image: &str) -> bool {
+    let Ok(reference) = Reference::parse(image) else { return true };
+    let found =
+        Pin::find(client, &reference, registry::credentials(image).unwrap_or_default()).await;
+    // If nodes disagree on the name, there is more than one.
+    matches!(found, Ok(_) | Err(CliError::Daemon { status: 409, .. }))
+}
+
+fn arguments(build: &Build, quiet: bool) -> Result<BuildArgs> {
+    let parser = BuildArgs::augment_args(clap::Command::new("build").no_binary_name(true));
+    let parsed =
+        parser.try_get_matches_from(&build.words).and_then(|it| BuildArgs::from_arg_matches(&it));
+    let args = parsed.map_err(|err| CliError::Usage(err.to_string()))?;
+    Ok(BuildArgs {
+        progress: quiet.then(|| "none".to_owned()).or(args.progress),
+        dockerfile: build.dockerfile.clone(),
+        given_secrets: build.secrets.clone(),
+        ..args
+    })
+}
+
+/// Pins the images in the specs. `present` has the services that exist, by name.
+pub(super) async fn pin_all(
+    client: &Client,
+    resolve: Resolve,
+    services: &mut [Service],
+    present: &BTreeMap<String, Value>,
+    built: &BTreeSet<String>,
+) -> Result<()> {
+    let same_name = |service: &Service| {
+        let task = &present.get(&service.name)?["Spec"]["TaskTemplate"];
+        is_pin_of(&task["ContainerSpec"]["Image"], service.image()).then_some(task)
+    };
+    let asks = |service: &Service| match (resolve, service.pull) {
+        _ if built.contains(service.image()) => true,
+        (Resolve::Never, _) => false,
+        (_, Some(Pull::Always)) => true,
+        (Resolve::Changed, _) | (_, Some(Pull::Missing)) => same_name(service).is_none(),
+        (Resolve::Always, _) => true,
+    };
+    let names: BTreeSet<_> =
+        services.iter().filter(|it| asks(it)).map(|it| it.image().to_owned()).collect();
+    let asked = names.into_iter().map(async |image| {
+        // To this machine's daemon alone the user's credentials may always go.
+        let pin =
+            Pin::ask(client, &image, registry::credentials(&image).unwrap_or_default()).await?;
+        Ok::<_, CliError>((image, pin))
+    });
+    let pins: BTreeMap<_, _> = future::try_join_all(asked).await?.into_iter().collect();
+    for service in services {
+        let pin = pins.get(service.image()).and_then(Option::as_ref).filter(|_| asks(service));
+        // A registry that does not answer must not replace any task.
+        let (image, platforms) = match (pin, same_name(service)) {
+            (Some(pin), _) => (json!(pin.image), json!(pin.platforms)),
+            (None, Some(task)) => {
+                (task["ContainerSpec"]["Image"].clone(), task["Placement"]["Platforms"].clone())
+            }
+            (None, None) => continue,
+        };
+        let task = &mut service.spec["TaskTemplate"];
+        task["ContainerSpec"]["Image"] = image;
+        if task["Placement"]["Platforms"].is_null() {
+            task["Placement"]["Platforms"] = platforms;
+        }
+    }
+    Ok(())
+}
+
+/// Whether `running` is `name`, with or without a digest.
+fn is_pin_of(running: &Value, name: &str) -> bool {
+    let both = Reference::parse(crate::json::text(running)).ok().zip(Reference::parse(name).ok());
+    both.is_some_and(|(running, name)| {
+        running == name
+            || (name.digest().is_none() && running.without_digest() == name.without_digest())
+    })
+}

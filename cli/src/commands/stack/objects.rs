@@ -1,0 +1,72 @@
+//! Finds the objects of a stack in the cluster.
+
+use crate::client::Client;
+use crate::compose::LABEL_STACK;
+use crate::connection::config;
+use crate::error::{CliError, Result};
+use crate::json::text;
+use serde_json::{Value, json};
+
+/// The value of the filter `label` for a stack.
+pub(super) fn label(stack: &str) -> String {
+    format!("{LABEL_STACK}={stack}")
+}
+
+/// The services, tasks, networks, secrets, configs or nodes that pass the filters, by name.
+pub(super) async fn list(client: &Client, kind: &str, filters: Value) -> Result<Vec<Value>> {
+    let query = [("filters", filters.to_string())];
+    let mut all: Vec<Value> = client.get(&[kind]).query(&query).json().await?;
+    all.sort_by(|a, b| name_of(a).cmp(name_of(b)));
+    Ok(all)
+}
+
+pub(super) async fn of_stack(client: &Client, kind: &str, stack: &str) -> Result<Vec<Value>> {
+    check_name(stack)?;
+    list(client, kind, json!({ "label": [label(stack)] })).await
+}
+
+/// An empty name would select objects of no stack, or of all.
+pub(super) fn check_name(stack: &str) -> Result<()> {
+    let is_valid = stack.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && stack.chars().all(|it| it.is_ascii_alphanumeric() || matches!(it, '-' | '_'));
+    let wrong = || format!("invalid stack name: {stack:?}: use letters, digits, `-` and `_`");
+    if is_valid { Ok(()) } else { Err(CliError::Refused(wrong())) }
+}
+
+/// A network is its own spec.
+pub(super) fn spec_of(object: &Value) -> &Value {
+    object.get("Spec").unwrap_or(object)
+}
+
+pub(super) fn name_of(object: &Value) -> &str {
+    text(&spec_of(object)["Name"])
+}
+
+pub(super) fn id_of(object: &Value) -> &str {
+    text(object.get("ID").unwrap_or(&object["Id"]))
+}
+
+pub(super) fn stack_of(object: &Value) -> &str {
+    text(&spec_of(object)["Labels"][LABEL_STACK])
+}
+
+/// The object `name` among `all`. One that is not the stack's is never taken over.
+pub(super) fn own<'a>(
+    all: &'a [Value],
+    name: &str,
+    stack: &str,
+    place: &str,
+) -> Result<Option<&'a Value>> {
+    match all.iter().find(|object| name_of(object) == name) {
+        Some(other) if stack_of(other) != stack => Err(CliError::Refused(format!(
+            "{place}: `{name}` exists, but is not of stack `{stack}`: remove it, or choose another name; \
+             a network, secret or config can also be `external`"
+        ))),
+        found => Ok(found),
+    }
+}
+
+/// Scripts that call `docker` expect that it does not wait.
+pub(super) fn detaches(flag: Option<bool>) -> bool {
+    flag.unwrap_or_else(|| config::program_name() == "docker")
+}

@@ -1,0 +1,129 @@
+//! The key `build` of a service, as arguments of `shoal build`.
+
+use super::fields::{Fields, Read};
+use super::mounts::Declared;
+use super::node::{Files, Node, joined};
+use super::stack::Build;
+use super::{container, read};
+use crate::error::Result;
+use crate::json::{fields, items, shown, text};
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+/// Each key and its flag. A list or a mapping repeats the flag.
+const FLAGS: &[(&str, &str, Read)] = &[
+    ("args", "build-arg", arguments),
+    ("labels", "label", read::pairs),
+    ("target", "target", read::text),
+    ("tags", "tag", read::texts),
+    ("network", "network", read::text),
+    ("extra_hosts", "add-host", read::texts),
+    ("shm_size", "shm-size", read::bytes),
+    ("isolation", "isolation", |node| read::word(node, &["default"])),
+    ("cache_from", "cache-from", read::texts),
+    ("cache_to", "cache-to", read::texts),
+    ("no_cache", "no-cache", read::flag),
+    ("pull", "pull", read::flag),
+    ("additional_contexts", "build-context", contexts),
+    ("ssh", "ssh", agents),
+    ("ulimits", "ulimit", ulimits),
+    ("platforms", "platform", platforms),
+    ("entitlements", "allow", |node| {
+        node.items()?
+            .iter()
+            .map(|it| read::word(it, &["security.insecure", "network.host"]))
+            .collect()
+    }),
+    ("provenance", "provenance", |node| read::word(node, &["false"])),
+    ("sbom", "sbom", |node| read::word(node, &["false"])),
+];
+
+/// Without `files`, secrets stay empty.
+pub(super) fn build(
+    node: &Node,
+    image: &str,
+    secrets: &BTreeMap<&str, Declared<'_>>,
+    files: Option<&Files<'_>>,
+) -> Result<Build> {
+    let mut keys = Fields::of(node)?;
+    let mut words = vec![format!("--tag={image}")];
+    for (flag, value) in fields(&keys.object(FLAGS)?) {
+        match value {
+            Value::Bool(on) => words.extend(on.then(|| format!("--{flag}"))),
+            Value::Array(all) => {
+                words.extend(all.iter().map(|it| format!("--{flag}={}", text(it))))
+            }
+            Value::Object(all) => {
+                words.extend(all.iter().map(|(key, it)| format!("--{flag}={key}={}", text(it))));
+            }
+            one => words.push(format!("--{flag}={}", shown(one))),
+        }
+    }
+    let context =
+        keys.text("context")?.map_or_else(|| node.source.dir.display().to_string(), str::to_owned);
+    let (file, inline) = (keys.text("dockerfile")?, keys.take("dockerfile_inline"));
+    if let Some(inline) = inline.filter(|_| file.is_some() || !context.starts_with('/')) {
+        return Err(
+            inline.error("it can't be combined with `dockerfile`, or with a remote context")
+        );
+    }
+    words.extend(file.map(|file| match context.starts_with('/') {
+        true => format!("--file={}", joined(context.as_ref(), file.as_ref()).display()),
+        false => format!("--file={file}"),
+    }));
+    words.push(context);
+    let mut given = Vec::new();
+    for node in keys.items("secrets")? {
+        let mut keys = Fields::of(node)?;
+        let source = keys.required("source", node)?.text()?;
+        let id = keys.text("target")?.unwrap_or(source).to_owned();
+        keys.done()?;
+        let secret = secrets
+            .get(source)
+            .ok_or_else(|| node.error(format!("no secret `{source}` under `secrets`")))?;
+        given.push((id, files.map(|files| secret.data(files)).transpose()?.unwrap_or_default()));
+    }
+    keys.done()?;
+    let dockerfile = inline.map(Node::text).transpose()?.map(str::to_owned);
+    Ok(Build { words, dockerfile, secrets: given })
+}
+
+/// One without a value keeps the Dockerfile's default.
+fn arguments(node: &Node) -> Result<Value> {
+    let given = node.entries()?.into_iter().filter(|(_, value)| !value.is_null());
+    given.map(|(name, value)| Ok(format!("{name}={}", value.text()?))).collect()
+}
+
+fn contexts(node: &Node) -> Result<Value> {
+    match node
+        .children()
+        .into_iter()
+        .find(|it| it.as_text().is_some_and(|it| it.starts_with("service:")))
+    {
+        Some(other) => {
+            Err(other
+                .error("`service:` is not supported: use docker-image://NAME, and `depends_on`"))
+        }
+        None => read::pairs(node),
+    }
+}
+
+fn agents(node: &Node) -> Result<Value> {
+    let agent = |(id, socket): (&str, &Node)| match socket.is_null() {
+        true => Ok(id.to_owned()),
+        false => Ok(format!("{id}={}", socket.path()?.display())),
+    };
+    node.entries()?.into_iter().map(agent).collect()
+}
+
+fn ulimits(node: &Node) -> Result<Value> {
+    let flag = |it: &Value| format!("{}={}:{}", text(&it["Name"]), it["Soft"], it["Hard"]);
+    Ok(items(&container::ulimits(node)?).iter().map(flag).collect())
+}
+
+fn platforms(node: &Node) -> Result<Value> {
+    match node.items()? {
+        [] | [_] => read::texts(node),
+        _ => Err(node.error("a build is for one platform")),
+    }
+}

@@ -1,0 +1,368 @@
+//! Makes one tree of many files: variables, `extends`, merging, `include`, profiles and env files.
+
+use super::fields::{Fields, all_of};
+use super::node::{Body, Entries, Files, Node, Source, Variables, joined, unreadable};
+use super::variables::Interpolation;
+use super::{merge, read, short, yaml};
+use crate::error::{CliError, Result};
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+/// Longest chain of `extends`, or of `include`.
+const CHAIN_MAX: usize = 32;
+/// The name of standard input among files.
+const STDIN: &str = "-";
+const SECTIONS: [&str; 5] = ["services", "networks", "volumes", "secrets", "configs"];
+
+/// All that the result depends on.
+pub(crate) struct Input<'a> {
+    /// The working directory.
+    pub(crate) dir: PathBuf,
+    /// Later ones override earlier ones.
+    pub(crate) files: &'a [PathBuf],
+    /// They take the place of `.env`.
+    pub(crate) env_files: &'a [PathBuf],
+    pub(crate) profiles: &'a [String],
+    pub(crate) variables: BTreeMap<String, String>,
+    pub(crate) interpolate: bool,
+    /// Is given an absolute path, or `-`.
+    pub(crate) read: &'a dyn Fn(&Path) -> io::Result<Vec<u8>>,
+}
+
+/// The merged files.
+pub(crate) struct Project<'a> {
+    pub(super) root: Node,
+    /// The services that no chosen profile enables.
+    pub(super) disabled: Entries,
+    pub(super) files: Files<'a>,
+    pub(crate) warnings: Vec<String>,
+}
+
+impl Project<'_> {
+    /// One file that means the same.
+    pub(crate) fn to_yaml(&self) -> String {
+        yaml::write(&self.root, self.root.source.interpolated)
+    }
+}
+
+pub(crate) fn load<'a>(input: &Input<'a>) -> Result<Project<'a>> {
+    let named = |path: &PathBuf| Named {
+        path: if path == Path::new(STDIN) { path.clone() } else { joined(&input.dir, path) },
+        by: None,
+    };
+    let (files, env_files): (Vec<_>, Vec<_>) =
+        (input.files.iter().map(named).collect(), input.env_files.iter().map(named).collect());
+    let fill = Interpolation { files: Files::new(input.read), unset: Default::default() };
+    let mut loader = Loader { input, fill, including: Vec::new(), bases: BTreeMap::new() };
+    let mut root = loader.project(&files, None, &env_files, &input.variables)?;
+    let from_variable = root.source.variables.get("COMPOSE_PROFILES").cloned().unwrap_or_default();
+    let profiles: Vec<&str> = match input.profiles {
+        [] => from_variable.split(',').map(str::trim).collect(),
+        given => given.iter().map(String::as_str).collect(),
+    };
+    let services = root.section("services")?;
+    imply_jobs(services)?;
+    let disabled = take_disabled(services, &profiles)?;
+    if input.interpolate {
+        let errors = services.values_mut().filter_map(|service| loader.environment(service).err());
+        all_of(errors.collect())?;
+    }
+    let Interpolation { files, unset } = loader.fill;
+    let warnings =
+        unset.iter().map(|name| format!("the variable {name} is not set, and is left blank"));
+    Ok(Project { root, disabled, files, warnings: warnings.collect() })
+}
+
+/// A file, and the node that names it unless the command line does.
+struct Named<'a> {
+    path: PathBuf,
+    by: Option<&'a Node>,
+}
+
+impl<'a> Named<'a> {
+    fn by(node: &'a Node) -> Result<Self> {
+        if node.text()?.contains("://") || node.text()?.starts_with("git@") {
+            return Err(node.error("remote files are not supported: download it first"));
+        }
+        Ok(Self { path: node.path()?, by: Some(node) })
+    }
+}
+
+struct Loader<'a, 'b> {
+    input: &'b Input<'a>,
+    fill: Interpolation<'a>,
+    /// The files whose `include` is being read.
+    including: Vec<PathBuf>,
+    /// The files that `extends` has read for the present project.
+    bases: BTreeMap<PathBuf, Rc<Node>>,
+}
+
+impl Loader<'_, '_> {
+    /// Merges files, and adds those that they include. Paths in all of them start at `dir`, or else at the first file.
+    fn project(
+        &mut self,
+        files: &[Named<'_>],
+        dir: Option<PathBuf>,
+        env_files: &[Named<'_>],
+        outer: &Variables,
+    ) -> Result<Node> {
+        let dir = dir.or_else(|| files.first().map(|first| self.dir_of(&first.path)));
+        let dir = dir.unwrap_or_default();
+        let variables = Rc::new(self.variables(&dir, env_files, outer)?);
+        self.bases.clear();
+        let mut merged: Option<Node> = None;
+        for file in files {
+            for mut document in self.documents(file, &dir, &variables)? {
+                let written = self.fill.files.copy(&document)?;
+                let services = document.section("services")?.iter_mut();
+                for (name, service) in services.filter(|(_, service)| !service.is_null()) {
+                    *service = self.extended(&written, name, &mut Vec::new())?;
+                }
+                match &mut merged {
+                    Some(merged) => merge::merge(merged, document),
+                    None => merged = Some(document),
+                }
+            }
+        }
+        let mut root = merged.ok_or_else(|| {
+            let name = files.first().map(|first| self.name_of(&first.path)).unwrap_or_default();
+            CliError::Refused(format!("{name}: the file is empty"))
+        })?;
+        merge::drop_resets(&mut root);
+        let before = self.including.len();
+        self.including.extend(files.iter().map(|file| file.path.clone()));
+        if let Some(includes) = root.remove("include") {
+            includes.items()?.iter().try_for_each(|include| self.include(&mut root, include))?;
+        }
+        self.including.truncate(before);
+        Ok(root)
+    }
+
+    fn dir_of(&self, file: &Path) -> PathBuf {
+        file.parent().filter(|dir| dir.is_absolute()).unwrap_or(&self.input.dir).to_owned()
+    }
+
+    fn name_of(&self, file: &Path) -> String {
+        match file.to_str() {
+            Some(STDIN) => "standard input".to_owned(),
+            _ => file.strip_prefix(&self.input.dir).unwrap_or(file).display().to_string(),
+        }
+    }
+
+    /// `outer`, and the defaults that the env files give.
+    fn variables(
+        &mut self,
+        dir: &Path,
+        given: &[Named<'_>],
+        outer: &Variables,
+    ) -> Result<Variables> {
+        let (usual, mut found) = ([Named { path: dir.join(".env"), by: None }], Variables::new());
+        for Named { path, by } in if given.is_empty() { &usual[..] } else { given } {
+            match self.fill.files.text(path) {
+                // A folder of that name is a virtual environment of Python.
+                Err(err) if given.is_empty() && is_absent(&err) => {}
+                text => {
+                    let text = text.map_err(|err| unreadable(*by, path, err))?;
+                    self.fill.env_file((&self.name_of(path), &text), false, outer, &mut found)?;
+                }
+            }
+        }
+        let bytes = outer.iter().map(|(name, value)| size_of::<Node>() + name.len() + value.len());
+        self.fill.files.spend(bytes.sum()).map_err(CliError::file("load the project in", dir))?;
+        found.extend(outer.clone());
+        Ok(found)
+    }
+
+    fn documents(
+        &mut self,
+        file: &Named<'_>,
+        dir: &Path,
+        variables: &Rc<Variables>,
+    ) -> Result<Vec<Node>> {
+        let text = self.fill.files.text(&file.path);
+        let text = text.map_err(|err| unreadable(file.by, &file.path, err))?;
+        let source = Source {
+            name: self.name_of(&file.path),
+            dir: dir.to_owned(),
+            variables: variables.clone(),
+            interpolated: self.input.interpolate,
+        };
+        let mut documents = yaml::parse(&text, source, &self.fill.files)?;
+        documents.retain(|document| !document.is_null());
+        for document in &mut documents {
+            if self.input.interpolate {
+                self.fill.tree(document)?;
+            }
+            short::expand(document)?;
+        }
+        Ok(documents)
+    }
+
+    /// The service `name` of `document`, laid over the one that it extends. `chain` has the services that led here.
+    fn extended(&mut self, document: &Node, name: &str, chain: &mut Vec<String>) -> Result<Node> {
+        let written = document.get("services").and_then(|services| services.get(name));
+        let written = written.ok_or_else(|| document.error(format!("no service `{name}`")))?;
+        let mut service = self.fill.files.copy(written)?;
+        let Some(extends) = service.remove("extends") else { return Ok(service) };
+        let link = format!("`{name}` in {}", document.source.name);
+        if chain.contains(&link) || chain.len() >= CHAIN_MAX {
+            let chain = chain.join(" → ");
+            return Err(extends.error(format!("a circle, or too long a chain: {chain} → {link}")));
+        }
+        chain.push(link);
+        let mut fields = Fields::of(&extends)?;
+        let wanted = fields.required("service", &extends)?.text()?;
+        let other = fields.take("file").map(|file| self.base(file)).transpose()?;
+        fields.done()?;
+        let home = other.as_deref().unwrap_or(document);
+        if home.get("services").and_then(|services| services.get(wanted)).is_none() {
+            return Err(extends.error(format!("{} has no service `{wanted}`", home.source.name)));
+        }
+        let mut merged = service.with(self.extended(home, wanted, chain)?.body);
+        merged.tag = service.tag.take();
+        merge::merge(&mut merged, service);
+        Ok(merged)
+    }
+
+    /// The file that an `extends` names. Its paths start at its own folder.
+    fn base(&mut self, node: &Node) -> Result<Rc<Node>> {
+        let file = Named::by(node)?;
+        if let Some(known) = self.bases.get(&file.path) {
+            return Ok(known.clone());
+        }
+        let documents = self.documents(&file, &self.dir_of(&file.path), &node.source.variables)?;
+        let merged = documents.into_iter().reduce(|mut merged, next| {
+            merge::merge(&mut merged, next);
+            merged
+        });
+        let base = Rc::new(merged.ok_or_else(|| node.error("the file is empty"))?);
+        self.bases.insert(file.path, base.clone());
+        Ok(base)
+    }
+
+    fn include(&mut self, root: &mut Node, include: &Node) -> Result<()> {
+        let mut fields = Fields::of(include)?;
+        let files = fields.required("path", include)?.items()?.iter().map(Named::by);
+        let files = files.collect::<Result<Vec<_>>>()?;
+        let env_files =
+            fields.items("env_file")?.iter().map(Named::by).collect::<Result<Vec<_>>>()?;
+        let dir = fields.take("project_directory").map(Node::path).transpose()?;
+        fields.done()?;
+        if let Some(again) = files.iter().find(|file| self.including.contains(&file.path)) {
+            return Err(include.error(format!("{} includes itself", self.name_of(&again.path))));
+        }
+        if self.including.len() > CHAIN_MAX {
+            return Err(include.error(format!("more than {CHAIN_MAX} files include each other")));
+        }
+        let included = self.project(&files, dir, &env_files, &include.source.variables)?;
+        let mut fields = top_level(&included)?;
+        for section in SECTIONS {
+            for (name, node) in fields.entries(section)? {
+                let own = root.section(section)?;
+                // Two files may well include the same third.
+                if let Some(own) =
+                    own.get(name).filter(|own| yaml::write(own, false) != yaml::write(node, false))
+                {
+                    return Err(node.error(format!("it conflicts with the one at {}", own.place())));
+                }
+                own.insert(name.to_owned(), self.fill.files.copy(node)?);
+            }
+        }
+        fields.done()
+    }
+
+    /// Moves `env_file` and `label_file` into the service, and gives bare variables their values.
+    fn environment(&mut self, service: &mut Node) -> Result<()> {
+        for (key, section) in [("env_file", "environment"), ("label_file", "labels")] {
+            let Some(files) = service.remove(key) else { continue };
+            let mut found = Variables::new();
+            files.items()?.iter().try_for_each(|file| self.env_file(file, &mut found))?;
+            let entries = service.section(section)?;
+            for (name, value) in found {
+                entries.entry(name).or_insert_with(|| files.with_text(value));
+            }
+        }
+        let build = service.get_mut("build").and_then(|build| build.get_mut("args"));
+        build.map_or(Ok(()), |args| self.fill_bare(args))?;
+        service.get_mut("environment").map_or(Ok(()), |variables| self.fill_bare(variables))
+    }
+
+    fn fill_bare(&self, variables: &mut Node) -> Result<()> {
+        for (name, node) in variables.entries_mut()?.iter_mut().filter(|(_, node)| node.is_null()) {
+            if let Some(value) = node.source.variables.get(name) {
+                self.fill.files.spend(value.len()).map_err(|err| node.error(err))?;
+                node.body = Body::Text(value.clone());
+            }
+        }
+        Ok(())
+    }
+
+    fn env_file(&mut self, file: &Node, found: &mut Variables) -> Result<()> {
+        let mut fields = Fields::of(file)?;
+        let path = fields.required("path", file)?.path()?;
+        let is_optional = fields.read("required", read::flag)? == false;
+        let raw = fields.read("format", |node| read::word(node, &["raw"]))? == "raw";
+        fields.done()?;
+        match self.fill.files.text(&path) {
+            Err(err) if is_optional && is_absent(&err) => Ok(()),
+            text => {
+                let text = text.map_err(|err| unreadable(Some(file), &path, err))?;
+                self.fill.env_file(
+                    (&self.name_of(&path), &text),
+                    raw,
+                    &file.source.variables,
+                    found,
+                )
+            }
+        }
+    }
+}
+
+fn is_absent(err: &io::Error) -> bool {
+    matches!(err.kind(), io::ErrorKind::NotFound | io::ErrorKind::IsADirectory)
+}
+
+/// The keys of a file. The specification ignores `version`, and the command line names the stack.
+pub(super) fn top_level(root: &Node) -> Result<Fields<'_>> {
+    let mut fields = Fields::of(root)?;
+    fields.text("version")?;
+    fields.text("name")?;
+    Ok(fields)
+}
+
+/// A service that others wait for to complete is a job. As in Compose, it is not restarted unless it says so.
+fn imply_jobs(services: &mut Entries) -> Result<()> {
+    let mut awaited = Vec::new();
+    for dependencies in services.values().filter_map(|service| service.get("depends_on")) {
+        for (name, dependency) in dependencies.entries()? {
+            if dependency.text_at("condition") == Some("service_completed_successfully") {
+                awaited.push(name.to_owned());
+            }
+        }
+    }
+    for name in awaited {
+        let Some(service) = services.get_mut(&name) else { continue };
+        if service.get("deploy").and_then(|deploy| deploy.get("mode")).is_none() {
+            let (mode, never) = (service.with_text("replicated-job"), service.with_text("no"));
+            service.section("deploy")?.insert("mode".to_owned(), mode);
+            service.entries_mut()?.entry("restart".to_owned()).or_insert(never);
+        }
+    }
+    Ok(())
+}
+
+fn take_disabled(services: &mut Entries, chosen: &[&str]) -> Result<Entries> {
+    let mut disabled = Entries::new();
+    for (name, mut service) in std::mem::take(services) {
+        let profiles = service.remove("profiles");
+        let profiles = profiles.as_ref().map_or(Ok(&[][..]), Node::items)?;
+        let mut is_enabled = profiles.is_empty() || chosen.contains(&"*");
+        for profile in profiles {
+            is_enabled |= chosen.contains(&profile.text()?);
+        }
+        if is_enabled { &mut *services } else { &mut disabled }.insert(name, service);
+    }
+    Ok(disabled)
+}

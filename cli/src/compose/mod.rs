@@ -1,0 +1,27 @@
+//! From files of the Compose Specification to the objects of a stack.
+//!
+//! Pure: files and variables come in through [`Input`], and nothing here knows the cluster. Every key is honoured, or
+//! refused with its file and line. [`load`] makes one tree of all files, and [`convert`] makes specs of that tree.
+
+mod build;
+mod container;
+mod convert;
+mod deploy;
+mod fields;
+mod load;
+mod merge;
+mod mounts;
+mod networks;
+mod node;
+mod read;
+mod short;
+mod stack;
+#[cfg(test)]
+mod tests;
+mod variables;
+mod yaml;
+
+pub(crate) use convert::convert;
+pub(crate) use load::{Input, load};
+pub(crate) use node::FILE_BYTES_MAX;
+pub(crate) use stack::{Build, Condition, LABEL_STACK, Network, Pull, Secret, Service, Stack};

@@ -1,0 +1,281 @@
+//! A value of a Compose file that knows where it was written, and the bounds on all of them together.
+
+use crate::error::{CliError, Result};
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::io;
+use std::path::{Component, Path, PathBuf};
+use std::rc::Rc;
+
+pub(crate) const FILE_BYTES_MAX: usize = 4 << 20;
+/// What files, aliases, variables and `extends` may add up to. A few lines could otherwise fill the memory.
+const TOTAL_BYTES_MAX: usize = 64 << 20;
+/// What a file costs besides its bytes, so that the number of reads is bounded too.
+const FILE_COST_BYTES: usize = 16 << 10;
+const PATH_BYTES_MAX: usize = 4_096;
+const NAME_BYTES_MAX: usize = 255;
+
+pub(super) type Variables = BTreeMap<String, String>;
+pub(super) type Entries = BTreeMap<String, Node>;
+
+/// A file, and what its paths and variables refer to.
+#[derive(Debug)]
+pub(super) struct Source {
+    /// As messages show it.
+    pub(super) name: String,
+    /// Absolute.
+    pub(super) dir: PathBuf,
+    pub(super) variables: Rc<Variables>,
+    /// Its variables are filled in.
+    pub(super) interpolated: bool,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Node {
+    pub(super) source: Rc<Source>,
+    pub(super) line: usize,
+    /// The nearest key above it.
+    pub(super) key: Rc<str>,
+    pub(super) tag: Option<Tag>,
+    pub(super) body: Body,
+}
+
+/// What a value does to the one that it is merged onto.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Tag {
+    Reset,
+    Override,
+}
+
+/// Scalars stay text until their key says what they are, so `1.10` and `0440` lose nothing.
+#[derive(Debug, Clone)]
+pub(super) enum Body {
+    Null,
+    /// Written without quotes.
+    Plain(String),
+    Text(String),
+    List(Vec<Node>),
+    Map(Entries),
+}
+
+impl Node {
+    /// Another value in the same place.
+    pub(super) fn with(&self, body: Body) -> Self {
+        Self {
+            source: self.source.clone(),
+            line: self.line,
+            key: self.key.clone(),
+            tag: None,
+            body,
+        }
+    }
+
+    pub(super) fn with_text(&self, text: impl Into<String>) -> Self {
+        self.with(Body::Text(text.into()))
+    }
+
+    /// A mapping in the same place.
+    pub(super) fn with_texts(&self, pairs: &[(&str, &str)]) -> Self {
+        let entries = pairs.iter().map(|(key, text)| ((*key).to_owned(), self.with_text(*text)));
+        self.with(Body::Map(entries.collect()))
+    }
+
+    /// `FILE:LINE`
+    pub(super) fn place(&self) -> String {
+        format!("{}:{}", self.source.name, self.line)
+    }
+
+    pub(super) fn error(&self, problem: impl Display) -> CliError {
+        CliError::Refused(match &*self.key {
+            "" => format!("{}: {problem}", self.place()),
+            key => format!("{}: `{}`: {problem}", self.place(), key.escape_debug()),
+        })
+    }
+
+    pub(super) fn is_null(&self) -> bool {
+        matches!(self.body, Body::Null)
+    }
+
+    pub(super) fn as_text(&self) -> Option<&str> {
+        match &self.body {
+            Body::Plain(text) | Body::Text(text) => Some(text),
+            _ => None,
+        }
+    }
+
+    pub(super) fn text(&self) -> Result<&str> {
+        self.as_text().ok_or_else(|| self.error("expected a single value"))
+    }
+
+    /// Text that is repeated wherever its object is used.
+    pub(super) fn name(&self) -> Result<&str> {
+        let name = Some(self.text()?).filter(|name| name.len() <= NAME_BYTES_MAX);
+        name.ok_or_else(|| self.error("the name is too long"))
+    }
+
+    pub(super) fn items(&self) -> Result<&[Self]> {
+        match &self.body {
+            Body::Null => Ok(&[]),
+            Body::List(items) => Ok(items),
+            _ => Err(self.error("expected a list")),
+        }
+    }
+
+    pub(super) fn entries(&self) -> Result<Vec<(&str, &Self)>> {
+        match &self.body {
+            Body::Null => Ok(Vec::new()),
+            Body::Map(entries) => Ok(entries.iter().map(|(key, node)| (&**key, node)).collect()),
+            _ => Err(self.error("expected a mapping")),
+        }
+    }
+
+    /// An absent value becomes an empty mapping.
+    pub(super) fn entries_mut(&mut self) -> Result<&mut Entries> {
+        if self.is_null() {
+            self.body = Body::Map(Entries::new());
+        }
+        let error = self.error("expected a mapping");
+        match &mut self.body {
+            Body::Map(entries) => Ok(entries),
+            _ => Err(error),
+        }
+    }
+
+    /// The mapping under `key`, which is added if it is absent.
+    pub(super) fn section(&mut self, key: &str) -> Result<&mut Entries> {
+        let empty = self.with(Body::Null);
+        self.entries_mut()?.entry(key.to_owned()).or_insert(empty).entries_mut()
+    }
+
+    pub(super) fn get(&self, key: &str) -> Option<&Self> {
+        let Body::Map(entries) = &self.body else { return None };
+        entries.get(key).filter(|node| !node.is_null())
+    }
+
+    pub(super) fn get_mut(&mut self, key: &str) -> Option<&mut Self> {
+        let Body::Map(entries) = &mut self.body else { return None };
+        entries.get_mut(key)
+    }
+
+    pub(super) fn text_at(&self, key: &str) -> Option<&str> {
+        self.get(key)?.as_text()
+    }
+
+    pub(super) fn remove(&mut self, key: &str) -> Option<Self> {
+        let Body::Map(entries) = &mut self.body else { return None };
+        entries.remove(key).filter(|node| !node.is_null())
+    }
+
+    /// The items of a list, or the values of a mapping.
+    pub(super) fn children(&self) -> Vec<&Self> {
+        match &self.body {
+            Body::List(items) => items.iter().collect(),
+            Body::Map(entries) => entries.values().collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    pub(super) fn children_mut(&mut self) -> Vec<&mut Self> {
+        match &mut self.body {
+            Body::List(items) => items.iter_mut().collect(),
+            Body::Map(entries) => entries.values_mut().collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    pub(super) fn depth(&self) -> usize {
+        1 + self.children().into_iter().map(Self::depth).max().unwrap_or(0)
+    }
+
+    fn bytes(&self) -> usize {
+        let own = size_of::<Self>() + self.key.len() + self.as_text().map_or(0, str::len);
+        own + self.children().into_iter().map(Self::bytes).sum::<usize>()
+    }
+
+    /// The absolute path that `text` means in this node's file.
+    pub(super) fn path_of(&self, text: &str) -> Result<PathBuf> {
+        let path = match text.strip_prefix("~/").or((text == "~").then_some("")) {
+            None => joined(&self.source.dir, text.as_ref()),
+            Some(rest) => {
+                let home = self.source.variables.get("HOME");
+                let home = home.ok_or_else(|| self.error("`~` needs the variable HOME"))?;
+                joined(home.as_ref(), rest.as_ref())
+            }
+        };
+        if path.as_os_str().len() > PATH_BYTES_MAX {
+            return Err(self.error("the path is too long"));
+        }
+        Ok(path)
+    }
+
+    pub(super) fn path(&self) -> Result<PathBuf> {
+        self.path_of(self.text()?)
+    }
+}
+
+/// Joins without looking at the disk, as Docker does: the path may be one of another machine.
+pub(super) fn joined(dir: &Path, path: &Path) -> PathBuf {
+    let mut out = PathBuf::new();
+    for part in dir.join(path).components() {
+        match part {
+            Component::ParentDir => drop(out.pop()),
+            Component::CurDir => {}
+            part => out.push(part),
+        }
+    }
+    out
+}
+
+/// Reads files, and counts what they grow to.
+pub(super) struct Files<'a> {
+    read: &'a dyn Fn(&Path) -> io::Result<Vec<u8>>,
+    spent: Cell<usize>,
+}
+
+impl<'a> Files<'a> {
+    pub(super) fn new(read: &'a dyn Fn(&Path) -> io::Result<Vec<u8>>) -> Self {
+        Self { read, spent: Cell::new(0) }
+    }
+
+    pub(super) fn spend(&self, bytes: usize) -> io::Result<()> {
+        self.spent.set(self.spent.get().saturating_add(bytes));
+        if self.spent.get() > TOTAL_BYTES_MAX {
+            let most = TOTAL_BYTES_MAX >> 20;
+            return Err(io::Error::other(format!(
+                "aliases, variables, `extends` and `include` expand to more than {most} MiB"
+            )));
+        }
+        Ok(())
+    }
+
+    pub(super) fn copy(&self, node: &Node) -> Result<Node> {
+        self.spend(node.bytes()).map_err(|err| node.error(err))?;
+        Ok(node.clone())
+    }
+
+    pub(super) fn bytes(&self, path: &Path) -> io::Result<Vec<u8>> {
+        let bytes = (self.read)(path)?;
+        if bytes.len() > FILE_BYTES_MAX {
+            return Err(io::Error::other(format!(
+                "it is larger than {} MiB",
+                FILE_BYTES_MAX >> 20
+            )));
+        }
+        self.spend(FILE_COST_BYTES + bytes.len())?;
+        Ok(bytes)
+    }
+
+    pub(super) fn text(&self, path: &Path) -> io::Result<String> {
+        let text = String::from_utf8(self.bytes(path)?).map_err(io::Error::other)?;
+        Ok(text.trim_start_matches('\u{feff}').to_owned())
+    }
+}
+
+/// The error for a file that cannot be read, at the node that names it.
+pub(super) fn unreadable(by: Option<&Node>, path: &Path, err: io::Error) -> CliError {
+    match by {
+        Some(node) => node.error(format!("failed to read `{}`: {err}", path.display())),
+        None => CliError::file("read", path)(err),
+    }
+}

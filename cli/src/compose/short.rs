@@ -1,0 +1,173 @@
+//! Writes the short forms of a file out, and makes its paths absolute, so that files can be merged.
+//!
+//! A value of the wrong shape is left as it is: the conversion names it.
+
+use super::node::{Body, Entries, Node};
+use crate::error::Result;
+
+type Rewrite = fn(&mut Node) -> Result<()>;
+
+/// Where a rewrite applies, in this order. `*` is every item or value.
+const REWRITES: &[(&str, Rewrite)] = &[
+    ("services.*.environment", pairs),
+    ("services.*.labels", pairs),
+    ("services.*.sysctls", pairs),
+    ("services.*.deploy.labels", pairs),
+    ("services.*.networks", pairs),
+    ("services.*.depends_on", pairs),
+    ("services.*.extra_hosts", hosts),
+    ("services.*.dns", list),
+    ("services.*.dns_search", list),
+    ("services.*.tmpfs", list),
+    ("services.*.env_file", list),
+    ("services.*.env_file.*", |node| under(node, "path")),
+    ("services.*.label_file", list),
+    ("services.*.label_file.*", |node| under(node, "path")),
+    ("services.*.extends", |node| under(node, "service")),
+    ("services.*.secrets.*", |node| under(node, "source")),
+    ("services.*.configs.*", |node| under(node, "source")),
+    ("services.*.volumes.*", volume),
+    ("services.*.volumes.*.volume.labels", pairs),
+    ("services.*.security_opt.*", seccomp_profile),
+    ("services.*.build", |node| under(node, "context")),
+    ("services.*.build.context", context),
+    ("services.*.build.args", pairs),
+    ("services.*.build.labels", pairs),
+    ("services.*.build.ssh", pairs),
+    ("services.*.build.additional_contexts", pairs),
+    ("services.*.build.additional_contexts.*", context),
+    ("services.*.build.extra_hosts", hosts),
+    ("services.*.build.secrets.*", |node| under(node, "source")),
+    ("networks.*.labels", pairs),
+    ("volumes.*.labels", pairs),
+    ("secrets.*.labels", pairs),
+    ("configs.*.labels", pairs),
+    ("secrets.*.file", absolute),
+    ("configs.*.file", absolute),
+    ("include.*", |node| under(node, "path")),
+    ("include.*.path", list),
+    ("include.*.env_file", list),
+];
+
+pub(super) fn expand(document: &mut Node) -> Result<()> {
+    REWRITES.iter().try_for_each(|(path, rewrite)| visit(document, path, *rewrite))
+}
+
+fn visit(node: &mut Node, path: &str, rewrite: Rewrite) -> Result<()> {
+    match path.split_once('.').unwrap_or((path, "")) {
+        ("", _) => rewrite(node),
+        ("*", rest) => node.children_mut().into_iter().try_for_each(|it| visit(it, rest, rewrite)),
+        (key, rest) => node.get_mut(key).map_or(Ok(()), |it| visit(it, rest, rewrite)),
+    }
+}
+
+/// `[KEY=VALUE, KEY]` becomes a mapping.
+fn pairs(node: &mut Node) -> Result<()> {
+    let Body::List(items) = &node.body else { return Ok(()) };
+    let mut entries = Entries::new();
+    for item in items {
+        let (key, value) = match item.text()?.split_once('=') {
+            Some((key, value)) => (key, item.with_text(value)),
+            None => (item.text()?, item.with(Body::Null)),
+        };
+        entries.insert(key.to_owned(), Node { key: key.into(), ..value });
+    }
+    node.body = Body::Map(entries);
+    Ok(())
+}
+
+/// `{HOST: IP}` and `{HOST: [IP]}` become `[HOST=IP]`, since the order of the lines counts.
+fn hosts(node: &mut Node) -> Result<()> {
+    let Body::Map(entries) = &mut node.body else { return Ok(()) };
+    let mut lines = Vec::new();
+    for (host, addresses) in entries {
+        // Each line repeats the name.
+        addresses.with_text(host).name()?;
+        list(addresses)?;
+        for address in addresses.items()? {
+            lines.push(address.with_text(format!("{host}={}", address.text()?)));
+        }
+    }
+    node.body = Body::List(lines);
+    Ok(())
+}
+
+fn list(node: &mut Node) -> Result<()> {
+    if node.as_text().is_some() {
+        node.body = Body::List(vec![node.with(node.body.clone())]);
+    }
+    Ok(())
+}
+
+/// A single value becomes a mapping with that value under `key`.
+fn under(node: &mut Node, key: &str) -> Result<()> {
+    if let Some(text) = node.as_text() {
+        node.body = node.with_texts(&[(key, text)]).body;
+    }
+    Ok(())
+}
+
+/// A variable that was not filled in may stand for anything.
+fn is_open(node: &Node) -> bool {
+    !node.source.interpolated && node.as_text().is_some_and(|text| text.contains('$'))
+}
+
+fn absolute(node: &mut Node) -> Result<()> {
+    if node.as_text().is_some() && !is_open(node) {
+        node.body = Body::Text(node.path()?.display().to_string());
+    }
+    Ok(())
+}
+
+fn context(node: &mut Node) -> Result<()> {
+    let is_remote = |text: &str| {
+        text.contains("://")
+            || ["git@", "github.com/", "service:"].iter().any(|it| text.starts_with(it))
+    };
+    if node.as_text().is_some_and(is_remote) { Ok(()) } else { absolute(node) }
+}
+
+fn seccomp_profile(node: &mut Node) -> Result<()> {
+    if let Some(("seccomp", file)) = node.as_text().and_then(|text| text.split_once(['=', ':']))
+        && !matches!(file, "unconfined" | "builtin")
+        && !is_open(node)
+    {
+        node.body = Body::Text(format!("seccomp={}", node.path_of(file)?.display()));
+    }
+    Ok(())
+}
+
+/// `[SOURCE:]TARGET[:OPTION,…]`
+fn volume(node: &mut Node) -> Result<()> {
+    if let Some(text) = node.as_text().filter(|_| !is_open(node)) {
+        let (source, target, options) = match text.split(':').collect::<Vec<_>>()[..] {
+            [target] => (None, target, ""),
+            [source, target] if !source.is_empty() => (Some(source), target, ""),
+            [source, target, options] if !source.is_empty() => (Some(source), target, options),
+            _ => return Err(node.error(format!("`{text}`: expected [SOURCE:]TARGET[:OPTIONS]"))),
+        };
+        let is_path = source.is_some_and(|source| source.starts_with(['.', '/', '~']));
+        let kind = if is_path { "bind" } else { "volume" };
+        let mut long = node.with_texts(&[("type", kind), ("target", target)]);
+        long.entries_mut()?.extend(source.map(|it| ("source".to_owned(), node.with_text(it))));
+        let yes = || node.with(Body::Plain("true".to_owned()));
+        for option in options.split_terminator(',') {
+            let (entries, key, value) = match option {
+                "rw" => continue,
+                "ro" => (long.entries_mut()?, "read_only", yes()),
+                "nocopy" => (long.section("volume")?, "nocopy", yes()),
+                "cached" | "delegated" | "consistent" => {
+                    (long.entries_mut()?, "consistency", node.with_text(option))
+                }
+                "private" | "rprivate" | "shared" | "rshared" | "slave" | "rslave" => {
+                    (long.section("bind")?, "propagation", node.with_text(option))
+                }
+                _ => return Err(node.error(format!("the option `{option}` is not supported"))),
+            };
+            entries.insert(key.to_owned(), value);
+        }
+        node.body = long.body;
+    }
+    let is_bind = node.text_at("type") == Some("bind");
+    node.get_mut("source").filter(|_| is_bind).map_or(Ok(()), absolute)
+}

@@ -1,0 +1,111 @@
+//! What a stack consists of. Specs are in the form of Docker's API, and name other objects by name.
+
+use serde_json::{Value, json};
+use shoal_model::secret::SecretKind;
+
+/// The label with the name of the stack, on each of its objects.
+pub(crate) const LABEL_STACK: &str = "com.docker.stack.namespace";
+/// The label of a service with its image as the file has it.
+pub(crate) const LABEL_IMAGE: &str = "com.docker.stack.image";
+
+#[derive(Debug, Default)]
+pub(crate) struct Stack {
+    pub(crate) name: String,
+    /// Those that a service is in.
+    pub(crate) networks: Vec<Network>,
+    pub(crate) secrets: Vec<Secret>,
+    /// Each comes after those that it depends on.
+    pub(crate) services: Vec<Service>,
+    /// The names of the services that no chosen profile enables.
+    pub(crate) disabled: Vec<String>,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Network {
+    pub(crate) name: String,
+    /// `FILE:LINE`
+    pub(crate) place: String,
+    /// None for an external one.
+    pub(crate) spec: Option<Value>,
+}
+
+/// A secret or a config.
+#[derive(Debug)]
+pub(crate) struct Secret {
+    pub(crate) kind: SecretKind,
+    pub(crate) name: String,
+    /// `FILE:LINE`
+    pub(crate) place: String,
+    /// None for an external one.
+    pub(crate) spec: Option<Value>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Service {
+    pub(crate) name: String,
+    /// `FILE:LINE`
+    pub(crate) place: String,
+    pub(crate) spec: Value,
+    pub(crate) dependencies: Vec<Dependency>,
+    pub(crate) build: Option<Build>,
+    pub(crate) pull: Option<Pull>,
+}
+
+impl Service {
+    /// As the file has it.
+    pub(crate) fn image(&self) -> &str {
+        crate::json::text(&self.spec["Labels"][LABEL_IMAGE])
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Dependency {
+    pub(crate) service: String,
+    pub(crate) condition: Condition,
+    /// Its failure keeps the dependent service from being deployed.
+    pub(crate) required: bool,
+    /// New tasks of it give the dependent service new tasks too.
+    pub(crate) restart: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Condition {
+    Started,
+    Healthy,
+    Completed,
+}
+
+/// Where a service's image comes from, if the file says so.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Pull {
+    /// The name is resolved at each deployment.
+    Always,
+    /// The name is resolved when it has changed.
+    Missing,
+    Build,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Build {
+    /// The arguments of `shoal build`.
+    pub(crate) words: Vec<String>,
+    pub(crate) dockerfile: Option<String>,
+    /// By id.
+    pub(crate) secrets: Vec<(String, Vec<u8>)>,
+}
+
+/// Names the objects of one stack.
+#[derive(Clone, Copy)]
+pub(super) struct Namespace<'a>(pub(super) &'a str);
+
+impl Namespace<'_> {
+    pub(super) fn scoped(self, key: &str) -> String {
+        format!("{}_{key}", self.0)
+    }
+
+    /// `labels`, which may be null, with that of the stack.
+    pub(super) fn labelled(self, mut labels: Value) -> Value {
+        labels[LABEL_STACK] = json!(self.0);
+        labels
+    }
+}

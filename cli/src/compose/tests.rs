@@ -1,0 +1,147 @@
+//! The conversion, by files and results. Each file in `golden/compose` has cases, and each case has files, a command
+//! and its result:
+//!
+//! ```text
+//! === what it shows
+//! --- compose.yaml
+//! …
+//! $ deploy [-c FILE]… [--profile NAME]… [--env-file FILE]… [NAME=VALUE]…
+//! the result
+//! ```
+//! `config` and `config-raw` take the place of `deploy`.
+
+use super::{Input, Stack, convert, load};
+use crate::error::Result;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+
+type Disk = BTreeMap<PathBuf, String>;
+
+#[test]
+fn golden_results_of_compose_files() {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/compose");
+    for entry in std::fs::read_dir(dir).unwrap().map(io::Result::unwrap) {
+        let (mut disk, mut file, mut found) = (Disk::new(), None, String::new());
+        for line in std::fs::read_to_string(entry.path()).unwrap().lines() {
+            let mut result = String::new();
+            match (line.split_once(' ').unwrap_or_default(), &file) {
+                (("===", _), _) => disk.clear(),
+                (("---", name), _) => file = Some(Path::new("/app").join(name)),
+                (("$", command), _) => (file, result) = (None, outcome(&disk, command)),
+                (_, Some(file)) => disk.entry(file.clone()).or_default().extend([line, "\n"]),
+                // The result of last time.
+                (_, None) => continue,
+            }
+            found.extend([line, "\n", &result]);
+        }
+        crate::golden::check(&format!("compose/{}", entry.file_name().display()), &found);
+    }
+}
+
+#[test]
+fn small_files_cannot_fill_the_memory_or_the_stack() {
+    let lines = |line: &dyn Fn(usize) -> String| (1..200).map(line).collect::<String>();
+    let aliases = lines(&|n| format!("x-{n}: &a{n} [*a{0}, *a{0}]\n", n - 1));
+    let nesting = lines(&|n| format!("x-{n}: &a{n} [[[*a{}]]]\n", n - 1));
+    let chain = lines(&|n| format!("  s{n}: {{extends: s{}}}\n", n + 1));
+    let doubling = lines(&|_| "A=$A$A\n".to_owned());
+    for (text, variables, problem) in [
+        (format!("x-0: &a0 x\n{aliases}"), String::new(), "more than 64 MiB"),
+        (format!("x-0: &a0 x\n{nesting}"), String::new(), "nested more than 64"),
+        ("- ".repeat(100_000), String::new(), "nested more than 64"),
+        (format!("services:\n{chain}"), String::new(), "too long a chain"),
+        (
+            format!("x: '{}{}'", "${A:-".repeat(100), "}".repeat(100)),
+            String::new(),
+            "nested more than 32",
+        ),
+        ("services: {}".to_owned(), format!("A=x\n{doubling}"), "more than 64 MiB"),
+        ("#".repeat(5 << 20), String::new(), "larger than 4 MiB"),
+    ] {
+        let disk =
+            Disk::from([("/app/compose.yaml".into(), text), ("/app/.env".into(), variables)]);
+        let said = outcome(&disk, "deploy");
+        assert!(said.contains(problem), "{problem}: {said}");
+    }
+    let mut disk: Disk = (0..30)
+        .map(|n| (format!("/app/{n}").into(), format!("include: ['{0}', '{0}']", n + 1)))
+        .collect();
+    disk.insert("/app/30".into(), "services: {}".to_owned());
+    assert!(outcome(&disk, "deploy -c 0").contains("more than 64 MiB"));
+}
+
+#[test]
+fn the_examples_convert_and_mean_the_same_after_config() {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/stacks");
+    let files = std::fs::read_dir(dir).unwrap().map(|it| it.unwrap().path().join("compose.yaml"));
+    let files: Vec<_> = files.filter(|file| file.exists()).collect();
+    assert_eq!(files.len(), 10);
+    for file in files {
+        let command = format!("-c {} PASSWORD=a$b", file.display());
+        let run = |verb, disk: &Disk| run(disk, &format!("{verb} {command}"), true).unwrap();
+        let printed =
+            Disk::from([(super::node::joined(Path::new("/"), &file), run("config", &Disk::new()))]);
+        assert_eq!(run("deploy", &printed), run("deploy", &Disk::new()));
+    }
+}
+
+fn outcome(disk: &Disk, command: &str) -> String {
+    run(disk, command, false).unwrap_or_else(|error| error.text().unwrap() + "\n")
+}
+
+fn run(disk: &Disk, command: &str, with_real_files: bool) -> Result<String> {
+    let words: Vec<_> = command.split(' ').collect();
+    let after = |flag| words.windows(2).filter(move |pair| pair[0] == flag).map(|pair| pair[1]);
+    let (files, usual): (Vec<_>, _) =
+        (after("-c").map(PathBuf::from).collect(), ["compose.yaml".into()]);
+    let variables = words.iter().filter_map(|word| word.split_once('='));
+    let read = |path: &Path| match disk.get(&Path::new("/app").join(path)) {
+        Some(text) => Ok(text.clone().into_bytes()),
+        None if with_real_files => std::fs::read(path),
+        None => Err(io::ErrorKind::NotFound.into()),
+    };
+    load(&Input {
+        dir: "/app".into(),
+        files: if files.is_empty() { &usual } else { &files },
+        env_files: &after("--env-file").map(PathBuf::from).collect::<Vec<_>>(),
+        profiles: &after("--profile").map(str::to_owned).collect::<Vec<_>>(),
+        variables: variables.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+        interpolate: words[0] != "config-raw",
+        read: &read,
+    })
+    .and_then(|project| {
+        let warnings: String =
+            project.warnings.iter().map(|it| format!("warning: {it}\n")).collect();
+        Ok(warnings
+            + &if words[0] == "deploy" {
+                shown(&convert(&project, "s", true)?)
+            } else {
+                project.to_yaml()
+            })
+    })
+}
+
+fn shown(stack: &Stack) -> String {
+    let networks =
+        stack.networks.iter().map(|it| format!("network {} {}", it.name, json!(it.spec)));
+    let secrets =
+        stack.secrets.iter().map(|it| format!("{} {} {}", it.kind, it.name, json!(it.spec)));
+    let mut lines: Vec<_> = networks.chain(secrets).collect();
+    for service in &stack.services {
+        lines.push(format!("service {}", service.name));
+        let mut spec = service.spec.clone();
+        let container =
+            spec["TaskTemplate"].as_object_mut().unwrap().remove("ContainerSpec").unwrap();
+        let task = spec.as_object_mut().unwrap().remove("TaskTemplate").unwrap();
+        for part in [spec, task, container] {
+            lines
+                .extend(crate::json::fields(&part).map(|(key, value)| format!("  {key}: {value}")));
+        }
+        lines.extend(service.dependencies.iter().map(|it| format!("  {it:?}")));
+        lines.extend(service.build.iter().map(|it| format!("  {it:?}")));
+        lines.extend(service.pull.iter().map(|it| format!("  pull: {it:?}")));
+    }
+    lines.join("\n") + "\n"
+}

@@ -1,0 +1,171 @@
+//! Variables: `${NAME:-default}` and its relatives, and files of `NAME=VALUE` lines.
+
+use super::node::{Body, Files, Node, Variables};
+use crate::error::{CliError, Result};
+use std::collections::BTreeSet;
+
+const NESTING_MAX: usize = 32;
+
+/// Fills in variables, and remembers those that had no value.
+pub(super) struct Interpolation<'a> {
+    pub(super) files: Files<'a>,
+    pub(super) unset: BTreeSet<String>,
+}
+
+type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
+/// The error has no place yet.
+type Filled = std::result::Result<String, String>;
+
+impl Interpolation<'_> {
+    /// Fills in all values below `node`. Keys stay as they are.
+    pub(super) fn tree(&mut self, node: &mut Node) -> Result<()> {
+        if let Some(text) = node.as_text().filter(|text| text.contains('$')) {
+            let filled = self.text(text, &|name| node.source.variables.get(name).cloned(), 0);
+            node.body = Body::Text(filled.map_err(|problem| node.error(problem))?);
+        }
+        node.children_mut().into_iter().try_for_each(|child| self.tree(child))
+    }
+
+    fn text(&mut self, mut rest: &str, lookup: Lookup<'_>, depth: usize) -> Filled {
+        if depth > NESTING_MAX {
+            return Err(format!("variables are nested more than {NESTING_MAX} levels deep"));
+        }
+        let mut out = String::new();
+        while let Some((before, after)) = rest.split_once('$') {
+            let (value, length) = if let Some(inner) = after.strip_prefix('{') {
+                let end = closing(inner).ok_or("`${` has no `}`: write `$$` for a dollar sign")?;
+                (self.expression(&inner[..end], lookup, depth)?, end + 2)
+            } else {
+                match name_of(after) {
+                    "" => ("$".to_owned(), usize::from(after.starts_with('$'))),
+                    name => (self.expression(name, lookup, depth)?, name.len()),
+                }
+            };
+            self.files.spend(value.len()).map_err(|err| err.to_string())?;
+            out.extend([before, &value]);
+            rest = &after[length..];
+        }
+        Ok(out + rest)
+    }
+
+    /// What stands between `${` and `}`.
+    fn expression(&mut self, text: &str, lookup: Lookup<'_>, depth: usize) -> Filled {
+        let name = name_of(text);
+        let (rest, mut value) = (&text[name.len()..], lookup(name));
+        if rest.is_empty() && !name.is_empty() {
+            self.unset.extend(value.is_none().then(|| name.to_owned()));
+            return Ok(value.unwrap_or_default());
+        }
+        value.take_if(|value| rest.starts_with(':') && value.is_empty());
+        let operation = rest.strip_prefix(':').unwrap_or(rest).split_at_checked(1);
+        match (operation.filter(|_| !name.is_empty()), value) {
+            (Some(("-" | "?", _)), Some(value)) => Ok(value),
+            (Some(("-", word)), None) | (Some(("+", word)), Some(_)) => {
+                self.text(word, lookup, depth + 1)
+            }
+            (Some(("+", _)), None) => Ok(String::new()),
+            (Some(("?", word)), None) => {
+                let why = self.text(word, lookup, depth + 1)?;
+                let text = format!("required variable {name} is missing a value: {why}");
+                Err(text.trim_end_matches([':', ' ']).to_owned())
+            }
+            _ => Err("expected ${NAME}, ${NAME:-default}, ${NAME:?error} or ${NAME:+other}: \
+                      write `$$` for a dollar sign"
+                .to_owned()),
+        }
+    }
+
+    /// Adds the variables of an env file to `found`. Its values may use those of `outer`, and then those found so far.
+    pub(super) fn env_file(
+        &mut self,
+        (name, text): (&str, &str),
+        raw: bool,
+        outer: &Variables,
+        found: &mut Variables,
+    ) -> Result<()> {
+        let mut lines = text.lines().zip(1..);
+        while let Some((line, number)) = lines.next() {
+            // No message quotes the line: it may hold a password.
+            let error = |problem: &str| CliError::Refused(format!("{name}:{number}: {problem}"));
+            let line = line.trim_start();
+            if line.is_empty() || line.starts_with('#') {
+                continue;
+            }
+            let line = line.strip_prefix("export ").unwrap_or(line);
+            let (key, value) = match line.split_once(['=', ':']) {
+                Some((key, value)) => (key.trim(), Some(value)),
+                None => (line.trim(), None),
+            };
+            if key.is_empty() || key.contains(char::is_whitespace) {
+                return Err(error("expected NAME=VALUE"));
+            }
+            let value = match value {
+                None => outer.get(key).cloned(),
+                Some(value) if raw => Some(value.to_owned()),
+                Some(value) => {
+                    let template = unquoted(value, &mut lines.by_ref().map(|(line, _)| line));
+                    let lookup = |name: &str| outer.get(name).or_else(|| found.get(name)).cloned();
+                    let filled = self.text(&template.map_err(error)?, &lookup, 0);
+                    Some(filled.map_err(|problem| error(&problem))?)
+                }
+            };
+            let cost = size_of::<Node>() + value.as_ref().map_or(0, String::len);
+            self.files.spend(cost).map_err(|err| error(&err.to_string()))?;
+            found.extend(value.map(|value| (key.to_owned(), value)));
+        }
+        Ok(())
+    }
+}
+
+/// The name that `text` begins with.
+fn name_of(text: &str) -> &str {
+    let end = text.find(|it: char| !it.is_ascii_alphanumeric() && it != '_').unwrap_or(text.len());
+    if text.starts_with(|first: char| first.is_ascii_digit()) { "" } else { &text[..end] }
+}
+
+/// The position of the brace that closes one before `text`.
+fn closing(text: &str) -> Option<usize> {
+    let mut open = 1;
+    text.bytes().position(|byte| {
+        open += i32::from(byte == b'{') - i32::from(byte == b'}');
+        open == 0
+    })
+}
+
+/// A value without its quotes and its comment, with each literal `$` doubled. In quotes it may go on in `more` lines.
+fn unquoted<'a>(
+    value: &'a str,
+    more: &mut dyn Iterator<Item = &'a str>,
+) -> std::result::Result<String, &'static str> {
+    let mut letters = value.trim_start().chars();
+    let Some(quote) = letters.next().filter(|first| matches!(first, '"' | '\'')) else {
+        return Ok(value.split(" #").next().unwrap_or_default().trim().to_owned());
+    };
+    let mut out = String::new();
+    loop {
+        match (letters.next(), letters.clone().next()) {
+            (None, _) => {
+                letters = more.next().ok_or("the quote is never closed")?.chars();
+                out.push('\n');
+            }
+            (Some(letter), _) if letter == quote => break,
+            (Some('\\'), Some(next)) if next == quote || quote == '"' => {
+                letters.next();
+                match next {
+                    'n' => out.push('\n'),
+                    'r' => out.push('\r'),
+                    't' => out.push('\t'),
+                    '$' => out.push_str("$$"),
+                    _ if next == quote || next == '\\' => out.push(next),
+                    _ => out.extend(['\\', next]),
+                }
+            }
+            (Some('$'), _) if quote == '\'' => out.push_str("$$"),
+            (Some(letter), _) => out.push(letter),
+        }
+    }
+    match letters.as_str().trim_start().chars().next() {
+        None | Some('#') => Ok(out),
+        Some(_) => Err("only a comment may follow the closing quote"),
+    }
+}

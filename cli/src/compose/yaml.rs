@@ -1,0 +1,181 @@
+//! Reads and writes YAML. Anchors and merge keys end here.
+
+use super::node::{Body, Entries, Files, Node, Source, Tag};
+use crate::error::Result;
+use saphyr_parser::{Event, Parser, ScalarStyle};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+/// Everything that walks the tree is recursive.
+const DEPTH_MAX: usize = 64;
+
+/// A list or mapping that has not ended yet. The keys and values of a mapping alternate.
+struct Open {
+    node: Node,
+    anchor: usize,
+    items: Vec<Node>,
+}
+
+/// The documents of a file.
+pub(super) fn parse(text: &str, source: Source, files: &Files<'_>) -> Result<Vec<Node>> {
+    let top = Node { source: source.into(), line: 1, key: "".into(), tag: None, body: Body::Null };
+    let (mut open, mut anchors) = (Vec::<Open>::new(), BTreeMap::<usize, Node>::new());
+    let mut documents = Vec::new();
+    for event in Parser::new_from_str(text) {
+        let (event, span) = event
+            .map_err(|err| Node { line: err.marker().line(), ..top.clone() }.error(err.info()))?;
+        let mut node = place(open.last(), &top, span.start.line());
+        files.spend(size_of::<Node>()).map_err(|err| node.error(err))?;
+        let too_deep =
+            |node: &Node| node.error(format!("nested more than {DEPTH_MAX} levels deep"));
+        let anchor = match event {
+            Event::SequenceStart(anchor, ref tag) | Event::MappingStart(anchor, ref tag) => {
+                if open.len() >= DEPTH_MAX {
+                    return Err(too_deep(&node));
+                }
+                node.tag = tag_of(&node, tag.as_deref())?;
+                if matches!(event, Event::MappingStart(..)) {
+                    node.body = Body::Map(Entries::new());
+                }
+                open.push(Open { node, anchor, items: Vec::new() });
+                continue;
+            }
+            Event::SequenceEnd | Event::MappingEnd => {
+                let Some(ended) = open.pop() else { continue };
+                node = ended.node;
+                node.body = match node.body {
+                    Body::Map(_) => Body::Map(mapping(ended.items)?),
+                    _ => Body::List(ended.items),
+                };
+                ended.anchor
+            }
+            Event::Scalar(text, style, anchor, tag) => {
+                node.tag = tag_of(&node, tag.as_deref())?;
+                let is_text =
+                    style != ScalarStyle::Plain || tag.is_some_and(|it| it.suffix == "str");
+                node.body = match &*text {
+                    _ if is_text => Body::Text(text.into_owned()),
+                    "" | "~" | "null" | "Null" | "NULL" => Body::Null,
+                    _ => Body::Plain(text.into_owned()),
+                };
+                anchor
+            }
+            Event::Alias(anchor) => {
+                let known = anchors.get(&anchor);
+                let copy =
+                    files.copy(known.ok_or_else(|| node.error("an alias refers to itself"))?)?;
+                if open.len() + copy.depth() > DEPTH_MAX {
+                    return Err(too_deep(&node));
+                }
+                (node.tag, node.body) = (copy.tag, copy.body);
+                0
+            }
+            _ => continue,
+        };
+        if anchor != 0 {
+            anchors.insert(anchor, files.copy(&node)?);
+        }
+        open.last_mut().map_or(&mut documents, |parent| &mut parent.items).push(node);
+    }
+    Ok(documents)
+}
+
+/// The place of the next node. A value has the line of its key.
+fn place(parent: Option<&Open>, top: &Node, line: usize) -> Node {
+    let Some(Open { node, items, .. }) = parent else { return Node { line, ..top.clone() } };
+    match (&node.body, items.last()) {
+        (Body::Map(_), Some(key)) if items.len() % 2 == 1 => {
+            Node { key: Rc::from(key.as_text().unwrap_or_default()), ..key.with(Body::Null) }
+        }
+        _ => Node { line, ..node.with(Body::Null) },
+    }
+}
+
+fn tag_of(node: &Node, tag: Option<&saphyr_parser::Tag>) -> Result<Option<Tag>> {
+    let Some(tag) = tag else { return Ok(None) };
+    match (tag.is_yaml_core_schema(), tag.suffix.as_str()) {
+        (false, "reset") => Ok(Some(Tag::Reset)),
+        (false, "override") => Ok(Some(Tag::Override)),
+        (true, "str" | "int" | "float" | "bool" | "null" | "seq" | "map" | "merge") => Ok(None),
+        (_, other) => Err(node.error(format!("unknown tag `!{other}`: use !reset or !override"))),
+    }
+}
+
+fn mapping(items: Vec<Node>) -> Result<Entries> {
+    let (mut entries, mut merged, mut items) = (Entries::new(), Vec::new(), items.into_iter());
+    while let Some((key, value)) = items.next().zip(items.next()) {
+        if matches!(&key.body, Body::Plain(text) if text == "<<") {
+            match value.body {
+                Body::List(list) => merged.extend(list),
+                _ => merged.push(value),
+            }
+            continue;
+        }
+        let name = key.as_text().ok_or_else(|| key.error("a key must be text"))?;
+        if let Some(first) = entries.get(name) {
+            return Err(value.error(format!("it is already set in line {}", first.line)));
+        }
+        entries.insert(name.to_owned(), value);
+    }
+    for mut other in merged {
+        for (key, value) in std::mem::take(other.entries_mut()?) {
+            entries.entry(key).or_insert(value);
+        }
+    }
+    Ok(entries)
+}
+
+/// The node as YAML. With `escape`, a `$` is doubled, so that reading the text again gives the same values.
+pub(super) fn write(node: &Node, escape: bool) -> String {
+    let mut out = String::new();
+    write_block(&mut out, node, 0, escape);
+    out
+}
+
+/// The first line continues the one that `out` ends with.
+fn write_block(out: &mut String, node: &Node, indent: usize, escape: bool) {
+    if let Some(line) = one_line(node, escape) {
+        return out.push_str(&(line + "\n"));
+    }
+    let margin = " ".repeat(indent);
+    let start = |number| if number == 0 { "" } else { margin.as_str() };
+    for (number, item) in node.items().unwrap_or_default().iter().enumerate() {
+        out.push_str(&format!("{}- ", start(number)));
+        write_block(out, item, indent + 2, escape);
+    }
+    let Body::Map(entries) = &node.body else { return };
+    for (number, (key, value)) in entries.iter().enumerate() {
+        out.push_str(&format!("{}{}:", start(number), quoted(key, false)));
+        match value.children().is_empty() {
+            true => out.push(' '),
+            false => out.push_str(&format!("\n{margin}  ")),
+        }
+        write_block(out, value, indent + 2, escape);
+    }
+}
+
+fn one_line(node: &Node, escape: bool) -> Option<String> {
+    match &node.body {
+        Body::Null => Some("null".to_owned()),
+        Body::Plain(text) | Body::Text(text) => {
+            let text = if escape { text.replace('$', "$$") } else { text.clone() };
+            Some(quoted(&text, matches!(node.body, Body::Plain(_))))
+        }
+        Body::List(items) => items.is_empty().then(|| "[]".to_owned()),
+        Body::Map(entries) => entries.is_empty().then(|| "{}".to_owned()),
+    }
+}
+
+/// Quotes what any reader of YAML could take for something else than it was.
+fn quoted(text: &str, was_plain: bool) -> String {
+    const WORDS: [&str; 9] = ["true", "false", "yes", "no", "on", "off", "y", "n", "null"];
+    let is_word = text.starts_with(|first: char| first.is_ascii_alphabetic() || first == '/')
+        && !WORDS.contains(&text.to_ascii_lowercase().as_str());
+    let is_simple = text.chars().all(|it| it.is_ascii_alphanumeric() || "/._-".contains(it))
+        && text.contains(|it: char| it.is_ascii_alphanumeric());
+    if is_simple && (is_word || was_plain) {
+        text.to_owned()
+    } else {
+        serde_json::Value::from(text).to_string()
+    }
+}

@@ -1,0 +1,4 @@
+FROM example/php
+ARG SHOP_NAME
+ENV SHOP_NAME=$SHOP_NAME
+COPY index.php /app/
