@@ -161,6 +161,29 @@ fn root_contexts_and_sources_come_from_servers() {
 }
 
 #[test]
+fn root_secrets_log_in_to_git_and_web_servers() {
+    scene(
+        r#"
+        export GIT_CONFIG_GLOBAL=/dev/null; git() { command git -c user.name=a -c user.email=a@b "$@"; }
+        mkdir ../www; steps 'COPY . /app/'; git init -q; git add .; git commit -qm a; git tag -am a v1; echo text >../www/file
+        git clone -q --bare . ../www/repo.git; git -C ../www/repo.git update-server-info; echo /:x-access-token:hush >../users
+        shoal run -d --network host -v $PWD/..:/top busybox httpd -f -p 8000 -h /top/www -c /top/users
+        url=http://127.0.0.1:8000; soon "curl --noproxy '*' -sI $url"
+        export TOKEN=hush HEADER="Basic $(printf x-access-token:hush | base64)"
+        fails 'git fetch' shoal build $url/repo.git
+        fails 'git fetch' shoal build --secret id=GIT_AUTH_TOKEN.elsewhere,env=TOKEN $url/repo.git
+        shoal build -t built --secret id=GIT_AUTH_TOKEN,env=TOKEN --build-arg BUILDKIT_CONTEXT_KEEP_GIT_DIR=1 $url/repo.git#v1
+        within 'test -e /app/.git/refs/tags/v1 && ! grep -ri -e hush -e authorization /app'
+        fails 'not its checksum' shoal build --secret id=GIT_AUTH_TOKEN,env=TOKEN "$url/repo.git?checksum=000000000"
+        steps "ADD $url/repo.git /r" "ADD $url/file /"
+        fails 401 build --secret id=GIT_AUTH_HEADER.127.0.0.1:8000,env=HEADER
+        build --secret id=GIT_AUTH_TOKEN,env=TOKEN --secret id=HTTP_AUTH_HEADER_127.0.0.1,env=HEADER
+        is 'text Dockerfile' within 'cat /file; ls -A /r'
+    "#,
+    );
+}
+
+#[test]
 fn root_an_interrupted_build_leaves_nothing_and_is_taken_up_again() {
     let before = r#"
         steps 'RUN touch /done' 'RUN echo waiting; sleep 1000'

@@ -10,11 +10,16 @@ const NO_VALUE: &str = "<no value>";
 pub(crate) const LABEL_MAP: &str = "LabelMap_";
 /// Maps whose keys are the user's, not names of fields.
 const USER_MAPS: [&str; 5] = ["Labels", LABEL_MAP, "Attributes", "Networks", "Options"];
+/// Fields that Go's types always have, and that the API leaves out when they are not set.
+const OPTIONAL_FIELDS: [&str; 7] =
+    ["Health", "Healthcheck", "StopTimeout", "StopSignal", "ExposedPorts", "Shell", "Init"];
 
 /// A parsed template.
 pub(crate) struct Format {
     template: Template,
     fields: Vec<String>,
+    /// It names something that may rightly be missing.
+    is_lenient: bool,
 }
 
 impl Format {
@@ -27,6 +32,8 @@ impl Format {
             .filter_map(|rest| rest.split(|c: char| !c.is_alphanumeric() && c != '_').next());
         let fields: Vec<_> =
             names.filter(|name| name.starts_with(char::is_uppercase)).map(str::to_owned).collect();
+        let is_lenient = USER_MAPS.iter().any(|map| text.contains(&format!(".{map}.")))
+            || fields.iter().any(|field| OPTIONAL_FIELDS.contains(&field.as_str()));
         let named = fields.clone();
         let template = Template::new("format")
             .func("json", move |args| {
@@ -36,6 +43,7 @@ impl Format {
             .func("upper", |args| text_function(args, str::to_uppercase))
             .func("lower", |args| text_function(args, str::to_lowercase))
             .func("title", |args| text_function(args, title))
+            .func("len", len)
             .func("pad", pad)
             .func("truncate", truncate)
             .func("index", index)
@@ -43,12 +51,16 @@ impl Format {
             .func("split", split)
             .func("table", |_| Ok(Value::from("")))
             .parse(&text);
-        Ok(Self { template: template.map_err(|err| CliError::Template(err.to_string()))?, fields })
+        Ok(Self {
+            template: template.map_err(|err| CliError::Template(err.to_string()))?,
+            fields,
+            is_lenient,
+        })
     }
 
     /// For the first line of a table: functions leave a header as it is, and that of a label is the end of its key.
     pub(crate) fn for_headers(text: &str) -> Result<Self> {
-        let Self { mut template, fields } = Self::parse(text)?;
+        let Self { mut template, fields, is_lenient } = Self::parse(text)?;
         for name in ["json", "upper", "lower", "title", "truncate", "join", "split"] {
             template = template.func(name, |args| argument(args, 0).cloned());
         }
@@ -56,7 +68,7 @@ impl Format {
             let key = text_of(argument(args, 1)?);
             Ok(key.rsplit('.').next().unwrap_or_default().replace(['-', '_'], " ").into())
         });
-        Ok(Self { template, fields })
+        Ok(Self { template, fields, is_lenient })
     }
 
     /// The fields that the template names.
@@ -75,7 +87,7 @@ impl Format {
     pub(crate) fn render(&self, value: &Json) -> Result<String> {
         let failed = |err: TemplateError| CliError::Template(err.to_string());
         let text = self.render_lenient(value)?;
-        if text.contains(NO_VALUE) {
+        if text.contains(NO_VALUE) && !self.is_lenient {
             // A null field prints the same as a missing one. With the nulls filled in, only missing fields remain.
             let empty = to_template(&serde_json::json!({}), &Value::Nil, &[]);
             let filled = to_template(value, &empty, &self.fields);
@@ -185,6 +197,18 @@ fn index(args: &[Value]) -> gotmpl::Result<Value> {
     Ok(value)
 }
 
+/// Go's empty lists and maps are `null` in JSON.
+fn len(args: &[Value]) -> gotmpl::Result<Value> {
+    let count = match argument(args, 0)? {
+        Value::Nil => 0,
+        Value::String(text) => text.len(),
+        Value::List(values) => values.len(),
+        Value::Map(fields) => fields.len(),
+        other => return Err(TemplateError::Exec(format!("`{other}` has no length"))),
+    };
+    Ok(Value::Int(count as i64))
+}
+
 fn text_function(args: &[Value], function: impl Fn(&str) -> String) -> gotmpl::Result<Value> {
     Ok(Value::from(function(&text_of(argument(args, 0)?))))
 }
@@ -273,6 +297,8 @@ mod tests {
         let render = |text: &str| Format::parse(text).unwrap().render(&json!({"Null": null}));
         assert_eq!(render("{{if .Nope}}x{{end}}{{.Null}}").unwrap(), NO_VALUE);
         assert!(render("{{.Null.Nope}}").is_err());
+        assert_eq!(render("{{len .Null}} {{.Healthcheck}}").unwrap(), "0 <no value>");
+        check("{{.Labels.z}} {{len .Args}}", "<no value> 2");
         assert_eq!(render(r#"{{join .Null ","}}{{index .Null "a"}}"#).unwrap(), "");
         check(r#"{{index .Labels "a"}}<{{index .Labels "z"}}>{{index .Args 1}}"#, "1<>y");
     }

@@ -110,7 +110,7 @@ impl Builder {
         options: &'a BuildOptions,
     ) -> BoxFuture<'a, Result<Context>> {
         Box::pin(async move {
-            let fetcher = Fetcher { client: options.client.as_deref(), ..self.fetcher().await };
+            let fetcher = Fetcher { options: Some(options), ..self.fetcher().await };
             Context::receive(source, options, fetcher).await
         })
     }
@@ -131,7 +131,7 @@ impl Builder {
 
     async fn fetcher(&self) -> Fetcher<'_> {
         self.recover().await;
-        Fetcher { workspace: &self.workspace, store: self.engine.image_store(), client: None }
+        Fetcher { workspace: &self.workspace, store: self.engine.image_store(), options: None }
     }
 
     /// The broken rules of `--check`. Unless it `asks_registries`, rules about base images skip those that this node lacks.
@@ -141,8 +141,7 @@ impl Builder {
         asks_registries: bool,
     ) -> BoxFuture<'a, Result<Vec<Finding>>> {
         Box::pin(async move {
-            let fetcher =
-                Fetcher { client: build.options.client.as_deref(), ..self.fetcher().await };
+            let fetcher = Fetcher { options: Some(&build.options), ..self.fetcher().await };
             check(fetcher, (&build.context, &build.plan, &build.options), asks_registries).await
         })
     }

@@ -1,8 +1,9 @@
 //! What a client can lend to a build while it runs. The builder asks only for what a step needs.
 
-use crate::error::{Result, invalid};
+use crate::error::{Result, failed, invalid};
 use futures_util::future::BoxFuture;
 use shoal_engine::image::{Reference, RegistryAuth};
+use std::collections::BTreeMap;
 use std::io;
 use tokio::io::AsyncRead;
 use tokio::net::UnixStream;
@@ -47,4 +48,31 @@ pub trait Client: Send + Sync {
 pub(crate) async fn permit(client: Option<&dyn Client>, input: Input<'_>) -> Result<()> {
     let Some(client) = client else { return Ok(()) };
     client.permit(input).await.map_err(|err| invalid(err.to_string()))
+}
+
+/// The secrets of a build: those that came with the request, then those of the client.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Secrets<'a> {
+    pub(crate) given: Option<&'a BTreeMap<String, Vec<u8>>>,
+    pub(crate) client: Option<&'a dyn Client>,
+}
+
+impl Secrets<'_> {
+    pub(crate) async fn get(self, id: &str) -> Result<Option<Vec<u8>>> {
+        match (self.given.and_then(|given| given.get(id)), self.client) {
+            (None, Some(client)) => {
+                client.secret(id).await.map_err(failed(&format!("get the secret `{id}`")))
+            }
+            (given, _) => Ok(given.cloned()),
+        }
+    }
+
+    /// A secret that goes into an HTTP header.
+    pub(crate) async fn line(self, id: &str) -> Result<Option<String>> {
+        let Some(secret) = self.get(id).await? else { return Ok(None) };
+        match std::str::from_utf8(&secret).map(str::trim) {
+            Ok(text) if !text.contains(char::is_control) => Ok(Some(text.to_owned())),
+            _ => Err(invalid(format!("secret `{id}` must be one line of text"))),
+        }
+    }
 }

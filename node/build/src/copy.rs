@@ -211,15 +211,15 @@ async fn remote(
 ) -> Result<Source> {
     let input = if fetch::is_git(url) { Input::Git(url) } else { Input::Url(url) };
     permit(job.options.client.as_deref(), input).await?;
-    let checksum = instruction.flag("checksum");
+    let (checksum, secrets) = (instruction.flag("checksum"), job.options.all_secrets());
     let mismatch = |found: &str| {
         let url = shoal_engine::image::mask_credentials(url);
         invalid(format!("digest mismatch: `{url}` has {found}, which is not its --checksum"))
     };
     if fetch::is_git(url) {
         let keeps_git_dir = switch(instruction, "keep-git-dir")? == Some(true);
-        let checkout =
-            fetch::clone(url, &scratch.0, fetch::Asker::Dockerfile { keeps_git_dir }).await?;
+        let clone = fetch::Cloning { asker: fetch::Asker::Dockerfile, keeps_git_dir, secrets };
+        let checkout = clone.run(url, &scratch.0).await?;
         if checksum.is_some_and(|start| !checkout.commit.starts_with(start)) {
             return Err(mismatch(&checkout.commit));
         }
@@ -235,9 +235,14 @@ async fn remote(
         .transpose()
         .map_err(|err| invalid(format!("--checksum: {err}")))?;
     let algorithm = wanted.as_ref().map_or(Algorithm::Sha256, Digest::algorithm);
-    let found =
-        fetch::download(job.engine.image_store(), url, &scratch.0.join(LONE_FILE), algorithm)
-            .await?;
+    let found = fetch::download(
+        job.engine.image_store(),
+        secrets,
+        url,
+        &scratch.0.join(LONE_FILE),
+        algorithm,
+    )
+    .await?;
     if wanted.is_some_and(|wanted| wanted != found) {
         return Err(mismatch(&found.to_string()));
     }

@@ -2,7 +2,10 @@
 //!
 //! Dropping one of these futures ends its download or kills its processes.
 
+use crate::client::Secrets;
 use crate::error::{Result, blocking, failed, invalid};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use futures_util::TryStreamExt as _;
 use nix::sys::resource::{Resource, setrlimit};
 use nix::sys::signal::{Signal, killpg};
@@ -32,15 +35,34 @@ pub(crate) fn is_git(text: &str) -> bool {
         || (is_url(text) && address.ends_with(".git"))
 }
 
-/// Writes the body of a URL to a new file, and returns its digest.
+/// `HOST[:PORT]` of an HTTP URL.
+fn server(url: &str) -> Option<&str> {
+    let (_, rest) = url.split_once("://").filter(|_| is_url(url))?;
+    rest.split(['/', '?', '#']).next()?.rsplit('@').next()
+}
+
+pub(crate) fn is_on(text: &str) -> bool {
+    matches!(text, "1" | "true" | "True" | "TRUE")
+}
+
+/// Writes the body of a URL to a new file, and returns its digest. The names of the secrets are BuildKit's.
 pub(crate) async fn download(
     store: &ImageStore,
+    secrets: Secrets<'_>,
     url: &str,
     to: &Path,
     algorithm: Algorithm,
 ) -> Result<Digest> {
+    let server = server(url).unwrap_or_default();
+    let host = server.rsplit_once(':').filter(|(_, port)| !port.contains(']'));
+    let host = host.map_or(server, |(host, _)| host).trim_matches(['[', ']']);
+    let mut authorization = secrets.line(&format!("HTTP_AUTH_HEADER_{host}")).await?;
+    if authorization.is_none() {
+        let token = secrets.line(&format!("HTTP_AUTH_TOKEN_{host}")).await?;
+        authorization = token.map(|token| format!("Bearer {token}"));
+    }
     let work = async {
-        let mut body = store.download_url(url).await.map_err(io::Error::other)?;
+        let mut body = store.download_url(url, authorization).await.map_err(io::Error::other)?;
         let (mut file, mut hasher, mut bytes) =
             (tokio::fs::File::create_new(to).await?, Hasher::new(algorithm), 0);
         while let Some(chunk) = body.try_next().await? {
@@ -69,84 +91,165 @@ pub(crate) enum Asker {
     /// As with Docker, git has the keys and settings of the daemon's user.
     Client,
     /// It gets none of them.
-    Dockerfile { keeps_git_dir: bool },
+    Dockerfile,
 }
 
-/// Checks out `URL[#REF[:FOLDER]]` or `URL?ref=…&subdir=…`, with submodules, below `scratch`.
-pub(crate) async fn clone(address: &str, scratch: &Path, asker: Asker) -> Result<Checkout> {
-    let (url, revision, folder) = split_address(address)?;
-    if asker != Asker::Client && (url.starts_with("git@") || url.starts_with("ssh://")) {
-        return Err(invalid(
-            "ADD can't use ssh: use https, or clone in a RUN with `--mount=type=ssh`",
-        ));
-    }
-    git(scratch, asker, &["init", "-q", "--template=", "git"]).await?;
-    let dir = scratch.join("git");
-    let run = async |args: &[&str]| git(&dir, asker, args).await;
-    run(&["remote", "add", "--", "origin", url]).await?;
-    // A plain web server can't cut off the history.
-    if run(&["fetch", "-q", "--depth=1", "origin", &revision]).await.is_err() {
-        run(&["fetch", "-q", "origin", &revision]).await?;
-    }
-    run(&["checkout", "-q", "FETCH_HEAD"]).await?;
-    run(&["submodule", "-q", "update", "--init", "--recursive"]).await?;
-    let keeps_git_dir = asker == Asker::Dockerfile { keeps_git_dir: true };
-    if keeps_git_dir && mask_credentials(url) != url && dir.join(".gitmodules").exists() {
-        return Err(invalid(
-            "the submodules would keep the URL's password in the image: leave out --keep-git-dir, or clone in a RUN with a secret",
-        ));
-    }
-    if keeps_git_dir {
-        // Neither a password nor the times of this checkout belong into an image.
-        run(&["remote", "set-url", "--", "origin", &mask_credentials(url)]).await?;
-        run(&["read-tree", "HEAD"]).await?;
-    }
-    let (commit, folder) = (run(&["rev-parse", "HEAD"]).await?, PathBuf::from(folder));
-    blocking(&format!("open `{}` in the repository", folder.display()), move || {
-        let root = Root::open(&dir)?;
-        if keeps_git_dir {
-            ["logs", "FETCH_HEAD"]
-                .iter()
-                .try_for_each(|name| remove_tree(&dir.join(".git").join(name)))?;
+/// How a repository is checked out.
+pub(crate) struct Cloning<'a> {
+    pub(crate) asker: Asker,
+    pub(crate) keeps_git_dir: bool,
+    pub(crate) secrets: Secrets<'a>,
+}
+
+/// A git URL, taken apart.
+struct Address<'a> {
+    url: &'a str,
+    revision: String,
+    folder: &'a str,
+    /// The start of the commit's id.
+    checksum: &'a str,
+    keeps_git_dir: Option<bool>,
+    has_submodules: bool,
+}
+
+impl Cloning<'_> {
+    /// Checks out `URL[#REF[:FOLDER]]` or `URL?ref=…&subdir=…` below `scratch`.
+    pub(crate) async fn run(self, address: &str, scratch: &Path) -> Result<Checkout> {
+        let address = Address::parse(address)?;
+        let (url, revision, asker) = (address.url, &address.revision, self.asker);
+        if asker != Asker::Client && (url.starts_with("git@") || url.starts_with("ssh://")) {
+            return Err(invalid(
+                "ADD can't use ssh: use https, or clone in a RUN with `--mount=type=ssh`",
+            ));
         }
-        root.top()?.walk(
-            &mut |path, _| match !keeps_git_dir && path_of(path).ends_with(".git") {
-                true => root.remove(path_of(path)).map(|()| false),
-                false => Ok(true),
-            },
-        )?;
-        Ok(Checkout { root: Root::from_fd(root.node(&folder.join("."))?.fd), commit })
-    })
-    .await
-}
+        let login = self.login(url).await?;
+        git(scratch, asker, &[], &["init", "-q", "--template=", "git"]).await?;
+        let dir = scratch.join("git");
+        let run = async |args: &[&str]| git(&dir, asker, &login, args).await;
+        run(&["remote", "add", "--", "origin", url]).await?;
+        // A plain web server can't cut off the history.
+        if run(&["fetch", "-q", "--depth=1", "origin", revision]).await.is_err() {
+            run(&["fetch", "-q", "origin", revision]).await?;
+        }
+        run(&["checkout", "-q", "FETCH_HEAD"]).await?;
+        let commit = run(&["rev-parse", "HEAD"]).await?;
+        if !commit.starts_with(address.checksum) {
+            let url = mask_credentials(url);
+            return Err(invalid(format!("`{url}` has {commit}, which is not its checksum")));
+        }
+        if address.has_submodules {
+            run(&["submodule", "-q", "update", "--init", "--recursive"]).await?;
+        }
+        let keeps_git_dir = address.keeps_git_dir.unwrap_or(self.keeps_git_dir);
+        if keeps_git_dir {
+            if mask_credentials(url) != url && dir.join(".gitmodules").exists() {
+                return Err(invalid(
+                    "the submodules would keep the URL's password in the image: leave out --keep-git-dir, or use the secret GIT_AUTH_TOKEN",
+                ));
+            }
+            // For `git describe`.
+            let fetched = tokio::fs::read_to_string(dir.join(".git/FETCH_HEAD")).await;
+            if fetched.map_err(failed("read what `git` has fetched"))?.contains("\t\ttag '") {
+                let name = format!("refs/tags/{}", revision.trim_start_matches("refs/tags/"));
+                run(&["update-ref", &name, "FETCH_HEAD"]).await?;
+            }
+            // Neither a password nor the times of this checkout belong into an image.
+            run(&["remote", "set-url", "--", "origin", &mask_credentials(url)]).await?;
+            run(&["read-tree", "HEAD"]).await?;
+        }
+        let folder = PathBuf::from(address.folder);
+        blocking(&format!("open `{}` in the repository", folder.display()), move || {
+            Ok(Checkout { root: open_folder(&dir, &folder, keeps_git_dir)?, commit })
+        })
+        .await
+    }
 
-/// The URL, the revision and the folder.
-fn split_address(address: &str) -> Result<(&str, String, &str)> {
-    let (url, fragment) = address.split_once('#').unwrap_or((address, ""));
-    let (url, query) = url.split_once('?').unwrap_or((url, ""));
-    let (revision, mut folder) = fragment.split_once(':').unwrap_or((fragment, ""));
-    let mut revision = if revision.is_empty() { "HEAD" } else { revision }.to_owned();
-    for option in query.split_terminator('&') {
-        match option.split_once('=') {
-            Some(("ref", name)) => name.clone_into(&mut revision),
-            Some(("branch", name)) => revision = format!("refs/heads/{name}"),
-            Some(("tag", name)) => revision = format!("refs/tags/{name}"),
-            Some(("subdir", path)) => folder = path,
-            _ => {
-                return Err(invalid(format!(
-                    "`{option}` is not supported in a git URL: use ref, branch, tag or subdir"
-                )));
+    /// git's settings for BuildKit's secrets `GIT_AUTH_HEADER` and `GIT_AUTH_TOKEN`, which may end in `.HOST`.
+    async fn login(&self, url: &str) -> Result<Vec<(String, String)>> {
+        let (Some(server), Some((scheme, _))) = (server(url), url.split_once("://")) else {
+            return Ok(Vec::new());
+        };
+        for suffix in [&format!(".{server}"), ""] {
+            let mut value = self.secrets.line(&format!("GIT_AUTH_HEADER{suffix}")).await?;
+            if value.is_none() {
+                let token = self.secrets.line(&format!("GIT_AUTH_TOKEN{suffix}")).await?;
+                let encode = |token| STANDARD.encode(format!("x-access-token:{token}"));
+                value = token.map(|token| format!("basic {}", encode(token)));
+            }
+            if let Some(value) = value {
+                return Ok(vec![
+                    (
+                        format!("http.{scheme}://{server}/.extraHeader"),
+                        format!("Authorization: {value}"),
+                    ),
+                    // git would go on sending the header to the target.
+                    (format!("http.{scheme}://{server}/.followRedirects"), "false".to_owned()),
+                ]);
             }
         }
+        Ok(Vec::new())
     }
-    if revision.starts_with(['-', '+']) || revision.contains([':', '*']) {
-        return Err(invalid(format!("invalid refspec: {revision}")));
-    }
-    Ok((url, revision, folder))
 }
 
-async fn git(dir: &Path, asker: Asker, args: &[&str]) -> Result<String> {
+/// Removes git's own files from a checkout, or only those that differ each time. Blocks.
+fn open_folder(dir: &Path, folder: &Path, keeps_git_dir: bool) -> io::Result<Root> {
+    let root = Root::open(dir)?;
+    if keeps_git_dir {
+        ["logs", "FETCH_HEAD"]
+            .iter()
+            .try_for_each(|name| remove_tree(&dir.join(".git").join(name)))?;
+    }
+    root.top()?.walk(&mut |path, _| match !keeps_git_dir && path_of(path).ends_with(".git") {
+        true => root.remove(path_of(path)).map(|()| false),
+        false => Ok(true),
+    })?;
+    Ok(Root::from_fd(root.node(&folder.join("."))?.fd))
+}
+
+impl<'a> Address<'a> {
+    fn parse(text: &'a str) -> Result<Self> {
+        let (url, fragment) = text.split_once('#').unwrap_or((text, ""));
+        let (url, query) = url.split_once('?').unwrap_or((url, ""));
+        let (revision, folder) = fragment.split_once(':').unwrap_or((fragment, ""));
+        let revision = if revision.is_empty() { "HEAD" } else { revision }.to_owned();
+        let mut it =
+            Self { url, revision, folder, checksum: "", keeps_git_dir: None, has_submodules: true };
+        for option in query.split_terminator('&') {
+            match option.split_once('=').unwrap_or((option, "true")) {
+                ("ref", name) => name.clone_into(&mut it.revision),
+                ("branch", name) => it.revision = format!("refs/heads/{name}"),
+                ("tag", name) => it.revision = format!("refs/tags/{name}"),
+                ("subdir", path) => it.folder = path,
+                ("checksum" | "commit", start) => it.checksum = start,
+                ("keep-git-dir", on) => it.keeps_git_dir = Some(is_on(on)),
+                ("submodules", on) => it.has_submodules = is_on(on),
+                _ => {
+                    return Err(invalid(format!(
+                        "`{option}` is not supported in a git URL: use ref, branch, tag, subdir, checksum, keep-git-dir or submodules"
+                    )));
+                }
+            }
+        }
+        if it.revision.starts_with(['-', '+']) || it.revision.contains([':', '*']) {
+            return Err(invalid(format!("invalid refspec: {}", it.revision)));
+        }
+        Ok(it)
+    }
+}
+
+/// `settings` are passed in the environment, which only root can read.
+async fn git(
+    dir: &Path,
+    asker: Asker,
+    settings: &[(String, String)],
+    args: &[&str],
+) -> Result<String> {
     let mut command = Command::new("git");
+    command.env("GIT_CONFIG_COUNT", settings.len().to_string());
+    for (number, (key, value)) in settings.iter().enumerate() {
+        command.env(format!("GIT_CONFIG_KEY_{number}"), key);
+        command.env(format!("GIT_CONFIG_VALUE_{number}"), value);
+    }
     command.args(args).current_dir(dir).process_group(0);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     // Other protocols read files of the host, or run programs.
@@ -176,7 +279,7 @@ async fn git(dir: &Path, asker: Asker, args: &[&str]) -> Result<String> {
     }
 }
 
-/// Bounds the calling process, and ends it with the daemon.
+/// Bounds the calling process, and ends it with the daemon. Its helpers end when their server answers or times out.
 fn confine() -> io::Result<()> {
     setrlimit(Resource::RLIMIT_DATA, GIT_MEMORY_BYTES_MAX, GIT_MEMORY_BYTES_MAX)?;
     setrlimit(Resource::RLIMIT_FSIZE, LAYER_FILE_BYTES_MAX, LAYER_FILE_BYTES_MAX)?;

@@ -1,8 +1,9 @@
 //! Private copies of the files that a build reads: from an archive, a URL, or a directory of the client.
 
-use crate::client::{Archive, Client, Input, permit};
+use crate::client::{Archive, Client, Input, Secrets, permit};
 use crate::error::{Result, blocking, failed, invalid};
 use crate::fetch;
+use crate::options::BuildOptions;
 use crate::workspace::{Scratch, Workspace, private_dir, set_access};
 use shoal_engine::image::tree::{Clash, Entry, Extractor, IgnoreRules, Root, normal, read_archive};
 use shoal_engine::image::{Algorithm, ChunkReader, ImageStore};
@@ -16,6 +17,8 @@ use tokio::sync::Mutex;
 const TEXT_BYTES_MAX: u64 = 4 << 20;
 /// With more paths than this, a step asks for the whole directory.
 const PATHS_MAX: usize = 256;
+/// BuildKit's build argument for a git context.
+const KEEP_GIT_DIR: &str = "BUILDKIT_CONTEXT_KEEP_GIT_DIR";
 const READING: &str = "read the build context";
 
 /// Files on this machine. They are removed when the value is dropped.
@@ -38,10 +41,18 @@ pub(crate) enum Origin {
 pub(crate) struct Fetcher<'a> {
     pub(crate) workspace: &'a Workspace,
     pub(crate) store: &'a ImageStore,
-    pub(crate) client: Option<&'a dyn Client>,
+    pub(crate) options: Option<&'a BuildOptions>,
 }
 
-impl Fetcher<'_> {
+impl<'a> Fetcher<'a> {
+    fn client(self) -> Option<&'a dyn Client> {
+        self.options?.client.as_deref()
+    }
+
+    fn secrets(self) -> Secrets<'a> {
+        self.options.map(BuildOptions::all_secrets).unwrap_or_default()
+    }
+
     pub(crate) async fn archive(self, tar: Archive) -> Result<Files> {
         // The thread owns the directory, so that it is removed only after the last write.
         let dir = self.workspace.scratch().await?;
@@ -51,17 +62,20 @@ impl Fetcher<'_> {
     /// A repository or an archive. Any other download becomes the file `name`.
     pub(crate) async fn remote(self, url: &str, name: &str) -> Result<Files> {
         let is_git = fetch::is_git(url) || url.starts_with("github.com/");
-        permit(self.client, if is_git { Input::Git(url) } else { Input::Url(url) }).await?;
-        if let Some(tar) = self.client.and_then(|client| client.upload(url)) {
+        permit(self.client(), if is_git { Input::Git(url) } else { Input::Url(url) }).await?;
+        if let Some(tar) = self.client().and_then(|client| client.upload(url)) {
             return self.archive(tar).await;
         }
         if is_git {
             let scheme = if fetch::is_git(url) { "" } else { "https://" };
             let dir = self.workspace.scratch().await?;
-            let root = fetch::clone(&format!("{scheme}{url}"), &dir.0, fetch::Asker::Client)
-                .await?
-                .root
-                .into();
+            let keep = self.options.and_then(|options| options.args.get(KEEP_GIT_DIR));
+            let clone = fetch::Cloning {
+                asker: fetch::Asker::Client,
+                keeps_git_dir: keep.is_some_and(|text| fetch::is_on(text)),
+                secrets: self.secrets(),
+            };
+            let root = clone.run(&format!("{scheme}{url}"), &dir.0).await?.root.into();
             return Ok(Files { root, origin: Origin::Git, _dir: dir });
         }
         let (files, name) = (self.download(url, name).await?, name.to_owned());
@@ -81,7 +95,8 @@ impl Fetcher<'_> {
         let name =
             name.ok_or_else(|| invalid(format!("the download `{url}` needs a file name")))?;
         let dir = self.workspace.scratch().await?;
-        fetch::download(self.store, url, &dir.0.join(name), Algorithm::Sha256).await?;
+        fetch::download(self.store, self.secrets(), url, &dir.0.join(name), Algorithm::Sha256)
+            .await?;
         let root = Root::open(&dir.0).map_err(failed(READING))?.into();
         Ok(Files { root, origin: Origin::File, _dir: dir })
     }
@@ -92,10 +107,10 @@ impl Fetcher<'_> {
         paths: &[String],
         excluded: &[String],
     ) -> Result<Files> {
-        let client = self.client.ok_or_else(|| {
+        let client = self.client().ok_or_else(|| {
             invalid(format!("the directory `{name}` is at the client, which has opened no session"))
         })?;
-        permit(self.client, Input::Directory(name)).await?;
+        permit(self.client(), Input::Directory(name)).await?;
         self.archive(client.directory(name, paths, excluded)).await
     }
 }

@@ -101,8 +101,8 @@ impl Job<'_> {
     }
 
     async fn supplied(&self, supply: &Supply, paths: &[String]) -> Result<Arc<Root>> {
-        let (store, client) = (self.engine.image_store(), self.options.client.as_deref());
-        let fetcher = Fetcher { workspace: self.workspace, store, client };
+        let (store, options) = (self.engine.image_store(), Some(&self.options));
+        let fetcher = Fetcher { workspace: self.workspace, store, options };
         self.unless_cancelled(supply.root(fetcher, paths)).await?
     }
 

@@ -111,7 +111,9 @@ impl Options {
                 env.insert(0, format!("SSH_AUTH_SOCK={socket}"));
                 return Ok(Some(MountKind::Agent(id)));
             }
-        } else if let Some(secret) = secret(job, &id).await? {
+        } else if let Some(secret) =
+            job.unless_cancelled(job.options.all_secrets().get(&id)).await??
+        {
             if let Some(name) = self.take(&["env"]) {
                 let text = std::str::from_utf8(&secret).ok().filter(|text| !text.contains('\0'));
                 let binary = || invalid(format!("secret `{id}` is not text: mount it as a file"));
@@ -134,16 +136,6 @@ impl Options {
     fn refuse_rest(&self) -> Result<()> {
         let refuse = |key| invalid(format!("the option `{key}` is not supported in this mount"));
         self.0.keys().next().map_or(Ok(()), |key| Err(refuse(key)))
-    }
-}
-
-async fn secret(job: &Job<'_>, id: &str) -> Result<Option<Vec<u8>>> {
-    match (job.options.secrets.get(id), &job.options.client) {
-        (None, Some(client)) => {
-            let answer = job.unless_cancelled(client.secret(id)).await?;
-            answer.map_err(failed(&format!("get the secret `{id}`")))
-        }
-        (given, _) => Ok(given.cloned()),
     }
 }
 

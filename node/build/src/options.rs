@@ -1,6 +1,6 @@
 //! What a door tells the builder, and what it hears back.
 
-use crate::client::Client;
+use crate::client::{Client, Secrets};
 use shoal_engine::image::dockerfile::Variables;
 use shoal_engine::image::{self, Digest, Image, Reference, RegistryAuth};
 use shoal_engine::{HostConfig, OutputChunk};
@@ -75,6 +75,10 @@ impl BuildOptions {
             Some(auth) => Some(auth.clone()),
             None => self.client.as_ref()?.credentials(registry).await,
         }
+    }
+
+    pub(crate) fn all_secrets(&self) -> Secrets<'_> {
+        Secrets { given: Some(&self.secrets), client: self.client.as_deref() }
     }
 
     /// The named context for a stage or image, with its key. Keys are as short as a name can be.

@@ -1,6 +1,7 @@
 //! The three files of /etc that a container gets from the engine: hostname, hosts, resolv.conf.
 
 use crate::config::ContainerConfig;
+use shoal_image::sha256;
 use shoal_overlay_net::DnsOptions;
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -46,6 +47,34 @@ pub(crate) fn edit(path: &Path, change: &dyn Fn(&str) -> String) -> io::Result<(
         return Err(io::ErrorKind::FileTooLarge.into());
     }
     let text = change(&String::from_utf8_lossy(&bytes));
+    file.write_all_at(text.as_bytes(), 0)?;
+    file.set_len(text.len() as u64)
+}
+
+/// Writes a container's resolv.conf, unless somebody has edited it, as Docker does. `is_new`: it has never run.
+pub(crate) fn update_resolv_conf(path: &Path, text: &str, is_new: bool) -> io::Result<()> {
+    let read = |path: &Path| {
+        let mut bytes = Vec::new();
+        match File::open(path) {
+            Err(err) if err.kind() == io::ErrorKind::NotFound => Ok(bytes),
+            file => file?.take(EDITED_BYTES_MAX).read_to_end(&mut bytes).map(|_| bytes),
+        }
+    };
+    let note = path.with_added_extension("hash");
+    let (present, ours) = (read(path)?, String::from_utf8(read(&note)?).unwrap_or_default());
+    let [old, new] = [&present, text.as_bytes()].map(|bytes| sha256(bytes).to_string());
+    // Older versions left no note.
+    let is_ours = if ours.is_empty() { !is_new } else { ours.contains(&old) };
+    if !is_ours && !present.is_empty() {
+        // A note that matches nothing keeps the edit at later starts.
+        return if ours.is_empty() { std::fs::write(note, new) } else { Ok(()) };
+    }
+    if old == new && !ours.is_empty() {
+        return Ok(());
+    }
+    // Both, since a crash may come between the two writes.
+    std::fs::write(note, format!("{old} {new}"))?;
+    let file = File::options().write(true).create(true).truncate(false).open(path)?;
     file.write_all_at(text.as_bytes(), 0)?;
     file.set_len(text.len() as u64)
 }

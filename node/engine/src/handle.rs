@@ -78,6 +78,11 @@ impl EngineHandle {
     /// # Errors
     /// The request is invalid; no partial state remains.
     pub async fn create(&self, name: Option<String>, config: ContainerConfig) -> Result<Created> {
+        if let Some(name) = &name
+            && let Ok(holder) = self.entry(name).await
+        {
+            hasten_removal(&holder).await;
+        }
         self.engine.supervisor.send(Create { name, config }).await?
     }
 
@@ -101,6 +106,7 @@ impl EngineHandle {
     ) -> Result<()> {
         let entry = self.entry(name).await?;
         if !entry.info().state.status.is_active() {
+            hasten_removal(&entry).await;
             return Err(EngineError::NotModified {
                 name: entry.info().name.clone(),
                 state: "stopped",
@@ -514,6 +520,21 @@ fn did_not_end(entry: &Entry) -> EngineError {
          may be stuck in the kernel",
         entry.id
     ))
+}
+
+/// Waits for the removal of a container with `--rm` that has ended, and stays only for the sake of its client.
+async fn hasten_removal(entry: &Entry) {
+    let is_due = |now: &Snapshot| {
+        let status = now.info.state.status;
+        let has_ended = matches!(status, ContainerStatus::Exited | ContainerStatus::Removing);
+        now.info.config.host.auto_remove && has_ended && !now.gone
+    };
+    let mut snapshots = entry.snapshots.clone();
+    if is_due(&snapshots.borrow()) {
+        snapshots.borrow().awaited.notify_one();
+        // Whatever is left is the caller's to report.
+        drop(tokio::time::timeout(KILL_TIMEOUT, snapshots.wait_for(|now| !is_due(now))).await);
+    }
 }
 
 /// Waits until the present run has ended and given back all that it held. A later run does not count.

@@ -5,7 +5,7 @@
 
 use crate::content::{Content, ContentError, DOCUMENT_BYTES_MAX, StagedBlob};
 use crate::ensure::EnsureError;
-use crate::feed::ChunkReader;
+use crate::feed::{ChunkReader, feed_archive};
 use crate::hash::{Hasher, sha256};
 use crate::image::LoadedImage;
 use crate::index::{ImageRecord, Origin};
@@ -140,7 +140,8 @@ impl ImageStore {
         platforms: Vec<Platform>,
         progress: ProgressSink,
     ) -> Result<Vec<LoadedImage>, LoadError> {
-        let reader = ChunkReader::feed(tar);
+        let wanted = Arc::new(());
+        let reader = ChunkReader::of(feed_archive(tar, &wanted).await.map_err(TarError::Read)?);
         let inner = Arc::clone(&self.inner);
         let found = tokio::task::spawn_blocking(move || {
             let spool = Spool::read_archive(&inner.content, reader)?;

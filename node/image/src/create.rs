@@ -2,7 +2,7 @@
 
 use crate::content::{ContentError, DOCUMENT_BYTES_MAX};
 use crate::dockerfile::{InstructionError, Settings};
-use crate::feed::feed_layer;
+use crate::feed::feed_archive;
 use crate::hash::sha256;
 use crate::image::{Image, Layer};
 use crate::index::{ImageRecord, Standing};
@@ -97,7 +97,9 @@ impl ImageStore {
             "history": [{"created": now, "comment": import.message}],
         });
         let role = Role::Listed { names: import.name.into_iter().collect(), parent: None };
-        let new = NewImage { config, below: Vec::new(), layer: Some(feed_layer(tar)), role };
+        let wanted = Arc::new(());
+        let layer = feed_archive(tar, &wanted).await.map_err(LayerError::Read)?;
+        let new = NewImage { config, below: Vec::new(), layer: Some(layer), role };
         Ok(self.create(new, "an import").await?.0)
     }
 

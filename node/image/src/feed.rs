@@ -2,9 +2,10 @@
 
 use crate::content::READ_BYTES;
 use crate::layer::DOWNLOAD_CHUNKS_MAX;
-use crate::tree::compression::fit_for_layer;
+use crate::tree::compression::{Compression, MAGIC_BYTES, decompressed};
 use bytes::{Buf, Bytes, BytesMut};
 use std::io::{self, BufRead, Read};
+use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::mpsc;
 
@@ -33,26 +34,36 @@ pub(crate) fn feed(
     receiver
 }
 
-/// As [`feed`], for an archive that becomes a layer: xz and bzip2 are undone on the way.
-pub(crate) fn feed_layer(
-    source: impl AsyncRead + Send + Unpin + 'static,
-) -> mpsc::Receiver<Result<Bytes, io::Error>> {
+/// As [`feed`], with xz and bzip2 undone on the way. A few bytes of those can mean hours of work, so the stream fails as soon
+/// as the caller drops `wanted`.
+pub(crate) async fn feed_archive(
+    mut source: impl AsyncRead + Send + Unpin + 'static,
+    wanted: &Arc<()>,
+) -> io::Result<mpsc::Receiver<Result<Bytes, io::Error>>> {
+    let mut magic = Vec::new();
+    (&mut source).take(MAGIC_BYTES).read_to_end(&mut magic).await?;
+    let is_foreign = Compression::of(&magic).is_err();
+    let receiver = feed(AsyncReadExt::chain(io::Cursor::new(magic), source));
+    if !is_foreign {
+        return Ok(receiver);
+    }
+    let (source, wanted) = (ChunkReader::of(receiver), Arc::downgrade(wanted));
     let (sender, receiver) = mpsc::channel(DOWNLOAD_CHUNKS_MAX);
-    let source = ChunkReader::feed(source);
     tokio::task::spawn_blocking(move || {
-        let passed = fit_for_layer(source).and_then(|mut layer| {
-            loop {
+        let passed = decompressed(source).and_then(|mut plain| {
+            while wanted.strong_count() > 0 {
                 let mut chunk = vec![0; READ_BYTES];
-                let count = layer.read(&mut chunk)?;
+                let count = plain.read(&mut chunk)?;
                 chunk.truncate(count);
                 if count == 0 || sender.blocking_send(Ok(chunk.into())).is_err() {
                     return Ok(());
                 }
             }
+            Err(io::ErrorKind::ConnectionAborted.into())
         });
         passed.or_else(|err| sender.blocking_send(Err(err)))
     });
-    receiver
+    Ok(receiver)
 }
 
 /// An asynchronous reader for use on a blocking thread.
@@ -65,7 +76,11 @@ pub struct ChunkReader {
 impl ChunkReader {
     /// Must be called on the runtime that drives `source`.
     pub fn feed(source: impl AsyncRead + Send + Unpin + 'static) -> Self {
-        Self { receiver: feed(source), chunk: Bytes::new() }
+        Self::of(feed(source))
+    }
+
+    pub(crate) fn of(receiver: mpsc::Receiver<Result<Bytes, io::Error>>) -> Self {
+        Self { receiver, chunk: Bytes::new() }
     }
 }
 

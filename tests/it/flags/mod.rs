@@ -3,6 +3,7 @@
 mod devices;
 mod limits;
 mod mounts;
+mod names;
 mod remap;
 mod security;
 

@@ -115,3 +115,13 @@ fn root_removals_spare_mounted_files_and_leftovers_stop_nothing() {
     let after = "is kept cat precious/file; shoal volume rm other; is '' shoal volume ls -q";
     play_with_restart(before, "", after);
 }
+
+#[test]
+fn root_a_directory_on_a_file_is_named() {
+    play(
+        r#"
+        fails 'directory onto a file' inside true -v $PWD/mistyped:/bin/busybox
+        touch file; fails 'directory onto a file' inside true -v $PWD/file:/bin
+    "#,
+    );
+}

@@ -81,7 +81,15 @@ fn check_platform(api: &Api, name: &str, wanted: Option<Platform>) -> ApiResult<
 }
 
 async fn inspect(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
-    let info = api.engine.inspect(&id).await?;
+    let mut info = api.engine.inspect(&id).await?;
+    for at in 0..info.config.host.links.len() {
+        // A link follows its container through a rename.
+        if let Some(id) = info.config.host.links[at].id
+            && let Ok(linked) = api.engine.inspect(&id.to_string()).await
+        {
+            std::sync::Arc::make_mut(&mut info.config).host.links[at].name = linked.name;
+        }
+    }
     let mut out = container_out::inspect(&info, params.version);
     if params.flag("size") {
         super::usage::put_size(&api, &mut out, &info).await?;

@@ -214,7 +214,7 @@ async fn import(api: &Api, source: &str, params: &Params, request: Request) -> A
     } else {
         let url =
             if source.contains("://") { source.to_owned() } else { format!("http://{source}") };
-        let body = api.engine.image_store().download_url(&url).await.map_err(|err| {
+        let body = api.engine.image_store().download_url(&url, None).await.map_err(|err| {
             let status = match &err {
                 RequestError::Status { status, .. } if status.is_client_error() => *status,
                 RequestError::Invalid(_) => StatusCode::BAD_REQUEST,

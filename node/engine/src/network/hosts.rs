@@ -162,8 +162,10 @@ pub(crate) fn linked(parent: &str, alias: &str, child: &ContainerInfo) -> Linked
         child.config.env.iter().filter(passed).map(|entry| format!("{prefix}_ENV_{entry}")),
     );
     let mut names = vec![alias];
+    let short = child.id.short();
+    let hostname = if child.config.hostname.is_empty() { &short } else { &child.config.hostname };
     names.extend(
-        [&*child.config.hostname, &child.name]
+        [hostname.as_str(), &child.name]
             .into_iter()
             .filter(|name| !name.is_empty() && *name != alias),
     );

@@ -117,6 +117,20 @@ fn auto_remove_unwatched() {
         // A lower bound: a slow machine only adds to it.
         assert!(begun.elapsed().as_millis() >= 490, "an SDK had no time to ask for the log");
         assert!(engine.volume_list(Default::default()).await.unwrap().is_empty());
+
+        // Its name is free for the next one as soon as it has ended.
+        let mut config = shell("true");
+        config.host.auto_remove = true;
+        for _ in 0..2 {
+            engine.create(Some("job".to_owned()), config.clone()).await.unwrap();
+            engine.start_container("job").await.unwrap();
+            while engine.inspect("job").await.is_ok_and(|info| info.state.status.is_active()) {
+                assert!(begun.elapsed().as_secs() < 60, "the container never ends");
+                tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+            }
+        }
+        engine.stop("job", None, None).await.unwrap_err();
+        assert_eq!(engine.inspect("job").await.unwrap_err().kind(), ErrorKind::NotFound);
         site.assert_clean().await;
         site.close(engine).await;
     });

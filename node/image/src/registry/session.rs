@@ -91,7 +91,7 @@ pub(super) struct Session {
     pub(super) pushes: bool,
     auth: Option<RegistryAuth>,
     /// The `Authorization` header that answered the last challenge.
-    authorization: watch::Sender<Option<String>>,
+    pub(super) authorization: watch::Sender<Option<String>>,
 }
 
 impl Session {

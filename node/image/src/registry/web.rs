@@ -31,8 +31,13 @@ pub struct SearchResult {
 }
 
 impl ImageStore {
-    /// Starts to download an HTTP or HTTPS URL, through the same proxies as a pull.
-    pub async fn download_url(&self, url: &str) -> Result<Download, RequestError> {
+    /// Starts to download an HTTP or HTTPS URL, through the same proxies as a pull. `authorization` is the value of that
+    /// header, which never follows a redirect to another server.
+    pub async fn download_url(
+        &self,
+        url: &str,
+        authorization: Option<String>,
+    ) -> Result<Download, RequestError> {
         let url = parse_url(url)?;
         let proxies = match is_loopback(url.host().unwrap_or_default()) {
             true => Matcher::builder().build(),
@@ -45,8 +50,9 @@ impl ImageStore {
             password: password.to_owned(),
         });
         let connector = Connector::new(Trust::Authorities(Vec::new()), proxies);
-        let body =
-            Session::new(connector, String::new(), "", auth).get_url(url, &[]).await?.into_body();
+        let session = Session::new(connector, String::new(), "", auth);
+        session.authorization.send_replace(authorization);
+        let body = session.get_url(url, &[]).await?.into_body();
         Ok(stream::try_unfold(body, |mut body| async {
             Ok(next_chunk(&mut body).await?.map(|chunk| (chunk, body)))
         })

@@ -5,6 +5,7 @@ use std::io::{self, BufRead, Cursor, Read};
 
 /// The largest zstd window that is accepted, as a power of two: 128 MiB, the format's own recommendation.
 const ZSTD_WINDOW_LOG_MAX: u32 = 27;
+pub(crate) const MAGIC_BYTES: u64 = 6;
 
 /// The content of an archive in any compression that Docker knows.
 pub(crate) fn decompressed<'a>(mut source: impl BufRead + 'a) -> io::Result<Box<dyn Read + 'a>> {
@@ -17,21 +18,10 @@ pub(crate) fn decompressed<'a>(mut source: impl BufRead + 'a) -> io::Result<Box<
     }
 }
 
-/// Undoes only the compressions that a layer can't have.
-pub(crate) fn fit_for_layer<'a>(mut source: impl BufRead + 'a) -> io::Result<Box<dyn Read + 'a>> {
-    let magic = magic(&mut source)?;
-    let compression = Compression::of(&magic);
-    let whole = Cursor::new(magic).chain(source);
-    match compression {
-        Ok(_) => Ok(Box::new(whole)),
-        Err(program) => Ok(Box::new(Filter::start(program, whole)?)),
-    }
-}
-
 /// Takes the bytes by which [`Compression::of`] decides.
 pub(crate) fn magic(source: &mut dyn Read) -> io::Result<Vec<u8>> {
     let mut magic = Vec::new();
-    source.take(6).read_to_end(&mut magic).map(|_| magic)
+    source.take(MAGIC_BYTES).read_to_end(&mut magic).map(|_| magic)
 }
 
 /// How a layer is compressed.

@@ -24,6 +24,10 @@ impl<R: BufRead> Filter<R> {
     pub(super) fn start(program: &'static str, source: R) -> io::Result<Self> {
         let mut command = Command::new(program);
         command.arg("-dc").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
+        // Every process of its user can read its environment.
+        command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
+        // SAFETY: the closure only makes a system call.
+        unsafe { command.pre_exec(|| Ok(nix::sys::prctl::set_no_new_privs()?)) };
         // An archive may ask for gigabytes. `xz -9` needs 65 MiB.
         command.env("XZ_OPT", "--memlimit-decompress=512MiB");
         if nix::unistd::geteuid().is_root() {

@@ -38,6 +38,13 @@ impl SystemMounts {
         }
         let kind = paths::kind_of(tree).map_err(failed)?;
         let target = paths::find_or_create(destination, kind).map_err(failed)?;
+        if paths::kind_of(&target).map_err(failed)? != kind {
+            // Programs search for Docker's words.
+            return refuse(
+                "not a directory: Are you trying to mount a directory onto a file (or vice-versa)? Check if the \
+                 specified host path exists and is the expected type",
+            );
+        }
         // An exec would get the covering mount as its root, while process 1 keeps the one below.
         if is_root(&target).map_err(failed)? {
             return refuse("the path leads to `/`; choose another path");
