@@ -42,7 +42,8 @@ fn root_archives_may_be_xz_or_bzip2() {
         for program in xz bzip2; do
             tar -C app -c . | $program -1 >context
             shoal build -t built - <context; has_noise built
-            DOCKER_BUILDKIT=0 docker build -t classic - <context; has_noise classic
+            curl -fsS --unix-socket $socket -H content-type:application/x-tar --data-binary @context 'http://x/build?t=classic'
+            has_noise classic
             shoal save built | $program -1 >saved; shoal rmi built classic; shoal load -i saved; has_noise built
             shoal export $(shoal create built true) | $program -1 | shoal import - imported; has_noise imported
             head -c -9000 saved >cut; fails 'damaged' shoal load -i cut; fails 'damaged' shoal import cut

@@ -51,8 +51,8 @@ pub(crate) fn edit(path: &Path, change: &dyn Fn(&str) -> String) -> io::Result<(
     file.set_len(text.len() as u64)
 }
 
-/// Writes a container's resolv.conf, unless somebody has edited it, as Docker does. `is_new`: it has never run.
-pub(crate) fn update_resolv_conf(path: &Path, text: &str, is_new: bool) -> io::Result<()> {
+/// Writes a container's resolv.conf, unless somebody has edited it, as Docker does.
+pub(crate) fn update_resolv_conf(path: &Path, text: &str) -> io::Result<()> {
     let read = |path: &Path| {
         let mut bytes = Vec::new();
         match File::open(path) {
@@ -63,13 +63,9 @@ pub(crate) fn update_resolv_conf(path: &Path, text: &str, is_new: bool) -> io::R
     let note = path.with_added_extension("hash");
     let (present, ours) = (read(path)?, String::from_utf8(read(&note)?).unwrap_or_default());
     let [old, new] = [&present, text.as_bytes()].map(|bytes| sha256(bytes).to_string());
-    // Older versions left no note.
-    let is_ours = if ours.is_empty() { !is_new } else { ours.contains(&old) };
-    if !is_ours && !present.is_empty() {
-        // A note that matches nothing keeps the edit at later starts.
-        return if ours.is_empty() { std::fs::write(note, new) } else { Ok(()) };
-    }
-    if old == new && !ours.is_empty() {
+    // Older versions left no note, and a loss of power may empty either file.
+    let is_edited = !ours.is_empty() && !present.is_empty() && !ours.contains(&old);
+    if is_edited || (old == new && !ours.is_empty()) {
         return Ok(());
     }
     // Both, since a crash may come between the two writes.

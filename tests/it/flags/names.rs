@@ -11,9 +11,6 @@ fn root_an_edited_resolv_conf_stays_and_another_follows_the_networks() {
         for box in edited plain; do shoal restart -t 0 $box; shoal network connect own $box; done
         is 'nameserver 192.0.2.9' shoal exec edited cat /etc/resolv.conf
         has 127.0.0.11 shoal exec plain cat /etc/resolv.conf
-        shoal create --name copied busybox cat /etc/resolv.conf
-        echo nameserver 192.0.2.8 >file; shoal cp file copied:/etc/resolv.conf
-        for run in 1 2; do is 'nameserver 192.0.2.8' shoal start -a copied; done
     "#,
     );
 }

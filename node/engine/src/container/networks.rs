@@ -306,14 +306,13 @@ impl Change {
         let [was, is] = [&self.state.lease, new]
             .map(|lease| (wiring.host_lines(lease), wiring.resolv_conf(lease)));
         let (hosts, resolv_conf) = (self.dir.hosts(), self.dir.resolv_conf());
-        let is_new = self.state.started_at.is_none();
         blocking("files in /etc", move || {
             if was.0 != is.0 {
                 etc_files::edit(&hosts, &|text| etc_files::changed_hosts(text, &was.0, &is.0))
                     .map_err(EngineError::disk("write", &hosts))?;
             }
             if was.1 != is.1 {
-                etc_files::update_resolv_conf(&resolv_conf, &is.1, is_new)
+                etc_files::update_resolv_conf(&resolv_conf, &is.1)
                     .map_err(EngineError::disk("write", &resolv_conf))?;
             }
             Ok(())

@@ -300,7 +300,7 @@ async fn write_bundle(
 ) -> Result<()> {
     let StartInput { env, record, dir, .. } = input;
     let (env, record, dir) = (Arc::clone(env), Arc::clone(record), dir.clone());
-    let (lease, is_new) = (lease.clone(), input.state.started_at.is_none());
+    let lease = lease.clone();
     let mut shim = ShimSpec::new(
         record.id.to_string(),
         Rootfs::Overlay { lower, upper: dir.upper(), work: dir.work() },
@@ -316,7 +316,7 @@ async fn write_bundle(
         let hostname = hostname(&record);
         let wiring = wiring(&env, &record);
         let (hosts, resolv) = (wiring.hosts(&lease)?, wiring.resolv_conf(&lease));
-        crate::etc_files::update_resolv_conf(&dir.resolv_conf(), &resolv, is_new)
+        crate::etc_files::update_resolv_conf(&dir.resolv_conf(), &resolv)
             .map_err(EngineError::disk("write", dir.resolv_conf()))?;
         for (path, text) in [(dir.hosts(), hosts), (dir.hostname(), format!("{hostname}\n"))] {
             // Written in place: a running container may have the file bind-mounted.
