@@ -17,7 +17,7 @@ use hyper_util::rt::TokioIo;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use shoal_model::error::chain;
+use shoal_model::error::{chain, printable};
 use std::io;
 use std::sync::Arc;
 use tokio_util::codec::{FramedRead, LinesCodec};
@@ -25,6 +25,10 @@ use tokio_util::io::StreamReader;
 
 /// The version of the Engine API that this client speaks.
 const API_VERSION: &str = "1.51";
+
+/// Longest response of a task's node that is read as a whole. That node is not trusted like the user's own daemon.
+const TASK_ANSWER_BYTES_MAX: usize = 1 << 20;
+const TASK_MESSAGE_CHARS_MAX: usize = 2_000;
 
 /// A body in pieces, as they arrive.
 pub(crate) type Chunks = BoxStream<'static, io::Result<Bytes>>;
@@ -36,6 +40,8 @@ pub(crate) struct Client {
     pub(crate) context: String,
     pub(crate) api_version: String,
     debug: bool,
+    /// Requests go on to the node of this task.
+    task: Option<String>,
 }
 
 impl Client {
@@ -47,7 +53,24 @@ impl Client {
             api_version: config::variable("DOCKER_API_VERSION")
                 .unwrap_or_else(|| API_VERSION.to_owned()),
             debug: flags.debug || flags.log_level.as_deref() == Some("debug"),
+            task: None,
         })
+    }
+
+    /// A client for the execs and files of a task, through this client's manager.
+    pub(crate) fn of_task(&self, id: &str) -> Self {
+        Self { task: Some(id.to_owned()), ..self.clone() }
+    }
+
+    /// Opens a tunnel to a port of a task, or else to its node's API.
+    pub(crate) async fn tunnel(&self, task: &str, port: Option<u16>) -> Result<TokioIo<Upgraded>> {
+        let manager = Self { task: None, ..self.clone() };
+        let call = manager.own(Method::POST, &format!("/tasks/{}/tunnel", escaped(task)));
+        call.query(&[("port", port)]).upgrade().await
+    }
+
+    fn answer_bytes_max(&self) -> usize {
+        if self.task.is_some() { TASK_ANSWER_BYTES_MAX } else { usize::MAX }
     }
 
     /// A request to Docker's API. The segments of `path` are escaped.
@@ -201,7 +224,8 @@ impl Call {
     }
 
     pub(crate) async fn bytes(self) -> Result<Bytes> {
-        Ok(BodyExt::collect(self.response().await?).await.map_err(protocol)?.to_bytes())
+        let bytes_max = self.client.answer_bytes_max();
+        whole(self.response().await?, bytes_max).await
     }
 
     /// The response, unless it is an error. "Not modified" is none: the object was in the wanted state already.
@@ -211,7 +235,12 @@ impl Call {
             if self.client.debug {
                 eprintln!("{} {} at {}", request.method(), request.uri(), self.client.dialer.host);
             }
-            let stream = self.client.dialer.connect().await?;
+            let stream = match &self.client.task {
+                Some(task) => {
+                    connection::tunnel::through(Box::new(self.client.tunnel(task, None).await?))
+                }
+                None => self.client.dialer.connect().await?,
+            };
             let (mut sender, connection) =
                 hyper::client::conn::http1::handshake(TokioIo::new(stream))
                     .await
@@ -228,7 +257,9 @@ impl Call {
                     },
                 )?;
             match response.status() {
-                status if status >= StatusCode::BAD_REQUEST => Err(refused(status, response).await),
+                status if status >= StatusCode::BAD_REQUEST => {
+                    Err(refused(&self.client, response).await)
+                }
                 _ => Ok(response),
             }
         })
@@ -248,16 +279,26 @@ fn unencodable(err: impl std::error::Error) -> CliError {
 }
 
 /// The error that a failed answer carries: `{"message": …}`, as everywhere in Docker's API.
-async fn refused(status: StatusCode, response: Response<Incoming>) -> CliError {
-    let body = match response.into_body().collect().await {
-        Ok(body) => body.to_bytes(),
-        Err(err) => return CliError::Protocol(err.to_string()),
+async fn refused(client: &Client, response: Response<Incoming>) -> CliError {
+    let status = response.status();
+    let body = match whole(response, client.answer_bytes_max()).await {
+        Ok(body) => body,
+        Err(error) => return error,
     };
     let message = serde_json::from_slice::<serde_json::Value>(&body)
         .ok()
         .and_then(|value| value.get("message")?.as_str().map(str::to_owned))
         .unwrap_or_else(|| String::from_utf8_lossy(&body).into_owned());
+    let message = match client.task {
+        Some(_) => printable(&message, TASK_MESSAGE_CHARS_MAX),
+        None => message,
+    };
     CliError::Daemon { status: status.as_u16(), message }
+}
+
+async fn whole(response: Response<Incoming>, bytes_max: usize) -> Result<Bytes> {
+    let body = http_body_util::Limited::new(response.into_body(), bytes_max).collect().await;
+    Ok(body.map_err(|err| CliError::Protocol(chain(&*err)))?.to_bytes())
 }
 
 /// Encodes a struct or a list of pairs. Absent values are left out.

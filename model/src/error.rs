@@ -18,6 +18,12 @@ pub fn chain(err: &dyn Error) -> String {
     text
 }
 
+/// The beginning of a stranger's text, on one line and without anything that a terminal would obey.
+pub fn printable(text: &str, chars_max: usize) -> String {
+    let harmless = |letter: char| if letter.is_control() { ' ' } else { letter };
+    text.trim().chars().take(chars_max).map(harmless).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

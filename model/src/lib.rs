@@ -23,6 +23,8 @@ pub mod network;
 pub mod node;
 pub mod object;
 pub mod platform;
+pub mod probe;
+pub mod reach;
 pub mod reference;
 pub mod resources;
 pub mod rpc;

@@ -49,6 +49,8 @@ pub enum Method {
     Pieces = 63,
     /// The node is to get an image ([`crate::images::TakeImage`]).
     TakeImage = 64,
+    /// A tunnel into a task ([`crate::reach::ReachRequest`]).
+    Reach = 100,
 }
 
 /// The callers that a method allows.
@@ -63,7 +65,7 @@ pub enum Access {
 
 impl Method {
     /// All methods.
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 23] = [
         Self::Join,
         Self::Readmit,
         Self::RenewCertificate,
@@ -86,6 +88,7 @@ impl Method {
         Self::Images,
         Self::Pieces,
         Self::TakeImage,
+        Self::Reach,
     ];
 
     /// The one table of who may call what.
@@ -111,7 +114,8 @@ impl Method {
             | Self::TaskLogs
             | Self::NetCheck
             | Self::Usage
-            | Self::TakeImage => Access::Manager,
+            | Self::TakeImage
+            | Self::Reach => Access::Manager,
         }
     }
 

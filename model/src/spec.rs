@@ -6,6 +6,7 @@
 use crate::cluster::Redacted;
 use crate::codec::Setting;
 use crate::network::NetworkAttachment;
+use crate::probe::{Probe, ProbeKind};
 use crate::resources::ResourceRequirements;
 use crate::schedule::Schedule;
 use crate::secret::{SecretKind, SecretRef};
@@ -114,6 +115,12 @@ pub struct TaskSpec {
     /// Units that it reserves of its node's generic resources, by kind.
     #[serde(default, with = "Setting::<3, 42>")]
     pub generic_resources: BTreeMap<String, u64>,
+    /// Decides whether the task is in rotation, in place of the health check.
+    #[serde(default, with = "Setting::<3, 100>")]
+    pub readiness: Option<Probe>,
+    /// Decides whether its container is restarted, in place of the health check.
+    #[serde(default, with = "Setting::<3, 101>")]
+    pub liveness: Option<Probe>,
 }
 
 /// A network that every node has.
@@ -509,10 +516,16 @@ impl TaskSpec {
         self.container.secrets.iter().find(|used| used.id == id).map(|used| used.revision)
     }
 
-    /// The spec itself names a health check. Only the nodes know whether the image has one.
+    /// The spec itself names a health check or a readiness probe. Only the nodes know whether the image has a check.
     pub fn has_health_check(&self) -> bool {
         let kind = self.container.healthcheck.as_ref().and_then(|check| check.test.first());
-        kind.is_some_and(|kind| kind != "NONE")
+        self.readiness.is_some() || kind.is_some_and(|kind| kind != "NONE")
+    }
+
+    /// The probes that it has.
+    pub fn probes(&self) -> impl Iterator<Item = (ProbeKind, &Probe)> {
+        let both = [(ProbeKind::Readiness, &self.readiness), (ProbeKind::Liveness, &self.liveness)];
+        both.into_iter().filter_map(|(kind, probe)| Some((kind, probe.as_ref()?)))
     }
 
     /// Names of the named volumes that it mounts, in order of appearance.

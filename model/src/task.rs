@@ -208,7 +208,7 @@ pub struct TaskStatus {
     pub message: String,
     /// The last error; empty if there was none.
     pub err: String,
-    /// In rotation: running and healthy.
+    /// In rotation: it runs, and passes its readiness probe or else its health check.
     pub ready: bool,
     /// Local repairs so far.
     pub restarts: u32,

@@ -193,6 +193,20 @@ impl TestCluster {
         out
     }
 
+    /// Like [`Self::docker_script`], with `shoal` too, and `soon COMMAND…` which repeats a command until it succeeds.
+    pub(crate) async fn shoal_script(&self, script: &str) -> String {
+        let program = shoal_program();
+        let start = format!(
+            r#"shoal() {{ timeout 60 '{}' --host "$DOCKER_HOST" "$@"; }}
+            soon() {{
+                end=$(($(date +%s) + 30))
+                until "$@"; do [ $(date +%s) -lt $end ] || {{ echo "never: $*"; return 1; }}; sleep 0.05; done
+            }}"#,
+            program.display()
+        );
+        self.docker_script(&format!("{start}\n{script}")).await
+    }
+
     async fn import_busybox(&self) {
         let archive = self.dir().join("busybox.tar");
         std::fs::write(&archive, busybox_root()).unwrap();

@@ -148,3 +148,27 @@ fn root_signals_to_the_client_reach_the_program() {
         assert_eq!(client.wait().await.unwrap().code(), Some(44));
     });
 }
+
+#[test]
+fn root_terminal_in_a_task_on_another_node_follows_its_window() {
+    crate::harness::with_cluster(1, 1, async |test| {
+        let words = ["--constraint", "node.role==worker"];
+        crate::networks::create(test, "far", 1, &words, "exec sleep 600").await;
+        let mut terminal = Terminal::open(test, &["svc", "exec", "-it", "far", "sh"]);
+        terminal.shows("# ").await;
+        let resized = std::process::Command::new("stty")
+            .args(["rows", "31", "cols", "113"])
+            .stdin(terminal.master.try_clone().unwrap())
+            .status();
+        assert!(resized.unwrap().success());
+        let pid = i32::try_from(terminal.client.id().unwrap()).unwrap();
+        kill(Pid::from_raw(pid), Signal::SIGWINCH).unwrap();
+        terminal.types(b"until busybox stty size | grep '31 113'; do sleep 0.1; done; exit 6\n");
+        assert_eq!(terminal.ends().await.code(), Some(6));
+
+        let mut terminal = Terminal::open(test, &["svc", "exec", "-it", "far", "sh"]);
+        terminal.shows("# ").await;
+        terminal.types(b"\x10\x11");
+        assert_eq!(terminal.ends().await.code(), Some(0));
+    });
+}

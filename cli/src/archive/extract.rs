@@ -17,6 +17,9 @@ use std::io::{self, BufRead, Read, Seek, SeekFrom};
 use std::os::fd::OwnedFd;
 use std::path::{Component, Path, PathBuf};
 
+/// Memory for the entries that are remembered until the end: enough for some millions of files.
+const REMEMBERED_BYTES_MAX: usize = 1 << 30;
+
 /// Where an archive goes.
 pub(crate) struct Extraction {
     /// An existing directory.
@@ -32,15 +35,20 @@ pub(crate) struct Extraction {
 impl Extraction {
     pub(crate) fn run(&self, input: &mut dyn BufRead) -> Result<()> {
         let (mut files, mut dirs) = (HashSet::new(), Vec::new());
+        let mut remembered = 0;
         let read = read_archive(input, &mut |mut entry, data| {
             let path = self.place(path_of(&entry.path))?;
+            remembered += size_of::<Entry>() + path.capacity();
+            if remembered > REMEMBERED_BYTES_MAX {
+                return Err(io::Error::other("the archive has too many entries: copy it in parts"));
+            }
             let failed = |err| io::Error::other(format!("cannot write {path:?}: {err}"));
             match entry.kind {
                 // The user's own directory keeps its mode.
                 Kind::Directory if path.as_os_str().is_empty() => {}
                 Kind::Directory => {
                     self.open_dir(&path).map_err(failed)?;
-                    entry.xattrs = Vec::new();
+                    (entry.path, entry.link, entry.xattrs, entry.sparse) = Default::default();
                     dirs.push((path, entry));
                 }
                 Kind::CharDevice | Kind::BlockDevice => {

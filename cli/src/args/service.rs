@@ -3,6 +3,8 @@
 use crate::args::output::ListArgs;
 use clap::{Args, Subcommand, ValueEnum};
 
+const TASK_HELP: &str = "SERVICE, SERVICE.SLOT, SERVICE.NODE, or the ID of a task";
+
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
 pub(crate) enum ServiceCommand {
@@ -54,6 +56,12 @@ pub(crate) enum ServiceCommand {
     },
     /// Fetch the logs of a service or task
     Logs(LogsArgs),
+    /// Run a command in a task, on whichever node it is
+    Exec(Box<OfTask<super::container::ExecArgs>>),
+    /// Copy files between a task and this machine
+    Cp(OfTask<super::container::CpArgs>),
+    /// Forward TCP ports of this machine to a task
+    PortForward(PortForwardArgs),
     /// Explain why tasks are not running as desired, and how to fix it
     Explain {
         /// Name or ID
@@ -260,6 +268,8 @@ pub(crate) struct SpecFlags {
     pub(crate) rollback_order: Option<String>,
     #[command(flatten)]
     pub(crate) health: super::container::HealthFlags,
+    #[command(flatten)]
+    pub(crate) probes: ProbeFlags,
     /// Log driver: json-file, local, journald, syslog, gelf, fluentd or none
     #[arg(long)]
     pub(crate) log_driver: Option<String>,
@@ -595,4 +605,64 @@ pub(crate) struct LogsArgs {
     pub(crate) no_resolve: bool,
     /// Name or ID of a service or a task
     pub(crate) service: String,
+}
+
+// The arguments of a command for containers, with a task in the container's place.
+#[derive(Debug, Args)]
+#[command(mut_args(name_task))]
+pub(crate) struct OfTask<T: Args> {
+    #[command(flatten)]
+    pub(crate) args: T,
+}
+
+fn name_task(arg: clap::Arg) -> clap::Arg {
+    let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
+    match arg.get_id().as_str() {
+        "container" => arg.value_name("TASK").help(TASK_HELP),
+        _ => arg.help(help.replace("CONTAINER:", "SERVICE[.SLOT]:")),
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct PortForwardArgs {
+    /// Address to listen on
+    #[arg(long, default_value = "127.0.0.1")]
+    pub(crate) address: std::net::IpAddr,
+    #[arg(help = TASK_HELP)]
+    pub(crate) task: String,
+    /// PORT, LOCAL:PORT, or :PORT for any free local port
+    #[arg(required = true, value_name = "PORT")]
+    pub(crate) ports: Vec<String>,
+}
+
+#[derive(Debug, Default, Args)]
+pub(crate) struct ProbeFlags {
+    /// Keep a task out of rotation while this fails: http:PORT[/PATH], tcp:PORT,
+    /// grpc:PORT[/SERVICE], cmd:COMMAND or none
+    #[arg(long, value_name = "CHECK")]
+    pub(crate) readiness: Option<String>,
+    /// Time between readiness probes (default 2s)
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) readiness_interval: Option<String>,
+    /// Time that one readiness probe may take (default 2s)
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) readiness_timeout: Option<String>,
+    /// Failures in a row that take a task out of rotation (default 2)
+    #[arg(long, value_name = "COUNT")]
+    pub(crate) readiness_retries: Option<String>,
+    /// Restart a task's container when this fails; written like --readiness
+    #[arg(long, value_name = "CHECK")]
+    pub(crate) liveness: Option<String>,
+    /// Time between liveness probes (default 10s)
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) liveness_interval: Option<String>,
+    /// Time that one liveness probe may take (default 5s)
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) liveness_timeout: Option<String>,
+    /// Failures in a row that restart the container (default 3)
+    #[arg(long, value_name = "COUNT")]
+    pub(crate) liveness_retries: Option<String>,
+    /// Time for the first success, in which failures do not count (default 60s)
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) liveness_start_period: Option<String>,
 }

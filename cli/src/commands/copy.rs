@@ -24,13 +24,24 @@ enum Kind {
 }
 
 pub(crate) async fn cp(client: &Client, args: CpArgs) -> Result<()> {
+    cp_with(client, remote(&args)?.0, &args).await
+}
+
+/// The name and the path of the side that is not local.
+pub(crate) fn remote(args: &CpArgs) -> Result<(&str, &str)> {
     match (in_container(&args.source), in_container(&args.destination)) {
-        (Some((name, path)), None) => Container { client, name }.copy_out(path, &args).await?,
-        (None, Some((name, path))) => Container { client, name }.copy_in(path, &args).await?,
-        (None, None) => {
-            return Err(CliError::refused("must specify at least one container source"));
-        }
-        _ => return Err(CliError::refused("copying between containers is not supported")),
+        (Some(side), None) | (None, Some(side)) => Ok(side),
+        (None, None) => Err(CliError::refused("must specify at least one container source")),
+        _ => Err(CliError::refused("copying between containers is not supported")),
+    }
+}
+
+/// Copies to or from the container `name`, whatever the arguments call it.
+pub(crate) async fn cp_with(client: &Client, name: &str, args: &CpArgs) -> Result<()> {
+    let (container, (_, path)) = (Container { client, name }, remote(args)?);
+    match in_container(&args.source) {
+        Some(_) => container.copy_out(path, args).await?,
+        None => container.copy_in(path, args).await?,
     }
     if !args.quiet && io::stdout().is_terminal() {
         eprintln!("Successfully copied to {}", args.destination);

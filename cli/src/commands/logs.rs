@@ -40,6 +40,9 @@ pub(crate) async fn logs(client: &Client, args: LogsArgs) -> Result<()> {
     print_all(chunks, tty).await
 }
 
+/// A frame is one read or one line. A task's node could announce 4 GiB.
+const FRAME_BYTES_MAX: usize = 64 << 20;
+
 /// A piece of a container's output.
 pub(crate) struct Output {
     bytes: Bytes,
@@ -81,6 +84,10 @@ pub(crate) fn demultiplexed(chunks: Chunks) -> BoxStream<'static, Result<Output>
             loop {
                 if let Some(frame) = take_frame(&mut buffer) {
                     return Some((Ok(frame), (chunks, buffer)));
+                }
+                if buffer.len() > FRAME_BYTES_MAX {
+                    let error = CliError::Protocol("a frame of output is too long".to_owned());
+                    return Some((Err(error), (chunks, buffer)));
                 }
                 match chunks.next().await? {
                     Ok(chunk) => buffer.extend_from_slice(&chunk),

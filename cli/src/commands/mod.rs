@@ -22,6 +22,7 @@ mod plan;
 pub(crate) mod playground;
 mod progress;
 mod prune;
+mod reach;
 pub(crate) mod registry;
 mod remote;
 mod rollout;

@@ -68,6 +68,11 @@ pub(crate) async fn dispatch(client: &Client, command: ServiceCommand) -> Result
             .await
         }
         ServiceCommand::Logs(args) => until_interrupted(logs(client, args)).await,
+        ServiceCommand::Exec(task) => super::reach::exec(client, task.args).await,
+        ServiceCommand::Cp(task) => super::reach::cp(client, task.args).await,
+        ServiceCommand::PortForward(args) => {
+            until_interrupted(super::reach::port_forward(client, args)).await
+        }
         ServiceCommand::Explain { service, json } => {
             let explanation = converge::explain(client, &service).await?;
             if json {

@@ -4,6 +4,7 @@ pub(crate) mod config;
 pub(crate) mod context;
 pub(crate) mod dial;
 pub(crate) mod tls;
+pub(crate) mod tunnel;
 
 use crate::args::GlobalFlags;
 use crate::error::Result;

@@ -3,7 +3,7 @@
 use super::endpoint::{self, NetworkIds};
 use super::{hardware, mode, parse};
 use crate::args::container::HealthFlags;
-use crate::args::service::{CreateArgs, OnPartition, SpecFlags, UpdateArgs};
+use crate::args::service::{CreateArgs, OnPartition, ProbeFlags, SpecFlags, UpdateArgs};
 use crate::error::{CliError, Result};
 use bollard_stubs::models::{
     EndpointSpec, HealthConfig, Limit, ResourceObject, ServiceSpec, TaskSpec,
@@ -243,6 +243,7 @@ fn apply_flags(spec: &mut ServiceSpec, flags: &SpecFlags) -> Result<()> {
         parse::duration("--down-limit", limit)?;
         labels.insert(LABEL_DOWN_LIMIT.to_owned(), limit.clone());
     }
+    apply_probes(labels, &flags.probes);
     endpoint::apply_flags(spec, flags)?;
     hardware::apply_flags(spec, flags)?;
     let task = spec.task_template.get_or_insert_default();
@@ -258,6 +259,23 @@ fn apply_flags(spec: &mut ServiceSpec, flags: &SpecFlags) -> Result<()> {
         driver.options.get_or_insert_default().extend(parse::pairs(&flags.log_opts));
     }
     Ok(())
+}
+
+/// The daemon checks the values.
+fn apply_probes(labels: &mut HashMap<String, String>, flags: &ProbeFlags) {
+    for (name, value) in [
+        ("readiness", &flags.readiness),
+        ("readiness.interval", &flags.readiness_interval),
+        ("readiness.timeout", &flags.readiness_timeout),
+        ("readiness.retries", &flags.readiness_retries),
+        ("liveness", &flags.liveness),
+        ("liveness.interval", &flags.liveness_interval),
+        ("liveness.timeout", &flags.liveness_timeout),
+        ("liveness.retries", &flags.liveness_retries),
+        ("liveness.start-period", &flags.liveness_start_period),
+    ] {
+        labels.extend(value.clone().map(|value| (format!("shoal.{name}"), value)));
+    }
 }
 
 fn apply_container(container: &mut TaskSpecContainerSpec, flags: &SpecFlags) -> Result<()> {

@@ -44,7 +44,8 @@ impl RpcHandler for ManagerHandle {
             | Method::Usage
             | Method::Images
             | Method::Pieces
-            | Method::TakeImage => {}
+            | Method::TakeImage
+            | Method::Reach => {}
         }
         let leads = self.parts.context.consensus.leadership().borrow().is_leader();
         let view = self.store().view();
@@ -106,7 +107,8 @@ impl ManagerHandle {
                 | Method::NetCheck
                 | Method::Usage
                 | Method::Pieces
-                | Method::TakeImage,
+                | Method::TakeImage
+                | Method::Reach,
                 _,
             ) => {
                 let error = RpcError::new(

@@ -4,8 +4,8 @@ use super::change::Change;
 use super::spec_versions::SpecVersions;
 use super::state::State;
 use arc_swap::ArcSwap;
-use shoal_model::Version;
 use shoal_model::command::{Command, ObjectKey, Outcome};
+use shoal_model::{Timestamp, Version};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::broadcast;
 
@@ -17,6 +17,8 @@ pub const WATCH_BATCHES_MAX: usize = 1_024;
 pub struct ChangeBatch {
     /// Index of the entry.
     pub version: Version,
+    /// When the leader proposed its last command.
+    pub time: Timestamp,
     /// The changes of each command, in order. An object that several commands changed appears several times.
     pub changes: Vec<Change>,
 }
@@ -84,7 +86,7 @@ impl Store {
     pub fn apply(&self, index: u64, command: &Command) -> Outcome {
         let mut batch = self.batch();
         let (outcome, changes) = batch.state.apply(index, command);
-        batch.note(index, changes);
+        batch.note(index, command.time, changes);
         batch.publish();
         outcome
     }
@@ -140,14 +142,14 @@ impl Batch<'_> {
         for command in commands {
             outcomes.push(self.state.apply_beside(index, command, &mut changed));
         }
-        self.note(index, changed);
+        self.note(index, commands.last().map(|last| last.time).unwrap_or_default(), changed);
         outcomes
     }
 
     /// All changes of one entry are one batch, so a watcher that has seen its version has seen all of it.
-    fn note(&mut self, index: u64, changes: Vec<Change>) {
+    fn note(&mut self, index: u64, time: Timestamp, changes: Vec<Change>) {
         if !changes.is_empty() {
-            self.changed.push(ChangeBatch { version: Version(index), changes });
+            self.changed.push(ChangeBatch { version: Version(index), time, changes });
         }
     }
 

@@ -3,7 +3,8 @@
 use crate::files::{self, FileDir};
 use crate::images::Spread;
 use crate::runtime::{
-    ContainerChange, ContainerPhase, Exit, Found, Health, Running, RuntimeError, TaskRuntime,
+    ContainerChange, ContainerPhase, Exit, Finding, Found, Health, Running, RuntimeError,
+    TaskRuntime,
 };
 use async_trait::async_trait;
 use futures_util::StreamExt;
@@ -16,16 +17,17 @@ use shoal_engine::{
 };
 use shoal_model::cluster::Redacted;
 use shoal_model::error::chain;
+use shoal_model::probe::Check;
 use shoal_model::rpc::ErrorCode;
 use shoal_model::secret::TaskFile;
 use shoal_model::spec::{ContainerSpec, Platform, PortConfig, Protocol, PublishMode};
 use shoal_model::{ContainerId, Task, TaskId, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// Names the task of a container, as Docker does.
-pub const TASK_ID_LABEL: &str = "com.docker.swarm.task.id";
+pub use shoal_model::reach::TASK_ID_LABEL;
 
 /// Maximum number of queued progress events of a pull; they are not read here.
 const PROGRESS_EVENTS_MAX: usize = 64;
@@ -279,6 +281,10 @@ impl TaskRuntime for EngineRuntime {
                 }
             }
         }
+    }
+
+    async fn probe(&self, id: ContainerId, check: &Check, limit: Duration) -> Finding {
+        crate::checks::run(&self.engine, &id.to_string(), check, limit).await
     }
 
     async fn stop(&self, id: ContainerId) -> Result<(), RuntimeError> {

@@ -2,9 +2,11 @@
 
 use async_trait::async_trait;
 use shoal_model::cluster::Redacted;
+use shoal_model::probe::Check;
 use shoal_model::secret::TaskFile;
 use shoal_model::spec::PortConfig;
 use shoal_model::{ContainerId, Task, TaskId, Timestamp};
+use std::time::Duration;
 
 /// Why the runtime could not do something.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -94,6 +96,16 @@ pub enum ContainerChange {
     Exited(Exit),
 }
 
+/// The result of one probe.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Finding {
+    Passed,
+    /// With the reason, for the user.
+    Failed(String),
+    /// The probe could not be made, which says nothing about the program.
+    Unknown(String),
+}
+
 /// Runs the containers of tasks.
 #[async_trait]
 pub trait TaskRuntime: Send + Sync + 'static {
@@ -143,6 +155,11 @@ pub trait TaskRuntime: Send + Sync + 'static {
         id: ContainerId,
         known: Health,
     ) -> Result<ContainerChange, RuntimeError>;
+
+    /// Probes a running container once, for at most `limit`.
+    async fn probe(&self, _id: ContainerId, _check: &Check, _limit: Duration) -> Finding {
+        Finding::Unknown("this runtime has no probes".to_owned())
+    }
 
     /// Asks the container to stop, kills it after its grace period, and returns once it has exited. Succeeds if it is
     /// not running.

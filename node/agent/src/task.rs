@@ -2,6 +2,7 @@
 
 use crate::clock::AgentClock;
 use crate::lease::Lease;
+use crate::probes::Probes;
 use crate::repair::{End, GOOD_RUN, History, Verdict};
 use crate::reports::Reports;
 use crate::runtime::{
@@ -12,7 +13,7 @@ use shoal_model::cluster::Redacted;
 use shoal_model::secret::TaskFiles;
 use shoal_model::spec::OnPartition;
 use shoal_model::task::{ContainerStatus, EXITS_KEPT_MAX, ExitRecord};
-use shoal_model::{ContainerId, Task, TaskId, TaskState, TaskStatus, Timestamp};
+use shoal_model::{ContainerId, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore, watch};
@@ -27,6 +28,9 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
 
 /// Attempts to bring a task up before it is reported as failed, so that managers may try another node.
 const ATTEMPTS_TO_START_MAX: u32 = 5;
+
+/// Begins the error of a task that its readiness probe keeps out of rotation.
+const NOT_READY: &str = "not ready: ";
 
 /// The latest assignment from the managers.
 #[derive(Debug, Clone)]
@@ -116,6 +120,8 @@ pub(crate) struct Driver {
     /// When it was first in rotation.
     served_since: Option<Instant>,
     held: Option<Held>,
+    /// Of the container that runs.
+    probes: Option<Probes>,
     /// The container before, kept for its log.
     previous: Option<ContainerId>,
     /// Containers made so far.
@@ -148,6 +154,7 @@ impl Driver {
             assignment,
             status,
             held: None,
+            probes: None,
             previous,
             made,
             failures: 0,
@@ -404,18 +411,43 @@ impl Driver {
     }
 
     fn hold_running(&mut self, id: ContainerId, running: Running, since: Option<Instant>) {
+        // A new daemon knows no results yet. The task stays in rotation until one speaks against it.
+        let was_ready = self.status.ready
+            && self.status.container.as_ref().is_some_and(|known| known.container_id == id);
+        let spec = Arc::clone(&self.assignment.borrow().task.spec);
+        self.probes = Some(Probes::start(&self.shared.runtime, &spec, id, was_ready));
         self.status.container =
             Some(ContainerStatus { container_id: id, pid: running.pid, exit_code: 0 });
         self.status.ports.clone_from(&running.ports);
-        self.set_ready(is_ready(running.health));
+        self.judge_readiness(&spec, running.health, was_ready);
         let state = HeldState::Running { running, since };
         self.held = Some(Held { id, state });
     }
 
-    fn set_ready(&mut self, ready: bool) {
-        self.status.ready = ready;
-        if ready {
-            self.served_since.get_or_insert_with(Instant::now);
+    /// The readiness probe decides, or else the health check.
+    fn judge_readiness(&mut self, spec: &TaskSpec, health: Health, was_ready: bool) {
+        let unready = match health {
+            _ if spec.readiness.is_some() => {
+                self.probes.as_ref().and_then(|probes| probes.conclusion().unready)
+            }
+            Health::Starting if !was_ready => Some(String::new()),
+            Health::Unhealthy => Some("unhealthy".to_owned()),
+            Health::Unchecked | Health::Starting | Health::Healthy => None,
+        };
+        self.status.ready = unready.is_none();
+        match unready {
+            Some(reason) if reason.is_empty() => {}
+            Some(reason) => self.status.err = format!("{NOT_READY}{reason}"),
+            None => {
+                self.forget_unreadiness();
+                self.served_since.get_or_insert_with(Instant::now);
+            }
+        }
+    }
+
+    fn forget_unreadiness(&mut self) {
+        if self.status.err.starts_with(NOT_READY) {
+            self.status.err.clear();
         }
     }
 
@@ -426,34 +458,45 @@ impl Driver {
             .is_some_and(|window| self.served_since.is_none_or(|since| since.elapsed() < window))
     }
 
-    /// Waits for the running container's end, a change of its health, a new assignment.
+    /// Waits for the running container's end, a change of its health, a probe's conclusion, a new assignment.
     async fn follow(&mut self, task: &Task) -> Result<bool, RuntimeError> {
-        let Some(Held { id, state: HeldState::Running { running, .. } }) = &self.held else {
-            return Ok(true);
+        let (Some(Held { id, state: HeldState::Running { running, .. } }), Some(probes)) =
+            (&mut self.held, &mut self.probes)
+        else {
+            return Ok(self.assignment.changed().await.is_ok());
         };
-        let (id, health) = (*id, running.health);
-        let shared = Arc::clone(&self.shared);
+        let (id, shared) = (*id, Arc::clone(&self.shared));
+        // The liveness probe decides, or else the health check.
+        let dead = match task.spec.liveness {
+            Some(_) => probes.conclusion().dead.map(|why| format!("liveness probe failed: {why}")),
+            None => (running.health == Health::Unhealthy).then(|| "unhealthy".to_owned()),
+        };
+        if let Some(reason) = dead {
+            warn!(task_id = %self.id, reason, "task is unhealthy; stopping it");
+            self.status.ready = false;
+            self.publish();
+            let exit = shared.stop(task, id).await?;
+            self.ended(task, Exit { reason, ..exit });
+            return Ok(true);
+        }
+        let known = running.health;
         let change = tokio::select! {
-            change = shared.leased(task, id, shared.runtime.changed(id, health)) => change?,
+            change = shared.leased(task, id, shared.runtime.changed(id, known)) => change?,
+            () = probes.changed() => ContainerChange::Health(known),
             changed = self.assignment.changed() => return Ok(changed.is_ok()),
         };
         match change {
             ContainerChange::Exited(exit) => self.ended(task, exit),
-            ContainerChange::Health(Health::Unhealthy) => {
-                warn!(task_id = %self.id, "task is unhealthy; stopping it");
-                self.status.ready = false;
-                self.publish();
-                let mut exit = shared.stop(task, id).await?;
-                "unhealthy".clone_into(&mut exit.reason);
-                self.ended(task, exit);
-            }
             ContainerChange::Health(health) => {
-                if let Some(Held { state: HeldState::Running { running, .. }, .. }) = &mut self.held
-                {
-                    running.health = health;
+                running.health = health;
+                let was_ready = self.status.ready;
+                self.judge_readiness(&task.spec, health, was_ready);
+                if self.status.ready == was_ready {
+                    self.publish();
+                } else {
+                    let message = if was_ready { "not ready" } else { "started" };
+                    self.report(TaskState::Running, message, None);
                 }
-                self.set_ready(is_ready(health));
-                self.report(TaskState::Running, "started", None);
             }
         }
         Ok(true)
@@ -495,6 +538,8 @@ impl Driver {
     }
 
     fn note_exit(&mut self, id: ContainerId, exit: &Exit, reason: &str) {
+        self.probes = None;
+        self.forget_unreadiness();
         self.status.ready = false;
         self.status.container =
             Some(ContainerStatus { container_id: id, pid: 0, exit_code: exit.exit_code });
@@ -536,6 +581,7 @@ impl Driver {
         };
         self.status.ready = false;
         self.publish();
+        self.probes = None;
         let exit = self.shared.stop(task, id).await?;
         self.status.container =
             Some(ContainerStatus { container_id: id, pid: 0, exit_code: exit.exit_code });
@@ -610,10 +656,6 @@ impl Driver {
         let exit = Exit { exit_code, oom_killed: false, at, reason };
         self.ended(task, exit);
     }
-}
-
-const fn is_ready(health: Health) -> bool {
-    matches!(health, Health::Unchecked | Health::Healthy)
 }
 
 fn describe(exit: &Exit, fenced: bool) -> String {

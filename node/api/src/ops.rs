@@ -13,6 +13,7 @@ use shoal_model::rpc::RpcError;
 use shoal_model::session::ManagerPeer;
 use shoal_model::{Availability, Cluster, ClusterId, ClusterSpec, NodeId, NodeRole, TaskId};
 use shoal_overlay_net::NodeNetCheck;
+use shoal_transport::RpcStream;
 use std::net::{IpAddr, SocketAddr};
 use tokio::sync::mpsc;
 
@@ -171,6 +172,9 @@ pub trait ClusterOps: Send + Sync + 'static {
         request: LogsRequest,
         further: mpsc::Receiver<Vec<TaskId>>,
     ) -> Result<BoxStream<'static, Result<LogLine, RpcError>>, RpcError>;
+
+    /// Begins a call of `Method::Reach` to the node at `addr` (its bulk port).
+    async fn reach(&self, node_id: NodeId, addr: SocketAddr) -> Result<RpcStream, RpcError>;
 
     /// Queries the node at `addr` (its bulk port) for its paths to its peers and the rest of its network report.
     async fn net_check(&self, node_id: NodeId, addr: SocketAddr) -> Result<NodeNetCheck, RpcError>;

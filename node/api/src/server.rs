@@ -2,6 +2,7 @@
 
 use crate::buildkit::tables::Tables;
 use crate::connections::{self, Connection, Connections, IDLE_MAX};
+use crate::door::{Visitor, Visits};
 use crate::first_line::FirstLine;
 use crate::handover::{OpenStreams, Parking, Socket, Unfinished};
 use crate::hangup;
@@ -54,6 +55,7 @@ pub struct ApiOptions {
 pub struct ApiServer {
     listeners: Vec<Listener>,
     api: Api,
+    visits: Option<Visits>,
 }
 
 impl ApiServer {
@@ -61,6 +63,7 @@ impl ApiServer {
     pub fn new(options: ApiOptions) -> Self {
         Self {
             listeners: options.listeners,
+            visits: None,
             api: Api {
                 builder: crate::neighbours::builder(options.engine.clone(), &options.cluster),
                 buildkit: Arc::new(Tables::new()),
@@ -73,8 +76,14 @@ impl ApiServer {
         }
     }
 
+    /// Also serves the managers that reach into this node's tasks.
+    #[must_use]
+    pub fn with_visits(self, visits: Visits) -> Self {
+        Self { visits: Some(visits), ..self }
+    }
+
     /// Serves until `stop` is cancelled; then removes the socket and returns the streams that can carry on.
-    pub async fn serve(self, stop: CancellationToken) -> OpenStreams {
+    pub async fn serve(mut self, stop: CancellationToken) -> OpenStreams {
         let open = OpenStreams::new(
             self.api.engine.clone(),
             self.listeners.iter().find_map(|listener| listener.path.clone()).unwrap_or_default(),
@@ -88,21 +97,32 @@ impl ApiServer {
         let (admitted, mut clients) = tokio::sync::mpsc::channel(1);
         let admitting = self.listeners.iter().map(|listener| listener.admit(&admitted));
         let admitting = futures_util::future::join_all(admitting);
+        let mut visits = self.visits.take();
         let serving = async {
-            while let Some(stream) = clients.recv().await {
+            loop {
+                let (stream, visitor) = tokio::select! {
+                    Some(stream) = clients.recv() => (stream, None),
+                    Some(visit) = async { visits.as_mut()?.next().await } => visit,
+                    else => break,
+                };
                 let (router, parking) = (router.clone(), Arc::clone(&open.parking));
                 let (api, admitted) = (self.api.clone(), connections.admit());
                 tracker.spawn(async move {
                     match is_http2(&stream, &admitted, &api.stopping).await {
-                        Some(false) => serve_connection(stream, admitted, router, parking).await,
+                        Some(false) => {
+                            serve_connection(stream, visitor, admitted, router, parking).await
+                        }
                         // Like an upgraded connection, it no longer counts.
-                        Some(true) => drop(tokio::spawn(routes::serve_grpc(api, Box::new(stream)))),
-                        None => {}
+                        Some(true) if visitor.is_none() => {
+                            drop(tokio::spawn(routes::serve_grpc(api, Box::new(stream))))
+                        }
+                        Some(true) | None => {}
                     }
                 });
             }
         };
         stop.run_until_cancelled(futures_util::future::join(admitting, serving)).await;
+        drop(visits);
         self.api.stopping.cancel();
         tracker.close();
         if tokio::time::timeout(DRAIN_MAX, tracker.wait()).await.is_err() {
@@ -138,6 +158,7 @@ async fn is_http2(
 
 async fn serve_connection(
     stream: UnixStream,
+    visitor: Option<Visitor>,
     admitted: Arc<Connection>,
     router: Router,
     parking: Arc<Parking>,
@@ -153,13 +174,13 @@ async fn serve_connection(
     let unfinished = &Unfinished::new(parking, Arc::clone(&socket));
     let (ending, requests) = (stopping.clone(), Arc::clone(&admitted));
     let service = service_fn(move |request: http::Request<Incoming>| {
-        let (router, socket) = (router.clone(), Arc::clone(&socket));
+        let (router, socket, visitor) = (router.clone(), Arc::clone(&socket), visitor.clone());
         let (rest, version) = (Rest::default(), request.version());
         let request = request.map(|body| rest.watch(body, &ending));
         let busy = requests.begin_request();
         async move {
             let response = match &busy {
-                Ok(_) => answer(router, request).await,
+                Ok(_) => answer(router, visitor, request).await,
                 Err(err) => {
                     drop(request);
                     err.clone().into_response()
@@ -208,11 +229,16 @@ async fn serve_connection(
     }
 }
 
-async fn answer(mut router: Router, mut request: Request) -> Response {
+async fn answer(mut router: Router, visitor: Option<Visitor>, mut request: Request) -> Response {
     match ApiVersion::strip(request.uri_mut()) {
         Ok(version) => {
             request.extensions_mut().insert(version);
             crate::request::drop_slash_of_name(request.uri_mut());
+            if let Some((visitor, uri)) = visitor.map(|visitor| (visitor, request.uri().clone()))
+                && let Err(err) = visitor.admit(uri.path()).await
+            {
+                return err.into_response();
+            }
             crate::stream::typed_for(version, route(&mut router, request).await)
         }
         Err(err) => err.into_response(),

@@ -125,9 +125,7 @@ pub(crate) async fn watch(
 
 /// A stream to the manager in this process, served as if it came from the network with this node's own identity.
 fn local_call(manager: ManagerHandle, caller: NodeId, method: Method) -> RpcStream {
-    let (ours, theirs) = tokio::io::duplex(PIPE_BYTES);
-    let (read, write) = tokio::io::split(theirs);
-    let served = RpcStream::new(Box::new(read), Box::new(write));
+    let [ours, served] = pair();
     tokio::spawn(async move {
         let control = manager.control();
         let outcome = match method {
@@ -138,6 +136,13 @@ fn local_call(manager: ManagerHandle, caller: NodeId, method: Method) -> RpcStre
             tracing::debug!(err = &err as &dyn std::error::Error, "a local call ended early");
         }
     });
-    let (read, write) = tokio::io::split(ours);
-    RpcStream::new(Box::new(read), Box::new(write))
+    ours
+}
+
+/// Both ends of a call within this process.
+pub(crate) fn pair() -> [RpcStream; 2] {
+    <[_; 2]>::from(tokio::io::duplex(PIPE_BYTES)).map(|end| {
+        let (read, write) = tokio::io::split(end);
+        RpcStream::new(Box::new(read), Box::new(write))
+    })
 }

@@ -8,6 +8,7 @@ use futures_util::stream::BoxStream;
 use shoal_agent::images::Spread;
 use shoal_api::{
     ClusterOps, ControlFrames, DaemonSettings, InitOptions, JoinOptions, LocalNode, StateSummary,
+    TaskDoor,
 };
 use shoal_engine::EngineHandle;
 use shoal_engine::image::share::{Step, StepLookup};
@@ -20,7 +21,7 @@ use shoal_model::level;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_model::{Cluster, NodeId, NodeRole, TaskId};
 use shoal_overlay_net::NodeNetCheck;
-use shoal_transport::{CallError, Expect, call};
+use shoal_transport::{CallError, Connector, Expect, RpcStream, call};
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -32,6 +33,7 @@ pub(crate) struct Daemon {
     pub(crate) lifecycle: Lifecycle,
     pub(crate) engine: EngineHandle,
     pub(crate) spread: Spread,
+    pub(crate) door: TaskDoor,
     pub(crate) settings: arc_swap::ArcSwap<DaemonSettings>,
 }
 
@@ -106,22 +108,20 @@ impl ClusterOps for Daemon {
         if node_id == member.node_id {
             return task_logs::read(&self.engine, request, further).await;
         }
-        let unreachable = |err: &dyn std::error::Error| {
-            let text = format!("node `{node_id}` does not answer: {}", chain(err));
-            RpcError::new(ErrorCode::Unavailable, text)
-        };
-        let mut opened = Err(RpcError::new(ErrorCode::Unavailable, "no request was sent"));
-        for place in places(&self.engine, node_id, addr) {
-            let calls = member.ports.calls();
-            let stream = calls.open(place, Expect::Node(node_id), Method::TaskLogs);
-            opened = stream.await.map_err(|err| unreachable(&err));
-            if opened.is_ok() {
-                break;
-            }
-        }
-        let mut stream = opened?;
-        stream.send(&request).await.map_err(|err| unreachable(&err))?;
+        let mut stream = self.open(member.ports.calls(), node_id, addr, Method::TaskLogs).await?;
+        stream.send(&request).await.map_err(|err| unreachable(node_id, &err))?;
         Ok(calls::task_lines(stream, further))
+    }
+
+    async fn reach(&self, node_id: NodeId, addr: SocketAddr) -> Result<RpcStream, RpcError> {
+        let member = self.lifecycle.state().require_member()?;
+        if node_id != member.node_id {
+            return self.open(member.ports.long_calls(), node_id, addr, Method::Reach).await;
+        }
+        let ([ours, served], door) = (calls::pair(), self.door.clone());
+        // The caller sees a failure by itself.
+        tokio::spawn(async move { drop(door.serve(served).await) });
+        Ok(ours)
     }
 
     async fn net_check(&self, node_id: NodeId, addr: SocketAddr) -> Result<NodeNetCheck, RpcError> {
@@ -188,6 +188,25 @@ impl ClusterOps for Daemon {
 }
 
 impl Daemon {
+    /// Begins a call to another node's bulk port.
+    async fn open(
+        &self,
+        calls: std::sync::Arc<dyn Connector>,
+        node_id: NodeId,
+        addr: SocketAddr,
+        method: Method,
+    ) -> Result<RpcStream, RpcError> {
+        let mut opened = Err(RpcError::new(ErrorCode::Unavailable, "no request was sent"));
+        for place in places(&self.engine, node_id, addr) {
+            let stream = calls.open(place, Expect::Node(node_id), method);
+            opened = stream.await.map_err(|err| unreachable(node_id, &err));
+            if opened.is_ok() {
+                break;
+            }
+        }
+        opened
+    }
+
     /// Asks another node's bulk port for a report.
     async fn report<T: serde::de::DeserializeOwned + Send>(
         &self,
@@ -209,6 +228,13 @@ impl Daemon {
         let text = format!("node `{node_id}` does not answer: {failure}");
         Err(RpcError::new(ErrorCode::Unavailable, text))
     }
+}
+
+fn unreachable(node_id: NodeId, err: &dyn std::error::Error) -> RpcError {
+    RpcError::new(
+        ErrorCode::Unavailable,
+        format!("node `{node_id}` does not answer: {}", chain(err)),
+    )
 }
 
 /// Where a node's bulk port may be: at its own address, and for one behind a NAT at its address in the mesh.

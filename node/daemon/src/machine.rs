@@ -6,6 +6,7 @@ use shoal_agent::{AgentClock, AgentDisk, AgentHandle, FileDisk, NetworkSink, Tas
 use shoal_manager::consensus::{IdSource, WallClock};
 use shoal_manager::manager::{RandomIds, SystemClock};
 use shoal_manager::raft::{Disk, Placement, RealDisk};
+use shoal_manager::store::Watcher;
 use shoal_model::session::ManagerPeer;
 use shoal_model::{NodeDescription, NodeId, Resources};
 use shoal_transport::endpoint::BindError;
@@ -39,6 +40,9 @@ pub trait Machine: Send + Sync + 'static {
 
     /// The capacity that the node offers to tasks.
     async fn resources(&self) -> Resources;
+
+    /// Tells this machine's clients of the changes in the store of a manager that has just started.
+    fn announce_changes(&self, _changes: Watcher) {}
 
     /// Holds the manager's log and its key.
     fn raft_disk(&self) -> Arc<dyn Disk> {
@@ -127,6 +131,11 @@ pub trait Ports: Send + Sync + 'static {
 
     /// Makes all other calls.
     fn calls(&self) -> Arc<dyn AnonymousConnector>;
+
+    /// Makes calls that last, and that outlive a few seconds of silence.
+    fn long_calls(&self) -> Arc<dyn Connector> {
+        self.calls()
+    }
 
     /// Raft runs where the control port is served.
     fn placement(&self) -> Placement;

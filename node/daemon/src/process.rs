@@ -13,7 +13,7 @@ use crate::roots;
 use crate::service::{self, PidFile};
 use arc_swap::ArcSwap;
 use shoal_agent::images::Spread;
-use shoal_api::{ApiOptions, ApiServer, DaemonSettings, MetricsServer};
+use shoal_api::{ApiOptions, ApiServer, DaemonSettings, MetricsServer, TaskDoor, Visits};
 use shoal_engine::{ContainerDefaults, EngineHandle, EngineOptions, Event, EventType};
 use shoal_model::error::chain;
 use std::os::fd::OwnedFd;
@@ -109,7 +109,7 @@ fn node_options(options: &DaemonOptions) -> Result<NodeOptions, Failure> {
     })
 }
 
-async fn start(options: &DaemonOptions) -> Result<Arc<Daemon>, Failure> {
+async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, Visits), Failure> {
     let failed = |err| format!("failed to start the engine: {}", chain(&err));
     let (data_root, boot) = (&options.engine.data_root, SystemTime::now().into());
     // An unreadable record is reported when the node returns to its cluster.
@@ -121,10 +121,16 @@ async fn start(options: &DaemonOptions) -> Result<Arc<Daemon>, Failure> {
     }
     let overlay = OverlaySettings::new(options, options.engine.exe.clone());
     let spread = Spread::new(engine.clone(), options.spread);
-    let machine = LinuxMachine { engine: engine.clone(), spread: spread.clone(), overlay };
+    let (door, visits) = TaskDoor::new(engine.clone());
+    let machine = LinuxMachine {
+        engine: engine.clone(),
+        spread: spread.clone(),
+        door: door.clone(),
+        overlay,
+    };
     let lifecycle = Lifecycle::open(node_options(options)?, Arc::new(machine));
     let settings = ArcSwap::new(shown(options, roots::engine_id(data_root)));
-    Ok(Arc::new(Daemon { lifecycle, engine, spread, settings }))
+    Ok((Arc::new(Daemon { lifecycle, engine, spread, door, settings }), visits))
 }
 
 async fn run(
@@ -138,7 +144,7 @@ async fn run(
     // Before the engine, which restarts containers that have a socket mounted.
     let listeners = service::listen(options, inherited)
         .map_err(|err| format!("failed to serve the API: {err}"))?;
-    let daemon = start(options).await?;
+    let (daemon, visits) = start(options).await?;
     let Daemon { lifecycle, engine, .. } = &*daemon;
     let server = ApiServer::new(ApiOptions {
         listeners,
@@ -156,7 +162,7 @@ async fn run(
     // The API answers while the node finds its way back into its cluster.
     let resuming = tokio::spawn(lifecycle.resume());
     tracing::info!(hosts = ?options.hosts, data_root = %options.engine.data_root.display(), "serving the API");
-    let serving = tokio::spawn(server.serve(stop.clone()));
+    let serving = tokio::spawn(server.with_visits(visits).serve(stop.clone()));
     let mut reloaded = None;
     service::notify("READY=1");
     while signals.asks_for_reload().await {

@@ -14,6 +14,10 @@ pub enum EventType {
     Network,
     Daemon,
     Builder,
+    Service,
+    Node,
+    Secret,
+    Config,
 }
 
 impl EventType {
@@ -26,6 +30,10 @@ impl EventType {
             Self::Network => "network",
             Self::Daemon => "daemon",
             Self::Builder => "builder",
+            Self::Service => "service",
+            Self::Node => "node",
+            Self::Secret => "secret",
+            Self::Config => "config",
         }
     }
 }
@@ -42,6 +50,8 @@ pub struct Event {
     /// Name, image, labels, exit code…
     pub attributes: BTreeMap<String, String>,
     pub time: Timestamp,
+    /// `local`, or `swarm` for an object of the cluster.
+    pub scope: &'static str,
 }
 
 impl Event {
@@ -58,6 +68,7 @@ impl Event {
             actor_id: actor_id.into(),
             attributes: BTreeMap::new(),
             time,
+            scope: "local",
         }
     }
 
@@ -102,9 +113,8 @@ impl Event {
                 self.action == *value
                     || self.action.split_once(':').is_some_and(|(head, _)| head == value)
             }),
-            "container" | "volume" | "network" | "daemon" => {
-                self.kind.as_str() == key && values.iter().any(names_it)
-            }
+            "container" | "volume" | "network" | "daemon" | "service" | "node" | "secret"
+            | "config" => self.kind.as_str() == key && values.iter().any(names_it),
             "image" => {
                 let key = if self.kind == EventType::Image { "name" } else { "image" };
                 let mut images = self.attributes.get(key).into_iter().chain([&self.actor_id]);
@@ -114,7 +124,7 @@ impl Event {
                 Some((name, wanted)) => self.attributes.get(name).is_some_and(|v| v == wanted),
                 None => self.attributes.contains_key(value),
             }),
-            "scope" => values.iter().any(|value| value == "local"),
+            "scope" => values.iter().any(|value| value == self.scope),
             _ => false,
         }
     }

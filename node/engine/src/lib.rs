@@ -30,6 +30,7 @@ mod host;
 mod host_mounts;
 mod images;
 pub mod info;
+mod inside;
 mod join;
 mod kept_exec;
 mod limits;

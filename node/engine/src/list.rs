@@ -153,7 +153,7 @@ fn matches_key(info: &ContainerInfo, key: &str, values: &[String], known: &Known
             any(&|value| value == health)
         }
         "is-task" => {
-            let is_task = info.config.labels.contains_key("com.docker.swarm.task.id");
+            let is_task = info.config.labels.contains_key(shoal_model::reach::TASK_ID_LABEL);
             any(&|value| matches!(value.as_str(), "true" | "1") == is_task)
         }
         // `before` and `since` are the bounds. `isolation` excludes nothing on Linux, as in Docker.

@@ -8,6 +8,7 @@ use rtnetlink::Handle;
 use std::fs::{self, File};
 use std::io;
 use std::path::PathBuf;
+use tokio::net::TcpSocket;
 
 const OWN: &str = "/proc/thread-self/ns/net";
 
@@ -134,6 +135,18 @@ pub async fn connect_in(path: PathBuf) -> Result<rtnetlink::Handle, LocalNetErro
     })
     .await
     .map_err(|err| LocalNetError::Namespace { action: "enter", path, err })
+}
+
+/// A TCP socket of the namespace at `path`. Whatever it connects to, it does so from in there.
+///
+/// # Errors
+/// When the namespace can't be entered.
+pub async fn tcp_socket_in(path: PathBuf, ipv6: bool) -> io::Result<TcpSocket> {
+    on_own_thread(move || {
+        setns(File::open(path)?, CloneFlags::CLONE_NEWNET)?;
+        if ipv6 { TcpSocket::new_v6() } else { TcpSocket::new_v4() }
+    })
+    .await
 }
 
 /// Opens a netlink connection in the calling thread's network namespace and lets the runtime serve it.

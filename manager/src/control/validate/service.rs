@@ -4,6 +4,7 @@ use super::{
     Invalid, REPLICAS_MAX, container, duration, ensure, labels, list_bound, names, network, ports,
 };
 use crate::store::bounds::{SERVICE_SPEC_BYTES_MAX, service_spec_bytes};
+use shoal_model::probe::{Check, Probe, ProbeKind};
 use shoal_model::resources::{GENERIC_RESOURCES_MAX, ResourceRequirements, is_generic_kind};
 use shoal_model::spec::{FailureAction, Placement, RestartPolicy, UpdateConfig};
 use shoal_model::{Resources, ServiceMode, ServiceSpec, TaskSpec};
@@ -22,6 +23,9 @@ const DOWN_LIMIT_MS_MAX: u64 = 24 * 3600 * 1000;
 
 /// Enough to list every minute and hour.
 const SCHEDULE_BYTES_MAX: usize = 512;
+
+/// Times of a probe, in milliseconds: up to a day.
+const PROBE_MS: std::ops::RangeInclusive<u64> = 10..=24 * 3600 * 1000;
 
 /// Thousandths in a whole.
 const PERMILLE_MAX: u32 = 1_000;
@@ -125,8 +129,26 @@ fn task(spec: &TaskSpec) -> Result<(), Invalid> {
     container::container(&spec.container)?;
     resources(&spec.resources)?;
     restart(&spec.restart)?;
+    spec.probes().try_for_each(|(kind, own)| probe(kind, own))?;
     generic_resources(&spec.generic_resources)?;
     placement(&spec.placement)
+}
+
+fn probe(kind: ProbeKind, probe: &Probe) -> Result<(), Invalid> {
+    let field = format!("Labels.{}", kind.label());
+    ensure(Check::parse(&probe.check).is_some(), &field, || {
+        format!("`{}`: expected {}", probe.check.escape_debug(), Check::FORMS)
+    })?;
+    let times = [
+        ("interval", probe.interval_ms),
+        ("timeout", probe.timeout_ms),
+        ("start-period", probe.start_period_ms),
+    ];
+    times.into_iter().try_for_each(|(name, ms)| {
+        ensure(ms == 0 || PROBE_MS.contains(&ms), &format!("{field}.{name}"), || {
+            format!("{ms} ms: use between 10 ms and a day")
+        })
+    })
 }
 
 fn generic_resources(wanted: &BTreeMap<String, u64>) -> Result<(), Invalid> {

@@ -38,7 +38,7 @@ pub(crate) fn event(event: &Event, version: ApiVersion) -> Option<Value> {
         "Type": event.kind.as_str(),
         "Action": event.action,
         "Actor": { "ID": event.actor_id, "Attributes": event.attributes },
-        "scope": "local",
+        "scope": event.scope,
         "time": crate::time::unix_seconds(event.time),
         "timeNano": event.time.0,
     });
@@ -54,10 +54,7 @@ pub(crate) fn event(event: &Event, version: ApiVersion) -> Option<Value> {
             out["status"] = json!(event.action);
             out["id"] = json!(event.actor_id);
         }
-        shoal_engine::EventType::Volume
-        | shoal_engine::EventType::Network
-        | shoal_engine::EventType::Daemon
-        | shoal_engine::EventType::Builder => {}
+        _ => {}
     }
     Some(out)
 }

@@ -86,6 +86,7 @@ pub(crate) fn service_spec(mut body: Fields) -> ApiResult<ReadSpec> {
     take_publish(&body, &mut labels, &mut endpoint.ports)?;
     let (mut task, mut networks) = task_spec(body.object_or_empty("TaskTemplate")?)?;
     hardware::take_labels(&body, &mut labels, &mut task.container)?;
+    super::probes::take_labels(&body, &mut labels, &mut task)?;
     // The place where they stood before version 1.25.
     let old_place = network_in::named_networks(&mut body, "Networks")?;
     if networks.is_empty() {

@@ -141,6 +141,7 @@ pub(crate) fn service_spec(spec: &ServiceSpec) -> Value {
 fn service_labels(spec: &ServiceSpec) -> Labels {
     let mut labels = spec.labels.clone();
     hardware::put_labels(&spec.task.container, &mut labels);
+    super::probes::put_labels(&spec.task, &mut labels);
     if let Some(on_partition) = spec.on_partition {
         let text = match on_partition {
             OnPartition::Stop => "stop",

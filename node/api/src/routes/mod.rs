@@ -17,10 +17,10 @@ mod logs;
 mod networks;
 mod nodes;
 mod observe;
+mod reach;
 mod recovery;
 mod rollouts;
 mod secrets;
-mod service_events;
 mod services;
 mod shoal;
 mod swarm;
@@ -53,6 +53,7 @@ pub(crate) fn router(api: Api) -> Router {
         .merge(networks::routes())
         .merge(nodes::routes())
         .merge(observe::routes())
+        .merge(reach::routes())
         .merge(recovery::routes())
         .merge(rollouts::routes())
         .merge(secrets::routes())

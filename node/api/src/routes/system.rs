@@ -1,6 +1,5 @@
 //! The daemon itself: ping, version, information, events.
 
-use super::service_events;
 use crate::cluster;
 use crate::convert::{self, local_out};
 use crate::error::{ApiError, ApiResult};
@@ -13,7 +12,7 @@ use axum::Router;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use futures_util::{StreamExt, stream};
+use futures_util::StreamExt;
 use http::{StatusCode, header};
 use serde_json::json;
 use shoal_engine::EventFilter;
@@ -165,7 +164,6 @@ async fn events(State(api): State<Api>, params: Params, headers: http::HeaderMap
         let text = format!("`since` time ({since}) cannot be after `until` time ({until})");
         return Err(ApiError::bad_request(text));
     }
-    let services = service_events::follow(&api, &filter).await?;
     let events = api.engine.events(filter).await?;
     let version = params.version;
     let lines = events.filter_map(move |event| {
@@ -173,7 +171,7 @@ async fn events(State(api): State<Api>, params: Params, headers: http::HeaderMap
         std::future::ready(line.transpose())
     });
     let media_type = json_stream_type(&headers, version);
-    Ok(json_records(&api, media_type, stream::select(lines, services).boxed()))
+    Ok(json_records(&api, media_type, lines.boxed()))
 }
 
 /// Asks the registry that the body names whether it takes the body's credentials.

@@ -366,6 +366,14 @@ impl ClusterOps for FakeCluster {
         Err(error(ErrorCode::Unavailable, "not reachable"))
     }
 
+    async fn reach(
+        &self,
+        _: NodeId,
+        _: SocketAddr,
+    ) -> Result<shoal_transport::RpcStream, RpcError> {
+        Err(error(ErrorCode::Unavailable, "not reachable"))
+    }
+
     async fn net_check(&self, _: NodeId, _: SocketAddr) -> Result<NodeNetCheck, RpcError> {
         Err(error(ErrorCode::Unavailable, "not reachable"))
     }

@@ -45,7 +45,8 @@ impl RpcHandler for ControlHandler {
             | Method::Usage
             | Method::Images
             | Method::Pieces
-            | Method::TakeImage => {
+            | Method::TakeImage
+            | Method::Reach => {
                 let work = async move { manager.handle(peer, method, stream).await };
                 if self.ordinary.spawn(work).await.is_err() {
                     tracing::debug!(?method, "a call was cancelled by shutdown");

@@ -114,7 +114,9 @@ pub(super) async fn start_manager(
         ids: node.machine.ids(),
         seed: node.machine.seed(),
     });
-    node.state.set_role(Role::Manager(manager.await?));
+    let manager = manager.await?;
+    node.machine.announce_changes(manager.store().watch());
+    node.state.set_role(Role::Manager(manager));
     Ok(())
 }
 

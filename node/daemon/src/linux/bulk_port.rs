@@ -1,5 +1,5 @@
 //! Serves the bulk port: managers read the logs of this node's tasks, its load, and its paths to its peers, and
-//! nodes get images.
+//! reach into its tasks. Nodes get images.
 
 use super::task_logs::{Lines, read};
 use crate::lifecycle::refuse;
@@ -7,25 +7,49 @@ use crate::machine::KnownManagers;
 use async_trait::async_trait;
 use futures_util::StreamExt;
 use shoal_agent::images::Spread;
+use shoal_api::TaskDoor;
 use shoal_engine::EngineHandle;
-use shoal_model::TaskId;
 use shoal_model::control::{LogLine, LogsRequest};
 use shoal_model::error::chain;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
+use shoal_model::{NodeId, TaskId};
 use shoal_overlay_net::NodeNetCheck;
 use shoal_transport::{Peer, PeerIdentity, RpcHandler, RpcStream, StreamError};
+use std::time::Duration;
 use tokio::sync::mpsc;
 
 /// Maximum number of queued lists of additional tasks to follow.
 const FURTHER_TASKS_WAITING_MAX: usize = 16;
 
+/// How often an open tunnel checks that its caller is still a manager.
+const ROLE_CHECK_PERIOD: Duration = Duration::from_millis(500);
+
 pub(super) struct BulkHandler {
     pub(super) engine: EngineHandle,
     pub(super) managers: KnownManagers,
     pub(super) spread: Spread,
+    pub(super) door: TaskDoor,
 }
 
 impl BulkHandler {
+    fn is_manager(&self, node_id: NodeId) -> bool {
+        (self.managers)().iter().any(|manager| manager.node_id == node_id)
+    }
+
+    /// A shell must not outlast the role of the node that has opened it.
+    async fn reach(&self, caller: NodeId, stream: RpcStream) -> Result<(), StreamError> {
+        let demoted = async {
+            while self.is_manager(caller) {
+                tokio::time::sleep(ROLE_CHECK_PERIOD).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = demoted => Ok(()),
+            served = self.door.serve(stream) => served,
+        }
+    }
+
     async fn serve(&self, mut stream: RpcStream) -> Result<(), StreamError> {
         let Some(request) = stream.recv::<LogsRequest>().await? else {
             return Ok(());
@@ -75,8 +99,7 @@ impl RpcHandler for BulkHandler {
     /// managers.
     fn admits(&self, caller: &PeerIdentity, method: Method) -> bool {
         // The leader is asked about each node and image.
-        method == Method::Pieces
-            || (self.managers)().iter().any(|manager| manager.node_id == caller.node_id)
+        method == Method::Pieces || self.is_manager(caller.node_id)
     }
 
     async fn handle(&self, peer: Peer, method: Method, mut stream: RpcStream) {
@@ -84,6 +107,10 @@ impl RpcHandler for BulkHandler {
             Method::TaskLogs => self.serve(stream).await,
             Method::Usage => stream.reply(&super::usage::read(&self.engine).await).await,
             Method::NetCheck => stream.reply(&net_check(&self.engine).await).await,
+            Method::Reach => {
+                let Some(caller) = &peer.identity else { return };
+                self.reach(caller.node_id, stream).await
+            }
             Method::Pieces | Method::TakeImage => {
                 let Some(caller) = &peer.identity else { return };
                 self.spread.serve(caller.node_id, method, stream).await

@@ -7,7 +7,9 @@ use crate::machine::{KnownManagers, Machine, Overlay, PortError, PortOptions, Po
 use async_trait::async_trait;
 use shoal_agent::images::Spread;
 use shoal_agent::{EngineRuntime, TaskRuntime};
+use shoal_api::TaskDoor;
 use shoal_engine::EngineHandle;
+use shoal_manager::store::Watcher;
 use shoal_model::error::chain;
 use shoal_model::{NodeId, Resources};
 use shoal_transport::Connector;
@@ -17,6 +19,7 @@ use std::sync::Arc;
 pub(crate) struct LinuxMachine {
     pub(crate) engine: EngineHandle,
     pub(crate) spread: Spread,
+    pub(crate) door: TaskDoor,
     pub(crate) overlay: OverlaySettings,
 }
 
@@ -27,6 +30,7 @@ impl Machine for LinuxMachine {
             engine: self.engine.clone(),
             managers: options.managers.clone(),
             spread: self.spread.clone(),
+            door: self.door.clone(),
         };
         Ok(Arc::new(QuicPorts::open(options, Arc::new(bulk), Some(self.spread.clone()))?))
     }
@@ -45,6 +49,11 @@ impl Machine for LinuxMachine {
     fn runtime(&self) -> Arc<dyn TaskRuntime> {
         let runtime = EngineRuntime::new(self.engine.clone(), &self.overlay.run_root);
         Arc::new(runtime.with_spread(self.spread.clone()))
+    }
+
+    fn announce_changes(&self, changes: Watcher) {
+        let since = std::time::SystemTime::now().into();
+        tokio::spawn(super::events::announce(self.engine.clone(), changes, since));
     }
 
     async fn resources(&self) -> Resources {

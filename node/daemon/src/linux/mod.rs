@@ -1,6 +1,7 @@
 //! The real machine: QUIC on threads of its own, the engine, and the kernel's networks.
 
 pub(crate) mod bulk_port;
+mod events;
 mod machine;
 mod overlay;
 pub(crate) mod ports;

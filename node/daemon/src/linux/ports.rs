@@ -90,6 +90,10 @@ impl Ports for QuicPorts {
         Arc::new(self.calls.clone())
     }
 
+    fn long_calls(&self) -> Arc<dyn Connector> {
+        Arc::new(self.bulk.clone())
+    }
+
     fn placement(&self) -> Placement {
         Placement::Threads(self.thread.clone())
     }

@@ -59,6 +59,8 @@ pub(crate) struct Run {
     /// An earlier engine began it.
     adopted: bool,
     prober: Option<tokio::task::AbortHandle>,
+    /// Kept from the first probe on, so that the container can't stop its probes by spoiling its `/etc/passwd`.
+    pub(super) probe_site: Option<health::ProbeSite>,
 }
 
 /// One container.
@@ -105,7 +107,8 @@ impl ContainerActor {
     ) -> (Self, watch::Receiver<Snapshot>, watch::Receiver<bool>) {
         let ContainerParts { env, dir, record, state, shim, lease } = parts;
         let health = health::command(&record.config).map(|_| health::fresh());
-        let run = shim.map(|shim| Run { shim, number: 1, adopted: true, prober: None });
+        let run =
+            shim.map(|shim| Run { shim, number: 1, adopted: true, prober: None, probe_site: None });
         let execs = Execs::load(&dir);
         let mut actor = Self {
             env,
@@ -281,8 +284,13 @@ impl ContainerActor {
     pub(crate) fn started_run(&mut self, started: Started, ctx: &mut Context<Self>) {
         self.runs += 1;
         self.state = started.state;
-        self.run =
-            Some(Run { shim: started.shim, number: self.runs, adopted: false, prober: None });
+        self.run = Some(Run {
+            shim: started.shim,
+            number: self.runs,
+            adopted: false,
+            prober: None,
+            probe_site: None,
+        });
         self.health = health::command(&self.record.config).map(|_| health::fresh());
         self.ended.send_replace(false);
         self.follow_run(ctx);
@@ -320,23 +328,15 @@ impl ContainerActor {
     }
 
     fn start_prober(&mut self, ctx: &mut Context<Self>) {
-        let (env, record, dir) =
-            (Arc::clone(&self.env), Arc::clone(&self.record), self.dir.clone());
-        let identity = async move { super::exec::identity(&env, &record, &dir, "").await };
-        ctx.spawn(identity.into_actor(self).map(|identity, actor, ctx| {
+        let site = Handler::handle(self, health::GetProbeSite, ctx);
+        ctx.spawn(site.map(|site, actor, ctx| {
             let started = actor.state.started_at.unwrap_or_default();
-            let (Some(run), Ok(identity)) = (&mut actor.run, identity) else {
+            let (Some(run), Ok(Some(site))) = (&mut actor.run, site) else {
                 return;
             };
-            let config = Arc::new(super::exec::with_hostname(&actor.record));
             let prober = health::Prober {
-                shim: run.shim.clone(),
+                site,
                 actor: ctx.address(),
-                config: actor
-                    .env
-                    .policy()
-                    .complete(&actor.state.lease.with_link_environment(&config)),
-                identity,
                 run: run.number,
                 started,
                 at_once: run.adopted,

@@ -2,12 +2,14 @@
 
 use super::actor::{ContainerActor, ProbeDone};
 use crate::HEALTH_PROBES_KEPT_MAX;
+use crate::actors::message;
 use crate::config::ContainerConfig;
+use crate::error::Result;
 use crate::exec_output::{ExecPipe, Exited};
 use crate::info::{Health, HealthProbe, HealthStatus};
 use crate::requests::ExecConfig;
 use crate::user::Identity;
-use actix::Addr;
+use actix::{ActorFutureExt as _, Addr, Handler, ResponseActFuture, WrapFuture as _};
 use shoal_model::Timestamp;
 use shoal_model::spec::Healthcheck;
 use shoal_runtime::{ExecSpec, ExecStdio, ShimHandle};
@@ -76,12 +78,46 @@ pub(crate) fn record(
     (health.status != before).then_some(health.status)
 }
 
-/// Inputs of the probing loop.
-pub(crate) struct Prober {
+/// Where, and as whom, the probes of one run of a container are executed.
+#[derive(Clone)]
+pub(crate) struct ProbeSite {
     pub(crate) shim: ShimHandle,
-    pub(crate) actor: Addr<ContainerActor>,
     pub(crate) config: Arc<ContainerConfig>,
     pub(crate) identity: Identity,
+}
+
+/// Asks for the site of the present run; `None` if there is no run.
+pub(crate) struct GetProbeSite;
+message!(GetProbeSite => Result<Option<ProbeSite>>);
+
+impl Handler<GetProbeSite> for ContainerActor {
+    type Result = ResponseActFuture<Self, Result<Option<ProbeSite>>>;
+
+    fn handle(&mut self, _: GetProbeSite, _: &mut Self::Context) -> Self::Result {
+        if let Some(site) = self.run.as_ref().and_then(|run| run.probe_site.clone()) {
+            return Box::pin(actix::fut::ready(Ok(Some(site))));
+        }
+        let (env, record, dir) =
+            (Arc::clone(&self.env), Arc::clone(&self.record), self.dir.clone());
+        let identity = async move { super::exec::identity(&env, &record, &dir, "").await };
+        Box::pin(identity.into_actor(self).map(|identity, actor, _| {
+            let identity = identity?;
+            let config = Arc::new(super::exec::with_hostname(&actor.record));
+            let config =
+                actor.env.policy().complete(&actor.state.lease.with_link_environment(&config));
+            Ok(actor.run.as_mut().map(|run| {
+                run.probe_site
+                    .insert(ProbeSite { shim: run.shim.clone(), config, identity })
+                    .clone()
+            }))
+        }))
+    }
+}
+
+/// Inputs of the probing loop.
+pub(crate) struct Prober {
+    pub(crate) site: ProbeSite,
+    pub(crate) actor: Addr<ContainerActor>,
     pub(crate) run: u64,
     pub(crate) started: Timestamp,
     /// The container was already running when this engine started. Its health state is lost, so probe at once.
@@ -90,9 +126,11 @@ pub(crate) struct Prober {
 
 /// Probes until the container's run is over.
 pub(crate) async fn probe_loop(prober: Prober) {
-    let Some(check) = prober.config.healthcheck.clone() else {
+    let config = &prober.site.config;
+    let (Some(check), Some(cmd)) = (&config.healthcheck, command(config)) else {
         return;
     };
+    let limit = or(check.timeout_ns, TIMEOUT_DEFAULT);
     let mut status = HealthStatus::Starting;
     let mut at_once = prober.at_once;
     loop {
@@ -107,7 +145,7 @@ pub(crate) async fn probe_loop(prober: Prober) {
         if !std::mem::take(&mut at_once) {
             tokio::time::sleep(pause).await;
         }
-        let Some(probe) = run_probe(&prober, &check).await else { continue };
+        let Some(probe) = run_probe(&prober.site, cmd.clone(), limit).await else { continue };
         let done = ProbeDone { run: prober.run, probe };
         match prober.actor.send(done).await {
             Ok(Some(now)) => status = now,
@@ -118,15 +156,18 @@ pub(crate) async fn probe_loop(prober: Prober) {
 
 /// `None` if the shim is at fault or the container is paused. That says nothing about the program,
 /// and an unhealthy task would be replaced.
-async fn run_probe(prober: &Prober, check: &Healthcheck) -> Option<HealthProbe> {
+pub(crate) async fn run_probe(
+    site: &ProbeSite,
+    cmd: Vec<String>,
+    limit: Duration,
+) -> Option<HealthProbe> {
     let start = crate::clock::now();
-    let limit = or(check.timeout_ns, TIMEOUT_DEFAULT);
-    let trouble = prober.shim.trouble();
-    let (exit_code, output) = match probe_process(prober, limit).await {
+    let trouble = site.shim.trouble();
+    let (exit_code, output) = match probe_process(site, cmd, limit).await {
         Ok(result) => result,
         Err(reason) => {
             let troubled = trouble.has_changed().unwrap_or(false) || trouble.borrow().is_some();
-            if troubled || prober.shim.is_paused().await.unwrap_or(true) {
+            if troubled || site.shim.is_paused().await.unwrap_or(true) {
                 return None;
             }
             (PROBE_FAILED, reason)
@@ -135,13 +176,16 @@ async fn run_probe(prober: &Prober, check: &Healthcheck) -> Option<HealthProbe> 
     Some(HealthProbe { start, end: crate::clock::now(), exit_code, output })
 }
 
-async fn probe_process(prober: &Prober, limit: Duration) -> Result<(i32, String), String> {
-    let exec =
-        ExecConfig { cmd: command(&prober.config).unwrap_or_default(), ..ExecConfig::default() };
-    let process = crate::oci::exec_process(&prober.config, &exec, &prober.identity)
+async fn probe_process(
+    site: &ProbeSite,
+    cmd: Vec<String>,
+    limit: Duration,
+) -> Result<(i32, String), String> {
+    let exec = ExecConfig { cmd, ..ExecConfig::default() };
+    let process = crate::oci::exec_process(&site.config, &exec, &site.identity)
         .map_err(|err| err.to_string())?;
     let spec = ExecSpec { process, stdin: false, stdout: true, stderr: true };
-    let mut handle = prober.shim.probe(spec).await.map_err(|err| crate::error::chain(&err))?;
+    let mut handle = site.shim.probe(spec).await.map_err(|err| crate::error::chain(&err))?;
     let stdio = handle.stdio.take();
     let mut output = Vec::new();
     let finished = tokio::time::timeout(limit, async {

@@ -1,0 +1,94 @@
+//! `svc exec`, `svc cp` and `svc port-forward`: the commands for containers, through a tunnel to a task's node.
+
+use crate::args::container::{CpArgs, ExecArgs};
+use crate::args::service::PortForwardArgs;
+use crate::client::{Client, escaped};
+use crate::commands::{copy, print, run};
+use crate::error::{CliError, Result};
+use crate::json::text;
+use futures_util::future::join_all;
+use hyper::Method;
+use serde_json::Value;
+use std::net::SocketAddr;
+use std::time::Duration;
+use tokio::net::{TcpListener, TcpStream};
+
+/// Wait after a failure to accept a connection, for example without descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(500);
+
+pub(crate) async fn exec(client: &Client, args: ExecArgs) -> Result<()> {
+    let (inside, container) = enter(client, &args.container).await?;
+    run::exec(&inside, ExecArgs { container, ..args }).await
+}
+
+pub(crate) async fn cp(client: &Client, args: CpArgs) -> Result<()> {
+    let (inside, container) = enter(client, copy::remote(&args)?.0).await?;
+    copy::cp_with(&inside, &container, &args).await
+}
+
+/// Chooses the task once. Returns a client of its node, and its container.
+async fn enter(client: &Client, name: &str) -> Result<(Client, String)> {
+    if name.is_empty() {
+        return Err(CliError::EmptyName);
+    }
+    let task: Value = client.own(Method::GET, &format!("/tasks/{}", escaped(name))).json().await?;
+    Ok((client.of_task(text(&task["ID"])), text(&task["ContainerID"]).to_owned()))
+}
+
+pub(crate) async fn port_forward(client: &Client, args: PortForwardArgs) -> Result<()> {
+    let pairs = args.ports.iter().map(|text| ports(text)).collect::<Result<Vec<_>>>()?;
+    // A wrong name is an error now, and not with the first connection.
+    enter(client, &args.task).await?;
+    let (mut listeners, mut told) = (Vec::new(), String::new());
+    for (local, port) in pairs {
+        let place = SocketAddr::new(args.address, local);
+        let failed = || CliError::io(format!("listen on {place}"));
+        let listener = TcpListener::bind(place).await.map_err(failed())?;
+        let bound = listener.local_addr().map_err(failed())?;
+        told.push_str(&format!("Forwarding from {bound} to {}:{port}\n", args.task));
+        listeners.push(accept(client, &args.task, listener, port));
+    }
+    print(&told)?;
+    join_all(listeners).await;
+    Ok(())
+}
+
+/// The local port and the task's.
+fn ports(text: &str) -> Result<(u16, u16)> {
+    let (local, port) = text.split_once(':').unwrap_or((text, text));
+    let local = if local.is_empty() { Some(0) } else { local.parse().ok() };
+    local.zip(port.parse().ok().filter(|port| *port != 0)).ok_or_else(|| {
+        CliError::Usage(format!(
+            "invalid port \"{text}\": expected PORT, LOCAL:PORT or :PORT, for TCP"
+        ))
+    })
+}
+
+async fn accept(client: &Client, task: &str, listener: TcpListener, port: u16) {
+    loop {
+        match listener.accept().await {
+            Ok((stream, _)) => {
+                drop(tokio::spawn(forward(client.clone(), task.to_owned(), port, stream)))
+            }
+            Err(err) => {
+                CliError::io("accept a connection")(err).report();
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+            }
+        }
+    }
+}
+
+/// Each connection chooses its task anew, so forwarding goes on after an update.
+async fn forward(client: Client, task: String, port: u16, mut stream: TcpStream) {
+    let relayed = async {
+        let failed = || CliError::io(format!("forward a connection to {task}:{port}"));
+        stream.set_nodelay(true).map_err(failed())?;
+        let carrier = client.tunnel(&task, Some(port)).await?;
+        shoal_daemon::relay(&mut stream, Box::new(carrier)).await.map_err(failed())
+    };
+    if let Err(error) = relayed.await {
+        error.report();
+        // A reset, so that the program does not take a part for the whole. It fails if the program is gone.
+        drop(stream.set_zero_linger());
+    }
+}

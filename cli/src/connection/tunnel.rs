@@ -1,0 +1,25 @@
+//! The client's end of a tunnel to a task's node, as a plain connection.
+
+use super::dial::Stream;
+use futures_util::{StreamExt as _, stream};
+use std::io;
+use tokio::sync::oneshot;
+use tokio_util::io::{ReaderStream, StreamReader};
+
+const BUFFER_BYTES: usize = 64 << 10;
+
+/// A read fails where the way has broken: that must not look like the end of a program's output.
+pub(crate) fn through(carrier: Box<dyn Stream>) -> Box<dyn Stream> {
+    let (ours, mut theirs) = tokio::io::duplex(BUFFER_BYTES);
+    let (failure, mut failed) = oneshot::channel();
+    tokio::spawn(async move {
+        if shoal_daemon::relay(&mut theirs, Box::new(carrier)).await.is_err() {
+            // Before `theirs` is dropped, which ends the reading. Nobody may be left to tell.
+            drop(failure.send(io::Error::other("the connection to the task was lost")));
+        }
+    });
+    let (read, write) = tokio::io::split(ours);
+    let end = stream::poll_fn(move |_| failed.try_recv().ok().map(Err).into());
+    let read = StreamReader::new(ReaderStream::with_capacity(read, BUFFER_BYTES).chain(end));
+    Box::new(tokio::io::join(read, write))
+}

@@ -1,0 +1,23 @@
+//! A manager reaches into a task on any node ([`crate::rpc::Method::Reach`]). See docs/reach.md.
+
+use crate::{ContainerId, TaskId};
+use serde::{Deserialize, Serialize};
+
+/// Names the task of a container, as Docker does.
+pub const TASK_ID_LABEL: &str = "com.docker.swarm.task.id";
+
+/// The node answers with one `Result<(), RpcError>`. After that the call is a tunnel.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReachRequest {
+    pub task_id: TaskId,
+    pub target: Target,
+}
+
+/// The far end of a tunnel.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Target {
+    /// Docker's API, reduced to execs and files of the task's containers.
+    Api,
+    /// A TCP port inside a container of the task.
+    Port { container_id: ContainerId, port: u16 },
+}

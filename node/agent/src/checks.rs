@@ -1,0 +1,152 @@
+//! One probe of a container. Connections are made from the container's network namespace, and only to itself.
+//!
+//! The container's answers are hostile: they are read up to a bound, and a redirect is never followed.
+
+use crate::runtime::Finding;
+use bytes::Bytes;
+use shoal_engine::EngineHandle;
+use shoal_model::error::{chain, printable};
+use shoal_model::probe::Check;
+use std::time::Duration;
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+/// Most bytes of an answer that are read.
+const ANSWER_BYTES_MAX: u32 = 16 << 10;
+/// Characters of a container's own words in a reason.
+const QUOTE_CHARS_MAX: usize = 200;
+/// The rest of an HTTP response is read for this long: unread bytes make a reset, which servers log as an error.
+const REST_TIME_MAX: Duration = Duration::from_millis(100);
+const USER_AGENT: &str = "shoal-probe";
+
+pub(crate) async fn run(
+    engine: &EngineHandle,
+    container: &str,
+    check: &Check,
+    limit: Duration,
+) -> Finding {
+    let port = match check {
+        Check::Command(cmd) => {
+            return match engine.probe(container, cmd.clone(), limit).await {
+                Ok(done) => of_command(done.exit_code, &done.output),
+                Err(err) => Finding::Unknown(chain(&err)),
+            };
+        }
+        Check::Http { port, .. } | Check::Tcp { port } | Check::Grpc { port, .. } => *port,
+    };
+    let asked = async {
+        let stream = match engine.connect_inside(container, port).await {
+            Ok(Ok(stream)) => stream,
+            Ok(Err(err)) => return Finding::Failed(err.kind().to_string()),
+            Err(err) => return Finding::Unknown(chain(&err)),
+        };
+        let outcome = match check {
+            Check::Http { path, .. } => http(stream, port, path).await,
+            Check::Grpc { service, .. } => grpc(stream, port, service).await,
+            Check::Command(_) | Check::Tcp { .. } => Ok(()),
+        };
+        outcome.map_or_else(Finding::Failed, |()| Finding::Passed)
+    };
+    timeout(limit, asked)
+        .await
+        .unwrap_or_else(|_| Finding::Failed(format!("no answer in {limit:?}")))
+}
+
+fn of_command(exit_code: i32, output: &str) -> Finding {
+    match (exit_code, printable(output, QUOTE_CHARS_MAX)) {
+        (0, _) => Finding::Passed,
+        // It did not start, or did not end.
+        (..0, reason) => Finding::Failed(reason),
+        (code, output) if output.is_empty() => Finding::Failed(format!("exit code {code}")),
+        (code, output) => Finding::Failed(format!("exit code {code}: {output}")),
+    }
+}
+
+/// Passes with a status from 200 to 399.
+async fn http(mut stream: TcpStream, port: u16, path: &str) -> Result<(), String> {
+    let broken = |err: std::io::Error| err.kind().to_string();
+    let request = format!(
+        "GET {path} HTTP/1.1\r\nHost: localhost:{port}\r\nUser-Agent: {USER_AGENT}\r\n\
+         Accept: */*\r\nConnection: close\r\n\r\n"
+    );
+    stream.write_all(request.as_bytes()).await.map_err(broken)?;
+    let mut answer = BufReader::new(stream.take(ANSWER_BYTES_MAX.into()));
+    let mut is_interim = false;
+    let status = loop {
+        let mut line = Vec::new();
+        if answer.read_until(b'\n', &mut line).await.map_err(broken)? == 0 {
+            return Err("no HTTP response".to_owned());
+        }
+        match status_of(&line) {
+            Some(100..200) => is_interim = true,
+            Some(status) => break status,
+            None if is_interim => {}
+            None => return Err("the answer is not HTTP".to_owned()),
+        }
+    };
+    tokio::spawn(async move {
+        drop(
+            timeout(REST_TIME_MAX, tokio::io::copy_buf(&mut answer, &mut tokio::io::sink())).await,
+        );
+    });
+    if (200..400).contains(&status) { Ok(()) } else { Err(format!("HTTP status {status}")) }
+}
+
+fn status_of(line: &[u8]) -> Option<u16> {
+    let digits = line.strip_prefix(b"HTTP/1.")?.get(2..5)?;
+    std::str::from_utf8(digits).ok()?.parse().ok()
+}
+
+/// Passes if `grpc.health.v1.Health/Check` answers `SERVING`.
+async fn grpc(stream: TcpStream, port: u16, service: &str) -> Result<(), String> {
+    let broken = |err: h2::Error| format!("gRPC: {}", printable(&err.to_string(), QUOTE_CHARS_MAX));
+    let mut options = h2::client::Builder::new();
+    options.max_header_list_size(ANSWER_BYTES_MAX).enable_push(false);
+    let (mut client, connection) = options.handshake::<_, Bytes>(stream).await.map_err(broken)?;
+    let request =
+        http::Request::post(format!("http://localhost:{port}/grpc.health.v1.Health/Check"))
+            .header("content-type", "application/grpc")
+            .header("te", "trailers")
+            .header("user-agent", USER_AGENT)
+            .body(())
+            .map_err(|err| err.to_string())?;
+    let call = async {
+        std::future::poll_fn(|cx| client.poll_ready(cx)).await?;
+        let (response, mut body) = client.send_request(request, false)?;
+        // Not compressed, the message's length, and field 1 with the length of its text.
+        let length = service.len() as u8;
+        let message = [&[0, 0, 0, 0, length + 2, 0x0a, length], service.as_bytes()].concat();
+        body.send_data(message.into(), true)?;
+        let (head, mut body) = response.await?.into_parts();
+        // The window is never opened again, which bounds the answer.
+        let mut answer = Vec::new();
+        while let Some(chunk) = body.data().await.transpose()? {
+            answer.extend_from_slice(&chunk);
+        }
+        Ok(of_grpc(&body.trailers().await?.unwrap_or(head.headers), &answer))
+    };
+    // The call learns of the connection's end by itself.
+    let driven = async {
+        drop(connection.await);
+        std::future::pending().await
+    };
+    tokio::select! {
+        outcome = call => outcome.map_err(broken)?,
+        never = driven => never,
+    }
+}
+
+fn of_grpc(trailers: &http::HeaderMap, answer: &[u8]) -> Result<(), String> {
+    let status = trailers.get("grpc-status").and_then(|status| status.to_str().ok()?.parse().ok());
+    // After the prefix, field 1 is the state.
+    let reason = match (status, answer.get(5..7)) {
+        (Some(0_u32), Some([0x08, 1])) => return Ok(()),
+        (Some(0), _) => "gRPC: not serving",
+        (Some(5), _) => "gRPC: unknown service",
+        (Some(12), _) => "gRPC: no health service",
+        (Some(status), _) => return Err(format!("gRPC status {status}")),
+        (None, _) => "the answer is not gRPC",
+    };
+    Err(reason.to_owned())
+}

@@ -1,0 +1,177 @@
+//! Probes one container for as long as it runs, and says whether it is ready and whether it is dead.
+
+use crate::runtime::{Finding, TaskRuntime};
+use shoal_model::probe::{Check, ProbeKind, Schedule};
+use shoal_model::{ContainerId, TaskSpec};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+
+/// The first pause of a probe that has not passed yet. It grows with the container's age, up to the interval.
+const FIRST_PAUSE: Duration = Duration::from_millis(50);
+/// Each new reason is a write to the store. So a reason stays for a while, the longer the longer the trouble lasts.
+const REASON_KEPT_MIN: Duration = Duration::from_secs(1);
+const REASON_KEPT_MAX: Duration = Duration::from_secs(60);
+
+/// What the probes have concluded so far.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(crate) struct Conclusion {
+    /// Why the readiness probe keeps the task out of rotation. Empty before its first result.
+    pub(crate) unready: Option<String>,
+    /// Why the liveness probe has given the container up.
+    pub(crate) dead: Option<String>,
+}
+
+/// The probes of one container. They end when this is dropped.
+pub(crate) struct Probes {
+    conclusion: watch::Receiver<Conclusion>,
+    _loops: Vec<AbortOnDropHandle<()>>,
+}
+
+impl Probes {
+    /// `was_ready`: an earlier daemon has left the container in rotation. It stays there until it fails.
+    pub(crate) fn start(
+        runtime: &Arc<dyn TaskRuntime>,
+        spec: &TaskSpec,
+        id: ContainerId,
+        was_ready: bool,
+    ) -> Self {
+        let unready = (spec.readiness.is_some() && !was_ready).then(String::new);
+        let (sender, conclusion) = watch::channel(Conclusion { unready, dead: None });
+        let loops = spec.probes().filter_map(|(kind, probe)| {
+            // The managers have refused any other.
+            let check = Check::parse(&probe.check)?;
+            let mut judge = Judge::new(kind, probe.schedule(kind), was_ready);
+            let (runtime, sender, start) = (Arc::clone(runtime), sender.clone(), Instant::now());
+            Some(AbortOnDropHandle::new(tokio::spawn(async move {
+                loop {
+                    let finding = runtime.probe(id, &check, judge.schedule.timeout).await;
+                    sender.send_if_modified(|known| judge.take(finding, start.elapsed(), known));
+                    tokio::time::sleep(judge.pause(start.elapsed())).await;
+                }
+            })))
+        });
+        Self { conclusion, _loops: loops.collect() }
+    }
+
+    pub(crate) fn conclusion(&self) -> Conclusion {
+        self.conclusion.borrow().clone()
+    }
+
+    /// Waits for a conclusion that no earlier call has announced. Safe to cancel.
+    pub(crate) async fn changed(&mut self) {
+        if self.conclusion.changed().await.is_err() {
+            std::future::pending().await
+        }
+    }
+}
+
+/// Draws conclusions from the findings of one probe. Times count from the start of the probing.
+struct Judge {
+    kind: ProbeKind,
+    schedule: Schedule,
+    has_passed: bool,
+    /// In a row.
+    failures: u64,
+    passed_at: Duration,
+    reason_kept_until: Duration,
+}
+
+impl Judge {
+    fn new(kind: ProbeKind, schedule: Schedule, was_ready: bool) -> Self {
+        let has_passed = was_ready && kind == ProbeKind::Readiness;
+        let zero = Duration::ZERO;
+        Self { kind, schedule, has_passed, failures: 0, passed_at: zero, reason_kept_until: zero }
+    }
+
+    /// Returns whether the conclusion has changed.
+    fn take(&mut self, finding: Finding, now: Duration, conclusion: &mut Conclusion) -> bool {
+        let before = conclusion.clone();
+        let reason = match finding {
+            Finding::Passed => {
+                (self.has_passed, self.failures, self.passed_at) = (true, 0, now);
+                None
+            }
+            Finding::Failed(reason) => {
+                self.failures += u64::from(self.has_passed || now >= self.schedule.start_period);
+                Some(reason)
+            }
+            Finding::Unknown(reason) => Some(reason),
+        };
+        let has_failed = self.failures >= self.schedule.retries;
+        match (self.kind, reason) {
+            (ProbeKind::Liveness, Some(reason)) if has_failed => {
+                conclusion.dead.get_or_insert(reason);
+            }
+            (ProbeKind::Liveness, _) => {}
+            (ProbeKind::Readiness, None) => conclusion.unready = None,
+            (ProbeKind::Readiness, Some(reason)) => {
+                let is_news = match &conclusion.unready {
+                    None => has_failed,
+                    Some(old) => *old != reason && now >= self.reason_kept_until,
+                };
+                if is_news {
+                    let lasted = now.saturating_sub(self.passed_at);
+                    self.reason_kept_until = now + lasted.clamp(REASON_KEPT_MIN, REASON_KEPT_MAX);
+                    conclusion.unready = Some(reason);
+                }
+            }
+        }
+        *conclusion != before
+    }
+
+    /// A program that starts quickly is in rotation quickly, however long the interval is.
+    fn pause(&self, now: Duration) -> Duration {
+        match self.kind {
+            ProbeKind::Readiness if !self.has_passed => {
+                (now / 4).max(FIRST_PAUSE).min(self.schedule.interval)
+            }
+            ProbeKind::Readiness | ProbeKind::Liveness => self.schedule.interval,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_model::probe::Probe;
+
+    /// One finding a second: `+` passes, `?` is unknown, a letter fails for that reason. `.` is a good conclusion.
+    fn check(kind: ProbeKind, was_ready: bool, findings: &str, expected: &str) {
+        let start_period_ms = if kind == ProbeKind::Liveness { 3_000 } else { 0 };
+        let probe = Probe { retries: 2, start_period_ms, ..Probe::default() };
+        let mut judge = Judge::new(kind, probe.schedule(kind), was_ready);
+        let unready = (kind == ProbeKind::Readiness && !was_ready).then(String::new);
+        let mut conclusion = Conclusion { unready, dead: None };
+        let seen = findings.chars().zip(0..).map(|(letter, second)| {
+            let finding = match letter {
+                '+' => Finding::Passed,
+                '?' => Finding::Unknown("?".to_owned()),
+                _ => Finding::Failed(letter.to_string()),
+            };
+            judge.take(finding, Duration::from_secs(second), &mut conclusion);
+            conclusion.unready.clone().or(conclusion.dead.clone()).unwrap_or(".".to_owned())
+        });
+        assert_eq!(seen.collect::<String>(), expected, "{findings}");
+    }
+
+    #[test]
+    fn readiness_comes_with_one_success_and_goes_with_failures_in_a_row() {
+        check(ProbeKind::Readiness, false, "a+a+aa+", "a....a.");
+        check(ProbeKind::Readiness, true, "a+???aa", "......a");
+    }
+
+    #[test]
+    fn a_reason_that_keeps_changing_is_told_ever_less_often() {
+        check(ProbeKind::Readiness, false, "abcdefghij", "abcceeeeii");
+    }
+
+    #[test]
+    fn liveness_spares_a_starting_program_and_ignores_trouble_of_the_node() {
+        check(ProbeKind::Liveness, false, "aaaab+", "....bb");
+        check(ProbeKind::Liveness, false, "+ab", "..b");
+        check(ProbeKind::Liveness, false, "+a+a?????", ".........");
+    }
+}

@@ -1,0 +1,165 @@
+//! The node's side of `svc exec`, `svc cp` and `svc port-forward`: lets a manager into one task, and nowhere else.
+
+use crate::error::{ApiError, ApiResult, chain};
+use crate::tunnel::relay;
+use futures_util::future::BoxFuture;
+use http::StatusCode;
+use shoal_engine::EngineHandle;
+use shoal_model::reach::{ReachRequest, TASK_ID_LABEL, Target};
+use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_model::{ContainerId, TaskId};
+use shoal_transport::{RpcStream, StreamError};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::{TcpStream, UnixStream};
+use tokio::sync::{Semaphore, mpsc};
+
+/// Tunnels at a time. That leaves half of a manager's streams to logs and images.
+const TUNNELS_MAX: usize = 128;
+const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// Opens tunnels into the tasks of this node. The caller decides who may ask.
+#[derive(Clone)]
+pub struct TaskDoor {
+    engine: EngineHandle,
+    visits: mpsc::Sender<(Visitor, std::os::unix::net::UnixStream)>,
+    places: Arc<Semaphore>,
+}
+
+/// The connections to the API that come through a [`TaskDoor`].
+pub struct Visits(mpsc::Receiver<(Visitor, std::os::unix::net::UnixStream)>);
+
+/// A client that may only run programs in one task, and copy its files.
+#[derive(Clone)]
+pub(crate) struct Visitor {
+    engine: EngineHandle,
+    task_id: TaskId,
+}
+
+enum FarEnd {
+    Api(UnixStream),
+    Port(PortEnd),
+}
+
+/// Resets its connection unless the tunnel has ended well, so that the program does not take a part for the whole.
+struct PortEnd {
+    stream: TcpStream,
+    is_whole: bool,
+}
+
+impl TaskDoor {
+    /// The API's server must be given the second half.
+    pub fn new(engine: EngineHandle) -> (Self, Visits) {
+        let (visits, waiting) = mpsc::channel(1);
+        (Self { engine, visits, places: Arc::new(Semaphore::new(TUNNELS_MAX)) }, Visits(waiting))
+    }
+
+    /// Serves one call of `Method::Reach`. Dropping the future breaks the tunnel.
+    ///
+    /// # Errors
+    /// The call broke.
+    pub fn serve(&self, mut stream: RpcStream) -> BoxFuture<'_, Result<(), StreamError>> {
+        Box::pin(async move {
+            let Some(request) = stream.recv().await? else { return Ok(()) };
+            let place = self.places.try_acquire();
+            let opened = match place {
+                Ok(_) => self.open(request).await,
+                Err(_) => Err(refusal(format!("it has {TUNNELS_MAX} tunnels open: close some"))),
+            };
+            let end = match opened {
+                Ok(end) => end,
+                Err(error) => return stream.reply::<()>(&Err(error)).await,
+            };
+            stream.send(&Ok::<_, RpcError>(())).await?;
+            let (read, write) = stream.into_bytes().await?;
+            let carrier = Box::new(tokio::io::join(read, write));
+            let relayed = match end {
+                FarEnd::Api(mut socket) => relay(&mut socket, carrier).await,
+                FarEnd::Port(mut end) => {
+                    relay(&mut end.stream, carrier).await.inspect(|()| end.is_whole = true)
+                }
+            };
+            relayed.map_err(StreamError::Lost)
+        })
+    }
+
+    async fn open(
+        &self,
+        ReachRequest { task_id, target }: ReachRequest,
+    ) -> Result<FarEnd, RpcError> {
+        let visitor = Visitor { engine: self.engine.clone(), task_id };
+        let Target::Port { container_id, port } = target else {
+            let pair = UnixStream::pair().and_then(|(ours, theirs)| Ok((ours, theirs.into_std()?)));
+            let (ours, theirs) = pair.map_err(refusal)?;
+            self.visits
+                .send((visitor, theirs))
+                .await
+                .map_err(|_| refusal("its daemon is stopping"))?;
+            return Ok(FarEnd::Api(ours));
+        };
+        let denied = |err: ApiError| RpcError::new(ErrorCode::PermissionDenied, err.message());
+        visitor.owns(container_id).await.map_err(denied)?;
+        let container = container_id.to_string();
+        let connecting = self.engine.connect_inside(&container, port);
+        let answer = tokio::time::timeout(CONNECT_TIME_MAX, connecting).await;
+        let answer = answer.unwrap_or_else(|late| Ok(Err(late.into())));
+        match answer.map_err(|err| refusal(chain(&err)))? {
+            Ok(stream) => Ok(FarEnd::Port(PortEnd { stream, is_whole: false })),
+            Err(err) => Err(refusal(format!("port {port}: {}", err.kind()))),
+        }
+    }
+}
+
+fn refusal(reason: impl ToString) -> RpcError {
+    RpcError::new(ErrorCode::Unavailable, reason.to_string())
+}
+
+impl Drop for PortEnd {
+    fn drop(&mut self) {
+        if !self.is_whole {
+            // It only fails for a connection that is gone already.
+            drop(self.stream.set_zero_linger());
+        }
+    }
+}
+
+impl Visits {
+    /// The next connection, on the caller's runtime.
+    pub(crate) async fn next(&mut self) -> Option<(UnixStream, Option<Visitor>)> {
+        loop {
+            let (visitor, socket) = self.0.recv().await?;
+            match UnixStream::from_std(socket) {
+                Ok(socket) => return Some((socket, Some(visitor))),
+                Err(err) => tracing::warn!(%err, "a tunnel into a task was dropped"),
+            }
+        }
+    }
+}
+
+impl Visitor {
+    /// Checks a request by its path, which has no version. Only whole ids count, so the route finds what was checked.
+    pub(crate) async fn admit(&self, path: &str) -> ApiResult<()> {
+        let container_id = match path.split('/').collect::<Vec<_>>()[..] {
+            ["", "containers", id, "exec" | "archive"] => {
+                id.parse::<ContainerId>().ok().filter(|parsed| parsed.to_string() == id)
+            }
+            ["", "exec", id, "start" | "resize" | "json"] => {
+                Some(self.engine.exec_inspect(id).await?.container_id)
+            }
+            _ => None,
+        };
+        let closed =
+            "only the execs and files of a task's containers can be reached from another node";
+        self.owns(container_id.ok_or_else(|| ApiError::new(StatusCode::FORBIDDEN, closed))?).await
+    }
+
+    async fn owns(&self, id: ContainerId) -> ApiResult<()> {
+        let info = self.engine.inspect(&id.to_string()).await?;
+        if info.id == id && info.config.labels.get(TASK_ID_LABEL) == Some(&self.task_id.to_string())
+        {
+            return Ok(());
+        }
+        let text = format!("container {id} does not belong to task {}", self.task_id);
+        Err(ApiError::new(StatusCode::FORBIDDEN, text))
+    }
+}

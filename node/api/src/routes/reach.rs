@@ -1,0 +1,173 @@
+//! The manager's side of `svc exec`, `svc cp` and `svc port-forward`: finds the task, and joins the client to its node.
+
+use crate::cluster::{self, ask};
+use crate::error::{ApiError, ApiResult, chain};
+use crate::json::Json;
+use crate::request::Params;
+use crate::state::Api;
+use crate::tunnel::LINGER_MAX;
+use axum::Router;
+use axum::extract::{Path, Request, State};
+use axum::response::IntoResponse;
+use axum::routing::{get, post};
+use futures_util::future::{Either, select};
+use http::{StatusCode, header};
+use hyper::upgrade::OnUpgrade;
+use hyper_util::rt::TokioIo;
+use serde_json::json;
+use shoal_model::control::request::{GetNode, GetTask};
+use shoal_model::error::printable;
+use shoal_model::reach::{ReachRequest, Target};
+use shoal_model::rpc::RpcError;
+use shoal_model::{ContainerId, Node, NodeState, Task, TaskState};
+use shoal_transport::stream::{ReadHalf, Refused, StreamError, WriteHalf};
+use std::cmp::Reverse;
+use std::num::NonZeroU16;
+use std::pin::pin;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader};
+use tokio::time::timeout;
+
+/// Longer than a node waits for a task's port.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(20);
+/// A node's answer is at most an error message.
+const ANSWER_BYTES_MAX: usize = 4 << 10;
+const PASS_BYTES: usize = 64 << 10;
+
+pub(super) fn routes() -> Router<Api> {
+    Router::new()
+        .route("/shoal/v1/tasks/{name}", get(choose))
+        .route("/shoal/v1/tasks/{name}/tunnel", post(tunnel))
+}
+
+async fn choose(State(api): State<Api>, Path(name): Path<String>) -> ApiResult {
+    let (task, container_id) = find(&api, &name).await?;
+    let chosen = json!({
+        "ID": task.id.to_string(),
+        "Name": task.name(),
+        "ContainerID": container_id.to_string(),
+    });
+    Ok(Json(chosen).into_response())
+}
+
+/// The connection becomes a [tunnel](crate::tunnel) to `port` of the task, or else to its part of its node's API.
+async fn tunnel(
+    State(api): State<Api>,
+    Path(name): Path<String>,
+    params: Params,
+    mut request: Request,
+) -> ApiResult {
+    if !request.headers().contains_key(header::UPGRADE) {
+        return Err(ApiError::bad_request("a tunnel needs the header `Upgrade: tcp`"));
+    }
+    let (upgrade, port) = (hyper::upgrade::on(&mut request), params.number::<NonZeroU16>("port")?);
+    let (task, container_id) = find(&api, &name).await?;
+    let target = port.map_or(Target::Api, |port| Target::Port { container_id, port: port.get() });
+    let node = ask(&api, GetNode(task.node_id.unwrap_or_default())).await?.node;
+    let opening = open(&api, &node, ReachRequest { task_id: task.id, target });
+    let opened = timeout(ANSWER_TIME_MAX, opening).await;
+    let halves =
+        opened.unwrap_or_else(|_| Err("it does not answer".to_owned())).map_err(|why| {
+            let text =
+                format!("cannot reach `{}` on node `{}`: {why}", task.name(), node.display_name());
+            ApiError::unavailable(printable(&text, ANSWER_BYTES_MAX))
+        })?;
+    tokio::spawn(api.stopping.clone().run_until_cancelled_owned(join(upgrade, halves)));
+    let headers = [(header::CONNECTION, "Upgrade"), (header::UPGRADE, "tcp")];
+    Ok((StatusCode::SWITCHING_PROTOCOLS, headers).into_response())
+}
+
+async fn open(
+    api: &Api,
+    node: &Node,
+    request: ReachRequest,
+) -> Result<(ReadHalf, WriteHalf), String> {
+    if node.status.state == NodeState::Down {
+        return Err("the node is down".to_owned());
+    }
+    let addr = node.description.as_ref().and_then(|description| description.bulk_addr);
+    let addr = addr.ok_or("its address is not known")?;
+    let mut stream = api.cluster.reach(node.id, addr).await.map_err(|err| err.message)?;
+    let broken = |err| match err {
+        StreamError::Refused(Refused::UnknownMethod) => {
+            "its version of Shoal is too old for this: upgrade the node".to_owned()
+        }
+        StreamError::Refused(Refused::Access) => {
+            "it does not know this node as a manager".to_owned()
+        }
+        other => chain(&other),
+    };
+    stream.set_frame_bytes_max(ANSWER_BYTES_MAX);
+    stream.send(&request).await.map_err(broken)?;
+    let answer = stream.recv::<Result<(), RpcError>>().await.map_err(broken)?;
+    answer.ok_or("it hung up")?.map_err(|err| err.message)?;
+    stream.into_bytes().await.map_err(broken)
+}
+
+async fn join(upgrade: OnUpgrade, (mut from_node, mut to_node): (ReadHalf, WriteHalf)) {
+    let Ok(client) = upgrade.await else { return };
+    let (mut from_client, mut to_client) = tokio::io::split(TokioIo::new(client));
+    let up = pin!(async {
+        pass(&mut from_client, &mut to_node).await;
+        // A slow client may still be reading what a node has left.
+        pass(&mut from_client, &mut tokio::io::sink()).await;
+    });
+    // An end hangs up only when it is done with both directions.
+    match select(up, pin!(pass(&mut from_node, &mut to_client))).await {
+        Either::Left(((), down)) => drop(timeout(LINGER_MAX, down).await),
+        Either::Right(((), up)) => drop(timeout(LINGER_MAX, up).await),
+    }
+}
+
+/// Both ends notice a failure by themselves.
+async fn pass(from: &mut (dyn AsyncRead + Send + Unpin), to: &mut (dyn AsyncWrite + Send + Unpin)) {
+    drop(tokio::io::copy_buf(&mut BufReader::with_capacity(PASS_BYTES, from), to).await);
+    drop(to.shutdown().await);
+}
+
+/// The task that `SERVICE`, `SERVICE.SLOT`, `SERVICE.NODE` or a task's id stands for, and its container.
+async fn find(api: &Api, text: &str) -> ApiResult<(Task, ContainerId)> {
+    let candidates = candidates(api, text).await?.into_iter();
+    let started = candidates.filter_map(|task| {
+        let container_id = task.status.container.as_ref()?.container_id;
+        Some((task, container_id))
+    });
+    // An ended task still has files.
+    let best = started.max_by_key(|(task, _)| {
+        let (runs, stays) =
+            (task.status.state == TaskState::Running, task.desired == TaskState::Running);
+        (runs && stays, runs, task.status.ready, Reverse(task.slot), task.meta.created_at, task.id)
+    });
+    best.ok_or_else(|| {
+        ApiError::not_found(format!("`{text}` has no task with a container: see `shoal svc ps`"))
+    })
+}
+
+async fn candidates(api: &Api, text: &str) -> ApiResult<Vec<Task>> {
+    let is_missing = |err: &ApiError| err.status() == StatusCode::NOT_FOUND;
+    if let Ok(id) = text.parse() {
+        match ask(api, GetTask(id)).await {
+            Err(err) if is_missing(&err) => {}
+            found => return Ok(vec![found?]),
+        }
+    }
+    let (name, place) =
+        text.split_once('.').map_or((text, None), |(name, place)| (name, Some(place)));
+    let service = match cluster::service(api, name).await {
+        Err(err) if is_missing(&err) && place.is_none() => {
+            let task = cluster::task(api, text).await;
+            return Ok(vec![task.map_err(|other| if is_missing(&other) { err } else { other })?]);
+        }
+        found => found?.service,
+    };
+    let mut tasks = cluster::tasks(api, Some(service.id), None).await?;
+    match place.map(|place| (place, place.parse::<u64>())) {
+        None => {}
+        Some((_, Ok(slot))) => tasks.retain(|task| task.slot == slot),
+        Some((node, Err(_))) => {
+            let node_id = cluster::node(api, node).await?.node.id;
+            tasks.retain(|task| task.node_id == Some(node_id));
+        }
+    }
+    Ok(tasks)
+}

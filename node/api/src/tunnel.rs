@@ -1,0 +1,189 @@
+//! Carries a connection between a client and a task's node. The manager in between only passes the bytes on.
+//!
+//! Both ends speak alike. A frame begins with a number of four bytes, big endian: [`END`], [`TAKEN`], or the length of
+//! the data that follows. A direction ends only with `END`, so a broken way never looks like the end of the data. A
+//! sender waits when [`WINDOW_FRAMES`] are not yet `TAKEN`, so a slow reader holds up nothing but its own tunnel.
+//! This format is frozen, like all others between nodes.
+
+use crate::buildkit::grpc::Connection;
+use futures_util::future::BoxFuture;
+use std::io;
+use std::pin::pin;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
+use tokio::sync::{Mutex, Semaphore, mpsc};
+
+const END: u32 = 0;
+const TAKEN: u32 = u32::MAX;
+const HEAD_BYTES: usize = 4;
+const FRAME_BYTES_MAX: usize = 32 << 10;
+const WINDOW_FRAMES: usize = 16;
+/// How long one end of a tunnel that is over waits for the rest.
+pub(crate) const LINGER_MAX: Duration = Duration::from_secs(10);
+
+type Carrier = Box<dyn Connection>;
+type Plain<'a> = &'a mut dyn Connection;
+
+/// Joins `plain` to the other end of `carrier`, until both directions have ended.
+///
+/// # Errors
+/// The way broke, or `plain` did. The caller must let its peer know: what has arrived may be incomplete.
+pub fn relay(plain: Plain<'_>, carrier: Carrier) -> BoxFuture<'_, io::Result<()>> {
+    Box::pin(async move {
+        let (source, sink) = tokio::io::split(plain);
+        let (from_peer, to_peer) = tokio::io::split(carrier);
+        let (to_peer, window) = (Mutex::new(to_peer), Semaphore::new(WINDOW_FRAMES));
+        // The end needs a place too.
+        let (queue, queued) = mpsc::channel(WINDOW_FRAMES + 1);
+        let mut receiving = pin!(receive(from_peer, queue, &window));
+        let mut delivering = pin!(deliver(queued, sink, &to_peer));
+        let mut sending = pin!(send(source, &to_peer, &window));
+        let (mut delivered, mut sent) = (None, None);
+        while !matches!((&delivered, &sent), (Some(_), Some(_)) | (_, Some(Err(_)))) {
+            tokio::select! {
+                outcome = &mut delivering, if delivered.is_none() => delivered = Some(outcome),
+                outcome = &mut sending, if sent.is_none() => sent = Some(outcome),
+                is_whole = &mut receiving => return match delivered {
+                    Some(outcome) => outcome,
+                    None if is_whole => delivering.await,
+                    None => tokio::time::timeout(LINGER_MAX, delivering).await?,
+                },
+            }
+        }
+        // Closing with unread bytes could reset the carrier, and take the last of ours along. Delivery goes on,
+        // because it may hold the lock.
+        let closing = async {
+            drop(to_peer.lock().await.shutdown().await);
+            receiving.await
+        };
+        let rest = async {
+            if delivered.is_none() {
+                drop(delivering.await);
+            }
+        };
+        drop(tokio::time::timeout(LINGER_MAX, futures_util::future::join(closing, rest)).await);
+        delivered.into_iter().chain(sent).collect()
+    })
+}
+
+/// Reads until the peer hangs up or breaks the rules. Returns whether it has sent its end before.
+async fn receive(
+    mut from_peer: ReadHalf<Carrier>,
+    queue: mpsc::Sender<Vec<u8>>,
+    window: &Semaphore,
+) -> bool {
+    let mut is_whole = false;
+    while let Ok(head) = from_peer.read_u32().await {
+        if head == TAKEN && window.available_permits() < WINDOW_FRAMES {
+            window.add_permits(1);
+            continue;
+        }
+        if is_whole || head as usize > FRAME_BYTES_MAX {
+            break;
+        }
+        let mut data = vec![0; head as usize];
+        if from_peer.read_exact(&mut data).await.is_err() {
+            break;
+        }
+        // A closed queue means that `plain` takes no more. It may still have something to say.
+        if let Err(mpsc::error::TrySendError::Full(_)) = queue.try_send(data) {
+            break;
+        }
+        is_whole = head == END;
+    }
+    is_whole
+}
+
+async fn deliver(
+    mut queued: mpsc::Receiver<Vec<u8>>,
+    mut sink: WriteHalf<Plain<'_>>,
+    to_peer: &Mutex<WriteHalf<Carrier>>,
+) -> io::Result<()> {
+    while let Some(data) = queued.recv().await {
+        if data.is_empty() {
+            return sink.shutdown().await;
+        }
+        sink.write_all(&data).await?;
+        tell(to_peer, &TAKEN.to_be_bytes()).await;
+    }
+    Err(io::ErrorKind::UnexpectedEof.into())
+}
+
+async fn send(
+    mut source: ReadHalf<Plain<'_>>,
+    to_peer: &Mutex<WriteHalf<Carrier>>,
+    window: &Semaphore,
+) -> io::Result<()> {
+    let mut frame = vec![0; HEAD_BYTES + FRAME_BYTES_MAX];
+    loop {
+        window.acquire().await.map_err(io::Error::other)?.forget();
+        let length = source.read(&mut frame[HEAD_BYTES..]).await?;
+        frame[..HEAD_BYTES].copy_from_slice(&(length as u32).to_be_bytes());
+        tell(to_peer, &frame[..HEAD_BYTES + length]).await;
+        if length == 0 {
+            return Ok(());
+        }
+    }
+}
+
+/// A peer that is gone is noticed by [`receive`], once it has read what that peer has left.
+async fn tell(to_peer: &Mutex<WriteHalf<Carrier>>, frame: &[u8]) {
+    let mut to_peer = to_peer.lock().await;
+    if to_peer.write_all(frame).await.is_ok() {
+        drop(to_peer.flush().await);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::io::{DuplexStream, duplex};
+    use tokio::task::JoinHandle;
+
+    /// The user's side of a relay on `carrier`.
+    fn end(carrier: DuplexStream) -> (DuplexStream, JoinHandle<io::Result<()>>) {
+        let (user, mut plain) = duplex(FRAME_BYTES_MAX);
+        (user, tokio::spawn(async move { relay(&mut plain, Box::new(carrier)).await }))
+    }
+
+    #[tokio::test]
+    async fn one_direction_goes_on_while_the_other_is_stalled_and_after_it_has_ended() {
+        let (near, far) = duplex(100);
+        let ((client, near), (mut server, far)) = (end(near), end(far));
+        let data: Vec<u8> = (0..2_000_000_u32).map(|number| (number % 251) as u8).collect();
+        let ((mut answers, mut upload), sent) = (tokio::io::split(client), data.clone());
+        let uploading = tokio::spawn(async move {
+            upload.write_all(&sent).await.unwrap();
+            upload.shutdown().await.unwrap();
+        });
+        for byte in 0..200 {
+            server.write_u8(byte).await.unwrap();
+            assert_eq!(answers.read_u8().await.unwrap(), byte);
+        }
+        assert!(!uploading.is_finished());
+        let mut got = Vec::new();
+        server.read_to_end(&mut got).await.unwrap();
+        assert!(got == data);
+        server.write_all(b"bye").await.unwrap();
+        drop(server);
+        let mut last = String::new();
+        answers.read_to_string(&mut last).await.unwrap();
+        assert_eq!(last, "bye");
+        near.await.unwrap().unwrap();
+        far.await.unwrap().unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_broken_or_hostile_way_is_an_error() {
+        let flood = [0, 0, 0, 1, 7].repeat(WINDOW_FRAMES * 4);
+        for sent in [&[0, 0, 0, 1, 7][..], &[0, 0, 0, 2, 7], &[127, 0, 0, 0], &flood] {
+            let (near, mut far) = duplex(1000);
+            far.write_all(sent).await.unwrap();
+            if sent.len() == 5 {
+                far.shutdown().await.unwrap();
+            }
+            let (_user, near) = end(near);
+            assert!(near.await.unwrap().is_err(), "{sent:?}");
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! Looks at a running container from within: a connection to one of its ports, a command that probes it.
+
+use crate::config::NetworkMode;
+use crate::container::health::{GetProbeSite, run_probe};
+use crate::error::{EngineError, Result};
+use crate::handle::EngineHandle;
+use crate::info::{ContainerStatus, HealthProbe};
+use shoal_overlay_net::netns;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
+use tokio::net::{TcpSocket, TcpStream};
+
+impl EngineHandle {
+    /// Connects to a TCP port from the container's own network namespace: on loopback, or else on one of its addresses.
+    /// The inner error is the container's answer.
+    ///
+    /// # Errors
+    /// The container does not run, or this machine has no socket to spare. That says nothing about its program.
+    pub async fn connect_inside(&self, name: &str, port: u16) -> Result<io::Result<TcpStream>> {
+        let info = self.entry(name).await?.info();
+        let cannot = |why: &dyn std::fmt::Display| {
+            EngineError::conflict(format!("cannot connect to container {}: {why}", info.name))
+        };
+        let is_on_host = info.network_mode == NetworkMode::Host;
+        if info.state.status != ContainerStatus::Running {
+            return Err(cannot(&"it is not running"));
+        }
+        let ends = info.network.endpoints.iter();
+        let own = ends.flat_map(|end| [end.address.map(IpAddr::V4), end.ipv6.map(IpAddr::V6)]);
+        let loopback = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
+        let places: Vec<_> = loopback.into_iter().chain(own.flatten()).collect();
+        let mut first_failure = None;
+        for ip in places {
+            let socket = match &info.network.sandbox {
+                Some(path) => netns::tcp_socket_in(path.clone(), ip.is_ipv6()).await,
+                None if is_on_host && ip.is_ipv6() => TcpSocket::new_v6(),
+                None if is_on_host => TcpSocket::new_v4(),
+                None => return Err(cannot(&"it has no network of its own")),
+            };
+            let socket = match socket {
+                Err(err) if err.raw_os_error() == Some(libc::EAFNOSUPPORT) => continue,
+                other => other.map_err(|err| cannot(&err))?,
+            };
+            let place = SocketAddr::new(ip, port);
+            let failure = match socket.connect(place).await {
+                // A socket that happens to get the port that it dials is connected to itself.
+                Ok(stream) if stream.local_addr().is_ok_and(|own| own == place) => {
+                    io::ErrorKind::ConnectionRefused.into()
+                }
+                Ok(stream) => return Ok(stream.set_nodelay(true).map(|()| stream)),
+                Err(err) => err,
+            };
+            first_failure.get_or_insert(failure);
+        }
+        Ok(Err(first_failure.unwrap_or_else(|| io::ErrorKind::AddrNotAvailable.into())))
+    }
+
+    /// Runs a command as a health check is run: without events, and killed after `limit`.
+    ///
+    /// # Errors
+    /// The container does not run, or its shim is at fault. That says nothing about its program.
+    pub async fn probe(
+        &self,
+        name: &str,
+        cmd: Vec<String>,
+        limit: Duration,
+    ) -> Result<HealthProbe> {
+        let entry = self.controllable(name, "probe").await?;
+        let idle = || EngineError::conflict(format!("container {} is not running", entry.id));
+        let site = entry.ask(GetProbeSite).await?.ok_or_else(idle)?;
+        run_probe(&site, cmd, limit).await.ok_or_else(idle)
+    }
+}
