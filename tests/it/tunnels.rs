@@ -38,8 +38,12 @@ fn root_exec_and_cp_reach_a_task_on_any_node() {
             shoal svc exec $far nothing 2>/dev/null || echo $?
             shoal svc exec web.4 true 2>&1 | grep -c 'web.4. has no task'
 
-            head -c 6000000 /dev/urandom >big
+            head -c 2000000 /dev/urandom >big
+            # A client whose output is not read holds up no other, and loses nothing.
+            mkfifo stall; shoal svc exec -i $far cat <big >stall &
+            exec 3<stall; dd bs=1 count=1 <&3 >late 2>/dev/null
             shoal svc exec -i $far cat <big | cmp - big
+            cat <&3 >>late; wait $!; cmp late big
             mkdir -p tree/a; mv big tree/a; ln -s a/big tree/link
             shoal svc cp tree $far:/tmp
             shoal svc cp $far:/tmp/tree back

@@ -302,6 +302,8 @@ impl Endpoint {
         let config = self.client_config_for(identity).map_err(TransportError::Tls)?;
         let connection = self.connect(addr, config, true).await?;
         let peer = read_peer(&connection, addr)?;
+        // With a stranger's window, one answer that is not read would hold up all others.
+        connection.set_receive_window(VarInt::from_u32(self.0.options.window_bytes));
         Ok(Link {
             level_max: tls::level_max(&connection),
             connection,
