@@ -4,7 +4,7 @@ use crate::world::{CANDIDATES, NODES, World};
 use shoal_manager::netfeed;
 use shoal_manager::store::{State, check_invariants};
 use shoal_model::{
-    ClusterSpec, NodeRole, NodeState, ServiceId, ServiceMode, Task, TaskId, TaskState,
+    ClusterSpec, NodeRole, NodeState, ServiceId, ServiceMode, Task, TaskId, TaskState, Timestamp,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,6 +28,8 @@ pub struct Watch {
     unwanted: BTreeMap<TaskId, Duration>,
     /// Those of them whose node was down then: they are notified as soon as it is back.
     lost: BTreeSet<TaskId>,
+    /// The number of the run that each time of a scheduled job has got.
+    runs: BTreeMap<(ServiceId, Timestamp), u64>,
 }
 
 impl Watch {
@@ -82,6 +84,17 @@ impl Watch {
         }
     }
 
+    /// Leaders change and clocks jump, but no time gets a second run.
+    fn times_run_once(&mut self, world: &World, state: &State) {
+        for service in state.services() {
+            for run in service.runs.log.iter().filter(|run| run.request.is_none()) {
+                if *self.runs.entry((service.id, run.due)).or_insert(run.number) != run.number {
+                    world.trace().violation(format!("{} repeats {run:?}", service.spec.name));
+                }
+            }
+        }
+    }
+
     fn note_unwanted(&mut self, state: &State, now: Duration) {
         for task in state.tasks().filter(|task| task.desired > TaskState::Running) {
             if self.unwanted.contains_key(&task.id) {
@@ -124,6 +137,7 @@ impl Watch {
         for violation in check_invariants(&state) {
             trace.violation(format!("version {version}: {violation}"));
         }
+        self.times_run_once(world, &state);
         self.states.insert(version, state);
         while self.states.len() > STATES_KEPT_MAX {
             self.states.pop_first();
@@ -190,7 +204,7 @@ pub fn unwell(world: &World) -> Vec<String> {
         let name = &service.spec.name;
         if service.pending_delete {
             unwell.push(format!("{name} is not removed yet: {}", describe(world, &tasks)));
-        } else if !is_filled(&service.spec.mode, &tasks, world) {
+        } else if service.spec.schedule.is_none() && !is_filled(&service.spec.mode, &tasks, world) {
             let mode = &service.spec.mode;
             unwell.push(format!("{name} should be {mode:?}: {}", describe(world, &tasks)));
         }

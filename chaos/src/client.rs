@@ -12,9 +12,11 @@ use shoal_model::control::request::{
 use shoal_model::control::{ControlRequest, Request, Response};
 use shoal_model::network::{NetworkAttachment, NetworkSpec};
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
+use shoal_model::schedule::{Overlap, Schedule};
 use shoal_model::spec::{
-    EndpointMode, Mount, MountKind, OnPartition, PortConfig, Protocol, PublishMode,
+    EndpointMode, Job, Mount, MountKind, OnPartition, PortConfig, Protocol, PublishMode,
 };
+use shoal_model::zone::Zone;
 use shoal_model::{NetworkId, Service, ServiceId, ServiceMode, ServiceSpec};
 use shoal_transport::{CallError, Expect, call};
 use std::collections::BTreeMap;
@@ -208,7 +210,7 @@ impl Client {
     }
 
     /// Services of several kinds: replicated and global, fenced and not, with a volume, in a network, found by name, with
-    /// a port on every node.
+    /// a port on every node, with a schedule.
     fn spec(&mut self, number: u128) -> ServiceSpec {
         let mut spec = ServiceSpec {
             name: format!("service{number}"),
@@ -222,6 +224,11 @@ impl Client {
         spec.task.container.image = "busybox".to_owned();
         // An update of a global service waits this long on every node.
         spec.update.monitor_ns = 500_000_000;
+        if number % 8 == 2 {
+            let times = "@every 2s".to_owned();
+            spec.schedule = Some(Schedule { times, zone: Zone::named(""), overlap: Overlap::Skip });
+            spec.job = Some(Job { max_concurrent: 4 });
+        }
         if number.is_multiple_of(3) {
             spec.task.networks.push(NetworkAttachment { network_id: NETWORK, aliases: Vec::new() });
         }

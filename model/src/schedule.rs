@@ -274,3 +274,67 @@ impl Calendar {
 const fn has(bits: u64, value: u32) -> bool {
     bits >> value & 1 == 1
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BERLIN: &str = "CET-1CEST,M3.5.0,M10.5.0/3";
+
+    fn schedule(times: &str, zone: &str) -> Schedule {
+        Schedule { times: times.to_owned(), zone: Zone::named(zone), overlap: Overlap::Skip }
+    }
+
+    /// Each of `row` follows the one before. They are minutes in UTC.
+    fn check(times: &str, zone: &str, row: &str) {
+        let read = |text| Timestamp::from_rfc3339(&format!("20{text}:00Z")).unwrap();
+        let row: Vec<_> = row.split(' ').map(read).collect();
+        for pair in row.windows(2) {
+            let next = schedule(times, zone).next_after(pair[0]).unwrap();
+            assert_eq!(next.rfc3339(), pair[1].rfc3339(), "{times}");
+        }
+    }
+
+    #[test]
+    fn times_are_those_of_cron() {
+        check("*/20 9-10 * * *", "", "27-01-01T10:30 27-01-01T10:40 27-01-02T09:00");
+        check("0 0 * * MON-fri", "", "27-01-01T00:00 27-01-04T00:00");
+        check("0 0 * * 7", "", "27-01-01T00:00 27-01-03T00:00");
+        check("0 0 13 * 5", "", "27-01-02T00:00 27-01-08T00:00 27-01-13T00:00");
+        check("0 0 29 feb *", "", "28-02-29T00:00 32-02-29T00:00");
+        check("@monthly", "IST-5:30", "27-01-02T00:00 27-01-31T18:30");
+        check("0 23 * * *", "HST10", "27-01-02T01:00 27-01-02T09:00");
+        check("@every 2h", BERLIN, "27-01-01T00:30 27-01-01T02:00 27-01-01T04:00");
+        assert_eq!(schedule("@never", "").next_after(Timestamp(0)), None);
+    }
+
+    #[test]
+    fn daylight_saving_neither_drops_nor_repeats_a_daily_run() {
+        check("30 2 * * *", BERLIN, "27-03-27T01:30 27-03-28T01:30 27-03-29T00:30");
+        check("30 2 * * *", BERLIN, "27-10-30T00:30 27-10-31T00:30 27-11-01T01:30");
+    }
+
+    #[test]
+    fn an_hourly_job_keeps_its_pace_when_the_clocks_change() {
+        check("30 * * * *", BERLIN, "27-03-28T00:30 27-03-28T01:30 27-03-28T02:30");
+        check("30 * * * *", BERLIN, "27-10-30T23:30 27-10-31T00:30 27-10-31T01:30 27-10-31T02:30");
+    }
+
+    #[test]
+    fn bad_times_are_refused() {
+        let fields = ["60 * * * *", "* * 0 * *", "*/0 * * * *", "*/90 * * * *", "5-1 * * * *"];
+        let others = ["", "* * * *", "0 0 31 feb *", "@reboot", "@every 0s", "@every 1.5s"];
+        for times in fields.into_iter().chain(others) {
+            assert!(schedule(times, "").check_times().is_err(), "{times}");
+        }
+    }
+
+    #[test]
+    fn skipped_runs_do_not_push_the_running_one_out_of_the_log() {
+        let mut runs = Runs::default();
+        runs.add(Timestamp(0), None, Overlap::Skip);
+        runs.advance(RunState::Waiting, RunState::Running, Timestamp(0));
+        (1..100).for_each(|due| runs.add(Timestamp(due), None, Overlap::Skip));
+        assert_eq!((runs.log.len(), runs.log[0].state), (RUNS_KEPT_MAX, RunState::Running));
+    }
+}

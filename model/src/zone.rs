@@ -152,3 +152,49 @@ fn local_time(text: &str, year: i32) -> Option<i64> {
     };
     Some(date.and_hms_opt(0, 0, 0)?.and_utc().timestamp() + clock(time)?)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Timestamp;
+
+    #[test]
+    fn a_rule_gives_the_offset_on_both_sides_of_a_change() {
+        for (rule, change, before, after) in [
+            ("CET-1CEST,M3.5.0,M10.5.0/3", "2027-03-28T01:00:00Z", 60, 120),
+            ("CET-1CEST,M3.5.0,M10.5.0/3", "2027-10-31T01:00:00Z", 120, 60),
+            ("<+1030>-10:30<+11>-11,M10.1.0,M4.1.0", "2027-04-03T15:00:00Z", 660, 630),
+            ("<-02>2<-01>,M3.5.0/-1,M10.5.0/0", "2027-03-28T01:00:00Z", -120, -60),
+            ("IST-5:30", "2027-01-01T00:00:00Z", 330, 330),
+        ] {
+            let at = Timestamp::from_rfc3339(change).unwrap().seconds();
+            let minutes = |at| Zone::named(rule).offset_at(at).unwrap() / 60;
+            assert_eq!((minutes(at - 1), minutes(at)), (before, after), "{rule}");
+        }
+    }
+
+    #[test]
+    fn other_names_are_unknown() {
+        for name in ["Europe/Berlin", "UTC+2", "CET", "CET-1CEST", "CET-1CEST,M13.1.0,M1.1.0", "é"]
+        {
+            assert!(!Zone::named(name).is_known(), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_file_gives_its_changes_and_then_its_rule_and_a_part_of_one_gives_nothing() {
+        let header = |times: u32, types: u32| {
+            let counts = [0, 0, 0, times, types, 0].map(u32::to_be_bytes).concat();
+            [b"TZif2".as_slice(), &[0; 15], &counts].concat()
+        };
+        let (first, second) = (CHANGES_FROM_S + 10, CHANGES_FROM_S + 20);
+        let instants = [0, 5, first, second].map(i64::to_be_bytes).concat();
+        let kinds_and_types = vec![0, 1, 0, 1, 0, 0, 0, 7, 0, 0, 0, 0, 0, 9, 0, 0];
+        let file =
+            [header(0, 0), header(4, 2), instants, kinds_and_types, b"\nABC-1\n".to_vec()].concat();
+        let zone = Zone::from_tzif("x", &file).unwrap();
+        let offsets = [first - 1, first, second].map(|at| zone.offset_at(at).unwrap());
+        assert_eq!((offsets, zone.changes.len()), ([9, 7, 3_600], 3));
+        assert!((0..file.len()).all(|end| Zone::from_tzif("x", &file[..end]).is_none()));
+    }
+}

@@ -2,14 +2,14 @@
 
 use crate::harness::{TestCluster, eventually, with_cluster};
 use crate::socket::request;
-use crate::updates::{SLEEP, be_patient, containers, wait_for_update};
+use crate::updates::{SLEEP, containers, wait_for_update};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 #[test]
 fn root_plan_writes_nothing_and_names_the_nodes_that_the_tasks_then_get() {
     with_cluster(1, 1, async |test| {
-        be_patient(test);
+        test.allow_slow_restarts().await;
         let create = format!("--name web --replicas 3 --update-monitor 100ms -e V=1 {SLEEP}");
         let plan = test.shoal("manager1", &format!("svc create --plan {create}")).await;
         assert!(plan.starts_with("service web: create\n"), "{plan}");
@@ -52,7 +52,7 @@ fn root_plan_writes_nothing_and_names_the_nodes_that_the_tasks_then_get() {
 #[test]
 fn root_plan_of_several_services_uses_new_networks_and_secrets_and_the_room_of_removed_ones() {
     with_cluster(1, 0, async |test| {
-        be_patient(test);
+        test.allow_slow_restarts().await;
         let port = "-p mode=host,target=80,published=8080";
         test.shoal("manager1", &format!("svc create --name old {port} {SLEEP}")).await;
         let secret = json!({ "SecretName": "pw", "File": { "Name": "pw", "Mode": 0o400 } });
@@ -91,7 +91,7 @@ fn root_plan_of_several_services_uses_new_networks_and_secrets_and_the_room_of_r
 #[test]
 fn root_an_update_is_paused_aborted_and_found_in_the_history() {
     with_cluster(1, 0, async |test| {
-        be_patient(test);
+        test.allow_slow_restarts().await;
         let shoal = async |line: &str| test.shoal("manager1", line).await;
         let flags = "--replicas 2 --update-monitor 100ms -e V=1 -e SLOT={{.Task.Slot}}";
         shoal(&format!("svc create --name web {flags} {SLEEP}")).await;
@@ -131,7 +131,7 @@ fn root_an_update_is_paused_aborted_and_found_in_the_history() {
 #[test]
 fn root_a_scheduled_job_runs_when_asked_with_the_newest_secret_and_keeps_its_logs() {
     with_cluster(1, 0, async |test| {
-        be_patient(test);
+        test.allow_slow_restarts().await;
         let shoal = async |line: &str| test.shoal("manager1", line).await;
         let file = test.dir().join("word");
         std::fs::write(&file, "first\n").unwrap();
@@ -168,15 +168,16 @@ fn root_a_scheduled_job_runs_when_asked_with_the_newest_secret_and_keeps_its_log
 #[test]
 fn root_a_scheduled_job_runs_once_for_each_time_when_the_leader_dies() {
     with_cluster(3, 0, async |test| {
-        be_patient(test);
-        let (leader, other) = (test.leader("manager1").await, test.follower().await);
+        test.allow_slow_restarts().await;
+        let leader = test.leader("manager1").await;
+        let other = if leader == "manager1" { "manager2" } else { "manager1" };
         let line = format!(
             "svc create -d --name tick --constraint node.hostname=={other} \
              --mount type=bind,source={},target=/out",
             test.dir().display()
         );
         let rest = ["--schedule", "@every 1s", "busybox", "sh", "-c", "echo >>/out/ticks"];
-        let host = test.cluster().host(&other).unwrap();
+        let host = test.cluster().host(other).unwrap();
         host.shoal(line.split_whitespace().chain(rest)).await.unwrap();
         let ticks =
             |test: &TestCluster| std::fs::read(test.dir().join("ticks")).unwrap_or_default().len();
@@ -188,9 +189,9 @@ fn root_a_scheduled_job_runs_once_for_each_time_when_the_leader_dies() {
         wait_for(test, 1).await;
         test.cluster_mut().host_mut(&leader).unwrap().kill().await.unwrap();
         wait_for(test, ticks(test) + 2).await;
-        test.shoal(&other, "svc update -d --schedule @never tick").await;
+        test.shoal(other, "svc update -d --schedule @never tick").await;
         let runs = eventually("the last run has ended", async || {
-            let runs = test.shoal(&other, "svc runs tick --format {{.Due}}/{{.State}}").await;
+            let runs = test.shoal(other, "svc runs tick --format {{.Due}}/{{.State}}").await;
             if runs.contains("ing\n") { Err(runs) } else { Ok(runs) }
         })
         .await;
@@ -198,7 +199,7 @@ fn root_a_scheduled_job_runs_once_for_each_time_when_the_leader_dies() {
         assert_eq!(times.len(), runs.lines().count(), "{runs}");
         // Each run counts one iteration, after the first, which is none.
         let line = "svc inspect tick --format {{.JobStatus.JobIteration.Index}}";
-        assert_eq!(test.shoal(&other, line).await.trim(), (ticks(test) + 1).to_string(), "{runs}");
+        assert_eq!(test.shoal(other, line).await.trim(), (ticks(test) + 1).to_string(), "{runs}");
     });
 }
 

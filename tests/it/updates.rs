@@ -1,8 +1,6 @@
 //! Updates that go wrong, or meet machines that are off.
 
 use crate::harness::{TestCluster, eventually, with_cluster};
-use crate::socket::request;
-use serde_json::{Value, json};
 
 /// Sleeps without ignoring the stop signal: a busybox applet as process 1 would.
 pub(crate) const SLEEP: &str = "--stop-signal SIGKILL busybox sleep 100000";
@@ -125,18 +123,6 @@ fn replaces_the_only_task(options: &str) {
         let after = containers(test, "web").await;
         assert!(after.len() == 1 && after != before, "{before:?} became {after:?}");
     });
-}
-
-/// No node of a busy machine is declared down from now on.
-pub(crate) fn be_patient(test: &TestCluster) {
-    let accepted = (0..10).any(|_| {
-        let (_, swarm) = request(test, "GET /swarm", "");
-        let mut swarm: Value = serde_json::from_str(&swarm).unwrap();
-        swarm["Spec"]["Labels"] = json!({ "shoal.down-limit": "120s" });
-        let line = format!("POST /swarm/update?version={}", swarm["Version"]["Index"]);
-        request(test, &line, swarm["Spec"].to_string()).0 == 200
-    });
-    assert!(accepted, "the cluster's settings can't be changed");
 }
 
 pub(crate) async fn containers(test: &TestCluster, service: &str) -> Vec<String> {

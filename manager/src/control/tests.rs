@@ -2,6 +2,7 @@
 
 mod networks;
 mod secrets;
+mod steering;
 
 use super::ControlApi;
 use crate::consensus::{Consensus, Leadership, ProposeError};

@@ -1,6 +1,7 @@
 //! The loops against a small world: a state, real reconcilers, and agents that follow their assignments.
 
 mod convergence;
+mod cron;
 mod jobs;
 mod networks;
 mod running;

@@ -2,11 +2,13 @@
 
 use super::world::{Host, World};
 use shoal_model::network::NetworkAttachment;
+use shoal_model::schedule::{Overlap, Schedule};
 use shoal_model::service::UpdateStatus;
 use shoal_model::spec::{
     FailureAction, Healthcheck, Job, Mount, MountKind, OnPartition, PortConfig, PublishMode,
     RestartCondition, UpdateOrder,
 };
+use shoal_model::zone::Zone;
 use shoal_model::{
     Availability, Labels, NodeState, ServiceMode, ServiceSpec, TaskState, Timestamp,
 };
@@ -21,7 +23,7 @@ use std::time::Duration;
 /// `well NAME`, `fail|reject|complete NAME.SLOT`, `rebind NAME SLOT`, `wait SECONDS`, `lease SECONDS`, `history TASKS`,
 /// `leader` (loops start over), `mesh NODE` (it has a WireGuard key), `network NAME SUBNET`,
 /// `attach CONTAINER NODE NETWORK`, `detach CONTAINER`, `unconfirmed|confirmed` (what every node has applied), `leases NETWORK LEASES`, `addresses NETWORK N`,
-/// `= TASKS`, `refused NAME.SLOT TEXT`, `status NAME TEXT`, `state NAME STATE` (of its update), `containers N`.
+/// `= TASKS`, `refused NAME.SLOT TEXT`, `status NAME TEXT`, `state NAME STATE` (of its update), `runs NAME STATES`, `containers N`.
 pub(super) fn check(script: &str) {
     let mut world = World::new();
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
@@ -99,6 +101,12 @@ fn update_step(world: &World, words: &[&str], line: &str) -> bool {
             let service = world.service(name);
             let status = service.update_status.as_ref().map_or("", |s| s.message.as_str());
             assert_eq!(status, text.join(" "), "{line}");
+        }
+        ["runs", name, states @ ..] => {
+            let service = world.service(name);
+            let runs: Vec<_> =
+                service.runs.log.iter().map(|run| format!("{:?}", run.state)).collect();
+            assert_eq!(runs, states, "{line}");
         }
         ["state", name, state] => {
             let status = world.service(name).update_status.clone();
@@ -223,8 +231,21 @@ fn set(spec: &mut ServiceSpec, options: &[&str]) {
             ("monitor", seconds) => spec.update.monitor_ns = number(seconds) * 1_000_000_000,
             ("rollback", _) => spec.update.failure_action = FailureAction::Rollback,
             ("continue", _) => spec.update.failure_action = FailureAction::Continue,
-            (other, _) => panic!("no option {other}"),
+            (name, value) => set_times(spec, name, value),
         }
+    }
+}
+
+fn set_times(spec: &mut ServiceSpec, name: &str, seconds: &str) {
+    match name {
+        "deadline" => spec.update_deadline_ms = Some(seconds.parse::<u64>().unwrap() * 1_000),
+        "every" => {
+            let times = format!("@every {seconds}s");
+            spec.schedule = Some(Schedule { times, zone: Zone::named(""), overlap: Overlap::Skip });
+        }
+        "queue" => spec.schedule.as_mut().unwrap().overlap = Overlap::Queue,
+        "replace" => spec.schedule.as_mut().unwrap().overlap = Overlap::Replace,
+        other => panic!("no option {other}"),
     }
 }
 

@@ -282,6 +282,13 @@ impl World {
         self.settle();
     }
 
+    /// A manager whose clock is behind takes over.
+    pub(super) fn set_back(&mut self, time: Duration) {
+        self.now -= time;
+        self.restart_loops();
+        self.settle();
+    }
+
     pub(super) fn set_node_state(&mut self, node_id: NodeId, state: NodeState) {
         let status = NodeStatus { state, ..NodeStatus::default() };
         self.apply(vec![StoreAction::SetNodeStatus { node_id, status, description: None }]);
@@ -400,6 +407,7 @@ impl World {
 
     pub(super) fn add_service(&mut self, spec: ServiceSpec) {
         let mut service = testing::service(ServiceId::from_bits(self.ids.bits()), spec);
+        service.runs.handled_until = self.wall();
         let mut actions = allocator::service::fill(&self.state, &mut service).unwrap();
         actions.push(StoreAction::Create(Object::Service(Box::new(service))));
         self.apply(actions);

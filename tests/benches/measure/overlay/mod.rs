@@ -7,6 +7,7 @@ mod rolling;
 mod streams;
 mod tables;
 mod traffic;
+pub(crate) mod updates;
 mod visitors;
 mod wireguard_go;
 

@@ -1,0 +1,149 @@
+//! An update under load, in Shoal and in Docker Swarm: three hosts each, the same spec, server and clients.
+//!
+//! Clients look the service up for every request. Swarm has virtual addresses only on a kernel with IPVS, so both are
+//! also measured with `dnsrr`.
+
+use super::place::Place;
+use super::{IDLE, NETWORK, polite};
+use crate::api::{Api, list, until};
+use crate::hosts::Hosts;
+use anyhow::{Context as _, Result, anyhow};
+use serde_json::{Value, json};
+use std::net::Ipv4Addr;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+use tokio::net::{TcpStream, UdpSocket};
+
+const SERVICE: &str = "polite";
+const IMAGE: &str = "polite:latest";
+/// Swarm asks the image's registry before every task. This one refuses at once, so no time-out counts against it.
+const SWARM_IMAGE: &str = "127.0.0.1:5000/polite:latest";
+const HOSTS: u8 = 3;
+const BATCHES: usize = 5;
+const CLIENTS: usize = 4;
+/// Between two requests of a client.
+const PAUSE: Duration = Duration::from_millis(20);
+/// A request that takes longer has failed.
+const REQUEST_MAX: Duration = Duration::from_secs(3);
+/// Between two looks at all tasks.
+const LOOK_PERIOD: Duration = Duration::from_millis(100);
+
+/// `part` is `shoal`, `swarm`, or both if there is none. Swarm is measured if `dockerd` is installed.
+pub(crate) async fn measure(part: Option<&str>, replicas: Option<usize>) -> Result<()> {
+    for name in ["shoal", "swarm"].into_iter().filter(|name| part.is_none_or(|it| it == *name)) {
+        if name == "shoal" || Path::new("/usr/sbin/dockerd").exists() {
+            let mut hosts = Hosts::start(1, HOSTS - 1).await?;
+            let outcome = in_cluster(&mut hosts, name, replicas.unwrap_or(10)).await;
+            hosts.finish(outcome).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn in_cluster(hosts: &mut Hosts, name: &str, replicas: usize) -> Result<()> {
+    let api = if name == "shoal" {
+        hosts.join().await?;
+        hosts.api("manager1")?
+    } else {
+        hosts.become_swarm(HOSTS, "127.0.0.1:5000").await?
+    };
+    let image = if name == "shoal" { IMAGE } else { SWARM_IMAGE };
+    hosts.import_self(image).await?;
+    api.create_network(NETWORK).await?;
+    let mut idle = spec(IDLE, image, 1, "dnsrr");
+    idle["TaskTemplate"]["Placement"] = json!({ "Constraints": ["node.role==manager"] });
+    api.declare(&idle).await?;
+    let place = until("the clients' container runs", async || {
+        Ok(Some(Place::of_service(&api, IDLE, NETWORK).await?.place))
+    })
+    .await?;
+    let has_vips = name == "shoal" || Path::new("/proc/net/ip_vs").exists();
+    for mode in ["dnsrr", "vip"].into_iter().filter(|mode| has_vips || *mode != "vip") {
+        api.declare(&spec(SERVICE, image, replicas, mode)).await?;
+        wait_for_round(&api, replicas, "ROUND=0").await?;
+        let result = update(&api, &place, replicas).await?;
+        println!("{name}, {mode}, {replicas} replicas in {BATCHES} batches, stop-first: {result}");
+        api.remove_service(SERVICE).await?;
+    }
+    Ok(())
+}
+
+/// Swarm does not wait for `Monitor` between batches, and Shoal does. A short one makes them do the same.
+fn spec(name: &str, image: &str, replicas: usize, mode: &str) -> Value {
+    json!({
+        "Name": name,
+        "TaskTemplate": {
+            "ContainerSpec": { "Image": image, "Env": ["ROUND=0"] },
+            "Networks": [{ "Target": NETWORK }],
+        },
+        "Mode": { "Replicated": { "Replicas": replicas } },
+        "UpdateConfig": { "Parallelism": replicas.div_ceil(BATCHES), "Monitor": 100_000_000 },
+        "EndpointSpec": { "Mode": mode },
+    })
+}
+
+async fn update(api: &Api, place: &Place, replicas: usize) -> Result<String> {
+    let warm = place
+        .thread(async || until("the service answers", async || request().await.map(Some)).await);
+    tokio::task::spawn_blocking(|| warm.join()).await?.map_err(|_| anyhow!("a client died"))??;
+    let stop = Arc::new(AtomicBool::new(false));
+    let client = |_| {
+        let stop = Arc::clone(&stop);
+        place.thread(async move || {
+            let mut outcomes = Vec::new();
+            while !stop.load(Ordering::Relaxed) {
+                let asked = tokio::time::timeout(REQUEST_MAX, request()).await;
+                outcomes.push(asked.context("no answer").flatten().err());
+                tokio::time::sleep(PAUSE).await;
+            }
+            Ok(outcomes)
+        })
+    };
+    let clients: Vec<_> = (0..CLIENTS).map(client).collect();
+    let begin = Instant::now();
+    let updated = async {
+        let change =
+            |spec: &mut Value| spec["TaskTemplate"]["ContainerSpec"]["Env"] = json!(["ROUND=1"]);
+        api.redeclare(SERVICE, change).await?;
+        wait_for_round(api, replicas, "ROUND=1").await
+    };
+    let (updated, took) = (updated.await, begin.elapsed());
+    stop.store(true, Ordering::Relaxed);
+    updated?;
+    let mut outcomes = Vec::new();
+    for client in clients {
+        outcomes.extend(client.join().map_err(|_| anyhow!("a client died"))??);
+    }
+    let failed: Vec<_> = outcomes.iter().flatten().collect();
+    let first = failed.first().map(|err| format!(" (first: {err:#})")).unwrap_or_default();
+    Ok(format!("{took:.1?}, {} of {} requests failed{first}", failed.len(), outcomes.len()))
+}
+
+/// Asks the container's resolver, and then the last address of its answer.
+async fn request() -> Result<()> {
+    let socket = UdpSocket::bind("127.0.0.1:0").await?;
+    let header = [0, 1, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0, SERVICE.len() as u8];
+    let query = [&header, SERVICE.as_bytes(), &[0, 0, 1, 0, 1]].concat();
+    socket.send_to(&query, "127.0.0.11:53").await?;
+    let mut answer = [0; 4_096];
+    let length = socket.recv(&mut answer).await?;
+    let records = answer.get(query.len()..length).unwrap_or_default();
+    let address = Ipv4Addr::from(*records.last_chunk().context("the name has no address")?);
+    polite::ask(&mut TcpStream::connect((address, polite::PORT)).await?, true).await.map(drop)
+}
+
+async fn wait_for_round(api: &Api, replicas: usize, variable: &str) -> Result<()> {
+    until(&format!("all tasks have {variable}"), async || {
+        tokio::time::sleep(LOOK_PERIOD).await;
+        let filters = json!({ "service": [SERVICE], "desired-state": ["running"] });
+        let tasks = api.get("/tasks", &filters).await?;
+        let current = list(&tasks).iter().filter(|task| {
+            task["Status"]["State"] == "running"
+                && task["Spec"]["ContainerSpec"]["Env"][0] == variable
+        });
+        Ok((current.count() == replicas).then_some(()))
+    })
+    .await
+}
