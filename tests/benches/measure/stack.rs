@@ -38,7 +38,7 @@ async fn shoal(hosts: &Hosts, times: usize) -> Result<[Series; 2]> {
     hosts.join().await?;
     let nodes: Vec<_> =
         hosts.cluster.state.hosts.iter().map(|host| Api::new(host.socket())).collect();
-    repeat(hosts, &nodes, times, &["-d"], async |words| {
+    repeat(hosts, &nodes, IMAGE, times, &["-d"], async |words| {
         Ok(hosts.host("manager1")?.shoal(words).await.map(drop)?)
     })
     .await
@@ -46,17 +46,21 @@ async fn shoal(hosts: &Hosts, times: usize) -> Result<[Series; 2]> {
 
 async fn swarm(hosts: &mut Hosts, times: usize) -> Result<[Series; 2]> {
     hosts.become_swarm(NODES, "127.0.0.0/8").await?;
-    let (mut nodes, hosts) = (Vec::new(), &*hosts);
+    let (mut nodes, mut id, hosts) = (Vec::new(), String::new(), &*hosts);
+    let dir = &hosts.host("manager1")?.dir;
+    std::fs::write(dir.join("busybox.tar"), crate::busybox::busybox_root())?;
+    // Swarm asks a registry for every task unless the image is named by its id, which must be the same on all nodes.
+    let bring = r#"export DOCKER_HOST="unix://$0"; cd "$1"
+        [ -e saved.tar ] || { docker import busybox.tar "$2" >/dev/null; docker save -o saved.tar "$2"; }
+        docker load -i saved.tar >/dev/null; docker images -q --no-trunc "$2""#;
     for host in &hosts.cluster.state.hosts {
-        let (socket, archive) = (host.dir.join("docker.sock"), host.dir.join("busybox.tar"));
-        std::fs::write(&archive, crate::busybox::busybox_root())?;
-        let daemon = format!("unix://{}", socket.display());
-        host.run(["docker", "-H", &daemon, "import", &archive.display().to_string(), IMAGE])
-            .await?;
+        let socket = host.dir.join("docker.sock");
+        let [daemon, dir] = [&socket, dir].map(|path| path.display().to_string());
+        id = host.run(["sh", "-ec", bring, &daemon, &dir, IMAGE]).await?;
         nodes.push(Api::new(socket));
     }
     let daemon = format!("unix://{}", nodes[0].socket().display());
-    repeat(hosts, &nodes, times, &[], async |words| {
+    repeat(hosts, &nodes, id.trim(), times, &[], async |words| {
         let client = ["docker", "-H", &daemon];
         Ok(hosts.host("manager1")?.run(client.iter().chain(words)).await.map(drop)?)
     })
@@ -67,12 +71,13 @@ async fn swarm(hosts: &mut Hosts, times: usize) -> Result<[Series; 2]> {
 async fn repeat(
     hosts: &Hosts,
     nodes: &[Api],
+    image: &str,
     times: usize,
     detach: &[&str],
     client: impl AsyncFn(&[&str]) -> Result<()>,
 ) -> Result<[Series; 2]> {
     let file = hosts.host("manager1")?.dir.join("stack.yml");
-    std::fs::write(&file, compose_file())?;
+    std::fs::write(&file, compose_file(image))?;
     let file = file.display().to_string();
     let [mut deployed, mut removed] = [Series::new(), Series::new()];
     for number in 0..=times {
@@ -104,9 +109,9 @@ async fn repeat(
     Ok([deployed, removed])
 }
 
-fn compose_file() -> String {
+fn compose_file(image: &str) -> String {
     let service = json!({
-        "image": IMAGE,
+        "image": image,
         "command": "sleep 100000",
         "stop_signal": "SIGKILL",
         "deploy": { "replicas": REPLICAS_EACH, "endpoint_mode": "dnsrr" },
