@@ -248,6 +248,7 @@ impl Client {
         if number % 5 == 4 {
             spec.task.placement.constraints.push(format!("node.hostname!={}", host(LEAVER)));
             spec.task.container.mounts.push(Mount {
+                options: Default::default(),
                 kind: MountKind::Volume {
                     name: format!("data{number}"),
                     driver: String::new(),

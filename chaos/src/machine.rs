@@ -6,7 +6,7 @@ use crate::overlay::FakeOverlay;
 use crate::world::{self, World};
 use async_trait::async_trait;
 use shoal_agent::{AgentClock, AgentDisk, AgentHandle, NetworkSink, TaskRuntime};
-use shoal_daemon::{KnownManagers, Machine, Overlay, PortError, PortOptions, Ports};
+use shoal_daemon::{KnownManagers, Machine, MeshPlace, Overlay, PortError, PortOptions, Ports};
 use shoal_manager::consensus::{IdSource, WallClock};
 use shoal_manager::raft::{Disk, Placement};
 use shoal_model::network::{WireGuardBackend, WireGuardDescription};
@@ -14,7 +14,6 @@ use shoal_model::{NodeDescription, NodeId, Resources};
 use shoal_transport::join::AnonymousConnector;
 use shoal_transport::{Connector, IdentityHandle, ca};
 use std::io;
-use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use tokio::task::AbortHandle;
@@ -54,8 +53,7 @@ impl Machine for SimulatedMachine {
 
     async fn start_overlay(
         &self,
-        node_id: NodeId,
-        _: SocketAddr,
+        MeshPlace { node_id, .. }: MeshPlace,
         _: Arc<dyn Connector>,
         _: KnownManagers,
     ) -> Arc<dyn Overlay> {

@@ -35,6 +35,7 @@ pub(crate) async fn run(world: World, number: u64) -> Result<(), Box<dyn Error>>
             advertise: None,
             hostname: host(number),
             engine_labels: Vec::new(),
+            bulk_port: None,
             generic_resources: Default::default(),
         };
         let daemon =
@@ -110,6 +111,7 @@ fn invitation(world: &World, number: u64) -> Option<JoinOptions> {
     Some(JoinOptions {
         listen_addr: String::new(),
         advertise_addr: String::new(),
+        data_path_addr: String::new(),
         remote_addrs: managers.map(|manager| addr(manager).to_string()).collect(),
         token: Redacted(token),
         availability: Availability::Active,

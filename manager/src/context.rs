@@ -3,6 +3,7 @@
 use crate::consensus::{Consensus, IdSource, WallClock};
 use crate::netfeed::NetFeeds;
 use crate::store::Store;
+use shoal_transport::IdentityHandle;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
@@ -13,6 +14,8 @@ pub struct Context {
     pub consensus: Arc<dyn Consensus>,
     pub clock: Arc<dyn WallClock>,
     pub ids: Arc<dyn IdSource>,
+    /// This manager's own certificate, which it shows to an external authority.
+    pub identity: IdentityHandle,
     /// They serve while the dispatcher does.
     pub netfeeds: NetFeeds,
     /// Ends the background work of the holder.
@@ -32,6 +35,7 @@ impl Context {
             consensus,
             clock,
             ids,
+            identity: IdentityHandle::new(None),
             netfeeds: NetFeeds::new(),
             cancel: CancellationToken::new(),
         }

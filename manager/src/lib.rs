@@ -8,6 +8,7 @@ pub mod context;
 pub mod control;
 pub mod dispatcher;
 mod images;
+mod issuer;
 pub mod loops;
 pub mod manager;
 pub mod netfeed;

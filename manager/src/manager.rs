@@ -12,6 +12,7 @@ mod recovery;
 mod system;
 #[cfg(test)]
 mod tests;
+mod ticks;
 
 pub use bootstrap::{Founding, FoundingError, FoundingRequest, found};
 pub use member::{RecordError, forget};
@@ -33,7 +34,8 @@ use crate::role_manager::RoleManager;
 use crate::store::{State, Store};
 use futures_util::future::BoxFuture;
 use member::MemberRecord;
-use shoal_model::command::StoreAction;
+use shoal_model::cluster::RaftTicks;
+use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::GetCluster;
 use shoal_model::control::{RenewRequest, Response as _};
 use shoal_model::rpc::RpcError;
@@ -44,6 +46,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use ticks::TicksFile;
 use tokio_util::task::TaskTracker;
 
 /// How long a shutdown waits for loops and sessions to end.
@@ -60,6 +63,7 @@ pub struct ManagerOptions {
     pub advertise: SocketAddr,
     /// How to begin.
     pub start: Start,
+    /// With the default ticks.
     pub timing: Timing,
     /// Where Raft runs.
     pub placement: Placement,
@@ -121,17 +125,25 @@ impl Manager {
     ) -> BoxFuture<'static, Result<ManagerHandle, ManagerError>> {
         Box::pin(async move {
             let record = MemberRecord::load(&*options.disk, &options.data_dir)?;
+            let path = options.data_dir.join(ticks::FILE_NAME);
+            let ticks = TicksFile { disk: Arc::clone(&options.disk), path };
             let raft_id = match (&options.start, record) {
                 (Start::Found(_), Some(_)) => {
                     return Err(ManagerError::Occupied { path: options.data_dir });
                 }
-                (Start::Found(_), None) => {
+                (Start::Found(first), None) => {
                     // The leftovers of an interrupted attempt are not a cluster.
                     forget(&*options.disk, &options.data_dir)?;
+                    for action in first.iter().flatten() {
+                        if let StoreAction::Create(Object::Cluster(cluster)) = action {
+                            ticks.save(cluster.spec.raft_ticks);
+                        }
+                    }
                     bootstrap::FIRST_RAFT_ID
                 }
                 (Start::Join(_), Some(record)) => record.raft_id,
                 (Start::Join(managers), None) => {
+                    ticks.save(ticks::ask(&*options.connector, managers).await.unwrap_or_default());
                     let raft_id = place::ask(
                         &*options.connector,
                         managers,
@@ -144,7 +156,7 @@ impl Manager {
                 }
             };
             let store = Store::new();
-            let raft = start_raft(&options, raft_id, &store).await?;
+            let raft = start_raft(&options, raft_id, ticks.load(), &store).await?;
             if let Start::Found(first) = options.start {
                 if let Err(err) = raft.bootstrap(first).await {
                     raft.shutdown().await;
@@ -153,7 +165,10 @@ impl Manager {
                 // The record is written last, so a crash before this point founds no cluster.
                 MemberRecord { raft_id }.save(&*options.disk, &options.data_dir)?;
             }
-            let context = Context::new(store, Arc::new(raft.clone()), options.clock, options.ids);
+            let context = Context {
+                identity: options.connector.own_identity(),
+                ..Context::new(store, Arc::new(raft.clone()), options.clock, options.ids)
+            };
             let handle = ManagerHandle::new(
                 raft,
                 raft_id,
@@ -161,7 +176,7 @@ impl Manager {
                 options.connector,
                 (options.node_id, options.advertise),
             );
-            handle.spawn_loops();
+            handle.spawn_loops(ticks);
             Ok(handle)
         })
     }
@@ -170,8 +185,13 @@ impl Manager {
 async fn start_raft(
     options: &ManagerOptions,
     raft_id: RaftNodeId,
+    ticks: RaftTicks,
     store: &Store,
 ) -> Result<RaftHandle, ManagerError> {
+    let timing = options.timing.scaled(ticks);
+    if ticks != RaftTicks::default() {
+        tracing::info!(heartbeat = ?timing.heartbeat, lease = ?timing.election_max, "Raft uses the cluster's ticks");
+    }
     RaftHandle::start(RaftOptions {
         // Ids are never used twice: neither is a log.
         data_dir: options.data_dir.join(member::log_dir_name(raft_id)),
@@ -179,7 +199,7 @@ async fn start_raft(
         node_id: options.node_id,
         advertise: options.advertise,
         key: options.key.clone(),
-        timing: options.timing,
+        timing,
         snapshot_interval_entries: ClusterSpec::default().snapshot_interval_entries,
         connector: Arc::clone(&options.connector),
         disk: Arc::clone(&options.disk),
@@ -290,8 +310,12 @@ impl ManagerHandle {
     ///
     /// # Errors
     /// The store does not know the key as a manager's, or holds no cluster yet.
-    pub fn renew_own(&self, request: &RenewRequest, root_der: &[u8]) -> Result<Vec<u8>, RpcError> {
-        let renewed = self.parts.ca.renew_own(request, root_der);
+    pub async fn renew_own(
+        &self,
+        request: &RenewRequest,
+        root_der: &[u8],
+    ) -> Result<Vec<u8>, RpcError> {
+        let renewed = self.parts.ca.renew_own(request, root_der).await;
         renewed.map_err(|failure| failure.error)
     }
 
@@ -324,7 +348,7 @@ impl ManagerHandle {
         })
     }
 
-    fn spawn_loops(&self) {
+    fn spawn_loops(&self, ticks: TicksFile) {
         let parts = &self.parts;
         parts.tasks.spawn(loops::run_while_leading(parts.context.clone()));
         let dispatcher = parts.dispatcher.clone();
@@ -334,19 +358,24 @@ impl ManagerHandle {
         parts.tasks.spawn(async move { roles.run(cancel).await });
         // The tasks hold the parts, and end when the parts are shut down.
         let handle = self.clone();
-        parts.tasks.spawn(async move { handle.follow_settings().await });
+        parts.tasks.spawn(async move { handle.follow_settings(ticks).await });
         let handle = self.clone();
         parts.tasks.spawn(async move { handle.announce().await });
     }
 
-    /// Keeps Raft's snapshot interval in line with the cluster's settings.
-    async fn follow_settings(&self) {
+    /// Keeps Raft in line with the cluster's settings.
+    async fn follow_settings(&self, file: TicksFile) {
+        let mut saved = file.load();
         let mut watcher = self.store().watch();
         loop {
             if let Some(cluster) = self.store().view().cluster() {
                 let entries = cluster.spec.snapshot_interval_entries;
                 self.parts.raft.set_snapshot_interval(entries);
                 self.parts.raft.set_entries_kept(cluster.spec.log_entries_kept);
+                self.parts.raft.set_old_snapshots_kept(cluster.spec.old_snapshots_kept);
+                if std::mem::replace(&mut saved, cluster.spec.raft_ticks) != saved {
+                    file.save(saved);
+                }
             }
             tokio::select! {
                 item = watcher.next() => if item.is_none() { return },

@@ -49,6 +49,51 @@ pub struct ClusterSpec {
     /// A change of this number replaces the certificate authority.
     #[serde(default, with = "Setting::<3, 61>")]
     pub force_rotate: u64,
+    /// Services that sign certificates instead of the managers, tried in order.
+    #[serde(default, with = "Setting::<3, 121>")]
+    pub external_cas: Vec<ExternalCa>,
+    /// A manager reads them when it starts.
+    #[serde(default, with = "Setting::<3, 122>")]
+    pub raft_ticks: RaftTicks,
+    /// Snapshots that each manager keeps beside its newest one.
+    #[serde(default, with = "Setting::<3, 123>")]
+    pub old_snapshots_kept: u64,
+}
+
+/// A service that signs certificates, in CFSSL's protocol.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExternalCa {
+    pub url: String,
+    pub options: Labels,
+    /// DER of the root that it signs with; `None`: [`Cluster::root_ca`].
+    pub root_der: Option<Vec<u8>>,
+}
+
+/// Raft's times, in ticks of 50 ms.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RaftTicks {
+    /// About how long a leader may be silent before it is replaced.
+    pub election: u32,
+    /// Between two signs of life of the leader.
+    pub heartbeat: u32,
+}
+
+impl Default for RaftTicks {
+    fn default() -> Self {
+        Self { election: 10, heartbeat: 1 }
+    }
+}
+
+impl RaftTicks {
+    /// The field that is wrong, and the rule. The bounds let managers with the old and the new ticks keep a leader.
+    pub fn objection(self) -> Option<(&'static str, &'static str)> {
+        if !(1..=4).contains(&self.heartbeat) {
+            return Some(("Raft.HeartbeatTick", "must be between 1 and 4"));
+        }
+        let fits = (5.max(self.heartbeat * 4)..=200).contains(&self.election);
+        let rule = "must be between 5 and 200, and at least four times `HeartbeatTick`";
+        (!fits).then_some(("Raft.ElectionTick", rule))
+    }
 }
 
 /// A `stop` task may overrun its lease by this, in milliseconds, before its replacement starts.
@@ -85,6 +130,9 @@ impl Default for ClusterSpec {
             data_path_port: None,
             autolock: false,
             force_rotate: 0,
+            external_cas: Vec::new(),
+            raft_ticks: RaftTicks::default(),
+            old_snapshots_kept: 0,
         }
     }
 }
@@ -105,8 +153,15 @@ impl<T> fmt::Debug for Redacted<T> {
 pub struct RootCa {
     /// DER of the root certificate.
     pub certificate_der: Vec<u8>,
-    /// PKCS#8 DER of its key.
+    /// PKCS#8 DER of its key; empty if only an [`ExternalCa`] has it.
     pub key_der: Redacted<Vec<u8>>,
+}
+
+impl RootCa {
+    /// Whether the managers can sign with it themselves.
+    pub fn has_key(&self) -> bool {
+        !self.key_der.0.is_empty()
+    }
 }
 
 /// A change of the certificate authority. A step ends when every node has reported its [`Trust`], so any two nodes
@@ -198,6 +253,13 @@ impl Cluster {
             root_der: self.root_ca.certificate_der.clone(),
             other_root_der: other.map(|other| other.certificate_der.clone()),
         }
+    }
+
+    /// The services that sign for `root`.
+    pub fn external_cas_of<'a>(&'a self, root: &'a RootCa) -> impl Iterator<Item = &'a ExternalCa> {
+        let current = &self.root_ca.certificate_der;
+        let all = self.spec.external_cas.iter();
+        all.filter(move |it| *it.root_der.as_ref().unwrap_or(current) == root.certificate_der)
     }
 
     /// Changes the settings.

@@ -18,6 +18,7 @@ pub mod id;
 pub mod images;
 pub mod level;
 mod meta;
+pub mod mount;
 pub mod netstate;
 pub mod network;
 pub mod node;

@@ -4,10 +4,11 @@
 //! of IPv4 addresses; an IPv6 address follows from the IPv4 address of the same endpoint (see [`Subnets::ipv6_of`]),
 //! so that one lease serves both families.
 
+use crate::codec::Setting;
 use crate::{ContainerId, Labels, Meta, NetworkId, NodeId};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// The option of an attachment with `net.FAMILY.GROUP.IFNAME.KEY=VALUE,…`.
@@ -68,6 +69,57 @@ pub struct NetworkSpec {
     /// Addresses that the user asks for; empty: from the cluster's pools.
     pub ipam: Vec<IpamConfig>,
     /// Driver options as the user wrote them, for `network inspect`.
+    pub options: Labels,
+    /// It is no overlay: each node makes a network of its own from this. It then has a placeholder for its subnets.
+    #[serde(default, with = "Setting::<3, 124>")]
+    pub local: Option<LocalDefinition>,
+}
+
+/// The label of a node's own network that stands for a network of the cluster. Its value is that network's id.
+pub const CLUSTER_NETWORK_LABEL: &str = "com.docker.swarm.network.id";
+
+/// The driver of a network that does not span hosts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LocalDriver {
+    Bridge,
+    Macvlan,
+    Ipvlan,
+}
+
+impl LocalDriver {
+    /// The word in Docker's API.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Bridge => "bridge",
+            Self::Macvlan => "macvlan",
+            Self::Ipvlan => "ipvlan",
+        }
+    }
+}
+
+/// All that a node needs to make its own instance of a network.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LocalDefinition {
+    pub driver: LocalDriver,
+    /// The network on each node that has the subnets and options; empty: they are here.
+    pub config_from: String,
+    /// Each with its reserved addresses, by name.
+    pub pools: Vec<(IpamConfig, BTreeMap<String, IpAddr>)>,
+    pub options: Labels,
+    pub internal: bool,
+    /// `None`: as the options say.
+    pub ipv6: Option<bool>,
+}
+
+/// A network with a [`LocalDefinition`] that the tasks of a service are in. Networks never change, so tasks carry a copy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LocalAttachment {
+    pub network_id: NetworkId,
+    pub name: String,
+    pub definition: LocalDefinition,
+    /// Additional names of the tasks in this network.
+    pub aliases: Vec<String>,
+    /// Docker's `DriverOpts`.
     pub options: Labels,
 }
 

@@ -105,6 +105,9 @@ pub struct NodeDescription {
     /// The roots that it has on its disk.
     #[serde(default, with = "Added::<3, 64>")]
     pub trust: Option<Trust>,
+    /// Where others reach its WireGuard, if not at the address of its control port.
+    #[serde(default, with = "Added::<3, 120>")]
+    pub data_path_addr: Option<IpAddr>,
 }
 
 /// Whether managers hear from a node.
@@ -190,6 +193,15 @@ impl Node {
     /// The units of a generic resource that it has.
     pub fn generic_resource(&self, kind: &str) -> Option<&GenericResource> {
         self.description.as_ref()?.generic_resources.get(kind)
+    }
+
+    /// How many units it has of a kind, or of `KIND=NAME`.
+    pub fn generic_count(&self, key: &str) -> u64 {
+        match key.split_once('=').map(|(kind, name)| (self.generic_resource(kind), name)) {
+            None => self.generic_resource(key).map_or(0, GenericResource::count),
+            Some((Some(GenericResource::Named(names)), name)) => names.contains(name).into(),
+            Some(_) => 0,
+        }
     }
 
     /// Takes new tasks: heard of, active.

@@ -56,6 +56,16 @@ impl GenericResource {
     }
 }
 
+/// What reservations take of a node. A unit that is reserved by name, `KIND=NAME`, also counts for its kind.
+pub fn generic_needs(reserved: &BTreeMap<String, u64>) -> BTreeMap<String, u64> {
+    let mut needs = reserved.clone();
+    for (kind, _) in reserved.keys().filter_map(|key| key.split_once('=')) {
+        let count = needs.entry(kind.to_owned()).or_default();
+        *count = count.saturating_add(1);
+    }
+    needs
+}
+
 /// Whether `text` can be a kind. It becomes part of a variable's name.
 pub fn is_generic_kind(text: &str) -> bool {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./".contains(&byte);

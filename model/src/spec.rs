@@ -52,6 +52,9 @@ pub struct ServiceSpec {
     /// An update that makes no progress for this long has failed.
     #[serde(default, with = "Setting::<3, 81>")]
     pub update_deadline_ms: Option<u64>,
+    /// Objects of Docker's spec that the user did not send, such as `Placement`. Inspections leave them out too.
+    #[serde(default, with = "crate::codec::Added::<3, 126>")]
+    pub left_out: Vec<String>,
     #[cfg(feature = "next-version")]
     #[serde(default, with = "crate::codec::Setting::<{ crate::level::FEATURE_LEVEL }, 1>")]
     pub owner: String,
@@ -112,7 +115,10 @@ pub struct TaskSpec {
     /// Docker's `DriverOpts`, for those of [`Self::networks`] that have some.
     #[serde(default, with = "Setting::<3, 41>")]
     pub network_options: BTreeMap<NetworkId, Labels>,
-    /// Units that it reserves of its node's generic resources, by kind.
+    /// Networks of the cluster that each node has its own instance of.
+    #[serde(default, with = "Setting::<3, 125>")]
+    pub local_networks: Vec<crate::network::LocalAttachment>,
+    /// Units that it reserves of its node's generic resources, by kind. `KIND=NAME` is that very unit.
     #[serde(default, with = "Setting::<3, 42>")]
     pub generic_resources: BTreeMap<String, u64>,
     /// Decides whether the task is in rotation, in place of the health check.
@@ -233,6 +239,8 @@ pub struct Mount {
     /// Absolute path in the container.
     pub target: String,
     pub read_only: bool,
+    #[serde(default, with = "Setting::<3, 127>")]
+    pub options: crate::mount::MountOptions,
 }
 
 /// The kind of a mount's source.

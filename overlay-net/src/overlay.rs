@@ -1,6 +1,7 @@
 //! The overlay network of one node: the handle that the daemon holds.
 
 mod choice;
+mod seats;
 mod types;
 mod ways;
 mod worker;
@@ -38,6 +39,11 @@ impl OverlayHandle {
     /// A node's mesh address, if this node has received it.
     pub fn mesh_address(&self, node_id: NodeId) -> Option<Ipv4Addr> {
         self.0.mesh_address(node_id)
+    }
+
+    /// The state that the kernel has.
+    pub fn state(&self) -> Arc<NetState> {
+        self.0.state()
     }
 
     /// The node's WireGuard as its peers must know it.

@@ -1,9 +1,11 @@
 //! The incremental view of nodes, tasks and volumes, indexed for placement.
 
 use crate::eligibility::{EligibilityCache, NodeBits};
+use crate::node::uncommitted;
 use crate::node::{NodeEntry, PortHolder, Seat};
 use crate::request::{TaskRequest, host_ports};
 use crate::task_map::TaskMap;
+use shoal_model::resources::generic_needs;
 use shoal_model::spec::{Placement, Protocol};
 use shoal_model::volume::SlotKey;
 use shoal_model::{
@@ -122,7 +124,7 @@ impl Cluster {
         TaskEntry {
             node: self.node_index(node_id),
             reserved: task.spec.resources.reservations,
-            generic: generic_of(&task.spec),
+            generic: generic_of(&task.spec, Some(&task.named_resources)),
             ports: host_ports(task).collect(),
             wanted: task.desired <= TaskState::Running,
         }
@@ -380,7 +382,7 @@ impl Cluster {
         let entry = TaskEntry {
             node,
             reserved: request.spec.resources.reservations,
-            generic: generic_of(&request.spec),
+            generic: generic_of(&request.spec, None),
             ports: request.host_ports.as_slice().into(),
             wanted: true,
         };
@@ -475,6 +477,16 @@ impl Cluster {
     }
 }
 
-fn generic_of(spec: &TaskSpec) -> Box<[(String, u64)]> {
-    spec.generic_resources.iter().map(|(kind, count)| (kind.clone(), *count)).collect()
+/// The store chooses a task's named `units` when it commits the plan. Until then, tasks that name a unit and tasks that
+/// take any keep off each other's nodes.
+fn generic_of(spec: &TaskSpec, units: Option<&[(String, String)]>) -> Box<[(String, u64)]> {
+    let mut needs = generic_needs(&spec.generic_resources);
+    needs.extend(units.into_iter().flatten().map(|(kind, name)| (format!("{kind}={name}"), 1)));
+    if units.is_none() {
+        needs.extend(spec.generic_resources.keys().map(|key| match key.split_once('=') {
+            Some((kind, _)) => (uncommitted(kind, true), 1),
+            None => (uncommitted(key, false), 1),
+        }));
+    }
+    needs.into_iter().collect()
 }

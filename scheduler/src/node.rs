@@ -1,6 +1,5 @@
 //! One node as the scheduler sees it.
 
-use shoal_model::resources::GenericResource;
 use shoal_model::spec::Protocol;
 use shoal_model::{Node, NodeId, Resources, TaskId};
 use std::collections::BTreeMap;
@@ -101,13 +100,22 @@ impl NodeEntry {
 
     /// The unreserved units of a generic resource.
     pub(crate) fn free_generic(&self, kind: &str) -> u64 {
-        let total = self.node().and_then(|node| node.generic_resource(kind));
+        let rival = match kind.split_once('=') {
+            Some((kind, _)) => uncommitted(kind, false),
+            None => uncommitted(kind, true),
+        };
+        let node = self.node().filter(|_| !self.reserved_generic.contains_key(&rival));
         let reserved = self.reserved_generic.get(kind).copied().unwrap_or(0);
-        total.map_or(0, GenericResource::count).saturating_sub(reserved)
+        node.map_or(0, |node| node.generic_count(kind)).saturating_sub(reserved)
     }
 
     /// Nothing refers to this entry any more.
     pub(crate) fn is_unused(&self) -> bool {
         self.node.is_none() && self.tasks == 0
     }
+}
+
+/// Counts the placed tasks whose units of `kind` the store does not know yet. No kind has a blank.
+pub(crate) fn uncommitted(kind: &str, by_name: bool) -> String {
+    format!("{kind} {by_name}")
 }

@@ -359,6 +359,7 @@ fn an_empty_cluster_says_so() {
 fn mounting(name: &str) -> Arc<TaskSpec> {
     let mut spec = TaskSpec::default();
     spec.container.mounts.push(shoal_model::spec::Mount {
+        options: Default::default(),
         kind: shoal_model::spec::MountKind::Volume {
             name: name.to_owned(),
             driver: String::new(),

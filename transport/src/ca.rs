@@ -80,6 +80,7 @@ pub struct Subject {
 #[derive(Debug)]
 pub struct SigningRequest {
     public_key: PublicKey,
+    bare_der: Option<Vec<u8>>,
 }
 
 impl SigningRequest {
@@ -95,7 +96,13 @@ impl SigningRequest {
         let public_key =
             PublicKey::new(request.info.public_key.clone()).map_err(|_| CaError::WrongKeyKind)?;
         public_key.verify(&request.info, &request.signature).map_err(CaError::ReadRequest)?;
-        Ok(Self { public_key })
+        let is_bare = request.info.subject.is_empty() && request.info.attributes.is_empty();
+        Ok(Self { public_key, bare_der: is_bare.then(|| der.to_vec()) })
+    }
+
+    /// The request as it came, if it holds nothing but the key.
+    pub(crate) fn bare_der(&self) -> Option<&[u8]> {
+        self.bare_der.as_deref()
     }
 
     /// SHA-256 of the public key (SubjectPublicKeyInfo), which identifies a node.

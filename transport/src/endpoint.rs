@@ -248,7 +248,21 @@ impl Endpoint {
         self.0.tracker.spawn(server.run(self.0.quic.clone()))
     }
 
-    /// The bound address.
+    /// Moves to a free port, which it returns, and lets go of the old one. Calls that others have open with this
+    /// endpoint end. Must be called inside the runtime that drives it.
+    ///
+    /// # Errors
+    /// No socket can be had.
+    pub fn move_away(&self) -> io::Result<u16> {
+        let socket = UdpSocket::bind((self.0.local_addr.ip(), 0))?;
+        enlarge_receive_buffer(&socket)?;
+        // quinn keeps the socket before the last one open.
+        self.0.quic.rebind(UdpSocket::bind((self.0.local_addr.ip(), 0))?)?;
+        self.0.quic.rebind(socket)?;
+        Ok(self.0.quic.local_addr()?.port())
+    }
+
+    /// The address that it was bound to at first.
     pub fn local_addr(&self) -> SocketAddr {
         self.0.local_addr
     }
@@ -367,6 +381,10 @@ fn enlarge_receive_buffer(socket: &UdpSocket) -> io::Result<()> {
 
 #[async_trait]
 impl Connector for Endpoint {
+    fn own_identity(&self) -> IdentityHandle {
+        self.0.identity.clone()
+    }
+
     async fn open(
         &self,
         addr: SocketAddr,

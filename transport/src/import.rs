@@ -3,6 +3,7 @@
 use crate::ca::{Authority, SigningRequest, Subject};
 use crate::identity::{Identity, NodeKey};
 use crate::tls;
+use crate::x509::PublicKey;
 use der::asn1::OctetString;
 use der::oid::db::rfc5912::{ID_EC_PUBLIC_KEY, SECP_256_R_1};
 use der::{Any, Decode, Encode, Tag};
@@ -29,6 +30,8 @@ pub enum ImportError {
     Certificate,
     #[error("expected an unencrypted ECDSA P-256 key in PEM; RSA is not supported")]
     Key,
+    #[error("the certificate's key is not ECDSA P-256; RSA is not supported")]
+    KeyKind,
     #[error("the certificate is not that of an authority: it lacks `CA:TRUE`")]
     NotAuthority,
     #[error("the certificate must be valid now, and for at least another year")]
@@ -37,24 +40,35 @@ pub enum ImportError {
     Trial { reason: String },
 }
 
-/// Reads an authority from PEM texts.
+/// Reads one certificate from a PEM text.
+///
+/// # Errors
+/// [`ImportError::Certificate`].
+pub fn certificate(text: &str) -> Result<Vec<u8>, ImportError> {
+    let mut all = CertificateDer::pem_slice_iter(text.as_bytes());
+    match (all.next(), all.next()) {
+        (Some(Ok(der)), None) if der.len() <= CERTIFICATE_BYTES_MAX => Ok(der.to_vec()),
+        _ => Err(ImportError::Certificate),
+    }
+}
+
+/// Reads an authority from PEM texts. Without a key, an external service must sign for it.
 ///
 /// # Errors
 /// See [`ImportError`].
 pub fn authority(certificate: &str, key: &str, now: Timestamp) -> Result<RootCa, ImportError> {
-    let mut all = CertificateDer::pem_slice_iter(certificate.as_bytes());
-    let certificate_der = match (all.next(), all.next()) {
-        (Some(Ok(der)), None) if der.len() <= CERTIFICATE_BYTES_MAX => der.to_vec(),
-        _ => return Err(ImportError::Certificate),
-    };
+    let certificate_der = self::certificate(certificate)?;
     let key_der = match PrivateKeyDer::from_pem_slice(key.as_bytes()) {
         Ok(PrivateKeyDer::Pkcs8(key)) => key.secret_pkcs8_der().to_vec(),
         Ok(PrivateKeyDer::Sec1(key)) => {
             pkcs8(key.secret_sec1_der()).map_err(|_| ImportError::Key)?
         }
+        _ if key.is_empty() => Vec::new(),
         _ => return Err(ImportError::Key),
     };
-    NodeKey::from_pkcs8_der(&key_der).map_err(|_| ImportError::Key)?;
+    if !key.is_empty() {
+        NodeKey::from_pkcs8_der(&key_der).map_err(|_| ImportError::Key)?;
+    }
     let parsed = Certificate::from_der(&certificate_der).map_err(|_| ImportError::Certificate)?;
     let parsed = parsed.tbs_certificate;
     if !matches!(parsed.get::<BasicConstraints>(), Ok(Some((_, limits))) if limits.ca) {
@@ -66,7 +80,11 @@ pub fn authority(certificate: &str, key: &str, now: Timestamp) -> Result<RootCa,
         return Err(ImportError::Life);
     }
     let root = RootCa { certificate_der, key_der: Redacted(key_der) };
-    try_out(&root, now).map_err(|err| ImportError::Trial { reason: chain(&*err) })?;
+    if root.has_key() {
+        try_out(&root, now).map_err(|err| ImportError::Trial { reason: chain(&*err) })?;
+    } else {
+        PublicKey::new(parsed.subject_public_key_info).map_err(|_| ImportError::KeyKind)?;
+    }
     Ok(root)
 }
 

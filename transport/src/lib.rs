@@ -11,6 +11,7 @@
 
 pub mod ca;
 pub mod endpoint;
+pub mod external;
 pub mod files;
 pub mod identity;
 pub mod import;

@@ -117,6 +117,11 @@ pub enum TransportError {
 /// Opens streams to other nodes.
 #[async_trait]
 pub trait Connector: Send + Sync + 'static {
+    /// The identity that it shows, if it has a real one.
+    fn own_identity(&self) -> crate::identity::IdentityHandle {
+        crate::identity::IdentityHandle::new(None)
+    }
+
     /// Opens a stream for one call of `method`. The first frame must be sent before the peer learns of it.
     ///
     /// # Errors

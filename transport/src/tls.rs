@@ -65,6 +65,28 @@ pub(crate) fn anonymous_client(root_digest: [u8; 32]) -> Result<ClientConfig, Er
     Ok(finish_client(config))
 }
 
+/// For a web server whose certificate leads to `root_der`.
+pub(crate) fn web_client(root_der: &[u8], own: Option<&Identity>) -> Result<ClientConfig, Error> {
+    let builder = ClientConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()?
+        .with_root_certificates(roots([root_der])?);
+    match own {
+        Some(own) => builder.with_client_auth_cert(own.chain(), own.key().to_rustls()),
+        None => Ok(builder.with_no_client_auth()),
+    }
+}
+
+/// Checks that nodes would accept a certificate both from a caller and from a server.
+pub(crate) fn check_both_ways(root_der: &[u8], der: &[u8], now: UnixTime) -> Result<(), Error> {
+    let (roots, certificate) = (Arc::new(roots([root_der])?), CertificateDer::from(der));
+    let algorithms = provider().signature_verification_algorithms.all;
+    let parsed = ParsedCertificate::try_from(&certificate)?;
+    verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &[], now, algorithms)?;
+    let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider()).build();
+    let verifier = verifier.map_err(|err| Error::General(err.to_string()))?;
+    verifier.verify_client_cert(&certificate, &[], now).map(drop)
+}
+
 fn client_builder(
     trust: Trust,
 ) -> Result<rustls::ConfigBuilder<ClientConfig, rustls::client::WantsClientCert>, Error> {

@@ -25,6 +25,9 @@ pub(crate) enum NodeCommand {
     Ps {
         #[command(flatten)]
         list: ListArgs,
+        /// Do not map IDs to names
+        #[arg(long)]
+        no_resolve: bool,
         /// Names or IDs (default: the current node)
         nodes: Vec<String>,
     },
@@ -98,6 +101,12 @@ pub(crate) struct InitArgs {
     /// Address to listen on
     #[arg(long)]
     pub(crate) listen_addr: Option<String>,
+    /// Address or interface for traffic between containers (default: the advertised address)
+    #[arg(long)]
+    pub(crate) data_path_addr: Option<String>,
+    /// Availability of the node
+    #[arg(long)]
+    pub(crate) availability: Option<Availability>,
     /// Address pool for network subnets (default 10.0.0.0/8)
     #[arg(long = "default-addr-pool", value_name = "BLOCK")]
     pub(crate) address_pools: Vec<String>,
@@ -116,6 +125,8 @@ pub(crate) struct InitArgs {
     /// Require a key to start a stopped manager
     #[arg(long)]
     pub(crate) autolock: bool,
+    #[command(flatten)]
+    pub(crate) settings: SettingFlags,
     /// Make this manager the only one, after the others are lost for good
     #[arg(long)]
     pub(crate) force_new_cluster: bool,
@@ -129,9 +140,27 @@ pub(crate) struct SwarmUpdateArgs {
     /// Require a key to start a stopped manager
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) autolock: Option<bool>,
+    #[command(flatten)]
+    pub(crate) settings: SettingFlags,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct AuthorityFlags {
     /// Validity period of node certificates
     #[arg(long, value_name = "DURATION")]
     pub(crate) cert_expiry: Option<String>,
+    /// A service that signs certificates: protocol=cfssl,url=URL[,cacert=FILE][,profile=NAME], or none
+    #[arg(long, value_name = "SPEC")]
+    pub(crate) external_ca: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct SettingFlags {
+    #[command(flatten)]
+    pub(crate) authority: AuthorityFlags,
+    /// Number of Raft snapshots kept beside the newest
+    #[arg(long, value_name = "NUMBER")]
+    pub(crate) max_snapshots: Option<u64>,
     /// Period of the nodes' heartbeats
     #[arg(long, value_name = "DURATION")]
     pub(crate) dispatcher_heartbeat: Option<String>,
@@ -149,11 +178,13 @@ pub(crate) struct CaArgs {
     #[arg(long)]
     pub(crate) rotate: bool,
     /// The new root certificate, in PEM
-    #[arg(long, value_name = "FILE", requires_all = ["rotate", "ca_key"])]
+    #[arg(long, value_name = "FILE", requires = "rotate")]
     pub(crate) ca_cert: Option<PathBuf>,
     /// Its ECDSA P-256 key, in PEM
     #[arg(long, value_name = "FILE", requires = "ca_cert")]
     pub(crate) ca_key: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) authority: AuthorityFlags,
     /// Do not wait for the rotation to finish
     #[arg(short, long, requires = "rotate")]
     pub(crate) detach: bool,
@@ -203,6 +234,12 @@ pub(crate) struct JoinArgs {
     /// Address to listen on
     #[arg(long)]
     pub(crate) listen_addr: Option<String>,
+    /// Address or interface for traffic between containers (default: the advertised address)
+    #[arg(long)]
+    pub(crate) data_path_addr: Option<String>,
+    /// Availability of the node
+    #[arg(long)]
+    pub(crate) availability: Option<Availability>,
     /// Address of a manager: HOST[:PORT]
     pub(crate) remote: String,
 }

@@ -13,6 +13,9 @@ pub(crate) enum SecretCommand {
         /// Set a label: KEY=VALUE
         #[arg(short, long = "label")]
         labels: Vec<String>,
+        /// Refused: there are no plugins that keep secrets
+        #[arg(short, long)]
+        driver: Option<String>,
         /// Fill in placeholders for each task
         #[arg(long, value_parser = ["golang"])]
         template_driver: Option<String>,

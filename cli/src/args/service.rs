@@ -182,6 +182,9 @@ pub(crate) struct SpecFlags {
     /// no-new-privileges[=false]
     #[arg(long)]
     pub(crate) security_opt: Vec<String>,
+    /// Refused: it applies only to Windows
+    #[arg(long, value_name = "SPEC")]
+    pub(crate) credential_spec: Option<String>,
     /// Isolation technology; Linux has only `default`
     #[arg(long, value_parser = ["default"], hide_possible_values = true)]
     pub(crate) isolation: Option<String>,
@@ -350,7 +353,7 @@ pub(crate) struct CreateArgs {
     #[arg(short, long = "publish", value_name = "PORT")]
     pub(crate) ports: Vec<String>,
     /// Add a custom host-to-IP mapping: HOST:IP
-    #[arg(long = "host-entry", visible_alias = "add-host")]
+    #[arg(long = "host", visible_alias = "add-host", alias = "host-entry")]
     pub(crate) hosts: Vec<String>,
     /// Set a custom DNS server
     #[arg(long)]

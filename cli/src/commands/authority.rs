@@ -1,6 +1,6 @@
 //! `shoal swarm update|unlock|unlock-key|ca`
 
-use crate::args::cluster::{CaArgs, SwarmUpdateArgs};
+use crate::args::cluster::{AuthorityFlags, CaArgs, SettingFlags, SwarmUpdateArgs};
 use crate::client::Client;
 use crate::commands::print;
 use crate::error::{CliError, Result};
@@ -23,23 +23,64 @@ async fn write(client: &Client, swarm: &Value, rotate_unlock_key: bool) -> Resul
     client.post(&["swarm", "update"]).query(&query).body(&swarm["Spec"]).send().await
 }
 
-pub(super) async fn update(client: &Client, args: SwarmUpdateArgs) -> Result<()> {
-    let duration =
-        |flag, text: &Option<String>| text.as_ref().map(|it| parse::duration(flag, it)).transpose();
+fn read(path: &Path) -> Result<String> {
+    std::fs::read_to_string(path).map_err(CliError::file("read", path))
+}
+
+/// Writes the flags that were given into the cluster's `spec`.
+pub(super) fn apply_settings(spec: &mut Value, flags: &SettingFlags) -> Result<()> {
+    let heartbeat = flags.dispatcher_heartbeat.as_ref();
+    let heartbeat =
+        heartbeat.map(|it| parse::duration("--dispatcher-heartbeat", it)).transpose()?;
     let changes = [
-        ("EncryptionConfig", "AutoLockManagers", json!(args.autolock)),
-        ("CAConfig", "NodeCertExpiry", json!(duration("--cert-expiry", &args.cert_expiry)?)),
-        (
-            "Dispatcher",
-            "HeartbeatPeriod",
-            json!(duration("--dispatcher-heartbeat", &args.dispatcher_heartbeat)?),
-        ),
-        ("Raft", "SnapshotInterval", json!(args.snapshot_interval)),
-        ("Orchestration", "TaskHistoryRetentionLimit", json!(args.task_history_limit)),
+        ("Dispatcher", "HeartbeatPeriod", json!(heartbeat)),
+        ("Raft", "SnapshotInterval", json!(flags.snapshot_interval)),
+        ("Raft", "KeepOldSnapshots", json!(flags.max_snapshots)),
+        ("Orchestration", "TaskHistoryRetentionLimit", json!(flags.task_history_limit)),
     ];
-    let mut swarm = inspect(client).await?;
     for (section, name, value) in changes.into_iter().filter(|change| !change.2.is_null()) {
-        swarm["Spec"][section][name] = value;
+        spec[section][name] = value;
+    }
+    apply_authority(&mut spec["CAConfig"], &flags.authority)
+}
+
+fn apply_authority(config: &mut Value, flags: &AuthorityFlags) -> Result<()> {
+    if let Some(text) = &flags.cert_expiry {
+        config["NodeCertExpiry"] = json!(parse::duration("--cert-expiry", text)?);
+    }
+    if !flags.external_ca.is_empty() {
+        let given = flags.external_ca.iter().filter(|text| *text != "none");
+        let root = &config["SigningCACert"];
+        config["ExternalCAs"] = given.map(|text| external_ca(text, root)).collect::<Result<_>>()?;
+    }
+    Ok(())
+}
+
+fn external_ca(text: &str, root: &Value) -> Result<Value> {
+    let usage =
+        || CliError::Usage(format!("--external-ca `{text}`: expected protocol=cfssl,url=URL"));
+    let mut service = json!({ "CACert": root });
+    for field in text.split(',') {
+        let (key, value) = field.split_once('=').ok_or_else(usage)?;
+        match key.to_lowercase().as_str() {
+            "protocol" => service["Protocol"] = json!(value),
+            "url" => service["URL"] = json!(value),
+            "cacert" => service["CACert"] = json!(read(Path::new(value))?),
+            option => service["Options"][option] = json!(value),
+        }
+    }
+    if service["Protocol"].is_null() || service["URL"].is_null() {
+        Err(usage())
+    } else {
+        Ok(service)
+    }
+}
+
+pub(super) async fn update(client: &Client, args: SwarmUpdateArgs) -> Result<()> {
+    let mut swarm = inspect(client).await?;
+    apply_settings(&mut swarm["Spec"], &args.settings)?;
+    if let Some(on) = args.autolock {
+        swarm["Spec"]["EncryptionConfig"]["AutoLockManagers"] = json!(on);
     }
     write(client, &swarm, false).await?;
     print("Swarm updated.\n")?;
@@ -89,17 +130,23 @@ fn show_key(key: &str, quiet: bool) -> Result<()> {
 
 pub(super) async fn ca(client: &Client, args: CaArgs) -> Result<()> {
     let mut swarm = inspect(client).await?;
+    let flags = &args.authority;
+    if !args.rotate && (flags.cert_expiry.is_some() || !flags.external_ca.is_empty()) {
+        let text = "`--cert-expiry` and `--external-ca` need `--rotate`; or use `swarm update`";
+        return Err(CliError::Usage(text.to_owned()));
+    }
     if args.rotate {
-        let read =
-            |path: &Path| std::fs::read_to_string(path).map_err(CliError::file("read", path));
         let config = &mut swarm["Spec"]["CAConfig"];
-        if let (Some(certificate), Some(key)) = (&args.ca_cert, &args.ca_key) {
+        if let Some(certificate) = &args.ca_cert {
             config["SigningCACert"] = json!(read(certificate)?);
-            config["SigningCAKey"] = json!(read(key)?);
+            config["SigningCAKey"] = json!(args.ca_key.as_deref().map(read).transpose()?);
+        } else if !flags.external_ca.is_empty() {
+            return Err(CliError::Usage("`--external-ca` needs its root: `--ca-cert`".to_owned()));
         } else {
             config["ForceRotate"] =
                 json!(config["ForceRotate"].as_u64().unwrap_or(0).wrapping_add(1));
         }
+        apply_authority(config, flags)?;
         write(client, &swarm, false).await?;
         if args.detach {
             return Ok(());

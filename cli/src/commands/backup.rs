@@ -32,21 +32,30 @@ struct Summary {
 
 pub(super) async fn write(client: &Client, args: BackupArgs) -> Result<()> {
     let BackupArgs { key_file, force, file } = args;
-    if !key_file.exists() {
+    let is_new = !key_file.exists();
+    if is_new {
         create_key(&key_file).map_err(CliError::file("create", &key_file))?;
+    }
+    let backup = fetch(client, &key_file, &file, force).await;
+    if is_new && backup.is_err() {
+        // Nothing was sealed with it.
+        fs::remove_file(&key_file).map_err(CliError::file("remove", &key_file))?;
+    } else if is_new {
         eprintln!(
             "Created a key in `{}`. Keep a copy of it, apart from the backups.",
             key_file.display()
         );
     }
-    if fs::canonicalize(&file)
-        .is_ok_and(|it| fs::canonicalize(&key_file).is_ok_and(|key| key == it))
+    save(&file, &backup?).map_err(CliError::file("write", &file))
+}
+
+async fn fetch(client: &Client, key_file: &Path, file: &Path, force: bool) -> Result<Vec<u8>> {
+    if fs::canonicalize(file).is_ok_and(|it| fs::canonicalize(key_file).is_ok_and(|key| key == it))
     {
         return Err(CliError::refused("the backup would overwrite its key: name two files"));
     }
     let call = client.own(Method::GET, "/swarm/backup").query(&json!({ "force": force }));
-    let backup = call.with_header(KEY_HEADER, &read_key(&key_file)?).bytes().await?;
-    save(&file, &backup).map_err(CliError::file("write", &file))
+    Ok(call.with_header(KEY_HEADER, &read_key(key_file)?).bytes().await?.into())
 }
 
 pub(super) async fn restore(client: &Client, args: RestoreArgs) -> Result<()> {

@@ -38,7 +38,7 @@ pub(crate) async fn dispatch(client: &Client, command: NodeCommand) -> Result<()
             }
             print_objects(&found, &format)
         }
-        NodeCommand::Ps { list, nodes } => {
+        NodeCommand::Ps { list, no_resolve, nodes } => {
             let nodes = if nodes.is_empty() { vec!["self".to_owned()] } else { nodes };
             let mut ids = Vec::new();
             for name in &nodes {
@@ -46,7 +46,7 @@ pub(crate) async fn dispatch(client: &Client, command: NodeCommand) -> Result<()
                     client.get(&["nodes", &resolved(client, name).await?]).json::<Node>().await?;
                 ids.extend(node.id);
             }
-            tasks::print_tasks(client, "node", &ids, &list, true).await
+            tasks::print_tasks(client, "node", &ids, &list, !no_resolve).await
         }
         NodeCommand::Promote { nodes } => {
             set_role(client, &nodes, NodeSpecRoleEnum::MANAGER, "promoted to a manager").await

@@ -34,7 +34,10 @@ pub(super) async fn dispatch(
 ) -> Result<()> {
     let path = &format!("{kind}s");
     match command {
-        SecretCommand::Create { labels, template_driver, on_change, name, file } => {
+        SecretCommand::Create { driver: Some(driver), .. } => Err(CliError::Refused(format!(
+            "--driver `{driver}`: plugins are not supported: the managers keep every {kind}"
+        ))),
+        SecretCommand::Create { labels, template_driver, on_change, name, file, driver: None } => {
             let spec = json!({
                 "Name": name,
                 "Labels": with_on_change(&labels, on_change.as_ref()),

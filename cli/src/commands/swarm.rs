@@ -1,6 +1,6 @@
 //! Membership: init, join, join-token, leave.
 
-use crate::args::cluster::{InitArgs, JoinArgs, JoinTokenArgs, LeaveArgs, Role};
+use crate::args::cluster::{Availability, InitArgs, JoinArgs, JoinTokenArgs, LeaveArgs, Role};
 use crate::args::groups::{SwarmCommand, SwarmGroup};
 use crate::client::{Client, escaped};
 use crate::commands::{authority, backup, print};
@@ -10,8 +10,9 @@ use bollard_stubs::models::{
     Swarm, SwarmInfo, SwarmInitRequest, SwarmJoinRequest, SwarmSpec, SwarmSpecEncryptionConfig,
 };
 use bollard_stubs::query_parameters::LeaveSwarmOptions;
+use clap::ValueEnum as _;
 use hyper::Method;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::collections::HashMap;
 
 /// Labels of the cluster through which Docker's API carries settings that it has no field for.
@@ -54,6 +55,7 @@ pub(crate) async fn init(client: &Client, args: InitArgs) -> Result<()> {
         force_new_cluster: args.force_new_cluster.then_some(true),
         listen_addr: args.listen_addr,
         advertise_addr: args.advertise_addr,
+        data_path_addr: args.data_path_addr,
         default_addr_pool: (!args.address_pools.is_empty()).then_some(args.address_pools),
         data_path_port: args.data_path_port.map(u32::from),
         subnet_size: args.subnet_length.map(u32::from),
@@ -64,8 +66,9 @@ pub(crate) async fn init(client: &Client, args: InitArgs) -> Result<()> {
             }),
             ..SwarmSpec::default()
         }),
-        ..SwarmInitRequest::default()
     };
+    let mut request = with_availability(json!(request), args.availability);
+    authority::apply_settings(&mut request["Spec"], &args.settings)?;
     let node = client.post(&["swarm", "init"]).body(&request).json::<String>().await?;
     let node = node.trim().trim_matches('"').to_owned();
     print(&format!("Swarm initialized: current node ({node}) is now a manager.\n\n"))?;
@@ -81,6 +84,14 @@ pub(crate) async fn init(client: &Client, args: InitArgs) -> Result<()> {
     Ok(())
 }
 
+/// Docker's published schema lacks this field.
+fn with_availability(mut request: Value, availability: Option<Availability>) -> Value {
+    if let Some(word) = availability.and_then(|it| it.to_possible_value()) {
+        request["Availability"] = json!(word.get_name());
+    }
+    request
+}
+
 pub(crate) async fn join(client: &Client, args: JoinArgs) -> Result<()> {
     let has_port = args.remote.parse::<std::net::SocketAddr>().is_ok()
         || (!args.remote.contains("]:") && args.remote.matches(':').count() == 1);
@@ -89,10 +100,11 @@ pub(crate) async fn join(client: &Client, args: JoinArgs) -> Result<()> {
     let request = SwarmJoinRequest {
         listen_addr: args.listen_addr,
         advertise_addr: args.advertise_addr,
+        data_path_addr: args.data_path_addr,
         remote_addrs: Some(vec![remote]),
         join_token: Some(args.token),
-        ..SwarmJoinRequest::default()
     };
+    let request = with_availability(json!(request), args.availability);
     client.post(&["swarm", "join"]).body(&request).send().await?;
     let manager = membership(client).await?.control_available.unwrap_or(false);
     let kind = if manager { "manager" } else { "worker" };

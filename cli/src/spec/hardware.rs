@@ -19,6 +19,9 @@ pub(crate) const LABEL_SHM_SIZE: &str = "shoal.shm-size";
 
 /// The flags that mean the same in `create` and `update`.
 pub(super) fn apply_flags(spec: &mut ServiceSpec, flags: &SpecFlags) -> Result<()> {
+    if flags.credential_spec.is_some() {
+        return Err(crate::error::CliError::refused("--credential-spec applies only to Windows"));
+    }
     let labels = spec.labels.get_or_insert_default();
     labels.extend(flags.privileged.map(|on| (LABEL_PRIVILEGED.to_owned(), on.to_string())));
     if let Some(size) = &flags.shm_size {

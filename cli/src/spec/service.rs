@@ -255,6 +255,10 @@ fn apply_flags(spec: &mut ServiceSpec, flags: &SpecFlags) -> Result<()> {
     }
     if flags.log_driver.is_some() || !flags.log_opts.is_empty() {
         let driver = task.log_driver.get_or_insert_with(TaskSpecLogDriver::default);
+        if flags.log_driver.is_some() {
+            // As in Docker: the former options may mean nothing to this driver.
+            driver.options = None;
+        }
         driver.name = flags.log_driver.clone().or(driver.name.take());
         driver.options.get_or_insert_default().extend(parse::pairs(&flags.log_opts));
     }

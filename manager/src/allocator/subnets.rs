@@ -4,6 +4,7 @@ use super::error::AllocationError;
 use super::mesh;
 use crate::store::State;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use shoal_model::cluster::DEFAULT_ADDRESS_POOL;
 use shoal_model::network::{IpamConfig, NetworkSpec, Subnets};
 use shoal_model::{Cluster, ClusterSpec};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -14,9 +15,6 @@ pub const IPV4_PREFIX_LEN: RangeInclusive<u8> = 8..=29;
 
 /// The network of published ports has every task that publishes a port and is in no network: it gets more than others.
 const INGRESS_PREFIX_LEN: u8 = 20;
-
-/// The network of published ports takes at most a sixteenth of a pool, in bits.
-const INGRESS_SHARE_BITS: u8 = 4;
 
 /// Ranges that no container can have addresses of, with their names.
 const UNUSABLE: [(Ipv4Net, &str); 5] = [
@@ -42,8 +40,11 @@ pub fn choose(
     cluster: &Cluster,
     spec: &NetworkSpec,
 ) -> Result<Subnets, AllocationError> {
-    let (wanted_ipv4, wanted_ipv6) = wishes(spec)?;
     let taken = taken(state, cluster);
+    if spec.local.is_some() {
+        return placeholder(state, &taken);
+    }
+    let (wanted_ipv4, wanted_ipv6) = wishes(spec)?;
     let (ipv4, gateway, range) = match wanted_ipv4 {
         Some((subnet, wish)) => {
             refuse_overlap(&taken, subnet.into())?;
@@ -70,6 +71,17 @@ pub fn choose(
         subnets.gateway_ipv6 = gateway.or_else(|| subnets.ipv6_of(subnets.gateway));
     }
     Ok(subnets)
+}
+
+/// The nodes choose the subnets of such a network. In the store it has one address that nobody can use.
+fn placeholder(state: &State, taken: &[Taken]) -> Result<Subnets, AllocationError> {
+    let [.., (reserved, _)] = UNUSABLE;
+    let ipv4 = first_free(reserved, 32, taken).ok_or_else(|| AllocationError::NoSubnet {
+        pools: reserved.to_string(),
+        prefix_len: 32,
+        networks: state.networks().count(),
+    })?;
+    Ok(Subnets { ipv4, gateway: ipv4.addr(), range: ipv4, ipv6: None, gateway_ipv6: None })
 }
 
 type Ipv4Wish<'a> = Option<(Ipv4Net, &'a IpamConfig)>;
@@ -255,10 +267,9 @@ fn from_pools(
     taken: &[Taken],
 ) -> Result<Ipv4Net, AllocationError> {
     for pool in &spec.address_pools {
-        let prefix_len = if ingress {
-            let share =
-                INGRESS_PREFIX_LEN.max(pool.prefix_len().saturating_add(INGRESS_SHARE_BITS));
-            share.min(spec.subnet_prefix_len)
+        // In pools of the user's own, every subnet has the size that was asked for, as in Docker.
+        let prefix_len = if ingress && *pool == DEFAULT_ADDRESS_POOL {
+            INGRESS_PREFIX_LEN.min(spec.subnet_prefix_len)
         } else {
             spec.subnet_prefix_len
         };

@@ -10,6 +10,7 @@ mod tests;
 use crate::consensus::Leadership;
 use crate::context::Context;
 use crate::control::{Effect, Failure, rpc_error};
+use crate::issuer::{IssueError, Issuer};
 use crate::role_manager::manager_peers;
 use crate::store::{State, role_now};
 use serde::{Serialize, de::DeserializeOwned};
@@ -22,7 +23,7 @@ use shoal_model::session::ManagerPeer;
 use shoal_model::{
     Availability, Cluster, Meta, Node, NodeId, NodeRole, NodeSpec, NodeStatus, Timestamp,
 };
-use shoal_transport::ca::{Authority, CaError, SigningRequest, Subject};
+use shoal_transport::ca::{SigningRequest, Subject};
 use shoal_transport::token::secrets_match;
 use shoal_transport::{CallError, Connector, Expect, Peer, RpcStream, StreamError, call};
 use std::sync::Arc;
@@ -152,7 +153,7 @@ impl CaServer {
         let subject = Subject { node_id, role, cluster_id: cluster.id };
         // From here on a rotation of the root waits for this node. Before, it may have taken a step.
         let state = self.context.store.view();
-        self.issue(&state, &load_authority(cluster_of(&state)?)?, &subject, &signing_request)
+        self.issue(&state, &subject, &signing_request).await
     }
 
     async fn create_node(
@@ -195,7 +196,6 @@ impl CaServer {
             )
         })?;
         let role = role_now(node);
-        let authority = load_authority(cluster)?;
         if node.role != role {
             // The role is stored before the certificate is sent.
             self.context
@@ -207,18 +207,18 @@ impl CaServer {
                 .await?;
         }
         let subject = Subject { node_id: node.id, role, cluster_id: cluster.id };
-        self.issue(&state, &authority, &subject, &signing_request)
+        self.issue(&state, &subject, &signing_request).await
     }
 
     /// A new certificate for this manager out of its own store, for when its old one has expired and no manager can be
     /// asked: a cluster that was switched off for longer than certificates live has no manager with a good one.
     ///
-    /// This grants no new rights: anyone with this store has the authority's key. The store may lag behind the
-    /// node, so the caller names the root to sign with.
+    /// This grants no new rights: anyone with this store has the authority's key, or an external authority decides.
+    /// The store may lag behind the node, so the caller names the root to sign with.
     ///
     /// # Errors
     /// The store does not know the key as a manager's, or holds no cluster yet.
-    pub(crate) fn renew_own(
+    pub(crate) async fn renew_own(
         &self,
         request: &RenewRequest,
         root_der: &[u8],
@@ -238,22 +238,21 @@ impl CaServer {
         let root = roots.find(|root| root.certificate_der == root_der).ok_or_else(|| {
             Failure::precondition("this node's own store does not have the key of its root")
         })?;
-        let authority = Authority::load(root).map_err(|err| internal(&err))?;
-        Ok(self.issue(&state, &authority, &subject, &signing_request)?.certificate_der)
+        let own = self.context.identity.current();
+        let issuer = Issuer { cluster, root, caller: own.as_ref(), now: self.context.clock.now() };
+        issuer.issue_in_need(&subject, &signing_request).await.map_err(not_issued)
     }
 
-    fn issue(
+    async fn issue(
         &self,
         state: &State,
-        authority: &Authority,
         subject: &Subject,
         request: &SigningRequest,
     ) -> Result<CertificateResponse, Failure> {
-        let cluster = cluster_of(state)?;
-        let validity = Duration::from_secs(cluster.spec.node_cert_expiry_s);
-        let certificate_der = authority
-            .issue(subject, request, self.context.clock.now(), validity)
-            .map_err(|err| internal(&err))?;
+        let (cluster, own) = (cluster_of(state)?, self.context.identity.current());
+        let (root, now) = (&cluster.root_ca, self.context.clock.now());
+        let issuer = Issuer { cluster, root, caller: own.as_ref(), now };
+        let certificate_der = issuer.issue(subject, request).await.map_err(not_issued)?;
         Ok(CertificateResponse {
             node_id: subject.node_id,
             role: subject.role,
@@ -312,12 +311,12 @@ fn parse_request(der: &[u8]) -> Result<SigningRequest, Failure> {
         .map_err(|err| Failure::from(rpc_error(ErrorCode::InvalidArgument, &err)))
 }
 
-fn load_authority(cluster: &Cluster) -> Result<Authority, Failure> {
-    Authority::load(&cluster.root_ca).map_err(|err| internal(&err))
-}
-
-fn internal(err: &CaError) -> Failure {
-    rpc_error(ErrorCode::Internal, err).into()
+fn not_issued(err: IssueError) -> Failure {
+    let code = match err {
+        IssueError::Own(_) => ErrorCode::Internal,
+        IssueError::External(_) => ErrorCode::Unavailable,
+    };
+    rpc_error(code, &err).into()
 }
 
 /// Identifies the token. Both are compared in full, so timing reveals nothing.

@@ -4,12 +4,14 @@ use super::error::{Failure, no_cluster, rpc_error};
 use super::handler::{Call, Handler};
 use super::validate;
 use crate::context::Context;
-use shoal_model::Cluster;
-use shoal_model::cluster::{JoinSecret, RootRotation};
+use crate::issuer::Issuer;
+use shoal_model::cluster::{JoinSecret, RootCa, RootRotation};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{GetCluster, UpdateCluster};
 use shoal_model::rpc::ErrorCode;
-use shoal_transport::ca::Authority;
+use shoal_model::{Cluster, NodeId, NodeRole};
+use shoal_transport::NodeKey;
+use shoal_transport::ca::{Authority, SigningRequest, Subject};
 
 impl Handler for GetCluster {
     async fn handle(self, call: Call<'_>) -> Result<Cluster, Failure> {
@@ -43,6 +45,8 @@ impl Handler for UpdateCluster {
         change_unlock_key(&self, context, &mut cluster)?;
         rotate_root(&self, context, &mut cluster)?;
         cluster.set_spec(*self.spec, context.clock.now());
+        keep_signers(stored, &mut cluster)?;
+        try_next_root(context, stored, &cluster).await?;
         if has_effect && cluster == **stored {
             return Ok(());
         }
@@ -108,6 +112,54 @@ fn change_unlock_key(
     Ok(())
 }
 
+/// A root without a key needs a service. During a rotation the user's list may name only those of the next root.
+fn keep_signers(stored: &Cluster, cluster: &mut Cluster) -> Result<(), Failure> {
+    let lacks = |cluster: &Cluster, root: &RootCa| {
+        !root.has_key() && cluster.external_cas_of(root).next().is_none()
+    };
+    let mut target = &cluster.root_ca;
+    if matches!(cluster.root_rotation, Some(RootRotation::Announcing(_))) && lacks(cluster, target)
+    {
+        cluster.spec.external_cas.extend(stored.external_cas_of(target).cloned());
+    }
+    if let Some(RootRotation::Announcing(next)) = &cluster.root_rotation {
+        target = next;
+    }
+    if lacks(cluster, target) {
+        return Err(Failure::invalid(
+            "`CAConfig.ExternalCAs`: the managers don't have the key of the root certificate, so \
+             an external CA must sign for it: give `--external-ca`, or the key",
+        ));
+    }
+    Ok(())
+}
+
+/// A rotation can't be taken back, so the services of the next root must first sign a certificate that nobody keeps.
+async fn try_next_root(
+    context: &Context,
+    stored: &Cluster,
+    cluster: &Cluster,
+) -> Result<(), Failure> {
+    let root = match (&stored.root_rotation, &cluster.root_rotation) {
+        (None, Some(RootRotation::Announcing(next))) => next,
+        _ if stored.root_ca != cluster.root_ca => &cluster.root_ca,
+        _ => return Ok(()),
+    };
+    if cluster.external_cas_of(root).next().is_none() {
+        return Ok(());
+    }
+    let internal = |err: &dyn std::error::Error| Failure::new(ErrorCode::Internal, err.to_string());
+    let request = NodeKey::generate().and_then(|key| key.signing_request());
+    let request = SigningRequest::parse(&request.map_err(|err| internal(&err))?);
+    let request = request.map_err(|err| internal(&err))?;
+    let node_id = NodeId::from_bits(context.ids.bits());
+    let subject = Subject { node_id, role: NodeRole::Worker, cluster_id: cluster.id };
+    let own = context.identity.current();
+    let issuer = Issuer { cluster, root, caller: own.as_ref(), now: context.clock.now() };
+    let issued = issuer.issue(&subject, &request).await;
+    issued.map(drop).map_err(|err| Failure::invalid(format!("`CAConfig.ExternalCAs`: {err}")))
+}
+
 /// Starts a rotation; the role manager takes the further steps.
 fn rotate_root(
     request: &UpdateCluster,
@@ -119,7 +171,13 @@ fn rotate_root(
         Some(RootRotation::Retiring(_)) | None => &cluster.root_ca,
     };
     let next = match &request.signing_ca {
-        Some(own) if own.certificate_der == target.certificate_der => return Ok(()),
+        Some(own) if own.certificate_der == target.certificate_der => {
+            // The same root may move to an external authority, or back.
+            if cluster.root_rotation.is_none() {
+                cluster.root_ca = own.clone();
+            }
+            return Ok(());
+        }
         Some(own) => own.clone(),
         None if request.spec.force_rotate == cluster.spec.force_rotate => return Ok(()),
         None => Authority::generate(cluster.id, context.clock.now())

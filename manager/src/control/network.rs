@@ -180,6 +180,14 @@ fn removable(state: &State, id: NetworkId) -> Result<&Network, Failure> {
     if !publishers.is_empty() {
         return refuse(format!("the published ports of {publishers}: remove them first"));
     }
+    let is_user = |service: &&Arc<Service>| {
+        !service.pending_delete
+            && service.spec.task.local_networks.iter().any(|it| it.network_id == id)
+    };
+    let users = names("service", state.services().filter(is_user).map(|it| &it.spec.name));
+    if !users.is_empty() {
+        return refuse(format!("{users}: remove them first"));
+    }
     let (leaving, staying): (Vec<_>, Vec<_>) =
         state.services_in(id).partition(|service| service.pending_delete);
     if !staying.is_empty() {
@@ -355,6 +363,13 @@ fn attachable<'a>(state: &'a State, wanted: &str) -> Result<&'a Arc<Network>, Fa
     };
     let network = state.network_by_name(wanted).or_else(by_id);
     let network = network.ok_or_else(|| Failure::not_found("network", wanted))?;
+    if network.spec.local.is_some() {
+        return Err(Failure::precondition(format!(
+            "network `{}` exists only on nodes that have a task in it: start one here first, or \
+             create a local network",
+            network.spec.name
+        )));
+    }
     if network.spec.attachable {
         return Ok(network);
     }
@@ -374,6 +389,9 @@ fn view(state: &State, network: &Network) -> NetworkView {
         leases: state.leases_in(network.id).map(|lease| (**lease).clone()).collect(),
         services: state
             .services_in(network.id)
+            .chain(state.services().filter(|it| {
+                it.spec.task.local_networks.iter().any(|own| own.network_id == network.id)
+            }))
             .filter(|service| !service.pending_delete)
             .map(|service| (service.id, service.spec.name.clone(), vip(service)))
             .collect(),

@@ -221,6 +221,7 @@ pub(super) fn pinned(
 ) -> ServiceSpec {
     let pin = |kept: Option<&ServiceSpec>| {
         let mut spec = spec.clone();
+        spec.left_out.retain(|_| state.feature_level() >= shoal_model::level::LEFT_OUT);
         // Docker's client turns `nginx` into `nginx:latest` with every update. That must not replace the tasks.
         let image = |spec: &ServiceSpec| Reference::parse(&spec.task.container.image).ok();
         if let Some(old) = before.filter(|old| image(old).is_some() && image(old) == image(&spec)) {
@@ -257,6 +258,13 @@ fn check_networks(state: &State, spec: &ServiceSpec) -> Result<(), Failure> {
              create -d overlay --ingress ingress`, or publish with `mode=host`",
         ));
     }
+    for local in &spec.task.local_networks {
+        let stored =
+            state.network(local.network_id).map(|it| (&it.spec.name, it.spec.local.as_ref()));
+        if stored != Some((&local.name, Some(&local.definition))) {
+            return Err(Failure::not_found("network", &local.name));
+        }
+    }
     for (place, attachment) in spec.task.networks.iter().enumerate() {
         let field = format!("TaskTemplate.Networks[{place}].Target");
         let id = attachment.network_id;
@@ -264,6 +272,12 @@ fn check_networks(state: &State, spec: &ServiceSpec) -> Result<(), Failure> {
             let message = format!("`{field}`: network `{id}` does not exist");
             return Err(Failure::new(ErrorCode::NotFound, message));
         };
+        if network.spec.local.is_some() {
+            return Err(Failure::invalid(format!(
+                "`{field}`: `{}` is no overlay",
+                network.spec.name
+            )));
+        }
         if network.spec.ingress {
             return Err(Failure::invalid(format!(
                 "`{field}`: `{}` carries published ports only: create a network (`shoal network \

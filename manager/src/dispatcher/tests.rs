@@ -144,6 +144,7 @@ impl Fixture {
         }));
         consensus.propose(actions).await.unwrap();
         let dispatcher = Dispatcher::new(Context {
+            identity: shoal_transport::IdentityHandle::new(None),
             store: store.clone(),
             consensus: Arc::clone(&consensus) as Arc<dyn Consensus>,
             clock: Arc::new(Fixed),

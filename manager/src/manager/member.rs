@@ -75,6 +75,7 @@ pub(super) fn log_dir_name(raft_id: RaftNodeId) -> String {
 /// The disk failed; the record goes first, so that what remains is never taken for a place.
 pub fn forget(disk: &dyn Disk, data_dir: &Path) -> Result<(), RecordError> {
     remove(disk, &data_dir.join(RECORD_NAME))?;
+    remove(disk, &data_dir.join(super::ticks::FILE_NAME))?;
     remove_logs(disk, data_dir, "")
 }
 

@@ -3,6 +3,7 @@
 use super::member::{self, MemberRecord, RecordError};
 use crate::ca_server::new_node;
 use crate::consensus::{IdSource, WallClock};
+use crate::issuer::{IssueError, Issuer};
 use crate::raft::{self, Disk, Envelope, KeyError, OpenError, RaftKey};
 use crate::store::snapshot::{ImportError, Importer, export};
 use crate::store::{State, Violation, check_invariants};
@@ -13,12 +14,12 @@ use shoal_model::control::CertificateResponse;
 use shoal_model::node::ManagerStatus;
 use shoal_model::session::ManagerPeer;
 use shoal_model::{Availability, Cluster, Node, NodeId, NodeRole, RaftNodeId, Timestamp};
+use shoal_transport::Identity;
 use shoal_transport::ca::{Authority, CaError, SigningRequest, Subject};
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 /// Holds the pages of a snapshot, each after its length as a `u64`.
 const BACKUP: Envelope = Envelope(b"SHOALBAK");
@@ -42,6 +43,8 @@ pub enum RecoveryError {
     NoCluster,
     #[error("failed to use the cluster's authority")]
     Authority(#[from] CaError),
+    #[error("failed to get this manager's certificate")]
+    Issue(#[from] IssueError),
     #[error("failed to make this node the only manager")]
     Rejected(#[source] Rejection),
     #[error("failed to write a new log to `{path}`")]
@@ -84,7 +87,10 @@ pub fn read_backup(backup: &[u8], key: &UnlockKey) -> Result<State, RecoveryErro
         rest = tail;
     }
     let state = importer.finish()?;
-    Authority::load(&state.cluster().ok_or(RecoveryError::NoCluster)?.root_ca)?;
+    let root = &state.cluster().ok_or(RecoveryError::NoCluster)?.root_ca;
+    if root.has_key() {
+        Authority::load(root)?;
+    }
     match check_invariants(&state).pop() {
         Some(violation) => Err(RecoveryError::Inconsistent(violation)),
         None => Ok(state),
@@ -125,14 +131,16 @@ pub struct Recovery {
 
 impl Recovery {
     /// Makes the node that signed the request the only manager, and all other managers workers. A key that `state`
-    /// does not know becomes a new node. The unlock key that its files are `sealed_with` stays in force.
+    /// does not know becomes a new node. The unlock key that its files are `sealed_with` stays in force. So does its
+    /// `present` certificate, if it will do and only an external authority could sign another.
     ///
     /// # Errors
     /// See [`RecoveryError`].
-    pub fn plan(
+    pub async fn plan(
         mut state: State,
         (signing_request_der, addr): (&[u8], SocketAddr),
         sealed_with: Option<UnlockKey>,
+        present: Option<&Identity>,
         clock: &dyn WallClock,
         ids: &dyn IdSource,
     ) -> Result<Self, RecoveryError> {
@@ -165,13 +173,22 @@ impl Recovery {
             return Err(RecoveryError::Rejected(why));
         }
         let subject = Subject { node_id, role, cluster_id: cluster.id };
-        let life = Duration::from_secs(cluster.spec.node_cert_expiry_s);
+        let root = &cluster.root_ca;
+        let will_do = |own: &&Identity| {
+            (own.node_id(), own.role(), own.root_der())
+                == (node_id, role, &root.certificate_der[..])
+                && !own.is_expired(now)
+        };
+        let issuer = Issuer { cluster: &cluster, root, caller: present, now };
+        let certificate_der = match present.filter(|_| !root.has_key()).filter(will_do) {
+            Some(own) => own.certificate_der().to_vec(),
+            None => issuer.issue_in_need(&subject, &request).await?,
+        };
         let (own, trust) = (ManagerPeer { node_id, addr }, cluster.trust());
         let certificate = CertificateResponse {
             node_id,
             role,
-            certificate_der: Authority::load(&cluster.root_ca)?
-                .issue(&subject, &request, now, life)?,
+            certificate_der,
             data_path_port: cluster.spec.data_path_port,
             root_der: trust.root_der,
             other_root_der: trust.other_root_der,

@@ -8,7 +8,7 @@ use shoal_model::spec::PublishMode;
 use shoal_model::{
     AddressLease, Attachment, Network, Node, NodeId, NodeState, Service, Task, TaskState,
 };
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 
 /// Whether `task` takes new connections: it runs, is healthy, and is to stay, on a node that was not lost.
 pub fn in_rotation(state: &State, task: &Task) -> bool {
@@ -59,8 +59,8 @@ fn node(node: &Node) -> Option<NetNode> {
     let wireguard = description.wireguard.as_ref()?;
     let port = wireguard.port;
     // The address that the node reports comes first; the one that the leader observes helps behind NAT.
-    let said = description.control_addr.map(|addr| addr.ip());
-    let seen: Option<IpAddr> = node.status.addr.parse().ok();
+    let said = description.data_path_addr.or(description.control_addr.map(|addr| addr.ip()));
+    let seen = node.status.addr.parse().ok().filter(|_| description.data_path_addr.is_none());
     let mut addrs: Vec<SocketAddr> = Vec::new();
     for ip in said.into_iter().chain(seen) {
         let addr = SocketAddr::new(ip, port);

@@ -114,6 +114,7 @@ pub(crate) struct Inner {
     leadership: watch::Receiver<Leadership>,
     snapshot_interval: Arc<AtomicU64>,
     entries_kept: Arc<AtomicU64>,
+    old_snapshots_kept: Arc<AtomicU64>,
     cancel: CancellationToken,
     intake: Intake,
     reads: ReadRounds,
@@ -170,6 +171,7 @@ impl RaftHandle {
             cancel: cancel.clone(),
         };
         drop(executor.spawn(watcher.run()));
+        let old_snapshots_kept = Arc::clone(&files.old_kept);
         let server = Server { own_id: options.raft_id, raft: raft.clone(), files, contacts };
         let inner = Inner {
             raft,
@@ -186,6 +188,7 @@ impl RaftHandle {
             leadership,
             snapshot_interval,
             entries_kept,
+            old_snapshots_kept,
             cancel,
             intake: Intake::default(),
             reads: ReadRounds::default(),
@@ -277,6 +280,11 @@ impl RaftHandle {
     /// How many entries stay in the log after a snapshot from now on; zero: the default.
     pub fn set_entries_kept(&self, entries: u64) {
         self.inner.entries_kept.store(entries, Ordering::Relaxed);
+    }
+
+    /// How many snapshots stay beside the newest one from now on.
+    pub fn set_old_snapshots_kept(&self, count: u64) {
+        self.inner.old_snapshots_kept.store(count, Ordering::Relaxed);
     }
 
     /// How many entries lie between two snapshots from now on.

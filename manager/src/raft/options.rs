@@ -6,6 +6,7 @@ use super::error::StartError;
 use super::runtime::Placement;
 use crate::consensus::WallClock;
 use crate::store::Store;
+use shoal_model::cluster::RaftTicks;
 use shoal_model::{NodeId, RaftNodeId};
 use shoal_transport::Connector;
 use std::net::SocketAddr;
@@ -56,6 +57,18 @@ impl Default for Timing {
 }
 
 impl Timing {
+    /// These times, which are those of the default ticks, with other ticks.
+    pub(crate) fn scaled(self, ticks: RaftTicks) -> Self {
+        let default = RaftTicks::default();
+        let scale = |time: Duration| time * ticks.election / default.election;
+        Self {
+            heartbeat: self.heartbeat * ticks.heartbeat / default.heartbeat,
+            election_min: scale(self.election_min),
+            election_max: scale(self.election_max),
+            give_up: scale(self.give_up).max(self.give_up),
+        }
+    }
+
     /// How long the answer to one message with entries may take: a slow disk is not a dead member.
     pub(crate) fn append_deadline(&self) -> Duration {
         (self.election_max * 4).max(Duration::from_secs(1))

@@ -145,6 +145,27 @@ pub(crate) fn adopt(disk: &dyn Disk, directory: &Path, finished: &Path) -> io::R
     disk.sync_dir(directory)
 }
 
+/// Copies the current snapshot, which ends at `index`, and deletes all but the `kept` newest copies. A rename would
+/// leave a moment without a snapshot.
+pub(crate) fn keep_old(
+    disk: &dyn Disk,
+    directory: &Path,
+    index: Option<u64>,
+    kept: u64,
+) -> io::Result<()> {
+    const PREFIX: &str = "old-snapshot-";
+    if let Some(index) = index.filter(|_| kept > 0) {
+        let bytes = read_all(&*disk.open(&current_path(directory))?)?;
+        let path = directory.join(format!("{PREFIX}{index:020}"));
+        let unfinished = path.with_extension("tmp");
+        disk.replace(&path, &bytes).inspect_err(|_| remove_unfinished(disk, &unfinished))?;
+    }
+    let names = disk.list(directory)?;
+    let copies = names.iter().rev().filter(|name| name.starts_with(PREFIX));
+    let mut surplus = copies.skip(usize::try_from(kept).unwrap_or(usize::MAX));
+    surplus.try_for_each(|name| disk.remove(&directory.join(name)))
+}
+
 /// A whole snapshot in memory: its pages, still encoded.
 pub(crate) struct SnapshotContent {
     pub(crate) meta: SnapshotMeta,

@@ -21,7 +21,7 @@ use shoal_model::command::Command;
 use shoal_model::level::FEATURE_LEVEL;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// Entries that are applied before their changes are shown and their proposers answered.
@@ -46,6 +46,8 @@ pub(crate) struct Files {
     newest: Arc<Mutex<Option<LogId>>>,
     /// Size of the last snapshot that was made or received since the start.
     snapshot_bytes: Arc<AtomicUsize>,
+    /// How many replaced snapshots stay.
+    pub(crate) old_kept: Arc<AtomicU64>,
 }
 
 impl Files {
@@ -58,6 +60,7 @@ impl Files {
             executor,
             newest: Arc::default(),
             snapshot_bytes: Arc::default(),
+            old_kept: Arc::default(),
         }
     }
 
@@ -81,6 +84,10 @@ impl Files {
         let mut newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
         if last < *newest {
             return self.disk.remove(finished);
+        }
+        let (index, kept) = (newest.map(|id| id.index), self.old_kept.load(Ordering::Relaxed));
+        if let Err(err) = snapshot::keep_old(&*self.disk, &self.directory, index, kept) {
+            tracing::warn!(%err, "failed to keep the last snapshot");
         }
         let adopt = || {
             let bytes = self.disk.open(finished)?.len()?;

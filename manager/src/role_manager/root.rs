@@ -19,6 +19,9 @@ pub(super) fn advanced(cluster: &Cluster, ids: &dyn IdSource) -> Cluster {
     let mut cluster = cluster.clone();
     if let Some(RootRotation::Announcing(next)) = cluster.root_rotation.take() {
         let former = std::mem::replace(&mut cluster.root_ca, next);
+        for service in &mut cluster.spec.external_cas {
+            service.root_der.get_or_insert_with(|| former.certificate_der.clone());
+        }
         cluster.root_rotation = Some(RootRotation::Retiring(former));
         // The digest in a token is public, so an old secret could be joined to the new one.
         cluster.worker_secret.secret = ids.secret();

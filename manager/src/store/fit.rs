@@ -4,7 +4,7 @@
 use super::state::State;
 use super::tasks::{holds_node, host_ports, slot_of};
 use shoal_model::level::{ALL_PLACEMENT_RULES, FEATURE_LEVEL};
-use shoal_model::resources::GenericResource;
+use shoal_model::resources::{GenericResource, generic_needs};
 use shoal_model::spec::PublishMode;
 use shoal_model::{Node, NodeId, Task, TaskState};
 use shoal_scheduler::{constraint, platform_matches};
@@ -85,24 +85,31 @@ fn check_generic_resources(
     node: &Node,
     without: Option<&Task>,
 ) -> Result<(), String> {
-    for (kind, wanted) in &task.spec.generic_resources {
-        let held =
-            holders(state, node.id, without).filter_map(|it| it.spec.generic_resources.get(kind));
-        let needed = held.fold(*wanted, |sum, count| sum.saturating_add(*count));
-        if needed > node.generic_resource(kind).map_or(0, GenericResource::count) {
+    for (kind, wanted) in &generic_needs(&task.spec.generic_resources) {
+        let held = holders(state, node.id, without).map(|it| match kind.split_once('=') {
+            Some(unit) => u64::from(
+                it.named_resources.iter().any(|(kind, name)| kind == unit.0 && name == unit.1),
+            ),
+            None => generic_needs(&it.spec.generic_resources).get(kind).copied().unwrap_or(0),
+        });
+        if held.fold(*wanted, u64::saturating_add) > node.generic_count(kind) {
             return Err(format!("the node has less than {wanted} of `{kind}` free"));
         }
     }
     Ok(())
 }
 
-/// The named units that a task gets on a node where it fits: the first that no other task holds.
+/// The named units that a task gets on a node where it fits: those that it names, and the first that no other task holds.
 pub(super) fn named_resources(state: &State, task: &Task, node: &Node) -> Vec<(String, String)> {
-    let mut chosen = Vec::new();
+    let named = task.spec.generic_resources.keys().filter_map(|key| key.split_once('='));
+    let named: Vec<_> = named.map(|(kind, name)| (kind.to_owned(), name.to_owned())).collect();
+    let mut chosen = named.clone();
     for (kind, wanted) in &task.spec.generic_resources {
         let Some(GenericResource::Named(names)) = node.generic_resource(kind) else { continue };
-        let held: BTreeSet<_> =
-            holders(state, node.id, None).flat_map(|it| &it.named_resources).collect();
+        let held: BTreeSet<_> = holders(state, node.id, None)
+            .flat_map(|it| &it.named_resources)
+            .chain(&named)
+            .collect();
         let units = names.iter().map(|name| (kind.clone(), name.clone()));
         let wanted = usize::try_from(*wanted).unwrap_or(usize::MAX);
         chosen.extend(units.filter(|unit| !held.contains(unit)).take(wanted));

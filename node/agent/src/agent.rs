@@ -195,10 +195,18 @@ impl AgentHandle {
         tokio::time::timeout(ANNOUNCEMENT_TIMEOUT, tell).await.unwrap_or(false)
     }
 
-    /// Sends this node's current description to the managers. Its roots are left to [`Self::describe_trust`].
+    /// Sends this node's current description to the managers. Its roots and its bulk port have methods of their own.
     pub fn describe(&self, description: NodeDescription) {
+        self.description.send_modify(|old| {
+            *old =
+                NodeDescription { trust: old.trust.take(), bulk_addr: old.bulk_addr, ..description }
+        });
+    }
+
+    /// Tells the managers that the bulk port has moved.
+    pub fn describe_bulk_port(&self, port: u16) {
         self.description
-            .send_modify(|old| *old = NodeDescription { trust: old.trust.take(), ..description });
+            .send_modify(|old| old.bulk_addr.iter_mut().for_each(|it| it.set_port(port)));
     }
 
     /// Tells the managers which roots this node has on its disk.

@@ -2,6 +2,7 @@
 
 use crate::files::{self, FileDir};
 use crate::images::Spread;
+use crate::local_networks::LocalNetworks;
 use crate::runtime::{
     ContainerChange, ContainerPhase, Exit, Finding, Found, Health, Running, RuntimeError,
     TaskRuntime,
@@ -43,12 +44,18 @@ pub struct EngineRuntime {
     engine: EngineHandle,
     files_root: PathBuf,
     spread: Option<Spread>,
+    networks: LocalNetworks,
 }
 
 impl EngineRuntime {
     /// Runs tasks on `engine`. Their secrets and configs are mounted under `run_root`.
     pub fn new(engine: EngineHandle, run_root: &Path) -> Self {
-        Self { engine, files_root: run_root.join("secrets"), spread: None }
+        Self {
+            engine,
+            files_root: run_root.join("secrets"),
+            spread: None,
+            networks: LocalNetworks::default(),
+        }
     }
 
     /// Gets images through the cluster, where it otherwise pulls each on its own.
@@ -176,6 +183,7 @@ impl TaskRuntime for EngineRuntime {
         crate::hardware::grant(task, &mut config);
         let files = FileDir::new(&self.files_root, task.id).mounts(&task.spec.container.secrets);
         config.host.mounts.extend(files.into_iter().map(Into::into));
+        let _kept = self.networks.provide(&self.engine, task, &mut config).await.map_err(error)?;
         let created = self.engine.create(Some(name), config).await.map_err(error)?;
         Ok(created.id)
     }
@@ -299,8 +307,14 @@ impl TaskRuntime for EngineRuntime {
 
     async fn remove(&self, id: ContainerId) -> Result<(), RuntimeError> {
         let options = RemoveOptions { force: true, volumes: true };
+        let info = self.inspect(id).await.ok().flatten();
         match self.engine.remove(&id.to_string(), options).await {
-            Ok(()) => Ok(()),
+            Ok(()) => {
+                if let Some(info) = info {
+                    self.networks.release(&self.engine, &info.config).await;
+                }
+                Ok(())
+            }
             Err(err) if err.kind() == ErrorKind::NotFound => Ok(()),
             Err(err) => Err(error(err)),
         }

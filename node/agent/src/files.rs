@@ -40,7 +40,7 @@ impl FileDir {
         let bound = references.iter().enumerate().map(|(place, used)| {
             let source = self.file(place).to_string_lossy().into_owned();
             let kind = MountKind::Bind { source, propagation: String::new() };
-            Mount { kind, target: used.path(), read_only: true }
+            Mount { kind, target: used.path(), read_only: true, options: Default::default() }
         });
         bound.collect()
     }

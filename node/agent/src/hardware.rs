@@ -3,7 +3,8 @@
 use shoal_engine::{ContainerConfig, DeviceMapping, DeviceRequest, HostConfig, NetworkMode};
 use shoal_model::Task;
 use shoal_model::device::Device;
-use shoal_model::network::endpoint_sysctls;
+use shoal_model::network::{ENDPOINT_INTERFACE_NAME, endpoint_sysctls};
+use shoal_model::resources::generic_needs;
 use shoal_model::spec::NodeNetwork;
 
 /// Adds it to the configuration of the task's container. The managers have checked all texts.
@@ -14,7 +15,9 @@ pub(crate) fn grant(task: &Task, config: &mut ContainerConfig) {
     for device in spec.devices.iter().filter_map(|text| Device::parse(text)) {
         add_device(host, device);
     }
-    for (kind, count) in &task.spec.generic_resources {
+    for (kind, count) in
+        generic_needs(&task.spec.generic_resources).iter().filter(|it| !it.0.contains('='))
+    {
         let units = task.named_resources.iter().filter(|(own, _)| own == kind);
         let names: Vec<&str> = units.map(|(_, name)| name.as_str()).collect();
         // A unit whose name is a device brings that device along.
@@ -29,7 +32,10 @@ pub(crate) fn grant(task: &Task, config: &mut ContainerConfig) {
         // The program listens on the node itself. The ports only keep two such tasks apart.
         host.port_bindings.clear();
     }
-    for (place, endpoint) in task.endpoints.iter().enumerate() {
+    // Local networks get their interfaces first.
+    let local = task.spec.local_networks.iter();
+    let first = local.filter(|it| !it.options.contains_key(ENDPOINT_INTERFACE_NAME)).count();
+    for (place, endpoint) in (first..).zip(&task.endpoints) {
         let Some(options) = task.spec.network_options.get(&endpoint.network_id) else { continue };
         for (path, value) in endpoint_sysctls(options, &format!("eth{place}")).unwrap_or_default() {
             host.sysctls.insert(format!("net.{}", path.replace('/', ".")), value);

@@ -76,6 +76,8 @@ pub struct InitOptions {
     pub listen_addr: String,
     /// The same for the address that others use; empty: chosen by the daemon.
     pub advertise_addr: String,
+    /// `IP` or `INTERFACE` for traffic between containers; empty: the advertised address.
+    pub data_path_addr: String,
     /// Start a new cluster of one manager from the state of a lost quorum.
     pub force_new_cluster: bool,
     pub spec: ClusterSpec,
@@ -108,6 +110,8 @@ pub struct JoinOptions {
     pub listen_addr: String,
     /// The same for the address that others use; empty: chosen by the daemon.
     pub advertise_addr: String,
+    /// `IP` or `INTERFACE` for traffic between containers; empty: the advertised address.
+    pub data_path_addr: String,
     /// `HOST:PORT` of managers.
     pub remote_addrs: Vec<String>,
     pub token: shoal_model::cluster::Redacted<String>,

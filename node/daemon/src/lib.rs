@@ -25,7 +25,7 @@ mod tests;
 
 pub use config::{Invocation, Setting, Shape, settings};
 pub use lifecycle::{Lifecycle, join_token};
-pub use machine::{KnownManagers, Machine, Overlay, PortError, PortOptions, Ports};
+pub use machine::{KnownManagers, Machine, MeshPlace, Overlay, PortError, PortOptions, Ports};
 pub use options::{NodeOptions, Program};
 pub use process::{main, netd_main, streams_main};
 pub use shoal_api::{SERVER_VERSION, SessionOffer, UPLOAD_URL, relay};

@@ -8,10 +8,11 @@ use shoal_manager::manager::{RandomIds, SystemClock};
 use shoal_manager::raft::{Disk, Placement, RealDisk};
 use shoal_manager::store::Watcher;
 use shoal_model::session::ManagerPeer;
-use shoal_model::{NodeDescription, NodeId, Resources};
+use shoal_model::{ClusterId, NodeDescription, NodeId, Resources};
 use shoal_transport::endpoint::BindError;
 use shoal_transport::join::AnonymousConnector;
 use shoal_transport::{Connector, IdentityHandle, NodeKey, RpcHandler};
+use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -26,11 +27,10 @@ pub trait Machine: Send + Sync + 'static {
     /// See [`PortError`].
     fn open_ports(&self, options: PortOptions) -> Result<Arc<dyn Ports>, PortError>;
 
-    /// Starts the overlay at `mesh`, unless the machine has a port of its own. It requests containers' addresses from `managers` through `calls`.
+    /// Starts the overlay. It requests containers' addresses from `managers` through `calls`.
     async fn start_overlay(
         &self,
-        node_id: NodeId,
-        mesh: SocketAddr,
+        place: MeshPlace,
         calls: Arc<dyn Connector>,
         managers: KnownManagers,
     ) -> Arc<dyn Overlay>;
@@ -91,10 +91,23 @@ pub trait Machine: Send + Sync + 'static {
 /// Returns the managers that the agent knows, the last leader first. There are none while no agent runs.
 pub type KnownManagers = Arc<dyn Fn() -> Vec<ManagerPeer> + Send + Sync>;
 
+/// Whose overlay starts, and where.
+#[derive(Debug, Clone)]
+pub struct MeshPlace {
+    pub node_id: NodeId,
+    pub cluster_id: ClusterId,
+    /// Where WireGuard is reached, unless the machine has a port of its own.
+    pub addr: SocketAddr,
+    /// The control port and the bulk port.
+    pub daemon_ports: BTreeSet<u16>,
+}
+
 /// The arguments of [`Machine::open_ports`].
 pub struct PortOptions {
-    /// The control port. The bulk port is the next one.
+    /// The control port.
     pub listen: SocketAddr,
+    /// `None`: the next port, as long as no other program needs it.
+    pub bulk_port: Option<u16>,
     pub key: NodeKey,
     /// Empty until a joining node has its certificate.
     pub identity: IdentityHandle,
@@ -135,6 +148,11 @@ pub trait Ports: Send + Sync + 'static {
     /// Makes calls that last, and that outlive a few seconds of silence.
     fn long_calls(&self) -> Arc<dyn Connector> {
         self.calls()
+    }
+
+    /// The number of the bulk port, which may change. `None`: there is none.
+    fn bulk_port(&self) -> Option<tokio::sync::watch::Receiver<u16>> {
+        None
     }
 
     /// Raft runs where the control port is served.

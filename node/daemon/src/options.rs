@@ -85,6 +85,7 @@ pub(crate) struct DaemonOptions {
     /// Negative: without limit.
     pub(crate) shutdown_timeout_s: i64,
     pub(crate) listen: SocketAddr,
+    pub(crate) bulk_port: Option<u16>,
     pub(crate) advertise_addr: Option<IpAddr>,
     pub(crate) wireguard: WireGuardChoice,
     pub(crate) wireguard_port: Option<u16>,
@@ -128,6 +129,7 @@ impl DaemonOptions {
             live_restore: !is_dockerd,
             shutdown_timeout_s: 15,
             listen: ([0; 4], 2377).into(),
+            bulk_port: None,
             advertise_addr: None,
             wireguard: WireGuardChoice::Auto,
             wireguard_port: None,
@@ -193,6 +195,8 @@ pub struct NodeOptions {
     /// Each is `KEY[=VALUE]`.
     pub engine_labels: Vec<String>,
     pub generic_resources: GenericResources,
+    /// `None`: the port after the control port, if it is free.
+    pub bulk_port: Option<u16>,
 }
 
 /// Splits each `KEY[=VALUE]`.

@@ -105,6 +105,7 @@ fn node_options(options: &DaemonOptions) -> Result<NodeOptions, Failure> {
         advertise: options.advertise_addr,
         hostname,
         engine_labels: options.labels.clone(),
+        bulk_port: options.bulk_port,
         generic_resources: options.generic_resources.clone(),
     })
 }

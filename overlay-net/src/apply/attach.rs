@@ -74,6 +74,7 @@ async fn make_pair(
         .set_info_data(InfoData::Veth(InfoVeth::Peer(peer)))
         .mtu(spec.mtu)
         .address(CONTAINER_ROUTER_MAC.to_vec())
+        .link_group(kernel.group)
         .up()
         .build();
     let made = netlink.link().add(message).execute().await;

@@ -2,11 +2,12 @@
 
 use super::diff::Difference;
 use super::error::ApplyError;
+use super::rules::{Rule, rule_of};
 use super::settings;
 use crate::local::links::{delete, errno, index_of, link_error};
 use crate::plan::{
-    FdbEntry, MARK_PRIORITY, MarkRule, Neighbour, OUTGOING_MARKS, PROTOCOL, Plan, Route,
-    RouteTarget, TUNNEL_OVERHEAD, TUNNEL_PORT, TUNNEL_VNI, tunnel_mac,
+    FdbEntry, LinkNames, Neighbour, PROTOCOL, Plan, Route, RouteTarget, Seat, TUNNEL_OVERHEAD,
+    TUNNEL_PORT, TUNNEL_VNI, tunnel_mac,
 };
 use futures_util::TryStreamExt;
 use ipnet::IpNet;
@@ -19,7 +20,7 @@ use rtnetlink::packet_route::neighbour::{
 use rtnetlink::packet_route::route::{
     RouteAddress, RouteAttribute, RouteMessage, RouteMetric, RouteProtocol, RouteScope, RouteType,
 };
-use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleFlags, RuleMessage};
+use rtnetlink::packet_route::rule::RuleMessage;
 use rtnetlink::{Handle, IpVersion, LinkUnspec, LinkVxlan, RouteMessageBuilder};
 use shoal_model::network::MeshAddress;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,6 +30,11 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 #[derive(Debug, Clone)]
 pub(super) struct Kernel {
     netlink: Handle,
+    seat: Seat,
+    /// Link group of the cluster's links.
+    pub(super) group: u32,
+    /// Tells other daemons whose the mesh device and the tunnel are.
+    alias: String,
 }
 
 /// A device of ours as it is.
@@ -37,6 +43,8 @@ struct Device {
     mac: Vec<u8>,
     mtu: u32,
     up: bool,
+    group: u32,
+    alias: String,
 }
 
 /// Devices by name, and names by index.
@@ -52,8 +60,8 @@ impl Devices {
 }
 
 impl Kernel {
-    pub(super) fn new(netlink: Handle) -> Self {
-        Self { netlink }
+    pub(super) fn new(netlink: Handle, seat: Seat, group: u32, alias: String) -> Self {
+        Self { netlink, seat, group, alias }
     }
 
     pub(super) fn netlink(&self) -> &Handle {
@@ -68,11 +76,35 @@ impl Kernel {
         }
         let mut changes = self.tunnel(plan).await?;
         let devices = self.devices(&plan.names.prefix).await?;
+        changes += self.stamp(&plan.names, &devices).await?;
         changes += self.mesh_addresses(plan, &devices).await?;
         changes += self.neighbours(plan, &devices).await?;
         changes += self.fdb(plan, &devices).await?;
         changes += self.routes(plan, &devices).await?;
         changes += self.rules(plan).await?;
+        Ok(changes)
+    }
+
+    /// Shows other daemons that the seat is taken.
+    pub(super) async fn claim(&self, names: &LinkNames) -> Result<(), ApplyError> {
+        self.stamp(names, &self.devices(&names.prefix).await?).await.map(drop)
+    }
+
+    /// Gives group and alias to the links that lack them: new devices, and those of an older version.
+    async fn stamp(&self, names: &LinkNames, devices: &Devices) -> Result<usize, ApplyError> {
+        let mut changes = 0;
+        for (name, device) in &devices.by_name {
+            let is_own = *name == names.mesh || *name == names.tunnel;
+            let alias = if is_own { &self.alias } else { &device.alias };
+            let is_right = device.group == self.group && device.alias == *alias;
+            if is_right || !(is_own || name.starts_with(&names.container_prefix)) {
+                continue;
+            }
+            let mut link = LinkUnspec::new_with_index(device.index).link_group(self.group).build();
+            link.attributes.extend(is_own.then(|| LinkAttribute::IfAlias(alias.clone())));
+            gone_is_fine(self.netlink.link().set(link).execute().await, "mark", name)?;
+            changes += 1;
+        }
         Ok(changes)
     }
 
@@ -101,11 +133,14 @@ impl Kernel {
         let mut devices = Devices { by_name: BTreeMap::new(), names: BTreeMap::new() };
         for link in links {
             let (mut name, mut mac, mut mtu) = (String::new(), Vec::new(), 0);
+            let (mut group, mut alias) = (0, String::new());
             for attribute in link.attributes {
                 match attribute {
                     LinkAttribute::IfName(text) => name = text,
                     LinkAttribute::Address(bytes) => mac = bytes,
                     LinkAttribute::Mtu(bytes) => mtu = bytes,
+                    LinkAttribute::Group(number) => group = number,
+                    LinkAttribute::IfAlias(text) => alias = text,
                     _ => {}
                 }
             }
@@ -113,7 +148,7 @@ impl Kernel {
                 let index = link.header.index;
                 let up = link.header.flags.contains(LinkFlags::Up);
                 devices.names.insert(index, name.clone());
-                let device = Device { index, mac, mtu, up };
+                let device = Device { index, mac, mtu, up, group, alias };
                 devices.by_name.insert(name, device);
             }
         }
@@ -142,7 +177,7 @@ impl Kernel {
             None => {}
         }
         let message = LinkVxlan::new(name, TUNNEL_VNI)
-            .port(TUNNEL_PORT)
+            .port(self.seat.tunnel_port())
             .local(mesh.ipv4)
             .learning(false)
             .address(mac.to_vec())
@@ -267,16 +302,15 @@ impl Kernel {
             }
         }
         for entry in &difference.missing {
-            let added = self
+            let mut request = self
                 .netlink
                 .neighbours()
                 .add_bridge(index, &entry.mac)
                 .destination(IpAddr::V4(entry.node))
                 .flags(NeighbourFlags::Own)
-                .replace()
-                .execute()
-                .await;
-            added.map_err(link_error("add a node behind", name))?;
+                .replace();
+            request.message_mut().attributes.push(NeighbourAttribute::Port(TUNNEL_PORT));
+            request.execute().await.map_err(link_error("add a node behind", name))?;
         }
         Ok(difference.len())
     }
@@ -298,7 +332,11 @@ impl Kernel {
             let ours = found
                 .into_iter()
                 .filter(|route| route.header.protocol == RouteProtocol::Other(PROTOCOL))
-                .filter_map(|message| Some((route_of(&message, devices)?, message)));
+                .filter_map(|message| Some((route_of(&message, devices)?, message)))
+                .filter(|(route, _)| {
+                    route.target != RouteTarget::Unreachable
+                        || route.metric == self.seat.unreachable_metric()
+                });
             now.extend(ours);
         }
         let wanted: BTreeSet<Route> = plan
@@ -350,8 +388,9 @@ impl Kernel {
                 .try_collect()
                 .await
                 .map_err(link_error("list", "routing rules"))?;
-            let ours =
-                found.into_iter().filter_map(|message| Some((rule_of(&message, ipv6)?, message)));
+            let ours = found
+                .into_iter()
+                .filter_map(|message| Some((rule_of(&message, ipv6, self.seat)?, message)));
             now.extend(ours);
         }
         let mut wanted: BTreeSet<Rule> = plan.rules.iter().map(|rule| Rule::Mark(*rule)).collect();
@@ -360,6 +399,7 @@ impl Kernel {
                 wanted.extend([Rule::Skip { ipv6 }, Rule::End { ipv6 }]);
             }
         }
+        wanted.extend(plan.senders.iter().copied().map(Rule::Sender));
         let known: BTreeSet<Rule> = now.keys().copied().collect();
         let difference = Difference::between(&known, &wanted);
         for rule in &difference.excess {
@@ -370,7 +410,7 @@ impl Kernel {
         }
         for rule in &difference.missing {
             let mut request = self.netlink.rule().add();
-            *request.message_mut() = rule.message();
+            *request.message_mut() = rule.message(self.seat, &plan.names.mesh);
             let added = request.execute().await;
             added.map_err(link_error("add", "a routing rule"))?;
         }
@@ -557,71 +597,5 @@ fn ip(address: &RouteAddress) -> Option<IpAddr> {
         RouteAddress::Inet(v4) => Some(IpAddr::V4(*v4)),
         RouteAddress::Inet6(v6) => Some(IpAddr::V6(*v6)),
         _ => None,
-    }
-}
-
-/// A routing rule of ours.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Rule {
-    /// Packets without a mark of ours go on behind our rules.
-    Skip { ipv6: bool },
-    /// Packets with a mark take its table.
-    Mark(MarkRule),
-    /// Where they go on.
-    End { ipv6: bool },
-}
-
-impl Rule {
-    fn message(self) -> RuleMessage {
-        let mut message = RuleMessage::default();
-        let (ipv6, priority) = match self {
-            Self::Skip { ipv6 } => {
-                let (value, mask) = OUTGOING_MARKS;
-                message.header.action = RuleAction::Goto;
-                message.header.flags = RuleFlags::Invert;
-                message.attributes.extend([
-                    RuleAttribute::FwMark(value),
-                    RuleAttribute::FwMask(mask),
-                    RuleAttribute::Goto(MARK_PRIORITY + 2),
-                ]);
-                (ipv6, MARK_PRIORITY)
-            }
-            Self::Mark(MarkRule { ipv6, mark }) => {
-                message.header.action = RuleAction::ToTable;
-                message.attributes.extend([
-                    RuleAttribute::FwMark(mark),
-                    RuleAttribute::FwMask(u32::MAX),
-                    RuleAttribute::Table(mark),
-                ]);
-                (ipv6, MARK_PRIORITY + 1)
-            }
-            Self::End { ipv6 } => {
-                message.header.action = RuleAction::Nop;
-                (ipv6, MARK_PRIORITY + 2)
-            }
-        };
-        message.header.family = if ipv6 { AddressFamily::Inet6 } else { AddressFamily::Inet };
-        message.attributes.extend([
-            RuleAttribute::Priority(priority),
-            RuleAttribute::Protocol(RouteProtocol::Other(PROTOCOL)),
-        ]);
-        message
-    }
-}
-
-fn rule_of(message: &RuleMessage, ipv6: bool) -> Option<Rule> {
-    let ours = RuleAttribute::Protocol(RouteProtocol::Other(PROTOCOL));
-    if !message.attributes.contains(&ours) {
-        return None;
-    }
-    let mark = message.attributes.iter().find_map(|attribute| match attribute {
-        RuleAttribute::FwMark(mark) => Some(*mark),
-        _ => None,
-    });
-    match (message.header.action, mark) {
-        (RuleAction::Goto, _) => Some(Rule::Skip { ipv6 }),
-        (RuleAction::Nop, _) => Some(Rule::End { ipv6 }),
-        (_, Some(mark)) => Some(Rule::Mark(MarkRule { ipv6, mark })),
-        (_, None) => None,
     }
 }

@@ -11,6 +11,7 @@ mod diff;
 mod error;
 mod interface;
 mod kernel;
+mod rules;
 pub(crate) mod settings;
 mod sources;
 
@@ -21,7 +22,7 @@ use crate::local::netns::connect;
 use crate::local::{InstanceTag, LocalNetError};
 use crate::metrics::Traffic;
 use crate::nft::{self, Batch, FAMILY_INET, Model};
-use crate::plan::{self, Attached, AttachedInterface, LinkNames, Plan, PlanInput};
+use crate::plan::{self, Attached, AttachedInterface, LinkNames, Plan, PlanInput, Seat};
 use crate::ports::HostPort;
 use crate::probe::Outlook;
 use kernel::Kernel;
@@ -38,6 +39,11 @@ pub struct DataPlaneOptions {
     /// Marks its kernel objects.
     pub instance: InstanceTag,
     pub node_id: NodeId,
+    pub seat: Seat,
+    /// Link group of the overlay links of the whole cluster.
+    pub group: u32,
+    /// The alias of the mesh device and the tunnel.
+    pub alias: String,
     /// UDP ports of daemons, which no container may reach at any node's address.
     pub daemon_ports: BTreeSet<u16>,
     /// MTU of the mesh's device in bytes.
@@ -51,6 +57,8 @@ pub struct View {
     pub state: Arc<NetState>,
     /// Nodes that do not answer.
     pub suspects: Arc<BTreeSet<NodeId>>,
+    /// Nodes in the same network namespace.
+    pub siblings: Arc<BTreeSet<NodeId>>,
     /// The node has a live lease.
     pub leased: bool,
     /// Published ports that a process of the host has.
@@ -111,9 +119,9 @@ impl DataPlane {
         })?;
         let names = LinkNames::of(&options.instance);
         Ok(Self {
+            kernel: Kernel::new(netlink, options.seat, options.group, options.alias.clone()),
             options: Arc::new(options),
             names: Arc::new(names),
-            kernel: Kernel::new(netlink),
             in_force: Arc::default(),
         })
     }
@@ -123,9 +131,20 @@ impl DataPlane {
         &self.names
     }
 
+    /// Marks its devices, so that other daemons see that its seat is taken.
+    ///
+    /// # Errors
+    /// When the kernel refuses.
+    pub async fn claim(&self) -> Result<(), ApplyError> {
+        self.kernel.claim(&self.names).await
+    }
+
     fn input<'a>(&'a self, view: &'a View, attached: &'a Attached) -> PlanInput<'a> {
         PlanInput {
             tag: &self.options.instance,
+            seat: self.options.seat,
+            group: self.options.group,
+            siblings: &view.siblings,
             state: &view.state,
             outlook: Outlook {
                 node_id: self.options.node_id,
@@ -152,7 +171,7 @@ impl DataPlane {
     pub async fn apply(&self, view: &View) -> Result<Report, ApplyError> {
         let mut in_force = self.in_force.lock().await;
         let plan = plan::plan(&self.input(view, &in_force.attached));
-        in_force.view = view.clone();
+        let before = std::mem::replace(&mut in_force.view, view.clone());
         let mut report = Report::default();
         // Routes first, then the rules that send traffic over them. No connection is forgotten before both are in
         // force.
@@ -160,7 +179,14 @@ impl DataPlane {
         let filtered = self.apply_filter(&mut in_force, &plan).await;
         report.filter_changed = filtered?;
         report.link_changes = linked?;
-        let forget = plan.fronts.forgotten_since(in_force.fronts.as_ref());
+        let mut forget = plan.fronts.forgotten_since(in_force.fronts.as_ref());
+        if !view.siblings.is_empty() {
+            // A network that no longer concerns this node may still carry the connections of a sibling.
+            let networks = before.state.networks.values();
+            for left in networks.filter(|it| !view.state.networks.contains_key(&it.id)) {
+                forget.spare(&left.subnets);
+            }
+        }
         in_force.fronts = Some(plan.fronts);
         if !forget.is_empty() {
             report.connections_forgotten = blocking(move || conntrack::forget(&forget))

@@ -34,14 +34,14 @@ pub(crate) fn errno(err: &rtnetlink::Error) -> i32 {
 
 /// What we need to know of a link.
 #[derive(Debug, Default)]
-pub(super) struct Link {
-    pub(super) name: String,
-    pub(super) index: u32,
-    pub(super) kind: Option<InfoKind>,
-    pub(super) alias: String,
-    pub(super) controller: Option<u32>,
-    pub(super) group: u32,
-    pub(super) mac: Vec<u8>,
+pub(crate) struct Link {
+    pub(crate) name: String,
+    pub(crate) index: u32,
+    pub(crate) kind: Option<InfoKind>,
+    pub(crate) alias: String,
+    pub(crate) controller: Option<u32>,
+    pub(crate) group: u32,
+    pub(crate) mac: Vec<u8>,
 }
 
 impl Link {
@@ -128,7 +128,7 @@ pub(crate) async fn until_it_carries(netlink: &Handle, name: &str) -> Result<(),
     }
 }
 
-pub(super) async fn all(netlink: &Handle) -> Result<Vec<Link>, LocalNetError> {
+pub(crate) async fn all(netlink: &Handle) -> Result<Vec<Link>, LocalNetError> {
     let links = netlink.link().get().execute().map_ok(Link::of);
     links.try_collect().await.map_err(link_error("list", "links"))
 }
@@ -142,7 +142,7 @@ pub(crate) async fn delete(netlink: &Handle, name: &str, index: u32) -> Result<(
 }
 
 /// Harmless if there is no such link.
-pub(super) async fn delete_named(netlink: &Handle, name: &str) -> Result<(), LocalNetError> {
+pub(crate) async fn delete_named(netlink: &Handle, name: &str) -> Result<(), LocalNetError> {
     match index_of(netlink, name).await? {
         Some(index) => delete(netlink, name, index).await,
         None => Ok(()),

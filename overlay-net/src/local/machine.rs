@@ -3,6 +3,7 @@
 
 use super::error::LocalNetError;
 use super::{LocalNet, links};
+use crate::plan::is_link_group;
 use futures_util::TryStreamExt;
 use ipnet::IpNet;
 use rtnetlink::packet_route::AddressFamily;
@@ -20,13 +21,14 @@ pub const MACHINE_ADDRESSES_MAX: usize = 256;
 
 impl LocalNet {
     /// The networks that the machine has routes to in its main table, local bridges among them: not the default route,
-    /// nothing that is valid on one link only, and nothing that the overlay of this instance has made.
+    /// nothing that is valid on one link only, and nothing that an overlay has made.
     ///
     /// # Errors
     /// The kernel does not answer.
     pub async fn machine_networks(&self) -> Result<Vec<IpNet>, LocalNetError> {
         let all = links::all(&self.netlink).await?.into_iter();
-        let overlay = all.filter(|link| link.is_overlay(&self.tag)).map(|link| link.index);
+        let overlay = all.filter(|link| link.is_overlay(&self.tag) || is_link_group(link.group));
+        let overlay = overlay.map(|link| link.index);
         let mut networks = self.routed_networks(&overlay.collect()).await?;
         networks.sort_by_key(|network| (network.prefix_len(), *network));
         networks.truncate(MACHINE_NETWORKS_MAX);
@@ -62,7 +64,9 @@ impl LocalNet {
     /// The kernel does not answer.
     pub async fn machine_addresses(&self) -> Result<Vec<IpAddr>, LocalNetError> {
         let all = links::all(&self.netlink).await?.into_iter();
-        let own = all.filter(|link| link.is_local(&self.tag) || link.is_overlay(&self.tag));
+        let own = all.filter(|link| {
+            link.is_local(&self.tag) || link.is_overlay(&self.tag) || is_link_group(link.group)
+        });
         let own: BTreeSet<u32> = own.map(|link| link.index).collect();
         let answers = self.netlink.address().get().execute();
         let found: Vec<AddressMessage> = answers.try_collect().await.map_err(|err| {

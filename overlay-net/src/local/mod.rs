@@ -18,6 +18,7 @@ mod sources;
 
 pub(crate) use netns::connect;
 pub(crate) use reserve::bind_shared;
+pub(crate) use siblings::is_down;
 
 pub use docker0::DOCKER0;
 pub use error::LocalNetError;

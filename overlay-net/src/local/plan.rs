@@ -66,7 +66,7 @@ impl InstanceTag {
         0x5300_0000 | (fnv(self.0.as_bytes()) & 0xff_ffff) as u32
     }
 
-    pub(super) fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         (text.len() == Self::LEN).then(|| Self(text.to_owned()))
     }
 

@@ -18,7 +18,7 @@ const TURN_PAUSE: Duration = Duration::from_millis(5);
 /// Bytes of a data root that fit into a link's alias.
 const HOME_BYTES_MAX: usize = 220;
 
-/// While it exists, no other daemon chooses a subnet.
+/// While it exists, no other daemon chooses a subnet or a seat.
 pub struct Turn {
     _lock: Option<Flock<File>>,
 }
@@ -52,7 +52,8 @@ fn byte_of(tag: &InstanceTag, kind: i32) -> libc::flock {
     }
 }
 
-fn is_down(tag: &InstanceTag) -> bool {
+/// Whether no daemon with this tag runs in the network namespace.
+pub(crate) fn is_down(tag: &InstanceTag) -> bool {
     let mut lock = byte_of(tag, libc::F_WRLCK);
     File::open(NAMESPACE).is_ok_and(|file| fcntl(file, FcntlArg::F_OFD_GETLK(&mut lock)).is_ok())
         && i32::from(lock.l_type) == libc::F_UNLCK
@@ -70,7 +71,7 @@ impl Turn {
                 Err(_) => break,
             }
         }
-        tracing::warn!("choosing a subnet without the lock that daemons share");
+        tracing::warn!("going on without the lock that daemons share");
         Self { _lock: None }
     }
 }

@@ -67,6 +67,12 @@ pub fn forget_keys(dir: &Path) -> Result<(), KeyError> {
     }
 }
 
+/// The UDP port that the mesh had last, if its key file in `dir` can tell.
+pub fn last_port(dir: &Path) -> Option<u16> {
+    let KeyFile::V1(record) = codec::decode(&fs::read(dir.join(FILE)).ok()?).ok()?;
+    (record.port != 0).then_some(record.port)
+}
+
 /// The key file and its content.
 #[derive(Debug, Clone)]
 pub(super) struct Keys {

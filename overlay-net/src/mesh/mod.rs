@@ -17,7 +17,7 @@ mod worker;
 
 pub(crate) use device::set_number;
 pub use error::MeshError;
-pub use keys::{KeyError, forget_keys};
+pub use keys::{KeyError, forget_keys, last_port};
 pub use types::{MESH_MTU, MeshOptions, MeshPeer, MeshPeerStatus, MeshPlan, OwnKeys, device_name};
 
 use shoal_model::Version;

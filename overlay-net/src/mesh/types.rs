@@ -25,6 +25,8 @@ pub struct MeshOptions {
     pub choice: WireGuardChoice,
     /// UDP port; 0: any, the same one after a restart if it is still free.
     pub port: u16,
+    /// How many ports after it may stand in for it when it is in use.
+    pub spare_ports: u16,
     /// MTU of the device in bytes.
     pub mtu: u32,
     /// The process that holds the userspace device.

@@ -310,16 +310,20 @@ async fn make_device(
         port,
         mtu: options.mtu,
     };
-    if options.port != 0 || keys.record().port == 0 {
-        return backend.make(spec(options.port)).await;
-    }
-    // Any port will do, but peers know the last one.
-    match backend.make(spec(keys.record().port)).await {
-        Err(err) if err.is_address_in_use() => {
-            tracing::info!(port = keys.record().port, "the previous WireGuard port is in use");
-            backend.make(spec(0)).await
+    let wanted = options.port..=options.port.saturating_add(options.spare_ports);
+    // Peers know the last one.
+    let last = keys.record().port;
+    let mut port = if options.port == 0 || wanted.contains(&last) { last } else { options.port };
+    let first = port;
+    let mut others = wanted.filter(|other| *other != first);
+    loop {
+        match (backend.make(spec(port)).await, others.next()) {
+            (Err(err), Some(next)) if err.is_address_in_use() => {
+                tracing::warn!(port, next, "the WireGuard port is in use; trying another");
+                port = next;
+            }
+            (made, _) => return made,
         }
-        other => other,
     }
 }
 

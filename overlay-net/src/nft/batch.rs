@@ -301,6 +301,12 @@ impl Batch {
         self.message(MSG_DELRULE, 0, attrs, format!("flush chain `{name}`"));
     }
 
+    /// Removes all elements of a set.
+    pub(crate) fn flush_set(&mut self, name: &str) {
+        let attrs = Attrs::default().text(1, &self.table).text(2, name);
+        self.message(MSG_DELSETELEM, 0, attrs, format!("flush set `{name}`"));
+    }
+
     /// Adds a named counter.
     pub(crate) fn add_counter(&mut self, name: &str) {
         const NFT_OBJECT_COUNTER: u32 = 1;

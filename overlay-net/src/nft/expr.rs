@@ -20,6 +20,8 @@ pub(crate) enum Meta {
     L4Proto = 16,
     /// `iifgroup`.
     InputGroup = 21,
+    /// `oifgroup`.
+    OutputGroup = 22,
 }
 
 /// How a rule ends.

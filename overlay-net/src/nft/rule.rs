@@ -131,6 +131,12 @@ impl Rule {
             .with(Expr::equals(super::REG0, &group.to_ne_bytes()))
     }
 
+    /// `oifgroup`.
+    pub(crate) fn output_group(self, group: u32) -> Self {
+        self.with(Expr::meta(Meta::OutputGroup, super::REG0))
+            .with(Expr::equals(super::REG0, &group.to_ne_bytes()))
+    }
+
     /// The kernel's names of its expressions.
     pub(super) fn outline(&self) -> Vec<&'static str> {
         self.0.iter().map(|expr| expr.name).collect()

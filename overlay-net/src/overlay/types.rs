@@ -9,7 +9,7 @@ use crate::netd::NetdError;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use shoal_model::network::Endpoint;
-use shoal_model::{ContainerId, NetworkId, NodeId, Version};
+use shoal_model::{ClusterId, ContainerId, NetworkId, NodeId, Version};
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
@@ -24,6 +24,7 @@ pub struct OverlayOptions {
     /// Marks its kernel objects.
     pub instance: InstanceTag,
     pub node_id: NodeId,
+    pub cluster_id: ClusterId,
     /// Where keys are kept.
     pub data_root: PathBuf,
     /// Where sockets are.
@@ -33,6 +34,8 @@ pub struct OverlayOptions {
     pub wireguard: WireGuardChoice,
     /// UDP port of WireGuard; 0: any.
     pub wireguard_port: u16,
+    /// How many ports after it may stand in for it when it is in use.
+    pub spare_ports: u16,
     /// The address that other nodes reach this one at.
     pub advertise: IpAddr,
     /// UDP ports of the daemons of the cluster, which no container may reach at any node's address.

@@ -4,13 +4,15 @@
 //! state, the suspects of the moment and the lease, and does the whole work, most of which is a no-op. Failures are
 //! retried.
 
+use super::seats::{self, Occupant};
 use super::types::{
     ATTACH_WAIT, OverlayAttach, OverlayAttached, OverlayError, OverlayInterface, OverlayOptions,
 };
 use super::ways::Ways;
-use crate::apply::{DataPlane, DataPlaneOptions, InterfaceSpec, View};
+use crate::apply::{DataPlane, InterfaceSpec, View};
 use crate::check::{NodeNetCheck, PeerCheck, PeerPath};
 use crate::dns::{self, DnsContainer, Names};
+use crate::local::{LocalNetError, Turn, connect};
 use crate::mesh::{MESH_MTU, Mesh, MeshOptions, MeshPeer, MeshPlan, OwnKeys};
 use crate::metrics::{OverlayMetrics, Traffic};
 use crate::netd::{Netd, NetdError, NetdOptions, NetdReply, NetdRequest};
@@ -58,6 +60,7 @@ struct Done {
     taken_ports: Arc<BTreeSet<HostPort>>,
     /// The ways that take smaller packets.
     narrow: Narrow,
+    siblings: Arc<BTreeSet<NodeId>>,
 }
 
 /// The overlay of one node.
@@ -67,6 +70,7 @@ pub(super) struct Worker {
     netd: Netd,
     pub(super) mesh: Mesh,
     plane: DataPlane,
+    netlink: rtnetlink::Handle,
     wanted: watch::Sender<Wanted>,
     done: watch::Receiver<Done>,
     names: Names,
@@ -80,6 +84,12 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Worker {
     pub(super) async fn start(options: OverlayOptions) -> Result<Arc<Self>, OverlayError> {
+        let netlink = connect().map_err(|err| {
+            let (action, path) = ("open netlink in", "/proc/self/ns/net".into());
+            OverlayError::Kernel(LocalNetError::Namespace { action, path, err }.into())
+        })?;
+        let turn = Turn::take().await;
+        let seat = seats::take(&netlink, &options).await?;
         let netd = Netd::start(NetdOptions {
             exe: options.exe.clone(),
             run_root: options.run_root.clone(),
@@ -91,16 +101,15 @@ impl Worker {
             certs_dir: options.data_root.join("certs"),
             choice: options.wireguard,
             port: options.wireguard_port,
+            spare_ports: options.spare_ports,
             mtu: MESH_MTU,
             netd: netd.clone(),
         });
         let mesh = mesh.await.map_err(OverlayError::Mesh)?;
-        let plane = DataPlane::open(DataPlaneOptions {
-            instance: options.instance.clone(),
-            node_id: options.node_id,
-            daemon_ports: options.daemon_ports.clone(),
-            mesh_mtu: MESH_MTU,
-        });
+        let plane = DataPlane::open(seats::plane_options(&options, seat));
+        let plane = plane.map_err(OverlayError::Kernel)?;
+        plane.claim().await.map_err(OverlayError::Kernel)?;
+        drop(turn);
         let (report, done) = watch::channel(Done::default());
         let (wanted, changes) = watch::channel(Wanted { number: 0, state: None, leased: true });
         let worker = Arc::new(Self {
@@ -108,7 +117,8 @@ impl Worker {
             names: Names::new(netd.clone()),
             netd,
             mesh,
-            plane: plane.map_err(OverlayError::Kernel)?,
+            plane,
+            netlink,
             wanted,
             done,
             prober: Mutex::default(),
@@ -122,6 +132,8 @@ impl Worker {
             ways: Ways::default(),
             told: false,
             claimed: None,
+            crowded: false,
+            siblings: BTreeMap::new(),
             taken_ports: Arc::default(),
             changes,
             report,
@@ -198,6 +210,10 @@ impl Worker {
         let named = self.names.open(resolver(spec)).await;
         named.map_err(OverlayError::Netd)?;
         Ok(attached(spec, &interfaces, &state))
+    }
+
+    pub(super) fn state(&self) -> Arc<NetState> {
+        self.done.borrow().state.clone().unwrap_or_default()
     }
 
     pub(super) fn mesh_address(&self, node_id: NodeId) -> Option<Ipv4Addr> {
@@ -316,8 +332,9 @@ impl Worker {
         let probes = probes.unwrap_or_default();
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-        let own = self.options.node_id;
-        let others = state.nodes.values().filter(|node| node.id != own);
+        let (own, siblings) = (self.options.node_id, self.done.borrow().siblings.clone());
+        let others =
+            state.nodes.values().filter(|node| node.id != own && !siblings.contains(&node.id));
         others
             .map(|node| {
                 let status = statuses.iter().find(|status| status.node_id == node.id);
@@ -517,6 +534,9 @@ struct Rounds {
     claimed: Option<PortClaims>,
     /// Those that it could not have.
     taken_ports: Arc<BTreeSet<HostPort>>,
+    /// Other members may be in this network namespace. No state announces that one starts or ends.
+    crowded: bool,
+    siblings: BTreeMap<NodeId, Occupant>,
     report: watch::Sender<Done>,
 }
 
@@ -538,8 +558,10 @@ impl Rounds {
             let others = state.nodes.values();
             let others = others.filter(|node| node.id != worker.options.node_id);
             let narrow = self.ways.narrow(others, &narrow.unwrap_or_default());
-            let claimed = self.claim(&worker, &state, anew).await;
+            let found = self.find_siblings(&worker, &state).await;
+            let claimed = found.and(self.claim(&worker, &state, anew).await);
             let view = View {
+                siblings: Arc::new(self.siblings.keys().copied().collect()),
                 taken_ports: Arc::clone(&self.taken_ports),
                 state: Arc::clone(&state),
                 suspects: suspects.unwrap_or_default(),
@@ -556,7 +578,10 @@ impl Rounds {
             self.report.send_modify(|done| {
                 done.number = wanted.number;
                 done.failure = failure;
-                done.taken_ports = Arc::clone(&self.taken_ports);
+                // One member serves a port for all its siblings.
+                let alone = view.siblings.is_empty();
+                done.taken_ports = if alone { view.taken_ports } else { Arc::default() };
+                done.siblings = view.siblings;
                 done.narrow = Arc::clone(&narrow);
                 if in_force {
                     done.state = Some(state);
@@ -569,7 +594,7 @@ impl Rounds {
     async fn wait(&mut self, failed: bool) -> Option<Arc<Worker>> {
         let pause = match failed {
             true => RETRY_AFTER,
-            false if !self.taken_ports.is_empty() => PORTS_AGAIN,
+            false if self.crowded || !self.taken_ports.is_empty() => PORTS_AGAIN,
             false => RESYNC_AFTER,
         };
         let suspicion = changed(&mut self.suspects);
@@ -586,6 +611,26 @@ impl Rounds {
             () = tokio::time::sleep(pause) => {}
         }
         self.worker.upgrade()
+    }
+
+    async fn find_siblings(
+        &mut self,
+        worker: &Worker,
+        state: &NetState,
+    ) -> Result<(), OverlayError> {
+        self.crowded = seats::may_have_siblings(state, worker.options.node_id);
+        if !self.crowded {
+            self.siblings.clear();
+            return Ok(());
+        }
+        self.siblings = seats::siblings(&worker.netlink, &worker.options).await?;
+        if !self.taken_ports.is_empty() {
+            // Its table would send clients to tasks that are long gone.
+            for down in self.siblings.values().filter(|sibling| sibling.is_down()) {
+                down.release_ports(&worker.options.exe).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Keeps published ports from the host's processes, and finds out which of them a process has already. Runs before
@@ -609,7 +654,7 @@ impl Rounds {
             _ => return Err(OverlayError::Netd(NetdError::Confused)),
         };
         self.claimed = Some(claims);
-        for port in taken.difference(&self.taken_ports) {
+        for port in taken.difference(&self.taken_ports).filter(|_| self.siblings.is_empty()) {
             tracing::warn!(%port, "a published port is not served here: a local process is using it");
         }
         for port in self.taken_ports.difference(&taken) {
@@ -660,7 +705,9 @@ impl Rounds {
         }
         if let Some(prober) = prober {
             let others = view.state.nodes.values();
-            let others = others.filter(|node| node.id != worker.options.node_id);
+            let others = others.filter(|node| {
+                node.id != worker.options.node_id && !view.siblings.contains(&node.id)
+            });
             let peers: BTreeMap<NodeId, Ipv4Addr> =
                 others.map(|node| (node.id, node.mesh.ipv4)).collect();
             prober.set_peers(&peers);

@@ -12,7 +12,6 @@ use crate::nft::{
     Verdict,
 };
 use crate::ports::HostPort;
-use crate::probe::Outlook;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use shoal_model::netstate::{NetEndpoint, NetService, NetState};
 use shoal_model::network::Endpoint;
@@ -171,13 +170,12 @@ fn marks_of(
     service: &NetService,
     rotation: &[&NetEndpoint],
 ) -> BTreeMap<IpAddr, u32> {
-    let Outlook { node_id, .. } = input.outlook;
     let mut found = BTreeMap::new();
     for member in rotation {
         let node = input.state.nodes.get(&member.node_id);
         let mark = match node {
-            _ if member.node_id == node_id => PUBLISHED,
-            Some(node) => OUTGOING | marks::number(&node.mesh),
+            _ if input.is_here(member.node_id) => input.seat.mark(PUBLISHED),
+            Some(node) => input.seat.mark(OUTGOING) | marks::number(&node.mesh),
             // No way there is known yet.
             None => continue,
         };

@@ -5,9 +5,8 @@
 //! reason that users see.
 
 use super::input::{AttachedInterface, PlanInput};
-use super::marks::{
-    INCOMING, INCOMING_TO_OUTGOING, KIND_MASK, OUTGOING, PUBLISHED_MASK, TUNNEL_PORT,
-};
+use super::marks::{INCOMING, INCOMING_TO_OUTGOING, KIND_MASK, OUTGOING, PUBLISHED_MASK};
+use super::seat::{Seat, TUNNEL_PORT};
 use super::{LinkNames, balance, marks, tunnel_mac};
 use crate::nft::keys::{Chains, Sets, UDP, joined, octets};
 use crate::nft::{
@@ -47,11 +46,11 @@ pub(super) fn filter(input: &PlanInput<'_>, names: &LinkNames) -> Model {
     let mut sets = Sets(BTreeMap::new());
     let mut chains = Chains(BTreeMap::new());
     define_sets(&mut sets);
-    add_guard(names, &mut chains);
+    add_guard(input, names, &mut chains);
     add_nat(input, names, &mut chains);
-    add_marks(names, &mut chains);
-    add_forward(names, &mut chains);
-    add_input(names, &mut chains);
+    add_marks(input.seat, names, &mut chains);
+    add_forward(input, names, &mut chains);
+    add_input(input, names, &mut chains);
     for network in input.state.networks.values() {
         add_network(network, names, &mut sets, &mut chains);
     }
@@ -126,7 +125,7 @@ pub(crate) fn endpoint_elements(
 
 /// Before connection tracking: blocks spoofed source addresses, and distinguishes clients that enter through different
 /// nodes.
-fn add_guard(names: &LinkNames, chains: &mut Chains) {
+fn add_guard(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
     const RAW: i32 = -300;
     let mut guard = vec![
         Rule::default().input_starts(&names.container_prefix, true).goes_to("from_container"),
@@ -135,6 +134,7 @@ fn add_guard(names: &LinkNames, chains: &mut Chains) {
     for device in [names.mesh.as_str(), names.tunnel.as_str(), "lo"] {
         guard.push(Rule::default().input_is(device).ends(Verdict::Accept));
     }
+    guard.push(from_sibling(input, names).ends(Verdict::Accept));
     for family in Family::BOTH {
         for set in ["subnets", "mesh"] {
             let set = format!("{set}{}", family.suffix());
@@ -145,6 +145,18 @@ fn add_guard(names: &LinkNames, chains: &mut Chains) {
     let at = (ChainKind::Filter, ChainHook::Prerouting, RAW);
     chains.base("guard", at, guard);
     chains.add("from_container", from_container());
+}
+
+/// Comes in by a link of another member in this namespace, whose own table checks it. No rule names a sibling, so the
+/// table of a daemon that is down is right about those that come later.
+fn from_sibling(input: &PlanInput<'_>, names: &LinkNames) -> Rule {
+    Rule::default().input_group(input.group).input_starts(&names.prefix, false)
+}
+
+fn to_udp_port(rule: Rule, port: u16) -> Rule {
+    rule.protocol(UDP)
+        .with(Expr::transport_header(DESTINATION_PORT, 2, REG0))
+        .with(Expr::equals(REG0, &port.to_be_bytes()))
 }
 
 /// A client that enters by two nodes from one port, and comes to one task, has the same addresses and ports here both
@@ -202,18 +214,29 @@ fn add_nat(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
     const SNAT: i32 = 100;
     let [v4, v6] = Family::BOTH.map(|family| balance::to_vip(family, &names.container_prefix));
     let at = (ChainKind::Nat, ChainHook::Prerouting, DNAT);
-    chains.base("balance", at, vec![v4, v6, balance::to_published()]);
+    let mut rules = vec![v4, v6, balance::to_published()];
+    let mesh = input.own_node().map(|node| node.mesh);
+    if let Some(mesh) = mesh.filter(|_| !input.seat.is_first()) {
+        // Every node sends to the same port, where only the first seat's tunnel can listen.
+        let own = IpNet::from(IpAddr::V4(mesh.ipv4));
+        let arriving = Rule::default().input_is(&names.mesh).address_within(Side::Destination, own);
+        let moved = to_udp_port(arriving, TUNNEL_PORT)
+            .with(Expr::load(REG0, &mesh.ipv4.octets()))
+            .with(Expr::load(REG4, &input.seat.tunnel_port().to_be_bytes()))
+            .with(Expr::nat(Nat::Destination, Family::V4, REG0, Some(REG4)));
+        rules.insert(0, moved);
+    }
+    chains.base("balance", at, rules);
     let at = (ChainKind::Nat, ChainHook::Output, DNAT);
     let local = vec![balance::not_to_loopback(), balance::to_published()];
     chains.base("balance_local", at, local);
     let at = (ChainKind::Nat, ChainHook::Postrouting, SNAT);
-    let mesh = input.own_node().map(|node| node.mesh);
-    chains.base("source", at, source_rules(names, mesh));
+    chains.base("source", at, source_rules(names, mesh, input.group));
 }
 
 /// The only connections whose source is changed: those that could not be answered otherwise, and those that leave the
 /// cluster.
-fn source_rules(names: &LinkNames, mesh: Option<MeshAddress>) -> Vec<Rule> {
+fn source_rules(names: &LinkNames, mesh: Option<MeshAddress>, group: u32) -> Vec<Rule> {
     let mut rules = Vec::new();
     for family in Family::BOTH {
         // A container that reached itself by a virtual address or a published port would not take its own address for
@@ -260,6 +283,8 @@ fn source_rules(names: &LinkNames, mesh: Option<MeshAddress>) -> Vec<Rule> {
             rules.push(to_mesh(rule, family));
         }
     }
+    // What goes to a sibling's link stays in the cluster.
+    rules.push(Rule::default().output_group(group).ends(Verdict::Accept));
     for family in Family::BOTH {
         let outside = format!("outside{}", family.suffix());
         let leaving = Rule::default()
@@ -272,18 +297,18 @@ fn source_rules(names: &LinkNames, mesh: Option<MeshAddress>) -> Vec<Rule> {
 }
 
 /// Which way the packets of connections to published ports take; that of the first is marked with its backend.
-fn add_marks(names: &LinkNames, chains: &mut Chains) {
+fn add_marks(seat: Seat, names: &LinkNames, chains: &mut Chains) {
     const BEFORE_DNAT: i32 = -150;
     const AFTER_SNAT: i32 = 200;
     let incoming = by_sender(Rule::default().input_is(&names.tunnel).new_connection())
         .with(Expr::lookup("tunnel_ends", REG0, Some(REG0)))
         .with(Expr::set_connection_mark(REG0));
     let mut prerouting = vec![incoming];
-    prerouting.extend(outgoing_marks());
+    prerouting.extend(outgoing_marks(seat));
     let at = (ChainKind::Filter, ChainHook::Prerouting, BEFORE_DNAT);
     chains.base("mark", at, prerouting);
     let at = (ChainKind::Route, ChainHook::Output, BEFORE_DNAT);
-    chains.base("mark_local", at, outgoing_marks());
+    chains.base("mark_local", at, outgoing_marks(seat));
     // The mark would send the tunnel's own packet into the tunnel again.
     let unmark = Rule::default()
         .output_is(&names.tunnel)
@@ -295,15 +320,15 @@ fn add_marks(names: &LinkNames, chains: &mut Chains) {
 
 /// The packets that follow the first take its way. They are marked before NAT, which looks for a way when it changes a
 /// packet of the host itself, and finds none for a client at 127.0.0.1 but the marked one.
-fn outgoing_marks() -> Vec<Rule> {
+fn outgoing_marks(seat: Seat) -> Vec<Rule> {
     let onwards = Rule::default()
         .reply(false)
-        .connection_mark(KIND_MASK, OUTGOING)
+        .connection_mark(KIND_MASK, seat.mark(OUTGOING))
         .with(Expr::connection_mark(REG0))
         .with(Expr::set_mark(REG0));
     let back = Rule::default()
         .reply(true)
-        .connection_mark(KIND_MASK, INCOMING)
+        .connection_mark(KIND_MASK, seat.mark(INCOMING))
         .with(Expr::connection_mark(REG0))
         .with(Expr::mask(REG0, &INCOMING_TO_OUTGOING.to_ne_bytes()))
         .with(Expr::set_mark(REG0));
@@ -333,7 +358,7 @@ fn guarded(family: Family, from: Rule) -> Rule {
         .ends(Verdict::Drop)
 }
 
-fn add_forward(names: &LinkNames, chains: &mut Chains) {
+fn add_forward(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
     let set = |name: &str, family: Family| format!("{name}{}", family.suffix());
     let mut rules = vec![
         Rule::default().output_starts(&names.prefix, true).clamp_segment(),
@@ -348,6 +373,10 @@ fn add_forward(names: &LinkNames, chains: &mut Chains) {
     }
     let astray = Rule::default().input_is(&names.tunnel);
     rules.push(astray.count("tunnel").ends(Verdict::Drop));
+    // A sibling may not know the networks of this node's containers, so what goes straight to them is judged here too.
+    let sibling = || from_sibling(input, names);
+    rules.push(sibling().output_starts(&names.container_prefix, false).ends(Verdict::Accept));
+    rules.push(sibling().destination_was_changed().ends(Verdict::Accept));
     for family in Family::BOTH {
         rules.extend(from_our_links(names).map(|from| guarded(family, from)));
         // The mesh is for nodes, whatever their containers are attached to.
@@ -365,7 +394,7 @@ fn add_forward(names: &LinkNames, chains: &mut Chains) {
     }
     rules.push(
         Rule::default()
-            .connection_mark(PUBLISHED_MASK, OUTGOING & PUBLISHED_MASK)
+            .connection_mark(PUBLISHED_MASK, input.seat.mark(OUTGOING))
             .ends(Verdict::Accept),
     );
     for family in Family::BOTH {
@@ -389,7 +418,7 @@ fn own_ports(from: Rule) -> Rule {
         .ends(Verdict::Drop)
 }
 
-fn add_input(names: &LinkNames, chains: &mut Chains) {
+fn add_input(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
     let set = |name: &str, family: Family| format!("{name}{}", family.suffix());
     let containers = || Rule::default().input_starts(&names.container_prefix, true);
     let mut rules = vec![Rule::default().established().ends(Verdict::Accept)];
@@ -401,9 +430,16 @@ fn add_input(names: &LinkNames, chains: &mut Chains) {
     }
     rules.extend(from_our_links(names).map(own_ports));
     for family in Family::BOTH {
-        let mesh = set("mesh", family);
-        let to_mesh = containers().address_in_set(family, Side::Destination, &mesh);
+        let to_mesh = containers().address_in_set(family, Side::Destination, &set("mesh", family));
         rules.push(to_mesh.count("mesh_address").ends(Verdict::Drop));
+    }
+    // The tunnel's port is open on every address of the host; only nodes may use it.
+    let forged = to_udp_port(Rule::default(), input.seat.tunnel_port());
+    rules.push(forged.count("tunnel").ends(Verdict::Drop));
+    rules.push(own_ports(from_sibling(input, names)));
+    rules.push(from_sibling(input, names).ends(Verdict::Accept));
+    for family in Family::BOTH {
+        let mesh = set("mesh", family);
         // Containers of other nodes have no business with this one.
         let subnets = set("subnets", family);
         let strangers = Rule::default().input_is(&names.mesh);
@@ -424,13 +460,6 @@ fn add_input(names: &LinkNames, chains: &mut Chains) {
     rules.push(containers().count("internal").ends(Verdict::Drop));
     let astray = Rule::default().input_is(&names.tunnel);
     rules.push(astray.count("tunnel").ends(Verdict::Drop));
-    // The tunnel's port is open on every address of the host; only the mesh may use it.
-    let forged = Rule::default()
-        .input_is_not(&names.mesh)
-        .protocol(UDP)
-        .with(Expr::transport_header(2, 2, REG0))
-        .with(Expr::equals(REG0, &TUNNEL_PORT.to_be_bytes()));
-    rules.push(forged.count("tunnel").ends(Verdict::Drop));
     let at = (ChainKind::Filter, ChainHook::Input, 0);
     chains.base("input", at, rules);
 }
@@ -507,14 +536,14 @@ fn add_nodes(input: &PlanInput<'_>, sets: &mut Sets) {
     }
     for node in input.others() {
         let number = marks::number(&node.mesh);
-        let value = Value::Data((INCOMING | number).to_ne_bytes().to_vec());
+        let value = Value::Data((input.seat.mark(INCOMING) | number).to_ne_bytes().to_vec());
         let mac = tunnel_mac(&node.mesh).to_vec();
         sets.put("tunnel_ends", Range::one(mac.clone()), Some(value));
         let zone = Value::Data(marks::zone(&node.mesh).to_ne_bytes().to_vec());
         sets.put("tunnel_zones", Range::one(mac), Some(zone));
         for address in &node.machine_addrs {
             let address = address.to_canonical();
-            let mark = (OUTGOING | number).to_ne_bytes();
+            let mark = (input.seat.mark(OUTGOING) | number).to_ne_bytes();
             let key = [octets(address), mark.to_vec()].concat();
             let set = format!("returning{}", Family::of(address).suffix());
             sets.put(&set, Range::one(key), None);

@@ -1,6 +1,7 @@
 //! Where connections lead, and which tracked ones are wrong after a change.
 
 use super::input::PlanInput;
+use shoal_model::network::Subnets;
 use shoal_model::spec::{Protocol, PublishMode};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -34,6 +35,16 @@ impl Forget {
     /// There are none.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
+    }
+
+    /// Keeps the connections to the backends of a network.
+    pub(crate) fn spare(&mut self, subnets: &Subnets) {
+        let is_elsewhere = |address: &IpAddr| match address {
+            IpAddr::V4(address) => !subnets.ipv4.contains(address),
+            IpAddr::V6(address) => !subnets.ipv6.is_some_and(|net| net.contains(address)),
+        };
+        self.gone.retain(is_elsewhere);
+        self.resting.retain(is_elsewhere);
     }
 }
 

@@ -1,5 +1,6 @@
 //! What a plan is computed from.
 
+use super::seat::Seat;
 use crate::local::InstanceTag;
 use crate::ports::HostPort;
 use crate::probe::Outlook;
@@ -35,6 +36,11 @@ pub type Attached = BTreeMap<ContainerId, Vec<AttachedInterface>>;
 pub struct PlanInput<'a> {
     /// Marks our kernel objects.
     pub tag: &'a InstanceTag,
+    pub seat: Seat,
+    /// Link group of the overlay links of the whole cluster.
+    pub group: u32,
+    /// Nodes in the same network namespace. Their containers are reached without the mesh.
+    pub siblings: &'a BTreeSet<NodeId>,
     /// The state received from the managers.
     pub state: &'a NetState,
     /// The node's local knowledge.
@@ -55,10 +61,14 @@ impl<'a> PlanInput<'a> {
         self.state.nodes.get(&self.outlook.node_id)
     }
 
-    /// All nodes but this one.
+    /// Whether the node's containers are in this network namespace.
+    pub(super) fn is_here(&self, node_id: NodeId) -> bool {
+        node_id == self.outlook.node_id || self.siblings.contains(&node_id)
+    }
+
+    /// The nodes that are elsewhere.
     pub(super) fn others(&self) -> impl Iterator<Item = &'a NetNode> {
-        let own = self.outlook.node_id;
-        self.state.nodes.values().filter(move |node| node.id != own)
+        self.state.nodes.values().filter(|node| !self.is_here(node.id))
     }
 
     pub(super) fn interfaces(&self) -> impl Iterator<Item = &'a AttachedInterface> {

@@ -3,6 +3,7 @@
 use super::Plan;
 use super::input::{AttachedInterface, PlanInput};
 use super::marks::{self, KIND_MASK, OUTGOING};
+use super::seat::Seat;
 use crate::local::InstanceTag;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use shoal_model::network::MeshAddress;
@@ -11,14 +12,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 /// Origin of our routes and rules, as `ip route` shows it (`proto 83`).
 pub(crate) const PROTOCOL: u8 = 83;
 
-/// Where our rules for marked packets stand: before everything but the table of local addresses.
-pub(crate) const MARK_PRIORITY: u32 = 21_300;
-
-/// Metric of the routes that reject traffic to addresses that no host has: after any other route.
-const UNREACHABLE_METRIC: u32 = 4_278_198_272;
-
 /// The hardware address of every host's end, so that a container's router never changes.
-pub(crate) const CONTAINER_ROUTER_MAC: [u8; 6] = [0x02, 0x53, 0x48, 0x4f, 0x41, 0x4c];
+pub const CONTAINER_ROUTER_MAC: [u8; 6] = [0x02, 0x53, 0x48, 0x4f, 0x41, 0x4c];
 
 /// `02:42:` and the four bytes of the address, as Docker does.
 pub(crate) const fn container_mac(address: Ipv4Addr) -> [u8; 6] {
@@ -110,12 +105,12 @@ impl Route {
         way(self) == way(other) && self.target == other.target
     }
 
-    fn unreachable(destination: IpNet) -> Self {
+    fn unreachable(destination: IpNet, seat: Seat) -> Self {
         Self {
             destination,
             target: RouteTarget::Unreachable,
             table: MAIN,
-            metric: UNREACHABLE_METRIC,
+            metric: seat.unreachable_metric(),
             mtu: None,
         }
     }
@@ -136,6 +131,15 @@ pub struct MarkRule {
     pub ipv6: bool,
     /// The mark, and the table's number.
     pub mark: u32,
+}
+
+/// Packets that must leave through this member's mesh device: peers take them from no other.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Sender {
+    /// Those from these addresses.
+    Own(IpNet),
+    /// Those that it relays.
+    Mesh { ipv6: bool },
 }
 
 /// A permanent neighbour.
@@ -162,8 +166,8 @@ pub(super) fn add_links(input: &PlanInput<'_>, plan: &mut Plan) {
     for network in input.state.networks.values() {
         // Traffic to unassigned addresses must not leave the node by its default route.
         let subnets = &network.subnets;
-        plan.routes.insert(Route::unreachable(IpNet::V4(subnets.ipv4)));
-        let ipv6 = subnets.ipv6.map(|net| Route::unreachable(IpNet::V6(net)));
+        plan.routes.insert(Route::unreachable(IpNet::V4(subnets.ipv4), input.seat));
+        let ipv6 = subnets.ipv6.map(|net| Route::unreachable(IpNet::V6(net), input.seat));
         plan.routes.extend(ipv6);
     }
     for interface in input.interfaces() {
@@ -192,13 +196,27 @@ fn add_peers(input: &PlanInput<'_>, plan: &mut Plan) {
     let tunnel = plan.names.tunnel.clone();
     for (node, peer) in &plan.peers {
         let mtu = input.narrow.get(node).copied();
-        let routes =
-            peer.allowed_ips.iter().map(|net| Route { mtu, ..Route::device(*net, &mesh_device) });
-        plan.routes.extend(routes);
+        for net in &peer.allowed_ips {
+            let route = Route { mtu, ..Route::device(*net, &mesh_device) };
+            if input.seat.is_first() {
+                plan.routes.insert(route);
+                continue;
+            }
+            // A socket that is not bound yet finds a node by the main table.
+            if [peer.mesh.ipv4.into(), IpAddr::V6(peer.mesh.ipv6)].contains(&net.addr()) {
+                let metric = route.metric + u32::from(input.seat.0);
+                plan.routes.insert(Route { metric, ..route.clone() });
+            }
+            plan.routes.insert(Route { table: input.seat.table(), ..route });
+        }
+    }
+    if !input.seat.is_first() && !plan.peers.is_empty() {
+        plan.senders.extend(super::peers::own_addresses(input).into_iter().map(Sender::Own));
+        plan.senders.extend([false, true].map(|ipv6| Sender::Mesh { ipv6 }));
     }
     for node in input.others() {
         let mac = tunnel_mac(&node.mesh);
-        let mark = OUTGOING | marks::number(&node.mesh);
+        let mark = input.seat.mark(OUTGOING) | marks::number(&node.mesh);
         plan.fdb.insert(FdbEntry { mac, node: node.mesh.ipv4 });
         // A router of IPv6 must not have a route elsewhere; link-local addresses never have.
         let router_ipv6 =

@@ -1,4 +1,5 @@
-//! Marks, numbers and ports that the parts of the packet filter and the routes agree on.
+//! Marks, numbers and ports that the parts of the packet filter and the routes agree on. The marks are those of
+//! the first [seat](super::Seat).
 
 use shoal_model::network::MeshAddress;
 
@@ -23,10 +24,6 @@ pub(super) const PUBLISHED_MASK: u32 = 0xfffe_0000;
 
 /// Number of the tunnel's VXLAN network.
 pub(crate) const TUNNEL_VNI: u32 = 0x0053_484f;
-
-/// UDP port of the tunnel, within the mesh. Not the usual one of VXLAN, so that others' tunnels are none of our
-/// business.
-pub(crate) const TUNNEL_PORT: u16 = 21_328;
 
 /// The number of a node in marks.
 pub(super) const fn number(mesh: &MeshAddress) -> u32 {

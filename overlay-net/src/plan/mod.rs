@@ -11,19 +11,21 @@ mod input;
 mod links;
 mod marks;
 mod peers;
+mod seat;
 
 pub use fronts::{Forget, Fronts};
 pub use input::{Attached, AttachedInterface, PlanInput};
-pub use links::{FdbEntry, LinkNames, MarkRule, Neighbour, Route, RouteTarget};
+pub use links::{
+    CONTAINER_ROUTER_MAC, FdbEntry, LinkNames, MarkRule, Neighbour, Route, RouteTarget, Sender,
+};
 pub use peers::PeerPlan;
+pub use seat::{SEATS_MAX, Seat, link_group};
 
 pub(crate) use filter::endpoint_elements;
-pub(crate) use links::{
-    CONTAINER_ROUTER_MAC, MARK_PRIORITY, OUTGOING_MARKS, PROTOCOL, container_mac, endpoint_links,
-    tunnel_mac,
-};
-pub(crate) use marks::{TUNNEL_PORT, TUNNEL_VNI};
+pub(crate) use links::{OUTGOING_MARKS, PROTOCOL, container_mac, endpoint_links, tunnel_mac};
+pub(crate) use marks::TUNNEL_VNI;
 pub(crate) use peers::peers;
+pub(crate) use seat::{MARK_PRIORITY, TUNNEL_PORT, is_link_group};
 
 #[cfg(test)]
 mod tests;
@@ -58,6 +60,8 @@ pub struct Plan {
     pub routes: BTreeSet<Route>,
     /// Which marked packets take which of our routing tables.
     pub rules: BTreeSet<MarkRule>,
+    /// Whose packets take the table of the seat.
+    pub senders: BTreeSet<Sender>,
     /// Permanent neighbours on our devices.
     pub neighbours: BTreeSet<Neighbour>,
     /// Where the tunnel finds its other ends.

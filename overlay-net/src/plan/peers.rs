@@ -28,8 +28,20 @@ pub struct PeerPlan {
 
 /// The peers of a node.
 pub(crate) fn peers(input: &PlanInput<'_>) -> BTreeMap<NodeId, PeerPlan> {
-    let mut peers: BTreeMap<NodeId, PeerPlan> =
-        input.others().map(|node| (node.id, without_leases(node))).collect();
+    with_leases(input, input.others().map(|node| (node.id, without_leases(node))).collect())
+}
+
+/// The addresses that peers allow this node.
+pub(super) fn own_addresses(input: &PlanInput<'_>) -> BTreeSet<IpNet> {
+    let own = input.own_node().map(|node| (node.id, without_leases(node)));
+    let own = with_leases(input, own.into_iter().collect());
+    own.into_values().flat_map(|own| own.allowed_ips).collect()
+}
+
+fn with_leases(
+    input: &PlanInput<'_>,
+    mut peers: BTreeMap<NodeId, PeerPlan>,
+) -> BTreeMap<NodeId, PeerPlan> {
     for lease in input.state.leases.values() {
         // A lease in a network that is not sent to this node serves published ports only: its node is reached by its
         // address in the mesh.

@@ -125,6 +125,9 @@ fn planned(records: &[NetRecord], suspects: &BTreeSet<NodeId>) -> Plan {
     )]);
     plan(&PlanInput {
         tag: &InstanceTag::derive("tests"),
+        seat: Seat::default(),
+        group: 1,
+        siblings: &BTreeSet::new(),
         state: &state,
         outlook: Outlook { node_id: NodeId::from_bits(1), suspects, leased: true },
         attached: &attached,

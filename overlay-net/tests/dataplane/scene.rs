@@ -325,6 +325,9 @@ fn host(wire: &Wire, number: u8) -> Host {
         DataPlane::open(DataPlaneOptions {
             instance: tag,
             node_id: id,
+            seat: Default::default(),
+            group: 0xe000_00e0,
+            alias: String::new(),
             daemon_ports: BTreeSet::from([2377, 2378]),
             mesh_mtu: 1420,
         })

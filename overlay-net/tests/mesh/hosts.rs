@@ -345,6 +345,7 @@ fn start(
         })
         .await?;
         let mesh = Mesh::start(MeshOptions {
+            spare_ports: 0,
             instance: InstanceTag::derive(&format!("host {number}")),
             certs_dir: dir.join("certs"),
             choice,

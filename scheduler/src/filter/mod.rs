@@ -34,7 +34,7 @@ pub(crate) struct Filters<'a> {
     platform: PlatformFilter<'a>,
     constraints: ConstraintFilter<'a>,
     volume: VolumeFilter<'a>,
-    resources: ResourceFilter<'a>,
+    resources: ResourceFilter,
     ports: PortFilter<'a>,
     replicas: ReplicasFilter,
 }

@@ -2,22 +2,26 @@
 
 use super::rule::{Filter, count};
 use crate::node::{NodeEntry, Seat};
+use shoal_model::resources::generic_needs;
 use shoal_model::task::RefusalKind;
 use shoal_model::{Resources, TaskSpec};
 use std::collections::BTreeMap;
 
-pub(super) struct ResourceFilter<'a> {
+pub(super) struct ResourceFilter {
     wanted: Resources,
-    generic: &'a BTreeMap<String, u64>,
+    generic: BTreeMap<String, u64>,
 }
 
-impl<'a> ResourceFilter<'a> {
-    pub(super) fn new(spec: &'a TaskSpec) -> Self {
-        Self { wanted: spec.resources.reservations, generic: &spec.generic_resources }
+impl ResourceFilter {
+    pub(super) fn new(spec: &TaskSpec) -> Self {
+        Self {
+            wanted: spec.resources.reservations,
+            generic: generic_needs(&spec.generic_resources),
+        }
     }
 }
 
-impl Filter for ResourceFilter<'_> {
+impl Filter for ResourceFilter {
     fn kind(&self) -> RefusalKind {
         RefusalKind::Resources
     }
@@ -75,7 +79,7 @@ impl Filter for ResourceFilter<'_> {
                 node.name()
             ));
         }
-        for (kind, wanted) in self.generic {
+        for (kind, wanted) in &self.generic {
             let nodes = refused.iter().filter(|node| node.free_generic(kind) < *wanted).count();
             if nodes > 0 {
                 reasons

@@ -52,6 +52,7 @@ fn the_network_of_published_ports_is_larger_and_no_pool_hog() {
         NetworkSpec { name: "ingress".to_owned(), ingress: true, ..NetworkSpec::default() };
     for (pool, length, expected) in [
         ("10.0.0.0/8", 24, "10.0.0.0/20 10.0.0.1 10.0.0.0/20"),
+        ("20.20.0.0/16", 24, "20.20.0.0/24 20.20.0.1 20.20.0.0/24"),
         ("10.0.0.0/20", 24, "10.0.0.0/24 10.0.0.1 10.0.0.0/24"),
         ("10.0.0.0/16", 16, "10.0.0.0/16 10.0.0.1 10.0.0.0/16"),
     ] {

@@ -4,6 +4,7 @@ use super::{Invalid, ensure, labels, list_bound};
 use crate::allocator::subnets::IPV4_PREFIX_LEN;
 use shoal_model::ClusterSpec;
 use shoal_model::cluster::LEASE_MARGIN_MS;
+use shoal_transport::external::{ExternalError, OPTIONS, Url};
 use std::ops::RangeInclusive;
 
 /// Heartbeat periods, in milliseconds.
@@ -23,6 +24,10 @@ const KEY_ROTATION_S: RangeInclusive<u64> = 3600..=365 * 24 * 3600;
 
 /// Raft entries between snapshots.
 const SNAPSHOT_INTERVAL_ENTRIES: RangeInclusive<u64> = 100..=10_000_000;
+
+const OLD_SNAPSHOTS_MAX: u64 = 100;
+const EXTERNAL_CAS_MAX: u64 = 16;
+const URL_BYTES_MAX: usize = 2_048;
 
 /// Maximum number of ended tasks per slot.
 const TASK_HISTORY_MAX: u64 = 1_000;
@@ -51,7 +56,35 @@ pub fn cluster(spec: &ClusterSpec) -> Result<(), Invalid> {
     let down_min = spec.lease_ms.saturating_add(LEASE_MARGIN_MS);
     within("Dispatcher.DownLimit", spec.down_limit_ms, &(down_min..=DOWN_LIMIT_MS_MAX))?;
     within("KeyRotation", spec.key_rotation_s, &KEY_ROTATION_S)?;
+    within("Raft.KeepOldSnapshots", spec.old_snapshots_kept, &(0..=OLD_SNAPSHOTS_MAX))?;
+    if let Some((field, rule)) = spec.raft_ticks.objection() {
+        return Err(Invalid::new(field, rule.to_owned()));
+    }
+    external_cas(spec)?;
     pools(spec)
+}
+
+fn external_cas(spec: &ClusterSpec) -> Result<(), Invalid> {
+    const FIELD: &str = "CAConfig.ExternalCAs";
+    within(FIELD, spec.external_cas.len() as u64, &(0..=EXTERNAL_CAS_MAX))?;
+    for service in &spec.external_cas {
+        ensure(
+            service.url.len() <= URL_BYTES_MAX && Url::parse(&service.url).is_ok(),
+            FIELD,
+            || format!("`{:.100}`: {}", service.url.escape_debug().to_string(), ExternalError::Url),
+        )?;
+        labels(FIELD, &service.options)?;
+        for name in service.options.keys() {
+            ensure(OPTIONS.contains(&name.as_str()), FIELD, || {
+                format!(
+                    "unknown option `{}`: there are {}",
+                    name.escape_debug(),
+                    OPTIONS.join(" and ")
+                )
+            })?;
+        }
+    }
+    Ok(())
 }
 
 fn pools(spec: &ClusterSpec) -> Result<(), Invalid> {

@@ -40,6 +40,13 @@ pub fn network(spec: &NetworkSpec) -> Result<(), Invalid> {
         "an ingress network can't be attachable or internal".to_owned()
     })?;
     list_bound("IPAM.Config", &spec.ipam)?;
+    if let Some(local) = &spec.local {
+        list_bound("IPAM.Config", &local.pools)?;
+        let is_bare = local.pools.is_empty() && local.options.is_empty();
+        ensure(local.config_from.is_empty() || is_bare, "ConfigFrom", || {
+            "the configuration network must be the only source of subnets and options".to_owned()
+        })?;
+    }
     if let Some(mtu) = spec.mtu {
         ensure((MTU_MIN..=MTU_MAX).contains(&mtu), "Options.mtu", || {
             format!("{mtu}: must be between {MTU_MIN} and {MTU_MAX} bytes")
@@ -53,15 +60,22 @@ pub(super) fn task_networks(spec: &ServiceSpec) -> Result<(), Invalid> {
     const FIELD: &str = "TaskTemplate.Networks";
     let networks = &spec.task.networks;
     if let Some(own) = spec.task.node_network.map(NodeNetwork::as_str) {
-        ensure(networks.is_empty(), FIELD, || {
+        ensure(networks.is_empty() && spec.task.local_networks.is_empty(), FIELD, || {
             format!("a task in network `{own}` can't be in other networks")
         })?;
         ensure(!spec.endpoint.has_ingress_ports(), "EndpointSpec.Ports", || {
             format!("other nodes can't reach a task in network `{own}`: publish with `mode=host`")
         })?;
     }
-    bound(FIELD, networks.len())?;
+    bound(FIELD, networks.len() + spec.task.local_networks.len())?;
     let mut seen = BTreeSet::new();
+    for local in &spec.task.local_networks {
+        ensure(seen.insert(local.network_id), FIELD, || {
+            format!("network `{}` is specified twice", local.name)
+        })?;
+        aliases(&format!("{FIELD}.Aliases"), &local.aliases)?;
+        labels(&format!("{FIELD}.DriverOpts"), &local.options)?;
+    }
     for (place, attachment) in networks.iter().enumerate() {
         let field = format!("{FIELD}[{place}]");
         ensure(seen.insert(attachment.network_id), &format!("{field}.Target"), || {

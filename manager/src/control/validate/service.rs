@@ -157,7 +157,13 @@ fn generic_resources(wanted: &BTreeMap<String, u64>) -> Result<(), Invalid> {
         format!("{} kinds: at most {GENERIC_RESOURCES_MAX} are allowed", wanted.len())
     })?;
     wanted.iter().try_for_each(|(kind, count)| {
-        ensure(is_generic_kind(kind) && *count > 0, FIELD, || {
+        let fits = match kind.split_once('=') {
+            Some((kind, name)) => {
+                is_generic_kind(kind) && (1..=256).contains(&name.len()) && *count == 1
+            }
+            None => is_generic_kind(kind) && *count > 0,
+        };
+        ensure(fits, FIELD, || {
             format!(
                 "`{}={count}`: expected a kind such as `gpu`, and at least 1",
                 kind.escape_debug()

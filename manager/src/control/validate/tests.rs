@@ -23,7 +23,7 @@ fn port(mode: PublishMode, target: u16, published: u16) -> PortConfig {
 }
 
 fn mount(target: &str, kind: MountKind) -> Mount {
-    Mount { kind, target: target.to_owned(), read_only: false }
+    Mount { options: Default::default(), kind, target: target.to_owned(), read_only: false }
 }
 
 fn tmpfs() -> MountKind {

@@ -58,6 +58,7 @@ fn specs() -> [ServiceSpec; SERVICES] {
     let mut db = named("db", ServiceMode::Replicated { replicas: 2 });
     db.on_partition = Some(OnPartition::Stop);
     db.task.container.mounts.push(Mount {
+        options: Default::default(),
         kind: MountKind::Volume {
             name: "data".to_owned(),
             driver: String::new(),

@@ -170,6 +170,7 @@ async fn idle() {
 
 fn context(consensus: &Arc<Alone>, cancel: &CancellationToken) -> Context {
     Context {
+        identity: shoal_transport::IdentityHandle::new(None),
         store: consensus.store.clone(),
         consensus: Arc::clone(consensus) as Arc<dyn Consensus>,
         clock: Arc::new(Still),

@@ -177,6 +177,7 @@ fn set(spec: &mut ServiceSpec, options: &[&str]) {
         match option.split_once('=').unwrap_or((option, "")) {
             ("constraint", text) => spec.task.placement.constraints.push(text.to_owned()),
             ("volume", name) => spec.task.container.mounts.push(Mount {
+                options: Default::default(),
                 kind: MountKind::Volume {
                     name: name.to_owned(),
                     driver: String::new(),

@@ -150,3 +150,16 @@ async fn damaged_snapshot_is_named() {
     cluster.start(1).await.unwrap();
     cluster.has(1, 0..10).await;
 }
+
+#[tokio::test]
+async fn as_many_old_snapshots_stay_as_are_wanted() {
+    let cluster = Cluster::of(1).await;
+    for (number, kept, expected) in [(0, 2, 0), (1, 2, 1), (2, 2, 2), (3, 2, 2), (4, 0, 0)] {
+        cluster.handle(1).set_old_snapshots_kept(kept);
+        cluster.write(number).await;
+        snapshot_and_purge(&cluster, 1).await;
+        let names = std::fs::read_dir(cluster.data_dir(1)).unwrap().flatten();
+        let old = names.filter(|it| it.file_name().to_string_lossy().starts_with("old-snapshot-"));
+        assert_eq!(old.count(), expected, "after write {number}");
+    }
+}

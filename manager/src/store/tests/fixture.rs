@@ -176,6 +176,7 @@ pub(super) fn task(id: u128, slot: u64) -> Task {
 pub(super) fn with_volume(mut task: Task, name: &str) -> Task {
     let mut spec = TaskSpec::clone(&task.spec);
     spec.container.mounts.push(Mount {
+        options: Default::default(),
         kind: MountKind::Volume {
             name: name.to_owned(),
             driver: String::new(),

@@ -8,7 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ipnet::Ipv4Net;
 use serde_json::{Value, json};
-use shoal_model::cluster::{RootCa, RootRotation, Trust};
+use shoal_model::cluster::{ExternalCa, RootCa, RootRotation, Trust};
 use shoal_model::{Cluster, ClusterSpec};
 use shoal_transport::files::pem;
 use shoal_transport::import::{self, ImportError};
@@ -25,11 +25,9 @@ const SUBNET_SIZE_MAX: u8 = 29;
 const MS_PER_S: u64 = 1_000;
 const NS_PER_MS: u64 = 1_000_000;
 const NS_PER_S: u64 = 1_000_000_000;
-/// Docker's defaults. They describe Raft's times here too, with a tick of 50 ms.
-const ELECTION_TICKS: u64 = 10;
-const HEARTBEAT_TICKS: u64 = 1;
 
-/// Reads the settings, and the authority that the user brings. Absent or zero fields keep their value from `base`.
+/// Reads the settings, and the authority that the user brings. Absent or zero fields keep their value from `base`,
+/// except for labels and external authorities.
 pub(crate) fn cluster_spec(
     mut body: Fields,
     base: &ClusterSpec,
@@ -65,6 +63,11 @@ pub(crate) fn cluster_spec(
     let period_ns: u64 = dispatcher.int("HeartbeatPeriod")?;
     non_zero(period_ns / NS_PER_MS, &mut spec.heartbeat_period_ms);
     dispatcher.done()?;
+    // Docker's client can set only the period, and there a node is down after three of them.
+    if spec.lease_ms == base.lease_ms && spec.heartbeat_period_ms * 2 > spec.lease_ms {
+        spec.lease_ms = spec.heartbeat_period_ms * 2;
+        spec.down_limit_ms = spec.down_limit_ms.max(spec.heartbeat_period_ms * 3);
+    }
     let signing_ca = authority(body.object_or_empty("CAConfig")?, &mut spec)?;
     let mut encryption = body.object_or_empty("EncryptionConfig")?;
     spec.autolock = encryption.opt_bool("AutoLockManagers")?.unwrap_or(spec.autolock);
@@ -77,15 +80,13 @@ pub(crate) fn cluster_spec(
 fn raft(mut body: Fields, spec: &mut ClusterSpec) -> ApiResult<()> {
     non_zero(body.int("SnapshotInterval")?, &mut spec.snapshot_interval_entries);
     non_zero(body.int("LogEntriesForSlowFollowers")?, &mut spec.log_entries_kept);
-    for (name, fixed) in [("ElectionTick", ELECTION_TICKS), ("HeartbeatTick", HEARTBEAT_TICKS)] {
-        let ticks: u64 = body.int(name)?;
-        if ticks != 0 && ticks != fixed {
-            return Err(
-                body.error(name, format!("{ticks}: only the default, {fixed}, is supported"))
-            );
-        }
+    let ticks = &mut spec.raft_ticks;
+    for (name, place) in
+        [("ElectionTick", &mut ticks.election), ("HeartbeatTick", &mut ticks.heartbeat)]
+    {
+        non_zero(body.int(name)?, place);
     }
-    body.refuse(&[("KeepOldSnapshots", "only one snapshot is kept: use `shoal swarm backup`")])?;
+    spec.old_snapshots_kept = body.opt_int("KeepOldSnapshots")?.unwrap_or(spec.old_snapshots_kept);
     body.done()
 }
 
@@ -93,10 +94,11 @@ fn authority(mut body: Fields, spec: &mut ClusterSpec) -> ApiResult<Option<RootC
     let expiry_ns: u64 = body.int("NodeCertExpiry")?;
     non_zero(expiry_ns / NS_PER_S, &mut spec.node_cert_expiry_s);
     non_zero(body.int("ForceRotate")?, &mut spec.force_rotate);
-    body.refuse(&[(
-        "ExternalCAs",
-        "the managers sign certificates themselves: use `--ca-cert` with `--ca-key`",
-    )])?;
+    // Go leaves an empty list out.
+    if !body.is_absent() {
+        spec.external_cas =
+            body.objects("ExternalCAs")?.into_iter().map(external_ca).collect::<ApiResult<_>>()?;
+    }
     let (certificate, key) = (body.string("SigningCACert")?, body.string("SigningCAKey")?);
     let own = (!certificate.is_empty() || !key.is_empty())
         .then(|| import::authority(&certificate, &key, crate::time::now()));
@@ -106,6 +108,22 @@ fn authority(mut body: Fields, spec: &mut ClusterSpec) -> ApiResult<Option<RootC
     })?;
     body.done()?;
     Ok(own)
+}
+
+fn external_ca(mut body: Fields) -> ApiResult<ExternalCa> {
+    let protocol = body.string("Protocol")?;
+    if !protocol.eq_ignore_ascii_case("cfssl") {
+        return Err(body.error("Protocol", format!("`{protocol}`: only `cfssl` is supported")));
+    }
+    let root = body.string("CACert")?;
+    let root_der = (!root.is_empty()).then(|| import::certificate(&root)).transpose();
+    let service = ExternalCa {
+        root_der: root_der.map_err(|err| body.error("CACert", err))?,
+        url: body.string("URL")?,
+        options: body.labels("Options")?,
+    };
+    body.done()?;
+    Ok(service)
 }
 
 /// Reads the pools for network subnets, which are set once, when the cluster is created.
@@ -142,8 +160,8 @@ fn pool(body: &Fields, field: &str, text: &str) -> ApiResult<Ipv4Net> {
     if pool.addr() == pool.network() { Ok(pool) } else { Err(error()) }
 }
 
-fn non_zero(value: u64, place: &mut u64) {
-    if value != 0 {
+fn non_zero<T: Default + PartialEq>(value: T, place: &mut T) {
+    if value != T::default() {
         *place = value;
     }
 }
@@ -164,16 +182,16 @@ fn spec(spec: &ClusterSpec) -> Value {
     if spec.key_rotation_s != default.key_rotation_s {
         labels.insert(LABEL_KEY_ROTATION.to_owned(), format!("{}s", spec.key_rotation_s));
     }
-    json!({
+    let mut out = json!({
         "Name": spec.name,
         "Labels": labels,
         "Orchestration": { "TaskHistoryRetentionLimit": spec.task_history_max },
         "Raft": {
             "SnapshotInterval": spec.snapshot_interval_entries,
             "LogEntriesForSlowFollowers": spec.log_entries_kept,
-            "KeepOldSnapshots": 0,
-            "ElectionTick": ELECTION_TICKS,
-            "HeartbeatTick": HEARTBEAT_TICKS,
+            "KeepOldSnapshots": spec.old_snapshots_kept,
+            "ElectionTick": spec.raft_ticks.election,
+            "HeartbeatTick": spec.raft_ticks.heartbeat,
         },
         "Dispatcher": { "HeartbeatPeriod": spec.heartbeat_period_ms.saturating_mul(NS_PER_MS) },
         "CAConfig": {
@@ -182,7 +200,20 @@ fn spec(spec: &ClusterSpec) -> Value {
         },
         "TaskDefaults": {},
         "EncryptionConfig": { "AutoLockManagers": spec.autolock },
-    })
+    });
+    let write = |service: &ExternalCa| {
+        let root = service.root_der.as_ref().map(|der| pem("CERTIFICATE", der));
+        json!({
+            "Protocol": "cfssl",
+            "URL": service.url,
+            "Options": service.options,
+            "CACert": root.unwrap_or_default(),
+        })
+    };
+    if !spec.external_cas.is_empty() {
+        out["CAConfig"]["ExternalCAs"] = spec.external_cas.iter().map(write).collect();
+    }
+    out
 }
 
 /// Writes the cluster as `GET /info` shows it: without its secrets.

@@ -52,15 +52,22 @@ pub(super) fn put_labels(spec: &ContainerSpec, labels: &mut Labels) {
 pub(super) fn read_reservations(fields: &mut Fields) -> ApiResult<BTreeMap<String, u64>> {
     let mut wanted = BTreeMap::new();
     for mut entry in fields.objects("GenericResources")? {
-        entry.refuse(&[(
-            "NamedResourceSpec",
-            "a task reserves a number of units, and the scheduler chooses them",
-        )])?;
-        let mut discrete = entry.object_or_empty("DiscreteResourceSpec")?;
-        if wanted.insert(discrete.string("Kind")?, discrete.int("Value")?).is_some() {
-            return Err(discrete.error("Kind", "duplicate generic resource"));
+        let (one, key, count) = match entry.object("NamedResourceSpec")? {
+            Some(mut named) => {
+                let key = format!("{}={}", named.string("Kind")?, named.string("Value")?);
+                (named, key, 1)
+            }
+            None => {
+                let mut discrete = entry.object_or_empty("DiscreteResourceSpec")?;
+                let (kind, count) = (discrete.string("Kind")?, discrete.int("Value")?);
+                (discrete, kind, count)
+            }
+        };
+        if wanted.insert(key, count).is_some() {
+            return Err(one.error("Kind", "duplicate generic resource"));
         }
-        discrete.done()?;
+        entry.refuse(&[("DiscreteResourceSpec", "an entry is either named or discrete")])?;
+        one.done()?;
         entry.done()?;
     }
     Ok(wanted)
@@ -68,7 +75,11 @@ pub(super) fn read_reservations(fields: &mut Fields) -> ApiResult<BTreeMap<Strin
 
 /// Writes a task's reservations.
 pub(super) fn reservations(wanted: &BTreeMap<String, u64>) -> Value {
-    wanted.iter().map(|(kind, count)| discrete(kind, *count)).collect()
+    let write = |(key, count): (&String, &u64)| match key.split_once('=') {
+        Some((kind, name)) => named(kind, name),
+        None => discrete(key, *count),
+    };
+    wanted.iter().map(write).collect()
 }
 
 /// Writes what a node has.
@@ -83,7 +94,7 @@ pub(super) fn of_node(resources: &GenericResources) -> Value {
 /// Writes what a task has got.
 pub(super) fn of_task(task: &Task) -> Value {
     let units = &task.named_resources;
-    let reserved = task.spec.generic_resources.iter();
+    let reserved = task.spec.generic_resources.iter().filter(|(key, _)| !key.contains('='));
     let unnamed = reserved.filter(|(kind, _)| units.iter().all(|(own, _)| own != *kind));
     let unnamed = unnamed.map(|(kind, count)| discrete(kind, *count));
     unnamed.chain(units.iter().map(|(kind, name)| named(kind, name))).collect()

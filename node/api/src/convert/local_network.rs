@@ -9,6 +9,9 @@ use crate::version::ApiVersion;
 use serde_json::{Map, Value, json};
 use shoal_engine::info::NetworkInfo;
 use shoal_engine::{Driver, Network, NetworkCreate, Pool};
+use shoal_model::network::{
+    CLUSTER_NETWORK_LABEL, IpamConfig, LocalDefinition, LocalDriver, NetworkSpec,
+};
 
 /// Reads `Driver` from the body of `POST /networks/create`.
 pub(crate) fn driver(body: &mut Fields) -> ApiResult<Driver> {
@@ -27,12 +30,10 @@ pub(crate) fn driver(body: &mut Fields) -> ApiResult<Driver> {
     }
 }
 
-/// Reads the rest of that body.
-pub(crate) fn request(driver: Driver, mut body: Fields) -> ApiResult<NetworkCreate> {
+/// Reads the rest of that body, and whether the network is for the whole cluster.
+pub(crate) fn request(driver: Driver, mut body: Fields) -> ApiResult<(NetworkCreate, bool)> {
     let name = network_in::name(&mut body)?;
-    if !matches!(body.string("Scope")?.as_str(), "" | "local") {
-        return Err(body.error("Scope", "only networks with driver `overlay` span a cluster"));
-    }
+    let for_cluster = body.word("Scope", &[("local", false), ("swarm", true)])? == Some(true);
     body.refuse(&[("Ingress", "the cluster's ingress network is built in")])?;
     let (mut ipam, mut from) = (body.object_or_empty("IPAM")?, body.object_or_empty("ConfigFrom")?);
     network_in::ipam_driver(&mut ipam)?;
@@ -58,7 +59,49 @@ pub(crate) fn request(driver: Driver, mut body: Fields) -> ApiResult<NetworkCrea
     // Names are unique always.
     body.ignore(&["CheckDuplicate"]);
     [ipam, from, body].into_iter().try_for_each(Fields::done)?;
-    Ok(NetworkCreate { network, ipv4, ipv6 })
+    Ok((NetworkCreate { network, ipv4, ipv6 }, for_cluster))
+}
+
+/// The network of the cluster from which each node makes what `request` asks for.
+pub(crate) fn for_cluster(request: NetworkCreate) -> ApiResult<NetworkSpec> {
+    let NetworkCreate { network, ipv4, ipv6 } = request;
+    for (field, is_set, reason) in [
+        (
+            "ConfigOnly",
+            network.config_only,
+            "a configuration network is local: leave the scope out",
+        ),
+        ("EnableIPv4", ipv4 == Some(false), "IPv4 cannot be disabled in a Swarm scoped network"),
+        ("IPAM.Options", !network.ipam_options.is_empty(), "the address allocator has no options"),
+    ] {
+        if is_set {
+            return Err(ApiError::field(field, reason));
+        }
+    }
+    let pools = network.pools.into_iter().map(|Pool { subnet, range, gateway, auxiliary }| {
+        (IpamConfig { subnet, gateway, ip_range: range }, auxiliary)
+    });
+    let local = LocalDefinition {
+        driver: match network.driver {
+            Driver::Macvlan => LocalDriver::Macvlan,
+            Driver::Ipvlan => LocalDriver::Ipvlan,
+            _ => LocalDriver::Bridge,
+        },
+        config_from: network.config_from,
+        pools: pools.collect(),
+        options: network.options.clone(),
+        internal: network.internal,
+        ipv6,
+    };
+    Ok(NetworkSpec {
+        name: network.name,
+        labels: network.labels,
+        attachable: network.attachable,
+        internal: network.internal,
+        options: network.options,
+        local: Some(local),
+        ..NetworkSpec::default()
+    })
 }
 
 fn pool(mut fields: Fields) -> ApiResult<Option<Pool>> {
@@ -91,11 +134,12 @@ pub(crate) fn summary(network: &Network) -> Value {
         ];
         fields.into_iter().filter(|(_, value)| !value.is_null()).collect::<Value>()
     });
+    let of_cluster = network.labels.get(CLUSTER_NETWORK_LABEL);
     json!({
         "Name": network.name,
-        "Id": network.id,
+        "Id": of_cluster.unwrap_or(&network.id),
         "Created": rfc3339(network.created),
-        "Scope": "local",
+        "Scope": if of_cluster.is_some() { "swarm" } else { "local" },
         "Driver": network.driver.as_str(),
         "EnableIPv4": network.has_family(false) || network.is_predefined(),
         "EnableIPv6": network.has_family(true),

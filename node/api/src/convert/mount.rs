@@ -23,7 +23,7 @@ pub(crate) fn of_container(fields: &mut Fields) -> ApiResult<Vec<ContainerMount>
     fields.objects("Mounts")?.into_iter().map(read).collect()
 }
 
-/// Reads a service's `Mounts`, which have fewer options.
+/// Reads a service's `Mounts`, which can't be images.
 pub(crate) fn of_service(fields: &mut Fields) -> ApiResult<Vec<Mount>> {
     fields.objects("Mounts")?.into_iter().map(service_mount).collect()
 }
@@ -46,19 +46,14 @@ fn service_mount(mut fields: Fields) -> ApiResult<Mount> {
         }
         _ => {}
     }
-    for (name, used) in [
-        ("VolumeOptions.Subpath", !options.subpath.is_empty()),
-        ("BindOptions.NonRecursive", options.submounts == Submounts::Excluded),
-        ("BindOptions.ReadOnlyNonRecursive", options.submounts == Submounts::Writable),
-        ("BindOptions.CreateMountpoint", options.create_source),
-        ("TmpfsOptions.Options", !options.tmpfs_flags.is_empty()),
-    ] {
-        if used {
-            return Err(fields.error(name, "not supported for services"));
-        }
-    }
     fields.done()?;
-    Ok(Mount { kind, target, read_only })
+    // The hint has no effect on Linux, and must not keep a service from a cluster with older nodes.
+    Ok(Mount {
+        kind,
+        target,
+        read_only,
+        options: MountOptions { consistency: String::new(), ..options },
+    })
 }
 
 fn read(fields: &mut Fields) -> ApiResult<ContainerMount> {

@@ -3,7 +3,9 @@
 use crate::error::{ApiError, ApiResult};
 use crate::fields::Fields;
 use ipnet::IpNet;
-use shoal_model::network::{IpamConfig, MTU_MAX, MTU_MIN, NetworkAttachment, NetworkSpec};
+use shoal_model::network::{
+    IpamConfig, LocalAttachment, MTU_MAX, MTU_MIN, NetworkAttachment, NetworkSpec,
+};
 use shoal_model::spec::NodeNetwork;
 use shoal_model::{Labels, NetworkId, TaskSpec};
 
@@ -47,13 +49,14 @@ pub(crate) fn network_spec(mut body: Fields) -> ApiResult<NetworkSpec> {
         mtu: mtu(&body, &options)?,
         ipam: ipam(body.object_or_empty("IPAM")?)?,
         options,
+        local: None,
     };
     if body.opt_bool("EnableIPv4")? == Some(false) {
         return Err(body.error("EnableIPv4", "IPv4 cannot be disabled in a Swarm scoped network"));
     }
     body.refuse(&[
-        ("ConfigOnly", "networks without a driver are not supported"),
-        ("ConfigFrom", "networks without a driver are not supported"),
+        ("ConfigOnly", "a configuration network is local: leave the driver out"),
+        ("ConfigFrom", "an overlay has the same settings on every node"),
     ])?;
     // Names are unique always.
     body.ignore(&["CheckDuplicate", "Driver"]);
@@ -201,7 +204,7 @@ pub(crate) fn named_networks(fields: &mut Fields, name: &str) -> ApiResult<Vec<N
 /// Puts a task into its networks. Those of the cluster are found by id, then by name, then by a prefix of the id.
 pub(crate) fn resolve(
     named: Vec<NamedNetwork>,
-    known: &[(NetworkId, String)],
+    known: &[(NetworkId, NetworkSpec)],
     task: &mut TaskSpec,
 ) -> ApiResult<()> {
     for NamedNetwork { target, aliases, options } in named {
@@ -212,7 +215,18 @@ pub(crate) fn resolve(
             }
             continue;
         }
-        let network_id = find(&target, known)?;
+        let (network_id, spec) = find(&target, known)?;
+        if let Some(definition) = spec.local.clone() {
+            let name = spec.name.clone();
+            task.local_networks.push(LocalAttachment {
+                network_id,
+                name,
+                definition,
+                aliases,
+                options,
+            });
+            continue;
+        }
         task.networks.push(NetworkAttachment { network_id, aliases });
         if !options.is_empty() {
             task.network_options.insert(network_id, options);
@@ -221,17 +235,20 @@ pub(crate) fn resolve(
     Ok(())
 }
 
-fn find(text: &str, known: &[(NetworkId, String)]) -> ApiResult<NetworkId> {
+fn find<'a>(
+    text: &str,
+    known: &'a [(NetworkId, NetworkSpec)],
+) -> ApiResult<(NetworkId, &'a NetworkSpec)> {
     let whole = known
         .iter()
         .find(|(id, _)| id.to_string() == text)
-        .or_else(|| known.iter().find(|(_, name)| name == text));
-    if let Some((id, _)) = whole {
-        return Ok(*id);
+        .or_else(|| known.iter().find(|(_, spec)| spec.name == text));
+    if let Some((id, spec)) = whole {
+        return Ok((*id, spec));
     }
     let mut begins = known.iter().filter(|(id, _)| id.to_string().starts_with(text));
     match (begins.next(), begins.next()) {
-        (Some((id, _)), None) => Ok(*id),
+        (Some((id, spec)), None) => Ok((*id, spec)),
         (Some(_), Some(_)) => Err(ApiError::bad_request(format!(
             "network {text} is ambiguous: several ids begin with it"
         ))),

@@ -4,11 +4,12 @@ use crate::time::rfc3339;
 use serde_json::{Map, Value, json};
 use shoal_engine::info::Endpoint as ShownEndpoint;
 use shoal_model::control::{NetworkView, NodeView};
-use shoal_model::netstate::{EndpointId, NetEndpoint};
-use shoal_model::network::{AddressLease, Network, Subnets};
+use shoal_model::netstate::{EndpointId, NetEndpoint, NetNetwork, NetState};
+use shoal_model::network::{AddressLease, Network, NetworkSpec, ServiceVip, Subnets};
 use shoal_model::spec::{PortConfig, PublishMode};
-use shoal_model::{ContainerId, NetworkId, NodeId, ServiceId};
-use std::collections::BTreeMap;
+use shoal_model::{ContainerId, Meta, NetworkId, NodeId, ServiceId};
+use shoal_overlay_net::plan::CONTAINER_ROUTER_MAC;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The data that an inspection has besides the network itself.
 #[derive(Default)]
@@ -25,7 +26,7 @@ pub(crate) struct Around<'a> {
 /// Writes a network as lists show it.
 pub(crate) fn summary(network: &Network) -> Value {
     let spec = &network.spec;
-    json!({
+    let mut out = json!({
         "Name": spec.name,
         "Id": network.id.to_string(),
         "Created": rfc3339(network.meta.created_at),
@@ -42,7 +43,60 @@ pub(crate) fn summary(network: &Network) -> Value {
         "Containers": null,
         "Options": spec.options,
         "Labels": spec.labels,
-    })
+    });
+    if let Some(local) = &spec.local {
+        let pools = local.pools.iter().map(|(pool, auxiliary)| {
+            let mut out = json!({ "Subnet": pool.subnet, "Gateway": pool.gateway, "IPRange": pool.ip_range, "AuxiliaryAddresses": auxiliary });
+            out.as_object_mut().into_iter().for_each(|all| all.retain(|_, it| !it.is_null()));
+            out
+        });
+        out["IPAM"]["Config"] = pools.collect();
+        out["Driver"] = json!(local.driver.as_str());
+        out["EnableIPv6"] = json!(local.ipv6 == Some(true));
+        out["ConfigFrom"]["Network"] = json!(local.config_from);
+    }
+    out
+}
+
+/// How full the IPv4 subnet of an overlay is.
+pub(crate) fn status(view: &NetworkView) -> Value {
+    let Subnets { ipv4, gateway, range, .. } = view.network.subnets;
+    let ends = view.endpoints.iter().flat_map(|end| &end.endpoints);
+    let ends = ends.filter(|end| end.network_id == view.network.id).map(|end| end.ipv4);
+    let vips = view.services.iter().filter_map(|(_, _, vip)| Some(vip.as_ref()?.ipv4));
+    let used: BTreeSet<_> =
+        ends.chain(vips).chain([ipv4.network(), ipv4.broadcast(), gateway]).collect();
+    let size = 1u64 << (32 - range.prefix_len());
+    let available = size - used.iter().filter(|address| range.contains(*address)).count() as u64;
+    let usage = json!({ "IPsInUse": used.len(), "DynamicIPsAvailable": available });
+    json!({ "IPAM": { "Subnets": { ipv4.to_string(): usage } } })
+}
+
+/// The networks that a worker has containers or addresses in, as far as its own state tells.
+pub(crate) fn views_of(state: &NetState) -> Vec<NetworkView> {
+    let view = |network: &NetNetwork| {
+        let (id, name) = (network.id, network.name.clone());
+        let spec = NetworkSpec {
+            name,
+            internal: network.internal,
+            ingress: network.ingress,
+            ..NetworkSpec::default()
+        };
+        let services = state.services.values();
+        let services = services.filter(|it| it.networks.iter().any(|own| own.network_id == id));
+        let vip = |vips: &[ServiceVip]| vips.iter().find(|vip| vip.network_id == id).copied();
+        let ends = state.endpoints.values();
+        NetworkView {
+            network: Network { id, meta: Meta::default(), spec, subnets: network.subnets },
+            leases: Vec::new(),
+            services: services.map(|it| (it.id, it.name.clone(), vip(&it.vips))).collect(),
+            endpoints: ends
+                .filter(|it| it.endpoints.iter().any(|end| end.network_id == id))
+                .cloned()
+                .collect(),
+        }
+    };
+    state.networks.values().map(view).collect()
 }
 
 /// The subnets as they were given out.
@@ -64,17 +118,34 @@ fn ipam(subnets: &Subnets) -> Value {
 /// Writes a network as its inspection shows it.
 pub(crate) fn inspect(view: &NetworkView, around: &Around<'_>) -> Value {
     let mut out = summary(&view.network);
-    let containers: Map<String, Value> = around
+    let mut containers: Map<String, Value> = around
         .containers
         .iter()
         .map(|(id, name, end)| (id.to_string(), container(id, name, end)))
         .collect();
+    if !containers.is_empty() && view.network.spec.local.is_none() {
+        containers.insert(format!("lb-{}", view.network.spec.name), balancer(&view.network));
+    }
     out["Containers"] = containers.into();
     out["Peers"] = peers(view, around);
     if around.verbose {
         out["Services"] = services(view, around);
     }
     out
+}
+
+/// Docker lists the endpoint that balances a node's connections among the containers. Here that is the gateway.
+fn balancer(network: &Network) -> Value {
+    let Subnets { ipv4, gateway, ipv6, gateway_ipv6, .. } = network.subnets;
+    let ipv6 =
+        gateway_ipv6.zip(ipv6).map(|(address, net)| format!("{address}/{}", net.prefix_len()));
+    json!({
+        "Name": format!("{}-endpoint", network.spec.name),
+        "EndpointID": endpoint_id("lb", &network.id.to_string()),
+        "MacAddress": CONTAINER_ROUTER_MAC.map(|byte| format!("{byte:02x}")).join(":"),
+        "IPv4Address": format!("{gateway}/{}", ipv4.prefix_len()),
+        "IPv6Address": ipv6.unwrap_or_default(),
+    })
 }
 
 pub(super) fn container(id: &ContainerId, name: &str, end: &ShownEndpoint) -> Value {

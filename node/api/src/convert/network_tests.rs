@@ -54,6 +54,7 @@ fn dockers_request_for_a_network_is_read_whole() {
     assert_eq!(
         spec,
         NetworkSpec {
+            local: None,
             name: "backend".into(),
             labels: BTreeMap::from([("a".into(), "b".into())]),
             attachable: true,
@@ -94,7 +95,7 @@ fn what_a_network_can_not_be_is_refused_by_name() {
         ),
         (
             with("ConfigOnly", json!(true)),
-            "field `ConfigOnly` is not supported: networks without a driver are not supported",
+            "field `ConfigOnly` is not supported: a configuration network is local: leave the driver out",
         ),
         (
             with("Options", json!({"mtu": "100"})),
@@ -142,6 +143,7 @@ fn networks_are_found_by_id_then_name_then_prefix() {
         // One network's name is another's id.
         (NetworkId::from_bits(3), NetworkId::from_bits(1).to_string()),
     ]
+    .map(|(id, name)| (id, NetworkSpec { name, ..NetworkSpec::default() }))
     .into();
     let find = |text: &str| {
         let named =

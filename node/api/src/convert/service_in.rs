@@ -6,6 +6,7 @@ use super::network_in::{self, NamedNetwork};
 use super::{common, hardware, secret};
 use crate::error::ApiResult;
 use crate::fields::Fields;
+use shoal_model::network::NetworkSpec;
 use shoal_model::resources::ResourceRequirements;
 use shoal_model::spec::{
     DnsConfig, EndpointMode, EndpointSpec, FailureAction, Healthcheck, Job, LogDriver, OnPartition,
@@ -67,7 +68,7 @@ impl ReadSpec {
     }
 
     /// The spec with its networks found among those of the cluster.
-    pub(crate) fn resolve(self, known: &[(NetworkId, String)]) -> ApiResult<ServiceSpec> {
+    pub(crate) fn resolve(self, known: &[(NetworkId, NetworkSpec)]) -> ApiResult<ServiceSpec> {
         let mut spec = self.spec;
         network_in::resolve(self.networks, known, &mut spec.task)?;
         Ok(spec)
@@ -81,10 +82,14 @@ pub(crate) fn service_spec(mut body: Fields) -> ApiResult<ReadSpec> {
     let down_limit_ms = take_ms(&body, &mut labels, LABEL_DOWN_LIMIT)?;
     let update_deadline_ms = take_ms(&body, &mut labels, LABEL_UPDATE_DEADLINE)?;
     let schedule = super::schedule::take_labels(&body, &mut labels)?;
+    let template = body.object_or_empty("TaskTemplate")?;
+    let left_out = [("EndpointSpec", &body), ("Placement", &template), ("Resources", &template)];
+    let left_out = left_out.iter().filter(|(name, parent)| !parent.has(name));
+    let left_out = left_out.map(|(name, _)| (*name).to_owned()).collect();
     let mut endpoint = endpoint_spec(body.object_or_empty("EndpointSpec")?)?;
     endpoint.sticky_s = take_sticky(&body, &mut labels)?;
     take_publish(&body, &mut labels, &mut endpoint.ports)?;
-    let (mut task, mut networks) = task_spec(body.object_or_empty("TaskTemplate")?)?;
+    let (mut task, mut networks) = task_spec(template)?;
     hardware::take_labels(&body, &mut labels, &mut task.container)?;
     super::probes::take_labels(&body, &mut labels, &mut task)?;
     // The place where they stood before version 1.25.
@@ -102,6 +107,7 @@ pub(crate) fn service_spec(mut body: Fields) -> ApiResult<ReadSpec> {
         job,
         schedule,
         update_deadline_ms,
+        left_out,
         update: update_config(
             body.object("UpdateConfig")?,
             UpdateConfig { monitor_ns: 0, ..UpdateConfig::default() },

@@ -10,12 +10,14 @@ use crate::time::rfc3339;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
 use shoal_model::control::ServiceView;
-use shoal_model::network::{NetworkAttachment, ServiceVip};
+use shoal_model::network::ServiceVip;
 use shoal_model::service::UpdateStatus;
 use shoal_model::spec::{
     FailureAction, OnPartition, Placement, PortConfig, PublishMode, RestartPolicy, UpdateConfig,
 };
-use shoal_model::{ContainerSpec, Labels, Resources, ServiceMode, ServiceSpec, TaskSpec};
+use shoal_model::{
+    ContainerSpec, Labels, NetworkId, Resources, ServiceMode, ServiceSpec, TaskSpec,
+};
 
 /// Details that a client may request along with the object.
 #[derive(Debug, Clone, Copy, Default)]
@@ -32,7 +34,10 @@ const STOP_GRACE_DEFAULT_NS: u64 = 10_000_000_000;
 /// Writes a service.
 pub(crate) fn service(view: &ServiceView, detail: ServiceDetail) -> Value {
     let service = &view.service;
-    let mut spec = service_spec(&service.spec);
+    let mut spec = match detail.defaults {
+        true => service_spec(&ServiceSpec { left_out: Vec::new(), ..service.spec.clone() }),
+        false => service_spec(&service.spec),
+    };
     if detail.defaults && service.spec.task.container.stop_grace_period_ns.is_none() {
         spec["TaskTemplate"]["ContainerSpec"]["StopGracePeriod"] = json!(STOP_GRACE_DEFAULT_NS);
     }
@@ -43,7 +48,7 @@ pub(crate) fn service(view: &ServiceView, detail: ServiceDetail) -> Value {
         }
         spec["RollbackConfig"] = update_config(&config);
     }
-    let mut endpoint = json!({ "Spec": spec["EndpointSpec"] });
+    let mut endpoint = json!({ "Spec": spec.get("EndpointSpec").unwrap_or(&json!({})) });
     // Those of the object have the numbers that were chosen.
     let published =
         if service.ports.is_empty() { &service.spec.endpoint.ports } else { &service.ports };
@@ -135,6 +140,11 @@ pub(crate) fn service_spec(spec: &ServiceSpec) -> Value {
     if spec.has_rollback {
         out["RollbackConfig"] = update_config(&spec.rollback);
     }
+    for parent in ["", "/TaskTemplate"] {
+        if let Some(Value::Object(fields)) = out.pointer_mut(parent) {
+            fields.retain(|name, _| !spec.left_out.contains(name));
+        }
+    }
     out
 }
 
@@ -199,8 +209,13 @@ pub(crate) fn task_spec(spec: &TaskSpec) -> Value {
     if let Some(percent) = spec.resources.swappiness {
         out["Resources"]["MemorySwappiness"] = json!(percent);
     }
-    if !spec.networks.is_empty() {
-        out["Networks"] = spec.networks.iter().map(|it| network(it, spec)).collect();
+    let overlays = spec.networks.iter();
+    let overlays = overlays
+        .map(|it| network(it.network_id, &it.aliases, spec.network_options.get(&it.network_id)));
+    let local =
+        spec.local_networks.iter().map(|it| network(it.network_id, &it.aliases, Some(&it.options)));
+    if !spec.networks.is_empty() || !spec.local_networks.is_empty() {
+        out["Networks"] = overlays.chain(local).collect();
     }
     if let Some(network) = spec.node_network {
         out["Networks"] = json!([{ "Target": network.as_str() }]);
@@ -215,12 +230,12 @@ pub(crate) fn task_spec(spec: &TaskSpec) -> Value {
     out
 }
 
-fn network(attachment: &NetworkAttachment, spec: &TaskSpec) -> Value {
-    let mut out = json!({ "Target": attachment.network_id.to_string() });
-    if !attachment.aliases.is_empty() {
-        out["Aliases"] = json!(attachment.aliases);
+fn network(id: NetworkId, aliases: &[String], options: Option<&Labels>) -> Value {
+    let mut out = json!({ "Target": id.to_string() });
+    if !aliases.is_empty() {
+        out["Aliases"] = json!(aliases);
     }
-    if let Some(options) = spec.network_options.get(&attachment.network_id) {
+    if let Some(options) = options.filter(|options| !options.is_empty()) {
         out["DriverOpts"] = json!(options);
     }
     out

@@ -2,6 +2,7 @@
 
 use super::service_out;
 use serde_json::{Value, json};
+use shoal_model::network::NetworkSpec;
 use shoal_model::{NetworkId, ServiceSpec};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +14,7 @@ type Leaves = BTreeMap<String, Value>;
 pub(crate) fn changes(
     old: Option<&ServiceSpec>,
     new: &ServiceSpec,
-    networks: &[(NetworkId, String)],
+    networks: &[(NetworkId, NetworkSpec)],
 ) -> Vec<Value> {
     let mut plain = ServiceSpec { name: new.name.clone(), ..ServiceSpec::default() };
     plain.update.monitor_ns = 0;
@@ -34,9 +35,10 @@ pub(crate) fn changes(
 }
 
 /// Every value by its path. Lists of things that have names are taken apart.
-fn leaves(spec: &ServiceSpec, networks: &[(NetworkId, String)]) -> Leaves {
+fn leaves(spec: &ServiceSpec, networks: &[(NetworkId, NetworkSpec)]) -> Leaves {
     let mut all = Leaves::new();
-    flatten("", service_out::service_spec(spec), &mut all);
+    let whole = ServiceSpec { left_out: Vec::new(), ..spec.clone() };
+    flatten("", service_out::service_spec(&whole), &mut all);
     let is_twin = |field: &str| field.starts_with(&format!("{CONTAINER}.HealthCheck."));
     all.retain(|field, _| !is_twin(field));
     for list in ["Env", "Secrets", "Configs"] {
@@ -58,7 +60,7 @@ fn leaves(spec: &ServiceSpec, networks: &[(NetworkId, String)]) -> Leaves {
             let target = item.as_object_mut().and_then(|fields| fields.remove("Target"));
             let target = target.as_ref().and_then(Value::as_str).unwrap_or_default();
             let network = networks.iter().find(|(id, _)| id.to_string() == target);
-            all.insert(format!("{list}.{}", network.map_or(target, |(_, name)| name)), item);
+            all.insert(format!("{list}.{}", network.map_or(target, |(_, spec)| &spec.name)), item);
         }
     }
     all

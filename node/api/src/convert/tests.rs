@@ -13,6 +13,7 @@ use shoal_engine::{ContainerConfig, ContainerInfo, ContainerState, ContainerStat
 use shoal_model::cluster::{JoinSecret, Redacted, RootCa};
 use shoal_model::control::{NodeView, ServiceView};
 use shoal_model::network::NetworkAttachment;
+use shoal_model::network::NetworkSpec;
 use shoal_model::node::{ManagerStatus, NodeDescription};
 use shoal_model::service::{UpdateState, UpdateStatus};
 use shoal_model::spec::{
@@ -44,11 +45,16 @@ fn fields(body: &Value) -> Fields {
 }
 
 /// The networks of the cluster.
-fn known_networks() -> Vec<(NetworkId, String)> {
+fn known_networks() -> Vec<(NetworkId, NetworkSpec)> {
     ["front", "back"]
         .into_iter()
         .zip(1..)
-        .map(|(name, bits)| (NetworkId::from_bits(bits), name.to_owned()))
+        .map(|(name, bits)| {
+            (
+                NetworkId::from_bits(bits),
+                NetworkSpec { name: name.to_owned(), ..NetworkSpec::default() },
+            )
+        })
         .collect()
 }
 
@@ -181,13 +187,17 @@ fn full_service() -> ServiceSpec {
         start_period_ns: 4,
         start_interval_ns: 5,
     });
+    let tmpfs = MountKind::Tmpfs { size_bytes: 4096, mode: 0o700 };
+    let options = Default::default();
     container.mounts = vec![
         Mount {
+            options: Default::default(),
             kind: MountKind::Bind { source: "/a".into(), propagation: "rshared".into() },
             target: "/b".into(),
             read_only: true,
         },
         Mount {
+            options: Default::default(),
             kind: MountKind::Volume {
                 name: "v".into(),
                 driver: "local".into(),
@@ -198,11 +208,7 @@ fn full_service() -> ServiceSpec {
             target: "/c".into(),
             read_only: false,
         },
-        Mount {
-            kind: MountKind::Tmpfs { size_bytes: 4096, mode: 0o700 },
-            target: "/d".into(),
-            read_only: false,
-        },
+        Mount { options, kind: tmpfs, target: "/d".into(), read_only: false },
     ];
     spec.endpoint.ports[0].name = "web".into();
     spec.endpoint.sticky_s = Some(90);

@@ -18,6 +18,7 @@ use shoal_engine::{Driver, NamePatterns};
 use shoal_model::NetworkId;
 use shoal_model::control::NetworkView;
 use shoal_model::control::request::{CreateNetwork, GetNetwork, RemoveNetwork};
+use shoal_model::network::{CLUSTER_NETWORK_LABEL, NetworkSpec};
 use shoal_model::spec::NodeNetwork;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -54,9 +55,14 @@ async fn list(State(api): State<Api>, params: Params) -> ApiResult {
     let mut rows: Vec<Value> =
         local.iter().map(|info| local_network::summary(&info.network)).collect();
     for view in of_cluster(&api).await {
+        // This node's instance of it has the same id.
+        rows.retain(|row| row["Id"] != view.network.id.to_string().as_str());
         if dangling.is_none() || dangling == Some(is_unused(&api, &view).await?) {
             rows.push(network_out::summary(&view.network));
         }
+    }
+    if dangling != Some(true) {
+        rows.extend(on_worker(&api).iter().map(|view| network_out::summary(&view.network)));
     }
     let names = NamePatterns::parse(filters.get("name").map_or(&[], Vec::as_slice))?;
     rows.retain(|row| matches(row, &filters, &names));
@@ -81,6 +87,43 @@ async fn of_cluster(api: &Api) -> Vec<NetworkView> {
             Vec::new()
         }
     }
+}
+
+/// The overlays that a worker knows.
+fn on_worker(api: &Api) -> Vec<NetworkView> {
+    let overlay = api.engine.overlay().filter(|_| !api.cluster.local().control_available);
+    overlay.map(|overlay| network_out::views_of(&overlay.state())).unwrap_or_default()
+}
+
+/// The id of the cluster's network that a local one stands for.
+fn cluster_id(network: &shoal_engine::Network) -> Option<&String> {
+    network.labels.get(CLUSTER_NETWORK_LABEL)
+}
+
+/// This node's instance of a network of the cluster, by that network's name or id.
+async fn instance(api: &Api, text: &str) -> ApiResult<Option<NetworkInfo>> {
+    let mut all = api.engine.network_list().await?.into_iter();
+    Ok(all.find(|it| {
+        cluster_id(&it.network).is_some_and(|id| it.network.name == text || id.starts_with(text))
+    }))
+}
+
+async fn inspect_on_worker(api: &Api, text: &str, params: &Params) -> ApiResult {
+    let views = on_worker(api);
+    let by_name = views.iter().find(|view| view.network.spec.name == text);
+    let by_id = || views.iter().find(|view| view.network.id.to_string().starts_with(text));
+    let Some(view) = by_name.or_else(by_id) else {
+        let info = instance(api, text).await?.ok_or_else(|| not_found(text))?;
+        return Ok(Json(local_network::inspect(&info, params.version)).into_response());
+    };
+    let state = api.engine.overlay().map(|overlay| overlay.state()).unwrap_or_default();
+    let around = Around {
+        containers: api.engine.containers_in(&view.network.id.to_string()).await?,
+        nodes: &[],
+        ports: state.services.values().map(|it| (it.id, it.ports.clone())).collect(),
+        verbose: params.flag("verbose"),
+    };
+    Ok(Json(network_out::inspect(view, &around)).into_response())
 }
 
 fn flag(filters: &Filters, key: &str) -> ApiResult<Option<bool>> {
@@ -126,12 +169,16 @@ async fn inspect(State(api): State<Api>, Path(id): Path<String>, params: Params)
     let wanted = |scope: &str| params.get("scope").is_none_or(|asked| asked == scope);
     if wanted("local")
         && let Some(network) = api.engine.network_find(&id)?
+        && cluster_id(&network).is_none()
     {
         let info = api.engine.network_inspect(&network.id).await?;
         return Ok(Json(local_network::inspect(&info, params.version)).into_response());
     }
-    if !wanted("swarm") || !api.cluster.local().control_available {
+    if !wanted("swarm") {
         return Err(not_found(&id));
+    }
+    if !api.cluster.local().control_available {
+        return inspect_on_worker(&api, &id, &params).await;
     }
     // Clients look a network up in this scope before they put its id into a service.
     if NodeNetwork::named(&id).is_some() {
@@ -153,7 +200,19 @@ async fn inspect(State(api): State<Api>, Path(id): Path<String>, params: Params)
         let services = cluster::services(&api).await?.into_iter();
         around.ports = services.map(|view| (view.service.id, view.service.ports)).collect();
     }
-    Ok(Json(network_out::inspect(&view, &around)).into_response())
+    let mut out = network_out::inspect(&view, &around);
+    if view.network.spec.local.is_none() && params.version.since(52) {
+        out["Status"] = network_out::status(&view);
+    }
+    if view.network.spec.local.is_some()
+        && let Some(info) = instance(&api, &network_id).await?
+    {
+        let mut here = local_network::inspect(&info, params.version);
+        for name in ["Containers", "EnableIPv6", "IPAM", "Options"] {
+            out[name] = here[name].take();
+        }
+    }
+    Ok(Json(out).into_response())
 }
 
 fn not_found(name: &str) -> ApiError {
@@ -161,41 +220,58 @@ fn not_found(name: &str) -> ApiError {
 }
 
 async fn create(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult {
-    let taken = |name: &str| {
-        ApiError::new(StatusCode::CONFLICT, format!("network with name {name} already exists"))
-    };
     let (id, warning) = match local_network::driver(&mut body)? {
-        Driver::Overlay => {
-            let spec = Box::new(network_in::network_spec(body)?);
-            cluster::require_manager(&api)?;
-            if api.engine.network_find(&spec.name)?.is_some_and(|local| local.name == spec.name) {
-                return Err(taken(&spec.name));
+        Driver::Overlay => create_in_cluster(&api, network_in::network_spec(body)?).await?,
+        driver => match local_network::request(driver, body)? {
+            (request, true) => {
+                create_in_cluster(&api, local_network::for_cluster(request)?).await?
             }
-            let id = NetworkId::from_bits(rand::random());
-            (ask(&api, CreateNetwork { id, spec }).await?.to_string(), String::new())
-        }
-        driver => {
-            let request = local_network::request(driver, body)?;
-            if of_cluster(&api)
-                .await
-                .iter()
-                .any(|view| view.network.spec.name == request.network.name)
-            {
-                return Err(taken(&request.network.name));
+            (request, false) => {
+                let name = &request.network.name;
+                if of_cluster(&api).await.iter().any(|view| view.network.spec.name == *name) {
+                    return Err(taken(name));
+                }
+                if cluster_id(&request.network).is_some() {
+                    let field = format!("Labels.{CLUSTER_NETWORK_LABEL}");
+                    return Err(ApiError::field(&field, "only the cluster sets it"));
+                }
+                api.engine.network_create(request).await?
             }
-            api.engine.network_create(request).await?
-        }
+        },
     };
     let answer = json!({ "Id": id, "Warning": warning });
     Ok((StatusCode::CREATED, Json(answer)).into_response())
 }
 
+fn taken(name: &str) -> ApiError {
+    ApiError::new(StatusCode::CONFLICT, format!("network with name {name} already exists"))
+}
+
+/// Returns the id, and no warning.
+async fn create_in_cluster(api: &Api, spec: NetworkSpec) -> ApiResult<(String, String)> {
+    cluster::require_manager(api)?;
+    let local = api.engine.network_find(&spec.name)?;
+    if local.is_some_and(|local| local.name == spec.name && cluster_id(&local).is_none()) {
+        return Err(taken(&spec.name));
+    }
+    let (id, spec) = (NetworkId::from_bits(rand::random()), Box::new(spec));
+    Ok((ask(api, CreateNetwork { id, spec }).await?.to_string(), String::new()))
+}
+
 async fn remove(State(api): State<Api>, Path(id): Path<String>) -> ApiResult {
-    if let Some(network) = api.engine.network_find(&id)? {
+    let is_manager = api.cluster.local().control_available;
+    let shared = of_cluster(&api);
+    if let Some(network) = api.engine.network_find(&id)?
+        && (cluster_id(&network).is_none()
+            || !shared
+                .await
+                .iter()
+                .any(|it| Some(&it.network.id.to_string()) == cluster_id(&network)))
+    {
         api.engine.network_remove(&network.id).await?;
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
-    if !api.cluster.local().control_available {
+    if !is_manager {
         return Err(not_found(&id));
     }
     let id = cluster::network(&api, &id).await?.network.id;
@@ -212,6 +288,7 @@ async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
         let network = &info.network;
         let wanted = is_unused_here(&info)
             && !network.config_only
+            && cluster_id(network).is_none()
             && labels_allow_pruning(&network.labels, &filters)
             && until.is_none_or(|until| network.created <= until);
         if wanted

@@ -20,11 +20,12 @@ use shoal_model::control::request::{
 };
 use shoal_model::control::{ServicePlan, Steering};
 use shoal_model::history::{SpecVersion, restored};
+use shoal_model::network::NetworkSpec;
 use shoal_model::secret::SecretKind;
 use shoal_model::{NetworkId, SecretId, Service, ServiceId};
 use std::collections::BTreeMap;
 
-type NetworkNames = [(NetworkId, String)];
+type NetworkNames = [(NetworkId, NetworkSpec)];
 
 pub(super) fn routes() -> Router<Api> {
     Router::new()
@@ -41,9 +42,9 @@ async fn plan(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult
     let mut networks = network_names(&api).await?;
     for fields in body.objects("Networks")? {
         let spec = Box::new(network_in::network_spec(fields)?);
-        if networks.iter().all(|(_, name)| *name != spec.name) {
+        if networks.iter().all(|(_, known)| known.name != spec.name) {
             let id = NetworkId::from_bits(rand::random());
-            networks.push((id, spec.name.clone()));
+            networks.push((id, NetworkSpec::clone(&spec)));
             request.networks.push(CreateNetwork { id, spec });
         }
     }

@@ -18,6 +18,7 @@ use shoal_engine::image::RegistryAuth;
 use shoal_model::cluster::Redacted;
 use shoal_model::control::ServiceView;
 use shoal_model::control::request::{CreateService, RemoveService, UpdateService};
+use shoal_model::network::NetworkSpec;
 use shoal_model::zone::Zone;
 use shoal_model::{NetworkId, ServiceId, ServiceSpec};
 
@@ -76,9 +77,9 @@ pub(super) fn generated_name(id: ServiceId) -> String {
     format!("service-{}", &id.to_string()[..GENERATED_NAME_DIGITS])
 }
 
-pub(super) async fn network_names(api: &Api) -> ApiResult<Vec<(NetworkId, String)>> {
+pub(super) async fn network_names(api: &Api) -> ApiResult<Vec<(NetworkId, NetworkSpec)>> {
     let views = cluster::networks(api).await?.into_iter();
-    Ok(views.map(|view| (view.network.id, view.network.spec.name)).collect())
+    Ok(views.map(|view| (view.network.id, view.network.spec)).collect())
 }
 
 /// Reads a spec and finds the networks that it names.

@@ -4,7 +4,6 @@ use crate::cluster::{self, ask, require_manager};
 use crate::convert::cluster as convert;
 use crate::convert::node::AVAILABILITIES;
 use crate::error::{ApiError, ApiResult};
-use crate::fields::Fields;
 use crate::json::Json;
 use crate::ops::{InitOptions, JoinOptions, LocalState};
 use crate::request::{JsonBody, Params};
@@ -18,7 +17,6 @@ use shoal_model::cluster::Redacted;
 use shoal_model::control::request::UpdateCluster;
 use shoal_model::rpc::ErrorCode;
 use shoal_model::{ClusterSpec, NodeRole, NodeState, Version};
-use std::net::SocketAddr;
 use std::time::Duration;
 
 /// How long `init` waits for the node to be ready, and how often it looks.
@@ -59,18 +57,6 @@ fn require_no_cluster(api: &Api) -> ApiResult<()> {
     }
 }
 
-/// Reads the advertised address. Traffic between containers goes through WireGuard there, and on no other path.
-fn advertise_addr(body: &mut Fields) -> ApiResult<String> {
-    let advertised = body.string("AdvertiseAddr")?;
-    let host = advertised.parse().map_or(advertised.clone(), |it: SocketAddr| it.ip().to_string());
-    let data_path = body.string("DataPathAddr")?;
-    if !data_path.is_empty() && data_path != host {
-        let reason = "container traffic uses the advertised address: give the same, or none";
-        return Err(body.error("DataPathAddr", reason));
-    }
-    Ok(advertised)
-}
-
 async fn init(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult {
     let mut base = ClusterSpec::default();
     convert::address_pools(&mut body, &mut base)?;
@@ -80,10 +66,16 @@ async fn init(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult
         port => Some(port),
     };
     let (mut spec, signing_ca) = convert::cluster_spec(body.object_or_empty("Spec")?, &base)?;
+    if signing_ca.as_ref().is_some_and(|root| !root.has_key()) {
+        let reason = "the first manager signs its own certificate: give the key, or change to this \
+             root afterwards with `swarm ca --rotate --ca-cert FILE --external-ca …`";
+        return Err(body.error("Spec.CAConfig.SigningCAKey", reason));
+    }
     spec.autolock |= body.bool("AutoLockManagers")?;
     let options = InitOptions {
         listen_addr: body.string("ListenAddr")?,
-        advertise_addr: advertise_addr(&mut body)?,
+        advertise_addr: body.string("AdvertiseAddr")?,
+        data_path_addr: body.string("DataPathAddr")?,
         force_new_cluster: body.bool("ForceNewCluster")?,
         spec,
         signing_ca,
@@ -115,7 +107,8 @@ async fn init(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult
 async fn join(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult {
     let options = JoinOptions {
         listen_addr: body.string("ListenAddr")?,
-        advertise_addr: advertise_addr(&mut body)?,
+        advertise_addr: body.string("AdvertiseAddr")?,
+        data_path_addr: body.string("DataPathAddr")?,
         remote_addrs: body.strings("RemoteAddrs")?,
         token: Redacted(body.string("JoinToken")?),
         availability: body.word("Availability", &AVAILABILITIES)?.unwrap_or_default(),

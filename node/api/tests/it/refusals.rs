@@ -78,7 +78,6 @@ async fn bad_requests_get_clear_answers() {
         ("GET", "/services", "", 503, "This node is not a swarm manager."),
         ("POST", "/swarm/leave", "", 503, "This node is not part of a swarm"),
         ("POST", "/swarm/join", r#"{"JoinToken":"t"}"#, 400, "`RemoteAddrs`"),
-        ("POST", "/swarm/init", r#"{"DataPathAddr":"192.0.2.1"}"#, 400, "`DataPathAddr`"),
         ("GET", "/swarm/unlockkey", "", 503, "This node is not a swarm manager."),
         ("POST", "/swarm/unlock", "{}", 503, "This node is not a swarm manager."),
         ("POST", "/images/create?fromImage=127.0.0.1:1/a:b", "", 500, "failed to reach"),

@@ -102,9 +102,10 @@ pub(super) const TABLE: &[Setting] = &[
         "LOW,HIGH: above HIGH percent of the disk, such images go early until LOW [default: 75,85]",
         disk_marks,
     ),
-    one("listen")
-        .does("UDP address of the cluster's control port; bulk data uses the next port", |o, v| {
-            set(&mut o.listen, v)
+    one("listen").does("UDP address of the cluster's control port", |o, v| set(&mut o.listen, v)),
+    one("bulk-port")
+        .does("UDP port for logs and images [default: the next after the control port]", |o, v| {
+            some(&mut o.bulk_port, v)
         }),
     one("advertise-addr").does("Address or interface that other nodes use", advertise),
     one("swarm-default-advertise-addr").does("The same as --advertise-addr", advertise),

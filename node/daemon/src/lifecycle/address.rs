@@ -13,6 +13,10 @@ pub(super) const CONTROL_PORT: u16 = 2377;
 pub(crate) enum AddressError {
     #[error("`{text}` is neither an IP address nor a network interface")]
     Unknown { text: String },
+    #[error(
+        "`{text}` can't be the data path's address: name one address or interface, without a port"
+    )]
+    DataPath { text: String },
     #[error("network interface `{name}` has no IPv4 address")]
     NoAddress { name: String },
     #[error(
@@ -49,6 +53,18 @@ pub(super) fn choose(
         (text, _) => parse(text, listen.port())?,
     };
     Ok((listen, advertise))
+}
+
+/// The address for traffic between containers, if the user has named one.
+pub(super) fn data_path(text: &str) -> Result<Option<IpAddr>, AddressError> {
+    match (!text.is_empty()).then(|| parse(text, 0)).transpose()? {
+        Some(addr)
+            if addr.port() != 0 || addr.ip().is_unspecified() || addr.ip().is_multicast() =>
+        {
+            Err(AddressError::DataPath { text: text.to_owned() })
+        }
+        addr => Ok(addr.map(|addr| addr.ip())),
+    }
 }
 
 /// `IP[:PORT]` or `INTERFACE[:PORT]`.

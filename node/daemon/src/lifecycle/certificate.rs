@@ -109,13 +109,13 @@ async fn renew(node: &Context, member: &Member, old: Identity) -> Result<Identit
         }
     }
     match node.state.manager().filter(|_| expired) {
-        Some(manager) => renew_own(&manager, &old, failure),
+        Some(manager) => renew_own(&manager, &old, failure).await,
         None => Err(failure),
     }
 }
 
 /// A certificate that this node's own manager makes of its own store.
-fn renew_own(
+async fn renew_own(
     manager: &ManagerHandle,
     old: &Identity,
     unreachable: RenewError,
@@ -123,6 +123,7 @@ fn renew_own(
     let request = RenewRequest { signing_request_der: old.key().signing_request()? };
     let certificate_der = manager
         .renew_own(&request, old.root_der())
+        .await
         .map_err(|err| RenewError::Own { unreachable: Box::new(unreachable), err })?;
     tracing::warn!("no manager was reachable, so this manager issued its own certificate");
     Ok(Identity::trusting(old.key().clone(), certificate_der, old.trust().clone())?)

@@ -34,6 +34,11 @@ impl NodeFiles {
         self.root.join("agent")
     }
 
+    /// The port that the node's WireGuard had last.
+    pub(super) fn last_mesh_port(&self) -> Option<u16> {
+        shoal_overlay_net::mesh::last_port(&self.root.join("certs"))
+    }
+
     /// Deletes the node's place in Raft and its log. No manager may be running.
     pub(super) fn forget_raft(&self) -> Result<(), RecordError> {
         forget(&*self.raft_disk, &self.raft_folder())

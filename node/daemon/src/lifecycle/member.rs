@@ -6,7 +6,7 @@ use super::error::LifecycleError;
 use super::record::NodeRecord;
 use super::state::{Member, Role, State};
 use super::{certificate, role};
-use crate::machine::{PortError, PortOptions, Ports};
+use crate::machine::{MeshPlace, PortError, PortOptions, Ports};
 use crate::options::pairs;
 use futures_util::future::BoxFuture;
 use shoal_agent::{Agent, AgentNetwork, AgentOptions};
@@ -33,6 +33,7 @@ pub(super) fn open_ports(
 ) -> Result<Arc<dyn Ports>, PortError> {
     let ports = node.machine.open_ports(PortOptions {
         listen,
+        bulk_port: node.options.bulk_port,
         key: key.clone(),
         identity: IdentityHandle::new(identity),
         control: Arc::new(ControlHandler {
@@ -53,11 +54,18 @@ pub(super) async fn start(
     record: NodeRecord,
 ) -> Result<(), LifecycleError> {
     let (machine, node_id, advertise) = (&node.machine, identity.node_id(), record.advertise);
-    let mut description = describe(node, advertise, identity).await;
+    let bulk_port = ports.bulk_port().map(|port| *port.borrow());
+    let mut description = describe(node, &record, identity).await;
+    description.bulk_addr = Some(record.bulk_addr(bulk_port));
     let managers = node.state.known_managers();
-    let mesh =
-        SocketAddr::new(advertise.ip(), record.data_path_port.unwrap_or(DEFAULT_DATA_PATH_PORT));
-    let overlay = machine.start_overlay(node_id, mesh, ports.calls(), managers).await;
+    let mesh_port = record.data_path_port.unwrap_or(DEFAULT_DATA_PATH_PORT);
+    let place = MeshPlace {
+        node_id,
+        cluster_id: identity.cluster_id(),
+        addr: SocketAddr::new(record.data_path_addr.unwrap_or(advertise.ip()), mesh_port),
+        daemon_ports: bulk_port.into_iter().chain([record.listen.port()]).collect(),
+    };
+    let overlay = machine.start_overlay(place, ports.calls(), managers).await;
     overlay.describe(&mut description).await;
     let folder = node.files.agent_folder();
     let agent = Agent::start(AgentOptions {
@@ -91,7 +99,8 @@ pub(super) async fn start(
 fn spawn_loops(node: &Arc<Context>, member: &Arc<Member>, description: NodeDescription) {
     let renewal = RenewalHandle::new();
     let (overlay, agent) = (member.overlay.clone(), member.agent.clone());
-    let loops: [BoxFuture<'static, ()>; 5] = [
+    let loops: [BoxFuture<'static, ()>; 6] = [
+        Box::pin(follow_bulk_port(member.clone())),
         Box::pin(certificate::keep_renewed(node.clone(), member.clone(), renewal.clone())),
         Box::pin(certificate::follow_roots(member.clone(), renewal.clone())),
         Box::pin(certificate::follow_wanted_role(member.clone(), renewal)),
@@ -103,10 +112,16 @@ fn spawn_loops(node: &Arc<Context>, member: &Arc<Member>, description: NodeDescr
     }
 }
 
+async fn follow_bulk_port(member: Arc<Member>) {
+    let Some(mut port) = member.ports.bulk_port() else { return };
+    while port.changed().await.is_ok() {
+        member.agent.describe_bulk_port(*port.borrow());
+    }
+}
+
 /// The node's description without its network part.
-async fn describe(node: &Context, advertise: SocketAddr, identity: &Identity) -> NodeDescription {
+async fn describe(node: &Context, record: &NodeRecord, identity: &Identity) -> NodeDescription {
     let architecture = shoal_model::platform::oci_architecture(std::env::consts::ARCH);
-    let bulk_port = advertise.port().saturating_add(1);
     NodeDescription {
         hostname: node.options.hostname.clone(),
         os: std::env::consts::OS.to_owned(),
@@ -115,8 +130,9 @@ async fn describe(node: &Context, advertise: SocketAddr, identity: &Identity) ->
         engine_version: env!("CARGO_PKG_VERSION").to_owned(),
         engine_labels: pairs(&node.options.engine_labels).collect(),
         feature_level_max: shoal_model::level::FEATURE_LEVEL,
-        control_addr: Some(advertise),
-        bulk_addr: Some(SocketAddr::new(advertise.ip(), bulk_port)),
+        control_addr: Some(record.advertise),
+        bulk_addr: None,
+        data_path_addr: record.data_path_addr,
         wireguard: None,
         local_networks: Vec::new(),
         local_addresses: Vec::new(),

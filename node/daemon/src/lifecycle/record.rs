@@ -5,7 +5,7 @@ use shoal_atomic_file::Durability;
 use shoal_model::session::ManagerPeer;
 use std::fs;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 /// Why the record can't be used.
@@ -41,6 +41,9 @@ pub(crate) struct NodeRecord {
     /// The cluster's port for WireGuard, if it has chosen one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) data_path_port: Option<u16>,
+    /// Where others reach its WireGuard, if not at the advertised address.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) data_path_addr: Option<IpAddr>,
 }
 
 impl NodeRecord {
@@ -51,7 +54,20 @@ impl NodeRecord {
         advertise: SocketAddr,
         managers: Vec<ManagerPeer>,
     ) -> Self {
-        Self { version: Self::VERSION, listen, advertise, managers, data_path_port: None }
+        Self {
+            version: Self::VERSION,
+            listen,
+            advertise,
+            managers,
+            data_path_port: None,
+            data_path_addr: None,
+        }
+    }
+
+    /// Where others reach the bulk port. If it follows the control port, it also does so behind a port forwarding.
+    pub(crate) fn bulk_addr(&self, bound: Option<u16>) -> SocketAddr {
+        let own = bound.filter(|port| *port != self.listen.port().saturating_add(1));
+        SocketAddr::new(self.advertise.ip(), own.unwrap_or(self.advertise.port().saturating_add(1)))
     }
 
     fn path(data_root: &Path) -> PathBuf {

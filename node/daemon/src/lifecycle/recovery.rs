@@ -3,6 +3,7 @@
 use super::address;
 use super::context::Context;
 use super::error::LifecycleError;
+use super::record::NodeRecord;
 use super::role;
 use super::state::{Member, Role, State};
 use shoal_api::{InitOptions, StateSummary};
@@ -110,6 +111,16 @@ fn check_options(node: &Context, member: &Member, options: &InitOptions) -> Resu
         let text = "`Spec`: the cluster keeps its settings: change them afterwards with `docker swarm update`";
         return invalid(text.to_owned());
     }
+    if let Some(wanted) =
+        address::data_path(&options.data_path_addr).map_err(LifecycleError::Address)?
+    {
+        let record = NodeRecord::load(&node.options.data_root).map_err(LifecycleError::Record)?;
+        if wanted != record.and_then(|it| it.data_path_addr).unwrap_or(member.advertise.ip()) {
+            return invalid(format!(
+                "`DataPathAddr`: {wanted}: the node keeps its address: leave it out"
+            ));
+        }
+    }
     if options.advertise_addr.is_empty() {
         return Ok(());
     }
@@ -130,7 +141,7 @@ async fn take_over(
     state: store::State,
 ) -> Result<NodeId, LifecycleError> {
     let key = node.files.identity.load_or_make_key()?;
-    let (plan, identity) = plan(node, state, &key, member.advertise)?;
+    let (plan, identity) = plan(node, state, &key, member.advertise).await?;
     write(node, &plan)?;
     node.files.identity.store(&identity)?;
     member.ports.identity().swap(Some(identity));
@@ -140,20 +151,23 @@ async fn take_over(
     Ok(member.node_id)
 }
 
-pub(super) fn plan(
+pub(super) async fn plan(
     node: &Context,
     state: store::State,
     key: &NodeKey,
     advertise: SocketAddr,
 ) -> Result<(Recovery, Identity), LifecycleError> {
     let (clock, ids) = (node.machine.wall_clock(), node.machine.ids());
+    let present = node.state.get().member().and_then(|member| member.ports.identity().current());
     let plan = Recovery::plan(
         state,
         (&key.signing_request()?, advertise),
         node.files.keys.unlock_key(),
+        present.as_ref(),
         &*clock,
         &*ids,
-    )?;
+    )
+    .await?;
     let identity = Identity::from_response(key.clone(), &plan.certificate)?;
     Ok((plan, identity))
 }

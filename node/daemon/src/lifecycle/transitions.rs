@@ -54,13 +54,15 @@ async fn try_restore(
 ) -> Result<NodeId, LifecycleError> {
     let (listen, advertise) =
         address::choose(&node.options, &options.listen_addr, &options.advertise_addr)?;
+    let data_path_addr = address::data_path(&options.data_path_addr)?;
     let key = node.files.identity.load_or_make_key()?;
-    let (plan, identity) = recovery::plan(node, state, &key, advertise)?;
+    let (plan, identity) = recovery::plan(node, state, &key, advertise).await?;
     let ports = member::open_ports(node, listen, &key, Some(identity.clone()))?;
     node.files.identity.store(&identity)?;
     recovery::write(node, &plan)?;
     let mut record = NodeRecord::new(listen, advertise, plan.certificate.managers);
     record.data_path_port = plan.certificate.data_path_port;
+    record.data_path_addr = data_path_addr;
     record.save(&node.options.data_root)?;
     role::start_manager(node, &*ports, identity.node_id(), advertise, Start::Join(Vec::new()))
         .await?;
@@ -88,6 +90,7 @@ async fn from_alone(
 async fn try_init(node: &Arc<Context>, options: InitOptions) -> Result<NodeId, LifecycleError> {
     let (listen, advertise) =
         address::choose(&node.options, &options.listen_addr, &options.advertise_addr)?;
+    let data_path_addr = address::data_path(&options.data_path_addr)?;
     let key = node.files.identity.load_or_make_key()?;
     let request = FoundingRequest {
         signing_request_der: key.signing_request()?,
@@ -105,6 +108,7 @@ async fn try_init(node: &Arc<Context>, options: InitOptions) -> Result<NodeId, L
     // The record follows the cluster's first entries, and precedes every write that a user can make.
     let mut record = NodeRecord::new(listen, advertise, founding.certificate.managers);
     record.data_path_port = founding.certificate.data_path_port;
+    record.data_path_addr = data_path_addr;
     record.save(&node.options.data_root)?;
     member::start(node, ports, &identity, record).await?;
     Ok(node_id)
@@ -139,6 +143,7 @@ async fn try_join(
     let token: JoinToken = options.token.0.parse()?;
     let (listen, advertise) =
         address::choose(&node.options, &options.listen_addr, &options.advertise_addr)?;
+    let data_path_addr = address::data_path(&options.data_path_addr)?;
     let key = node.files.identity.load_or_make_key()?;
     let ports = member::open_ports(node, listen, &key, None)?;
     let (identity, response) = ask_to_join(&*ports, &token, &key, options).await?;
@@ -151,6 +156,7 @@ async fn try_join(
     node.files.identity.store(&identity)?;
     let mut record = NodeRecord::new(listen, advertise, response.managers.clone());
     record.data_path_port = response.data_path_port;
+    record.data_path_addr = data_path_addr;
     record.save(&node.options.data_root)?;
     if stranded {
         return come_back(node, ports, &identity, record).await;
@@ -265,7 +271,8 @@ fn rebuild_record(node: &Context, damage: &RecordError) -> Result<NodeRecord, Li
         %advertise,
         "this node's address record is unusable; rebuilding it from the daemon's options"
     );
-    let record = NodeRecord::new(listen, advertise, Vec::new());
+    let mut record = NodeRecord::new(listen, advertise, Vec::new());
+    record.data_path_port = node.files.last_mesh_port();
     record.save(&node.options.data_root)?;
     Ok(record)
 }

@@ -3,17 +3,16 @@
 use super::bulk_port::BulkHandler;
 use super::overlay::{Addresses, OverlaySettings};
 use super::ports::QuicPorts;
-use crate::machine::{KnownManagers, Machine, Overlay, PortError, PortOptions, Ports};
+use crate::machine::{KnownManagers, Machine, MeshPlace, Overlay, PortError, PortOptions, Ports};
 use async_trait::async_trait;
 use shoal_agent::images::Spread;
 use shoal_agent::{EngineRuntime, TaskRuntime};
 use shoal_api::TaskDoor;
 use shoal_engine::EngineHandle;
 use shoal_manager::store::Watcher;
+use shoal_model::Resources;
 use shoal_model::error::chain;
-use shoal_model::{NodeId, Resources};
 use shoal_transport::Connector;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 pub(crate) struct LinuxMachine {
@@ -37,13 +36,12 @@ impl Machine for LinuxMachine {
 
     async fn start_overlay(
         &self,
-        node_id: NodeId,
-        mesh: SocketAddr,
+        place: MeshPlace,
         calls: Arc<dyn Connector>,
         managers: KnownManagers,
     ) -> Arc<dyn Overlay> {
         let addresses = Arc::new(Addresses { calls, managers });
-        Arc::new(self.overlay.start(node_id, mesh, &self.engine, addresses).await)
+        Arc::new(self.overlay.start(place, &self.engine, addresses).await)
     }
 
     fn runtime(&self) -> Arc<dyn TaskRuntime> {

@@ -3,6 +3,7 @@
 pub(crate) mod bulk_port;
 mod events;
 mod machine;
+mod neighbours;
 mod overlay;
 pub(crate) mod ports;
 mod priority;

@@ -3,7 +3,7 @@
 //! A machine that can't have an overlay is a node all the same: its containers are refused networks of the cluster,
 //! with the reason.
 
-use crate::machine::{KnownManagers, Overlay};
+use crate::machine::{KnownManagers, MeshPlace, Overlay};
 use crate::options::DaemonOptions;
 use async_trait::async_trait;
 use shoal_agent::{AgentHandle, NetworkSink, SinkError};
@@ -15,14 +15,13 @@ use shoal_model::netstate::NetState;
 use shoal_model::network::{Attachment, AttachmentWish};
 use shoal_model::node::NodeDescription;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
-use shoal_model::{ContainerId, NodeId, Version};
+use shoal_model::{ContainerId, Version};
+use shoal_overlay_net::plan::SEATS_MAX;
 use shoal_overlay_net::{
     InstanceTag, LocalNet, LocalNetError, OverlayError, OverlayHandle, OverlayOptions,
     WireGuardChoice,
 };
 use shoal_transport::{CallError, Connector, Expect, call};
-use std::collections::BTreeSet;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,8 +41,6 @@ pub(crate) struct OverlaySettings {
     exe: PathBuf,
     wireguard: WireGuardChoice,
     wireguard_port: Option<u16>,
-    /// Control and bulk port: the same on every node, unless nodes are started with different ones.
-    daemon_ports: BTreeSet<u16>,
 }
 
 impl OverlaySettings {
@@ -55,29 +52,30 @@ impl OverlaySettings {
             exe,
             wireguard: options.wireguard,
             wireguard_port: options.wireguard_port,
-            daemon_ports: [options.listen.port(), options.listen.port().saturating_add(1)].into(),
         }
     }
 
-    fn options(&self, node_id: NodeId, mesh: SocketAddr) -> OverlayOptions {
+    fn options(&self, place: MeshPlace) -> OverlayOptions {
+        let MeshPlace { node_id, cluster_id, addr: mesh, daemon_ports } = place;
         OverlayOptions {
             instance: self.instance.clone(),
             node_id,
+            cluster_id,
             data_root: self.data_root.clone(),
             run_root: self.run_root.clone(),
             exe: self.exe.clone(),
             wireguard: self.wireguard,
             wireguard_port: self.wireguard_port.unwrap_or(mesh.port()),
             advertise: mesh.ip(),
-            daemon_ports: self.daemon_ports.clone(),
+            spare_ports: if self.wireguard_port.is_some() { 0 } else { SEATS_MAX.into() },
+            daemon_ports,
         }
     }
 
     /// Starts the overlay, and makes the engine use it. If that fails, the engine receives the reason.
     pub(super) async fn start(
         &self,
-        node_id: NodeId,
-        mesh: SocketAddr,
+        place: MeshPlace,
         engine: &EngineHandle,
         addresses: Arc<Addresses>,
     ) -> KernelOverlay {
@@ -86,7 +84,7 @@ impl OverlaySettings {
             engine: engine.clone(),
             handle,
         };
-        let started = OverlayHandle::start(self.options(node_id, mesh)).await;
+        let started = OverlayHandle::start(self.options(place)).await;
         let overlay = match started {
             Ok(overlay) => overlay,
             Err(err) => {

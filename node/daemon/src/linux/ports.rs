@@ -1,5 +1,6 @@
 //! A node's QUIC sockets, and the threads that serve them.
 
+use super::neighbours;
 use crate::machine::{PortError, PortOptions, Ports};
 use async_trait::async_trait;
 use shoal_agent::images::{Link, Spread};
@@ -8,12 +9,17 @@ use shoal_transport::join::AnonymousConnector;
 use shoal_transport::{Connector, Endpoint, EndpointOptions, IdentityHandle, RpcHandler};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
+use tokio::sync::watch;
+
+/// The bulk port of this daemon's last membership is closed in the background.
+const CLOSING_MAX: std::time::Duration = std::time::Duration::from_millis(250);
 
 pub(crate) struct QuicPorts {
     /// Raft, sessions, calls; on the real-time thread.
     control: Endpoint,
     /// Blobs, logs; on a thread of its own.
     bulk: Endpoint,
+    bulk_port: watch::Receiver<u16>,
     /// For calls to others that are not Raft's: its connections live on the ordinary runtime.
     calls: Endpoint,
     thread: RaftRuntime,
@@ -27,7 +33,11 @@ impl QuicPorts {
         bulk_handler: Arc<dyn RpcHandler>,
         spread: Option<Spread>,
     ) -> Result<Self, PortError> {
-        let PortOptions { listen, key, identity, control: control_handler, managers } = options;
+        let PortOptions { listen, bulk_port, key, identity, control: control_handler, managers } =
+            options;
+        if let Err(err) = neighbours::ask_for(listen) {
+            tracing::debug!(%err, "no daemon makes way for the control port");
+        }
         let thread = RaftRuntime::start(super::priority::set).map_err(PortError::Thread)?;
         let bulk_thread = BulkRuntime::start().map_err(PortError::BulkThread)?;
         let secret = |label| Some(key.derive_secret(label));
@@ -45,10 +55,25 @@ impl QuicPorts {
         };
         let bulk = {
             let _entered = bulk_thread.handle.enter();
-            let addr = SocketAddr::new(listen.ip(), listen.port().saturating_add(1));
             let reset_secret = secret("stateless reset, bulk");
-            bind("bulk", addr, EndpointOptions { reset_secret, ..EndpointOptions::bulk() })?
+            let at = |port| {
+                let options = EndpointOptions { reset_secret, ..EndpointOptions::bulk() };
+                bind("bulk", SocketAddr::new(listen.ip(), port), options)
+            };
+            let next = SocketAddr::new(listen.ip(), listen.port().saturating_add(1));
+            match bulk_port {
+                Some(port) => at(port)?,
+                None if neighbours::is_free_within(next, CLOSING_MAX) => at(next.port())?,
+                None => {
+                    tracing::warn!(%next, "the bulk port is in use; taking any: `--bulk-port` sets one");
+                    at(0)?
+                }
+            }
         };
+        let (moved, port) = watch::channel(bulk.local_addr().port());
+        if bulk_port.is_none() {
+            bulk_thread.handle.spawn(neighbours::give_way(bulk.clone(), moved));
+        }
         let any = match listen {
             SocketAddr::V4(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
             SocketAddr::V6(_) => SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0)),
@@ -72,7 +97,7 @@ impl QuicPorts {
         if let Some(spread) = &spread {
             spread.attach(link);
         }
-        Ok(Self { control, bulk, calls, thread, bulk_thread, spread })
+        Ok(Self { control, bulk, bulk_port: port, calls, thread, bulk_thread, spread })
     }
 }
 
@@ -92,6 +117,10 @@ impl Ports for QuicPorts {
 
     fn long_calls(&self) -> Arc<dyn Connector> {
         Arc::new(self.bulk.clone())
+    }
+
+    fn bulk_port(&self) -> Option<watch::Receiver<u16>> {
+        Some(self.bulk_port.clone())
     }
 
     fn placement(&self) -> Placement {

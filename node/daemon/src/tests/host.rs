@@ -38,6 +38,7 @@ impl Host {
             advertise: None,
             hostname: "host".to_owned(),
             engine_labels: Vec::new(),
+            bulk_port: None,
             generic_resources: Default::default(),
         };
         let machine = TestMachine::default();
@@ -96,6 +97,7 @@ impl Host {
         JoinOptions {
             listen_addr: String::new(),
             advertise_addr: String::new(),
+            data_path_addr: String::new(),
             remote_addrs: vec![self.addr.to_string()],
             token: Redacted(join_token(self.store().cluster().unwrap(), role)),
             availability: Availability::Active,

@@ -7,10 +7,9 @@ use shoal_agent::runtime::{ContainerChange, Found, Health, Running};
 use shoal_agent::{AgentHandle, NetworkSink, RuntimeError, TaskRuntime};
 use shoal_manager::raft::{Disk, DiskFile, RealDisk};
 use shoal_model::cluster::Redacted;
-use shoal_model::{ContainerId, NodeDescription, NodeId, Resources, Task};
+use shoal_model::{ContainerId, NodeDescription, Resources, Task};
 use shoal_transport::Connector;
 use std::io;
-use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
@@ -42,8 +41,7 @@ impl Machine for TestMachine {
 
     async fn start_overlay(
         &self,
-        _: NodeId,
-        _: SocketAddr,
+        _: crate::machine::MeshPlace,
         _: Arc<dyn Connector>,
         _: KnownManagers,
     ) -> Arc<dyn Overlay> {

@@ -71,6 +71,8 @@ pub(crate) fn settle(
         return check_conflicts(config, &given);
     }
     if !config.endpoints.is_empty() {
+        let resolved = given.into_iter().map(|wish| resolve(networks, overlay, wish));
+        config.networks = resolved.collect::<Result<_>>()?;
         return Ok(());
     }
     let first = resolve(networks, overlay, NetworkWish::to(&mode.to_string()))?;

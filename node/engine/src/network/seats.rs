@@ -56,7 +56,9 @@ impl Wiring<'_> {
 
     fn dns_names(&self, end: &Endpoint) -> Vec<String> {
         let mut names = Vec::new();
-        if end.network == DEFAULT_NETWORK || !self.config.endpoints.is_empty() {
+        // The managers give a task its names in overlays.
+        let is_named = end.driver == Driver::Overlay && !self.config.endpoints.is_empty();
+        if end.network == DEFAULT_NETWORK || is_named {
             return names;
         }
         // The managers don't learn host names.

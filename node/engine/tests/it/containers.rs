@@ -297,6 +297,7 @@ fn volumes() {
         let mut bad = shell("true");
         bad.host.mounts = vec![
             shoal_model::spec::Mount {
+                options: Default::default(),
                 kind: shoal_model::spec::MountKind::Bind {
                     source: "/no/such/source".to_owned(),
                     propagation: String::new(),

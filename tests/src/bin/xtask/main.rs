@@ -47,6 +47,7 @@ const PACKAGES: &[(&str, &str)] = &[
     ("rsyslog", "rsyslogd"),
     ("systemd", "journalctl"),
     ("openssl", "openssl"),
+    ("golang-cfssl", "cfssl"),
     ("git", "git"),
     ("openssh-client", "ssh-agent"),
     ("skopeo", "skopeo"),

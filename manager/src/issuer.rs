@@ -1,0 +1,68 @@
+//! Signs a node's certificate: by the services that the cluster names for a root, or else with the root's key.
+
+use shoal_model::cluster::RootCa;
+use shoal_model::error::chain;
+use shoal_model::{Cluster, Timestamp};
+use shoal_transport::Identity;
+use shoal_transport::ca::{Authority, CaError, SigningRequest, Subject};
+use shoal_transport::external::{self, Order};
+use std::time::Duration;
+
+/// Why there is no certificate.
+#[derive(Debug, thiserror::Error)]
+pub enum IssueError {
+    #[error(transparent)]
+    Own(#[from] CaError),
+    #[error("no external CA signed the certificate: {0}")]
+    External(String),
+}
+
+/// Signs for one root of a cluster.
+#[derive(Clone, Copy)]
+pub(crate) struct Issuer<'a> {
+    pub(crate) cluster: &'a Cluster,
+    pub(crate) root: &'a RootCa,
+    /// Shown to external services.
+    pub(crate) caller: Option<&'a Identity>,
+    pub(crate) now: Timestamp,
+}
+
+impl Issuer<'_> {
+    /// The key is not a fallback: a user who names a service wants it to see every certificate.
+    pub(crate) async fn issue(
+        self,
+        subject: &Subject,
+        request: &SigningRequest,
+    ) -> Result<Vec<u8>, IssueError> {
+        let Self { cluster, root, caller, now } = self;
+        let order = Order { subject, request, root_der: &root.certificate_der, caller, now };
+        let mut failures = Vec::new();
+        for service in cluster.external_cas_of(root) {
+            match external::sign(service, order).await {
+                Ok(der) => return Ok(der),
+                Err(err) => failures.push(format!("`{}`: {}", service.url, chain(&err))),
+            }
+        }
+        if failures.is_empty() {
+            return self.with_key(subject, request);
+        }
+        Err(IssueError::External(failures.join("; ")))
+    }
+
+    /// For a manager that recovers. It depends on no service if it has the key.
+    pub(crate) async fn issue_in_need(
+        self,
+        subject: &Subject,
+        request: &SigningRequest,
+    ) -> Result<Vec<u8>, IssueError> {
+        if self.root.has_key() {
+            return self.with_key(subject, request);
+        }
+        self.issue(subject, request).await
+    }
+
+    fn with_key(self, subject: &Subject, request: &SigningRequest) -> Result<Vec<u8>, IssueError> {
+        let life = Duration::from_secs(self.cluster.spec.node_cert_expiry_s);
+        Ok(Authority::load(self.root)?.issue(subject, request, self.now, life)?)
+    }
+}

@@ -1,0 +1,57 @@
+//! The cluster's Raft ticks, in a file beside the log: Raft needs them before it can read the store.
+
+use crate::raft::{Disk, read_all};
+use shoal_model::cluster::RaftTicks;
+use shoal_model::control::request::GetCluster;
+use shoal_model::control::{ControlRequest, Response as _};
+use shoal_model::rpc::Method;
+use shoal_model::session::ManagerPeer;
+use shoal_model::{Cluster, codec};
+use shoal_transport::{Connector, Expect, call};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub(super) const FILE_NAME: &str = "ticks";
+
+/// Longest time for one manager to tell the settings.
+const ASK_DEADLINE: Duration = Duration::from_secs(1);
+
+/// The file. Without it the ticks are the default ones.
+#[derive(Clone)]
+pub(super) struct TicksFile {
+    pub(super) disk: Arc<dyn Disk>,
+    pub(super) path: PathBuf,
+}
+
+impl TicksFile {
+    /// A damaged file counts as none: managers work together whatever their ticks.
+    pub(super) fn load(&self) -> RaftTicks {
+        let bytes = self.disk.open(&self.path).and_then(|file| read_all(&*file));
+        let ticks = bytes.ok().and_then(|bytes| codec::decode::<RaftTicks>(&bytes).ok());
+        ticks.filter(|ticks| ticks.objection().is_none()).unwrap_or_default()
+    }
+
+    pub(super) fn save(&self, ticks: RaftTicks) {
+        if ticks == self.load() {
+            return;
+        }
+        let bytes = codec::encode(&ticks).map_err(std::io::Error::other);
+        if let Err(err) = bytes.and_then(|bytes| self.disk.replace(&self.path, &bytes)) {
+            tracing::error!(%err, path = %self.path.display(), "failed to store Raft's ticks");
+        }
+    }
+}
+
+/// The ticks of the cluster that a new manager enters, if a manager tells them in time.
+pub(super) async fn ask(connector: &dyn Connector, managers: &[ManagerPeer]) -> Option<RaftTicks> {
+    let request = ControlRequest::from(GetCluster);
+    for peer in managers {
+        let expect = Expect::Node(peer.node_id);
+        let answer = call(connector, peer.addr, expect, Method::Control, &request, ASK_DEADLINE);
+        if let Ok(frame) = answer.await {
+            return Some(Cluster::from_frames(vec![frame]).ok()?.spec.raft_ticks);
+        }
+    }
+    None
+}

@@ -1,0 +1,31 @@
+//! Options of mounts, for containers and services.
+
+use serde::{Deserialize, Serialize};
+
+/// The rarer options of a mount.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MountOptions {
+    /// The part of a volume or image that is mounted; empty: all of it.
+    pub subpath: String,
+    pub submounts: Submounts,
+    /// Create a bind's source if it is missing.
+    pub create_source: bool,
+    /// `exec` or `noexec`, for a tmpfs.
+    pub tmpfs_flags: Vec<String>,
+    /// A hint for other systems than Linux.
+    pub consistency: String,
+}
+
+/// What becomes of the mounts below a bind's source.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum Submounts {
+    /// They are read-only if the bind is.
+    #[default]
+    Included,
+    Excluded,
+    /// They stay writable in a read-only bind.
+    Writable,
+    /// The same as `Included` on every kernel that we run on.
+    ReadOnly,
+}

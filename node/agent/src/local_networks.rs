@@ -1,0 +1,103 @@
+//! This node's instances of the cluster's bridge, macvlan and ipvlan networks. One is made for the first container of a
+//! task that needs it, and goes with the last.
+
+use shoal_engine::{
+    ContainerConfig, Driver, EngineError, EngineHandle, ListFilter, Network, NetworkCreate,
+    NetworkMode, NetworkWish, Pool,
+};
+use shoal_model::Task;
+use shoal_model::error::chain;
+use shoal_model::network::{CLUSTER_NETWORK_LABEL, LocalAttachment, LocalDriver};
+use std::sync::Arc;
+use tokio::sync::{Mutex, MutexGuard};
+
+/// Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct LocalNetworks(Arc<Mutex<()>>);
+
+impl LocalNetworks {
+    /// Makes the task's networks and puts them into `config`. None is removed while the guard lives.
+    pub(crate) async fn provide(
+        &self,
+        engine: &EngineHandle,
+        task: &Task,
+        config: &mut ContainerConfig,
+    ) -> Result<Option<MutexGuard<'_, ()>>, EngineError> {
+        let Some(first) = task.spec.local_networks.first() else { return Ok(None) };
+        let guard = self.0.lock().await;
+        if task.endpoints.is_empty() {
+            config.host.network_mode = NetworkMode::Named(first.name.clone());
+        }
+        for wanted in &task.spec.local_networks {
+            make(engine, wanted).await?;
+            let names = wanted.aliases.iter().chain([&task.service_name]);
+            config.networks.push(NetworkWish {
+                aliases: names.cloned().collect(),
+                driver_options: wanted.options.clone(),
+                ..NetworkWish::to(&wanted.name)
+            });
+        }
+        Ok(Some(guard))
+    }
+
+    /// Removes those of the networks in `config` that no container names any more.
+    pub(crate) async fn release(&self, engine: &EngineHandle, config: &ContainerConfig) {
+        for wish in &config.networks {
+            let _guard = self.0.lock().await;
+            let removed = async {
+                let found = engine.network_find(&wish.network)?;
+                if !found.is_some_and(|it| it.labels.contains_key(CLUSTER_NETWORK_LABEL)) {
+                    return Ok(());
+                }
+                let all = engine.list(ListFilter { all: true, ..ListFilter::default() }).await?;
+                if all
+                    .iter()
+                    .flat_map(|it| &it.config.networks)
+                    .any(|it| it.network == wish.network)
+                {
+                    return Ok(());
+                }
+                engine.network_remove(&wish.network).await
+            };
+            if let Err(err) = removed.await {
+                tracing::warn!(network = wish.network, err = %chain(&err), "failed to remove a network");
+            }
+        }
+    }
+}
+
+/// A network of the user's own with that name is an error.
+async fn make(engine: &EngineHandle, wanted: &LocalAttachment) -> Result<(), EngineError> {
+    let (id, definition) = (wanted.network_id.to_string(), wanted.definition.clone());
+    let found = engine.network_find(&wanted.name)?.filter(|it| it.name == wanted.name);
+    match found.as_ref().and_then(|it| it.labels.get(CLUSTER_NETWORK_LABEL)) {
+        Some(known) if *known == id => return Ok(()),
+        Some(_) => engine.network_remove(&wanted.name).await?,
+        None => {}
+    }
+    let pools = definition.pools.into_iter().map(|(config, auxiliary)| Pool {
+        subnet: config.subnet,
+        range: config.ip_range,
+        gateway: config.gateway,
+        auxiliary,
+    });
+    let network = Network {
+        name: wanted.name.clone(),
+        driver: match definition.driver {
+            LocalDriver::Bridge => Driver::Bridge,
+            LocalDriver::Macvlan => Driver::Macvlan,
+            LocalDriver::Ipvlan => Driver::Ipvlan,
+        },
+        pools: pools.collect(),
+        internal: definition.internal,
+        attachable: true,
+        config_from: definition.config_from,
+        options: definition.options,
+        labels: [(CLUSTER_NETWORK_LABEL.to_owned(), id)].into(),
+        ..Network::default()
+    };
+    engine
+        .network_create(NetworkCreate { network, ipv4: None, ipv6: definition.ipv6 })
+        .await
+        .map(drop)
+}

@@ -1,0 +1,99 @@
+//! The host's routing rules as netlink messages. A rule belongs to the seat that has its priority.
+
+use crate::plan::{MarkRule, OUTGOING_MARKS, PROTOCOL, Seat, Sender};
+use ipnet::IpNet;
+use rtnetlink::packet_route::AddressFamily;
+use rtnetlink::packet_route::route::RouteProtocol;
+use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleFlags, RuleMessage};
+
+/// A routing rule of ours.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Rule {
+    /// Packets without a mark of ours go on behind our rules.
+    Skip { ipv6: bool },
+    /// Packets with a mark take its table.
+    Mark(MarkRule),
+    /// Where they go on.
+    End { ipv6: bool },
+    /// Its packets take the seat's table.
+    Sender(Sender),
+}
+
+impl Rule {
+    pub(super) fn message(self, seat: Seat, mesh_device: &str) -> RuleMessage {
+        let first = seat.mark_priority();
+        let mut message = RuleMessage::default();
+        let (ipv6, priority) = match self {
+            Self::Skip { ipv6 } => {
+                let (value, mask) = OUTGOING_MARKS;
+                message.header.action = RuleAction::Goto;
+                message.header.flags = RuleFlags::Invert;
+                message.attributes.extend([
+                    RuleAttribute::FwMark(seat.mark(value)),
+                    RuleAttribute::FwMask(mask),
+                    RuleAttribute::Goto(first + 2),
+                ]);
+                (ipv6, first)
+            }
+            Self::Mark(MarkRule { ipv6, mark }) => {
+                message.header.action = RuleAction::ToTable;
+                message.attributes.extend([
+                    RuleAttribute::FwMark(mark),
+                    RuleAttribute::FwMask(u32::MAX),
+                    RuleAttribute::Table(mark),
+                ]);
+                (ipv6, first + 1)
+            }
+            Self::End { ipv6 } => {
+                message.header.action = RuleAction::Nop;
+                (ipv6, first + 2)
+            }
+            Self::Sender(sender) => {
+                let (ipv6, selector) = match sender {
+                    Sender::Own(net) => {
+                        message.header.src_len = net.prefix_len();
+                        (net.addr().is_ipv6(), RuleAttribute::Source(net.addr()))
+                    }
+                    Sender::Mesh { ipv6 } => (ipv6, RuleAttribute::Iifname(mesh_device.to_owned())),
+                };
+                message.header.action = RuleAction::ToTable;
+                message.attributes.extend([selector, RuleAttribute::Table(seat.table())]);
+                (ipv6, seat.source_priority())
+            }
+        };
+        message.header.family = if ipv6 { AddressFamily::Inet6 } else { AddressFamily::Inet };
+        message.attributes.extend([
+            RuleAttribute::Priority(priority),
+            RuleAttribute::Protocol(RouteProtocol::Other(PROTOCOL)),
+        ]);
+        message
+    }
+}
+
+pub(super) fn rule_of(message: &RuleMessage, ipv6: bool, seat: Seat) -> Option<Rule> {
+    let ours = RuleAttribute::Protocol(RouteProtocol::Other(PROTOCOL));
+    if !message.attributes.contains(&ours) {
+        return None;
+    }
+    let has_priority = |priority| message.attributes.contains(&RuleAttribute::Priority(priority));
+    if has_priority(seat.source_priority()) {
+        let source = message.attributes.iter().find_map(|attribute| match attribute {
+            RuleAttribute::Source(address) => IpNet::new(*address, message.header.src_len).ok(),
+            _ => None,
+        });
+        return Some(Rule::Sender(source.map_or(Sender::Mesh { ipv6 }, Sender::Own)));
+    }
+    if !(seat.mark_priority()..=seat.mark_priority() + 2).any(has_priority) {
+        return None;
+    }
+    let mark = message.attributes.iter().find_map(|attribute| match attribute {
+        RuleAttribute::FwMark(mark) => Some(*mark),
+        _ => None,
+    });
+    match (message.header.action, mark) {
+        (RuleAction::Goto, _) => Some(Rule::Skip { ipv6 }),
+        (RuleAction::Nop, _) => Some(Rule::End { ipv6 }),
+        (_, Some(mark)) => Some(Rule::Mark(MarkRule { ipv6, mark })),
+        (_, None) => None,
+    }
+}

@@ -1,0 +1,196 @@
+//! Members that share a network namespace: each takes a seat, finds the others, and clears up after those that are gone.
+//!
+//! They share no file. The alias of a member's mesh device and tunnel says who it is.
+
+use super::types::{OverlayError, OverlayOptions};
+use crate::apply::{ApplyError, DataPlane, DataPlaneOptions};
+use crate::local::links::{self, Link};
+use crate::local::{InstanceTag, is_down};
+use crate::netd::{self, Netd, NetdError, NetdOptions, NetdRequest};
+use crate::nft::{self, Batch, FAMILY_INET};
+use crate::plan::{LinkNames, SEATS_MAX, Seat, link_group};
+use crate::ports::PortClaims;
+use rtnetlink::Handle;
+use rtnetlink::packet_route::link::InfoKind;
+use shoal_model::NodeId;
+use shoal_model::error::chain;
+use shoal_model::netstate::NetState;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+/// Bytes of a root's path that fit into an alias beside the rest.
+const PATH_BYTES_MAX: usize = 105;
+
+/// An instance with an overlay in this network namespace.
+#[derive(Debug, Clone)]
+pub(super) struct Occupant {
+    tag: InstanceTag,
+    group: u32,
+    seat: Seat,
+    /// Older versions don't tell, nor their roots.
+    node_id: Option<NodeId>,
+    data_root: Option<PathBuf>,
+    run_root: Option<PathBuf>,
+}
+
+/// The alias of a member's devices.
+fn alias(options: &OverlayOptions, seat: Seat) -> String {
+    let [data_root, run_root] = [&options.data_root, &options.run_root].map(|path| {
+        let fits = |text: &&str| text.len() <= PATH_BYTES_MAX && !text.contains('|');
+        path.to_str().filter(|text| text.starts_with('/')).filter(fits).unwrap_or_default()
+    });
+    format!("shoal-seat|{}|{}|{data_root}|{run_root}", seat.0, options.node_id)
+}
+
+impl Occupant {
+    fn of(link: &Link) -> Option<Self> {
+        let tag = InstanceTag::parse(link.name.strip_prefix('s')?.strip_suffix(['w', 'x'])?)?;
+        let (group, seat) = (link.group, Seat::default());
+        let older = Self { tag, group, seat, node_id: None, data_root: None, run_root: None };
+        let words: Vec<_> = link.alias.split('|').collect();
+        let ["shoal-seat", seat, node_id, data_root, run_root] = words[..] else {
+            let is_tunnel = link.kind == Some(InfoKind::Vxlan) && link.mac.starts_with(&[2, 0x53]);
+            return is_tunnel.then_some(older);
+        };
+        let path = |text: &str| (!text.is_empty()).then(|| PathBuf::from(text));
+        Some(Self {
+            seat: Seat(seat.parse().ok().filter(|seat| *seat < SEATS_MAX)?),
+            node_id: node_id.parse().ok(),
+            data_root: path(data_root),
+            run_root: path(run_root),
+            ..older
+        })
+    }
+
+    pub(super) fn is_down(&self) -> bool {
+        is_down(&self.tag)
+    }
+
+    fn is_gone(&self) -> bool {
+        let missing = |root: &PathBuf| matches!(root.try_exists(), Ok(false));
+        self.is_down() && self.data_root.as_ref().is_some_and(missing)
+    }
+
+    /// Makes a member whose daemon is down stop serving published ports, so that another one can.
+    pub(super) async fn release_ports(&self, exe: &Path) -> Result<(), OverlayError> {
+        let table = LinkNames::of(&self.tag).table;
+        let mut batch = Batch::new(FAMILY_INET, &table);
+        batch.flush_set("published");
+        let flushed = tokio::task::spawn_blocking(move || {
+            if nft::table_exists(FAMILY_INET, &table)? {
+                nft::commit(&table, batch)
+            } else {
+                Ok(())
+            }
+        });
+        let flushed = flushed.await.map_err(|_| OverlayError::Stopped)?;
+        flushed.map_err(|err| OverlayError::Kernel(ApplyError::Filter(err)))?;
+        let released = self.tell_netd(exe, [NetdRequest::Ports(PortClaims::new())]).await;
+        released.map_err(OverlayError::Netd)
+    }
+
+    /// Does nothing unless its netd runs.
+    async fn tell_netd<const N: usize>(
+        &self,
+        exe: &Path,
+        requests: [NetdRequest; N],
+    ) -> Result<(), NetdError> {
+        let Some(run_root) = self.run_root.clone() else { return Ok(()) };
+        if tokio::net::UnixStream::connect(run_root.join(netd::SOCKET)).await.is_err() {
+            return Ok(());
+        }
+        let options = NetdOptions { exe: exe.to_owned(), run_root, log: "info".to_owned() };
+        let netd = Netd::start(options).await?;
+        for request in requests {
+            netd.call(request).await?;
+        }
+        Ok(())
+    }
+
+    /// Removes its overlay. If its daemon returns, that builds it again, as after a reboot.
+    async fn remove(&self, netlink: &Handle, own: &OverlayOptions) -> Result<(), ApplyError> {
+        tracing::info!(data_root = ?self.data_root, "removing the overlay of a daemon that is gone");
+        let requests = [
+            NetdRequest::Ports(PortClaims::new()),
+            NetdRequest::Responder(None),
+            NetdRequest::RemoveDevice,
+        ];
+        if let Err(err) = self.tell_netd(&own.exe, requests).await {
+            tracing::warn!(err = %chain(&err), "its netd may still hold ports");
+        }
+        let plane = DataPlane::open(DataPlaneOptions {
+            instance: self.tag.clone(),
+            ..plane_options(own, self.seat)
+        })?;
+        plane.remove_everything().await?;
+        Ok(links::delete_named(netlink, &plane.names().mesh).await?)
+    }
+}
+
+pub(super) fn plane_options(options: &OverlayOptions, seat: Seat) -> DataPlaneOptions {
+    DataPlaneOptions {
+        instance: options.instance.clone(),
+        node_id: options.node_id,
+        seat,
+        group: link_group(options.cluster_id),
+        alias: alias(options, seat),
+        daemon_ports: options.daemon_ports.clone(),
+        mesh_mtu: crate::mesh::MESH_MTU,
+    }
+}
+
+/// The member's seat from before its restart, or else the lowest free one. The caller must have the namespace's turn.
+pub(super) async fn take(netlink: &Handle, options: &OverlayOptions) -> Result<Seat, OverlayError> {
+    let all = links::all(netlink).await.map_err(|err| OverlayError::Kernel(err.into()))?;
+    let mut occupants: Vec<_> = all.iter().filter_map(Occupant::of).collect();
+    // A tunnel that was just made has no alias yet.
+    occupants.sort_by_key(|it| it.node_id.is_some());
+    let occupants: BTreeMap<_, _> =
+        occupants.into_iter().map(|it| (it.tag.as_str().to_owned(), it)).collect();
+    if let Some(own) = occupants.get(options.instance.as_str()) {
+        return Ok(own.seat);
+    }
+    let mut taken = BTreeSet::new();
+    for other in occupants.values() {
+        let is_sibling = other.group == link_group(options.cluster_id);
+        let prefix = LinkNames::of(&other.tag).container_prefix;
+        let is_idle = other.is_down() && !all.iter().any(|link| link.name.starts_with(&prefix));
+        if other.is_gone() || (is_idle && !is_sibling) {
+            other.remove(netlink, options).await.map_err(OverlayError::Kernel)?;
+        } else if is_sibling {
+            taken.insert(other.seat);
+        } else {
+            let whose = other.data_root.as_ref().map(|root| format!(" (`{}`)", root.display()));
+            let reason = format!(
+                "a member of another cluster{} or its containers use this network namespace: make \
+                 it leave, or end its containers and its daemon; then restart this daemon",
+                whose.unwrap_or_default()
+            );
+            return Err(OverlayError::Unavailable { reason });
+        }
+    }
+    (0..SEATS_MAX).map(Seat).find(|seat| !taken.contains(seat)).ok_or_else(|| {
+        let reason = format!("this network namespace has {SEATS_MAX} members, the maximum");
+        OverlayError::Unavailable { reason }
+    })
+}
+
+/// Whether another node advertises an address of this machine. Only then is it worth looking for siblings.
+pub(super) fn may_have_siblings(state: &NetState, node_id: NodeId) -> bool {
+    let Some(own) = state.nodes.get(&node_id) else { return false };
+    let others = state.nodes.values().filter(|node| node.id != node_id);
+    others
+        .filter_map(|node| node.addrs.first())
+        .any(|addr| addr.ip().is_loopback() || own.machine_addrs.contains(&addr.ip()))
+}
+
+/// The other members in this network namespace. The kernel decides that, and no report of a node.
+pub(super) async fn siblings(
+    netlink: &Handle,
+    options: &OverlayOptions,
+) -> Result<BTreeMap<NodeId, Occupant>, OverlayError> {
+    let all = links::all(netlink).await.map_err(|err| OverlayError::Kernel(err.into()))?;
+    let others = all.iter().filter_map(Occupant::of).filter(|it| it.tag != options.instance);
+    let of_cluster = others.filter(|it| it.group == link_group(options.cluster_id));
+    Ok(of_cluster.filter_map(|it| Some((it.node_id?, it))).collect())
+}

@@ -1,0 +1,105 @@
+//! An external authority, Raft's settings, and networks of the cluster that are no overlays.
+
+use crate::harness::with_hosts;
+use crate::host_script::{play, play_on};
+
+const START: &str = r#"
+    ln -s "$1" bin/shoal; export SHOAL_HOST=unix:///run/docker.sock
+    api() { curl -sS --unix-socket /run/docker.sock -H Content-Type:application/json "http://x$1" ${2:+-d "$2"}; }
+    task() { docker exec $(docker ps -qf label=com.docker.swarm.service.name=$1 | head -1) "${@:2}"; }
+    up --wireguard userspace $flags
+"#;
+
+#[test]
+fn root_an_external_authority_signs_for_a_root_whose_key_the_managers_lack() {
+    with_hosts(1, 1, &[], async |test| {
+        let worker = test.cluster().host("worker1").unwrap().socket();
+        let script = r#"
+            docker swarm init
+            join() { shoal -H unix://$worker join --token $(shoal join-token -q worker) $(docker info -f '{{.Swarm.NodeAddr}}'); }
+            openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 800 -subj /CN=company -keyout root.key -out root.pem
+            certificate signer root
+            (docker swarm ca; cat root.pem) >callers.pem
+            echo '{"signing": {"default": {"expiry": "24h", "usages": ["signing", "server auth"]}, "profiles":
+                {"node": {"expiry": "24h", "usages": ["signing", "server auth", "client auth"]}}}}' >config.json
+            ca=protocol=cfssl,url=https://localhost:8888/api/v1/cfssl/sign
+            refused 'an external CA must sign' shoal swarm ca --rotate --ca-cert root.pem
+            refused 'failed to talk to it' shoal swarm ca --rotate --ca-cert root.pem --external-ca $ca
+            cfssl serve -ca root.pem -ca-key root.key -config config.json -tls-cert signer.pem -tls-key signer.key \
+                -mutual-tls-ca callers.pem 2>cfssl.log &
+            signer=$!
+            soon refused 'client auth' shoal swarm ca --rotate --ca-cert root.pem --external-ca $ca
+            docker swarm ca --rotate -d --ca-cert root.pem --external-ca $ca,profile=node
+            soon is "$(cat root.pem)" docker swarm ca
+            join; soon is 'Ready Ready' eval 'docker node ls --format {{.Status}} | xargs'
+            openssl verify -CAfile root.pem /var/lib/*/certs/node.crt
+            refused 'an external CA must sign' shoal swarm update --external-ca none
+            shoal swarm backup --key-file key backup
+            refused 'not a swarm manager' shoal -H unix://$worker swarm backup --key-file unused backup
+            [ ! -e unused ]
+            shoal -H unix://$worker leave; kill $signer; wait $signer || true
+            refused 'no external CA signed' join
+            # A survivor needs no new certificate.
+            docker swarm init --force-new-cluster
+            docker swarm leave --force; down
+        "#;
+        play_on(test, &format!("worker={}{START}{script}", worker.display())).await;
+    });
+}
+
+#[test]
+fn root_raft_settings_and_the_data_path_outlive_a_damaged_record() {
+    let script = r#"
+        refused 'at least four times' eval "api /swarm/init '{\"Spec\":{\"Raft\":{\"HeartbeatTick\":3}}}'; false"
+        ip addr add 192.0.2.7/32 dev lo
+        api /swarm/init '{"DataPathPort":4242,"DataPathAddr":"192.0.2.7","Spec":{"Raft":{"ElectionTick":20,"HeartbeatTick":2}}}'
+        docker swarm update --max-snapshots 2 --dispatcher-heartbeat 5s
+        raft() { docker info -f '{{with .Swarm.Cluster.Spec.Raft}}{{.ElectionTick}} {{.HeartbeatTick}} {{.KeepOldSnapshots}}{{end}}'; }
+        is '20 2 2' raft
+        grep 'heartbeat.*100ms' daemon.log
+        down; for record in /var/lib/*/node.json; do echo damage >$record; done
+        up --wireguard userspace
+        soon eval 'ss -uln | grep :4242'; soon is '20 2 2' raft
+        is 2 grep -c 'heartbeat.*100ms' daemon.log
+        docker swarm leave --force; down
+    "#;
+    play(&[START, script].concat());
+}
+
+#[test]
+fn root_each_node_makes_its_own_instance_of_a_bridge_of_the_cluster() {
+    let script = r#"
+        docker swarm init
+        create() { docker service create -d --no-resolve-image --name $1 --stop-signal KILL "${@:2}" busybox sh -c 'echo hello >/tmp/index.html; httpd -f -h /tmp'; }
+        docker network create --config-only --subnet 10.66.0.0/24 here
+        docker network create -d bridge --scope swarm --config-from here lan
+        docker network create -d overlay wide
+        mkdir -p shared/part; echo inner >shared/part/file; docker volume create -o type=none -o o=bind -o device=$PWD/shared data
+        create a --network lan
+        create b --network wide --network name=lan,alias=bee -p 8080:80
+        soon is hello task a wget -qO- bee
+        task a ip -4 addr | grep 10.66.0.
+        soon is hello curl -s -m 2 127.0.0.1:8080
+        is 'bridge swarm' docker network ls -f name=lan --format '{{.Driver}} {{.Scope}}'
+        is 2 docker network inspect lan -f '{{len .Containers}}'
+        docker network inspect wide -f '{{range .Containers}}{{.Name}} {{end}}' | grep wide-endpoint
+        refused 'in use by services `a`, `b`' docker network rm lan
+        docker service rm a b
+        soon is '' ip route show 10.66.0.0/24
+        docker network rm lan here
+
+        # A spec comes back as it was sent.
+        reserve='"Resources":{"Reservations":{"GenericResources":[{"NamedResourceSpec":{"Kind":"gpu","Value":"two"}}]}}'
+        api /services/create '{"Name":"c","TaskTemplate":{'$reserve',"ContainerSpec":{"Image":"busybox","StopSignal":"KILL","Args":["sleep","600"],
+            "Mounts":[{"Type":"volume","Source":"data","Target":"/d","VolumeOptions":{"Subpath":"part"}}]}}}'
+        api /services/c >spec; grep '"Value":"two"' spec; refused '' grep -e Placement -e EndpointSpec spec
+        soon is two task c sh -c 'echo $DOCKER_RESOURCE_GPU'
+        soon is inner task c cat /d/file
+        create d --generic-resource gpu=1 --replicas 2
+        soon eval 'shoal svc explain d | grep "not enough free .gpu. on 1 node"'
+        soon is one task d sh -c 'echo $DOCKER_RESOURCE_GPU'
+        docker swarm leave --force; down
+    "#;
+    let flags = "flags='--node-generic-resource gpu=one --node-generic-resource gpu=two'";
+    play(&[flags, START, script].concat());
+}

@@ -1,0 +1,103 @@
+//! Several members in one network namespace.
+
+use crate::harness::{TestCluster, with_hosts};
+use crate::host_script::play_on;
+
+/// `member N` starts a daemon, and `on N …` talks to it. `who N URL` asks from the task of `web` there.
+const MEMBERS: &str = r#"
+    ln -s "$1" bin/shoal
+    member() {
+        shoal daemon --data-root $PWD/d$1 --run-root /run/m$1 --socket $PWD/$1.sock --hostname m$1 \
+            --cgroup-parent $cgroup/m$1 --listen 0.0.0.0:$((2476 + $1)) --wireguard userspace 2>>daemon.log &
+        pid[$1]=$!
+        soon on $1 ps
+        [ -n "$(on $1 images -q)" ] || on $1 load -i image.tar
+    }
+    on() { shoal -H unix://$PWD/$1.sock "${@:2}"; }
+    task() { on $1 ps -qf label=com.docker.swarm.service.name=${2:-web}; }
+    who() { on $1 exec $(task $1) timeout 2 wget -qO- $2; }
+    serve() {
+        on $1 svc create -d --stop-signal KILL -e 'NODE={{.Node.Hostname}}' "${@:2}" busybox sh -c 'mkdir -p /w/cgi-bin; cd /w
+            echo $NODE >index.html; printf "\043!/bin/sh\necho; echo \$REMOTE_ADDR" >cgi-bin/who; chmod +x cgi-bin/who; exec httpd -f'
+    }
+    answers() { for n in $(seq 24); do curl -sS -m 2 $1 || return; done | sort -u | xargs; }
+    on 0 save -o image.tar busybox
+"#;
+
+/// Runs a script on one host, where the daemon `0` has the image.
+async fn play(test: &TestCluster, script: &str) {
+    let socket = test.cluster().host("manager1").unwrap().socket();
+    play_on(test, &format!("ln -s {} 0.sock{MEMBERS}{script}", socket.display())).await;
+}
+
+#[test]
+fn root_members_on_neighbouring_ports_form_a_cluster_with_another_host() {
+    with_hosts(1, 1, &[], async |test| {
+        let [here, far] = ["manager1", "worker1"].map(|it| test.cluster().host(it).unwrap());
+        let places = format!(
+            "here={}; far={}; ln -s {} 4.sock\n",
+            here.address,
+            far.address,
+            far.socket().display()
+        );
+        let script = r#"
+            member 1; on 1 init --advertise-addr $here
+            # Each control port is the bulk port of the member before it.
+            for n in 2 3; do member $n; on $n join --token $(on 1 join-token -q worker) --advertise-addr $here $here:2477; done
+            on 4 join --token $(on 1 join-token -q worker) $here:2477
+            on 1 network create -d overlay net; on 1 network create -d overlay other
+            serve 1 --name web --mode global --network net -p 8080:80
+            serve 1 --name apart --network other --constraint node.hostname==m3
+            address() { on $1 inspect -f "{{.NetworkSettings.Networks.${3:-net}.IPAddress}}" $(task $1 $2); }
+            sees() { is "[::ffff:$(address $1)]" who $1 $(address $2)/cgi-bin/who; }
+            for pair in '1 2' '3 1' '2 3' '1 4' '2 4' '4 3'; do soon sees $pair; done
+            for door in 127.0.0.1 $far; do soon is 'm1 m2 m3 worker1' answers $door:8080; done
+            soon who 2 web; soon who 3 $here:8080
+            # The first member does not know the other network.
+            soon is m3 on 3 exec $(task 3 apart) wget -qO- 127.0.0.1
+            refused '' on 1 exec $(task 1) timeout 0.5 wget -qO- $(address 3 apart other)
+            soon on 1 net check
+            on 2 network inspect -v net | grep '"web"'
+
+            # A member that leaves takes only its own routes and rules along.
+            on 2 leave; soon is 'm1 m3 worker1' answers $far:8080; sees 3 4
+        "#;
+        play(test, &(places + script)).await;
+    });
+}
+
+#[test]
+fn root_a_sibling_takes_the_published_ports_of_a_killed_member_over() {
+    let script = r#"
+        member 1; on 1 init --advertise-addr 127.0.0.1
+        member 2; on 2 join --token $(on 1 join-token -q worker) --advertise-addr 127.0.0.1 127.0.0.1:2477
+        serve 1 --name web --constraint node.hostname==m1 -p 8080:80
+        soon is m1 answers 127.0.0.1:8080
+        # Whichever member has the port now, the second one gets it while the first is down.
+        kill -9 ${pid[1]}
+        holders() { nft list ruleset | grep -c '8080 : goto'; }
+        table=shoal-$(ip -o link show type vxlan | grep 02:53:0a:ff:00:02 | sed -E 's/^[0-9]+: s(.{6})x.*/\1/')-net
+        soon eval "nft list map inet $table published | grep 8080"
+        member 1; soon is 1 holders
+        kill -9 ${pid[2]}
+        soon on 1 svc update -d --force web
+        soon eval "! nft list map inet $table published | grep 8080"
+        soon is m1 answers 127.0.0.1:8080
+    "#;
+    with_hosts(1, 0, &[], async |test| play(test, script).await);
+}
+
+#[test]
+fn root_a_new_cluster_clears_away_the_tunnel_of_a_killed_member() {
+    let script = r#"
+        member 1; on 1 init; serve 1 --name web -p 8080:80; soon is m1 answers 127.0.0.1:8080
+        kill -9 ${pid[1]}
+        # Its task still runs, and is not cut off.
+        member 3; on 3 init; grep 'a member of another cluster' daemon.log; on 3 leave --force
+        is m1 answers 127.0.0.1:8080
+        mv d1 gone
+        on 3 init; serve 3 --name web -p 8080:80; soon is m3 answers 127.0.0.1:8080
+        is 1 sh -c 'ip -o link show type vxlan | wc -l'
+    "#;
+    with_hosts(1, 0, &[], async |test| play(test, script).await);
+}

@@ -1,0 +1,216 @@
+//! Has certificates signed by a service outside the cluster, in CFSSL's protocol over mutual TLS.
+//!
+//! The service is not believed: its answer must be the certificate that was asked for, and one that nodes accept.
+
+use crate::ca::{BACKDATE, SigningRequest, Subject};
+use crate::files::pem;
+use crate::identity::{Identity, PeerIdentity};
+use crate::tls;
+use der::Decode as _;
+use rustls_pki_types::pem::PemObject as _;
+use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use serde_json::{Value, json};
+use shoal_model::Timestamp;
+use shoal_model::cluster::ExternalCa;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+/// Longest time for one service to answer. A node waits five seconds for a renewal.
+const DEADLINE: Duration = Duration::from_secs(3);
+/// Maximum bytes of an answer.
+const ANSWER_BYTES_MAX: u64 = 64 << 10;
+/// Maximum characters of a service's own words in an error.
+const COMPLAINT_CHARS_MAX: usize = 300;
+/// The options that go into a signing request.
+pub const OPTIONS: [&str; 2] = ["profile", "label"];
+
+/// Why a service gave no usable certificate.
+#[derive(Debug, thiserror::Error)]
+pub enum ExternalError {
+    #[error("expected a URL such as https://HOST:PORT/api/v1/cfssl/sign")]
+    Url,
+    #[error("the signing request has a subject or attributes of its own")]
+    Request,
+    #[error("failed to set up TLS")]
+    Tls(#[source] rustls::Error),
+    #[error("failed to talk to it")]
+    Io(#[from] io::Error),
+    #[error("it did not answer within {} s", DEADLINE.as_secs())]
+    TimedOut,
+    #[error("it refused: {0}")]
+    Refused(String),
+    #[error("its certificate is not for the node and the key that were asked for")]
+    OtherSubject,
+    #[error("its certificate lives for less than two hours: raise `expiry` in its profile")]
+    Life,
+    #[error(
+        "nodes would not accept its certificate, which must come straight from the root, with \
+         ECDSA and SHA-256, for `server auth` and `client auth`"
+    )]
+    Unusable(#[source] rustls::Error),
+}
+
+/// The parts of an `https` URL.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Url<'a> {
+    authority: &'a str,
+    host: &'a str,
+    port: u16,
+    path: &'a str,
+}
+
+impl<'a> Url<'a> {
+    /// Reads a URL.
+    ///
+    /// # Errors
+    /// [`ExternalError::Url`].
+    pub fn parse(text: &'a str) -> Result<Self, ExternalError> {
+        let plain = |rest: &&str| rest.bytes().all(|byte| byte.is_ascii_graphic());
+        let rest = text.strip_prefix("https://").filter(plain).ok_or(ExternalError::Url)?;
+        let (authority, path) = rest.find('/').map_or((rest, "/"), |at| rest.split_at(at));
+        let (host, port) = match authority.rsplit_once(':').filter(|_| !authority.ends_with(']')) {
+            Some((host, port)) => (host, port.parse().map_err(|_| ExternalError::Url)?),
+            None => (authority, 443),
+        };
+        let host = host.trim_start_matches('[').trim_end_matches(']');
+        ServerName::try_from(host).map_err(|_| ExternalError::Url)?;
+        Ok(Self { authority, host, port, path })
+    }
+}
+
+/// One certificate that is wanted.
+#[derive(Debug, Clone, Copy)]
+pub struct Order<'a> {
+    pub subject: &'a Subject,
+    pub request: &'a SigningRequest,
+    /// The root that must sign it. The service's own certificate must lead to it too.
+    pub root_der: &'a [u8],
+    /// Shown to the service.
+    pub caller: Option<&'a Identity>,
+    pub now: Timestamp,
+}
+
+/// Returns the DER of the certificate.
+///
+/// # Errors
+/// See [`ExternalError`].
+pub async fn sign(service: &ExternalCa, order: Order<'_>) -> Result<Vec<u8>, ExternalError> {
+    // A service copies what it finds in a request, and any holder of a token writes one.
+    let request_der = order.request.bare_der().ok_or(ExternalError::Request)?;
+    let Subject { node_id, role, cluster_id } = order.subject;
+    let mut body = json!({
+        "certificate_request": pem("CERTIFICATE REQUEST", request_der),
+        "subject": {
+            "CN": node_id.to_string(),
+            "names": [{ "O": cluster_id.to_string(), "OU": role.as_str() }],
+        },
+        "hosts": [node_id.to_string()],
+    });
+    for (name, value) in &service.options {
+        body[name] = json!(value);
+    }
+    let (url, body) = (Url::parse(&service.url)?, body.to_string());
+    let answer = tokio::time::timeout(DEADLINE, post(&url, &body, &order)).await;
+    let der = certificate_in(&answer.map_err(|_| ExternalError::TimedOut)??)?;
+    check(&der, &order)?;
+    Ok(der)
+}
+
+/// Speaks HTTP/1.0, so the answer has no chunks and ends with the connection.
+async fn post(url: &Url<'_>, body: &str, order: &Order<'_>) -> Result<Vec<u8>, ExternalError> {
+    let config = tls::web_client(order.root_der, order.caller).map_err(ExternalError::Tls)?;
+    let name = ServerName::try_from(url.host.to_owned()).map_err(|_| ExternalError::Url)?;
+    let socket = tokio::net::TcpStream::connect((url.host, url.port)).await?;
+    let mut stream =
+        tokio_rustls::TlsConnector::from(Arc::new(config)).connect(name, socket).await?;
+    let request = format!(
+        "POST {} HTTP/1.0\r\nHost: {}\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
+        url.path,
+        url.authority,
+        body.len()
+    );
+    stream.write_all(request.as_bytes()).await?;
+    stream.flush().await?;
+    let mut answer = Vec::new();
+    match stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer).await {
+        // Many servers close without TLS's notice. An answer that was cut is not JSON.
+        Err(err) if err.kind() != io::ErrorKind::UnexpectedEof => Err(err.into()),
+        _ => Ok(answer),
+    }
+}
+
+fn certificate_in(answer: &[u8]) -> Result<Vec<u8>, ExternalError> {
+    let text = String::from_utf8_lossy(answer);
+    let (head, body) = text.split_once("\r\n\r\n").unwrap_or((&text, ""));
+    let body: Value = serde_json::from_str(body).unwrap_or_default();
+    let certificate = body["result"]["certificate"].as_str().unwrap_or_default();
+    CertificateDer::from_pem_slice(certificate.as_bytes()).map(|der| der.to_vec()).map_err(|_| {
+        let words = body["errors"][0]["message"].as_str().or(head.lines().next());
+        let words = words.unwrap_or("no answer").chars().filter(|it| !it.is_control());
+        ExternalError::Refused(words.take(COMPLAINT_CHARS_MAX).collect())
+    })
+}
+
+fn check(der: &[u8], order: &Order<'_>) -> Result<(), ExternalError> {
+    let Subject { node_id, role, cluster_id } = *order.subject;
+    let public_key_digest = order.request.public_key_digest();
+    let wanted = PeerIdentity { node_id, role, cluster_id, public_key_digest };
+    let parsed = x509_cert::Certificate::from_der(der).map_err(|_| ExternalError::OtherSubject)?;
+    if PeerIdentity::from_certificate(der).ok() != Some(wanted) {
+        return Err(ExternalError::OtherSubject);
+    }
+    let validity = parsed.tbs_certificate.validity;
+    let [from, until] = [validity.not_before, validity.not_after].map(|it| it.to_unix_duration());
+    // A node takes its certificate to be backdated, and would renew a shorter one too late.
+    if until.saturating_sub(from) < BACKDATE * 2 {
+        return Err(ExternalError::Life);
+    }
+    if parsed.signature_algorithm != crate::x509::SIGNATURE_ALGORITHM {
+        return Err(ExternalError::Unusable(rustls::CertificateError::BadSignature.into()));
+    }
+    let now = UnixTime::since_unix_epoch(order.now.since(Timestamp(0)));
+    tls::check_both_ways(order.root_der, der, now).map_err(ExternalError::Unusable)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ca::Authority;
+    use crate::identity::NodeKey;
+    use shoal_model::{ClusterId, NodeId, NodeRole};
+
+    #[test]
+    fn only_plain_https_urls_are_taken() {
+        let url = Url::parse("https://[::1]:8888/sign").unwrap();
+        assert_eq!((url.host, url.port, url.path), ("::1", 8888, "/sign"));
+        assert_eq!(Url::parse("https://ca.example").unwrap().port, 443);
+        for bad in ["http://ca/", "https://", "https://a@b/", "https://ca:x/", "https://ca/a\r\nb"]
+        {
+            assert!(Url::parse(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn a_service_that_signs_something_else_is_not_believed() {
+        let (cluster_id, now) = (ClusterId::from_bits(1), Timestamp::from_unix(BACKDATE * 500_000));
+        let [root, other_root] = [(); 2]
+            .map(|()| Authority::load(&Authority::generate(cluster_id, now).unwrap()).unwrap());
+        let [request, other_request] = [(); 2].map(|()| {
+            SigningRequest::parse(&NodeKey::generate().unwrap().signing_request().unwrap()).unwrap()
+        });
+        let subject = Subject { node_id: NodeId::from_bits(2), role: NodeRole::Worker, cluster_id };
+        let manager = Subject { role: NodeRole::Manager, ..subject };
+        let root_der = root.certificate_der();
+        let order = Order { subject: &subject, request: &request, root_der, caller: None, now };
+        let believed = |root: &Authority, subject, request, life| {
+            check(&root.issue(subject, request, now, life).unwrap(), &order).is_ok()
+        };
+        assert!(believed(&root, &subject, &request, BACKDATE));
+        assert!(!believed(&root, &subject, &request, BACKDATE / 2));
+        assert!(!believed(&root, &manager, &request, BACKDATE));
+        assert!(!believed(&root, &subject, &other_request, BACKDATE));
+        assert!(!believed(&other_root, &subject, &request, BACKDATE));
+    }
+}
