@@ -14,6 +14,8 @@ use std::rc::Rc;
 const CHAIN_MAX: usize = 32;
 /// The name of standard input among files.
 const STDIN: &str = "-";
+/// The variable with the name of the stack.
+pub(crate) const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
 const SECTIONS: [&str; 5] = ["services", "networks", "volumes", "secrets", "configs"];
 
 /// All that the result depends on.
@@ -41,6 +43,12 @@ pub(crate) struct Project<'a> {
 }
 
 impl Project<'_> {
+    /// The `name` of the files, unless [`PROJECT_NAME`] is set.
+    pub(crate) fn implied_name(&self) -> Option<String> {
+        let is_unset = !self.root.source.variables.contains_key(PROJECT_NAME);
+        self.root.text_at("name").filter(|_| is_unset).map(str::to_owned)
+    }
+
     /// One file that means the same.
     pub(crate) fn to_yaml(&self) -> String {
         yaml::write(&self.root, self.root.source.interpolated)
@@ -100,7 +108,7 @@ struct Loader<'a, 'b> {
 }
 
 impl Loader<'_, '_> {
-    /// Merges files, and adds those that they include. Paths in all of them start at `dir`, or else at the first file.
+    /// Merges files, each with those that it includes. Paths in all of them start at `dir`, or else at the first file.
     fn project(
         &mut self,
         files: &[Named<'_>],
@@ -112,6 +120,8 @@ impl Loader<'_, '_> {
         let dir = dir.unwrap_or_default();
         let variables = Rc::new(self.variables(&dir, env_files, outer)?);
         self.bases.clear();
+        let before = self.including.len();
+        self.including.extend(files.iter().map(|file| file.path.clone()));
         let mut merged: Option<Node> = None;
         for file in files {
             for mut document in self.documents(file, &dir, &variables)? {
@@ -120,6 +130,7 @@ impl Loader<'_, '_> {
                 for (name, service) in services.filter(|(_, service)| !service.is_null()) {
                     *service = self.extended(&written, name, &mut Vec::new())?;
                 }
+                self.includes(&mut document)?;
                 match &mut merged {
                     Some(merged) => merge::merge(merged, document),
                     None => merged = Some(document),
@@ -131,11 +142,6 @@ impl Loader<'_, '_> {
             CliError::Refused(format!("{name}: the file is empty"))
         })?;
         merge::drop_resets(&mut root);
-        let before = self.including.len();
-        self.including.extend(files.iter().map(|file| file.path.clone()));
-        if let Some(includes) = root.remove("include") {
-            includes.items()?.iter().try_for_each(|include| self.include(&mut root, include))?;
-        }
         self.including.truncate(before);
         Ok(root)
     }
@@ -240,6 +246,18 @@ impl Loader<'_, '_> {
         let base = Rc::new(merged.ok_or_else(|| node.error("the file is empty"))?);
         self.bases.insert(file.path, base.clone());
         Ok(base)
+    }
+
+    /// Adds what `document` includes, so that later files can override that too.
+    fn includes(&mut self, document: &mut Node) -> Result<()> {
+        if let Some(tagged) = document.get_mut("include").filter(|node| node.tag.is_some()) {
+            return Err(tagged.error("it can't be reset or overridden: use `!reset` on services"));
+        }
+        let Some(includes) = document.remove("include") else { return Ok(()) };
+        includes.items()?.iter().try_for_each(|include| self.include(document, include))?;
+        // They were read with the variables of another project.
+        self.bases.clear();
+        Ok(())
     }
 
     fn include(&mut self, root: &mut Node, include: &Node) -> Result<()> {

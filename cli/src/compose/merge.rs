@@ -49,10 +49,16 @@ fn identity(key: &str, item: &Node) -> String {
             item.text_at("target").or_else(|| item.text_at("source"))
         }
         "devices" => text.and_then(|it| it.split(':').take(2).last()),
-        "extra_hosts" | "tmpfs" => text.and_then(|it| it.split([':', '=']).next()),
+        "tmpfs" => text.and_then(|it| it.split([':', '=']).next()),
         _ => text,
     };
-    part.map_or_else(|| yaml::write(item, false), str::to_owned)
+    match (key, part) {
+        (_, None) => yaml::write(item, false),
+        ("secrets", Some(name)) if !name.starts_with('/') => format!("/run/secrets/{name}"),
+        ("configs", Some(name)) if !name.starts_with('/') => format!("/{name}"),
+        ("extra_hosts", Some(line)) => line.replacen([':', '='], "=", 1),
+        (_, Some(part)) => part.to_owned(),
+    }
 }
 
 /// Removes what `!reset` has marked, once all files are merged.

@@ -22,6 +22,6 @@ mod variables;
 mod yaml;
 
 pub(crate) use convert::convert;
-pub(crate) use load::{Input, load};
+pub(crate) use load::{Input, PROJECT_NAME, load};
 pub(crate) use node::FILE_BYTES_MAX;
 pub(crate) use stack::{Build, Condition, LABEL_STACK, Network, Pull, Secret, Service, Stack};

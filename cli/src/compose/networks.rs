@@ -135,6 +135,12 @@ pub(super) fn ports(nodes: &[Node], labels: &mut Value) -> Result<Value> {
         for (published, target) in published.cycle().zip(targets.cycle()).take(count) {
             let key = (published, target, text(&settings["Protocol"]).to_owned());
             let (port, addresses) = all.entry(key).or_default();
+            if addresses.first().is_some_and(|other| other.is_some() != address.is_some()) {
+                return Err(node.error(format!(
+                    "{published}:{target} is published both on one address and on all: \
+                     remove one, or replace the ports of an earlier file with `ports: !override`"
+                )));
+            }
             *port = settings.clone();
             (port["PublishedPort"], port["TargetPort"]) = (published.into(), target.into());
             addresses.push(address);
@@ -196,7 +202,7 @@ fn written(node: &Node) -> Result<Written> {
         let wrong = || read::expected(&node.with_text(text), "a port or a range of ports");
         ends.map(|(first, last)| first..=last).ok_or_else(wrong)
     };
-    let address = address.map(|text| {
+    let address = address.filter(|text| !text.is_empty()).map(|text| {
         let wrong = |_| read::expected(&node.with_text(text), "an IP address");
         text.trim_matches(['[', ']']).parse::<IpAddr>().map_err(wrong)
     });

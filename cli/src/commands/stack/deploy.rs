@@ -3,7 +3,7 @@
 use super::preview::Preview;
 use super::rollout::Rollout;
 use super::support::Support;
-use super::{files, images, objects, remove};
+use super::{files, images, objects, remove, volumes};
 use crate::args::stack::DeployArgs;
 use crate::client::Client;
 use crate::compose::Stack;
@@ -19,6 +19,12 @@ pub(super) async fn deploy(client: &Client, args: &DeployArgs) -> Result<()> {
     let timeout =
         args.timeout.as_deref().map(|text| parse::duration("--timeout", text)).transpose()?;
     let mut stack = files::stack(&args.files, &args.stack)?;
+    if args.prune && stack.services.is_empty() && stack.disabled.is_empty() {
+        return Err(CliError::Refused(format!(
+            "the files have no services, so --prune would remove all: if you mean that, use `shoal stack rm {}`",
+            stack.name
+        )));
+    }
     let all = objects::list(client, "services", json!({})).await?;
     let present = present(&stack, &all)?;
     let obsolete: Vec<_> = all
@@ -29,6 +35,7 @@ pub(super) async fn deploy(client: &Client, args: &DeployArgs) -> Result<()> {
             !present.contains_key(name) && !stack.disabled.iter().any(|disabled| disabled == name)
         })
         .collect();
+    volumes::warn_of_changes(client, &stack.services, &all).await;
     let mut services = std::mem::take(&mut stack.services);
     let mut support = Support::compare(client, &stack).await?;
     let built = images::build_all(client, args, &services).await?;
@@ -45,7 +52,9 @@ pub(super) async fn deploy(client: &Client, args: &DeployArgs) -> Result<()> {
     }
     let unchanged = preview.check().await?;
 
-    let spared: Vec<_> = present.values().map(|it| objects::id_of(it).to_owned()).collect();
+    // Those that this deployment does not send keep their versions until one does.
+    let own = all.iter().filter(|it| objects::stack_of(it) == stack.name);
+    let spared: Vec<_> = own.map(|it| objects::id_of(it).to_owned()).collect();
     support.apply(client, &spared).await?;
     // First, since a new service may need their ports.
     for service in obsolete {

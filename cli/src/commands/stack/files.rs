@@ -2,25 +2,40 @@
 
 use crate::args::stack::{ConfigArgs, FileFlags};
 use crate::commands::print;
-use crate::compose::{self, FILE_BYTES_MAX, Input, Stack};
+use crate::compose::{self, FILE_BYTES_MAX, Input, PROJECT_NAME, Stack};
 use crate::error::{CliError, Result};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::io::{self, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// What `config` calls the stack while it checks the files.
 const UNNAMED: &str = "stack";
 
 pub(super) fn stack(flags: &FileFlags, name: &str) -> Result<Stack> {
     let mut input = input(flags)?;
-    input.variables.entry("COMPOSE_PROJECT_NAME".to_owned()).or_insert_with(|| name.to_owned());
+    input.variables.entry(PROJECT_NAME.to_owned()).or_insert_with(|| name.to_owned());
     let project = compose::load(&input)?;
     warn(&project.warnings);
     compose::convert(&project, name, true)
 }
 
 pub(crate) fn config(args: &ConfigArgs) -> Result<()> {
-    let project =
-        compose::load(&Input { interpolate: !args.skip_interpolation, ..input(&args.files)? })?;
+    // The files may be loaded twice, but a pipe can be read only once.
+    let known = RefCell::new(BTreeMap::<PathBuf, Vec<u8>>::new());
+    let read_once = |path: &Path| -> io::Result<Vec<u8>> {
+        let before = known.borrow().get(path).cloned();
+        let bytes = before.map_or_else(|| read(path), Ok)?;
+        known.borrow_mut().insert(path.to_owned(), bytes.clone());
+        Ok(bytes)
+    };
+    let mut input =
+        Input { interpolate: !args.skip_interpolation, read: &read_once, ..input(&args.files)? };
+    let mut project = compose::load(&input)?;
+    if let Some(name) = project.implied_name() {
+        input.variables.insert(PROJECT_NAME.to_owned(), name);
+        project = compose::load(&input)?;
+    }
     warn(&project.warnings);
     if !args.skip_interpolation {
         compose::convert(&project, UNNAMED, false)?;

@@ -10,6 +10,7 @@ mod remove;
 mod renewal;
 mod rollout;
 mod support;
+mod volumes;
 
 pub(super) use files::config;
 

@@ -6,7 +6,8 @@ use crate::client::Client;
 use crate::commands::converge::{self, Goal, Progress};
 use crate::commands::tasks::{self, TaskWithHistory};
 use crate::error::Result;
-use crate::json::number;
+use crate::json::{number, text};
+use bollard_stubs::models::TaskState;
 use serde_json::Value;
 use std::collections::HashMap;
 
@@ -27,8 +28,41 @@ pub(super) async fn succeed(
 }
 
 pub(super) fn progress_of(service: &Value, tasks: &[TaskWithHistory]) -> Result<Progress> {
-    let service = serde_json::from_value(service.clone()).map_err(crate::client::protocol)?;
-    Ok(converge::progress_of(service, tasks, Goal::NewSpec))
+    let object = serde_json::from_value(service.clone()).map_err(crate::client::protocol)?;
+    let mut progress = converge::progress_of(object, tasks, Goal::NewSpec);
+    if !progress.done && service["JobStatus"].is_null() && !is_updating(service) {
+        settle(&mut progress, &service["Spec"]["TaskTemplate"]["RestartPolicy"], tasks);
+    }
+    Ok(progress)
+}
+
+pub(super) fn is_updating(service: &Value) -> bool {
+    matches!(text(&service["UpdateStatus"]["State"]), "updating" | "rollback_started")
+}
+
+/// A service is done, as a job is, once its tasks that don't run have ended and get no successors.
+fn settle(progress: &mut Progress, policy: &Value, tasks: &[TaskWithHistory]) {
+    let condition = text(&policy["Condition"]);
+    // The managers stop wanting a task as soon as they decide to replace it.
+    let may_give_up = condition == "none" || number(&policy["MaxAttempts"]) > 0;
+    let (mut settled, mut errors) = (0, Vec::new());
+    for found in tasks.iter().filter(|it| it.task.desired_state == Some(TaskState::RUNNING)) {
+        let Some(status) = &found.task.status else { return };
+        match status.state {
+            Some(TaskState::RUNNING) => {}
+            Some(TaskState::COMPLETE) if may_give_up || condition == "on-failure" => {}
+            Some(TaskState::FAILED | TaskState::REJECTED) if may_give_up => {
+                errors.push(status.err.as_deref().unwrap_or_default());
+            }
+            _ => return,
+        }
+        settled += 1;
+    }
+    if settled == progress.desired {
+        progress.done = true;
+        progress.job_failure =
+            errors.first().map(|why| format!("{} of {settled} tasks failed: {why}", errors.len()));
+    }
 }
 
 async fn has_failed_as_job(client: &Client, service: &Value) -> Result<bool> {
@@ -37,4 +71,30 @@ async fn has_failed_as_job(client: &Client, service: &Value) -> Result<bool> {
     }
     let filter = HashMap::from([("service".to_owned(), vec![id_of(service).to_owned()])]);
     Ok(progress_of(service, &tasks::fetch(client, &filter).await?)?.job_failure.is_some())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_service_is_done_when_its_tasks_have_ended_for_good() {
+        for (condition, state, done, failure) in [
+            ("on-failure", "complete", true, None),
+            ("on-failure", "failed", false, None),
+            ("any", "complete", false, None),
+            ("none", "starting", false, None),
+            ("none", "failed", true, Some("1 of 1 tasks failed: why")),
+        ] {
+            let service = json!({ "Spec": {
+                "Mode": { "Replicated": { "Replicas": 1 } },
+                "TaskTemplate": { "RestartPolicy": { "Condition": condition } },
+            } });
+            let task =
+                json!({ "DesiredState": "running", "Status": { "State": state, "Err": "why" } });
+            let progress = progress_of(&service, &[serde_json::from_value(task).unwrap()]).unwrap();
+            assert_eq!((progress.done, progress.job_failure.as_deref()), (done, failure));
+        }
+    }
 }

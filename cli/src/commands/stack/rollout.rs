@@ -2,7 +2,7 @@
 
 use super::board::Board;
 use super::objects::{self, id_of};
-use super::renewal::{progress_of, succeed};
+use super::renewal::{is_updating, progress_of, succeed};
 use super::support::{Support, failed};
 use crate::args::stack::DeployArgs;
 use crate::client::Client;
@@ -352,10 +352,9 @@ impl Entry<'_> {
                     .as_ref()
                     .is_some_and(|status| status.container_status.is_some())
         };
-        let is_updating =
-            matches!(text(&service["UpdateStatus"]["State"]), "updating" | "rollback_started");
         let started = tasks.iter().filter(has_container).count() as u64;
-        self.has_started = !is_updating && progress.desired > 0 && started >= progress.desired;
+        self.has_started =
+            !is_updating(service) && progress.desired > 0 && started >= progress.desired;
         if self.progress.as_ref() != Some(&progress) {
             self.changed = Instant::now();
         }
