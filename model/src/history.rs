@@ -53,13 +53,19 @@ impl History {
     pub fn push(&mut self, version: SpecVersion, now: Timestamp) {
         (self.replaced, self.changed_at) = (version.number, Some(now));
         self.earlier.push(version);
-        let needed = self.last_completed().map(|version| version.number);
         let bytes = |all: &[SpecVersion]| codec::encode(all).map_or(usize::MAX, |it| it.len());
-        while (self.earlier.len() > VERSIONS_MAX || bytes(&self.earlier) > BYTES_MAX)
-            && let Some(oldest) = self.earlier.iter().position(|it| Some(it.number) != needed)
-        {
-            self.earlier.remove(oldest);
+        while self.earlier.len() > VERSIONS_MAX || bytes(&self.earlier) > BYTES_MAX {
+            if self.forget_oldest().is_none() {
+                break;
+            }
         }
+    }
+
+    /// Takes out the oldest version other than the last completed one.
+    pub fn forget_oldest(&mut self) -> Option<SpecVersion> {
+        let needed = self.last_completed().map(|version| version.number);
+        let oldest = self.earlier.iter().position(|it| Some(it.number) != needed)?;
+        Some(self.earlier.remove(oldest))
     }
 }
 

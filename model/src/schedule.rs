@@ -87,8 +87,11 @@ impl Runs {
         let state = if self.is_busy(overlap) { RunState::Skipped } else { RunState::Waiting };
         self.log.push(Run { number, due, request, state, started_at: None, ended_at: None });
         let is_over = |run: &Run| !matches!(run.state, RunState::Waiting | RunState::Running);
+        // The last result stays, however many runs were skipped since that run began.
+        let result = self.log.iter().rfind(|run| run.ended_at.is_some()).map(|run| run.number);
         if self.log.len() > RUNS_KEPT_MAX
-            && let Some(oldest) = self.log.iter().position(is_over)
+            && let Some(oldest) =
+                self.log.iter().position(|run| is_over(run) && Some(run.number) != result)
         {
             self.log.remove(oldest);
         }
@@ -336,5 +339,8 @@ mod tests {
         runs.advance(RunState::Waiting, RunState::Running, Timestamp(0));
         (1..100).for_each(|due| runs.add(Timestamp(due), None, Overlap::Skip));
         assert_eq!((runs.log.len(), runs.log[0].state), (RUNS_KEPT_MAX, RunState::Running));
+        runs.advance(RunState::Running, RunState::Failed, Timestamp(100));
+        runs.add(Timestamp(100), None, Overlap::Skip);
+        assert_eq!((runs.log.len(), runs.log[0].state), (RUNS_KEPT_MAX, RunState::Failed));
     }
 }

@@ -171,8 +171,29 @@ impl Service {
         }
     }
 
-    /// Its spec, and the one that a rollback would restore.
+    /// The last spec that reached every task, while an update is unfinished.
+    fn last_good_spec(&self) -> Option<&ServiceSpec> {
+        let state = self.update_status.as_ref()?.state;
+        let version = self.history.last_completed()?;
+        (state.is_moving() || state.is_paused()).then_some(&*version.spec)
+    }
+
+    /// The spec that a failed update returns to. That is the previous one, unless the service has changed again since
+    /// the update began.
+    pub fn fallback_spec(&self) -> Option<ServiceSpec> {
+        let previous = self.previous_spec.as_deref();
+        match self.last_good_spec() {
+            Some(good) if previous.is_none_or(|it| history::restored(good, it) != *it) => {
+                Some(history::restored(good, &self.spec))
+            }
+            Some(_) | None => previous.cloned(),
+        }
+    }
+
+    /// Its spec, and those that a rollback or an abort would restore.
     pub fn specs(&self) -> impl Iterator<Item = &ServiceSpec> {
-        std::iter::once(&self.spec).chain(self.previous_spec.as_deref())
+        std::iter::once(&self.spec)
+            .chain(self.previous_spec.as_deref())
+            .chain(self.last_good_spec())
     }
 }

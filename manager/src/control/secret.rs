@@ -9,8 +9,11 @@ use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::control::request::{CreateSecret, ListSecrets, RemoveSecret, UpdateSecret};
 use shoal_model::rpc::ErrorCode;
 use shoal_model::secret::{OnChange, Revision, SecretKind};
-use shoal_model::{Meta, Secret, Service, ServiceId, TaskState, Timestamp};
+use shoal_model::{Meta, Secret, Service, ServiceId, TaskState, Timestamp, codec};
 use std::collections::BTreeSet;
+
+/// A secret and its services are written in one command, which holds 4 MiB. The rest is for its framing.
+const UPDATE_BYTES_MAX: usize = (4 << 20) - (64 << 10);
 
 impl Handler for ListSecrets {
     async fn handle(self, call: Call<'_>) -> Result<Vec<Secret>, Failure> {
@@ -107,6 +110,7 @@ pub(super) fn update(request: &UpdateSecret, call: Call<'_>) -> Result<Vec<Store
             services = rolled(call.state, &secret, spared, call.context.clock.now());
             let needed = needed_revisions(call.state, &secret, &services);
             secret.older.retain(|revision| needed.contains(&revision.number));
+            trim_histories(&mut services, &secret);
         } else {
             secret.older.clear();
         }
@@ -128,9 +132,24 @@ fn rolled(state: &State, secret: &Secret, spared: &[ServiceId], now: Timestamp) 
         for used in spec.task.container.secrets.iter_mut().filter(|used| used.id == secret.id) {
             used.revision = secret.newest.number;
         }
-        service::changed(user, spec, now)
+        let mut changed = service::changed(user, spec, now);
+        if user.update_status.as_ref().is_some_and(|status| status.held) {
+            changed.update_status.clone_from(&user.update_status);
+        }
+        changed
     });
     updated.collect()
+}
+
+/// The services forget their oldest versions until the update fits into a command, or none is left to forget.
+fn trim_histories(services: &mut [Service], secret: &Secret) {
+    let taken = codec::encode(secret).map_or(0, |bytes| bytes.len());
+    let room = UPDATE_BYTES_MAX.saturating_sub(taken);
+    while !codec::encode(&*services).is_ok_and(|bytes| bytes.len() <= room) {
+        if services.iter_mut().filter_map(|it| it.history.forget_oldest()).count() == 0 {
+            break;
+        }
+    }
 }
 
 /// The revisions that a wanted task, a service or its rollback gets once `updated` is in the store.

@@ -72,7 +72,9 @@ fn resume(stored: &Service, repeated: bool, now: Timestamp) -> Decision {
 }
 
 fn abort(stored: &Service, call: Call<'_>) -> Decision {
-    if call.repeated && stored.update_status.as_ref().is_none_or(|it| it.state.is_rollback()) {
+    // A rollback that still runs may lead to another version. `restore` tells.
+    let status = stored.update_status.as_ref();
+    if call.repeated && status.is_none_or(|it| it.state == UpdateState::RollbackCompleted) {
         return Ok(Vec::new());
     }
     unfinished(stored)?;
@@ -99,7 +101,7 @@ fn roll_back_to(stored: &Service, number: u64, call: Call<'_>) -> Decision {
 fn restore(stored: &Service, version: &SpecVersion, call: Call<'_>) -> Decision {
     let old = history::restored(&version.spec, &stored.spec);
     let mut spec = pinned(call.state, &old, Some(&stored.spec));
-    // The data of a secret is kept only for the current spec and the previous one.
+    // The data of a secret is kept only for these specs.
     for (used, then) in spec.task.container.secrets.iter_mut().zip(&old.task.container.secrets) {
         if stored.specs().any(|kept| kept.task.revision_of(used.id) == Some(then.revision)) {
             used.revision = then.revision;

@@ -20,6 +20,15 @@ pub(super) trait Rules: Stored {
         Ok(())
     }
 
+    /// Checks an update against what its command has written so far.
+    fn check_update(
+        &self,
+        _transaction: &Transaction<'_>,
+        _before: &Self,
+    ) -> Result<(), Rejection> {
+        Ok(())
+    }
+
     /// Swaps large parts for equal ones that the store already holds.
     fn share_memory(&mut self, _state: &State, _before: Option<&Self>) {}
 
@@ -50,6 +59,7 @@ impl Transaction<'_> {
             return Err(invalid(key, reason));
         }
         let mut object = checked_copy(self.state, object, Some(before))?;
+        object.check_update(self, before)?;
         *object.meta_mut() = *before.meta();
         self.replace(object);
         Ok(())

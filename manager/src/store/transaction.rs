@@ -47,6 +47,11 @@ impl<'a> Transaction<'a> {
         }
     }
 
+    /// This command has touched the object. Versions don't tell: the commands of an entry share one.
+    pub(super) fn has_touched(&self, key: ObjectKey) -> bool {
+        self.touched.iter().any(|(touched, _)| *touched == key)
+    }
+
     pub(super) fn delete(&mut self, key: ObjectKey) {
         let before = self.state.delete(key);
         self.touched.push((key, before));

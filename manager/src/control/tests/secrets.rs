@@ -4,7 +4,8 @@ use super::{World, spec};
 use crate::consensus::Consensus as _;
 use shoal_model::cluster::Redacted;
 use shoal_model::command::{Object, ObjectKey, StoreAction};
-use shoal_model::control::request::{CreateSecret, ListSecrets, UpdateSecret};
+use shoal_model::control::Steering;
+use shoal_model::control::request::{CreateSecret, ListSecrets, SteerService, UpdateSecret};
 use shoal_model::secret::{OnChange, SecretKind, SecretRef, SecretSpec};
 use shoal_model::{Labels, Secret, SecretId, level};
 
@@ -27,9 +28,22 @@ async fn only_needed_revisions_are_kept_and_none_is_shown() {
     let (secret, service) = (stored(&world), world.service().await.service);
     let data =
         service.specs().map(|it| secret.revision(it.task.revision_of(ID).unwrap()).data.0[0]);
-    assert_eq!((data.collect(), secret.older.len()), (vec![4, 3], 1));
+    assert_eq!((data.collect(), secret.older.len()), (vec![4, 3, 1], 2));
     let shown = world.ask(LIST).await.unwrap().remove(0);
     assert!(shown.newest.data.0.is_empty() && shown.older.is_empty());
+}
+
+#[tokio::test]
+async fn new_data_keeps_the_users_pause_and_abort_restores_the_old() {
+    let world = with_user().await;
+    let id = world.service().await.service.id;
+    world.ask(update(&world, 2)).await.unwrap();
+    world.ask(SteerService { id, steering: Steering::Pause }).await.unwrap();
+    world.ask(update(&world, 3)).await.unwrap();
+    assert!(world.service().await.service.update_status.unwrap().state.is_paused());
+    world.ask(SteerService { id, steering: Steering::Abort }).await.unwrap();
+    assert_eq!(world.service().await.service.spec.task.revision_of(ID), Some(1));
+    assert_eq!(stored(&world).revision(1).data.0[0], 1);
 }
 
 #[tokio::test]

@@ -25,7 +25,9 @@ async fn abort_finds_the_last_completed_version_behind_any_number_of_unfinished_
     world.update(next.clone(), false).await.unwrap();
     let numbers: Vec<_> = world.service().await.service.versions().map(|it| it.number).collect();
     assert_eq!(numbers, [1, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29]);
+    let fallback = world.service().await.service.fallback_spec();
     let service = steer_twice(&world, Steering::Abort).await;
+    assert_eq!(fallback.as_ref(), Some(&service.spec));
     assert_eq!(service.spec, ServiceSpec { mode: next.mode, ..spec("web") });
     assert_eq!(service.history.replaced, 29);
 }

@@ -3,6 +3,7 @@
 //! One write of the service marks a time as handled and begins its run. The store refuses that write if the service has
 //! changed, so no two leaders can act on the same time.
 
+use super::new_task::Maker;
 use super::places::{end, is_live};
 use super::scene::{Hearing, Scene, is_wanted};
 use crate::loops::runner::Pass;
@@ -22,9 +23,15 @@ pub(super) fn plan(scene: &Scene<'_>, schedule: &Schedule, fill: impl FnOnce() -
     let mut pass = Pass::default();
     let mut runs = scene.service.runs.clone();
     let is_running = runs.find(RunState::Running).is_some();
+    let maker = Maker::new(scene);
+    // It may wait for a node that only the old spec asks for, and the run would never end.
+    let waits_outdated = |task: &Task| {
+        is_live(task) && task.status.state < TaskState::Assigned && maker.would_differ(task)
+    };
     // The tasks of earlier runs stay as history, for their logs.
     let is_over = |task: &Task| match is_running {
-        true => task.spec_version < scene.service.spec_version && is_wanted(task),
+        true if task.spec_version < scene.service.spec_version => is_wanted(task),
+        true => waits_outdated(task),
         false => is_live(task),
     };
     let ends = tasks(scene).filter(|task| is_over(task)).map(|task| end(task, TaskState::Shutdown));

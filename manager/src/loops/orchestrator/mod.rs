@@ -24,6 +24,9 @@ use shoal_model::{Node, NodeId, Service, ServiceId, ServiceMode};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+/// A wall clock that gains more than this between two passes has jumped.
+const CLOCK_GAIN_MAX: Duration = Duration::from_secs(1);
+
 /// The loop.
 #[derive(Debug, Default)]
 pub struct Orchestrator {
@@ -32,6 +35,9 @@ pub struct Orchestrator {
     down_since: BTreeMap<NodeId, Duration>,
     /// When services must be looked at again.
     alarms: BTreeMap<ServiceId, Duration>,
+    last_pass: Option<Moment>,
+    /// When the wall clock was last seen to jump forward, by the loop's own clock.
+    jumped_at: Duration,
 }
 
 /// Decides about one service. `down_for` gives how long each node that is down has been known to be.
@@ -39,6 +45,7 @@ pub fn plan_service(
     state: &State,
     service: &Service,
     now: Moment,
+    steady_for: Duration,
     down_for: &BTreeMap<NodeId, Duration>,
     ids: &dyn IdSource,
 ) -> Pass {
@@ -50,6 +57,7 @@ pub fn plan_service(
         state,
         service,
         now,
+        steady_for,
         ids,
         silence: Silence::new(state, service, now.wall, down_for),
     };
@@ -100,6 +108,16 @@ impl Orchestrator {
         self.dirty.extend(global.map(|service| service.id));
     }
 
+    /// For how long the wall clock has not jumped forward.
+    fn watch_clock(&mut self, now: Moment) -> Duration {
+        if let Some(last) = self.last_pass.replace(now)
+            && now.wall.since(last.wall) > now.elapsed.saturating_sub(last.elapsed) + CLOCK_GAIN_MAX
+        {
+            self.jumped_at = now.elapsed;
+        }
+        now.elapsed.saturating_sub(self.jumped_at)
+    }
+
     fn watch_silence(&mut self, state: &State, now: Duration) -> BTreeMap<NodeId, Duration> {
         let down: BTreeSet<NodeId> =
             state.nodes().filter(|node| is_lost(node)).map(|node| node.id).collect();
@@ -138,6 +156,7 @@ impl Reconciler for Orchestrator {
 
     fn plan(&mut self, state: &State, now: Moment, ids: &dyn IdSource) -> Pass {
         let down_for = self.watch_silence(state, now.elapsed);
+        let steady_for = self.watch_clock(now);
         let mut dirty = std::mem::take(&mut self.dirty);
         let due = |at: &Duration| *at <= now.elapsed;
         dirty.extend(self.alarms.iter().filter(|(_, at)| due(at)).map(|(id, _)| *id));
@@ -147,7 +166,7 @@ impl Reconciler for Orchestrator {
             let Some(service) = state.service(id) else {
                 continue;
             };
-            let own = plan_service(state, service, now, &down_for, ids);
+            let own = plan_service(state, service, now, steady_for, &down_for, ids);
             pass.actions.extend(own.actions);
             if let Some(wait) = own.wake_after {
                 self.alarms.insert(id, now.elapsed.saturating_add(wait));

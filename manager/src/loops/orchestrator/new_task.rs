@@ -32,6 +32,13 @@ impl<'a> Maker<'a> {
         self.make(place, TaskState::Ready, not_before)
     }
 
+    /// A task that is made now would have another spec than `task`, which is not assigned yet.
+    pub(crate) fn would_differ(&self, task: &Task) -> bool {
+        let container = template::remade(self.scene.service, task)
+            .unwrap_or_else(|| self.spec.container.clone());
+        *task.spec != TaskSpec { container, ..TaskSpec::clone(&self.spec) }
+    }
+
     fn make(&self, place: Place, desired: TaskState, not_before: Option<Timestamp>) -> StoreAction {
         let service = self.scene.service;
         let now = self.scene.now.wall;

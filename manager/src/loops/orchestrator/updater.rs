@@ -178,8 +178,8 @@ fn deadline_left(
     let retired = tasks.filter(|task| !is_wanted(task) && task.spec_version < service.spec_version);
     let failed = progress.steps.iter().filter_map(|step| step.failures.first().copied());
     let last = retired.chain(failed).map(|it| it.meta.updated_at).fold(status.started_at, Ord::max);
-    // Time without a leader is not the update's fault.
-    Some(allowed.saturating_sub(scene.now.wall.since(last).min(scene.now.elapsed)))
+    // Time without a leader is not the update's fault, nor is a jump of the clock.
+    Some(allowed.saturating_sub(scene.now.wall.since(last).min(scene.steady_for)))
 }
 
 fn why_late(scene: &Scene<'_>) -> String {
@@ -249,12 +249,13 @@ fn fail(scene: &Scene<'_>, status: &UpdateStatus, why: &str) -> Vec<StoreAction>
     // A rollback already targets the last spec that is known to work.
     let rolls_back =
         service.rollout().failure_action == FailureAction::Rollback && !status.state.is_rollback();
-    let missing = service.previous_spec.as_ref().and_then(|spec| scene.state.missing_secret(spec));
+    let fallback = service.fallback_spec();
+    let missing = fallback.as_ref().and_then(|spec| scene.state.missing_secret(spec));
     if let Some(used) = missing.filter(|_| rolls_back) {
         let why = format!("{why}, and can't roll back: {} `{}` was removed", used.kind, used.name);
         return vec![paused(service, status, &why)];
     }
-    match &service.previous_spec {
+    match &fallback {
         Some(previous) if rolls_back => rolled_back(scene, previous, why).unwrap_or_else(|err| {
             vec![paused(service, status, &format!("{why}, and can't roll back: {err}"))]
         }),
@@ -271,7 +272,7 @@ fn paused(service: &Service, status: &UpdateStatus, why: &str) -> StoreAction {
     with_status(service, UpdateStatus { state, message, ..*status })
 }
 
-/// The service with its previous spec, and with the addresses and ports that this spec needs.
+/// The service with an earlier spec, and with the addresses and ports that this spec needs.
 fn rolled_back(
     scene: &Scene<'_>,
     previous: &ServiceSpec,

@@ -94,3 +94,20 @@ fn missed_times_make_one_run_and_a_clock_that_goes_back_repeats_none() {
     play(&mut world, "wait 10, runs work Replaced Replaced Running");
     play(&mut world, "wait 10, runs work Replaced Replaced Replaced Running");
 }
+
+#[test]
+fn a_run_that_finds_no_node_gets_the_corrected_spec() {
+    let mut world = World::new();
+    for line in ["node a", "service work 1 job=1 every=10"] {
+        step(&mut world, line);
+        world.settle();
+    }
+    for (constraint, running) in [("node.labels.typo==1", 0), ("node.labels.typo!=1", 1)] {
+        world.change_service("work", |service| {
+            service.spec.task.placement.constraints = vec![constraint.to_owned()];
+        });
+        step(&mut world, "wait 11");
+        world.settle();
+        assert_eq!(world.running().count(), running);
+    }
+}

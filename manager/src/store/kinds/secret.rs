@@ -3,6 +3,7 @@
 use crate::store::rules::{Rules, invalid};
 use crate::store::state::State;
 use crate::store::table::{Indexed, Name};
+use crate::store::transaction::Transaction;
 use shoal_model::command::{ObjectKey, Rejection};
 use shoal_model::secret::{OnChange, SecretKind, SecretRef};
 use shoal_model::{Secret, SecretId, Service, ServiceSpec};
@@ -19,16 +20,16 @@ impl Rules for Secret {
         (!same).then_some("its kind and name can't change")
     }
 
-    fn check(&self, state: &State, before: Option<&Self>) -> Result<(), Rejection> {
-        let rolls = self.spec.on_change == OnChange::Restart
-            && before.is_some_and(|before| before.newest.number < self.newest.number);
+    fn check_update(&self, transaction: &Transaction<'_>, before: &Self) -> Result<(), Rejection> {
+        let rolls =
+            self.spec.on_change == OnChange::Restart && before.newest.number < self.newest.number;
         let is_behind = |service: &Service| {
-            // One that this very entry has written was not overlooked.
-            service.meta.version <= state.version()
-                && service.spec.job.is_none()
+            // One that this very command has written was not overlooked.
+            service.spec.job.is_none()
                 && service.spec.task.revision_of(self.id) < Some(self.newest.number)
+                && !transaction.has_touched(ObjectKey::Service(service.id))
         };
-        if rolls && state.secret_users(self.id).any(is_behind) {
+        if rolls && transaction.state.secret_users(self.id).any(is_behind) {
             return Err(invalid(
                 ObjectKey::Secret(self.id),
                 "a service would miss the new version",

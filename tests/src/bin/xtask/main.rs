@@ -28,7 +28,7 @@ usage: cargo xtask COMMAND
   deny             licences, advisories, sources (installs cargo-deny if it is missing)
   bench NAME [ARG…] run a benchmark with the `dist` profile: scheduler, raft, runtime, image; with the whole product, as root:
                    cluster [network], failover, busy, run, dockerfile, images, agents, overlay [traffic|rolling|requests|tables],
-                   netstate [SERVICES], spread [shoal|swarm] [MB], updates [shoal|swarm] [REPLICAS]
+                   netstate [SERVICES], spread [shoal|swarm] [MB], updates [shoal|swarm] [REPLICAS], stack
   bench build [COMMIT…]
                    time the first build and rebuilds of these commits and of HEAD
   ci               check, then test: what continuous integration runs
@@ -265,7 +265,7 @@ fn bench(name: &str, further: &[&str]) -> Result<()> {
         "runtime" => "shoal-runtime",
         "image" => "shoal-image",
         "cluster" | "failover" | "busy" | "run" | "dockerfile" | "images" | "agents" | "spread"
-        | "overlay" | "netstate" | "updates" => {
+        | "overlay" | "netstate" | "stack" | "updates" => {
             return measure(name, further);
         }
         other => bail!("there is no benchmark `{other}`\n{USAGE}"),
