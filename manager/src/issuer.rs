@@ -1,5 +1,7 @@
 //! Signs a node's certificate: by the services that the cluster names for a root, or else with the root's key.
 
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use shoal_model::cluster::RootCa;
 use shoal_model::error::chain;
 use shoal_model::{Cluster, Timestamp};
@@ -7,6 +9,11 @@ use shoal_transport::Identity;
 use shoal_transport::ca::{Authority, CaError, SigningRequest, Subject};
 use shoal_transport::external::{self, Order};
 use std::time::Duration;
+
+/// How long a service has before the next one is asked too.
+const HEAD_START: Duration = Duration::from_millis(500);
+/// No service waits for more head starts, so the last answer comes within a renewal's five seconds.
+const HEAD_STARTS_MAX: u32 = 3;
 
 /// Why there is no certificate.
 #[derive(Debug, thiserror::Error)]
@@ -36,9 +43,16 @@ impl Issuer<'_> {
     ) -> Result<Vec<u8>, IssueError> {
         let Self { cluster, root, caller, now } = self;
         let order = Order { subject, request, root_der: &root.certificate_der, caller, now };
+        let mut attempts = FuturesUnordered::new();
+        for (turn, service) in (0_u32..).zip(cluster.external_cas_of(root)) {
+            attempts.push(async move {
+                tokio::time::sleep(HEAD_START * turn.min(HEAD_STARTS_MAX)).await;
+                (service, external::sign(service, order).await)
+            });
+        }
         let mut failures = Vec::new();
-        for service in cluster.external_cas_of(root) {
-            match external::sign(service, order).await {
+        while let Some((service, signed)) = attempts.next().await {
+            match signed {
                 Ok(der) => return Ok(der),
                 Err(err) => failures.push(format!("`{}`: {}", service.url, chain(&err))),
             }

@@ -60,7 +60,7 @@ fn root_members_on_neighbouring_ports_form_a_cluster_with_another_host() {
             on 2 network inspect -v net | grep '"web"'
 
             # A member that leaves takes only its own routes and rules along.
-            on 2 leave; soon is 'm1 m3 worker1' answers $far:8080; sees 3 4
+            on 2 leave; soon is 'm1 m3 worker1' answers $far:8080; soon sees 3 4
         "#;
         play(test, &(places + script)).await;
     });
@@ -94,7 +94,7 @@ fn root_a_new_cluster_clears_away_the_tunnel_of_a_killed_member() {
         kill -9 ${pid[1]}
         # Its task still runs, and is not cut off.
         member 3; on 3 init; grep 'a member of another cluster' daemon.log; on 3 leave --force
-        is m1 answers 127.0.0.1:8080
+        soon is m1 answers 127.0.0.1:8080
         mv d1 gone
         on 3 init; serve 3 --name web -p 8080:80; soon is m3 answers 127.0.0.1:8080
         is 1 sh -c 'ip -o link show type vxlan | wc -l'

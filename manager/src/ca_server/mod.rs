@@ -132,6 +132,7 @@ impl CaServer {
 
     /// Exchanges a token for a node object and its first certificate.
     pub(crate) async fn join(&self, request: &JoinRequest) -> Result<CertificateResponse, Failure> {
+        self.try_external(request).await?;
         let state = self.context.fresh_view().await?;
         let signing_request = parse_request(&request.signing_request_der)?;
         let cluster = cluster_of(&state)?;
@@ -154,6 +155,22 @@ impl CaServer {
         // From here on a rotation of the root waits for this node. Before, it may have taken a step.
         let state = self.context.store.view();
         self.issue(&state, &subject, &signing_request).await
+    }
+
+    /// An external authority first signs a certificate that nobody gets, so that its failure leaves no node behind and
+    /// uses no token up. A request that `join` refuses anyway does not reach it.
+    async fn try_external(&self, request: &JoinRequest) -> Result<(), Failure> {
+        let state = self.context.store.view();
+        let Ok(cluster) = cluster_of(&state) else { return Ok(()) };
+        let Ok((role, secret)) = token_of(cluster, &request.secret) else { return Ok(()) };
+        let is_external = cluster.external_cas_of(&cluster.root_ca).next().is_some();
+        if !is_external || check_usable(secret, self.context.clock.now(), role).is_err() {
+            return Ok(());
+        }
+        let signing_request = parse_request(&request.signing_request_der)?;
+        let node_id = NodeId::from_bits(self.context.ids.bits());
+        let subject = Subject { node_id, role: NodeRole::Worker, cluster_id: cluster.id };
+        self.issue(&state, &subject, &signing_request).await.map(drop)
     }
 
     async fn create_node(

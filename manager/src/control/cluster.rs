@@ -135,14 +135,20 @@ fn keep_signers(stored: &Cluster, cluster: &mut Cluster) -> Result<(), Failure> 
 }
 
 /// A rotation can't be taken back, so the services of the next root must first sign a certificate that nobody keeps.
+/// So must a changed list of services.
 async fn try_next_root(
     context: &Context,
     stored: &Cluster,
     cluster: &Cluster,
 ) -> Result<(), Failure> {
+    let changed = |root: &RootCa| {
+        let before = stored.external_cas_of(root).map(|it| (&it.url, &it.options));
+        !before.eq(cluster.external_cas_of(root).map(|it| (&it.url, &it.options)))
+    };
     let root = match (&stored.root_rotation, &cluster.root_rotation) {
         (None, Some(RootRotation::Announcing(next))) => next,
-        _ if stored.root_ca != cluster.root_ca => &cluster.root_ca,
+        (_, Some(RootRotation::Announcing(next))) if changed(next) => next,
+        _ if stored.root_ca != cluster.root_ca || changed(&cluster.root_ca) => &cluster.root_ca,
         _ => return Ok(()),
     };
     if cluster.external_cas_of(root).next().is_none() {

@@ -27,6 +27,8 @@ pub struct MeshOptions {
     pub port: u16,
     /// How many ports after it may stand in for it when it is in use.
     pub spare_ports: u16,
+    /// At the start, `port` is tried first even if a spare one was used last.
+    pub forget_spare_port: bool,
     /// MTU of the device in bytes.
     pub mtu: u32,
     /// The process that holds the userspace device.

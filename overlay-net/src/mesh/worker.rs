@@ -59,7 +59,7 @@ impl Worker {
         let (dir, netd) = (options.certs_dir.clone(), options.netd.generation());
         let keys = blocking(move || Keys::load(&dir).map_err(MeshError::from)).await?;
         let mut backend = Backend::choose(&options, &device_name(&options.instance)).await?;
-        let port = make_device(&mut backend, &options, &keys).await?;
+        let port = make_device(&mut backend, &options, &keys, options.forget_spare_port).await?;
         let (description, described) = watch::channel(WireGuardDescription {
             public_key: keys.public_key(),
             next_key: keys.next_public_key(),
@@ -178,7 +178,7 @@ impl Worker {
         }
         // The file first: a key that was used is never forgotten.
         self.keep_keys(Keys::switch).await?;
-        let used = make_device(&mut self.backend, &self.options, &self.keys).await;
+        let used = make_device(&mut self.backend, &self.options, &self.keys, false).await;
         // Peers that learn of this forget the old key, so they must first have heard from us with the new one.
         self.describe();
         used?;
@@ -246,7 +246,7 @@ impl Worker {
 
     async fn restore(&mut self) -> Result<(), MeshError> {
         self.told = None;
-        let port = make_device(&mut self.backend, &self.options, &self.keys).await?;
+        let port = make_device(&mut self.backend, &self.options, &self.keys, false).await?;
         self.remember_port(port).await?;
         self.describe();
         self.made.send_modify(|made| *made += 1);
@@ -303,6 +303,7 @@ async fn make_device(
     backend: &mut Backend,
     options: &MeshOptions,
     keys: &Keys,
+    afresh: bool,
 ) -> Result<u16, MeshError> {
     let spec = |port| DeviceSpec {
         name: device_name(&options.instance),
@@ -313,7 +314,8 @@ async fn make_device(
     let wanted = options.port..=options.port.saturating_add(options.spare_ports);
     // Peers know the last one.
     let last = keys.record().port;
-    let mut port = if options.port == 0 || wanted.contains(&last) { last } else { options.port };
+    let keeps_last = options.port == 0 || (!afresh && wanted.contains(&last));
+    let mut port = if keeps_last { last } else { options.port };
     let first = port;
     let mut others = wanted.filter(|other| *other != first);
     loop {

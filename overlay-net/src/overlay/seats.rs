@@ -43,7 +43,7 @@ fn alias(options: &OverlayOptions, seat: Seat) -> String {
 }
 
 impl Occupant {
-    fn of(link: &Link) -> Option<Self> {
+    fn of(link: &Link, own: &OverlayOptions) -> Option<Self> {
         let tag = InstanceTag::parse(link.name.strip_prefix('s')?.strip_suffix(['w', 'x'])?)?;
         let (group, seat) = (link.group, Seat::default());
         let older = Self { tag, group, seat, node_id: None, data_root: None, run_root: None };
@@ -57,7 +57,8 @@ impl Occupant {
             seat: Seat(seat.parse().ok().filter(|seat| *seat < SEATS_MAX)?),
             node_id: node_id.parse().ok(),
             data_root: path(data_root),
-            run_root: path(run_root),
+            // The same path is another folder, in another mount namespace.
+            run_root: path(run_root).filter(|root| *root != own.run_root),
             ..older
         })
     }
@@ -66,9 +67,24 @@ impl Occupant {
         is_down(&self.tag)
     }
 
-    fn is_gone(&self) -> bool {
+    /// Whether its overlay may be removed.
+    fn is_abandoned(&self, all: &[Link], is_sibling: bool) -> bool {
+        if !self.is_down() {
+            return false;
+        }
+        let names = LinkNames::of(&self.tag);
+        let is_idle = !all.iter().any(|link| link.name.starts_with(&names.container_prefix));
+        if self.node_id.is_none() {
+            // An older daemon takes no lock, so it always seems down. While it runs it has a mesh device.
+            return is_idle && !all.iter().any(|link| link.name == names.mesh);
+        }
         let missing = |root: &PathBuf| matches!(root.try_exists(), Ok(false));
-        self.is_down() && self.data_root.as_ref().is_some_and(missing)
+        let lacks_data = self.data_root.as_ref().is_some_and(missing);
+        if is_idle {
+            return lacks_data || !is_sibling;
+        }
+        // From another mount namespace both of its roots seem to be missing.
+        lacks_data && self.run_root.as_deref().is_some_and(Path::exists)
     }
 
     /// Makes a member whose daemon is down stop serving published ports, so that another one can.
@@ -142,7 +158,7 @@ pub(super) fn plane_options(options: &OverlayOptions, seat: Seat) -> DataPlaneOp
 /// The member's seat from before its restart, or else the lowest free one. The caller must have the namespace's turn.
 pub(super) async fn take(netlink: &Handle, options: &OverlayOptions) -> Result<Seat, OverlayError> {
     let all = links::all(netlink).await.map_err(|err| OverlayError::Kernel(err.into()))?;
-    let mut occupants: Vec<_> = all.iter().filter_map(Occupant::of).collect();
+    let mut occupants: Vec<_> = all.iter().filter_map(|link| Occupant::of(link, options)).collect();
     // A tunnel that was just made has no alias yet.
     occupants.sort_by_key(|it| it.node_id.is_some());
     let occupants: BTreeMap<_, _> =
@@ -153,9 +169,7 @@ pub(super) async fn take(netlink: &Handle, options: &OverlayOptions) -> Result<S
     let mut taken = BTreeSet::new();
     for other in occupants.values() {
         let is_sibling = other.group == link_group(options.cluster_id);
-        let prefix = LinkNames::of(&other.tag).container_prefix;
-        let is_idle = other.is_down() && !all.iter().any(|link| link.name.starts_with(&prefix));
-        if other.is_gone() || (is_idle && !is_sibling) {
+        if other.is_abandoned(&all, is_sibling) {
             other.remove(netlink, options).await.map_err(OverlayError::Kernel)?;
         } else if is_sibling {
             taken.insert(other.seat);
@@ -175,6 +189,12 @@ pub(super) async fn take(netlink: &Handle, options: &OverlayOptions) -> Result<S
     })
 }
 
+/// Whether the member has the first seat, and no mesh device that outlived its daemon.
+pub(super) async fn starts_afresh(netlink: &Handle, options: &OverlayOptions, seat: Seat) -> bool {
+    let mesh = LinkNames::of(&options.instance).mesh;
+    seat.0 == 0 && links::all(netlink).await.is_ok_and(|all| !all.iter().any(|it| it.name == mesh))
+}
+
 /// Whether another node advertises an address of this machine. Only then is it worth looking for siblings.
 pub(super) fn may_have_siblings(state: &NetState, node_id: NodeId) -> bool {
     let Some(own) = state.nodes.get(&node_id) else { return false };
@@ -190,7 +210,10 @@ pub(super) async fn siblings(
     options: &OverlayOptions,
 ) -> Result<BTreeMap<NodeId, Occupant>, OverlayError> {
     let all = links::all(netlink).await.map_err(|err| OverlayError::Kernel(err.into()))?;
-    let others = all.iter().filter_map(Occupant::of).filter(|it| it.tag != options.instance);
+    let others = all
+        .iter()
+        .filter_map(|link| Occupant::of(link, options))
+        .filter(|it| it.tag != options.instance);
     let of_cluster = others.filter(|it| it.group == link_group(options.cluster_id));
     Ok(of_cluster.filter_map(|it| Some((it.node_id?, it))).collect())
 }

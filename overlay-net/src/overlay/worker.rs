@@ -96,12 +96,14 @@ impl Worker {
             log: "info".to_owned(),
         });
         let netd = netd.await.map_err(OverlayError::Netd)?;
+        let forget_spare_port = seats::starts_afresh(&netlink, &options, seat).await;
         let mesh = Mesh::start(MeshOptions {
             instance: options.instance.clone(),
             certs_dir: options.data_root.join("certs"),
             choice: options.wireguard,
             port: options.wireguard_port,
             spare_ports: options.spare_ports,
+            forget_spare_port,
             mtu: MESH_MTU,
             netd: netd.clone(),
         });

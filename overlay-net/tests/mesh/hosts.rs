@@ -346,6 +346,7 @@ fn start(
         .await?;
         let mesh = Mesh::start(MeshOptions {
             spare_ports: 0,
+            forget_spare_port: false,
             instance: InstanceTag::derive(&format!("host {number}")),
             certs_dir: dir.join("certs"),
             choice,

@@ -25,6 +25,9 @@ const KEY_ROTATION_S: RangeInclusive<u64> = 3600..=365 * 24 * 3600;
 /// Raft entries between snapshots.
 const SNAPSHOT_INTERVAL_ENTRIES: RangeInclusive<u64> = 100..=10_000_000;
 
+/// The longest that an election takes to start, for each of its ticks.
+const ELECTION_MS_PER_TICK: u64 = 60;
+
 const OLD_SNAPSHOTS_MAX: u64 = 100;
 const EXTERNAL_CAS_MAX: u64 = 16;
 const URL_BYTES_MAX: usize = 2_048;
@@ -60,6 +63,13 @@ pub fn cluster(spec: &ClusterSpec) -> Result<(), Invalid> {
     if let Some((field, rule)) = spec.raft_ticks.objection() {
         return Err(Invalid::new(field, rule.to_owned()));
     }
+    // No lease is renewed during an election. Short leases from before the ticks could be set stay valid.
+    let election = spec.raft_ticks.election;
+    let is_raised = election > shoal_model::cluster::RaftTicks::default().election;
+    let gap_ms = u64::from(election) * ELECTION_MS_PER_TICK + spec.heartbeat_period_ms;
+    ensure(!is_raised || gap_ms < spec.lease_ms, "Raft.ElectionTick", || {
+        format!("{election}: needs a lease of more than {gap_ms} ms: raise `shoal.lease`")
+    })?;
     external_cas(spec)?;
     pools(spec)
 }

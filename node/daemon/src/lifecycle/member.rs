@@ -59,11 +59,14 @@ pub(super) async fn start(
     description.bulk_addr = Some(record.bulk_addr(bulk_port));
     let managers = node.state.known_managers();
     let mesh_port = record.data_path_port.unwrap_or(DEFAULT_DATA_PATH_PORT);
+    // Other nodes likely have the usual pair, whatever this one has bound.
+    let usual = node.options.listen.port();
+    let guarded = [record.listen.port(), usual, usual.saturating_add(1)];
     let place = MeshPlace {
         node_id,
         cluster_id: identity.cluster_id(),
         addr: SocketAddr::new(record.data_path_addr.unwrap_or(advertise.ip()), mesh_port),
-        daemon_ports: bulk_port.into_iter().chain([record.listen.port()]).collect(),
+        daemon_ports: bulk_port.into_iter().chain(guarded).collect(),
     };
     let overlay = machine.start_overlay(place, ports.calls(), managers).await;
     overlay.describe(&mut description).await;
