@@ -3,6 +3,7 @@
 use crate::codec::Added;
 use crate::history::{self, History, Rollout, SpecVersion};
 use crate::network::ServiceVip;
+use crate::probe::ProbeKind;
 use crate::schedule::{RunState, Runs};
 use crate::spec::{PortConfig, UpdateConfig, UpdateOrder};
 use crate::{Meta, ServiceId, ServiceSpec, Timestamp};
@@ -130,6 +131,21 @@ impl Service {
     pub fn rollout(&self) -> &UpdateConfig {
         let rolls_back = self.update_status.as_ref().is_some_and(|it| it.state.is_rollback());
         if rolls_back && self.spec.has_rollback { &self.spec.rollback } else { &self.spec.update }
+    }
+
+    /// The monitor window of a new task. The default one grows until the readiness probe can fail within it.
+    pub fn window_ns(&self) -> u64 {
+        const SPARE_NS: u64 = 1_000_000_000;
+        const GROWN_MAX_NS: u64 = 3_600_000_000_000;
+        let window = self.rollout().window_ns();
+        let is_default = window == UpdateConfig::default().window_ns();
+        let Some(probe) = self.spec.task.readiness.as_ref().filter(|_| is_default) else {
+            return window;
+        };
+        let schedule = probe.schedule(ProbeKind::Readiness);
+        let round = schedule.interval.saturating_add(schedule.timeout).as_nanos();
+        let needed = u64::try_from(round).unwrap_or(u64::MAX).saturating_mul(schedule.retries);
+        needed.saturating_add(SPARE_NS).min(GROWN_MAX_NS).max(window)
     }
 
     /// A new task starts beside the old one. A named volume rules that out.

@@ -225,6 +225,18 @@ pub struct TaskStatus {
     pub note: String,
 }
 
+impl TaskStatus {
+    /// The message of a task that has left the rotation after its monitor window. Managers read it: it is frozen.
+    pub const UNREADY: &str = "not ready";
+    /// The message of such a task when it is back. Frozen too.
+    pub const READY_AGAIN: &str = "ready again";
+
+    /// Its container has left the rotation before. So its monitor window is over, however new this status is.
+    pub fn has_flapped(&self) -> bool {
+        self.message == Self::UNREADY || self.message == Self::READY_AGAIN
+    }
+}
+
 /// Maximum number of exits that a status carries.
 pub const EXITS_KEPT_MAX: usize = 5;
 

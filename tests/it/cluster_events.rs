@@ -25,7 +25,7 @@ fn root_events_tell_of_the_objects_of_the_cluster() {
             events -f type=secret -f type=config -f type=service --format '{{{{.Scope}}}} {{{{.Type}}}} {{{{.Action}}}}'
             events -f scope=swarm -f network=net --format '{{{{.Action}}}}'
             events -f service=web -f event=update --format '{{{{json .Actor.Attributes}}}}'
-            events -f node=worker1 | tail -1 | sed 's/.* node update [a-z0-9]* //'
+            events -f node=worker1 | grep availability | sed 's/.* node update [a-z0-9]* //'
             events -f scope=local -f type=service; events -f secret=other
             "#,
             other.display()
@@ -68,7 +68,7 @@ fn root_docker_client_follows_changes_to_their_end() {
             create chore --mode global-job busybox true >chore 2>&1 &
             docker service scale grown=3 >grown 2>&1 &
             docker service update --no-resolve-image --env-add A=b updated >updated 2>&1 &
-            docker service update --no-resolve-image --args false failing >failing 2>&1 &
+            docker service update --no-resolve-image --update-monitor 10m --args false failing >failing 2>&1 &
             soon state undone completed
             docker service rollback undone >undone 2>&1
             wait

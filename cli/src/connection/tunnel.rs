@@ -13,7 +13,9 @@ pub(crate) fn through(carrier: Box<dyn Stream>) -> Box<dyn Stream> {
     let (ours, mut theirs) = tokio::io::duplex(BUFFER_BYTES);
     let (failure, mut failed) = oneshot::channel();
     tokio::spawn(async move {
-        if shoal_daemon::relay(&mut theirs, Box::new(carrier)).await.is_err() {
+        let relayed = shoal_daemon::relay(&mut theirs, Box::new(carrier)).await;
+        // A program may end without reading all of its input. Its output is whole then.
+        if relayed.is_err_and(|err| err.kind() != io::ErrorKind::BrokenPipe) {
             // Before `theirs` is dropped, which ends the reading. Nobody may be left to tell.
             drop(failure.send(io::Error::other("the connection to the task was lost")));
         }

@@ -6,7 +6,7 @@ use crate::runtime::Finding;
 use bytes::Bytes;
 use shoal_engine::EngineHandle;
 use shoal_model::error::{chain, printable};
-use shoal_model::probe::Check;
+use shoal_model::probe::{Check, ProbeKind};
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
@@ -23,6 +23,7 @@ const USER_AGENT: &str = "shoal-probe";
 pub(crate) async fn run(
     engine: &EngineHandle,
     container: &str,
+    kind: ProbeKind,
     check: &Check,
     limit: Duration,
 ) -> Finding {
@@ -35,12 +36,15 @@ pub(crate) async fn run(
         }
         Check::Http { port, .. } | Check::Tcp { port } | Check::Grpc { port, .. } => *port,
     };
+    let late = || Finding::Failed(format!("no answer in {limit:?}"));
+    let (as_client, mut left) = (kind == ProbeKind::Readiness, limit);
+    let stream = match engine.connect_within(container, port, as_client, &mut left).await {
+        Ok(Ok(stream)) => stream,
+        Ok(Err(err)) if err.kind() == std::io::ErrorKind::TimedOut => return late(),
+        Ok(Err(err)) => return Finding::Failed(err.kind().to_string()),
+        Err(err) => return Finding::Unknown(chain(&err)),
+    };
     let asked = async {
-        let stream = match engine.connect_inside(container, port).await {
-            Ok(Ok(stream)) => stream,
-            Ok(Err(err)) => return Finding::Failed(err.kind().to_string()),
-            Err(err) => return Finding::Unknown(chain(&err)),
-        };
         let outcome = match check {
             Check::Http { path, .. } => http(stream, port, path).await,
             Check::Grpc { service, .. } => grpc(stream, port, service).await,
@@ -48,9 +52,7 @@ pub(crate) async fn run(
         };
         outcome.map_or_else(Finding::Failed, |()| Finding::Passed)
     };
-    timeout(limit, asked)
-        .await
-        .unwrap_or_else(|_| Finding::Failed(format!("no answer in {limit:?}")))
+    timeout(left, asked).await.unwrap_or_else(|_| late())
 }
 
 fn of_command(exit_code: i32, output: &str) -> Finding {

@@ -18,7 +18,7 @@ use shoal_engine::{
 };
 use shoal_model::cluster::Redacted;
 use shoal_model::error::chain;
-use shoal_model::probe::Check;
+use shoal_model::probe::{Check, ProbeKind};
 use shoal_model::rpc::ErrorCode;
 use shoal_model::secret::TaskFile;
 use shoal_model::spec::{ContainerSpec, Platform, PortConfig, Protocol, PublishMode};
@@ -291,8 +291,14 @@ impl TaskRuntime for EngineRuntime {
         }
     }
 
-    async fn probe(&self, id: ContainerId, check: &Check, limit: Duration) -> Finding {
-        crate::checks::run(&self.engine, &id.to_string(), check, limit).await
+    async fn probe(
+        &self,
+        id: ContainerId,
+        kind: ProbeKind,
+        check: &Check,
+        limit: Duration,
+    ) -> Finding {
+        crate::checks::run(&self.engine, &id.to_string(), kind, check, limit).await
     }
 
     async fn stop(&self, id: ContainerId) -> Result<(), RuntimeError> {

@@ -47,7 +47,7 @@ impl Probes {
             let (runtime, sender, start) = (Arc::clone(runtime), sender.clone(), Instant::now());
             Some(AbortOnDropHandle::new(tokio::spawn(async move {
                 loop {
-                    let finding = runtime.probe(id, &check, judge.schedule.timeout).await;
+                    let finding = runtime.probe(id, kind, &check, judge.schedule.timeout).await;
                     sender.send_if_modified(|known| judge.take(finding, start.elapsed(), known));
                     tokio::time::sleep(judge.pause(start.elapsed())).await;
                 }

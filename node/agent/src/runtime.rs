@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use shoal_model::cluster::Redacted;
-use shoal_model::probe::Check;
+use shoal_model::probe::{Check, ProbeKind};
 use shoal_model::secret::TaskFile;
 use shoal_model::spec::PortConfig;
 use shoal_model::{ContainerId, Task, TaskId, Timestamp};
@@ -157,7 +157,13 @@ pub trait TaskRuntime: Send + Sync + 'static {
     ) -> Result<ContainerChange, RuntimeError>;
 
     /// Probes a running container once, for at most `limit`.
-    async fn probe(&self, _id: ContainerId, _check: &Check, _limit: Duration) -> Finding {
+    async fn probe(
+        &self,
+        _id: ContainerId,
+        _kind: ProbeKind,
+        _check: &Check,
+        _limit: Duration,
+    ) -> Finding {
         Finding::Unknown("this runtime has no probes".to_owned())
     }
 

@@ -119,6 +119,8 @@ pub(crate) struct Driver {
     status: TaskStatus,
     /// When it was first in rotation.
     served_since: Option<Instant>,
+    /// An earlier daemon has seen its monitor window end.
+    is_past_window: bool,
     held: Option<Held>,
     /// Of the container that runs.
     probes: Option<Probes>,
@@ -148,6 +150,8 @@ impl Driver {
         let mut driver = Self {
             history: History::resumed(status.restarts, status.at),
             renewals: shared.lease.subscribe(),
+            // A task that was restarted here had passed its monitor window, or had none.
+            is_past_window: status.restarts > 0 || status.has_flapped(),
             served_since: served_since(&status, shared.clock.now()),
             shared,
             id,
@@ -454,6 +458,7 @@ impl Driver {
     /// An update watches the task: from its start until it has served for the monitor window.
     fn is_monitored(&self, task: &Task) -> bool {
         task.monitor_ns
+            .filter(|_| !self.is_past_window)
             .map(Duration::from_nanos)
             .is_some_and(|window| self.served_since.is_none_or(|since| since.elapsed() < window))
     }
@@ -472,12 +477,7 @@ impl Driver {
             None => (running.health == Health::Unhealthy).then(|| "unhealthy".to_owned()),
         };
         if let Some(reason) = dead {
-            warn!(task_id = %self.id, reason, "task is unhealthy; stopping it");
-            self.status.ready = false;
-            self.publish();
-            let exit = shared.stop(task, id).await?;
-            self.ended(task, Exit { reason, ..exit });
-            return Ok(true);
+            return self.give_up(task, id, reason).await;
         }
         let known = running.health;
         let change = tokio::select! {
@@ -493,12 +493,39 @@ impl Driver {
                 self.judge_readiness(&task.spec, health, was_ready);
                 if self.status.ready == was_ready {
                     self.publish();
+                } else if was_ready && self.is_monitored(task) {
+                    // Without probes it is the health check that has failed, and the next look stops the container.
+                    if task.spec.probes().next().is_some() {
+                        let why = self.status.err.trim_start_matches(NOT_READY);
+                        let reason = format!("lost readiness during the update: {why}");
+                        return self.give_up(task, id, reason).await;
+                    }
+                    self.publish();
                 } else {
-                    let message = if was_ready { "not ready" } else { "started" };
+                    let message = match (was_ready, self.status.has_flapped()) {
+                        (true, _) => TaskStatus::UNREADY,
+                        (false, true) => TaskStatus::READY_AGAIN,
+                        (false, false) => "started",
+                    };
                     self.report(TaskState::Running, message, None);
                 }
             }
         }
+        Ok(true)
+    }
+
+    /// Stops the running container, which then counts as failed.
+    async fn give_up(
+        &mut self,
+        task: &Task,
+        id: ContainerId,
+        reason: String,
+    ) -> Result<bool, RuntimeError> {
+        warn!(task_id = %self.id, reason, "task is unhealthy; stopping it");
+        self.status.ready = false;
+        self.publish();
+        let exit = self.shared.stop(task, id).await?;
+        self.ended(task, Exit { reason, ..exit });
         Ok(true)
     }
 
@@ -675,9 +702,7 @@ fn describe(exit: &Exit, fenced: bool) -> String {
 /// When a task that an earlier daemon followed came into rotation. Its wall clock is this one's.
 fn served_since(status: &TaskStatus, now: Timestamp) -> Option<Instant> {
     let now_here = Instant::now();
-    // A task that was restarted here had passed its monitor window, or had none.
-    let served = status.ready || status.restarts > 0;
-    served.then(|| now_here.checked_sub(now.since(status.at)).unwrap_or(now_here))
+    status.ready.then(|| now_here.checked_sub(now.since(status.at)).unwrap_or(now_here))
 }
 
 /// The status that a task starts with here.

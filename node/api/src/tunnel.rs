@@ -28,6 +28,7 @@ type Plain<'a> = &'a mut dyn Connection;
 ///
 /// # Errors
 /// The way broke, or `plain` did. The caller must let its peer know: what has arrived may be incomplete.
+/// `BrokenPipe` means that one side took no more while the other was still sending.
 pub fn relay(plain: Plain<'_>, carrier: Carrier) -> BoxFuture<'_, io::Result<()>> {
     Box::pin(async move {
         let (source, sink) = tokio::io::split(plain);
@@ -43,11 +44,14 @@ pub fn relay(plain: Plain<'_>, carrier: Carrier) -> BoxFuture<'_, io::Result<()>
             tokio::select! {
                 outcome = &mut delivering, if delivered.is_none() => delivered = Some(outcome),
                 outcome = &mut sending, if sent.is_none() => sent = Some(outcome),
-                is_whole = &mut receiving => return match delivered {
-                    Some(outcome) => outcome,
-                    None if is_whole => delivering.await,
-                    None => tokio::time::timeout(LINGER_MAX, delivering).await?,
-                },
+                is_whole = &mut receiving => {
+                    match delivered {
+                        Some(outcome) => outcome?,
+                        None if is_whole => delivering.await?,
+                        None => tokio::time::timeout(LINGER_MAX, delivering).await??,
+                    }
+                    return sent.unwrap_or_else(|| Err(io::ErrorKind::BrokenPipe.into()));
+                }
             }
         }
         // Closing with unread bytes could reset the carrier, and take the last of ours along. Delivery goes on,

@@ -10,6 +10,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 use tokio::net::{TcpSocket, TcpStream};
+use tokio::time::{Instant, timeout};
 
 impl EngineHandle {
     /// Connects to a TCP port from the container's own network namespace: on loopback, or else on one of its addresses.
@@ -18,6 +19,22 @@ impl EngineHandle {
     /// # Errors
     /// The container does not run, or this machine has no socket to spare. That says nothing about its program.
     pub async fn connect_inside(&self, name: &str, port: u16) -> Result<io::Result<TcpStream>> {
+        let mut left = Duration::MAX;
+        self.connect_within(name, port, false, &mut left).await
+    }
+
+    /// As [`Self::connect_inside`]. Only the waits for the container use up `left`, not this daemon's own work.
+    /// `as_client` leaves out loopback, which no client can reach, if the container has an address.
+    ///
+    /// # Errors
+    /// As [`Self::connect_inside`].
+    pub async fn connect_within(
+        &self,
+        name: &str,
+        port: u16,
+        as_client: bool,
+        left: &mut Duration,
+    ) -> Result<io::Result<TcpStream>> {
         let info = self.entry(name).await?.info();
         let cannot = |why: &dyn std::fmt::Display| {
             EngineError::conflict(format!("cannot connect to container {}: {why}", info.name))
@@ -29,7 +46,10 @@ impl EngineHandle {
         let ends = info.network.endpoints.iter();
         let own = ends.flat_map(|end| [end.address.map(IpAddr::V4), end.ipv6.map(IpAddr::V6)]);
         let loopback = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
-        let places: Vec<_> = loopback.into_iter().chain(own.flatten()).collect();
+        let mut places: Vec<IpAddr> = own.flatten().collect();
+        if !as_client || places.is_empty() {
+            places = loopback.into_iter().chain(places).collect();
+        }
         let mut first_failure = None;
         for ip in places {
             let socket = match &info.network.sandbox {
@@ -43,7 +63,12 @@ impl EngineHandle {
                 other => other.map_err(|err| cannot(&err))?,
             };
             let place = SocketAddr::new(ip, port);
-            let failure = match socket.connect(place).await {
+            let start = Instant::now();
+            let Ok(answer) = timeout(*left, socket.connect(place)).await else {
+                return Ok(Err(io::ErrorKind::TimedOut.into()));
+            };
+            *left = left.saturating_sub(start.elapsed());
+            let failure = match answer {
                 // A socket that happens to get the port that it dials is connected to itself.
                 Ok(stream) if stream.local_addr().is_ok_and(|own| own == place) => {
                     io::ErrorKind::ConnectionRefused.into()

@@ -67,7 +67,7 @@ impl<'a> Maker<'a> {
                 ..TaskStatus::default()
             },
             volumes: Vec::new(),
-            monitor_ns: updating.then_some(service.rollout().window_ns()),
+            monitor_ns: updating.then_some(service.window_ns()),
             endpoints: Vec::new(),
             not_before,
             of_job: service.spec.job.is_some(),

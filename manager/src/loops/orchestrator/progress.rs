@@ -4,7 +4,7 @@ use super::places::{Place, PlaceTasks, is_current, is_live, is_serving, places, 
 use super::restart::ended_badly;
 use super::scene::{is_lost, is_wanted};
 use crate::store::{State, check_fit, holds_node};
-use shoal_model::spec::FailureAction;
+use shoal_model::spec::{FailureAction, NodeNetwork};
 use shoal_model::task::RefusalKind;
 use shoal_model::volume::SlotKey;
 use shoal_model::{Service, Task, TaskState, Timestamp};
@@ -105,14 +105,17 @@ impl<'a> Progress<'a> {
 
     /// The rest of the monitor window, which is longer than the default probation. `None` if the task does not serve.
     pub(super) fn window_left(&self, task: &Task) -> Option<Duration> {
-        let window = Duration::from_nanos(self.service.rollout().window_ns());
+        let window_ns = if task.status.has_flapped() { 0 } else { self.service.window_ns() };
+        let window = Duration::from_nanos(window_ns);
         self.serves(task).then(|| window.saturating_sub(self.now.since(task.meta.updated_at)))
     }
 
     /// A volume has one user at a time, and a job that runs to completion never takes over from a running task.
+    /// In the host's network the old task would answer the probes of the new one.
     pub(super) fn starts_first(&self, step: &Step<'_>) -> bool {
         let completed = |task: &Task| task.status.state == TaskState::Complete && self.is_own(task);
         self.service.starts_first()
+            && self.service.spec.task.node_network != Some(NodeNetwork::Host)
             && step.old.iter().all(|task| task.volumes.is_empty())
             && !step.tasks.tasks.iter().any(|task| completed(task))
     }

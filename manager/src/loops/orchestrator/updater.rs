@@ -152,9 +152,10 @@ fn successor(scene: &Scene<'_>, step: &Step<'_>) -> StoreAction {
 /// The rest of `--update-delay` after the last batch.
 fn delay_left(scene: &Scene<'_>, progress: &Progress<'_>) -> Option<Duration> {
     let delay = Duration::from_nanos(scene.service.rollout().delay_ns);
-    // A task that crashes again and again must not restart the delay each time.
+    // A task that crashes or flaps again and again must not restart the delay each time.
     let started = progress.at(&[Stage::Moving, Stage::Overlapping, Stage::Done]);
     let started = started.filter_map(|step| step.new).filter(|task| task.status.restarts == 0);
+    let started = started.filter(|task| !task.status.has_flapped());
     let failed = progress.steps.iter().filter_map(|step| step.failures.first().copied());
     let last = started.chain(failed).map(|task| task.meta.updated_at).max()?;
     let passed = scene.now.wall.since(last);
@@ -172,7 +173,7 @@ fn deadline_left(
     let has_result =
         |step: &Step<'_>| step.new.is_some_and(is_serving) || !step.failures.is_empty();
     if progress.steps.iter().any(has_result) {
-        allowed += Duration::from_nanos(service.rollout().window_ns() + service.rollout().delay_ns);
+        allowed += Duration::from_nanos(service.window_ns() + service.rollout().delay_ns);
     }
     let tasks = scene.state.tasks_by_service(service.id).map(|task| &**task);
     let retired = tasks.filter(|task| !is_wanted(task) && task.spec_version < service.spec_version);
@@ -208,7 +209,7 @@ fn finish(scene: &Scene<'_>, progress: &Progress<'_>, status: &UpdateStatus, pas
     let now = scene.now.wall;
     let done = progress.at(&[Stage::Done]).filter_map(|step| step.new);
     let ends = done
-        .filter(|task| task.status.restarts == 0)
+        .filter(|task| task.status.restarts == 0 && !task.status.has_flapped())
         .filter_map(|task| Some(task.meta.updated_at.plus(Duration::from_nanos(task.monitor_ns?))));
     if let Some(end) = ends.max().filter(|&end| end > now) {
         pass.wake_after(end.since(now));

@@ -132,11 +132,20 @@ async fn find(api: &Api, text: &str) -> ApiResult<(Task, ContainerId)> {
         let container_id = task.status.container.as_ref()?.container_id;
         Some((task, container_id))
     });
-    // An ended task still has files.
+    // An ended task still has files. Among those, the one that ended last is meant.
     let best = started.max_by_key(|(task, _)| {
         let (runs, stays) =
             (task.status.state == TaskState::Running, task.desired == TaskState::Running);
-        (runs && stays, runs, task.status.ready, Reverse(task.slot), task.meta.created_at, task.id)
+        let ended_at = task.status.state.is_terminal().then_some(task.status.at);
+        (
+            runs && stays,
+            runs,
+            task.status.ready,
+            ended_at,
+            Reverse(task.slot),
+            task.meta.created_at,
+            task.id,
+        )
     });
     best.ok_or_else(|| {
         ApiError::not_found(format!("`{text}` has no task with a container: see `shoal svc ps`"))
