@@ -7,7 +7,7 @@ use crate::networks::{container_on, virtual_address};
 use serde_json::Value;
 use shoal_playground::Host;
 use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 /// A host outside of the cluster has this number in its address.
 const CLIENT_NUMBER: u8 = 200;
@@ -276,6 +276,22 @@ fn assert_spread(seen: &Value) {
     }
 }
 
+/// The servers that run: the address on `backend`, and whether the task is told to stop.
+async fn echo_tasks(test: &TestCluster) -> Result<Vec<(IpAddr, bool)>, String> {
+    let tasks = netcheck::get(test.cluster().host("manager1").unwrap(), "/tasks").await?;
+    let running = tasks.as_array().into_iter().flatten().filter(|task| {
+        let image = task["Spec"]["ContainerSpec"]["Image"].as_str().unwrap_or_default();
+        task["Status"]["State"] == "running" && image.contains(flow::IMAGE)
+    });
+    let read = |task: &Value| {
+        let attached = task["NetworksAttachments"].as_array()?;
+        let named = |one: &&Value| one["Network"]["Spec"]["Name"] == "backend";
+        let text = attached.iter().find(named)?["Addresses"][0].as_str()?;
+        Some((text.split_once('/')?.0.parse().ok()?, task["DesiredState"] == "shutdown"))
+    };
+    Ok(running.filter_map(read).collect())
+}
+
 #[test]
 fn root_updated_tasks_finish_their_flows_and_get_no_new_connection_after_their_stop_signal() {
     netcheck::with_cluster(1, 2, async |test| {
@@ -283,26 +299,20 @@ fn root_updated_tasks_finish_their_flows_and_get_no_new_connection_after_their_s
         let loops = stage.connect(test).await;
         let [(inside, source, vip), _] = stage.ways(test);
         let (vip, port) = (vip.to_string(), PORT.to_string());
-        // Enough that every task almost certainly has one.
         let mut flows = Vec::new();
-        for _ in 0..6 {
+        for _ in 0..3 {
             flows.push(Flow::start(inside, source, &["tcp", &vip, &port]).await);
+        }
+        // Chance may leave a task without one, and it would then end right after its stop signal.
+        for (address, _) in echo_tasks(test).await.unwrap() {
+            flows.push(Flow::start(inside, source, &["tcp", &address.to_string(), &port]).await);
         }
         let datagrams = Flow::start(inside, source, &["udp", &vip, &port]).await;
         test.shoal("manager1", "svc update -d --force echo").await;
         let stopping = eventually("a task is told to stop", async || {
-            let tasks = netcheck::get(test.cluster().host("manager1").unwrap(), "/tasks").await?;
-            let all = tasks.as_array().cloned().unwrap_or_default();
-            let stopping = |task: &&Value| {
-                task["DesiredState"] == "shutdown" && task["Status"]["State"] == "running"
-            };
-            let address = all.iter().find(stopping).and_then(|task| {
-                let attached = task["NetworksAttachments"].as_array()?;
-                let named = |one: &&Value| one["Network"]["Spec"]["Name"] == "backend";
-                let text = attached.iter().find(named)?["Addresses"][0].as_str()?;
-                text.split_once('/')?.0.parse().ok()
-            });
-            address.ok_or_else(|| tasks.to_string())
+            let tasks = echo_tasks(test).await?;
+            let stopping = tasks.iter().find(|(_, is_told_to_stop)| *is_told_to_stop);
+            stopping.map(|(address, _)| *address).ok_or_else(|| format!("{tasks:?}"))
         })
         .await;
         eventually("it has its stop signal, and serves on", async || {

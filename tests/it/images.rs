@@ -45,7 +45,8 @@ fn root_archives_may_be_xz_or_bzip2() {
             curl -fsS --unix-socket $socket -H content-type:application/x-tar --data-binary @context 'http://x/build?t=classic'
             has_noise classic
             shoal save built | $program -1 >saved; shoal rmi built classic; shoal load -i saved; has_noise built
-            shoal export $(shoal create built true) | $program -1 | shoal import - imported; has_noise imported
+            shoal create --name box built true; shoal export box | $program -1 | shoal import - imported; shoal rm box
+            has_noise imported
             head -c -9000 saved >cut; fails 'damaged' shoal load -i cut; fails 'damaged' shoal import cut
         done
     "#,

@@ -125,7 +125,7 @@ fn keep_signers(stored: &Cluster, cluster: &mut Cluster) -> Result<(), Failure> 
     if let Some(RootRotation::Announcing(next)) = &cluster.root_rotation {
         target = next;
     }
-    if lacks(cluster, target) {
+    if lacks(cluster, target) && !(*target == stored.root_ca && lacks(stored, target)) {
         return Err(Failure::invalid(
             "`CAConfig.ExternalCAs`: the managers don't have the key of the root certificate, so \
              an external CA must sign for it: give `--external-ca`, or the key",

@@ -239,6 +239,12 @@ pub(super) fn pinned(
             let newest = state.secret(used.id).map_or(0, |secret| secret.newest.number);
             used.revision = kept.and_then(|it| it.task.revision_of(used.id)).unwrap_or(newest);
         }
+        // Clients differ in the empty objects that they send. That alone is no new version.
+        if let Some(old) = before
+            && (ServiceSpec { left_out: old.left_out.clone(), ..spec.clone() }) == *old
+        {
+            return old.clone();
+        }
         spec
     };
     let kept = pin(before);

@@ -54,15 +54,21 @@ impl Actor for ImageActor {
     }
 }
 
-/// The actor of the pull of that image: the one under way, or a new one.
-pub(crate) struct FindPull(pub(crate) PullRequest);
-message!(FindPull => Addr<PullActor>);
+/// Joins the pull of that image: the one under way, or a new one.
+pub(crate) struct Pull(pub(crate) PullRequest, pub(crate) ProgressSinkSlot);
+message!(Pull => Result<PullAnswer, actix::MailboxError>);
 
-impl Handler<FindPull> for ImageActor {
-    type Result = Addr<PullActor>;
+impl Handler<Pull> for ImageActor {
+    type Result = ResponseFuture<Result<PullAnswer, actix::MailboxError>>;
 
-    fn handle(&mut self, message: FindPull, ctx: &mut Self::Context) -> Self::Result {
-        let request = message.0;
+    fn handle(&mut self, Pull(request, progress): Pull, ctx: &mut Self::Context) -> Self::Result {
+        // Queued at once: a pull stops only after this actor has answered its `PullEnded`.
+        Box::pin(self.find_pull(request, ctx).send(JoinPull(progress)))
+    }
+}
+
+impl ImageActor {
+    fn find_pull(&mut self, request: PullRequest, ctx: &mut Context<Self>) -> Addr<PullActor> {
         let platform = &request.platform;
         let key =
             format!("{} {}/{}", request.reference.familiar(), platform.os, platform.architecture);
@@ -78,6 +84,7 @@ impl Handler<FindPull> for ImageActor {
             request,
             listeners: broadcast::Sender::new(PROGRESS_EVENTS_MAX),
             waiting: Vec::new(),
+            answer: None,
             parent: ctx.address(),
             key: key.clone(),
             _guard: AbortOnPanic::default(),
@@ -110,6 +117,8 @@ pub(crate) struct PullActor {
     request: PullRequest,
     listeners: broadcast::Sender<Progress>,
     waiting: Vec<oneshot::Sender<PullAnswer>>,
+    /// For clients that join just after the end.
+    answer: Option<PullAnswer>,
     parent: Addr<ImageActor>,
     key: String,
     _guard: AbortOnPanic,
@@ -155,6 +164,7 @@ impl Actor for PullActor {
                 // A client that left does not want the answer.
                 drop(client.send(answer.clone()));
             }
+            actor.answer = Some(answer);
             let (parent, key) = (actor.parent.clone(), actor.key.clone());
             async move { parent.send(PullEnded(key)).await }
                 .into_actor(actor)
@@ -164,7 +174,7 @@ impl Actor for PullActor {
 }
 
 /// A client listens to a pull and waits for its end.
-pub(crate) struct JoinPull(pub(crate) ProgressSinkSlot);
+struct JoinPull(ProgressSinkSlot);
 message!(JoinPull => PullAnswer);
 
 /// Where a client wants the progress.
@@ -174,6 +184,9 @@ impl Handler<JoinPull> for PullActor {
     type Result = ResponseFuture<PullAnswer>;
 
     fn handle(&mut self, message: JoinPull, _: &mut Self::Context) -> Self::Result {
+        if let Some(answer) = &self.answer {
+            return Box::pin(std::future::ready(answer.clone()));
+        }
         let mut progress = self.listeners.subscribe();
         let (sender, receiver) = oneshot::channel();
         self.waiting.push(sender);

@@ -6,7 +6,7 @@ use crate::event_bus;
 use crate::filters::{Filters, check_keys};
 use crate::handle::EngineHandle;
 use crate::host;
-use crate::images::{self, FindPull, JoinPull, PullRequest, image_error, image_event};
+use crate::images::{self, Pull, PullRequest, image_error, image_event};
 use crate::info::{EngineInfo, VolumeInfo};
 use crate::list::{NamePatterns, labels_match};
 use crate::mounts::VolumeWish;
@@ -66,8 +66,7 @@ impl EngineHandle {
         progress: mpsc::Sender<Progress>,
     ) -> Result<Image> {
         let request = PullRequest { reference: reference(name)?, platform, auth };
-        let pull = self.engine.images.send(FindPull(request)).await?;
-        let answer = pull.send(JoinPull(progress)).await?;
+        let answer = self.engine.images.send(Pull(request, progress)).await??;
         answer.map_err(|(kind, message)| EngineError::Image { kind, message })
     }
 
