@@ -1,7 +1,7 @@
 //! From files of the Compose Specification to the objects of a stack.
 //!
 //! Pure: files and variables come in through [`Input`], and nothing here knows the cluster. Every key is honoured, or
-//! refused with its file and line. [`load`] makes one tree of all files, and [`convert`] makes specs of that tree.
+//! refused with its file and line. `load` makes one tree of all files, and `convert` makes specs of that tree.
 
 mod build;
 mod container;
