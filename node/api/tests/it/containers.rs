@@ -222,7 +222,11 @@ async fn followers_that_hang_up_are_let_go() {
     let before = descriptors();
     for _ in 0..5 {
         // It follows until it is killed.
-        let line = format!("timeout 0.5 {client} logs -f quiet || true");
+        let line = format!(
+            "out=$(mktemp); {client} logs -f quiet >$out & \
+             for i in $(seq 600); do [ -s $out ] && break; sleep 0.05; done; \
+             kill $!; wait; cat $out; rm $out"
+        );
         assert_eq!(server.docker_shell(&line).await, "ready\n");
     }
     server.docker_shell(&format!("timeout -s KILL 0.5 {client} attach quiet || true")).await;
