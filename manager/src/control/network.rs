@@ -180,14 +180,6 @@ fn removable(state: &State, id: NetworkId) -> Result<&Network, Failure> {
     if !publishers.is_empty() {
         return refuse(format!("the published ports of {publishers}: remove them first"));
     }
-    let is_user = |service: &&Arc<Service>| {
-        !service.pending_delete
-            && service.spec.task.local_networks.iter().any(|it| it.network_id == id)
-    };
-    let users = names("service", state.services().filter(is_user).map(|it| &it.spec.name));
-    if !users.is_empty() {
-        return refuse(format!("{users}: remove them first"));
-    }
     let (leaving, staying): (Vec<_>, Vec<_>) =
         state.services_in(id).partition(|service| service.pending_delete);
     if !staying.is_empty() {
@@ -389,9 +381,6 @@ fn view(state: &State, network: &Network) -> NetworkView {
         leases: state.leases_in(network.id).map(|lease| (**lease).clone()).collect(),
         services: state
             .services_in(network.id)
-            .chain(state.services().filter(|it| {
-                it.spec.task.local_networks.iter().any(|own| own.network_id == network.id)
-            }))
             .filter(|service| !service.pending_delete)
             .map(|service| (service.id, service.spec.name.clone(), vip(service)))
             .collect(),

@@ -52,6 +52,7 @@ impl Indexed for Service {
     fn indexed_like(&self, before: &Self) -> bool {
         self.pending_delete == before.pending_delete
             && self.spec.task.networks == before.spec.task.networks
+            && self.spec.task.local_networks == before.spec.task.local_networks
             && self.vips == before.vips
             && self.ports == before.ports
     }
@@ -105,11 +106,8 @@ fn check_service_addresses(state: &State, service: &Service) -> Result<(), Rejec
     if service.pending_delete {
         return Ok(());
     }
-    for attachment in &service.spec.task.networks {
-        if state.network(attachment.network_id).is_none() {
-            let key = ObjectKey::Network(attachment.network_id);
-            return Err(Rejection::NotFound(key));
-        }
+    if let Some(id) = named_networks(service).find(|id| state.network(*id).is_none()) {
+        return Err(Rejection::NotFound(ObjectKey::Network(id)));
     }
     for port in &service.ports {
         let mut others = state
@@ -154,6 +152,11 @@ fn check_vip(state: &State, service: &Service, vip: &ServiceVip) -> Result<(), S
 
 /// The networks that a service names or has a virtual address in.
 fn networks_of(service: &Service) -> BTreeSet<NetworkId> {
-    let named = service.spec.task.networks.iter().map(|it| it.network_id);
-    named.chain(service.vips.iter().map(|vip| vip.network_id)).collect()
+    named_networks(service).chain(service.vips.iter().map(|vip| vip.network_id)).collect()
+}
+
+fn named_networks(service: &Service) -> impl Iterator<Item = NetworkId> {
+    let task = &service.spec.task;
+    let overlays = task.networks.iter().map(|it| it.network_id);
+    overlays.chain(task.local_networks.iter().map(|it| it.network_id))
 }
