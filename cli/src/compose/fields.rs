@@ -36,7 +36,7 @@ const REFUSED: &[(&str, &str)] = &[
     ("aux_addresses", "keep addresses free with `ip_range`"),
     ("selinux", "SELinux is not supported"),
     (
-        "annotations runtime provider models pull_refresh_after interface_name priority gw_priority subpath recursive",
+        "annotations runtime provider models pull_refresh_after interface_name priority gw_priority",
         "services have no such setting",
     ),
 ];

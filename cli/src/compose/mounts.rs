@@ -74,6 +74,7 @@ fn mount(
             }
             let mut volume = fields.part("volume")?;
             options["NoCopy"] = volume.read("nocopy", read::flag)?;
+            options["Subpath"] = volume.read("subpath", read::text)?;
             for (key, value) in crate::json::fields(&volume.read("labels", read::pairs)?) {
                 options["Labels"][key] = value.clone();
             }

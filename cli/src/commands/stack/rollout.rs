@@ -253,15 +253,21 @@ impl<'a> Rollout<'a> {
                 matches!(text(&before["UpdateStatus"]["State"]), "" | "updating" | "completed");
             let is_same = entry.same_as.is_some_and(|it| it["Spec"] == before["Spec"]);
             if is_same && is_well && !renews && auth.is_none() {
-                return Ok(Attempt::Done((task.clone(), Value::Null)));
+                return Ok(Attempt::Done(None));
             }
             let version = number(&before["Version"]["Index"]);
             let call =
                 client.post(&["services", &entry.id, "update"]).query(&[("version", version)]);
             let answer = call.body(&spec).registry_auth(auth.clone()).json::<Value>().await;
-            Attempt::of(version, answer.map(|mut answer| (task.clone(), answer["Warnings"].take())))
+            Attempt::of(
+                version,
+                answer.map(|mut answer| Some((task.clone(), answer["Warnings"].take()))),
+            )
         });
-        let (task, warnings) = updated.await.map_err(failed("update it from", &service.place))?;
+        let written = updated.await.map_err(failed("update it from", &service.place))?;
+        let Some((task, warnings)) = written else {
+            return Ok(Sent { id: entry.id.clone(), is_renewed: false, warnings: Value::Null });
+        };
         let is_renewed = read().await?["Spec"]["TaskTemplate"] != task;
         Ok(Sent { id: entry.id.clone(), is_renewed, warnings })
     }
