@@ -174,6 +174,7 @@ fn root_secrets_log_in_to_git_and_web_servers() {
         fails 'git fetch' shoal build --secret id=GIT_AUTH_TOKEN.elsewhere,env=TOKEN $url/repo.git
         shoal build -t built --secret id=GIT_AUTH_TOKEN,env=TOKEN --build-arg BUILDKIT_CONTEXT_KEEP_GIT_DIR=1 $url/repo.git#v1
         within 'test -e /app/.git/refs/tags/v1 && ! grep -ri -e hush -e authorization /app'
+        fails 'use true or false' shoal build "$url/repo.git?submodules=yes"
         fails 'not its checksum' shoal build --secret id=GIT_AUTH_TOKEN,env=TOKEN "$url/repo.git?checksum=000000000"
         steps "ADD $url/repo.git /r" "ADD $url/file /"
         fails 401 build --secret id=GIT_AUTH_HEADER.127.0.0.1:8000,env=HEADER

@@ -41,8 +41,9 @@ fn server(url: &str) -> Option<&str> {
     rest.split(['/', '?', '#']).next()?.rsplit('@').next()
 }
 
-pub(crate) fn is_on(text: &str) -> bool {
-    matches!(text, "1" | "true" | "True" | "TRUE")
+pub(crate) fn switch(name: &str, text: &str) -> Result<bool> {
+    let wrong = || invalid(format!("invalid value `{text}` for `{name}`: use true or false"));
+    shoal_engine::parse_bool(text).ok_or_else(wrong)
 }
 
 /// Writes the body of a URL to a new file, and returns its digest. The names of the secrets are BuildKit's.
@@ -221,8 +222,8 @@ impl<'a> Address<'a> {
                 ("tag", name) => it.revision = format!("refs/tags/{name}"),
                 ("subdir", path) => it.folder = path,
                 ("checksum" | "commit", start) => it.checksum = start,
-                ("keep-git-dir", on) => it.keeps_git_dir = Some(is_on(on)),
-                ("submodules", on) => it.has_submodules = is_on(on),
+                (name @ "keep-git-dir", on) => it.keeps_git_dir = Some(switch(name, on)?),
+                (name @ "submodules", on) => it.has_submodules = switch(name, on)?,
                 _ => {
                     return Err(invalid(format!(
                         "`{option}` is not supported in a git URL: use ref, branch, tag, subdir, checksum, keep-git-dir or submodules"

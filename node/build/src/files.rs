@@ -72,7 +72,7 @@ impl<'a> Fetcher<'a> {
             let keep = self.options.and_then(|options| options.args.get(KEEP_GIT_DIR));
             let clone = fetch::Cloning {
                 asker: fetch::Asker::Client,
-                keeps_git_dir: keep.is_some_and(|text| fetch::is_on(text)),
+                keeps_git_dir: keep.map_or(Ok(false), |text| fetch::switch(KEEP_GIT_DIR, text))?,
                 secrets: self.secrets(),
             };
             let root = clone.run(&format!("{scheme}{url}"), &dir.0).await?.root.into();

@@ -97,7 +97,7 @@ pub use requests::{
     ListFilter, LogEntry, LogOptions, OutputChunk, PathStat, Pruned, RemoveOptions,
     STOP_TIMEOUT_DEFAULT, StdStream, VolumeCreate, WaitCondition, WaitResult,
 };
-pub use security::Security;
+pub use security::{Security, parse_bool};
 pub use shoal_runtime::{EndWatch, parcel};
 pub use size::parse_size;
 pub use stdio::{AttachStreams, Input, Log, Output};

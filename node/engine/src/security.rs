@@ -94,7 +94,8 @@ fn has_apparmor() -> bool {
         .is_ok_and(|text| text.starts_with(b"Y"))
 }
 
-fn parse_bool(text: &str) -> Option<bool> {
+/// Reads a boolean as Go does, and so as Docker does.
+pub fn parse_bool(text: &str) -> Option<bool> {
     match text {
         "1" | "t" | "T" | "true" | "True" | "TRUE" => Some(true),
         "0" | "f" | "F" | "false" | "False" | "FALSE" => Some(false),
