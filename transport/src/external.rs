@@ -12,6 +12,7 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use serde_json::{Value, json};
 use shoal_model::Timestamp;
 use shoal_model::cluster::ExternalCa;
+use shoal_model::error::printable;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -148,8 +149,7 @@ fn certificate_in(answer: &[u8]) -> Result<Vec<u8>, ExternalError> {
     let certificate = body["result"]["certificate"].as_str().unwrap_or_default();
     CertificateDer::from_pem_slice(certificate.as_bytes()).map(|der| der.to_vec()).map_err(|_| {
         let words = body["errors"][0]["message"].as_str().or(head.lines().next());
-        let words = words.unwrap_or("no answer").chars().filter(|it| !it.is_control());
-        ExternalError::Refused(words.take(COMPLAINT_CHARS_MAX).collect())
+        ExternalError::Refused(printable(words.unwrap_or("no answer"), COMPLAINT_CHARS_MAX))
     })
 }
 

@@ -12,8 +12,8 @@ use shoal_model::secret::{OnChange, Revision, SecretKind};
 use shoal_model::{Meta, Secret, Service, ServiceId, TaskState, Timestamp, codec};
 use std::collections::BTreeSet;
 
-/// A secret and its services are written in one command, which holds 4 MiB. The rest is for its framing.
-const UPDATE_BYTES_MAX: usize = (4 << 20) - (64 << 10);
+/// A secret and its services are written in one command. The rest of it is for its framing.
+const UPDATE_BYTES_MAX: usize = crate::raft::COMMAND_BYTES_MAX - (64 << 10);
 
 impl Handler for ListSecrets {
     async fn handle(self, call: Call<'_>) -> Result<Vec<Secret>, Failure> {

@@ -94,7 +94,7 @@ impl Forecast {
         }
         for (id, fewest) in &mut self.serving_min {
             let tasks = self.state.tasks_by_service(*id);
-            let serves = |it: &&Arc<Task>| it.desired == TaskState::Running && it.status.ready;
+            let serves = |it: &&Arc<Task>| crate::netfeed::in_rotation(&self.state, it);
             *fewest = (tasks.filter(serves).count() as u64).min(*fewest);
         }
         let unseen = std::mem::take(&mut self.unseen).into_iter();

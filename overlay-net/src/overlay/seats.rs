@@ -192,7 +192,7 @@ pub(super) async fn take(netlink: &Handle, options: &OverlayOptions) -> Result<S
 /// Whether the member has the first seat, and no mesh device that outlived its daemon.
 pub(super) async fn starts_afresh(netlink: &Handle, options: &OverlayOptions, seat: Seat) -> bool {
     let mesh = LinkNames::of(&options.instance).mesh;
-    seat.0 == 0 && links::all(netlink).await.is_ok_and(|all| !all.iter().any(|it| it.name == mesh))
+    seat.0 == 0 && matches!(links::index_of(netlink, &mesh).await, Ok(None))
 }
 
 /// Whether another node advertises an address of this machine. Only then is it worth looking for siblings.

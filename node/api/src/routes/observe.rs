@@ -29,7 +29,7 @@ pub(super) fn routes() -> Router<Api> {
 async fn stats(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
     if params.flag_or("stream", true) && params.flag("one-shot") {
         let text = "cannot have stream=true and one-shot=true";
-        return Err(crate::error::ApiError::new(http::StatusCode::BAD_REQUEST, text));
+        return Err(ApiError::bad_request(text));
     }
     let info = api.engine.inspect(&id).await?;
     let id = info.id.to_string();
