@@ -207,6 +207,8 @@ pub fn unwell(world: &World) -> Vec<String> {
         } else if service.spec.schedule.is_none() && !is_filled(&service.spec.mode, &tasks, world) {
             let mode = &service.spec.mode;
             unwell.push(format!("{name} should be {mode:?}: {}", describe(world, &tasks)));
+        } else if service.spec.schedule.is_some() && service.runs.log.is_empty() {
+            unwell.push(format!("{name} has never run"));
         }
     }
     unwell.extend(strays(world, state));

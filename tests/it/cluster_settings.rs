@@ -69,6 +69,7 @@ fn root_raft_settings_and_the_data_path_outlive_a_damaged_record() {
 #[test]
 fn root_each_node_makes_its_own_instance_of_a_bridge_of_the_cluster() {
     let script = r#"
+        refused "data path's address" docker swarm init --data-path-addr 0.0.0.0
         docker swarm init
         create() { docker service create -d --no-resolve-image --name $1 --stop-signal KILL "${@:2}" busybox sh -c 'echo hello >/tmp/index.html; httpd -f -h /tmp'; }
         docker network create --config-only --subnet 10.66.0.0/24 here

@@ -81,14 +81,27 @@ fn attach_misses_nothing() {
     });
 }
 
+/// A container with `--rm` and an anonymous volume.
+fn removing_itself() -> shoal_engine::ContainerConfig {
+    let mut config = shell("exit 3");
+    config.host.auto_remove = true;
+    config.volumes.insert("/scratch".to_owned());
+    config
+}
+
+/// Starts a container and waits for an event. Unlike `wait`, that does not hasten its removal.
+async fn start_until(engine: &shoal_engine::EngineHandle, name: &str, action: &str) {
+    let mut events = engine.events(Default::default()).await.unwrap();
+    engine.start_container(name).await.unwrap();
+    let seen = async { while events.next().await.unwrap().unwrap().action != action {} };
+    tokio::time::timeout(Duration::from_secs(60), seen).await.expect(action);
+}
+
 fn auto_remove() {
     block_on(async {
         let site = Site::new();
         let engine = site.engine_with_image().await;
-        let mut config = shell("exit 3");
-        config.host.auto_remove = true;
-        config.volumes.insert("/scratch".to_owned());
-        let id = engine.create(None, config).await.unwrap().id.to_string();
+        let id = engine.create(None, removing_itself()).await.unwrap().id.to_string();
         let removed = engine.wait_begin(&id, WaitCondition::Removed).await.unwrap();
         engine.start_container(&id).await.unwrap();
         assert_eq!(removed.await.exit_code, 3);
@@ -104,30 +117,18 @@ fn auto_remove_unwatched() {
     block_on(async {
         let site = Site::new();
         let engine = site.engine_with_image().await;
-        let mut config = shell("exit 3");
-        config.host.auto_remove = true;
-        config.volumes.insert("/scratch".to_owned());
-        let id = engine.create(None, config).await.unwrap().id.to_string();
+        let id = engine.create(None, removing_itself()).await.unwrap().id.to_string();
         let begun = std::time::Instant::now();
-        engine.start_container(&id).await.unwrap();
-        while engine.inspect(&id).await.is_ok() {
-            assert!(begun.elapsed().as_secs() < 60, "the container is never removed");
-            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-        }
+        start_until(&engine, &id, "destroy").await;
+        assert_eq!(engine.inspect(&id).await.unwrap_err().kind(), ErrorKind::NotFound);
         // A lower bound: a slow machine only adds to it.
         assert!(begun.elapsed().as_millis() >= 490, "an SDK had no time to ask for the log");
         assert!(engine.volume_list(Default::default()).await.unwrap().is_empty());
 
         // Its name is free for the next one as soon as it has ended.
-        let mut config = shell("true");
-        config.host.auto_remove = true;
         for _ in 0..2 {
-            engine.create(Some("job".to_owned()), config.clone()).await.unwrap();
-            engine.start_container("job").await.unwrap();
-            while engine.inspect("job").await.is_ok_and(|info| info.state.status.is_active()) {
-                assert!(begun.elapsed().as_secs() < 60, "the container never ends");
-                tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-            }
+            engine.create(Some("job".to_owned()), removing_itself()).await.unwrap();
+            start_until(&engine, "job", "die").await;
         }
         engine.stop("job", None, None).await.unwrap_err();
         assert_eq!(engine.inspect("job").await.unwrap_err().kind(), ErrorKind::NotFound);
