@@ -91,7 +91,9 @@ fn removing_itself() -> shoal_engine::ContainerConfig {
 
 /// Starts a container and waits for an event. Unlike `wait`, that does not hasten its removal.
 async fn start_until(engine: &shoal_engine::EngineHandle, name: &str, action: &str) {
-    let mut events = engine.events(Default::default()).await.unwrap();
+    let filters = [("type".to_owned(), vec!["container".to_owned()])].into();
+    let filter = shoal_engine::EventFilter { filters, ..Default::default() };
+    let mut events = engine.events(filter).await.unwrap();
     engine.start_container(name).await.unwrap();
     let seen = async { while events.next().await.unwrap().unwrap().action != action {} };
     tokio::time::timeout(Duration::from_secs(60), seen).await.expect(action);
