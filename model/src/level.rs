@@ -26,6 +26,9 @@ pub const STEERING: u32 = 3;
 /// From this level on, a service remembers which objects its spec was sent without.
 pub const LEFT_OUT: u32 = 3;
 
+/// From this level on, the resolvers of all nodes answer with a TTL of zero.
+pub const UNCACHED_NAMES: u32 = 3;
+
 /// The level does not rise while any node has this label, whatever its value.
 pub const HOLD_LABEL: &str = "shoal.hold-feature-level";
 

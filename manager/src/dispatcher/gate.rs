@@ -3,8 +3,8 @@
 //!
 //! A task leaves rotation with the entry that marks it for stopping. Its own node is notified when every node with a
 //! live lease has applied that version of the networks, or when the leases of those that have not are over: a node
-//! without a lease refuses by itself what it can't confirm. Names live on in clients for their time to live, so a task
-//! that is found by name alone waits that much longer.
+//! without a lease refuses by itself what it can't confirm. A client that has just looked a name up still has to connect,
+//! so a task that is found by name alone waits a little longer.
 //!
 //! The set of held tasks is derived from the store, so a new leader holds the same tasks and restarts the wait.
 
@@ -14,7 +14,7 @@ use crate::netfeed::{is_lost, is_reachable};
 use crate::store::{Change, Entity, State};
 use shoal_model::command::ObjectKey;
 use shoal_model::spec::EndpointMode;
-use shoal_model::{ClusterSpec, NodeId, Task, TaskId, TaskState, Version};
+use shoal_model::{ClusterSpec, NodeId, Task, TaskId, TaskState, Version, level};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -23,8 +23,11 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
-/// How long a client may use a name's answer.
-const NAME_TTL: Duration = Duration::from_secs(1);
+/// The time that a client has between an answer for a name and its connection.
+const LOOKUP_GRACE: Duration = Duration::from_millis(300);
+
+/// The TTL of the answers of nodes below [`level::UNCACHED_NAMES`].
+const OLD_NAME_TTL: Duration = Duration::from_secs(1);
 
 /// While tasks are held, this often is looked whether leases have ended.
 const LEASES_PERIOD: Duration = Duration::from_millis(50);
@@ -52,8 +55,8 @@ struct Held {
     version: Version,
     /// Every lease of now is over then.
     until: Instant,
-    /// It is found by name alone.
-    by_name: bool,
+    /// How long earlier DNS answers may lead to it.
+    rest: Duration,
     /// No new traffic is directed to the task; earlier DNS answers may be used until this time.
     rests_until: Option<Instant>,
 }
@@ -75,11 +78,15 @@ fn is_away(state: &State, task: &Task) -> bool {
     task.node_id.is_none_or(|node_id| is_lost(state, node_id))
 }
 
-fn found_by_name(state: &State, task: &Task) -> bool {
-    !task.endpoints.is_empty()
-        && state
-            .service(task.service_id)
-            .is_some_and(|service| service.spec.endpoint.mode == EndpointMode::DnsRoundRobin)
+fn rest(state: &State, task: &Task) -> Duration {
+    let mode = state.service(task.service_id).map(|service| service.spec.endpoint.mode);
+    if task.endpoints.is_empty() || mode != Some(EndpointMode::DnsRoundRobin) {
+        Duration::ZERO
+    } else if state.feature_level() < level::UNCACHED_NAMES {
+        OLD_NAME_TTL
+    } else {
+        LOOKUP_GRACE
+    }
 }
 
 fn lease(state: &State) -> Duration {
@@ -160,7 +167,7 @@ impl Gate {
                 node_id,
                 version: task.meta.version,
                 until: now.max(self.alone_from) + lease(state),
-                by_name: found_by_name(state, task),
+                rest: rest(state, task),
                 rests_until: None,
             });
             self.wake.notify_one();
@@ -182,8 +189,7 @@ impl Gate {
                 if !is_confirmed {
                     opened.overdue.insert(held.version);
                 }
-                let rest = if held.by_name { NAME_TTL } else { Duration::ZERO };
-                held.rests_until = Some(now + rest);
+                held.rests_until = Some(now + held.rest);
             }
             if held.rests_until.is_some_and(|until| now >= until) {
                 opened.tasks.push((held.node_id, *id));

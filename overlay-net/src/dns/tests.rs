@@ -256,7 +256,7 @@ fn shown(reply: &Reply) -> String {
         return "nothing".to_owned();
     }
     let words = answer.answers.iter().map(|record| {
-        assert_eq!(record.ttl, 1);
+        assert_eq!(record.ttl, 0);
         match &record.rdata {
             RData::A(a) => Ipv4Addr::from(a.address).to_string(),
             RData::AAAA(a) => Ipv6Addr::from(a.address).to_string(),
