@@ -2,7 +2,7 @@
 
 use crate::content::{BlobStage, Content, ContentError, StagedBlob};
 use crate::hash::Hasher;
-use flate2::{Compress, Crc, FlushCompress};
+use flate2::{Compress, FlushCompress};
 use shoal_model::digest::{Algorithm, Digest};
 use std::fs::File;
 use std::io;
@@ -106,8 +106,8 @@ fn block(file: &File, size: u64, number: usize, codec: Codec) -> io::Result<Bloc
 struct Joined {
     stage: BlobStage,
     plain: Hasher,
-    /// Only gzip has it.
-    checksum: Option<Crc>,
+    /// Only gzip has them: the CRC and the size of what went in, modulo 4 GiB.
+    checksum: Option<(u32, u32)>,
 }
 
 impl Joined {
@@ -115,22 +115,23 @@ impl Joined {
         if codec == Codec::Gzip {
             stage.write(&GZIP_HEADER)?;
         }
-        let checksum = (codec == Codec::Gzip).then(Crc::new);
+        let checksum = (codec == Codec::Gzip).then_some((0, 0));
         Ok(Self { stage, plain: Hasher::new(plain), checksum })
     }
 
     fn add(&mut self, block: Block) -> Result<(), ContentError> {
         self.plain.update(&block.plain);
-        if let Some(checksum) = &mut self.checksum {
-            checksum.update(&block.plain);
+        if let Some((sum, size)) = &mut self.checksum {
+            *sum = zlib_rs::crc32::crc32(*sum, &block.plain);
+            *size = size.wrapping_add(block.plain.len() as u32);
         }
         self.stage.write(&block.packed)
     }
 
     /// The result, and the digest of what went in.
     fn finish(mut self) -> Result<(StagedBlob, Digest), ContentError> {
-        if let Some(checksum) = self.checksum {
-            let [sum, size] = [checksum.sum(), checksum.amount()].map(u32::to_le_bytes);
+        if let Some((sum, size)) = self.checksum {
+            let [sum, size] = [sum, size].map(u32::to_le_bytes);
             self.stage.write(&[&DEFLATE_LAST_BLOCK[..], &sum, &size].concat())?;
         }
         Ok((self.stage.finish(), self.plain.finish()))
