@@ -7,6 +7,7 @@ use crate::hash::{Hasher, sha256};
 use shoal_model::digest::{Algorithm, Digest};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read};
+use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,6 +15,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Bytes read from a file at a time.
 pub(crate) const READ_BYTES: usize = 256 << 10;
+/// A blob that will be kept goes to the disk in pieces of this size.
+const WRITE_BACK_BYTES: u64 = 4 << 20;
 static ZEROS: [u8; 4096] = [0; 4096];
 /// Maximum bytes of a manifest or of an image configuration.
 pub const DOCUMENT_BYTES_MAX: u64 = 8 << 20;
@@ -149,6 +152,7 @@ impl Content {
             file,
             hasher: Hasher::new(algorithm),
             bytes: 0,
+            written_back: 0,
         })
     }
 
@@ -208,6 +212,7 @@ pub(crate) struct BlobStage {
     file: File,
     hasher: Hasher,
     bytes: u64,
+    written_back: u64,
 }
 
 impl BlobStage {
@@ -223,6 +228,14 @@ impl BlobStage {
         self.hasher.update(bytes);
         self.bytes += bytes.len() as u64;
         Ok(())
+    }
+
+    /// For a blob that will be synced: calls [`start_write_back`] whenever enough has gathered.
+    pub(crate) fn write_back(&mut self) {
+        if self.bytes - self.written_back >= WRITE_BACK_BYTES {
+            self.written_back = self.bytes;
+            start_write_back(&self.file);
+        }
     }
 
     pub(crate) fn finish(self) -> StagedBlob {
@@ -298,6 +311,12 @@ pub(crate) fn make_dir(path: &Path) -> Result<(), ContentError> {
         .mode(0o700)
         .create(path)
         .map_err(|err| ContentError::io("create", path, err))
+}
+
+/// Lets the disk work on a file now, so that a later sync has less to wait for. That sync also reports any failure.
+pub(crate) fn start_write_back(file: &File) {
+    // SAFETY: the descriptor is open, and the call takes no pointer.
+    unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
 }
 
 /// Makes renames in a directory durable.

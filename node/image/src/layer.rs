@@ -293,6 +293,7 @@ impl Intake {
         }
         if let Some(stage) = &mut self.stage {
             stage.write(&chunk)?;
+            stage.write_back();
         }
         if let Some(hasher) = &mut self.hasher {
             hasher.update(&chunk);

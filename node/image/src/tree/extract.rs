@@ -129,7 +129,8 @@ impl<'a> Extractor<'a> {
                 let file = openat(&parent.fd, name, flags, Mode::S_IRUSR | Mode::S_IWUSR)?;
                 // A set-group-ID directory has passed on its own group.
                 set_owner(&file, entry)?;
-                return write_file(data, file, entry).map(drop).map_err(|err| match err {
+                let file = std::fs::File::from(file);
+                return write_file(data, &file, entry).map(drop).map_err(|err| match err {
                     UnpackError::Write { err, .. } => err,
                     UnpackError::DiskFull { .. } => Errno::ENOSPC.into(),
                     other => malformed(chain(&other)),

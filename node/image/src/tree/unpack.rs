@@ -3,7 +3,7 @@
 //! The archive is hostile until proved otherwise: every path is confined (see `confined`), every count has a bound. Whiteouts become
 //! character devices 0/0, opaque directories get overlayfs' mark.
 
-use crate::content::is_disk_full;
+use crate::content::{is_disk_full, start_write_back};
 use crate::tree::confined::{self, Confined, DIRECTORY_PATHS_BYTES_MAX, is_type, is_whiteout};
 use crate::tree::tarball::{Entry, Kind, TarError, TarReader};
 use crate::tree::xattr::{OPAQUE_XATTR, set_portable, set_xattr};
@@ -27,6 +27,8 @@ pub const LAYER_FILE_BYTES_MAX: u64 = 128 << 30;
 pub const LAYER_BYTES_MAX: u64 = 512 << 30;
 /// Maximum number of hard links from one layer into those below.
 const LOWER_LINKS_MAX: usize = 4096;
+/// Smaller files wait for the layer's sync, which writes many of them in one request.
+const WRITE_BACK_BYTES_MIN: u64 = 128 << 10;
 
 /// Limits for one layer. The defaults are the constants of this module.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -181,7 +183,11 @@ impl Unpacker {
             }
             Kind::File => {
                 let file = self.replace(&dir, name, |dir| create(dir, name)).map_err(fail)?;
-                self.done.bytes += write_file(tar, file, entry)?;
+                let file = File::from(file);
+                self.done.bytes += write_file(tar, &file, entry)?;
+                if entry.size >= WRITE_BACK_BYTES_MIN {
+                    start_write_back(&file);
+                }
                 return Ok(());
             }
             Kind::HardLink => return self.hard_link(&dir, &path, entry),
@@ -369,10 +375,9 @@ fn open_dir_at(dir: &OwnedFd, name: &[u8]) -> io::Result<OwnedFd> {
 /// Copies the data of the current entry and sets everything else; returns the bytes of content.
 pub(crate) fn write_file(
     tar: &mut dyn BufRead,
-    file: OwnedFd,
+    mut file: &File,
     entry: &Entry,
 ) -> Result<u64, UnpackError> {
-    let mut file = File::from(file);
     let whole = [(0, entry.size)];
     let pieces = entry.sparse.as_deref().unwrap_or(&whole);
     let fail = |err| write_error(&entry.path, err);
@@ -397,7 +402,7 @@ pub(crate) fn write_file(
     if entry.sparse.is_some() {
         file.set_len(entry.size).map_err(fail)?;
     }
-    set_file_metadata(&file, entry).map_err(fail)?;
+    set_file_metadata(file, entry).map_err(fail)?;
     Ok(written)
 }
 
