@@ -31,6 +31,8 @@ struct Costs {
     wall: Series,
     cpu: Series,
     peak_kib: u64,
+    /// What a push left in the registry: less compression is faster.
+    sent_bytes: u64,
 }
 
 struct Bench {
@@ -92,10 +94,16 @@ async fn series(hosts: &Hosts, bytes: u64, times: usize) -> Result<()> {
     }
     println!("{} MB in {LAYERS} layers, commit of one; min / median / max", bytes / 1_000_000);
     for (operation, rows) in &bench.costs {
-        for (number, (name, Costs { wall, cpu, peak_kib })) in rows.iter().enumerate() {
+        for (number, (name, Costs { wall, cpu, peak_kib, sent_bytes })) in rows.iter().enumerate() {
             let ratio = if number == 0 { String::new() } else { rows[0].1.wall.ratio(wall) };
             let (cpu, peak) = (cpu.median(), peak_kib / 1024);
-            println!("{operation}, {name}: {wall}; processor {cpu:.2?}; peak {peak} MiB{ratio}");
+            let sent = match sent_bytes / 100_000 {
+                0 => String::new(),
+                tenths => format!("; sent {}.{} MB", tenths / 10, tenths % 10),
+            };
+            println!(
+                "{operation}, {name}: {wall}; processor {cpu:.2?}; peak {peak} MiB{sent}{ratio}"
+            );
         }
     }
     Ok(())
@@ -128,7 +136,7 @@ impl Bench {
     async fn time(&mut self, operation: &'static str, tool: &Tool, line: &str) -> Result<()> {
         let pushed = self.dir.join("5001");
         if pushed.exists() {
-            std::fs::remove_dir_all(pushed)?;
+            std::fs::remove_dir_all(&pushed)?;
         }
         ensure!(Command::new("sync").arg("-f").arg(&self.dir).status().await?.success(), "sync");
         if let Some(pid) = tool.daemon {
@@ -154,6 +162,11 @@ impl Bench {
         costs.wall.push(start.elapsed());
         costs.cpu.push(tool.cpu()? - before);
         costs.peak_kib = costs.peak_kib.max(peak);
+        if pushed.exists() {
+            let usage = Command::new("du").arg("-sb").arg(&pushed).output().await?.stdout;
+            let usage = String::from_utf8(usage)?;
+            costs.sent_bytes = usage.split('\t').next().unwrap_or_default().parse()?;
+        }
         Ok(())
     }
 }
