@@ -128,6 +128,9 @@ pub trait ClusterOps: Send + Sync + 'static {
     /// Where this node stands now. Called on many requests: it must be cheap.
     fn local(&self) -> LocalNode;
 
+    /// Waits, for a bounded time, while a daemon that has just started returns to its cluster.
+    async fn resumed(&self) {}
+
     /// Makes a cluster of this node. The API has checked that the node is in none.
     async fn init(&self, options: InitOptions) -> Result<NodeId, RpcError>;
 

@@ -39,6 +39,9 @@ const CONNECTIONS_MAX: u64 = 4096;
 const STOP_GRACE: Duration = Duration::from_secs(1);
 /// How long a stopping server waits for requests in progress. A `stop` with the default grace fits.
 const DRAIN_MAX: Duration = Duration::from_secs(11);
+/// The paths whose answers depend on the node's place in its cluster.
+const CLUSTER_PATHS: [&str; 9] =
+    ["configs", "info", "networks", "nodes", "secrets", "services", "shoal", "swarm", "tasks"];
 
 /// A server's settings and dependencies.
 pub struct ApiOptions {
@@ -56,6 +59,13 @@ pub struct ApiServer {
     listeners: Vec<Listener>,
     api: Api,
     visits: Option<Visits>,
+}
+
+/// Where a connection's requests go.
+#[derive(Clone)]
+struct Endpoints {
+    router: Router,
+    cluster: Arc<dyn ClusterOps>,
 }
 
 impl ApiServer {
@@ -89,7 +99,8 @@ impl ApiServer {
             self.listeners.iter().find_map(|listener| listener.path.clone()).unwrap_or_default(),
             self.api.stopping.clone(),
         );
-        let router = routes::router(self.api.clone());
+        let cluster = Arc::clone(&self.api.cluster);
+        let router = Endpoints { router: routes::router(self.api.clone()), cluster };
         let connections = Connections::new(connections_max());
         let tracker = TaskTracker::new();
         let builder = Arc::clone(&self.api.builder);
@@ -160,7 +171,7 @@ async fn serve_connection(
     stream: UnixStream,
     visitor: Option<Visitor>,
     admitted: Arc<Connection>,
-    router: Router,
+    router: Endpoints,
     parking: Arc<Parking>,
 ) {
     let socket = match stream.as_fd().try_clone_to_owned() {
@@ -229,7 +240,8 @@ async fn serve_connection(
     }
 }
 
-async fn answer(mut router: Router, visitor: Option<Visitor>, mut request: Request) -> Response {
+async fn answer(to: Endpoints, visitor: Option<Visitor>, mut request: Request) -> Response {
+    let Endpoints { mut router, cluster } = to;
     match ApiVersion::strip(request.uri_mut()) {
         Ok(version) => {
             request.extensions_mut().insert(version);
@@ -238,6 +250,10 @@ async fn answer(mut router: Router, visitor: Option<Visitor>, mut request: Reque
                 && let Err(err) = visitor.admit(uri.path()).await
             {
                 return err.into_response();
+            }
+            let first = request.uri().path().split('/').nth(1).unwrap_or_default();
+            if CLUSTER_PATHS.contains(&first) {
+                cluster.resumed().await;
             }
             crate::stream::typed_for(version, route(&mut router, request).await)
         }

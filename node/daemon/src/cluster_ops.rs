@@ -47,6 +47,10 @@ impl ClusterOps for Daemon {
         self.lifecycle.local()
     }
 
+    async fn resumed(&self) {
+        self.lifecycle.resumed().await;
+    }
+
     async fn init(&self, options: InitOptions) -> Result<NodeId, RpcError> {
         self.lifecycle.init(options).await
     }

@@ -160,7 +160,7 @@ async fn run(
         tracing::info!(addr = %server.addr(), "serving metrics");
         measuring = Some(tokio::spawn(server.serve(stop.clone())));
     }
-    // The API answers while the node finds its way back into its cluster.
+    // The API answers while the node finds its way back into its cluster. Requests about the cluster wait for that.
     let resuming = tokio::spawn(lifecycle.resume());
     tracing::info!(hosts = ?options.hosts, data_root = %options.engine.data_root.display(), "serving the API");
     let serving = tokio::spawn(server.with_visits(visits).serve(stop.clone()));

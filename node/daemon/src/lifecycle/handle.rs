@@ -19,12 +19,15 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// Wait before a node that could not return to its cluster tries it again; it doubles with each failure.
 const RETURN_RETRY_MIN: Duration = Duration::from_secs(1);
 /// Longest such wait.
 const RETURN_RETRY_MAX: Duration = Duration::from_secs(30);
+/// How long after the daemon's start requests wait for the node's return, as in Docker.
+const RETURN_WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// A node's place in a cluster. Clones steer the same node.
 #[derive(Clone)]
@@ -33,6 +36,9 @@ pub struct Lifecycle {
     /// Held during each transition.
     turn: Arc<Mutex<()>>,
     stopping: CancellationToken,
+    opened_at: Instant,
+    /// Cancelled once the first attempt to return has ended, well or not.
+    tried: CancellationToken,
 }
 
 impl std::fmt::Debug for Lifecycle {
@@ -59,7 +65,13 @@ impl Lifecycle {
             role_turn: Mutex::default(),
             role_turn_wanted: Default::default(),
         });
-        Self { node, turn: Arc::default(), stopping: CancellationToken::new() }
+        Self {
+            node,
+            turn: Arc::default(),
+            stopping: CancellationToken::new(),
+            opened_at: Instant::now(),
+            tried: CancellationToken::new(),
+        }
     }
 
     /// Returns to the cluster that the node was in, if any. Retries as long as the failure may pass by itself.
@@ -71,13 +83,21 @@ impl Lifecycle {
                 let node = this.node.clone();
                 let attempt =
                     this.run(Box::pin(async move { Ok(transitions::resume(&node).await) }));
-                if attempt.await != Ok(ControlFlow::Continue(())) {
+                let outcome = attempt.await;
+                this.tried.cancel();
+                if outcome != Ok(ControlFlow::Continue(())) {
                     return;
                 }
                 tokio::time::sleep(retry).await;
                 retry = (retry * 2).min(RETURN_RETRY_MAX);
             }
         })
+    }
+
+    /// Waits for the first attempt of [`Self::resume`], for a bounded time after the daemon's start.
+    pub(crate) async fn resumed(&self) {
+        let deadline = self.opened_at + RETURN_WAIT_MAX;
+        tokio::time::timeout_at(deadline, self.tried.cancelled()).await.unwrap_or_default();
     }
 
     /// Founds a cluster with this node as its manager.

@@ -119,6 +119,20 @@ async fn a_node_resumes_once_its_port_is_free() {
 }
 
 #[tokio::test]
+async fn requests_wait_for_a_restarted_manager() {
+    let host = Host::founded().await;
+    host.node.shutdown().await;
+    let host = Host::open(host.root, host.addr);
+    assert!(host.node.resumed().now_or_never().is_none());
+    let request = async {
+        host.node.resumed().await;
+        host.node.local()
+    };
+    let (local, ()) = tokio::join!(request, host.resume());
+    assert!(local.control_available, "{local:?}");
+}
+
+#[tokio::test]
 async fn a_stranded_manager_keeps_its_log_until_it_leaves_by_force() {
     let host = Host::founded().await;
     let nowhere = JoinOptions { remote_addrs: Vec::new(), ..host.invitation(Manager) };
