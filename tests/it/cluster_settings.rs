@@ -38,7 +38,16 @@ fn root_an_external_authority_signs_for_a_root_whose_key_the_managers_lack() {
             refused 'not a swarm manager' shoal -H unix://$worker swarm backup --key-file unused backup
             [ ! -e unused ]
             shoal -H unix://$worker leave; kill $signer; wait $signer || true
+            nodes=$(docker node ls -q | sort)
             refused 'no external CA signed' join
+            is "$nodes" eval 'docker node ls -q | sort'
+            # A service that fails after one certificate is enough for a join.
+            cfssl serve -port 8889 -ca root.pem -ca-key root.key -config config.json -tls-cert signer.pem -tls-key signer.key \
+                2>cfssl.log &
+            signer=$!
+            once() { socat TCP-LISTEN:8888,reuseaddr TCP:127.0.0.1:8889 & soon eval 'ss -tln | grep :8888'; join; }
+            soon eval 'ss -tln | grep :8889'; soon once
+            shoal -H unix://$worker leave; kill $signer; wait $signer || true
             # A survivor needs no new certificate.
             docker swarm init --force-new-cluster
             docker swarm leave --force; down

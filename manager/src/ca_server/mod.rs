@@ -1,6 +1,6 @@
 //! The certificate authority of the cluster: joining, re-admission, renewal.
 //!
-//! Certificates are issued by the leader, after everything that they rest on is committed: the use of the token, the
+//! The leader hands a certificate out after everything that they rest on is committed: the use of the token, the
 //! node object, its role. Any other manager passes a request on, once. A node is its key: re-admission and renewal find
 //! the node by the key that signed the request, and a node that was removed gets nothing.
 
@@ -131,55 +131,42 @@ impl CaServer {
     }
 
     /// Exchanges a token for a node object and its first certificate.
+    ///
+    /// The certificate is signed first and sent last, so a failure of the authority leaves no node behind and uses no
+    /// token up.
     pub(crate) async fn join(&self, request: &JoinRequest) -> Result<CertificateResponse, Failure> {
-        self.try_external(request).await?;
         let state = self.context.fresh_view().await?;
         let signing_request = parse_request(&request.signing_request_der)?;
-        let cluster = cluster_of(&state)?;
-        let (role, secret) = token_of(cluster, &request.secret)?;
-        if let Some(reason) = level::refusal(request.feature_level_max, state.feature_level()) {
-            return Err(Failure::new(ErrorCode::FailedPrecondition, reason));
-        }
         let digest = signing_request.public_key_digest();
-        let (node_id, role) = match node_of_key(&state, digest) {
-            // An earlier attempt has used the token, and ended before the node was in place: the same key is the same
-            // node.
-            Some(known) => (known.id, role_now(known)),
-            None => {
-                check_usable(secret, self.context.clock.now(), role)?;
-                let node_id = self.create_node(digest, role, request.availability).await?;
-                (node_id, role)
-            }
-        };
-        let subject = Subject { node_id, role, cluster_id: cluster.id };
+        let new_id = NodeId::from_bits(self.context.ids.bits());
+        let subject = admit(&state, request, digest, new_id, self.context.clock.now())?;
+        let signed = self.issue(&state, &subject, &signing_request).await?;
+        if subject.node_id != new_id {
+            return Ok(signed);
+        }
+        // An external authority takes its time: the token may have changed, or another attempt may have been faster.
+        let state = self.context.store.view();
+        let subject = admit(&state, request, digest, new_id, self.context.clock.now())?;
+        if subject.node_id != new_id {
+            return self.issue(&state, &subject, &signing_request).await;
+        }
+        self.create_node(new_id, digest, subject.role, request.availability).await?;
         // From here on a rotation of the root waits for this node. Before, it may have taken a step.
         let state = self.context.store.view();
-        self.issue(&state, &subject, &signing_request).await
-    }
-
-    /// An external authority first signs a certificate that nobody gets, so that its failure leaves no node behind and
-    /// uses no token up. A request that `join` refuses anyway does not reach it.
-    async fn try_external(&self, request: &JoinRequest) -> Result<(), Failure> {
-        let state = self.context.store.view();
-        let Ok(cluster) = cluster_of(&state) else { return Ok(()) };
-        let Ok((role, secret)) = token_of(cluster, &request.secret) else { return Ok(()) };
-        let is_external = cluster.external_cas_of(&cluster.root_ca).next().is_some();
-        if !is_external || check_usable(secret, self.context.clock.now(), role).is_err() {
-            return Ok(());
+        let cluster = cluster_of(&state)?;
+        if cluster.root_ca.certificate_der != signed.root_der {
+            return self.issue(&state, &subject, &signing_request).await;
         }
-        let signing_request = parse_request(&request.signing_request_der)?;
-        let node_id = NodeId::from_bits(self.context.ids.bits());
-        let subject = Subject { node_id, role: NodeRole::Worker, cluster_id: cluster.id };
-        self.issue(&state, &subject, &signing_request).await.map(drop)
+        Ok(response(&state, cluster, &subject, signed.certificate_der))
     }
 
     async fn create_node(
         &self,
+        id: NodeId,
         public_key_digest: [u8; 32],
         role: NodeRole,
         availability: Availability,
-    ) -> Result<NodeId, Failure> {
-        let id = NodeId::from_bits(self.context.ids.bits());
+    ) -> Result<(), Failure> {
         let node = new_node(id, public_key_digest, role, availability);
         let actions = vec![
             StoreAction::UseJoinToken { role },
@@ -194,7 +181,7 @@ impl CaServer {
             failure
         })?;
         tracing::info!(node_id = %id, %role, "node joined");
-        Ok(id)
+        Ok(())
     }
 
     /// A new certificate for the node whose key signed the request, with the role that it should have now.
@@ -270,15 +257,48 @@ impl CaServer {
         let (root, now) = (&cluster.root_ca, self.context.clock.now());
         let issuer = Issuer { cluster, root, caller: own.as_ref(), now };
         let certificate_der = issuer.issue(subject, request).await.map_err(not_issued)?;
-        Ok(CertificateResponse {
-            node_id: subject.node_id,
-            role: subject.role,
-            certificate_der,
-            root_der: cluster.root_ca.certificate_der.clone(),
-            managers: manager_peers(state),
-            data_path_port: cluster.spec.data_path_port,
-            other_root_der: cluster.trust().other_root_der,
-        })
+        Ok(response(state, cluster, subject, certificate_der))
+    }
+}
+
+/// Who a request may join as. A key that the cluster does not know gets `new_id`.
+fn admit(
+    state: &State,
+    request: &JoinRequest,
+    digest: [u8; 32],
+    new_id: NodeId,
+    now: Timestamp,
+) -> Result<Subject, Failure> {
+    let cluster = cluster_of(state)?;
+    let (role, secret) = token_of(cluster, &request.secret)?;
+    if let Some(reason) = level::refusal(request.feature_level_max, state.feature_level()) {
+        return Err(Failure::new(ErrorCode::FailedPrecondition, reason));
+    }
+    let (node_id, role) = match node_of_key(state, digest) {
+        // An earlier attempt has used the token, and ended before the node was in place: the same key is the same node.
+        Some(known) => (known.id, role_now(known)),
+        None => {
+            check_usable(secret, now, role)?;
+            (new_id, role)
+        }
+    };
+    Ok(Subject { node_id, role, cluster_id: cluster.id })
+}
+
+fn response(
+    state: &State,
+    cluster: &Cluster,
+    subject: &Subject,
+    certificate_der: Vec<u8>,
+) -> CertificateResponse {
+    CertificateResponse {
+        node_id: subject.node_id,
+        role: subject.role,
+        certificate_der,
+        root_der: cluster.root_ca.certificate_der.clone(),
+        managers: manager_peers(state),
+        data_path_port: cluster.spec.data_path_port,
+        other_root_der: cluster.trust().other_root_der,
     }
 }
 
