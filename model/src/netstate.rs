@@ -4,6 +4,7 @@
 //! concerns the node, then with changes; the node reports which version it has applied. From these answers the leader
 //! knows when a change is in force everywhere.
 
+use crate::codec::Added;
 use crate::network::{Endpoint, NetworkAttachment, ServiceVip, Subnets};
 use crate::spec::{EndpointMode, OnPartition, PortConfig};
 use crate::{ContainerId, NetworkId, NodeId, ServiceId, TaskId, Version};
@@ -145,6 +146,9 @@ pub struct NetNode {
     pub mesh: crate::network::MeshAddress,
     /// Passes packets on between nodes that can't reach each other: it is a manager.
     pub relay: bool,
+    /// Its control port and its bulk port, which containers must not reach.
+    #[serde(default, with = "Added::<3, 160>")]
+    pub daemon_ports: BTreeSet<u16>,
 }
 
 /// A network.

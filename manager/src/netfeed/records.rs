@@ -70,6 +70,7 @@ fn node(node: &Node) -> Option<NetNode> {
     }
     let machine = description.local_addresses.iter().copied();
     let machine_addrs = machine.chain(addrs.iter().map(SocketAddr::ip)).collect();
+    let daemon = description.control_addr.into_iter().chain(description.bulk_addr);
     Some(NetNode {
         id: node.id,
         name: node.display_name(),
@@ -79,6 +80,7 @@ fn node(node: &Node) -> Option<NetNode> {
         machine_addrs,
         mesh: node.mesh?,
         relay: node.manager.is_some(),
+        daemon_ports: daemon.map(|addr| addr.port()).collect(),
     })
 }
 

@@ -14,6 +14,7 @@ use crate::nft::{
     Rule, SetDefinition, SetValue, Side, Value, Verdict, interface,
 };
 use ipnet::IpNet;
+use shoal_model::netstate::NetNode;
 use shoal_model::netstate::{NetNetwork, NetState};
 use shoal_model::network::MeshAddress;
 use std::collections::{BTreeMap, BTreeSet};
@@ -514,18 +515,22 @@ fn beyond_network(names: &LinkNames) -> Vec<Rule> {
     rules
 }
 
+/// The UDP ports that a node has reported. Its bulk port may move while it runs.
+fn ports_of(node: &NetNode) -> BTreeSet<u16> {
+    node.addrs.iter().map(SocketAddr::port).chain(node.daemon_ports.iter().copied()).collect()
+}
+
 fn add_nodes(input: &PlanInput<'_>, sets: &mut Sets) {
-    let wireguard = input.own_node().into_iter().flat_map(|node| &node.addrs);
-    let ports = wireguard.map(SocketAddr::port);
+    let ports = input.own_node().into_iter().flat_map(ports_of);
     for port in ports.chain(input.daemon_ports.iter().copied()) {
         sets.put("daemon_ports", Range::one(port.to_be_bytes().to_vec()), None);
     }
     for node in input.state.nodes.values() {
         sets.put_address("mesh", IpAddr::V4(node.mesh.ipv4), None);
         sets.put_address("mesh", IpAddr::V6(node.mesh.ipv6), None);
-        let wireguard: BTreeSet<u16> = node.addrs.iter().map(SocketAddr::port).collect();
+        let reported = ports_of(node);
         for address in &node.machine_addrs {
-            for port in input.daemon_ports.union(&wireguard) {
+            for port in input.daemon_ports.union(&reported) {
                 let [high, low] = port.to_be_bytes();
                 let address = address.to_canonical();
                 let key = [octets(address), vec![high, low, 0, 0]].concat();

@@ -26,6 +26,7 @@ fn node(number: u8) -> NetRecord {
             ipv6: format!("fd99::{number:x}").parse().unwrap(),
         },
         relay: false,
+        daemon_ports: BTreeSet::from([40_000 + u16::from(number)]),
     })
 }
 
@@ -136,6 +137,17 @@ fn planned(records: &[NetRecord], suspects: &BTreeSet<NodeId>) -> Plan {
         mesh_mtu: MESH_MTU,
         narrow: &BTreeMap::new(),
     })
+}
+
+#[test]
+fn the_ports_that_nodes_report_are_closed_to_containers() {
+    let plan = planned(&[node(1), node(2)], &BTreeSet::new());
+    let has = |set: &str, key: &[u8]| plan.filter.sets[set].elements.keys().any(|it| it.key == key);
+    assert!(has("daemon_ports", &40_001_u16.to_be_bytes()));
+    let [high, low] = 40_002_u16.to_be_bytes();
+    assert!(!has("daemon_ports", &[high, low]));
+    assert!(has("guarded4", &[192, 0, 2, 2, high, low, 0, 0]));
+    assert!(!has("guarded4", &[192, 0, 2, 1, high, low, 0, 0]));
 }
 
 proptest! {

@@ -378,6 +378,7 @@ pub(crate) fn node(number: u8) -> NetNode {
             ipv6: format!("fd99::{number}").parse().unwrap(),
         },
         relay: false,
+        daemon_ports: BTreeSet::new(),
     }
 }
 
