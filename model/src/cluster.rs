@@ -99,8 +99,11 @@ impl RaftTicks {
 /// A `stop` task may overrun its lease by this, in milliseconds, before its replacement starts.
 pub const LEASE_MARGIN_MS: u64 = 1_000;
 
-/// Default of [`ClusterSpec::data_path_port`]: the usual port of WireGuard.
-pub const DEFAULT_DATA_PATH_PORT: u16 = 51_820;
+/// The [`ClusterSpec::data_path_port`] that a new cluster gets, as in Docker.
+pub const DEFAULT_DATA_PATH_PORT: u16 = 4_789;
+
+/// The port of a cluster without a [`ClusterSpec::data_path_port`]: older versions made those.
+pub const FORMER_DATA_PATH_PORT: u16 = 51_820;
 
 /// Default of [`ClusterSpec::address_pools`], as in Docker.
 pub const DEFAULT_ADDRESS_POOL: Ipv4Net =

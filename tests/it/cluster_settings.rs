@@ -57,6 +57,23 @@ fn root_an_external_authority_signs_for_a_root_whose_key_the_managers_lack() {
 }
 
 #[test]
+fn root_the_data_path_has_dockers_port_unless_docker_needs_it() {
+    let script = r#"
+        docker swarm init
+        is 4789 docker info -f '{{.Swarm.Cluster.DataPathPort}}'
+        soon eval 'ss -uln | grep ":4789 "'
+        # The first request after a restart waits for the manager.
+        down; up --wireguard userspace; docker node ls
+        docker swarm leave --force
+        mkdir -p /var/lib/docker/swarm; touch /var/lib/docker/swarm/docker-state.json
+        docker swarm init
+        soon eval 'ss -uln | grep ":4790 " && ! ss -uln | grep ":4789 "'
+        docker swarm leave --force; down
+    "#;
+    play(&[START, script].concat());
+}
+
+#[test]
 fn root_raft_settings_and_the_data_path_outlive_a_damaged_record() {
     let script = r#"
         refused 'at least four times' eval "api /swarm/init '{\"Spec\":{\"Raft\":{\"HeartbeatTick\":3}}}'; false"

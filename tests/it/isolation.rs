@@ -11,7 +11,7 @@ const SERVED: u16 = 8080;
 /// Where the test itself listens on every host.
 const OPEN_ON_HOSTS: u16 = 7777;
 /// Control, bulk and WireGuard ports of a daemon.
-const DAEMON_PORTS: [u16; 3] = [2377, 2378, 51820];
+const DAEMON_PORTS: [u16; 3] = [2377, 2378, 4789];
 /// Datagrams of one probe.
 const PROBES: usize = 5;
 

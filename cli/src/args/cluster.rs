@@ -113,7 +113,7 @@ pub(crate) struct InitArgs {
     /// Prefix length of subnets allocated from the pool (default 24)
     #[arg(long = "default-addr-pool-mask-length", value_name = "LENGTH")]
     pub(crate) subnet_length: Option<u8>,
-    /// UDP port of WireGuard on all nodes (default 51820)
+    /// UDP port of WireGuard on all nodes (default 4789)
     #[arg(long, value_name = "PORT")]
     pub(crate) data_path_port: Option<u16>,
     /// Address pool for the nodes' mesh addresses (default 10.255.0.0/16)

@@ -8,6 +8,7 @@ use crate::options::DaemonOptions;
 use async_trait::async_trait;
 use shoal_agent::{AgentHandle, NetworkSink, SinkError};
 use shoal_engine::{Attacher, EngineHandle};
+use shoal_model::cluster::DEFAULT_DATA_PATH_PORT;
 use shoal_model::control::request::{AttachContainer, DetachContainer};
 use shoal_model::control::{ControlRequest, Request, Response};
 use shoal_model::error::chain;
@@ -22,7 +23,7 @@ use shoal_overlay_net::{
     WireGuardChoice,
 };
 use shoal_transport::{CallError, Connector, Expect, call};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::MissedTickBehavior;
@@ -31,6 +32,8 @@ use tokio::time::MissedTickBehavior;
 const ROUTES_PERIOD: Duration = Duration::from_secs(30);
 /// Longest time for one manager to answer a request for addresses.
 const ATTACH_DEADLINE: Duration = Duration::from_secs(5);
+/// Exists while this machine's Docker is in a swarm, whether it runs or not.
+const DOCKER_SWARM_STATE: &str = "/var/lib/docker/swarm/docker-state.json";
 
 /// Overlay settings from the daemon's command line.
 #[derive(Debug, Clone)]
@@ -65,7 +68,7 @@ impl OverlaySettings {
             run_root: self.run_root.clone(),
             exe: self.exe.clone(),
             wireguard: self.wireguard,
-            wireguard_port: self.wireguard_port.unwrap_or(mesh.port()),
+            wireguard_port: self.wireguard_port.unwrap_or_else(|| beside_docker(mesh.port())),
             advertise: mesh.ip(),
             spare_ports: if self.wireguard_port.is_some() { 0 } else { SEATS_MAX.into() },
             daemon_ports,
@@ -103,6 +106,20 @@ impl OverlaySettings {
         }
         with(Some(overlay))
     }
+}
+
+/// Leaves Swarm's port to Swarm. After a reboot Docker may start later, and it can't take another one.
+fn beside_docker(port: u16) -> u16 {
+    if port != DEFAULT_DATA_PATH_PORT || !Path::new(DOCKER_SWARM_STATE).exists() {
+        return port;
+    }
+    tracing::warn!(
+        port,
+        next = port + 1,
+        "Docker is in a swarm on this machine, so WireGuard takes the next port: open that in the \
+         firewall, or choose one with `--wireguard-port`"
+    );
+    port + 1
 }
 
 pub(super) struct KernelOverlay {
