@@ -58,12 +58,44 @@ fn root_members_on_neighbouring_ports_form_a_cluster_with_another_host() {
             refused '' on 1 exec $(task 1) timeout 0.5 wget -qO- $(address 3 apart other)
             soon on 1 net check
             on 2 network inspect -v net | grep '"web"'
+            # The first member's bulk port has moved, and is closed to containers there too.
+            moved=$(sed -n '/made way/{s/.*port=//p;q}' daemon.log)
+            soon eval "nft list ruleset | grep -A5 'set daemon_ports' | grep -w ${moved:?}"
 
             # A member that leaves takes only its own routes and rules along.
             on 2 leave; soon is 'm1 m3 worker1' answers $far:8080; soon sees 3 4
         "#;
         play(test, &(places + script)).await;
     });
+}
+
+#[test]
+#[ignore = "seven daemons take half a minute"]
+fn root_seven_members_share_a_network_namespace() {
+    let script = r#"
+        member 1; on 1 init --advertise-addr 127.0.0.1
+        on 1 swarm update --label-add shoal.down-limit=60s
+        for n in 2 3 4 5 6 7; do member $n; done
+        # They race for seats and ports.
+        for n in 2 3 4 5 6 7; do
+            role=worker; [ $n -gt 3 ] || role=manager
+            on $n join --token $(on 1 join-token -q $role) --advertise-addr 127.0.0.1 127.0.0.1:2477 & joins[$n]=$!
+        done
+        for join in ${joins[@]}; do wait $join; done
+        on 1 network create -d overlay net
+        serve 1 --name web --mode global --network net -p 8080:80
+        address() { on $1 inspect -f '{{.NetworkSettings.Networks.net.IPAddress}}' $(task $1); }
+        sees() { is "[::ffff:$(address $1)]" who $1 $(address $2)/cgi-bin/who; }
+        everyone() { for n in $(seq 50); do curl -sS -m 2 127.0.0.1:8080 || return; done | sort -u | xargs; }
+        for n in 1 2 3 4 5 6 7; do soon sees $n $((n % 7 + 1)); soon who $n web; done
+        soon is 'm1 m2 m3 m4 m5 m6 m7' everyone
+        soon on 1 net check
+        refused '' grep 'a local process is using it' daemon.log
+
+        kill ${pid[1]}; wait ${pid[1]}; member 1; soon sees 1 7
+        on 7 leave; soon is 'm1 m2 m3 m4 m5 m6' everyone; soon sees 6 1
+    "#;
+    with_hosts(1, 0, &[], async |test| play(test, script).await);
 }
 
 #[test]

@@ -620,7 +620,9 @@ impl Rounds {
         worker: &Worker,
         state: &NetState,
     ) -> Result<(), OverlayError> {
-        self.crowded = seats::may_have_siblings(state, worker.options.node_id);
+        // The state lacks the nodes that share no network with this one, and one of them may hold a port.
+        self.crowded =
+            !self.taken_ports.is_empty() || seats::may_have_siblings(state, worker.options.node_id);
         if !self.crowded {
             self.siblings.clear();
             return Ok(());
@@ -656,13 +658,17 @@ impl Rounds {
             _ => return Err(OverlayError::Netd(NetdError::Confused)),
         };
         self.claimed = Some(claims);
-        for port in taken.difference(&self.taken_ports).filter(|_| self.siblings.is_empty()) {
+        let taken = Arc::new(taken);
+        let before = std::mem::replace(&mut self.taken_ports, Arc::clone(&taken));
+        if !self.crowded && !taken.is_empty() {
+            self.find_siblings(worker, state).await?;
+        }
+        for port in taken.difference(&before).filter(|_| self.siblings.is_empty()) {
             tracing::warn!(%port, "a published port is not served here: a local process is using it");
         }
-        for port in self.taken_ports.difference(&taken) {
+        for port in before.difference(&taken) {
             tracing::info!(%port, "a published port is no longer used by a local process");
         }
-        self.taken_ports = Arc::new(taken);
         Ok(())
     }
 
