@@ -70,11 +70,10 @@ fn root_members_on_neighbouring_ports_form_a_cluster_with_another_host() {
 }
 
 #[test]
-#[ignore = "seven daemons take half a minute"]
+#[ignore = "seven daemons take up to half a minute"]
 fn root_seven_members_share_a_network_namespace() {
     let script = r#"
         member 1; on 1 init --advertise-addr 127.0.0.1
-        on 1 swarm update --label-add shoal.down-limit=60s
         for n in 2 3 4 5 6 7; do member $n; done
         # They race for seats and ports.
         for n in 2 3 4 5 6 7; do

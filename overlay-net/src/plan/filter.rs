@@ -14,8 +14,7 @@ use crate::nft::{
     Rule, SetDefinition, SetValue, Side, Value, Verdict, interface,
 };
 use ipnet::IpNet;
-use shoal_model::netstate::NetNode;
-use shoal_model::netstate::{NetNetwork, NetState};
+use shoal_model::netstate::{NetNetwork, NetNode, NetState};
 use shoal_model::network::MeshAddress;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
