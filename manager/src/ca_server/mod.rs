@@ -1,6 +1,6 @@
 //! The certificate authority of the cluster: joining, re-admission, renewal.
 //!
-//! The leader hands a certificate out after everything that they rest on is committed: the use of the token, the
+//! The leader hands a certificate out after everything that it rests on is committed: the use of the token, the
 //! node object, its role. Any other manager passes a request on, once. A node is its key: re-admission and renewal find
 //! the node by the key that signed the request, and a node that was removed gets nothing.
 

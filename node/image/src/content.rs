@@ -15,8 +15,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Bytes read from a file at a time.
 pub(crate) const READ_BYTES: usize = 256 << 10;
-/// A blob that will be kept goes to the disk in pieces of this size.
-const WRITE_BACK_BYTES: u64 = 4 << 20;
+/// A large file that will be kept goes to the disk in pieces of this size.
+pub(crate) const WRITE_BACK_BYTES: u64 = 4 << 20;
 static ZEROS: [u8; 4096] = [0; 4096];
 /// Maximum bytes of a manifest or of an image configuration.
 pub const DOCUMENT_BYTES_MAX: u64 = 8 << 20;

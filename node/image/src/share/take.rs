@@ -1,7 +1,9 @@
 //! Takes in an image whose blobs arrive in any order. Each layer is unpacked as far as its blob is whole.
 
 use super::outline::Outline;
-use crate::content::{ContentError, READ_BYTES, TmpPath, sync_dir};
+use crate::content::{
+    ContentError, READ_BYTES, TmpPath, WRITE_BACK_BYTES, start_write_back, sync_dir,
+};
 use crate::hash::Hasher;
 use crate::image::Layer;
 use crate::index::{ImageRecord, Index, Standing};
@@ -82,9 +84,12 @@ impl Part {
         written.map_err(|err| ContentError::io("write", &self.path.0, err))
     }
 
-    /// Lets the first `bytes` be unpacked.
+    /// Lets the first `bytes` be unpacked. Blocks.
     pub fn mark_whole(&self, bytes: u64) {
-        self.whole.send_replace(bytes.min(self.bytes));
+        let before = self.whole.send_replace(bytes.min(self.bytes));
+        if before / WRITE_BACK_BYTES < bytes / WRITE_BACK_BYTES {
+            start_write_back(&self.file);
+        }
     }
 
     /// The bytes that were marked.

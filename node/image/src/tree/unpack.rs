@@ -3,7 +3,7 @@
 //! The archive is hostile until proved otherwise: every path is confined (see `confined`), every count has a bound. Whiteouts become
 //! character devices 0/0, opaque directories get overlayfs' mark.
 
-use crate::content::{is_disk_full, start_write_back};
+use crate::content::{WRITE_BACK_BYTES, is_disk_full, start_write_back};
 use crate::tree::confined::{self, Confined, DIRECTORY_PATHS_BYTES_MAX, is_type, is_whiteout};
 use crate::tree::tarball::{Entry, Kind, TarError, TarReader};
 use crate::tree::xattr::{OPAQUE_XATTR, set_portable, set_xattr};
@@ -395,6 +395,9 @@ pub(crate) fn write_file(
             let count = usize::try_from(left).unwrap_or(usize::MAX).min(data.len());
             file.write_all(&data[..count]).map_err(fail)?;
             tar.consume(count);
+            if left % WRITE_BACK_BYTES < count as u64 && left >= WRITE_BACK_BYTES {
+                start_write_back(file);
+            }
             left -= count as u64;
         }
         written += length;
