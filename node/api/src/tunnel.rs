@@ -3,6 +3,7 @@
 //! Both ends speak alike. A frame begins with a number of four bytes, big endian: [`END`], [`TAKEN`], or the length of
 //! the data that follows. A direction ends only with `END`, so a broken way never looks like the end of the data. A
 //! sender waits when [`WINDOW_FRAMES`] are not yet `TAKEN`, so a slow reader holds up nothing but its own tunnel.
+//! `END` is `TAKEN` too, and only then has a direction arrived whole.
 //! This format is frozen, like all others between nodes.
 
 use crate::buildkit::grpc::Connection;
@@ -24,11 +25,11 @@ pub(crate) const LINGER_MAX: Duration = Duration::from_secs(10);
 type Carrier = Box<dyn Connection>;
 type Plain<'a> = &'a mut dyn Connection;
 
-/// Joins `plain` to the other end of `carrier`, until both directions have ended.
+/// Joins `plain` to the other end of `carrier`, until both directions have arrived whole.
 ///
 /// # Errors
 /// The way broke, or `plain` did. The caller must let its peer know: what has arrived may be incomplete.
-/// `BrokenPipe` means that one side took no more while the other was still sending.
+/// `BrokenPipe` means that not all of the data was taken.
 pub fn relay(plain: Plain<'_>, carrier: Carrier) -> BoxFuture<'_, io::Result<()>> {
     Box::pin(async move {
         let (source, sink) = tokio::io::split(plain);
@@ -39,18 +40,29 @@ pub fn relay(plain: Plain<'_>, carrier: Carrier) -> BoxFuture<'_, io::Result<()>
         let mut receiving = pin!(receive(from_peer, queue, &window));
         let mut delivering = pin!(deliver(queued, sink, &to_peer));
         let mut sending = pin!(send(source, &to_peer, &window));
-        let (mut delivered, mut sent) = (None, None);
-        while !matches!((&delivered, &sent), (Some(_), Some(_)) | (_, Some(Err(_)))) {
+        let (mut delivered, mut sent, mut is_taken) = (None, None, false);
+        // An end that has failed waits for no `TAKEN`: its peer may have failed too.
+        while !matches!(
+            (&delivered, &sent, is_taken),
+            (Some(_), Some(_), true) | (Some(Err(_)), Some(_), _) | (_, Some(Err(_)), _)
+        ) {
             tokio::select! {
                 outcome = &mut delivering, if delivered.is_none() => delivered = Some(outcome),
                 outcome = &mut sending, if sent.is_none() => sent = Some(outcome),
+                _ = window.acquire_many(WINDOW_FRAMES as u32), if sent.is_some() && !is_taken => is_taken = true,
                 is_whole = &mut receiving => {
-                    match delivered {
-                        Some(outcome) => outcome?,
-                        None if is_whole => delivering.await?,
-                        None => tokio::time::timeout(LINGER_MAX, delivering).await??,
+                    let mut patience = pin!(tokio::time::sleep(LINGER_MAX));
+                    // Sending goes on, because it may hold the lock.
+                    while delivered.is_none() {
+                        tokio::select! {
+                            outcome = &mut delivering => delivered = Some(outcome),
+                            outcome = &mut sending, if sent.is_none() => sent = Some(outcome),
+                            () = &mut patience, if !is_whole => return Err(io::ErrorKind::TimedOut.into()),
+                        }
                     }
-                    return sent.unwrap_or_else(|| Err(io::ErrorKind::BrokenPipe.into()));
+                    delivered.transpose()?;
+                    let is_sent = sent.transpose()?.is_some() && window.available_permits() >= WINDOW_FRAMES;
+                    return if is_sent { Ok(()) } else { Err(io::ErrorKind::BrokenPipe.into()) };
                 }
             }
         }
@@ -105,7 +117,9 @@ async fn deliver(
 ) -> io::Result<()> {
     while let Some(data) = queued.recv().await {
         if data.is_empty() {
-            return sink.shutdown().await;
+            let ended = sink.shutdown().await;
+            tell(to_peer, &TAKEN.to_be_bytes()).await;
+            return ended;
         }
         sink.write_all(&data).await?;
         tell(to_peer, &TAKEN.to_be_bytes()).await;
@@ -188,6 +202,22 @@ mod tests {
             }
             let (_user, near) = end(near);
             assert!(near.await.unwrap().is_err(), "{sent:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_way_that_breaks_after_the_last_frame_is_an_error_unless_all_was_taken() {
+        for taken in 0..=2 {
+            let (near, mut far) = duplex(1000);
+            let (mut user, near) = end(near);
+            far.write_u32(END).await.unwrap();
+            user.write_u8(7).await.unwrap();
+            user.shutdown().await.unwrap();
+            // The byte in its frame, the end, and the answer to ours.
+            far.read_exact(&mut [0; 3 * HEAD_BYTES + 1]).await.unwrap();
+            far.write_all(&TAKEN.to_be_bytes().repeat(taken)).await.unwrap();
+            drop(far);
+            assert_eq!(near.await.unwrap().is_ok(), taken == 2, "{taken}");
         }
     }
 }
