@@ -18,7 +18,7 @@ use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::process::Command;
+use tokio::process::{Child, Command};
 
 /// Memory of each `git` process. A repository of a few kilobytes can name billions of files.
 const GIT_MEMORY_BYTES_MAX: u64 = 2 << 30;
@@ -251,7 +251,8 @@ async fn git(
         command.env(format!("GIT_CONFIG_KEY_{number}"), key);
         command.env(format!("GIT_CONFIG_VALUE_{number}"), value);
     }
-    command.args(args).current_dir(dir).process_group(0);
+    let group = Group::start().map_err(failed("run `/bin/sh` for `git`"))?;
+    command.args(args).current_dir(dir).process_group(group.id.as_raw());
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     // Other protocols read files of the host, or run programs.
     command.env("GIT_ALLOW_PROTOCOL", "http:https:git:ssh").env("GIT_TERMINAL_PROMPT", "0");
@@ -269,18 +270,16 @@ async fn git(
     unsafe { command.pre_exec(confine) };
     let mut child =
         command.spawn().map_err(failed("run `git`: install it on the daemon's machine"))?;
-    let mut group = KillOnDrop(child.id());
     let (output, errors) =
         tokio::join!(start_of(child.stdout.take()), start_of(child.stderr.take()));
     let status = child.wait().await.map_err(failed("wait for `git`"))?;
-    group.0.take();
     match status.success() {
         true => output,
         false => Err(invalid(format!("`git {}` failed: {:.2000}", args[0], errors?))),
     }
 }
 
-/// Bounds the calling process, and ends it with the daemon. Its helpers end when their server answers or times out.
+/// Bounds the calling process, and ends it with the daemon even if it has joined its [`Group`] too late.
 fn confine() -> io::Result<()> {
     setrlimit(Resource::RLIMIT_DATA, GIT_MEMORY_BYTES_MAX, GIT_MEMORY_BYTES_MAX)?;
     setrlimit(Resource::RLIMIT_FSIZE, LAYER_FILE_BYTES_MAX, LAYER_FILE_BYTES_MAX)?;
@@ -299,14 +298,27 @@ async fn start_of(pipe: Option<impl tokio::io::AsyncRead + Unpin>) -> Result<Str
     Ok(String::from_utf8_lossy(&start).trim().to_owned())
 }
 
-/// A process group.
-struct KillOnDrop(Option<u32>);
+/// A process group that is killed when this is dropped, or when the daemon dies. git's helpers do not end with git.
+struct Group {
+    id: Pid,
+    /// Waits for the end of a pipe that only the daemon holds. Until it is reaped, no other group can get the id.
+    _leader: Child,
+}
 
-impl Drop for KillOnDrop {
+impl Group {
+    fn start() -> io::Result<Self> {
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-c", "read -r line; kill -KILL 0"]).env_clear().process_group(0);
+        let leader =
+            shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
+        let id = leader.id().ok_or_else(|| io::Error::other("it has ended"))?;
+        Ok(Self { id: Pid::from_raw(id.cast_signed()), _leader: leader })
+    }
+}
+
+impl Drop for Group {
     fn drop(&mut self) {
-        if let Some(Err(err)) =
-            self.0.map(|id| killpg(Pid::from_raw(id.cast_signed()), Signal::SIGKILL))
-        {
+        if let Err(err) = killpg(self.id, Signal::SIGKILL) {
             tracing::debug!(%err, "git had ended already");
         }
     }

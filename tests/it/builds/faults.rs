@@ -131,6 +131,19 @@ fn root_ctrl_c_ends_every_process_of_a_build() {
     );
 }
 
+#[test]
+fn root_helpers_of_git_end_with_a_killed_daemon() {
+    host_script::play(
+        r#"
+        socat TCP-LISTEN:8000,fork,reuseaddr OPEN:/dev/null,ignoreeof >/dev/null 2>&1 & server=$!; trap 'kill $server' EXIT
+        callers() { ss -Htn state established dport 8000 | wc -l; }
+        soon eval 'ss -ltn | grep -q :8000'; up
+        printf 'FROM busybox\nADD http://127.0.0.1:8000/silent.git /\n' | DOCKER_BUILDKIT=0 docker build - &
+        soon is 1 callers; crash; soon is 0 callers
+        up; down"#,
+    );
+}
+
 /// A build with every kind of step, for a daemon that the script starts itself.
 const EVERY_STEP: &str = r#"
 export DOCKER_BUILDKIT=0; root=/var/lib/small; mkdir $root context; mount -t tmpfs -o size=200m small $root
