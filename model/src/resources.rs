@@ -66,8 +66,31 @@ pub fn generic_needs(reserved: &BTreeMap<String, u64>) -> BTreeMap<String, u64> 
     needs
 }
 
+/// One entry of [`generic_needs`], without making the map.
+pub fn generic_need(reserved: &BTreeMap<String, u64>, key: &str) -> u64 {
+    let named =
+        reserved.keys().filter(|it| it.split_once('=').is_some_and(|(kind, _)| kind == key));
+    reserved.get(key).copied().unwrap_or(0).saturating_add(named.count() as u64)
+}
+
 /// Whether `text` can be a kind. It becomes part of a variable's name.
 pub fn is_generic_kind(text: &str) -> bool {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./".contains(&byte);
     (1..=128).contains(&text.len()) && text.bytes().all(plain)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_named_unit_counts_for_itself_and_for_its_kind() {
+        let reserved = [("gpu", 2), ("gpu=a", 1), ("gpus", 5), ("ssd=x", 1)];
+        let reserved = BTreeMap::from(reserved.map(|(key, count)| (key.to_owned(), count)));
+        let all = generic_needs(&reserved);
+        for (key, need) in [("gpu", 3), ("gpu=a", 1), ("gpus", 5), ("ssd", 1), ("other", 0)] {
+            assert_eq!(generic_need(&reserved, key), need, "{key}");
+            assert_eq!(all.get(key).copied().unwrap_or(0), need, "{key}");
+        }
+    }
 }

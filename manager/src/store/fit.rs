@@ -4,7 +4,7 @@
 use super::state::State;
 use super::tasks::{holds_node, host_ports, slot_of};
 use shoal_model::level::{ALL_PLACEMENT_RULES, FEATURE_LEVEL};
-use shoal_model::resources::{GenericResource, generic_needs};
+use shoal_model::resources::{GenericResource, generic_need};
 use shoal_model::spec::PublishMode;
 use shoal_model::{Node, NodeId, Task, TaskState};
 use shoal_scheduler::{constraint, platform_matches};
@@ -85,14 +85,17 @@ fn check_generic_resources(
     node: &Node,
     without: Option<&Task>,
 ) -> Result<(), String> {
-    for (kind, wanted) in &generic_needs(&task.spec.generic_resources) {
+    let reserved = &task.spec.generic_resources;
+    let kinds_of_units = reserved.keys().filter_map(|key| Some(key.split_once('=')?.0));
+    for kind in kinds_of_units.chain(reserved.keys().map(String::as_str)) {
+        let wanted = generic_need(reserved, kind);
         let held = holders(state, node.id, without).map(|it| match kind.split_once('=') {
             Some(unit) => u64::from(
                 it.named_resources.iter().any(|(kind, name)| kind == unit.0 && name == unit.1),
             ),
-            None => generic_needs(&it.spec.generic_resources).get(kind).copied().unwrap_or(0),
+            None => generic_need(&it.spec.generic_resources, kind),
         });
-        if held.fold(*wanted, u64::saturating_add) > node.generic_count(kind) {
+        if held.fold(wanted, u64::saturating_add) > node.generic_count(kind) {
             return Err(format!("the node has less than {wanted} of `{kind}` free"));
         }
     }
