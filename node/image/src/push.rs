@@ -121,6 +121,28 @@ impl ImageStore {
     }
 }
 
+/// The manifest of `variant`, with these layers in their compressed form.
+pub(crate) fn packed_form(
+    manifest: &Stored,
+    variant: &Variant,
+    packed: &BTreeMap<Digest, Packed>,
+) -> Stored {
+    let (tar, separator) = match manifest.media_type {
+        DOCKER_MANIFEST => ("application/vnd.docker.image.rootfs.diff.tar", '.'),
+        _ => (crate::tree::compression::Compression::None.media_type(), '+'),
+    };
+    manifest.edited(&|json| {
+        let layers = json.get_mut("layers").and_then(Value::as_array_mut).into_iter().flatten();
+        for (layer, blob) in layers.zip(variant.blobs.iter().skip(1)) {
+            if let (Some(packed), true) = (packed.get(blob), layer.is_object()) {
+                layer["mediaType"] = format!("{tar}{separator}{}", packed.codec.name()).into();
+                layer["digest"] = packed.digest.to_string().into();
+                layer["size"] = packed.size.into();
+            }
+        }
+    })
+}
+
 struct Pusher<'a> {
     store: &'a ImageStore,
     image: &'a Image,
@@ -174,10 +196,7 @@ impl Pusher<'_> {
         let is_published = index.origin(&self.image.id).is_some()
             || index.digests.keys().any(|name| name.digest() == Some(&variant.digest));
         // Docker's manifests have no media type for zstd.
-        let (codec, separator) = match manifest.media_type {
-            DOCKER_MANIFEST => (Codec::Gzip, '.'),
-            _ => (self.codec, '+'),
-        };
+        let codec = if manifest.media_type == DOCKER_MANIFEST { Codec::Gzip } else { self.codec };
         let mut seen = BTreeSet::new();
         let mut work = Vec::new();
         for (at, blob) in variant.blobs.iter().enumerate().filter(|(_, blob)| seen.insert(*blob)) {
@@ -194,20 +213,7 @@ impl Pusher<'_> {
             return Ok(manifest);
         }
         self.remember_packed(packed.clone()).await?;
-        let tar = match manifest.media_type {
-            DOCKER_MANIFEST => "application/vnd.docker.image.rootfs.diff.tar",
-            _ => crate::tree::compression::Compression::None.media_type(),
-        };
-        Ok(manifest.edited(&|json| {
-            let layers = json.get_mut("layers").and_then(Value::as_array_mut).into_iter().flatten();
-            for (layer, blob) in layers.zip(&variant.blobs[1..]) {
-                if let (Some(packed), true) = (packed.get(blob), layer.is_object()) {
-                    layer["mediaType"] = format!("{tar}{separator}{}", codec.name()).into();
-                    layer["digest"] = packed.digest.to_string().into();
-                    layer["size"] = packed.size.into();
-                }
-            }
-        }))
+        Ok(packed_form(&manifest, variant, &packed))
     }
 
     /// Brings one blob into the repository, compressed if there is a codec.

@@ -1,9 +1,12 @@
 //! Writes images as one archive that is both an OCI layout and Docker's own format. Blobs stay as they were received.
+//! Under the digest that a push gave it, an image is written as it was sent.
 
 use crate::archive::{NAME_ANNOTATIONS, blob_name};
+use crate::compress::{Codec, compress};
 use crate::content::{Content, READ_BYTES};
 use crate::image::Image;
 use crate::manifest::OCI_INDEX;
+use crate::push::packed_form;
 use crate::store::{ImageStore, ResolveError};
 use crate::tree::{Entry, Kind, Sink, tar_stream};
 use crate::variants::{Stored, Variant, Variants};
@@ -13,6 +16,7 @@ use shoal_model::digest::Digest;
 use shoal_model::reference::Reference;
 use shoal_model::spec::Platform;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
 use std::io::{self, BufReader};
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -27,7 +31,11 @@ struct Saved {
     top: Stored,
     /// The manifest and the index that a name with a digest may point to.
     originals: Vec<Stored>,
+    repacked: Repacked,
 }
+
+/// Compressed layers that are not kept, each with the blob and the codec that make it again.
+type Repacked = BTreeMap<Digest, (Digest, Codec)>;
 
 type Archive = mpsc::Receiver<io::Result<Bytes>>;
 
@@ -76,14 +84,21 @@ impl ImageStore {
         let saved = selection.into_iter().map(|(id, names)| self.saved(&id, names, platforms));
         let saved = saved.collect::<Result<Vec<_>, _>>()?;
         let images = saved.iter().map(|one| one.image.clone()).collect();
-        let variants = saved.iter().flat_map(|one| &one.variants);
-        let blobs = variants.flat_map(|variant| variant.blobs.iter().chain([&variant.digest]));
-        let blobs: BTreeSet<_> = blobs.cloned().collect();
+        let mut blobs = BTreeSet::new();
+        for one in &saved {
+            for variant in &one.variants {
+                blobs.extend(variant.blobs.iter().cloned());
+                // The manifest of a push is not in the store. It is written with the lists.
+                blobs.extend(one.repacked.is_empty().then(|| variant.digest.clone()));
+            }
+        }
+        let repacked: Repacked = saved.iter().flat_map(|one| one.repacked.clone()).collect();
+        let needed = blobs.iter().chain(repacked.values().map(|(plain, _)| plain));
         let (hold, content) =
-            (self.inner.hold(blobs.iter().cloned().collect()), Arc::clone(&self.inner.content));
+            (self.inner.hold(needed.cloned().collect()), Arc::clone(&self.inner.content));
         let archive = tar_stream(move |sink| {
             let _hold = hold;
-            write_blobs(&content, &blobs, sink)?;
+            write_blobs(&content, &blobs, &repacked, sink)?;
             write_lists(&saved, blobs, sink)
         });
         Ok((images, archive))
@@ -113,7 +128,30 @@ impl ImageStore {
                 }
             }),
         };
-        Ok(Saved { image, names, variants, top, originals: vec![first, all.top] })
+        let (originals, repacked) = (vec![first, all.top], Repacked::new());
+        let mut saved = Saved { image, names, variants, top, originals, repacked };
+        self.take_pushed_form(&mut saved);
+        Ok(saved)
+    }
+
+    /// Only the form in which an image was pushed proves the name that it has got by that.
+    fn take_pushed_form(&self, saved: &mut Saved) {
+        let [variant] = saved.variants.as_mut_slice() else { return };
+        let index = self.inner.index();
+        let form = packed_form(&saved.originals[0], variant, &index.packed);
+        if form.digest == variant.digest
+            || saved.names.iter().all(|name| name.digest() != Some(&form.digest))
+        {
+            return;
+        }
+        for blob in variant.blobs.iter_mut().skip(1) {
+            if let Some(packed) = index.packed.get(&*blob) {
+                let plain = std::mem::replace(blob, packed.digest.clone());
+                saved.repacked.insert(packed.digest.clone(), (plain, packed.codec));
+            }
+        }
+        saved.top = form.clone();
+        saved.originals = vec![form];
     }
 }
 
@@ -138,12 +176,20 @@ fn chosen(
     Ok(chosen.into_iter().filter(|variant| seen.insert(&variant.digest)).cloned().collect())
 }
 
-fn write_blobs(content: &Content, blobs: &BTreeSet<Digest>, sink: &mut Sink<'_>) -> io::Result<()> {
+fn write_blobs(
+    content: &Arc<Content>,
+    blobs: &BTreeSet<Digest>,
+    repacked: &Repacked,
+    sink: &mut Sink<'_>,
+) -> io::Result<()> {
     for dir in ["blobs", "blobs/sha256"] {
         sink(Entry::new(dir, Kind::Directory, 0o755), &mut io::empty())?;
     }
     for blob in blobs {
-        let file = content.open_blob(blob).map_err(io::Error::other)?;
+        let file = match repacked.get(blob) {
+            Some((plain, codec)) => repack(content, plain, *codec, blob)?,
+            None => content.open_blob(blob).map_err(io::Error::other)?,
+        };
         let entry = Entry {
             size: file.metadata()?.len(),
             ..Entry::new(blob_name(blob), Kind::File, 0o644)
@@ -151,6 +197,16 @@ fn write_blobs(content: &Content, blobs: &BTreeSet<Digest>, sink: &mut Sink<'_>)
         sink(entry, &mut BufReader::with_capacity(READ_BYTES, file))?;
     }
     Ok(())
+}
+
+/// A file without a name, with the bytes that a push has sent for the layer `plain`.
+fn repack(content: &Arc<Content>, plain: &Digest, codec: Codec, sent: &Digest) -> io::Result<File> {
+    match compress(content, plain, codec, &|| true).map_err(io::Error::other)? {
+        Some(staged) if staged.digest == *sent => File::open(staged.path()),
+        _ => Err(io::Error::other(format!(
+            "layer `{plain}` no longer compresses as it did in its push: save the image by its tag or id"
+        ))),
+    }
 }
 
 fn write_file(name: &str, mut bytes: &[u8], sink: &mut Sink<'_>) -> io::Result<()> {

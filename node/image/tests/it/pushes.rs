@@ -117,6 +117,21 @@ async fn a_push_has_the_same_digest_each_time_and_sends_each_layer_once() {
 }
 
 #[tokio::test]
+async fn an_image_that_was_made_and_pushed_here_is_saved_under_its_digest() {
+    let (registry, (fixture, image)) = (Registry::start(false).await, home_made().await);
+    let name = reference(&registry.host, "web");
+    for codec in [Codec::Gzip, Codec::Zstd] {
+        let how = Push { codec, ..Push::default() };
+        let digest = push(&fixture, &image, &name, how).await.unwrap().digest;
+        let by_digest = name.with_digest(digest.clone()).familiar();
+        let loaded = load(&Fixture::new(), save(&fixture, &by_digest, &[]).await).await;
+        assert_eq!((&loaded.id, &loaded.manifest), (&image.id, &digest));
+        assert_eq!(loaded.repo_digests, [by_digest]);
+    }
+    assert_eq!(names(&fixture.root().join("tmp")), [""; 0]);
+}
+
+#[tokio::test]
 async fn zstd_layers_are_made_and_passed_on() {
     let (registry, (fixture, image), other) =
         (Registry::start(false).await, home_made().await, Fixture::new());
