@@ -2,10 +2,11 @@
 //!
 //! An image is known by the digest that its name is pinned to: that of a manifest or of an index.
 
-use crate::NodeId;
+use crate::codec::Added;
 use crate::digest::Digest;
 use crate::reference::Reference;
 use crate::spec::Platform;
+use crate::{NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::SocketAddr;
@@ -25,7 +26,8 @@ pub const STARVED_AFTER_MS: u64 = 5_000;
 /// While any node has this label, names that only workers have given are not used.
 pub const MANAGERS_ONLY_LABEL: &str = "shoal.images-from-managers-only";
 
-/// A worker with this label shares build steps with the managers, in both directions.
+/// A worker with this label shares build steps with the managers, in both directions. Its images replace
+/// older ones of the same name.
 pub const BUILDER_LABEL: &str = "shoal.builder";
 
 /// The first frame of [`crate::rpc::Method::Images`], from a node to the leader.
@@ -57,6 +59,12 @@ pub struct Holding {
     pub home_made: bool,
     /// The cluster brought it and it has no tag, so the cluster may remove it.
     pub borrowed: bool,
+    /// When each of `names` was given, by the node's clock. Zero: it is not known, or the name came from elsewhere.
+    #[serde(default, with = "Added::<3, 180>")]
+    pub named_at: Vec<Timestamp>,
+    /// For an image with a tag, a digest of its layers and settings. Two imports of one archive have the same.
+    #[serde(default, with = "Added::<3, 181>")]
+    pub essence: Option<Digest>,
 }
 
 impl Holding {
@@ -97,7 +105,14 @@ pub enum Provenance {
 pub struct Naming {
     pub rank: Rank,
     /// One for each content, with the name of a node that has it. More than one is a dispute.
+    /// Those of trusted nodes come first, the newest at their head.
     pub claims: Vec<(String, Pin)>,
+    /// The last of their [`Holding::named_at`].
+    #[serde(default, with = "Added::<3, 182>")]
+    pub newest: Timestamp,
+    /// The [`Holding::essence`] of the only claim.
+    #[serde(default, with = "Added::<3, 183>")]
+    pub essence: Option<Digest>,
 }
 
 /// The weight of a claim to a name, the strongest first.
@@ -199,7 +214,7 @@ pub enum PeerRequest {
 /// The result of a build step.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BuiltStep {
-    pub created: crate::Timestamp,
+    pub created: Timestamp,
     /// The digest of its layer's tar, and the bytes of the blob. `None`: it changed no file.
     pub layer: Option<(Digest, u64)>,
 }

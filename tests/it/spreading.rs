@@ -136,6 +136,7 @@ fn root_name_of_a_worker_yields_to_managers_and_registries_and_a_dispute_is_refu
         build(test, "manager1", "web", "three", 1).await;
         create_on(test, "worker1", "web", "web").await;
         runs(test, "worker1", "web", "three").await;
+        newer_image_is_not_hidden(test).await;
 
         let registry = Registry::start(test, Users::Open).await;
         let (name, digest) =
@@ -162,6 +163,32 @@ fn root_name_of_a_worker_yields_to_managers_and_registries_and_a_dispute_is_refu
         registry.stop(test).await;
         assert_eq!(pinned("down").await.trim(), name);
     });
+}
+
+/// `web` runs on worker1, with the manager's image.
+async fn newer_image_is_not_hidden(test: &TestCluster) {
+    // A further name does not make the manager's image newer.
+    build(test, "worker2", "web", "four", 1).await;
+    test.shoal("manager1", "tag web web:kept").await;
+    eventually("the worker's newer image is offered", async || {
+        let line = "svc update --plan --image web web";
+        match test.try_shoal("manager1", line).await.map_err(|err| err.to_string()) {
+            Err(said) if said.contains("on `worker2`") => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    })
+    .await;
+    test.shoal("manager1", "node update --label-add shoal.builder=true worker2").await;
+    eventually("the builder's image is taken", async || {
+        test.shoal("manager1", "svc update -d --image web web").await;
+        let id = test.shoal("worker1", "ps -q --filter name=web.").await;
+        match test.try_shoal("worker1", &format!("exec {id} cat /version")).await {
+            Ok(found) if found == "four" => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    })
+    .await;
+    test.shoal("manager1", "node update --label-rm shoal.builder worker2").await;
 }
 
 #[test]

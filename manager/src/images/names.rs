@@ -2,19 +2,53 @@
 
 use super::catalogue::{Catalogue, is_manager};
 use crate::store::State;
-use shoal_model::images::{MANAGERS_ONLY_LABEL, Naming, Pin, Provenance, Rank};
+use shoal_model::images::{
+    BUILDER_LABEL, Holding, MANAGERS_ONLY_LABEL, Naming, Pin, Provenance, Rank,
+};
 use shoal_model::reference::Reference;
+use shoal_model::{NodeId, Timestamp};
+use std::cmp::Reverse;
 
 /// Maximum number of different contents that a dispute lists.
 const CLAIMS_MAX: usize = 5;
 
-/// The claims of the highest rank. A worker's claim never counts for a repository that some node has from a registry.
+#[derive(Clone, Copy)]
+struct Claim<'a> {
+    rank: Rank,
+    node: NodeId,
+    held: &'a Holding,
+    at: Timestamp,
+    /// Its node is a manager or a builder. Any other could take every name by lying about the time.
+    is_trusted: bool,
+}
+
+impl Claim<'_> {
+    /// Whether this claim of a trusted node puts `other` out of the running.
+    fn replaces(&self, other: &Self) -> bool {
+        let (own, theirs) = (self.held, other.held);
+        match other.is_trusted {
+            true => self.at > other.at && own.pin.platform == theirs.pin.platform,
+            false => {
+                self.at >= other.at || (own.essence.is_some() && own.essence == theirs.essence)
+            }
+        }
+    }
+}
+
+/// The claims of the highest rank that no newer one replaces. What workers have made competes with what managers have made.
+/// A worker's claim never counts for a repository that some node has from a registry.
 pub(super) fn resolve(state: &State, catalogue: &Catalogue, name: &Reference) -> Option<Naming> {
     if let Some(digest) = name.digest() {
         let mut holders = catalogue.holders(digest).filter(|(_, held)| !held.is_pulled_from(name));
         let (node, held) = holders.next()?;
         let pin = Pin { digest: digest.clone(), ..held.pin.clone() };
-        return Some(Naming { rank: Rank::Copy, claims: vec![(state.node_name(node), pin)] });
+        let claims = vec![(state.node_name(node), pin)];
+        return Some(Naming {
+            rank: Rank::Copy,
+            claims,
+            newest: Timestamp::default(),
+            essence: None,
+        });
     }
     let mut hears_workers =
         !state.nodes().any(|it| it.spec.labels.contains_key(MANAGERS_ONLY_LABEL));
@@ -22,26 +56,38 @@ pub(super) fn resolve(state: &State, catalogue: &Catalogue, name: &Reference) ->
     for node in state.nodes() {
         for held in catalogue.list(node.id) {
             hears_workers &= !held.is_pulled_from(name);
-            let Some((_, provenance)) = held.names.iter().find(|(tag, _)| tag == name) else {
+            let Some(place) = held.names.iter().position(|(tag, _)| tag == name) else {
                 continue;
             };
-            let rank = match (is_manager(state, node.id), provenance) {
+            let manages = is_manager(state, node.id);
+            let rank = match (manages, held.names[place].1) {
                 (true, Provenance::Made) => Rank::MadeOnManager,
                 (true, Provenance::Pulled) => Rank::PulledOnManager,
                 (true, Provenance::Copied) => Rank::Copy,
                 (false, Provenance::Made) => Rank::MadeOnWorker,
                 (false, Provenance::Pulled | Provenance::Copied) => continue,
             };
-            found.push((rank, node.id, &held.pin));
+            let at = held.named_at.get(place).copied().unwrap_or_default();
+            let is_trusted = manages || node.spec.labels.contains_key(BUILDER_LABEL);
+            found.push(Claim { rank, node: node.id, held, at, is_trusted });
         }
     }
-    found.retain(|(rank, ..)| hears_workers || *rank != Rank::MadeOnWorker);
-    let rank = found.iter().map(|(rank, ..)| *rank).min()?;
+    found.retain(|it| hears_workers || it.rank != Rank::MadeOnWorker);
+    let rank = found.iter().map(|it| it.rank).min()?;
+    found.retain(|it| {
+        it.rank == rank || (rank == Rank::MadeOnManager && it.rank == Rank::MadeOnWorker)
+    });
+    let trusted: Vec<_> = found.iter().copied().filter(|it| it.is_trusted).collect();
+    found.retain(|it| !trusted.iter().any(|other| other.replaces(it)));
+    found.sort_by_key(|it| (!it.is_trusted, Reverse(it.at)));
     let mut claims: Vec<(String, Pin)> = Vec::new();
-    for (_, node, pin) in found.into_iter().filter(|(other, ..)| *other == rank) {
-        if claims.len() < CLAIMS_MAX && claims.iter().all(|(_, known)| known.digest != pin.digest) {
-            claims.push((state.node_name(node), pin.clone()));
+    for Claim { node, held, .. } in &found {
+        if claims.len() < CLAIMS_MAX
+            && claims.iter().all(|(_, known)| known.digest != held.pin.digest)
+        {
+            claims.push((state.node_name(*node), held.pin.clone()));
         }
     }
-    Some(Naming { rank, claims })
+    let essence = found.first()?.held.essence.clone().filter(|_| claims.len() == 1);
+    Some(Naming { rank, claims, newest: found.iter().map(|it| it.at).max()?, essence })
 }

@@ -7,7 +7,7 @@ use crate::store::State;
 use shoal_model::command::{Command, Object, Outcome, StoreAction};
 use shoal_model::digest::Digest;
 use shoal_model::images::{
-    Holding, MANAGERS_ONLY_LABEL, Need, Pin, Provenance, Rank, RegistryUse, Want,
+    BUILDER_LABEL, Holding, MANAGERS_ONLY_LABEL, Need, Pin, Provenance, Rank, RegistryUse, Want,
 };
 use shoal_model::reference::Reference;
 use shoal_model::spec::Platform;
@@ -62,6 +62,7 @@ fn cluster(label: &str) -> State {
 }
 
 /// `3aM`: node 3 has image `a` as `web`, Made, Pulled or Copied. With `p` or `c` it is borrowed, and has no tag.
+/// A digit may follow for the time of the name. The images `a` and `A` differ only in their age.
 fn catalogue(holdings: &str) -> Catalogue {
     let mut catalogue = Catalogue::default();
     for number in 1..=5 {
@@ -86,6 +87,8 @@ fn catalogue(holdings: &str) -> Catalogue {
                 names: vec![(name, how)],
                 home_made: how != Provenance::Pulled,
                 borrowed,
+                named_at: word.get(3).map(|time| Timestamp(i64::from(*time))).into_iter().collect(),
+                essence: Some(Digest::from_sha256([word[1].to_ascii_lowercase(); 32])),
             }
         });
         catalogue.put(node(number), 0, list.collect()).unwrap();
@@ -109,6 +112,15 @@ fn name_goes_to_the_most_trusted_claim() {
     check("", "3aM 1bP", Some((Rank::PulledOnManager, "1")));
     check("", "3aM 4bp", None);
     check(MANAGERS_ONLY_LABEL, "3aM", None);
+    check("", "1aM1 2bM2", Some((Rank::MadeOnManager, "2")));
+    check("", "1aM3 2bM2 3cM1", Some((Rank::MadeOnManager, "1")));
+    check(BUILDER_LABEL, "1aM1 3bM3 4cM2", Some((Rank::MadeOnManager, "3")));
+    check(BUILDER_LABEL, "3bM1 4cM2", Some((Rank::MadeOnWorker, "4")));
+    // Any other worker's newer image is neither hidden nor believed.
+    check("", "1aM1 3bM2", Some((Rank::MadeOnManager, "13")));
+    check("", "1aM1 3AM2", Some((Rank::MadeOnManager, "1")));
+    check("", "1aM1 3bM2 4cp", Some((Rank::MadeOnManager, "1")));
+    check(MANAGERS_ONLY_LABEL, "1aM1 3bM2", Some((Rank::MadeOnManager, "1")));
 }
 
 #[test]
@@ -116,10 +128,7 @@ fn build_steps_are_shared_among_managers_and_labelled_workers() {
     let count = |label, number| {
         super::swarms::builders(&cluster(label), &catalogue(""), node(number)).len()
     };
-    assert_eq!(
-        [count("", 1), count("", 3), count(shoal_model::images::BUILDER_LABEL, 3)],
-        [1, 0, 4]
-    );
+    assert_eq!([count("", 1), count("", 3), count(BUILDER_LABEL, 3)], [1, 0, 4]);
 }
 
 #[test]

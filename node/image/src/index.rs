@@ -123,6 +123,9 @@ pub(crate) struct Index {
     /// By the digest of the uncompressed layer.
     #[serde(default)]
     pub(crate) packed: BTreeMap<Digest, Packed>,
+    /// When each tag was given on this node. Tags from a registry or another node have no entry.
+    #[serde(default)]
+    pub(crate) named_at: BTreeMap<Reference, shoal_model::Timestamp>,
 }
 
 impl Index {
@@ -160,11 +163,20 @@ impl Index {
 
     /// Lists an image, and moves a name to it.
     pub(crate) fn tag(&mut self, id: &Digest, name: Reference) {
-        self.names.insert(name, id.clone());
+        self.move_name(name, id, true);
         let notes = self.notes_mut(id);
         notes.standing = Standing::Listed;
         notes.shared.borrowed = false;
         notes.tagged = Some(std::time::SystemTime::now().into());
+    }
+
+    /// `is_own`: the name is given on this node, and now.
+    pub(crate) fn move_name(&mut self, name: Reference, id: &Digest, is_own: bool) {
+        self.named_at.retain(|known, _| *known != name && self.names.contains_key(known));
+        if is_own {
+            self.named_at.insert(name.clone(), std::time::SystemTime::now().into());
+        }
+        self.names.insert(name, id.clone());
     }
 
     pub(crate) fn read(content: &Content) -> Result<Self, IndexError> {

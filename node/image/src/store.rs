@@ -428,13 +428,14 @@ impl Inner {
                 origin.kept.dedup();
                 notes.origin = Some(origin);
             }
+            let is_own = names.iter().all(|name| name.digest().is_none());
             for name in names {
                 match name.digest() {
                     Some(digest) => {
-                        index.digests.insert(name.with_digest(digest.clone()), id.clone())
+                        index.digests.insert(name.with_digest(digest.clone()), id.clone());
                     }
-                    None => index.names.insert(name.clone(), id.clone()),
-                };
+                    None => index.move_name(name.clone(), id, is_own),
+                }
             }
             index.notes_mut(id).shared.borrowed = false;
             Ok(())

@@ -1,10 +1,10 @@
 //! Resolves a name among the images of this node, those of the others, and the registry.
 
 use super::link::{Link, blocking};
-use super::policy::{Silence, stands, undisputed};
+use super::policy::{Silence, stands, supersedes, undisputed};
 use super::sources::registry_error;
 use shoal_engine::image::{Distribution, ImageStore, PullError, RegistryAuth, RegistryError};
-use shoal_model::images::{ImageRequest, Naming, Pin, Rank};
+use shoal_model::images::{Holding, ImageRequest, Naming, Pin, Rank};
 use shoal_model::reference::Reference;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use std::time::Duration;
@@ -13,17 +13,32 @@ use std::time::Duration;
 const REGISTRY_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Longest wait for any sign of it after that.
 const PROBE_WAIT_MAX: Duration = Duration::from_secs(2);
+/// Longest wait for the leader while this node has made an image of the name itself.
+const RIVAL_WAIT_MAX: Duration = Duration::from_secs(1);
 
 pub(super) async fn made_here(
     store: &ImageStore,
     name: &Reference,
-) -> Result<Option<Pin>, RpcError> {
+) -> Result<Option<Holding>, RpcError> {
     let (store, name) = (store.clone(), name.clone());
     blocking(move || store.made_here(&name)).await
 }
 
 pub(super) async fn claims(link: &Link, name: &Reference) -> Result<Option<Naming>, RpcError> {
     link.ask(ImageRequest::Resolve(name.clone())).await
+}
+
+/// This manager's own image, unless another node has made a newer one.
+pub(super) async fn newest(
+    link: Option<Link>,
+    name: &Reference,
+    own: Holding,
+) -> Result<Pin, RpcError> {
+    let Some(link) = link else { return Ok(own.pin) };
+    match tokio::time::timeout(RIVAL_WAIT_MAX, claims(&link, name)).await {
+        Ok(Ok(Some(naming))) if supersedes(&naming, &own) => pin(name, &naming),
+        _ => Ok(own.pin),
+    }
 }
 
 /// An image made on a manager, else the registry's, else one that stands in its place.

@@ -1,7 +1,9 @@
 //! A node's settings, and its decisions about names, the registry and its disk. Pure.
 
 use shoal_model::digest::Digest;
-use shoal_model::images::{Guide, Naming, Need, Pin, Rank, RegistryUse, STARVED_AFTER_MS};
+use shoal_model::images::{
+    BUILDER_LABEL, Guide, Holding, Naming, Need, Pin, Rank, RegistryUse, STARVED_AFTER_MS,
+};
 use shoal_model::reference::Reference;
 use std::time::Duration;
 
@@ -76,6 +78,13 @@ pub(super) fn stands(rank: Rank, name: &Reference, silence: Silence) -> bool {
     }
 }
 
+/// Whether the leader knows something newer than `own`, of which it may not have heard yet.
+pub(super) fn supersedes(naming: &Naming, own: &Holding) -> bool {
+    naming.rank == Rank::MadeOnManager
+        && naming.newest > own.named_at.first().copied().unwrap_or_default()
+        && naming.essence != own.essence
+}
+
 /// The one image that is claimed, or the words for a dispute.
 pub(super) fn undisputed(name: &Reference, naming: &Naming) -> Result<Pin, String> {
     if let [(_, pin)] = naming.claims.as_slice() {
@@ -86,7 +95,8 @@ pub(super) fn undisputed(name: &Reference, naming: &Naming) -> Result<Pin, Strin
         naming.claims.iter().map(|(node, pin)| format!("`{name}@{}` on `{node}`", pin.digest));
     let each = each.collect::<Vec<_>>().join(", ");
     Err(format!(
-        "nodes have different images named `{name}`: use one of {each}, or remove the others"
+        "nodes have different images named `{name}`: use one of {each}, or remove the others; \
+         a worker's newer image wins by itself only if that node has the label `{BUILDER_LABEL}`"
     ))
 }
 

@@ -127,7 +127,11 @@ impl Spread {
         let image = match name.digest() {
             Some(digest) => digest.clone(),
             None => {
-                let Ok(naming) = names::claims(&link, &name).await else { return Ok(false) };
+                let Ok(mut naming) = names::claims(&link, &name).await else { return Ok(false) };
+                // A worker's rival image must not keep a task from starting.
+                if let Some(naming) = naming.as_mut().filter(|it| it.rank == Rank::MadeOnManager) {
+                    naming.claims.truncate(1);
+                }
                 let store = self.0.engine.image_store();
                 names::decide(store, &name, naming, auth.clone()).await?.digest
             }
@@ -192,7 +196,8 @@ impl Spread {
     ) -> BoxFuture<'_, Result<Option<Distribution>, RpcError>> {
         Box::pin(async move {
             let store = self.0.engine.image_store();
-            if let Some(pin) = names::made_here(store, &name).await? {
+            if let Some(own) = names::made_here(store, &name).await? {
+                let pin = names::newest(self.link().ok(), &name, own).await?;
                 return Ok(Some(names::distribution(pin)));
             }
             let naming = names::claims(&self.link()?, &name).await.unwrap_or_default();
@@ -218,7 +223,7 @@ impl Spread {
                 names::made_here(self.0.engine.image_store(), &name).await?,
             ) {
                 (Some(digest), _) => digest.clone(),
-                (None, Some(pin)) => pin.digest,
+                (None, Some(own)) => own.pin.digest,
                 (None, None) => {
                     let none = format!("No such image: {}", name.familiar());
                     let naming = names::claims(&link, &name).await?;

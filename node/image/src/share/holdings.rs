@@ -1,6 +1,7 @@
 //! The images that this node can give to others.
 
 use crate::content::ContentError;
+use crate::hash::sha256;
 use crate::index::{Index, Standing};
 use crate::manifest::{DOCKER_MANIFEST, OCI_MANIFEST};
 use crate::store::{ImageStore, Inner};
@@ -40,14 +41,14 @@ impl ImageStore {
         listed.filter_map(holding).take(HOLDINGS_MAX).collect()
     }
 
-    /// The image with this tag, if the tag was given on this node. Blocks.
-    pub fn made_here(&self, name: &Reference) -> Option<Pin> {
+    /// The image with this tag, if the tag was given on this node. It is the first of the names. Blocks.
+    pub fn made_here(&self, name: &Reference) -> Option<Holding> {
         let index = self.inner.index();
         let id = index.names.get(name)?;
         let digests = index.digests.iter().filter(|(_, image)| *image == id);
         let names: Vec<_> = [name].into_iter().chain(digests.map(|(name, _)| name)).collect();
         let held = self.inner.holding(&index, id, &names)?;
-        (held.names.first()?.1 == Provenance::Made).then_some(held.pin)
+        (held.names.first()?.1 == Provenance::Made).then_some(held)
     }
 
     /// The image with this manifest or index. Blocks.
@@ -103,7 +104,12 @@ impl Inner {
             },
         };
         let some = names.iter().take(NAMES_PER_IMAGE_MAX);
+        let named_at =
+            some.clone().map(|name| index.named_at.get(*name).copied().unwrap_or_default());
+        let essence = || sha256(format!("{}{}", config.json["config"], config.json["rootfs"]));
         Some(Holding {
+            named_at: named_at.collect(),
+            essence: (!tags.is_empty()).then(essence),
             pin,
             aliases: index.indexes(id).take(NAMES_PER_IMAGE_MAX).cloned().collect(),
             names: some.map(|name| ((*name).clone(), provenance(name))).collect(),

@@ -323,7 +323,7 @@ fn list(
         index.digests.insert(name.with_digest(top.clone()), id.clone());
     }
     if name.digest().is_none() {
-        index.names.insert(name, id.clone());
+        index.move_name(name, id, false);
     }
     Ok(())
 }
