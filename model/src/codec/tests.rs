@@ -1,7 +1,7 @@
 //! Readers and writers of different feature levels, and the frozen bytes.
 
 use super::*;
-use crate::{Service, Task, command, control, netstate, rpc, session};
+use crate::{Service, Task, command, control, images, netstate, reach, rpc, session};
 use proptest::prelude::*;
 use serde::Deserialize;
 
@@ -122,6 +122,16 @@ fn committed_bytes_are_read_and_written_unchanged() {
             "NetFeedMessage" => again::<netstate::NetFeedMessage>,
             "NetState" => again::<netstate::NetState>,
             "RpcError" => again::<rpc::RpcError>,
+            "ReachRequest" => again::<reach::ReachRequest>,
+            "ImageRequest" => again::<images::ImageRequest>,
+            "Naming" => again::<images::Naming>,
+            "Guide" => again::<images::Guide>,
+            "Orders" => again::<images::Orders>,
+            "PeerRequest" => again::<images::PeerRequest>,
+            "Turn" => again::<images::Turn>,
+            "BuiltStep" => again::<images::BuiltStep>,
+            "TakeImage" => again::<images::TakeImage>,
+            "Pieces" => again::<Vec<(images::Piece, images::PieceHash)>>,
             _ => panic!("`{name}` is not a message"),
         };
         assert_eq!(
