@@ -1,7 +1,7 @@
 //! The processes of a container, as the host's /proc shows them. Nothing inside the container is read.
 
 use shoal_model::Timestamp;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -11,6 +11,7 @@ use std::time::Duration;
 const FILE_BYTES_MAX: u64 = 128 << 10;
 /// The kernel reports times in hundredths of a second.
 const TICK_MS: u64 = 10;
+const NAMESPACES: [&str; 8] = ["cgroup", "ipc", "mnt", "net", "pid", "time", "user", "uts"];
 
 /// One process or thread. Ids are the host's.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -47,6 +48,18 @@ pub struct Process {
     pub name: String,
     /// Empty for a zombie.
     pub command_line: String,
+    /// Separated by blanks.
+    pub environment: String,
+    /// Of the children that it has waited for.
+    pub children_cpu_time: Duration,
+    /// As in sched(7).
+    pub policy: i64,
+    pub real_time_priority: i64,
+    pub code_bytes: i64,
+    /// The file `status`, for what has no field here.
+    pub status: String,
+    /// Single facts by their paths below `/proc/PID`: `cgroup`, `exe`, `ns/net`… Empty where the kernel has none.
+    pub facts: BTreeMap<String, String>,
 }
 
 /// The processes in a control group and below it, by id; or all their threads. Blocks.
@@ -111,7 +124,27 @@ fn describe(dir: &Path, boot: Timestamp) -> Option<Process> {
         waits_in: read(&dir.join("wchan")),
         name: head.split_once('(')?.1.to_owned(),
         command_line: read(&dir.join("cmdline")).trim_end_matches('\0').replace('\0', " "),
+        environment: read(&dir.join("environ")).trim_end_matches('\0').replace('\0', " "),
+        children_cpu_time: ticks(field(16)? + field(17)?),
+        policy: field(41)?,
+        real_time_priority: field(40)?,
+        code_bytes: field(27).zip(field(26)).map_or(0, |(end, start)| end - start),
+        facts: facts(dir),
+        status,
     })
+}
+
+fn facts(dir: &Path) -> BTreeMap<String, String> {
+    let mut facts = BTreeMap::new();
+    for file in ["attr/current", "cgroup", "oom_score", "oom_score_adj"] {
+        let text = read(&dir.join(file));
+        facts.insert(file.to_owned(), text.trim_end_matches(['\0', '\n']).replace('\n', ","));
+    }
+    for link in NAMESPACES.iter().map(|kind| format!("ns/{kind}")).chain(["exe".to_owned()]) {
+        let target = fs::read_link(dir.join(&link)).unwrap_or_default();
+        facts.insert(link, target.to_string_lossy().into_owned());
+    }
+    facts
 }
 
 /// Empty if the file is gone. A name that is not UTF-8 must not hide its process.

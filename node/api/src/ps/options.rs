@@ -6,7 +6,10 @@ use super::columns::Column;
 const ARGS_BYTES_MAX: usize = 1024;
 
 /// The formats that options stand for. The first whose options are all given is used.
-const FORMATS: [(&[&str], &str); 10] = [
+const FORMATS: [(&[&str], &str); 13] = [
+    (&["s"], "uid,pid,pending,blocked,ignored,caught,stat,tname,bsdtime,args"),
+    (&["v"], "pid,tname,stat,bsdtime,maj_flt,trs,drs,rss,%mem,args"),
+    (&["-l", "-F"], "f,s,user=UID,pid,ppid,c,opri,ni,addr,sz,wchan,rss,psr,stime,tname,time,cmd"),
     (&["u"], "user,pid,%cpu,%mem,vsz,rss,tname,stat,start_time,bsdtime,args"),
     (&["j"], "ppid,pid,pgid,sid,tname,tpgid,stat,uid,bsdtime,args"),
     (&["l"], "f,uid,pid,ppid,priority,ni,vsz,rss,wchan,stat,tname,bsdtime,args"),
@@ -23,16 +26,28 @@ const FORMAT_DEFAULT: &str = "pid,tname,time,ucmd";
 const BSD: &str = "bsd";
 
 /// Options that select every process.
-const EVERY: [&str; 4] = ["-e", "-A", "a", "x"];
+const EVERY: [&str; 5] = ["-e", "-A", "a", "x", "g"];
 /// Options without a value. Lines are never cut, so `w` changes nothing.
-const SWITCHES: &str = "-e -A -a -f -F -l -j -w -H -L -T a x u j l w f c H --forest";
+const SWITCHES: &str = "-e -A -a -f -F -l -j -w -H -L -T -m -M -Z -P -c -y -d -N \
+                        a x g u j l s v w f c e n r m H S Z --forest --context --cumulative --deselect";
 
 /// What a table shows.
 #[derive(Default)]
 pub(crate) struct Options {
     /// Threads instead of processes.
     pub(crate) threads: bool,
+    /// Each process has a row above those of its threads.
+    pub(super) mixed: bool,
     pub(super) tree: bool,
+    /// It follows the command line.
+    pub(super) environment: bool,
+    /// Times include those of ended children.
+    pub(super) cumulative: bool,
+    pub(super) only_running: bool,
+    /// All but the leaders of sessions are selected.
+    pub(super) followers: bool,
+    /// What is not selected is shown.
+    pub(super) negated: bool,
     /// With their titles.
     pub(super) columns: Vec<(Column, String)>,
     /// A process is shown if any of these columns has its value, or if there are none.
@@ -49,13 +64,27 @@ impl Options {
         let mut options = Self::default();
         let switches = options.read(args)?;
         let has = |name: &str| switches.iter().any(|given| given == name);
-        options.threads = has("-L") || has("-T") || has("H");
+        options.mixed = has("m") || has("-m");
+        options.threads = options.mixed || has("-L") || has("-T") || has("H");
+        (options.environment, options.only_running) = (has("e"), has("r"));
+        options.cumulative = has("S") || has("--cumulative");
+        (options.followers, options.negated) = (has("-d"), has("-N") || has("--deselect"));
         options.tree = has("f") || has("-H") || has("--forest");
         if EVERY.into_iter().any(has) {
             options.selection.clear();
+            options.followers = false;
         }
         if options.columns.is_empty() {
             options.add_columns(&standard_format(&has))?;
+        }
+        if has("n") {
+            for (column, _) in &mut options.columns {
+                match column.title {
+                    "USER" | "EUSER" => *column = Column::named("uid")?,
+                    "GROUP" | "EGROUP" => *column = Column::named("gid")?,
+                    _ => {}
+                }
+            }
         }
         if !options.columns.iter().any(|(column, _)| column.title == "PID") {
             return Err("Couldn't find PID field in ps output: add `-o pid`".to_owned());
@@ -81,6 +110,10 @@ impl Options {
                 continue;
             }
             let letters = word.trim_start_matches('-');
+            if letters.starts_with(|letter: char| letter.is_ascii_digit()) {
+                self.set("-p", Some(letters))?;
+                continue;
+            }
             // There is no `-x`: like procps, read `-aux` as `aux`.
             let mut leading = letters.chars().take_while(|letter| "aefjluwx".contains(*letter));
             let is_bsd = letters == word || leading.any(|letter| letter == 'x');
@@ -110,11 +143,14 @@ impl Options {
                 }
                 return Ok(());
             }
-            "-p" | "p" | "-q" | "q" | "--pid" => &["pid"],
+            // Like `w`.
+            "--cols" | "--columns" | "--width" => return value.map(drop),
+            "-p" | "p" | "-q" | "q" | "--pid" | "--quick-pid" => &["pid"],
             "--ppid" => &["ppid"],
             "-s" | "--sid" => &["sid"],
             "-C" => &["comm"],
-            "-t" | "--tty" => &["tty"],
+            "-t" | "t" | "--tty" => &["tty"],
+            "-g" => &["sid", "group"],
             "-u" | "U" | "--user" => &["uid", "user"],
             "-U" | "--User" => &["ruid", "ruser"],
             "--group" => &["gid", "group"],
@@ -143,7 +179,25 @@ impl Options {
 fn standard_format(has: &dyn Fn(&str) -> bool) -> String {
     let found = FORMATS.iter().find(|(names, _)| names.iter().all(|name| has(name)));
     let format = format!(",{}", found.map_or(FORMAT_DEFAULT, |(_, format)| format));
-    let format = if has("c") { format.replace("args", "comm") } else { format };
+    let mut format = if has("c") { format.replace("args", "comm") } else { format };
+    let (anchor, psr, class) = match format.contains(",c,") {
+        true => (",c,", ",psr,c,", ",cls,pri,"),
+        false => (",tname,", ",psr,tname,", ",cls,pri,tname,"),
+    };
+    let has_label = ["-M", "-Z", "Z", "--context"].into_iter().any(has);
+    for (applies, old, new) in [
+        (has("-l") && has("-j"), ",ppid,", ",ppid,pgid,sid,"),
+        (has("-y"), ",f,", ","),
+        (has("-y"), ",addr,", ",rss,"),
+        (has("-P") && !format.contains(",psr,"), anchor, psr),
+        (has("-c"), ",c,opri,ni,", ",c,"),
+        (has("-c"), anchor, class),
+        (has_label, ",", ",label,"),
+    ] {
+        if applies {
+            format = format.replacen(old, new, 1);
+        }
+    }
     match (has("-L"), has("-T")) {
         (true, _) if format.contains(",c,") => format.replace(",c,", ",lwp,c,nlwp,"),
         (true, _) => format.replace(",pid,", ",pid,lwp,"),
