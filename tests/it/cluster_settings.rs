@@ -80,6 +80,8 @@ fn root_raft_settings_and_the_data_path_outlive_a_damaged_record() {
         ip addr add 192.0.2.7/32 dev lo
         api /swarm/init '{"DataPathPort":4242,"DataPathAddr":"192.0.2.7","Spec":{"Raft":{"ElectionTick":20,"HeartbeatTick":2}}}'
         docker swarm update --max-snapshots 2 --dispatcher-heartbeat 5s
+        put() { curl -s -o /dev/null -w '%{http_code}' -X PUT --unix-socket /run/docker.sock "http://x/volumes/data$1"; }
+        is 400 put; is 404 put '?version=1'
         raft() { docker info -f '{{with .Swarm.Cluster.Spec.Raft}}{{.ElectionTick}} {{.HeartbeatTick}} {{.KeepOldSnapshots}}{{end}}'; }
         is '20 2 2' raft
         grep 'heartbeat.*100ms' daemon.log

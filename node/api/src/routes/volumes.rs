@@ -1,7 +1,7 @@
 //! Volumes of this node.
 
 use crate::convert::local_out;
-use crate::error::ApiResult;
+use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::request::{JsonBody, Params};
 use crate::state::Api;
@@ -18,7 +18,7 @@ pub(super) fn routes() -> Router<Api> {
         .route("/volumes", get(list))
         .route("/volumes/create", post(create))
         .route("/volumes/prune", post(prune))
-        .route("/volumes/{name}", get(inspect).delete(remove))
+        .route("/volumes/{name}", get(inspect).put(update).delete(remove))
 }
 
 async fn list(State(api): State<Api>, params: Params) -> ApiResult {
@@ -44,6 +44,20 @@ async fn create(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResu
 async fn inspect(State(api): State<Api>, Path(name): Path<String>) -> ApiResult {
     let volume = api.engine.volume_inspect(&name).await?;
     Ok(Json(local_out::volume(&volume)).into_response())
+}
+
+/// Docker updates only the volumes of CSI plugins, and there are none. So these are its answers without any.
+async fn update(State(api): State<Api>, Path(name): Path<String>, params: Params) -> ApiResult {
+    if !api.cluster.local().control_available {
+        return Err(ApiError::unavailable(
+            "volume update only valid for cluster volumes, but swarm is unavailable",
+        ));
+    }
+    let missing = || ApiError::field("version", "invalid swarm object version: it is missing");
+    params.number::<u64>("version")?.ok_or_else(missing)?;
+    Err(ApiError::not_found(format!(
+        "volume {name} not found: only cluster volumes can be updated, and volume plugins are not supported"
+    )))
 }
 
 async fn remove(State(api): State<Api>, Path(name): Path<String>, params: Params) -> ApiResult {

@@ -51,6 +51,7 @@ async fn answers_follow_the_version() {
         }
     }
     assert_eq!(ask(&server, "GET /plugins").await, json!([]));
+    assert_eq!(server.request("PUT", "/volumes/data?version=1", "{}").await.0, 503);
     assert_eq!(ask(&server, "POST /containers/prune").await["ContainersDeleted"][0], created["Id"]);
     assert_eq!(ask(&server, "POST /containers/prune").await["ContainersDeleted"], Value::Null);
     server.stop().await;
