@@ -15,9 +15,14 @@ use std::path::PathBuf;
 use std::time::SystemTime;
 
 pub(crate) async fn ps(client: &Client, args: PsArgs) -> Result<()> {
+    let raw = containers::raw_format(args.list.quiet, args.size);
     let mut style = style(&args.list, "psFormat", "ID");
+    let is_raw = style.format == Some("raw");
     if args.list.quiet && style.format.take().is_some() {
         eprintln!("WARNING: Ignoring custom format, because both --format and --quiet are set.");
+    }
+    if is_raw {
+        style.format = Some(&raw);
     }
     let last = args.last.filter(|last| *last > 0).or(args.latest.then_some(1));
     let query = json!({

@@ -22,6 +22,21 @@ pub(crate) const COLUMNS: &[Column] = &[
 const COMMAND_WIDTH: usize = 20;
 const MOUNT_WIDTH: usize = 15;
 
+/// The template that `--format raw` stands for.
+pub(crate) fn raw_format(quiet: bool, with_size: bool) -> String {
+    if quiet {
+        return "container_id: {{.ID}}".to_owned();
+    }
+    let size = if with_size { "size: {{.Size}}\n" } else { "" };
+    [
+        "container_id: {{.ID}}\nimage: {{.Image}}\ncommand: {{.Command}}\ncreated_at: {{.CreatedAt}}\n",
+        "state: {{.State}}\nstatus: {{.Status}}\nnames: {{.Names}}\n",
+        "labels:{{if .Labels}} {{.Labels}}{{end}}\nports:{{if .Ports}} {{.Ports}}{{end}}\n",
+        size,
+    ]
+    .concat()
+}
+
 pub(crate) fn row(container: &Value, now: Timestamp, whole: bool) -> Value {
     let cut = |text: &str, width| human::ellipsis(text, if whole { usize::MAX } else { width });
     let (id, image) = (text(&container["Id"]), text(&container["Image"]));

@@ -28,6 +28,9 @@ shoal export ended | tar -xO tmp/new | prints 123 cat
 both ps -a
 both container ls -as --no-trunc
 both ps -lq
+both ps -a --format raw
+both ps -as --format raw
+both ps -aq --format raw
 both ps --format 'table {{upper .Names}}\t{{.Label "com.example.the-tier"}}\t{{.LocalVolumes}}\t{{.CreatedAt}}'
 both ps -a --format '{{.Labels}}|{{.Mounts}}|{{.Networks}}|{{.Size}}'
 both inspect -f '{{.ID}} {{.HostConfig.NanoCPUs}} {{printf "%s\n" .Name}}' web
