@@ -1,5 +1,6 @@
 //! Daemons killed in the middle of something: nothing half-made stays, and everything works again.
 
+use crate::flow::netd_pid;
 use crate::harness::{TestCluster, eventually, with_cluster, with_hosts};
 use crate::registry::{REGISTRY, Registry, Users, noise_layer};
 use futures_util::future::join_all;
@@ -269,10 +270,22 @@ fn root_daemon_killed_during_container_starts_leaves_nothing_over() {
     });
 }
 
+#[derive(PartialEq)]
+enum Victim {
+    Daemon,
+    Shims,
+    Netd,
+}
+
 /// Runs each step on several containers at once, and strikes when the first is through: the others are in the middle.
-fn kill_at_each_step(daemon: bool, shims: bool) {
+fn kill_at_each_step(victims: &[Victim]) {
     const HOST: &str = "manager1";
+    let [daemon, shims, netd] =
+        [Victim::Daemon, Victim::Shims, Victim::Netd].map(|it| victims.contains(&it));
     with_hosts(1, 0, &[], async |test| {
+        // Only containers on a network of their own have a resolver in netd.
+        let network = if netd { "net" } else { "bridge" };
+        test.shoal(HOST, "network create net").await;
         for (before, step) in [
             ("kill", "start"),
             ("start", "pause"),
@@ -283,16 +296,21 @@ fn kill_at_each_step(daemon: bool, shims: bool) {
         ] {
             let mut ids = Vec::new();
             for _ in 0..4 {
-                ids.push(test.shoal(HOST, "run -d busybox sleep 100000").await.trim().to_owned());
+                let line = format!("run -d --network {network} busybox sleep 100000");
+                ids.push(test.shoal(HOST, &line).await.trim().to_owned());
             }
             test.shoal(HOST, &format!("{before} {}", ids.join(" "))).await;
             let host = test.cluster().host(HOST).unwrap();
+            let resolver = netd.then(|| nix::unistd::Pid::from_raw(netd_pid(host)));
             let clients = ids
                 .iter()
                 .map(|id| Box::pin(host.client(step.split(' ').chain([id.as_str()])).output()));
             let (_, _, others) = futures_util::future::select_all(clients).await;
             if daemon {
                 host.signal_daemon(Signal::SIGSTOP).unwrap();
+            }
+            if let Some(pid) = resolver {
+                kill(pid, Signal::SIGKILL).unwrap();
             }
             if shims {
                 kill_shims(&ids);
@@ -306,7 +324,9 @@ fn kill_at_each_step(daemon: bool, shims: bool) {
                 let listed = test.shoal(HOST, "ps -a --format {{.ID}}|{{.State}}").await;
                 for (id, state) in listed.lines().filter_map(|line| line.split_once('|')) {
                     let wake = if state == "paused" { "unpause" } else { "start" };
-                    for line in [format!("{wake} {id}"), format!("exec {id} true")] {
+                    let ask = format!("busybox nslookup -type=a {id}. 127.0.0.11");
+                    let program = if netd { ask.as_str() } else { "true" };
+                    for line in [format!("{wake} {id}"), format!("exec {id} {program}")] {
                         test.try_shoal(HOST, &line).await.map_err(|err| err.to_string())?;
                     }
                 }
@@ -331,17 +351,27 @@ fn kill_shims(ids: &[String]) {
 
 #[test]
 fn root_daemon_killed_at_each_step_leaves_working_containers() {
-    kill_at_each_step(true, false);
+    kill_at_each_step(&[Victim::Daemon]);
 }
 
 #[test]
 fn root_shims_killed_at_each_step_leave_working_containers() {
-    kill_at_each_step(false, true);
+    kill_at_each_step(&[Victim::Shims]);
 }
 
 #[test]
 fn root_daemon_and_shims_killed_at_each_step_leave_working_containers() {
-    kill_at_each_step(true, true);
+    kill_at_each_step(&[Victim::Daemon, Victim::Shims]);
+}
+
+#[test]
+fn root_netd_killed_at_each_step_leaves_containers_with_names() {
+    kill_at_each_step(&[Victim::Netd]);
+}
+
+#[test]
+fn root_daemon_and_netd_killed_at_each_step_leave_containers_with_names() {
+    kill_at_each_step(&[Victim::Daemon, Victim::Netd]);
 }
 
 #[test]
