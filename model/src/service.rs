@@ -213,3 +213,27 @@ impl Service {
             .chain(self.last_good_spec())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::probe::Probe;
+    use crate::{ServiceId, ServiceSpec, testing};
+
+    #[test]
+    fn only_the_default_monitor_window_grows_with_the_readiness_probe() {
+        const SECOND_NS: u64 = 1_000_000_000;
+        for (monitor_s, retries, window_s) in [
+            (0, None, 5),
+            (0, Some(2), 9),
+            (5, Some(3), 13),
+            (2, Some(3), 2),
+            (0, Some(u64::MAX), 3_600),
+        ] {
+            let mut spec = ServiceSpec::default();
+            spec.update.monitor_ns = monitor_s * SECOND_NS;
+            spec.task.readiness = retries.map(|retries| Probe { retries, ..Probe::default() });
+            let service = testing::service(ServiceId::from_bits(1), spec);
+            assert_eq!(service.window_ns(), window_s * SECOND_NS, "{monitor_s} {retries:?}");
+        }
+    }
+}

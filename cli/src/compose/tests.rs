@@ -41,6 +41,32 @@ fn golden_results_of_compose_files() {
 }
 
 #[test]
+fn a_later_file_overrides_what_an_earlier_one_includes() {
+    let included = "services: {a: {image: x, ports: ['80:80'], secrets: [s], extra_hosts: ['h:10.0.0.1']}}\n\
+                    secrets: {s: {external: true}, t: {external: true}}\nvolumes: {v: {}}";
+    for (service, expected, count) in [
+        ("image: later", r#"Image: "later"#, 1),
+        ("secrets: [{source: t, target: /run/secrets/s}]", r#""SecretName""#, 1),
+        ("extra_hosts: ['h=10.0.0.1', 'h=10.0.0.2']", "10.0.0.", 2),
+        ("ports: [':81:80']", r#""PublishedPort":81"#, 1),
+        ("ports: ['127.0.0.1:80:80']", "both on one address and on all", 1),
+        (
+            "volumes: [{type: volume, source: v, target: /v, volume: {subpath: part}}]",
+            r#""Subpath":"part""#,
+            1,
+        ),
+    ] {
+        let disk = Disk::from([
+            ("/app/included".into(), included.to_owned()),
+            ("/app/one".into(), "include: [included]".to_owned()),
+            ("/app/two".into(), format!("services: {{a: {{{service}}}}}")),
+        ]);
+        let said = outcome(&disk, "deploy -c one -c two");
+        assert_eq!(said.matches(expected).count(), count, "{service}: {said}");
+    }
+}
+
+#[test]
 fn small_files_cannot_fill_the_memory_or_the_stack() {
     let lines = |line: &dyn Fn(usize) -> String| (1..200).map(line).collect::<String>();
     let aliases = lines(&|n| format!("x-{n}: &a{n} [*a{0}, *a{0}]\n", n - 1));

@@ -7,10 +7,12 @@ use crate::clock::AgentClock;
 use crate::disk::{AgentDisk, DiskError};
 use crate::network::AgentNetwork;
 use crate::runtime::{
-    ContainerChange, ContainerPhase, Exit, Found, Health, Running, RuntimeError, TaskRuntime,
+    ContainerChange, ContainerPhase, Exit, Finding, Found, Health, Running, RuntimeError,
+    TaskRuntime,
 };
 use async_trait::async_trait;
 use shoal_model::node::NodeDescription;
+use shoal_model::probe::{Check, Probe, ProbeKind};
 use shoal_model::rpc::Method;
 use shoal_model::session::{
     AssignmentChange, AssignmentsKind, AssignmentsMessage, ManagerMessage, ManagerPeer, NodeMessage,
@@ -69,6 +71,7 @@ struct FakeRuntime {
     stop_takes: Mutex<Duration>,
     /// Containers have a health check that fails in the end.
     sick: Mutex<bool>,
+    fails_probes: Mutex<bool>,
 }
 
 impl FakeRuntime {
@@ -79,6 +82,7 @@ impl FakeRuntime {
             missing_volume: Mutex::new(false),
             stop_takes: Mutex::default(),
             sick: Mutex::default(),
+            fails_probes: Mutex::default(),
         }
     }
 
@@ -182,6 +186,13 @@ impl TaskRuntime for FakeRuntime {
         match &all[&id].phase {
             ContainerPhase::Exited(exit) => Ok(ContainerChange::Exited(exit.clone())),
             other => panic!("{other:?}"),
+        }
+    }
+
+    async fn probe(&self, _: ContainerId, _: ProbeKind, _: &Check, _: Duration) -> Finding {
+        match *self.fails_probes.lock().unwrap() {
+            true => Finding::Failed("refused".to_owned()),
+            false => Finding::Passed,
         }
     }
 
@@ -466,6 +477,37 @@ async fn a_task_that_does_not_become_healthy_fails_its_update() {
     assert!(!manager.statuses[&ID].ready);
     manager.until("failed", |all| all[&ID].state == TaskState::Failed).await;
     assert_eq!(manager.statuses[&ID].err, "unhealthy");
+}
+
+/// A task that has served, and whose readiness probe fails from now on.
+async fn losing_readiness(monitor_ns: u64) -> (Fixture, Manager) {
+    let mut fixture = Fixture::new().await;
+    let mut watched = Task { monitor_ns: Some(monitor_ns), ..task() };
+    Arc::make_mut(&mut watched.spec).readiness =
+        Some(Probe { check: "tcp:80".to_owned(), ..Probe::default() });
+    let mut manager = fixture.session(vec![watched]).await;
+    manager.until("ready", |all| all.get(&ID).is_some_and(|status| status.ready)).await;
+    *fixture.runtime.fails_probes.lock().unwrap() = true;
+    (fixture, manager)
+}
+
+#[tokio::test(start_paused = true)]
+async fn readiness_that_is_lost_under_watch_fails_the_task() {
+    let (fixture, mut manager) = losing_readiness(u64::MAX).await;
+    manager.until_state(ID, TaskState::Failed).await;
+    let err = &manager.statuses[&ID].err;
+    assert!(err.contains("lost readiness during the update") && err.contains("refused"), "{err}");
+    assert_eq!(fixture.runtime.running(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn readiness_that_is_lost_later_is_reported_as_flapping() {
+    let (fixture, mut manager) = losing_readiness(1).await;
+    manager.until("not ready", |all| all[&ID].message == TaskStatus::UNREADY).await;
+    *fixture.runtime.fails_probes.lock().unwrap() = false;
+    manager.until("back", |all| all[&ID].message == TaskStatus::READY_AGAIN).await;
+    let status = &manager.statuses[&ID];
+    assert_eq!((status.state, status.ready, status.restarts), (TaskState::Running, true, 0));
 }
 
 #[tokio::test(start_paused = true)]

@@ -217,3 +217,44 @@ pub(super) async fn siblings(
     let of_cluster = others.filter(|it| it.group == link_group(options.cluster_id));
     Ok(of_cluster.filter_map(|it| Some((it.node_id?, it))).collect())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{InstanceTag, Link, LinkNames, NodeId, Occupant, Seat};
+
+    #[test]
+    fn an_overlay_is_cleared_away_only_when_its_daemon_is_surely_gone() {
+        let tag = InstanceTag::derive("no daemon has this root");
+        let names = LinkNames::of(&tag);
+        let (mesh, container) = (names.mesh.as_str(), format!("{}1", names.container_prefix));
+        let (here, gone) = ("/", "/no/such/root");
+        // Its data root and run root, which an older version does not tell; its link; whether it is of our cluster.
+        for (roots, link, is_sibling, expected) in [
+            (None, mesh, false, false),
+            (None, container.as_str(), false, false),
+            (None, "lo", false, true),
+            (Some((here, here)), mesh, true, false),
+            (Some((here, here)), mesh, false, true),
+            (Some((gone, here)), mesh, true, true),
+            (Some((here, here)), container.as_str(), false, false),
+            (Some((gone, here)), container.as_str(), true, true),
+            // As seen from another mount namespace.
+            (Some((gone, gone)), container.as_str(), false, false),
+        ] {
+            let occupant = Occupant {
+                tag: tag.clone(),
+                group: 0,
+                seat: Seat::default(),
+                node_id: roots.map(|_| NodeId::from_bits(1)),
+                data_root: roots.map(|(data, _)| data.into()),
+                run_root: roots.map(|(_, run)| run.into()),
+            };
+            let all = [Link { name: link.to_owned(), ..Link::default() }];
+            assert_eq!(
+                occupant.is_abandoned(&all, is_sibling),
+                expected,
+                "{roots:?} {link} {is_sibling}"
+            );
+        }
+    }
+}

@@ -185,6 +185,20 @@ fn names_follow_dockers_rules() {
 }
 
 #[test]
+fn a_raised_election_must_fit_into_the_lease() {
+    for (election, lease_ms, fits) in
+        [(10, 1_000, true), (24, 2_000, true), (25, 2_000, false), (25, 2_001, true)]
+    {
+        let mut spec = ClusterSpec { lease_ms, down_limit_ms: 10_000, ..ClusterSpec::default() };
+        spec.raft_ticks.election = election;
+        match cluster(&spec) {
+            Ok(()) => assert!(fits, "{election} {lease_ms}"),
+            Err(err) => assert!(!fits && err.field == "Raft.ElectionTick", "{err}"),
+        }
+    }
+}
+
+#[test]
 fn a_node_is_never_declared_down_before_its_lease_has_ended() {
     assert_eq!(cluster(&ClusterSpec::default()), Ok(()));
     let hasty = ClusterSpec { down_limit_ms: 2_999, ..ClusterSpec::default() };

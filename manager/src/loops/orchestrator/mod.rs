@@ -178,3 +178,23 @@ impl Reconciler for Orchestrator {
         pass
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, Moment, Orchestrator};
+    use shoal_model::Timestamp;
+
+    #[test]
+    fn only_a_jump_forward_takes_time_from_an_updates_deadline() {
+        let mut orchestrator = Orchestrator::default();
+        for (wall_s, elapsed_s, steady_s) in
+            [(100, 5, 5), (110, 15, 15), (900, 16, 0), (903, 19, 3), (50, 20, 4)]
+        {
+            let now = Moment {
+                wall: Timestamp::from_seconds(wall_s),
+                elapsed: Duration::from_secs(elapsed_s),
+            };
+            assert_eq!(orchestrator.watch_clock(now).as_secs(), steady_s, "{wall_s}");
+        }
+    }
+}

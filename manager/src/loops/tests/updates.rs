@@ -2,7 +2,10 @@
 
 use super::scripts::{check, step};
 use super::world::World;
+use shoal_model::TaskStatus;
+use shoal_model::command::StoreAction;
 use shoal_model::service::UpdateStatus;
+use shoal_model::spec::NodeNetwork;
 use std::time::Duration;
 
 /// Every combination of order, parallelism, failure action and shortage, as `service` lines for three nodes.
@@ -82,6 +85,36 @@ fn start_first_keeps_the_old_task_during_the_probation() {
          wait 0.5
          = web.1@a/2 web.2@a web.2@a/2",
     );
+}
+
+fn play(world: &mut World, lines: &str) {
+    for line in lines.split(", ") {
+        step(world, line);
+        world.settle();
+    }
+}
+
+#[test]
+fn in_the_hosts_network_the_old_task_stops_first() {
+    for (node_network, containers) in [(None, 2), (Some(NodeNetwork::Host), 1)] {
+        let mut world = World::new();
+        play(&mut world, "node a, service web 0 start-first monitor=5");
+        world.change_service("web", |service| service.spec.task.node_network = node_network);
+        play(&mut world, "scale web 1, update web");
+        assert_eq!(world.containers(), containers, "{}", world.show());
+    }
+}
+
+#[test]
+fn a_task_that_flaps_does_not_start_the_delay_anew() {
+    let mut world = World::new();
+    play(&mut world, "node a, service web 2 update-delay=10, update web, wait 6");
+    let new: Vec<_> = world.running().filter(|task| task.spec_version == 2).cloned().collect();
+    assert_eq!(new.len(), 1, "{}", world.show());
+    let message = TaskStatus::READY_AGAIN.to_owned();
+    let status = Box::new(TaskStatus { message, at: world.wall(), ..new[0].status.clone() });
+    world.apply(vec![StoreAction::SetTaskStatus { task_id: new[0].id, status }]);
+    play(&mut world, "wait 5, = web.1@a/2 web.2@a/2");
 }
 
 #[test]

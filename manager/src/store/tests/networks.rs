@@ -7,7 +7,10 @@ use super::fixture::{
 use crate::store::check_invariants;
 use shoal_model::command::{Object, ObjectKey, Rejection, StoreAction};
 use shoal_model::netstate::EndpointId;
-use shoal_model::network::{AddressLease, Attachment, MeshAddress, NetworkAttachment, ServiceVip};
+use shoal_model::network::{
+    AddressLease, Attachment, LocalAttachment, LocalDefinition, LocalDriver, MeshAddress,
+    NetworkAttachment, ServiceVip,
+};
 use shoal_model::spec::{PortConfig, PublishMode};
 use shoal_model::{
     ContainerId, Network, NetworkId, NodeId, Service, ServiceId, TaskId, TaskState, Version,
@@ -72,6 +75,33 @@ fn networks_have_names_and_subnets_of_their_own() {
     refused(&mut log, update, "can't change");
     log.ok(vec![named("other")]);
     assert_eq!(log.state.network_by_name("other").unwrap().id, NetworkId::from_bits(2));
+}
+
+#[test]
+fn a_local_network_is_there_for_as_long_as_a_service_names_it() {
+    let (mut log, id) = (Log::with_nodes(), NetworkId::from_bits(2));
+    let definition = LocalDefinition {
+        driver: LocalDriver::Bridge,
+        config_from: String::new(),
+        pools: Vec::new(),
+        options: Default::default(),
+        internal: false,
+        ipv6: None,
+    };
+    let (name, aliases, options) = ("local".to_owned(), Vec::new(), Default::default());
+    let local = LocalAttachment { network_id: id, name, definition, aliases, options };
+    let naming = |log: &Log, networks: &[&LocalAttachment]| {
+        let mut web = Service::clone(log.state.service(ServiceId::from_bits(1)).unwrap());
+        web.spec.task.local_networks = networks.iter().copied().cloned().collect();
+        StoreAction::Update(Object::Service(Box::new(web)))
+    };
+    let early = naming(&log, &[&local]);
+    assert_eq!(log.refused(vec![early]), Rejection::NotFound(ObjectKey::Network(id)));
+    log.ok(vec![create_network(network(2, "local"))]);
+    log.ok(vec![naming(&log, &[&local])]);
+    refused(&mut log, remove(ObjectKey::Network(id)), "services are attached");
+    log.ok(vec![naming(&log, &[])]);
+    log.ok(vec![remove(ObjectKey::Network(id))]);
 }
 
 #[test]
