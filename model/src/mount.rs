@@ -29,3 +29,14 @@ pub enum Submounts {
     /// The same as `Included` on every kernel that we run on.
     ReadOnly,
 }
+
+/// The files of another image in a task's container.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct ImageMount {
+    pub image: String,
+    pub target: String,
+    /// As the user gave it. The mount is never writable.
+    pub read_only: bool,
+    /// The part of the image that is mounted; empty: all of it.
+    pub subpath: String,
+}

@@ -209,6 +209,8 @@ pub struct ContainerSpec {
     /// Size of /dev/shm; zero: the node's default.
     #[serde(default, with = "Setting::<3, 45>")]
     pub shm_size_bytes: i64,
+    #[serde(default, with = "Setting::<3, 150>")]
+    pub image_mounts: Vec<crate::mount::ImageMount>,
 }
 
 /// A process limit, see setrlimit(2).
@@ -511,6 +513,11 @@ impl RestartPolicy {
 }
 
 impl ContainerSpec {
+    /// Its own image, and then those that it mounts.
+    pub fn images(&self) -> impl Iterator<Item = &String> {
+        std::iter::once(&self.image).chain(self.image_mounts.iter().map(|mount| &mount.image))
+    }
+
     /// The secret or config with that target.
     pub fn file_at(&self, kind: SecretKind, target: &str) -> Option<&SecretRef> {
         let path = kind.path_of(target);

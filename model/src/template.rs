@@ -285,7 +285,8 @@ fn texts(spec: &ContainerSpec) -> impl Iterator<Item = &String> {
     });
     let targets = spec.mounts.iter().map(|mount| &mount.target);
     let env = spec.env.iter();
-    env.chain([&spec.hostname]).chain(sources).chain(targets)
+    let of_images = spec.image_mounts.iter().map(|mount| &mount.target);
+    env.chain([&spec.hostname]).chain(sources).chain(targets).chain(of_images)
 }
 
 fn texts_mut(spec: &mut ContainerSpec) -> impl Iterator<Item = &mut String> {
@@ -298,7 +299,8 @@ fn texts_mut(spec: &mut ContainerSpec) -> impl Iterator<Item = &mut String> {
         source.into_iter().chain([&mut mount.target])
     });
     let env = spec.env.iter_mut();
-    env.chain([&mut spec.hostname]).chain(mounts)
+    let of_images = spec.image_mounts.iter_mut().map(|mount| &mut mount.target);
+    env.chain([&mut spec.hostname]).chain(mounts).chain(of_images)
 }
 
 #[cfg(test)]

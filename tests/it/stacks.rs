@@ -84,6 +84,24 @@ fn root_new_versions_roll_roll_back_or_arrive_in_place() {
 }
 
 #[test]
+fn root_a_worker_mounts_an_image_that_only_the_manager_has() {
+    let script = r#"
+        mkdir -p site/www; echo hello >site/www/page
+        tar -C site -cf site.tar www
+        shoal import site.tar site:1
+        echo 'services: {web: {image: busybox, command: sleep 1000, stop_signal: SIGKILL,
+            deploy: {placement: {constraints: [node.role==worker]}},
+            volumes: [{type: image, source: "site:1", target: /site, image: {subpath: www}}]}}' | tr -d '\n' >site.yaml
+        shoal stack deploy -c site.yaml s
+        is hello shoal svc exec s_web cat /site/page
+        fails Read-only shoal svc exec s_web sh -c 'echo >/site/new'"#;
+    with_cluster(1, 1, async |test| {
+        test.allow_slow_restarts().await;
+        play(test, script).await;
+    });
+}
+
+#[test]
 fn root_jobs_complete_run_again_and_fail() {
     let script = r#"
         mkdir out

@@ -46,7 +46,8 @@ fn mount(
         ("read_only", "ReadOnly", read::flag),
         ("consistency", "Consistency", read::text),
     ])?;
-    mount["Type"] = read::word(fields.required("type", node)?, &["volume", "bind", "tmpfs"])?;
+    mount["Type"] =
+        read::word(fields.required("type", node)?, &["volume", "bind", "tmpfs", "image"])?;
     mount["Target"] = target(fields.required("target", node)?)?;
     match text(&mount["Type"]) {
         "bind" => {
@@ -58,6 +59,11 @@ fn mount(
                 return Err(create.error("not supported: create the path on the nodes first"));
             }
             mount["BindOptions"] = bind.rest(&[("propagation", "Propagation", read::text)])?;
+        }
+        "image" => {
+            mount["Source"] = read::text(fields.required("source", node)?)?;
+            mount["ImageOptions"] =
+                fields.part("image")?.rest(&[("subpath", "Subpath", read::text)])?;
         }
         "tmpfs" => {
             mount["TmpfsOptions"] = fields

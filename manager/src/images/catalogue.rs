@@ -94,5 +94,6 @@ pub(super) fn architecture(state: &State, node: NodeId) -> &str {
 /// The images of the node's tasks that have not ended.
 pub(super) fn task_images(state: &State, node: NodeId) -> impl Iterator<Item = Reference> {
     let tasks = state.tasks_by_node(node).filter(|task| !task.status.state.is_terminal());
-    tasks.filter_map(|task| Reference::parse(&task.spec.container.image).ok())
+    let images = tasks.flat_map(|task| task.spec.container.images());
+    images.filter_map(|image| Reference::parse(image).ok())
 }

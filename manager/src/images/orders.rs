@@ -59,10 +59,10 @@ fn needs(state: &State) -> BTreeMap<Digest, (Need, Reference)> {
     let previous =
         state.services().filter_map(|it| Some((Need::Previous, it.previous_spec.as_deref()?)));
     for (need, spec) in previous.chain(state.services().map(|it| (Need::Present, &it.spec))) {
-        if let Ok(name) = Reference::parse(&spec.task.container.image)
-            && let Some(digest) = name.digest().cloned()
-        {
-            needs.insert(digest, (need, name));
+        for name in spec.task.container.images().filter_map(|it| Reference::parse(it).ok()) {
+            if let Some(digest) = name.digest().cloned() {
+                needs.insert(digest, (need, name));
+            }
         }
     }
     needs

@@ -19,6 +19,7 @@ use shoal_engine::{
 use shoal_model::cluster::Redacted;
 use shoal_model::error::chain;
 use shoal_model::probe::{Check, ProbeKind};
+use shoal_model::reference::Reference;
 use shoal_model::rpc::ErrorCode;
 use shoal_model::secret::TaskFile;
 use shoal_model::spec::{ContainerSpec, Platform, PortConfig, Protocol, PublishMode};
@@ -90,6 +91,27 @@ impl EngineRuntime {
         self.with_files(task.id, move |dir| dir.hand_over(&references)).await
     }
 
+    async fn provide_image(
+        &self,
+        image: &str,
+        auth: Option<&Redacted<String>>,
+    ) -> Result<(), RuntimeError> {
+        match self.engine.image_inspect(image) {
+            Ok(found) => {
+                self.spread.iter().for_each(|spread| spread.touch(&found.manifest));
+                Ok(())
+            }
+            Err(err) if err.kind() == ErrorKind::NotFound => {
+                let auth = auth.map(|auth| RegistryAuth::from_header(&auth.0));
+                let auth = auth
+                    .transpose()
+                    .map_err(|err| RuntimeError::Rejected { reason: err.to_string() })?;
+                self.pull(image, auth.flatten()).await
+            }
+            Err(err) => Err(error(err)),
+        }
+    }
+
     async fn pull(&self, image: &str, auth: Option<RegistryAuth>) -> Result<(), RuntimeError> {
         if let Some(spread) = &self.spread {
             match spread.obtain(image, auth.clone()).await {
@@ -144,21 +166,14 @@ impl TaskRuntime for EngineRuntime {
                 Err(err) => return Err(error(err)),
             }
         }
-        let image = &task.spec.container.image;
-        match self.engine.image_inspect(image) {
-            Ok(found) => {
-                self.spread.iter().for_each(|spread| spread.touch(&found.manifest));
-                Ok(())
-            }
-            Err(err) if err.kind() == ErrorKind::NotFound => {
-                let auth = auth.map(|auth| RegistryAuth::from_header(&auth.0));
-                let auth = auth
-                    .transpose()
-                    .map_err(|err| RuntimeError::Rejected { reason: err.to_string() })?;
-                self.pull(image, auth.flatten()).await
-            }
-            Err(err) => Err(error(err)),
+        let spec = &task.spec.container;
+        let images: Vec<&String> = spec.images().collect();
+        for image in images {
+            // The credentials are for the registry of the service's own image.
+            let auth = auth.filter(|_| share_a_registry(image, &spec.image));
+            self.provide_image(image, auth).await?;
         }
+        Ok(())
     }
 
     async fn create(
@@ -369,6 +384,11 @@ impl TaskRuntime for EngineRuntime {
     }
 }
 
+fn share_a_registry(image: &str, other: &str) -> bool {
+    let registry = |text: &str| Reference::parse(text).ok().map(|it| it.registry().to_owned());
+    registry(image) == registry(other)
+}
+
 fn found(info: &ContainerInfo) -> Option<Found> {
     let task_id = info.config.labels.get(TASK_ID_LABEL)?.parse().ok()?;
     let phase = match info.state.status {
@@ -500,7 +520,7 @@ fn host(task: &Task, spec: &ContainerSpec) -> Result<HostConfig, RuntimeError> {
         reason: format!("oom-score-adj {} is out of range", spec.oom_score_adj),
     })?;
     Ok(HostConfig {
-        mounts: spec.mounts.iter().cloned().map(Into::into).collect(),
+        mounts: shoal_engine::ContainerMount::all_of(spec),
         port_bindings: port_bindings(&task.ports),
         cap_add: spec.cap_add.clone(),
         cap_drop: spec.cap_drop.clone(),

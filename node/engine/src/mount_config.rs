@@ -1,6 +1,7 @@
 //! A mount in the long form, as the user requests it. Its JSON extends that of a service's mount.
 
 use serde::{Deserialize, Serialize};
+use shoal_model::mount::ImageMount;
 pub use shoal_model::mount::{MountOptions, Submounts};
 use shoal_model::spec::{Mount, MountKind};
 
@@ -18,7 +19,7 @@ pub struct ContainerMount {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum MountSource {
-    /// A kind that services have too.
+    /// A bind, a volume or a tmpfs.
     Common(MountKind),
     /// The files of an image, by name or id. Always read-only.
     Image(String),
@@ -27,6 +28,21 @@ pub enum MountSource {
 impl From<Mount> for ContainerMount {
     fn from(Mount { kind, target, read_only, options }: Mount) -> Self {
         Self { kind: MountSource::Common(kind), target, read_only, options }
+    }
+}
+
+impl From<ImageMount> for ContainerMount {
+    fn from(ImageMount { image, target, read_only, subpath }: ImageMount) -> Self {
+        let options = MountOptions { subpath, ..MountOptions::default() };
+        Self { kind: MountSource::Image(image), target, read_only, options }
+    }
+}
+
+impl ContainerMount {
+    /// All that a service's spec mounts, except for secrets and configs.
+    pub fn all_of(spec: &shoal_model::ContainerSpec) -> Vec<Self> {
+        let images = spec.image_mounts.iter().cloned().map(Self::from);
+        spec.mounts.iter().cloned().map(Self::from).chain(images).collect()
     }
 }
 

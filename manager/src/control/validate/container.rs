@@ -44,7 +44,7 @@ fn checked(spec: &ContainerSpec) -> Result<(), Invalid> {
     })?;
     env(&spec.env)?;
     hostname(&spec.hostname)?;
-    mounts::mounts(&spec.mounts)?;
+    mounts::mounts(spec)?;
     super::secret::targets(spec)?;
     if !spec.stop_signal.is_empty() {
         spec.stop_signal.parse::<Signal>().map_err(refused("StopSignal"))?;

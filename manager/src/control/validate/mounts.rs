@@ -1,7 +1,8 @@
 //! Mounts.
 
 use super::{Invalid, ensure, labels, list_bound, names, no_nul};
-use shoal_model::spec::{Mount, MountKind};
+use shoal_model::ContainerSpec;
+use shoal_model::spec::MountKind;
 use std::collections::BTreeSet;
 use std::path::{Component, Path};
 
@@ -10,21 +11,40 @@ const PROPAGATIONS: [&str; 7] = ["", "private", "rprivate", "shared", "rshared",
 /// Permission bits.
 const MODE_MAX: u32 = 0o7777;
 
-pub(super) fn mounts(mounts: &[Mount]) -> Result<(), Invalid> {
-    list_bound("TaskTemplate.ContainerSpec.Mounts", mounts)?;
+const FIELD: &str = "TaskTemplate.ContainerSpec.Mounts";
+
+/// Mounts of images count after the others, as the API shows them.
+pub(super) fn mounts(spec: &ContainerSpec) -> Result<(), Invalid> {
+    list_bound(FIELD, &spec.mounts)?;
+    list_bound(FIELD, &spec.image_mounts)?;
     let mut targets = BTreeSet::new();
-    for (index, mount) in mounts.iter().enumerate() {
-        let field = format!("TaskTemplate.ContainerSpec.Mounts[{index}]");
-        let target = format!("{field}.Target");
-        absolute(&target, &mount.target)?;
-        let path = normal(&mount.target);
-        ensure(path != "/", &target, || "`/` is the container's root: mount below it".to_owned())?;
-        ensure(targets.insert(path), &target, || {
-            format!("`{}` is mounted twice: give each mount its own target", mount.target)
-        })?;
+    for (index, mount) in spec.mounts.iter().enumerate() {
+        let field = format!("{FIELD}[{index}]");
+        target(&field, &mount.target, &mut targets)?;
         kind(&field, &mount.kind)?;
     }
+    for (index, mount) in spec.image_mounts.iter().enumerate() {
+        let field = format!("{FIELD}[{}]", spec.mounts.len() + index);
+        target(&field, &mount.target, &mut targets)?;
+        names::image_reference(&mount.image)
+            .map_err(|wrong| Invalid::new(format!("{field}.Source"), wrong.problem))?;
+        let mut parts = Path::new(&mount.subpath).components();
+        let is_inside = parts.all(|part| matches!(part, Component::Normal(_) | Component::CurDir));
+        ensure(is_inside, &format!("{field}.ImageOptions.Subpath"), || {
+            format!("`{}`: use a relative path without `..`", mount.subpath.escape_debug())
+        })?;
+    }
     Ok(())
+}
+
+fn target(field: &str, target: &str, taken: &mut BTreeSet<String>) -> Result<(), Invalid> {
+    let field = format!("{field}.Target");
+    absolute(&field, target)?;
+    let path = normal(target);
+    ensure(path != "/", &field, || "`/` is the container's root: mount below it".to_owned())?;
+    ensure(taken.insert(path), &field, || {
+        format!("`{target}` is mounted twice: give each mount its own target")
+    })
 }
 
 fn kind(field: &str, kind: &MountKind) -> Result<(), Invalid> {

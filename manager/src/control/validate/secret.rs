@@ -39,8 +39,13 @@ pub(crate) fn secret(spec: &SecretSpec, data: &[u8]) -> Result<(), Invalid> {
 /// Each file has a place of its own.
 pub(super) fn targets(spec: &ContainerSpec) -> Result<(), Invalid> {
     list_bound(&format!("{FIELD}.Secrets"), &spec.secrets)?;
-    let mut taken: BTreeSet<_> =
-        spec.mounts.iter().map(|mount| SecretKind::Config.path_of(&mount.target)).collect();
+    let mut taken: BTreeSet<_> = spec
+        .mounts
+        .iter()
+        .map(|mount| &mount.target)
+        .chain(spec.image_mounts.iter().map(|mount| &mount.target))
+        .map(|target| SecretKind::Config.path_of(target))
+        .collect();
     for used in &spec.secrets {
         let field = format!("{FIELD}.{}s.File", used.kind.field());
         let target = &used.target;

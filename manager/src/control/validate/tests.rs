@@ -160,6 +160,18 @@ fn mounts_are_checked() {
     );
     let bind = MountKind::Bind { source: "data".to_owned(), propagation: String::new() };
     check(&format!("{field}[0].Source`: `data`"), set(vec![mount("/a", bind)]));
+    for (wrong, image, target, subpath) in [
+        ("Target`: `/a` is mounted twice", "site", "/a", ""),
+        ("Source`: `UPPER`", "UPPER", "/b", ""),
+        ("ImageOptions.Subpath`: `../x`", "site", "/b", "../x"),
+    ] {
+        check(&format!("{field}[1].{wrong}"), |s| {
+            let [image, target, subpath] = [image, target, subpath].map(str::to_owned);
+            s.task.container.mounts = vec![mount("/a", tmpfs())];
+            s.task.container.image_mounts =
+                vec![shoal_model::mount::ImageMount { image, target, read_only: true, subpath }];
+        });
+    }
 }
 
 #[test]

@@ -4,6 +4,7 @@ use crate::error::{ApiError, ApiResult};
 use crate::fields::Fields;
 use serde_json::{Value, json};
 use shoal_engine::{ContainerMount, MountOptions, MountSource, Submounts};
+use shoal_model::mount::ImageMount;
 use shoal_model::spec::{Mount, MountKind};
 
 /// Each type of mount, and the field with its options.
@@ -23,16 +24,26 @@ pub(crate) fn of_container(fields: &mut Fields) -> ApiResult<Vec<ContainerMount>
     fields.objects("Mounts")?.into_iter().map(read).collect()
 }
 
-/// Reads a service's `Mounts`, which can't be images.
-pub(crate) fn of_service(fields: &mut Fields) -> ApiResult<Vec<Mount>> {
-    fields.objects("Mounts")?.into_iter().map(service_mount).collect()
+/// Reads a service's `Mounts`.
+pub(crate) fn of_service(fields: &mut Fields) -> ApiResult<(Vec<Mount>, Vec<ImageMount>)> {
+    let (mut mounts, mut images) = (Vec::new(), Vec::new());
+    for mut fields in fields.objects("Mounts")? {
+        let ContainerMount { kind, target, read_only, options } = read(&mut fields)?;
+        match kind {
+            MountSource::Common(kind) => {
+                mounts.push(service_mount(&fields, Mount { kind, target, read_only, options })?);
+            }
+            MountSource::Image(image) => {
+                images.push(ImageMount { image, target, read_only, subpath: options.subpath });
+            }
+        }
+        fields.done()?;
+    }
+    Ok((mounts, images))
 }
 
-fn service_mount(mut fields: Fields) -> ApiResult<Mount> {
-    let ContainerMount { kind, target, read_only, options } = read(&mut fields)?;
-    let MountSource::Common(kind) = kind else {
-        return Err(fields.error("Type", "only bind, volume and tmpfs are supported for services"));
-    };
+fn service_mount(fields: &Fields, mount: Mount) -> ApiResult<Mount> {
+    let Mount { kind, target, read_only, options } = mount;
     let relative =
         |name, path: &str| Err(fields.error(name, format!("`{path}` is not an absolute path")));
     match &kind {
@@ -46,7 +57,6 @@ fn service_mount(mut fields: Fields) -> ApiResult<Mount> {
         }
         _ => {}
     }
-    fields.done()?;
     // The hint has no effect on Linux, and must not keep a service from a cluster with older nodes.
     Ok(Mount {
         kind,

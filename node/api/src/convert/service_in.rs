@@ -281,6 +281,7 @@ fn container_spec(mut fields: Fields) -> ApiResult<ContainerSpec> {
         return Err(fields.error("Isolation", format!("`{isolation}` only applies to Windows")));
     }
     let (no_new_privileges, security_options) = privileges(fields.object_or_empty("Privileges")?)?;
+    let (mounts, image_mounts) = super::mount::of_service(&mut fields)?;
     let spec = ContainerSpec {
         image: fields.string("Image")?,
         labels: fields.labels("Labels")?,
@@ -295,7 +296,8 @@ fn container_spec(mut fields: Fields) -> ApiResult<ContainerSpec> {
         tty: fields.bool("TTY")?,
         open_stdin: fields.bool("OpenStdin")?,
         read_only: fields.bool("ReadOnly")?,
-        mounts: super::mount::of_service(&mut fields)?,
+        mounts,
+        image_mounts,
         stop_signal: fields.string("StopSignal")?,
         stop_grace_period_ns: fields.opt_int("StopGracePeriod")?,
         healthcheck: healthcheck(&mut fields)?,

@@ -325,11 +325,8 @@ fn container_spec(spec: &ContainerSpec) -> Value {
     let grace = spec.stop_grace_period_ns;
     put("StopGracePeriod", json!(grace), grace.is_some());
     put("OomScoreAdj", json!(spec.oom_score_adj), spec.oom_score_adj != 0);
-    put(
-        "Mounts",
-        spec.mounts.iter().map(|mount| super::mount::write(&mount.clone().into())).collect(),
-        !spec.mounts.is_empty(),
-    );
+    let mounts = shoal_engine::ContainerMount::all_of(spec);
+    put("Mounts", mounts.iter().map(super::mount::write).collect(), !mounts.is_empty());
     put("Ulimits", common::ulimits_json(&spec.ulimits), !spec.ulimits.is_empty());
     put(
         "Privileges",
