@@ -105,6 +105,9 @@ pub const DEFAULT_DATA_PATH_PORT: u16 = 4_789;
 /// The port of a cluster without a [`ClusterSpec::data_path_port`]: older versions made those.
 pub const FORMER_DATA_PATH_PORT: u16 = 51_820;
 
+/// The limit of the history of tasks that keeps all of them.
+pub const TASK_HISTORY_ALL: u64 = u64::MAX;
+
 /// Default of [`ClusterSpec::address_pools`], as in Docker.
 pub const DEFAULT_ADDRESS_POOL: Ipv4Net =
     Ipv4Net::new_assert(std::net::Ipv4Addr::new(10, 0, 0, 0), 8);

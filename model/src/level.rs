@@ -29,6 +29,9 @@ pub const LEFT_OUT: u32 = 3;
 /// From this level on, the resolvers of all nodes answer with a TTL of zero.
 pub const UNCACHED_NAMES: u32 = 3;
 
+/// From this level on, the history of tasks can be unlimited. Older managers would show a number that clients can't read.
+pub const WHOLE_HISTORY: u32 = 3;
+
 /// The level does not rise while any node has this label, whatever its value.
 pub const HOLD_LABEL: &str = "shoal.hold-feature-level";
 

@@ -167,9 +167,9 @@ pub(crate) struct SettingFlags {
     /// Number of log entries between Raft snapshots
     #[arg(long, value_name = "NUMBER")]
     pub(crate) snapshot_interval: Option<u64>,
-    /// Number of finished tasks kept per slot
-    #[arg(long, value_name = "NUMBER")]
-    pub(crate) task_history_limit: Option<u64>,
+    /// Number of finished tasks kept per slot; -1: all
+    #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
+    pub(crate) task_history_limit: Option<i64>,
 }
 
 #[derive(Debug, Args)]

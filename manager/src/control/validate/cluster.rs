@@ -3,7 +3,7 @@
 use super::{Invalid, ensure, labels, list_bound};
 use crate::allocator::subnets::IPV4_PREFIX_LEN;
 use shoal_model::ClusterSpec;
-use shoal_model::cluster::LEASE_MARGIN_MS;
+use shoal_model::cluster::{LEASE_MARGIN_MS, TASK_HISTORY_ALL};
 use shoal_transport::external::{ExternalError, OPTIONS, Url};
 use std::ops::RangeInclusive;
 
@@ -45,8 +45,9 @@ pub fn cluster(spec: &ClusterSpec) -> Result<(), Invalid> {
     })?;
     labels("Labels", &spec.labels)?;
     let history = spec.task_history_max;
-    ensure(history <= TASK_HISTORY_MAX, "Orchestration.TaskHistoryRetentionLimit", || {
-        format!("{history}: at most {TASK_HISTORY_MAX} finished tasks are kept per slot")
+    let is_allowed = history <= TASK_HISTORY_MAX || history == TASK_HISTORY_ALL;
+    ensure(is_allowed, "Orchestration.TaskHistoryRetentionLimit", || {
+        format!("{history}: use at most {TASK_HISTORY_MAX}, or -1 to keep all finished tasks")
     })?;
     within("Raft.SnapshotInterval", spec.snapshot_interval_entries, &SNAPSHOT_INTERVAL_ENTRIES)?;
     within("Dispatcher.HeartbeatPeriod", spec.heartbeat_period_ms, &HEARTBEAT_PERIOD_MS)?;

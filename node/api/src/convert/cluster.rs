@@ -8,7 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ipnet::Ipv4Net;
 use serde_json::{Value, json};
-use shoal_model::cluster::{ExternalCa, RootCa, RootRotation, Trust};
+use shoal_model::cluster::{ExternalCa, RootCa, RootRotation, TASK_HISTORY_ALL, Trust};
 use shoal_model::{Cluster, ClusterSpec};
 use shoal_transport::files::pem;
 use shoal_transport::import::{self, ImportError};
@@ -53,9 +53,7 @@ pub(crate) fn cluster_spec(
     }
     let mut orchestration = body.object_or_empty("Orchestration")?;
     if let Some(limit) = orchestration.opt_int::<i64>("TaskHistoryRetentionLimit")? {
-        spec.task_history_max = u64::try_from(limit).map_err(|_| {
-            orchestration.error("TaskHistoryRetentionLimit", "must not be negative")
-        })?;
+        spec.task_history_max = u64::try_from(limit).unwrap_or(TASK_HISTORY_ALL);
     }
     orchestration.done()?;
     raft(body.object_or_empty("Raft")?, &mut spec)?;
@@ -182,10 +180,11 @@ fn spec(spec: &ClusterSpec) -> Value {
     if spec.key_rotation_s != default.key_rotation_s {
         labels.insert(LABEL_KEY_ROTATION.to_owned(), format!("{}s", spec.key_rotation_s));
     }
+    let history = i64::try_from(spec.task_history_max).unwrap_or(-1);
     let mut out = json!({
         "Name": spec.name,
         "Labels": labels,
-        "Orchestration": { "TaskHistoryRetentionLimit": spec.task_history_max },
+        "Orchestration": { "TaskHistoryRetentionLimit": history },
         "Raft": {
             "SnapshotInterval": spec.snapshot_interval_entries,
             "LogEntriesForSlowFollowers": spec.log_entries_kept,
