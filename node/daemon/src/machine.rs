@@ -3,10 +3,10 @@
 use crate::clock::NodeClock;
 use async_trait::async_trait;
 use shoal_agent::{AgentClock, AgentDisk, AgentHandle, FileDisk, NetworkSink, TaskRuntime};
+use shoal_manager::ManagerHandle;
 use shoal_manager::consensus::{IdSource, WallClock};
 use shoal_manager::manager::{RandomIds, SystemClock};
 use shoal_manager::raft::{Disk, Placement, RealDisk};
-use shoal_manager::store::Watcher;
 use shoal_model::session::ManagerPeer;
 use shoal_model::{ClusterId, NodeDescription, NodeId, Resources};
 use shoal_transport::endpoint::BindError;
@@ -41,8 +41,8 @@ pub trait Machine: Send + Sync + 'static {
     /// The capacity that the node offers to tasks.
     async fn resources(&self) -> Resources;
 
-    /// Tells this machine's clients of the changes in the store of a manager that has just started.
-    fn announce_changes(&self, _changes: Watcher) {}
+    /// Tells this machine's clients of the changes that a manager sees, from its start on.
+    fn announce_changes(&self, _manager: &ManagerHandle) {}
 
     /// Holds the manager's log and its key.
     fn raft_disk(&self) -> Arc<dyn Disk> {

@@ -115,7 +115,7 @@ pub(super) async fn start_manager(
         seed: node.machine.seed(),
     });
     let manager = manager.await?;
-    node.machine.announce_changes(manager.store().watch());
+    node.machine.announce_changes(&manager);
     node.state.set_role(Role::Manager(manager));
     Ok(())
 }

@@ -1,9 +1,19 @@
-//! Turns the changes of a manager's store into Docker's events of scope `swarm`.
+//! Turns the changes of a manager's store, and of its fellow managers, into Docker's events of scope `swarm`.
 
 use shoal_engine::{EngineHandle, Event, EventType};
-use shoal_manager::store::{Change, ChangeKind, Entity, WatchItem, Watcher};
+use shoal_manager::consensus::{Consensus, Leadership, Member};
+use shoal_manager::store::{Change, ChangeKind, Entity, Store, WatchItem, Watcher};
 use shoal_model::secret::SecretKind;
-use shoal_model::{Node, Service, ServiceMode, Timestamp};
+use shoal_model::{Node, NodeId, Service, ServiceMode, Timestamp};
+use std::collections::BTreeMap;
+use std::sync::Weak;
+use std::time::{Duration, SystemTime};
+
+/// Between two looks at the managers. A change is told once two looks in a row agree.
+const MANAGERS_PERIOD: Duration = Duration::from_millis(500);
+
+/// What was last told of each manager: whether it leads, and whether it is reachable.
+type Told = BTreeMap<NodeId, (bool, bool)>;
 
 /// Attributes whose old and new values an update tells, where the object has them.
 type Facts = Vec<(&'static str, Option<String>)>;
@@ -23,6 +33,61 @@ pub(super) async fn announce(engine: EngineHandle, mut changes: Watcher, since: 
             }
         }
     }
+}
+
+/// Who leads and who answers is not in the store. Ends with the manager.
+pub(super) async fn announce_managers(
+    engine: EngineHandle,
+    store: Store,
+    consensus: Weak<dyn Consensus>,
+) {
+    let (mut told, mut last) = (Told::new(), None);
+    while let Some(seen) = look(&consensus) {
+        if last.as_ref() == Some(&seen) {
+            for (id, event) in manager_events(&mut told, seen.0, &seen.1) {
+                let name = store.view().node_name(id);
+                engine.announce(event.with("name", name)).await;
+            }
+        }
+        last = Some(seen);
+        tokio::time::sleep(MANAGERS_PERIOD).await;
+    }
+}
+
+/// Whether this manager leads, and the members that it knows.
+fn look(consensus: &Weak<dyn Consensus>) -> Option<(bool, Vec<Member>)> {
+    let consensus = consensus.upgrade()?;
+    let leadership = consensus.leadership().borrow().clone();
+    let has_stopped = matches!(leadership, Leadership::Stopped { .. });
+    (!has_stopped).then(|| (leadership.is_leader(), consensus.members()))
+}
+
+fn manager_events(told: &mut Told, leads: bool, members: &[Member]) -> Vec<(NodeId, Event)> {
+    told.retain(|id, _| members.iter().any(|member| member.node_id == *id));
+    let word = |reachable: bool| if reachable { "reachable" } else { "unreachable" };
+    let mut events = Vec::new();
+    for member in members.iter().filter(|member| member.voter) {
+        let id = member.node_id;
+        let (led, answered) = told.get(&id).copied().unwrap_or((member.leader, true));
+        // Only the leader can tell that another manager is silent.
+        let answers = member.reachable || (answered && !leads);
+        told.insert(id, (member.leader, answers));
+        let now = SystemTime::now().into();
+        let mut event =
+            Event { scope: "swarm", ..Event::new(EventType::Node, "update", id.to_string(), now) };
+        if led != member.leader {
+            event = event.with("leader.old", led.to_string());
+            event = event.with("leader.new", member.leader.to_string());
+        }
+        if answered != answers {
+            event = event.with("reachability.old", word(answered));
+            event = event.with("reachability.new", word(answers));
+        }
+        if !event.attributes.is_empty() {
+            events.push((id, event));
+        }
+    }
+    events
 }
 
 fn event(change: &Change, time: Timestamp) -> Option<Event> {
@@ -88,4 +153,36 @@ fn of_node(node: &Node) -> Facts {
         ("state", node.status.state.as_str()),
     ];
     words.map(|(key, word)| (key, Some(word.to_owned()))).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `managers` has a letter for each: it is the `L`eader, `r`eachable, or `s`ilent.
+    fn check(told: &mut Told, leads: bool, managers: &str, expected: &[&str]) {
+        let members = (1..).zip(managers.chars()).map(|(number, letter): (u64, char)| Member {
+            raft_id: shoal_model::RaftNodeId(number),
+            node_id: NodeId::from_bits(number.into()),
+            addr: ([127, 0, 0, 1], 2377).into(),
+            voter: true,
+            leader: letter == 'L',
+            reachable: letter != 's',
+        });
+        let events = manager_events(told, leads, &members.collect::<Vec<_>>());
+        let attributes = events.iter().flat_map(|(_, event)| &event.attributes);
+        let news = attributes.filter(|(key, _)| key.ends_with(".new"));
+        let news: Vec<_> = news.map(|(key, value)| format!("{key}={value}")).collect();
+        assert_eq!(news, expected, "{managers}");
+    }
+
+    #[test]
+    fn a_new_leader_and_a_silent_manager_are_told_once() {
+        let told = &mut Told::new();
+        check(told, false, "Lrs", &[]);
+        let takeover = ["leader.new=false", "reachability.new=unreachable", "leader.new=true"];
+        check(told, true, "sLr", &takeover);
+        check(told, true, "sLr", &[]);
+        check(told, true, "rLr", &["reachability.new=reachable"]);
+    }
 }

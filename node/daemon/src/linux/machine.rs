@@ -9,7 +9,7 @@ use shoal_agent::images::Spread;
 use shoal_agent::{EngineRuntime, TaskRuntime};
 use shoal_api::TaskDoor;
 use shoal_engine::EngineHandle;
-use shoal_manager::store::Watcher;
+use shoal_manager::ManagerHandle;
 use shoal_model::Resources;
 use shoal_model::error::chain;
 use shoal_transport::Connector;
@@ -49,9 +49,11 @@ impl Machine for LinuxMachine {
         Arc::new(runtime.with_spread(self.spread.clone()))
     }
 
-    fn announce_changes(&self, changes: Watcher) {
+    fn announce_changes(&self, manager: &ManagerHandle) {
+        let (store, consensus) = (manager.store().clone(), Arc::downgrade(manager.consensus()));
         let since = std::time::SystemTime::now().into();
-        tokio::spawn(super::events::announce(self.engine.clone(), changes, since));
+        tokio::spawn(super::events::announce(self.engine.clone(), store.watch(), since));
+        tokio::spawn(super::events::announce_managers(self.engine.clone(), store, consensus));
     }
 
     async fn resources(&self) -> Resources {
