@@ -412,7 +412,7 @@ pub(crate) struct UpdateArgs {
     #[arg(long)]
     pub(crate) force: bool,
     /// Roll back to the previous spec
-    #[arg(long, conflicts_with = "plan")]
+    #[arg(long)]
     pub(crate) rollback: bool,
     /// Add or update an environment variable
     #[arg(long)]
@@ -577,6 +577,9 @@ pub(crate) struct RollbackArgs {
     /// A version from `svc history`; the number of replicas stays
     #[arg(long, value_name = "VERSION")]
     pub(crate) to: Option<u64>,
+    /// Show what would change, where the tasks would run and whether they fit; change nothing
+    #[arg(long, conflicts_with = "to")]
+    pub(crate) plan: bool,
     #[command(flatten)]
     pub(crate) wait: WaitArgs,
 }

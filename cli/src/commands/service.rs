@@ -344,6 +344,9 @@ async fn send(
 }
 
 async fn update(client: &Client, args: UpdateArgs) -> Result<()> {
+    if args.rollback && args.flags.plan {
+        return plan::show(client, &json!({ "RollBack": [args.service] })).await;
+    }
     let how = Sending { rollback: args.rollback, with_auth: args.flags.with_registry_auth };
     // Whatever takes time comes before the service is read: it must not change meanwhile.
     let ids = network_ids(client, &args).await?;
@@ -396,7 +399,10 @@ async fn network_ids(client: &Client, args: &UpdateArgs) -> Result<NetworkIds> {
 }
 
 async fn rollback(client: &Client, args: RollbackArgs) -> Result<()> {
-    let RollbackArgs { to, wait: args } = args;
+    let RollbackArgs { to, plan: only_plans, wait: args } = args;
+    if only_plans {
+        return plan::show(client, &json!({ "RollBack": [args.service] })).await;
+    }
     if to.is_some() {
         return rollout::steer(client, &args, "rollback", to).await;
     }

@@ -75,6 +75,12 @@ fn make_changes(request: PlanChanges, call: Call<'_>, copy: &mut Forecast) -> Re
     for id in request.remove {
         make(&|state| Ok(vec![service::removal(service::live_service(state, id)?)]))?;
     }
+    for id in request.roll_back {
+        make(&|state| {
+            let stored = service::live_service(state, id)?;
+            service::update(state, stored, service::previous_spec(stored)?, true, now)
+        })?;
+    }
     for new in &request.networks {
         make(&|state| network::creation(state, new.id, &new.spec))?;
     }

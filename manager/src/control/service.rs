@@ -315,7 +315,7 @@ fn refuse_taken_name(state: &State, id: ServiceId, name: &str) -> Result<(), Fai
     }
 }
 
-fn previous_spec(stored: &Service) -> Result<ServiceSpec, Failure> {
+pub(super) fn previous_spec(stored: &Service) -> Result<ServiceSpec, Failure> {
     let name = &stored.spec.name;
     let status = stored.update_status.as_ref();
     let why = match status.filter(|status| status.state.is_rollback()) {

@@ -203,6 +203,9 @@ requests! {
         secrets: Vec<CreateSecret>,
         /// One whose name exists gets this spec.
         services: Vec<CreateService>,
+        /// These get their previous specs.
+        #[serde(default, with = "crate::codec::Setting::<3, 151>")]
+        roll_back: Vec<ServiceId>,
     } -> Vec<ServicePlan>;
     SteerService {
         id: ServiceId,

@@ -65,6 +65,9 @@ async fn plan(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult
     for name in body.strings("Remove")? {
         request.remove.push(cluster::service(&api, &name).await?.service.id);
     }
+    for name in body.strings("RollBack")? {
+        request.roll_back.push(cluster::service(&api, &name).await?.service.id);
+    }
     let warnings = body.warnings();
     body.done()?;
     let plans = ask(&api, request).await?;
