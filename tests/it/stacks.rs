@@ -157,6 +157,41 @@ fn root_stack_is_deployed_in_order_updated_and_removed() {
 }
 
 #[test]
+fn root_a_deployment_makes_up_for_the_restart_that_a_failed_one_left_out() {
+    let script = r#"
+        mkdir out
+        cat >compose.yaml <<'END'
+x-quick: &quick {image: busybox, stop_signal: SIGKILL}
+services:
+  migrate:
+    <<: *quick
+    command: test -e /out/ok
+    environment: {V: $V}
+    volumes: ["./out:/out"]
+  db:
+    <<: *quick
+    command: sleep 1000
+    environment: {V: $V}
+    deploy: {update_config: {monitor: 100ms}}
+  web:
+    <<: *quick
+    command: sleep 1000
+    depends_on: {db: {condition: service_started, restart: true}, migrate: {condition: service_completed_successfully}}
+    deploy: {update_config: {monitor: 100ms}}
+END
+        deploy() { echo V=$1 >.env; shoal stack deploy -c compose.yaml shop; }
+        restarts() { shoal svc inspect -f '{{.Spec.TaskTemplate.ForceUpdate}}' shop_web; }
+        touch out/ok; deploy 1
+        rm out/ok; fails 'shop_web: not deployed' deploy 2
+        is 0 restarts
+        touch out/ok; deploy 2
+        is 1 restarts
+        deploy 2
+        is 1 restarts"#;
+    with_cluster(1, 0, async |test| play(test, script).await);
+}
+
+#[test]
 fn root_docker_and_shoal_take_over_each_others_stacks() {
     with_cluster(1, 0, async |test| {
         for (name, text) in

@@ -3,7 +3,7 @@
 use super::preview::Preview;
 use super::rollout::Rollout;
 use super::support::Support;
-use super::{files, images, objects, remove, volumes};
+use super::{files, images, objects, remove, renewal, volumes};
 use crate::args::stack::DeployArgs;
 use crate::client::Client;
 use crate::compose::Stack;
@@ -11,7 +11,7 @@ use crate::error::{CliError, Result};
 use crate::json::fields;
 use crate::spec::parse;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 pub(super) async fn deploy(client: &Client, args: &DeployArgs) -> Result<()> {
@@ -40,6 +40,7 @@ pub(super) async fn deploy(client: &Client, args: &DeployArgs) -> Result<()> {
     let mut support = Support::compare(client, &stack).await?;
     let built = images::build_all(client, args, &services).await?;
     images::pin_all(client, args.resolve_image, &mut services, &present, &built).await?;
+    renewal::note_restarts(&mut services, &present, &BTreeSet::new());
     let preview = Preview {
         client,
         support: &support,
@@ -50,7 +51,8 @@ pub(super) async fn deploy(client: &Client, args: &DeployArgs) -> Result<()> {
     if args.plan {
         return preview.show().await;
     }
-    let unchanged = preview.check().await?;
+    let outcome = preview.check().await?;
+    renewal::note_restarts(&mut services, &present, &outcome.renewed);
 
     // Those that this deployment does not send keep their versions until one does.
     let own = all.iter().filter(|it| objects::stack_of(it) == stack.name);
@@ -61,7 +63,7 @@ pub(super) async fn deploy(client: &Client, args: &DeployArgs) -> Result<()> {
         remove::remove_one(client, "service", service).await?;
     }
     let timeout = timeout.map(|ns| Duration::from_nanos(ns.unsigned_abs()));
-    Rollout::new(client, args, &support, &services, &present, &unchanged).run(timeout).await
+    Rollout::new(client, args, &support, &services, &present, &outcome.unchanged).run(timeout).await
 }
 
 /// The services of the files that exist, by name.

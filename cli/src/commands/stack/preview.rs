@@ -1,14 +1,13 @@
 //! Has the managers try a deployment on a copy of their store: for `--plan`, and before every real one.
 
 use super::objects::name_of;
-use super::renewal::succeed;
+use super::renewal::{owes_restart, succeed};
 use super::support::Support;
 use crate::client::Client;
 use crate::commands::{plan, print};
 use crate::compose::Service;
 use crate::error::{CliError, Result};
 use crate::json::{items, text};
-use hyper::Method;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,32 +23,40 @@ pub(super) struct Preview<'a> {
     pub(super) obsolete: &'a [&'a Value],
 }
 
+/// The names of services, by what a deployment will do to them.
+#[derive(Default)]
+pub(super) struct Outcome {
+    pub(super) unchanged: BTreeSet<String>,
+    /// They get new tasks.
+    pub(super) renewed: BTreeSet<String>,
+}
+
+impl Outcome {
+    fn of(answer: &Value) -> Self {
+        let mut outcome = Self::default();
+        for plan in items(&answer["Services"]) {
+            let name = text(&plan["Name"]).to_owned();
+            let mut fields = items(&plan["Changes"]).iter().map(|it| text(&it["Field"]));
+            if plan["Action"] == "none" {
+                outcome.unchanged.insert(name);
+            } else if fields.any(|field| field.starts_with("TaskTemplate")) {
+                outcome.renewed.insert(name);
+            }
+        }
+        outcome
+    }
+}
+
 impl Preview<'_> {
     pub(super) async fn show(&self) -> Result<()> {
-        // Each round finds the next link in the chains of `restart: true`.
-        let mut renewed = BTreeSet::new();
-        while self.services.iter().flat_map(|it| &it.dependencies).any(|it| it.restart) {
-            let has_new_tasks = |plan: &Value| {
-                let mut fields = items(&plan["Changes"]).iter().map(|it| text(&it["Field"]));
-                fields.any(|field| field.starts_with("TaskTemplate"))
-            };
-            let found = self.names(&self.request(&renewed).await?, has_new_tasks).await?;
-            if found.is_subset(&renewed) {
-                break;
-            }
-            renewed.extend(found);
-        }
+        let answer = self.trial(usize::MAX).await?;
         print(&self.support.planned().1)?;
-        plan::show(self.client, &self.request(&renewed).await?).await
+        plan::report(&answer)
     }
 
-    /// Fails if the managers would refuse any object. Returns the services whose specs stay as they are.
-    pub(super) async fn check(&self) -> Result<BTreeSet<String>> {
-        let request = self.request(&BTreeSet::new()).await?;
-        if request.to_string().len() > TRIAL_BYTES_MAX {
-            return Ok(BTreeSet::new());
-        }
-        match self.names(&request, |plan| plan["Action"] == "none").await {
+    /// Fails if the managers would refuse any object.
+    pub(super) async fn check(&self) -> Result<Outcome> {
+        match self.trial(TRIAL_BYTES_MAX).await {
             Err(CliError::Daemon { status: 400 | 409, message })
                 if !message.contains("feature level") =>
             {
@@ -63,15 +70,27 @@ impl Preview<'_> {
                 Err(CliError::Refused(format!("{place}{message}\nNothing was changed.")))
             }
             // Older managers make no plans. Any other trouble shows again in earnest.
-            other => Ok(other.unwrap_or_default()),
+            other => Ok(Outcome::of(&other.unwrap_or_default())),
         }
     }
 
-    /// The services whose plans pass `test`.
-    async fn names(&self, request: &Value, test: fn(&Value) -> bool) -> Result<BTreeSet<String>> {
-        let answer: Value = self.client.own(Method::POST, "/plan").body(request).json().await?;
-        let passed = items(&answer["Services"]).iter().filter(|plan| test(plan));
-        Ok(passed.map(|plan| text(&plan["Name"]).to_owned()).collect())
+    /// The managers' plan, or null if the request has more than `bytes_max`.
+    async fn trial(&self, bytes_max: usize) -> Result<Value> {
+        let mut renewed = BTreeSet::new();
+        // Each further round follows the next link in the chains of `restart: true`.
+        loop {
+            let request = self.request(&renewed).await?;
+            if request.to_string().len() > bytes_max {
+                return Ok(Value::Null);
+            }
+            let answer = plan::ask(self.client, &request).await?;
+            let found = &Outcome::of(&answer).renewed - &renewed;
+            let mut links = self.services.iter().flat_map(|it| &it.dependencies);
+            if !links.any(|it| it.restart && found.contains(&it.service)) {
+                return Ok(answer);
+            }
+            renewed.extend(found);
+        }
     }
 
     /// `renewed` has the services that are known to get new tasks.
@@ -79,8 +98,11 @@ impl Preview<'_> {
         let mut specs = Vec::new();
         for service in self.services {
             let mut spec = service.spec.clone();
-            let follows =
-                service.dependencies.iter().any(|it| it.restart && renewed.contains(&it.service));
+            let follows = owes_restart(service, self.present)
+                || service
+                    .dependencies
+                    .iter()
+                    .any(|it| it.restart && renewed.contains(&it.service));
             match self.present.get(&service.name) {
                 Some(present) => {
                     succeed(self.client, self.support, &mut spec, present, follows).await?

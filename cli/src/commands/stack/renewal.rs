@@ -5,11 +5,16 @@ use super::support::Support;
 use crate::client::Client;
 use crate::commands::converge::{self, Goal, Progress};
 use crate::commands::tasks::{self, TaskWithHistory};
+use crate::compose::Service;
 use crate::error::Result;
 use crate::json::{number, text};
 use bollard_stubs::models::TaskState;
 use serde_json::Value;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+/// Begins a label of a service that others follow with `restart: true`. The follower's id ends it. The value is the
+/// follower's `ForceUpdate` when this service was last renewed: the restart is owed until that has grown.
+const LABEL_RESTART: &str = "shoal.restart.";
 
 /// Makes `spec` the successor of the service `present`. Returns whether that forces new tasks: because it `follows`
 /// a dependency, has an old version of a secret, or is a job that has failed.
@@ -22,9 +27,52 @@ pub(super) async fn succeed(
 ) -> Result<bool> {
     let is_stale = support.link(spec, Some(present));
     let renews = is_stale || follows || has_failed_as_job(client, present).await?;
-    let before = number(&present["Spec"]["TaskTemplate"]["ForceUpdate"]);
-    spec["TaskTemplate"]["ForceUpdate"] = (before + i64::from(renews)).into();
+    spec["TaskTemplate"]["ForceUpdate"] = (forced(present) + i64::from(renews)).into();
     Ok(renews)
+}
+
+/// Gives the specs their labels [`LABEL_RESTART`]: new ones to the services that will be `renewed`, so that one write
+/// makes the new tasks and records the restarts that they call for. The others keep theirs.
+pub(super) fn note_restarts(
+    services: &mut [Service],
+    present: &BTreeMap<String, Value>,
+    renewed: &BTreeSet<String>,
+) {
+    let mut notes = Vec::new();
+    for service in &*services {
+        let Some(follower) = present.get(&service.name) else { continue };
+        for link in service.dependencies.iter().filter(|it| it.restart) {
+            let count = match renewed.contains(&link.service) {
+                true => Some(forced(follower)),
+                false => noted(present, &link.service, follower),
+            };
+            notes.extend(count.map(|count| (link.service.clone(), label_for(follower), count)));
+        }
+    }
+    for (name, label, count) in notes {
+        if let Some(service) = services.iter_mut().find(|it| it.name == name) {
+            service.spec["Labels"][label] = count.to_string().into();
+        }
+    }
+}
+
+/// Whether a deployment has renewed a service that this one follows, but not this one.
+pub(super) fn owes_restart(service: &Service, present: &BTreeMap<String, Value>) -> bool {
+    let Some(follower) = present.get(&service.name) else { return false };
+    let mut links = service.dependencies.iter().filter(|it| it.restart);
+    links.any(|link| noted(present, &link.service, follower) >= Some(forced(follower)))
+}
+
+fn noted(present: &BTreeMap<String, Value>, name: &str, follower: &Value) -> Option<i64> {
+    text(&present.get(name)?["Spec"]["Labels"][label_for(follower)]).parse().ok()
+}
+
+fn label_for(follower: &Value) -> String {
+    format!("{LABEL_RESTART}{}", id_of(follower))
+}
+
+fn forced(service: &Value) -> i64 {
+    number(&service["Spec"]["TaskTemplate"]["ForceUpdate"])
 }
 
 pub(super) fn progress_of(service: &Value, tasks: &[TaskWithHistory]) -> Result<Progress> {

@@ -2,7 +2,7 @@
 
 use super::board::Board;
 use super::objects::{self, id_of};
-use super::renewal::{is_updating, progress_of, succeed};
+use super::renewal::{is_updating, owes_restart, progress_of, succeed};
 use super::support::{Support, failed};
 use crate::args::stack::DeployArgs;
 use crate::client::Client;
@@ -39,6 +39,8 @@ struct Entry<'a> {
     id: String,
     /// The service as it was when its spec was found to be that of the files.
     same_as: Option<&'a Value>,
+    /// An earlier deployment has renewed a service that it follows, and has ended before its turn.
+    owes_restart: bool,
     stage: Stage,
     /// This deployment has given it new tasks.
     is_renewed: bool,
@@ -80,6 +82,7 @@ impl<'a> Rollout<'a> {
             service,
             id: present.get(&service.name).map(id_of).unwrap_or_default().to_owned(),
             same_as: present.get(&service.name).filter(|_| unchanged.contains(&service.name)),
+            owes_restart: owes_restart(service, present),
             stage: Stage::Waiting,
             is_renewed: false,
             progress: None,
@@ -242,7 +245,8 @@ impl<'a> Rollout<'a> {
         }
         let is_renewed =
             |name: &str| self.entries.iter().any(|it| it.service.name == name && it.is_renewed);
-        let follows = service.dependencies.iter().any(|it| it.restart && is_renewed(&it.service));
+        let follows = entry.owes_restart
+            || service.dependencies.iter().any(|it| it.restart && is_renewed(&it.service));
         let read = async || client.get(&["services", &entry.id]).json::<Value>().await;
         let updated = until_current(async || {
             let before = read().await?;
