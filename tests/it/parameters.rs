@@ -73,8 +73,7 @@ fn root_services_and_containers_accept_the_same_settings() {
         test.shoal("manager1", "svc update -d --cap-drop CAP_NET_ADMIN --ulimit-rm nofile web")
             .await;
         let spec = test.shoal("manager1", "svc inspect --format {{.Spec}} web").await;
-        assert!(spec.contains("CAP_NET_ADMIN"), "{spec}");
-        assert!(!spec.contains("net_admin") && !spec.contains("NOFILE"), "{spec}");
+        assert!(!spec.to_lowercase().contains("net_admin") && !spec.contains("NOFILE"), "{spec}");
 
         for (bad, reason) in [
             ("--stop-signal sigfoo busybox", "`sigfoo` is not a valid signal"),

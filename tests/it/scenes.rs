@@ -111,6 +111,11 @@ fn root_shoal_has_the_flags_of_docker() {
 }
 
 #[test]
+fn root_shoal_changes_and_shows_the_objects_of_a_cluster_as_docker_does() {
+    play("same_swarm");
+}
+
+#[test]
 fn root_attach_ends_with_the_container_or_the_detach_keys() {
     play("attach");
 }

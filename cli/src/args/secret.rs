@@ -31,10 +31,13 @@ pub(crate) enum SecretCommand {
     /// List them
     #[command(visible_alias = "list")]
     Ls(ListArgs),
-    /// Show them as JSON
+    /// Show them in detail
     Inspect {
         #[command(flatten)]
         format: FormatArgs,
+        /// Print the information in a human-friendly format
+        #[arg(long, conflicts_with = "format")]
+        pretty: bool,
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
     },

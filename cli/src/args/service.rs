@@ -459,7 +459,7 @@ pub(crate) struct UpdateArgs {
     /// Add or update a published port
     #[arg(long)]
     pub(crate) publish_add: Vec<String>,
-    /// Remove published ports by their target port (e.g. 80 or 80-90)
+    /// Remove published ports by their target: 80, 80-90, 53/udp, or mode=host,target=80
     #[arg(long)]
     pub(crate) publish_rm: Vec<String>,
     /// Add a Linux capability
@@ -600,6 +600,12 @@ pub(crate) struct WaitArgs {
 pub(crate) struct LogsArgs {
     #[command(flatten)]
     pub(crate) logs: super::container::LogFlags,
+    /// Show the labels and variables that the log driver adds
+    #[arg(long)]
+    pub(crate) details: bool,
+    /// Do not include task IDs in the prefix
+    #[arg(long)]
+    pub(crate) no_task_ids: bool,
     /// Do not prefix lines with the task that wrote them
     #[arg(long)]
     pub(crate) raw: bool,

@@ -43,6 +43,10 @@ pub(crate) async fn logs(client: &Client, args: LogsArgs) -> Result<()> {
 /// A frame is one read or one line. A task's node could announce 4 GiB.
 const FRAME_BYTES_MAX: usize = 64 << 20;
 
+/// The details by which a line of a service names its task.
+const ORIGIN_DETAILS: [&str; 3] =
+    ["com.docker.swarm.node.id", "com.docker.swarm.service.id", "com.docker.swarm.task.id"];
+
 /// A piece of a container's output.
 pub(crate) struct Output {
     bytes: Bytes,
@@ -109,14 +113,11 @@ fn take_frame(buffer: &mut Vec<u8>) -> Option<Output> {
 
 /// Prints a line of a service: `name | line`. The task's id travels in the line's details.
 pub(crate) fn print_service_line(
-    output: Output,
-    labels: Option<&BTreeMap<String, String>>,
+    output: &Output,
+    labels: &BTreeMap<String, String>,
+    with_details: bool,
 ) -> Result<()> {
-    let Some(labels) = labels else {
-        return write_out(&output.bytes, output.stderr);
-    };
-    let Output { bytes, stderr } = output;
-    let text = String::from_utf8_lossy(&bytes);
+    let text = String::from_utf8_lossy(&output.bytes);
     // With timestamps the time comes first, then the details.
     let mut words = text.splitn(3, ' ');
     let (first, second) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
@@ -129,7 +130,15 @@ pub(crate) fn print_service_line(
     let width = labels.values().map(|label| label.chars().count()).max().unwrap_or(0);
     let label = labels.get(task).map_or(task, String::as_str);
     let time = time.map(|time| format!("{time} ")).unwrap_or_default();
-    write_out(format!("{label:width$}    | {time}{message}").as_bytes(), stderr)
+    let details = if with_details { own_details(details) + " " } else { String::new() };
+    write_out(format!("{time}{label:width$}    | {details}{message}").as_bytes(), output.stderr)
+}
+
+/// The details that the user has asked the log driver for, without their escapes.
+fn own_details(details: &str) -> String {
+    let pairs = details.split(',').flat_map(|pair| form_urlencoded::parse(pair.as_bytes()));
+    let own = pairs.filter(|(key, _)| !ORIGIN_DETAILS.contains(&&**key));
+    own.map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(",")
 }
 
 /// The id of the task that wrote a line, from the line's details.

@@ -119,6 +119,19 @@ async fn inspect_each(
     print_objects(&found, format).and(outcome)
 }
 
+/// As [`inspect_each`], or by `describe` if the user has asked for the `pretty` form.
+async fn describe_each(
+    names: &[String],
+    (format, pretty): (&FormatArgs, bool),
+    describe: fn(&Value) -> String,
+    find: impl AsyncFn(&str) -> Result<Value>,
+) -> Result<()> {
+    if !pretty && format.format.as_deref() != Some("pretty") {
+        return inspect_each(names, format, find).await;
+    }
+    for_each(names, async |name| print(&describe(&find(name).await?))).await
+}
+
 /// The style of a list whose default format is the user's `setting`, and whose rows have their names in `id`.
 fn style<'a>(args: &'a ListArgs, setting: &str, id: &'static str) -> ListStyle<'a> {
     let usual = || config::setting(setting).as_str().filter(|_| !args.quiet);

@@ -4,14 +4,17 @@ use crate::args::ListArgs;
 use crate::args::cluster::{Availability, NodeCommand, NodeUpdateArgs, Role};
 use crate::client::Client;
 use crate::commands::change::{Attempt, until_current, version_of};
-use crate::commands::{filters, for_each, print, print_objects, tasks};
+use crate::commands::{describe_each, filters, for_each, print, style, tasks};
 use crate::error::{CliError, Result};
-use crate::render::human;
-use crate::render::list::{self, Column, ListStyle, Row};
+use crate::render;
+use crate::render::human::capitalised;
+use crate::render::list::{self, Column, Row};
 use crate::spec::parse;
-use bollard_stubs::models::{Node, NodeSpec, NodeSpecAvailabilityEnum, NodeSpecRoleEnum};
+use bollard_stubs::models::{
+    Node, NodeSpec, NodeSpecAvailabilityEnum, NodeSpecRoleEnum, SwarmInfo,
+};
 use bollard_stubs::query_parameters::{DeleteNodeOptions, ListNodesOptions, UpdateNodeOptions};
-use serde_json::json;
+use serde_json::{Value, json};
 
 const COLUMNS: &[Column] = &[
     ("ID", "Marked"),
@@ -21,22 +24,23 @@ const COLUMNS: &[Column] = &[
     ("MANAGER STATUS", "ManagerStatus"),
     ("ENGINE VERSION", "EngineVersion"),
 ];
-const HEADERS: &[Column] = &[("ID", "ID"), ("SELF", "Self"), ("TLS STATUS", "TLSStatus")];
+const HEADERS: &[Column] = &[("ID", "ID"), ("", "Self"), ("TLS STATUS", "TLSStatus")];
 
 pub(crate) async fn dispatch(client: &Client, command: NodeCommand) -> Result<()> {
     match command {
         NodeCommand::Ls(args) => ls(client, args).await,
         NodeCommand::Inspect { format, pretty, nodes } => {
-            let mut found = Vec::new();
-            for name in &nodes {
-                found.push(
-                    client.get(&["nodes", &resolved(client, name).await?]).json::<Node>().await?,
-                );
-            }
-            if pretty {
-                return found.iter().try_for_each(|node| print(&pretty_text(node)));
-            }
-            print_objects(&found, &format)
+            describe_each(&nodes, (&format, pretty), render::pretty::node, async |name| {
+                let mut node: Value =
+                    client.get(&["nodes", &resolved(client, name).await?]).json().await?;
+                // Docker's templates see the `false` that the API leaves out.
+                if format.format.is_some() && node["ManagerStatus"].is_object() {
+                    let leads = node["ManagerStatus"]["Leader"] == true;
+                    node["ManagerStatus"]["Leader"] = leads.into();
+                }
+                Ok(node)
+            })
+            .await
         }
         NodeCommand::Ps { list, no_resolve, nodes } => {
             let nodes = if nodes.is_empty() { vec!["self".to_owned()] } else { nodes };
@@ -83,11 +87,15 @@ async fn own_id(client: &Client) -> Result<Option<String>> {
 async fn ls(client: &Client, args: ListArgs) -> Result<()> {
     let options = ListNodesOptions { filters: filters(&args.filters)? };
     let mut nodes = client.get(&["nodes"]).query(&options).json::<Vec<Node>>().await?;
-    let own = own_id(client).await?;
-    nodes.sort_by_key(hostname);
-    let rows: Vec<Row> =
-        nodes.iter().filter_map(|node| row(node, own.as_deref()).as_object().cloned()).collect();
-    let style = ListStyle { format: args.format.as_deref(), quiet: args.quiet.then_some("ID") };
+    let swarm = super::swarm::membership(client).await?;
+    nodes.sort_by_key(|node| render::human::natural_order(&hostname(node)));
+    let mut rows: Vec<Row> = list::rows(nodes.iter().map(|node| row(node, &swarm)));
+    let style = style(&args, "nodesFormat", "ID");
+    if !matches!(style.format, None | Some("" | "table")) {
+        for row in &mut rows {
+            row.remove("Marked");
+        }
+    }
     print(&list::render(&rows, COLUMNS, HEADERS, &style)?)
 }
 
@@ -95,22 +103,22 @@ fn hostname(node: &Node) -> String {
     node.description.as_ref().and_then(|d| d.hostname.clone()).unwrap_or_default()
 }
 
-fn capital(text: &str) -> String {
-    let mut letters = text.chars();
-    letters.next().map_or_else(String::new, |first| {
-        first.to_uppercase().collect::<String>() + letters.as_str()
-    })
-}
-
-fn row(node: &Node, own: Option<&str>) -> serde_json::Value {
+fn row(node: &Node, swarm: &SwarmInfo) -> Value {
     let id = node.id.clone().unwrap_or_default();
-    let is_self = own == Some(id.as_str());
+    let is_self = swarm.node_id == node.id;
+    let wanted = swarm.cluster.as_ref().and_then(|cluster| cluster.tls_info.as_ref());
+    let held = node.description.as_ref().and_then(|d| d.tls_info.as_ref());
+    let tls = match wanted.zip(held.filter(|held| held.trust_root.is_some())) {
+        Some((wanted, held)) if wanted == held => "Ready",
+        Some(_) => "Needs Rotation",
+        None => "Unknown",
+    };
     let state = node.status.as_ref().and_then(|status| status.state.as_ref());
     let availability = node.spec.as_ref().and_then(|spec| spec.availability.as_ref());
     let manager = node.manager_status.as_ref().map(|manager| {
         match (manager.leader, manager.reachability.as_ref()) {
             (Some(true), _) => "Leader".to_owned(),
-            (_, Some(reachability)) => capital(&reachability.to_string()),
+            (_, Some(reachability)) => capitalised(&reachability.to_string()),
             (_, None) => String::new(),
         }
     });
@@ -120,48 +128,25 @@ fn row(node: &Node, own: Option<&str>) -> serde_json::Value {
         "Marked": format!("{id}{}", if is_self { " *" } else { "" }),
         "Self": is_self,
         "Hostname": hostname(node),
-        "Status": state.map(|state| capital(&state.to_string())).unwrap_or_default(),
-        "Availability": availability.map(|a| capital(a.as_ref())).unwrap_or_default(),
+        "Status": state.map(|state| capitalised(&state.to_string())).unwrap_or_default(),
+        "Availability": availability.map(|a| capitalised(a.as_ref())).unwrap_or_default(),
         "ManagerStatus": manager.unwrap_or_default(),
         "EngineVersion": engine.and_then(|e| e.engine_version.clone()).unwrap_or_default(),
-        "TLSStatus": "Ready",
+        "TLSStatus": tls,
     })
 }
 
-fn pretty_text(node: &Node) -> String {
-    let mut text = String::new();
-    let mut line = |name: &str, value: String| text.push_str(&format!("{name}:\t{value}\n"));
-    let spec = node.spec.clone().unwrap_or_default();
-    line("ID", node.id.clone().unwrap_or_default());
-    line("Hostname", hostname(node));
-    line("Role", spec.role.map(|role| role.to_string()).unwrap_or_default());
-    line("Availability", spec.availability.map(|a| a.to_string()).unwrap_or_default());
-    for (key, value) in spec.labels.unwrap_or_default() {
-        line("Label", format!("{key}={value}"));
-    }
-    if let Some(status) = &node.status {
-        line("State", status.state.map(|state| state.to_string()).unwrap_or_default());
-        line("Message", status.message.clone().unwrap_or_default());
-        line("Address", status.addr.clone().unwrap_or_default());
-    }
-    if let Some(manager) = &node.manager_status {
-        line("Manager Address", manager.addr.clone().unwrap_or_default());
-        line("Leader", manager.leader.unwrap_or(false).to_string());
-    }
-    if let Some(resources) = node.description.as_ref().and_then(|d| d.resources.as_ref()) {
-        line("CPUs", (resources.nano_cpus.unwrap_or(0) / 1_000_000_000).to_string());
-        line("Memory", human::binary_size(resources.memory_bytes.unwrap_or(0)));
-    }
-    text + "\n"
-}
-
 /// Changes a node's spec by `work`, which returns whether there is anything to change.
-async fn change(client: &Client, name: &str, work: impl Fn(&mut NodeSpec) -> bool) -> Result<bool> {
+async fn change(
+    client: &Client,
+    name: &str,
+    work: impl Fn(&mut NodeSpec) -> Result<bool>,
+) -> Result<bool> {
     let id = resolved(client, name).await?;
     until_current(async || {
         let node = client.get(&["nodes", &id]).json::<Node>().await?;
         let mut spec = node.spec.unwrap_or_default();
-        if !work(&mut spec) {
+        if !work(&mut spec)? {
             return Ok(Attempt::Done(false));
         }
         let version = version_of(node.version.as_ref())?;
@@ -183,7 +168,7 @@ async fn set_role(
         let changed = change(client, name, |spec| {
             let differs = spec.role != Some(role);
             spec.role = Some(role);
-            differs
+            Ok(differs)
         });
         match changed.await? {
             true => print(&format!("Node {name} {done} in the swarm.\n")),
@@ -209,11 +194,12 @@ async fn update(client: &Client, args: NodeUpdateArgs) -> Result<()> {
             });
         }
         let labels = spec.labels.get_or_insert_default();
-        for key in &args.label_rm {
-            labels.remove(key);
+        if let Some(key) = args.label_rm.iter().find(|key| !labels.contains_key(*key)) {
+            return Err(CliError::Refused(format!("key {key} doesn't exist in node's labels")));
         }
+        labels.retain(|key, _| !args.label_rm.contains(key));
         labels.extend(parse::pairs(&args.label_add));
-        true
+        Ok(true)
     })
     .await?;
     print(&format!("{}\n", args.node))

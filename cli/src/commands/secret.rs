@@ -4,11 +4,11 @@ use crate::args::ListArgs;
 use crate::args::secret::{SecretCommand, UpdateArgs};
 use crate::client::Client;
 use crate::commands::change::{Attempt, until_current};
-use crate::commands::{filters, for_each, inspect_each, print, style};
+use crate::commands::{describe_each, filters, for_each, print, style};
 use crate::error::{CliError, Result};
 use crate::json::{number, text};
-use crate::render::human;
 use crate::render::list::{self, Column};
+use crate::render::{self, human};
 use crate::spec::parse;
 use crate::spec::secret::FileChanges;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
@@ -49,8 +49,15 @@ pub(super) async fn dispatch(
         }
         SecretCommand::Update(args) => update(client, kind, &args).await,
         SecretCommand::Ls(args) => ls(client, kind, &args).await,
-        SecretCommand::Inspect { format, names } => {
-            inspect_each(&names, &format, async |name| find(client, kind, name).await).await
+        SecretCommand::Inspect { format, pretty, names } => {
+            let describe: fn(&Value) -> String = match kind {
+                SecretKind::Secret => render::pretty::secret,
+                SecretKind::Config => render::pretty::config,
+            };
+            describe_each(&names, (&format, pretty), describe, async |name| {
+                find(client, kind, name).await
+            })
+            .await
         }
         SecretCommand::Rm { names } => {
             for_each(&names, async |name| {

@@ -2,18 +2,19 @@
 
 use crate::args::ListArgs;
 use crate::args::service::{
-    CreateArgs, InspectArgs, LogsArgs, RollbackArgs, ScaleArgs, ServiceCommand, UpdateArgs,
+    CreateArgs, InspectArgs, LogsArgs, PsArgs, RollbackArgs, ScaleArgs, ServiceCommand, UpdateArgs,
 };
 use crate::client::{Client, escaped};
 use crate::commands::change::{Attempt, until_current, version_of};
 use crate::commands::converge::Goal;
 use crate::commands::pin::Pin;
 use crate::commands::{
-    converge, filters, for_each, logs, plan, print, print_objects, registry, rollout, secret,
-    short_id, tasks, until_interrupted,
+    converge, describe_each, filters, for_each, logs, plan, print, registry, rollout, secret,
+    short_id, style, tasks, until_interrupted,
 };
 use crate::error::{CliError, Result};
-use crate::render::list::{self, Column, ListStyle, Row};
+use crate::render::list::{self, Column, Row};
+use crate::render::pretty;
 use crate::spec;
 use crate::spec::endpoint::NetworkIds;
 use bollard_stubs::models::{
@@ -22,7 +23,7 @@ use bollard_stubs::models::{
 use bollard_stubs::query_parameters::{InspectNetworkOptions, ListServicesOptions};
 use futures_util::StreamExt;
 use hyper::Method;
-use serde_json::json;
+use serde_json::{Value, json};
 use shoal_model::secret::SecretKind;
 use std::collections::BTreeMap;
 
@@ -39,14 +40,7 @@ pub(crate) async fn dispatch(client: &Client, command: ServiceCommand) -> Result
     match command {
         ServiceCommand::Create(args) => create(client, *args).await,
         ServiceCommand::Ls(args) => ls(client, args).await,
-        ServiceCommand::Ps(args) => {
-            // The names are checked one by one, so that a wrong one is an error and not an empty table.
-            for service in &args.services {
-                inspect_one(client, service).await?;
-            }
-            let resolve = !args.no_resolve;
-            tasks::print_tasks(client, "service", &args.services, &args.list, resolve).await
-        }
+        ServiceCommand::Ps(args) => ps(client, args).await,
         ServiceCommand::Inspect(args) => inspect(client, args).await,
         ServiceCommand::Scale(args) => scale(client, args).await,
         ServiceCommand::Update(args) => update(client, *args).await,
@@ -148,8 +142,22 @@ pub(super) async fn ls(client: &Client, args: ListArgs) -> Result<()> {
         .iter()
         .filter_map(|service| row(service, args.no_trunc).as_object().cloned())
         .collect();
-    let style = ListStyle { format: args.format.as_deref(), quiet: args.quiet.then_some("ID") };
-    print(&list::render(&rows, COLUMNS, &[], &style)?)
+    print(&list::render(&rows, COLUMNS, &[], &style(&args, "servicesFormat", "ID"))?)
+}
+
+/// Shows the tasks of the services that are found, and then reports the others.
+async fn ps(client: &Client, mut args: PsArgs) -> Result<()> {
+    let mut ids: Vec<String> = Vec::new();
+    let found = for_each(&args.services, async |name| {
+        ids.extend(inspect_one(client, name).await?.id);
+        Ok(())
+    })
+    .await;
+    args.list.no_trunc |= args.list.quiet;
+    if !ids.is_empty() {
+        tasks::print_tasks(client, "service", &ids, &args.list, !args.no_resolve).await?;
+    }
+    found
 }
 
 fn row(service: &Service, no_trunc: bool) -> serde_json::Value {
@@ -184,80 +192,12 @@ fn row(service: &Service, no_trunc: bool) -> serde_json::Value {
 }
 
 async fn inspect(client: &Client, args: InspectArgs) -> Result<()> {
-    let mut services = Vec::new();
-    for name in &args.services {
-        services.push(inspect_one(client, name).await?);
-    }
-    if !args.pretty {
-        return print_objects(&services, &args.format);
-    }
-    services.iter().try_for_each(|service| print(&pretty(service)))
-}
-
-/// The short form for people.
-fn pretty(service: &Service) -> String {
-    let spec = service.spec.clone().unwrap_or_default();
-    let (mode, replicas) = spec::mode::of(&spec);
-    let task = spec.task_template.unwrap_or_default();
-    let container = task.container_spec.unwrap_or_default();
-    let mut text = String::new();
-    let mut line = |name: &str, value: String| {
-        if !value.is_empty() {
-            text.push_str(&format!("{name}:\t{value}\n"));
-        }
-    };
-    line("ID", service.id.clone().unwrap_or_default());
-    line("Name", spec.name.unwrap_or_default());
-    for (key, value) in spec.labels.unwrap_or_default() {
-        line("Label", format!("{key}={value}"));
-    }
-    line("Service Mode", mode.to_owned());
-    line(" Replicas", replicas.map(|count| count.to_string()).unwrap_or_default());
-    if let Some(update) = &service.update_status {
-        line("Update State", update.state.as_ref().map(|s| s.to_string()).unwrap_or_default());
-        line(" Message", update.message.clone().unwrap_or_default());
-    }
-    let constraints = task.placement.and_then(|placement| placement.constraints);
-    line("Constraints", constraints.unwrap_or_default().join(", "));
-    line("Image", container.image.unwrap_or_default());
-    line("Args", container.args.unwrap_or_default().join(" "));
-    line("Env", container.env.unwrap_or_default().join(" "));
-    for mount in container.mounts.unwrap_or_default() {
-        let source = mount.source.unwrap_or_default();
-        line("Mount", format!("{source} → {}", mount.target.unwrap_or_default()));
-    }
-    for (name, value) in reached(service) {
-        line(name, value);
-    }
-    text + "\n"
-}
-
-/// How the service is reached, for people.
-fn reached(service: &Service) -> Vec<(&'static str, String)> {
-    let spec = service.spec.clone().unwrap_or_default();
-    let mut lines = Vec::new();
-    let networks = spec.task_template.and_then(|task| task.networks);
-    for network in networks.unwrap_or_default() {
-        let aliases = network.aliases.unwrap_or_default();
-        let aliases =
-            if aliases.is_empty() { String::new() } else { format!(" as {}", aliases.join(", ")) };
-        lines.push(("Network", network.target.unwrap_or_default() + &aliases));
-    }
-    let endpoint = service.endpoint.clone().unwrap_or_default();
-    let mode = endpoint.spec.and_then(|spec| spec.mode);
-    let mode = mode.map(|mode| mode.to_string());
-    lines.push(("Endpoint Mode", mode.unwrap_or_default()));
-    for vip in endpoint.virtual_ips.unwrap_or_default() {
-        lines.push(("Virtual Address", vip.addr.unwrap_or_default()));
-    }
-    for port in endpoint.ports.unwrap_or_default() {
-        let mode = port.publish_mode.as_ref().map(|mode| mode.to_string());
-        let mode = mode.unwrap_or_default();
-        let (published, target) = (port.published_port.unwrap_or(0), port.target_port.unwrap_or(0));
-        let limits = spec::endpoint::shown_limits(&port, spec.labels.as_ref());
-        lines.push(("Port", format!("{published} → {target} ({mode}){limits}")));
-    }
-    lines
+    let describe: fn(&Value) -> String =
+        |service| pretty::service(service, std::time::SystemTime::now().into());
+    describe_each(&args.services, (&args.format, args.pretty), describe, async |name| {
+        client.get(&["services", name]).query(&[("insertDefaults", true)]).json::<Value>().await
+    })
+    .await
 }
 
 async fn scale(client: &Client, args: ScaleArgs) -> Result<()> {
@@ -416,31 +356,37 @@ async fn rollback(client: &Client, args: RollbackArgs) -> Result<()> {
 }
 
 async fn logs(client: &Client, args: LogsArgs) -> Result<()> {
-    let (service, object) = match inspect_one(client, &args.service).await {
-        Ok(_) => (args.service.clone(), "services"),
+    let (service, object, spec) = match inspect_one(client, &args.service).await {
+        Ok(found) => (args.service.clone(), "services", found.spec.and_then(|it| it.task_template)),
         Err(CliError::Daemon { status: 404, .. }) => {
             let task = client.get(&["tasks", &args.service]).json::<Task>().await?;
-            (task.service_id.unwrap_or_default(), "tasks")
+            (task.service_id.unwrap_or_default(), "tasks", task.spec)
         }
         Err(error) => return Err(error),
     };
-    let names = || tasks::task_labels(client, &service, args.no_trunc, !args.no_resolve);
-    let mut labels = if args.raw { None } else { Some(names().await?) };
+    let tty = spec.and_then(|it| it.container_spec?.tty) == Some(true);
+    if tty && !args.raw {
+        return Err(CliError::refused("tty service logs only supported with --raw"));
+    }
     // The task that wrote a line travels in the line's details.
-    let query = logs::log_query(&args.logs, None, labels.is_some())?;
-    let chunks = client.get(&[object, &args.service, "logs"]).query(&query).chunks().await?;
-    let mut lines = logs::demultiplexed(chunks);
+    let query = logs::log_query(&args.logs, None, args.details || !args.raw)?;
+    let call = client.get(&[object, &args.service, "logs"]).query(&query);
+    if args.raw {
+        return logs::print_all(call.chunks().await?, tty).await;
+    }
+    let names = || tasks::task_labels(client, &service, &args);
+    let mut labels = names().await?;
+    let mut lines = logs::demultiplexed(call.chunks().await?);
     while let Some(line) = lines.next().await {
         let line = line?;
-        if let Some(labels) = &mut labels
-            && let Some(task) = logs::task_of(&line)
+        if let Some(task) = logs::task_of(&line)
             && !labels.contains_key(&task)
         {
             // It came after the last look. A service that has gone meanwhile leaves the bare id.
             labels.extend(names().await.unwrap_or_default());
             labels.entry(task.clone()).or_insert(task);
         }
-        logs::print_service_line(line, labels.as_ref())?;
+        logs::print_service_line(&line, &labels, args.details)?;
     }
     Ok(())
 }

@@ -1,11 +1,12 @@
 //! Tasks as rows, for `service ps` and `node ps`.
 
 use crate::args::ListArgs;
+use crate::args::service::LogsArgs;
 use crate::client::Client;
 use crate::commands::{filters, print, short_id};
 use crate::error::{CliError, Result};
-use crate::render::human;
-use crate::render::list::{self, Column, ListStyle, Row};
+use crate::render::human::{self, capitalised};
+use crate::render::list::{self, Column, Row};
 use bollard_stubs::models::{Node, Task, TaskState};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -70,13 +71,16 @@ pub(crate) async fn print_tasks(
         tasks.iter_mut().for_each(|task| task.own.exits.clear());
     }
     let nodes = if resolve { node_names(client).await? } else { BTreeMap::new() };
-    let style = RowStyle {
+    if !resolve {
+        tasks.iter_mut().for_each(|found| name_by_id(&mut found.task));
+    }
+    let style = super::style(list, "tasksFormat", "ID");
+    let row_style = RowStyle {
         now: SystemTime::now().into(),
         no_trunc: list.no_trunc,
-        table: list.format.is_none(),
+        table: style.format.is_none_or(|format| format.starts_with("table")),
     };
-    let rows = rows(tasks, &nodes, &style);
-    let style = ListStyle { format: list.format.as_deref(), quiet: list.quiet.then_some("ID") };
+    let rows = rows(tasks, &nodes, &row_style);
     print(&list::render(&rows, COLUMNS, &[], &style)?)
 }
 
@@ -198,6 +202,13 @@ fn quoted(error: &str, no_trunc: bool) -> String {
     }
 }
 
+/// Puts the id of its service in the place of that service's name.
+fn name_by_id(task: &mut Task) {
+    let name = base_name(task);
+    let place = name.rsplit('.').next().unwrap_or_default();
+    task.name = task.service_id.as_ref().map(|service| format!("{service}.{place}"));
+}
+
 fn base_name(task: &Task) -> String {
     task.name.clone().unwrap_or_default()
 }
@@ -258,13 +269,6 @@ fn ports(task: &Task) -> String {
     shown.collect::<Vec<_>>().join(",")
 }
 
-fn capitalised(text: &str) -> String {
-    let mut letters = text.chars();
-    letters.next().map_or_else(String::new, |first| {
-        first.to_uppercase().collect::<String>() + letters.as_str()
-    })
-}
-
 /// Tables show a pinned image without its digest.
 pub(crate) fn without_digest(image: &str) -> String {
     image.split('@').next().unwrap_or(image).to_owned()
@@ -274,21 +278,27 @@ pub(crate) fn without_digest(image: &str) -> String {
 pub(crate) async fn task_labels(
     client: &Client,
     service: &str,
-    no_trunc: bool,
-    resolve: bool,
+    args: &LogsArgs,
 ) -> Result<BTreeMap<String, String>> {
     let filter = HashMap::from([("service".to_owned(), vec![service.to_owned()])]);
     let tasks = fetch(client, &filter).await?;
-    let nodes = if resolve { node_names(client).await? } else { BTreeMap::new() };
+    let nodes = if args.no_resolve { BTreeMap::new() } else { node_names(client).await? };
     tasks
         .into_iter()
-        .map(|TaskWithHistory { task, .. }| {
+        .map(|TaskWithHistory { mut task, .. }| {
+            if args.no_resolve {
+                name_by_id(&mut task);
+            }
             let missing = || CliError::Protocol("a task without an id".to_owned());
             let id = task.id.clone().ok_or_else(missing)?;
             let node = task.node_id.clone().unwrap_or_default();
             let node = nodes.get(&node).cloned().unwrap_or(node);
-            let shown = if no_trunc { id.clone() } else { short_id(&id) };
-            Ok((id, format!("{}.{shown}@{node}", base_name(&task))))
+            let shown = match (args.no_task_ids, args.no_trunc) {
+                (true, _) => String::new(),
+                (false, true) => format!(".{id}"),
+                (false, false) => format!(".{}", short_id(&id)),
+            };
+            Ok((id, format!("{}{shown}@{node}", base_name(&task))))
         })
         .collect()
 }

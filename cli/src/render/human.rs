@@ -84,6 +84,14 @@ pub(crate) fn natural_order(name: &str) -> Vec<u8> {
     })
 }
 
+/// With its first letter in upper case.
+pub(crate) fn capitalised(text: &str) -> String {
+    let mut letters = text.chars();
+    letters.next().map_or_else(String::new, |first| {
+        first.to_uppercase().collect::<String>() + letters.as_str()
+    })
+}
+
 /// Shortens to `length` characters with `…` at the end.
 pub(crate) fn ellipsis(text: &str, length: usize) -> String {
     if text.chars().count() <= length {

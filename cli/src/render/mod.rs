@@ -7,5 +7,6 @@ pub(crate) mod human;
 pub(crate) mod images;
 pub(crate) mod list;
 pub(crate) mod plan;
+pub(crate) mod pretty;
 pub(crate) mod template;
 pub(crate) mod usage;

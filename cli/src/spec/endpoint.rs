@@ -7,7 +7,7 @@ use crate::error::Result;
 use bollard_stubs::models::{
     EndpointPortConfig, EndpointPortConfigPublishModeEnum, EndpointSpecModeEnum, ServiceSpec,
 };
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
 /// Labels of a service through which Docker's API carries settings that it has no field for.
 const LABEL_STICKY: &str = "shoal.sticky";
@@ -106,15 +106,19 @@ fn change_ports(spec: &mut ServiceSpec, args: &UpdateArgs) -> Result<()> {
     if args.publish_add.is_empty() && args.publish_rm.is_empty() {
         return Ok(());
     }
-    let gone = published(&args.publish_rm)?.into_iter();
-    let gone: Vec<_> = gone.map(|gone| gone.port.target_port).collect();
+    let gone = published(&args.publish_rm)?;
     let added = published(&args.publish_add)?;
     let ports = spec.endpoint_spec.get_or_insert_default().ports.get_or_insert_default();
     let stays = |port: &EndpointPortConfig| {
-        let replaced = added.iter().any(|new| {
-            new.port.target_port == port.target_port && new.port.protocol == port.protocol
-        });
-        !gone.contains(&port.target_port) && !replaced
+        let is_meant = |other: &ServicePort| {
+            other.port.target_port == port.target_port
+                && other.port.protocol == port.protocol
+                && other.port.publish_mode == port.publish_mode
+        };
+        // A target may be published at several ports.
+        let is_replaced =
+            added.iter().any(|new| is_meant(new) && port_key(&new.port) == port_key(port));
+        !is_replaced && !gone.iter().any(is_meant)
     };
     let (kept, dropped): (Vec<_>, Vec<_>) = std::mem::take(ports).into_iter().partition(stays);
     *ports = kept;
@@ -146,36 +150,39 @@ pub(crate) fn apply_flags(spec: &mut ServiceSpec, flags: &SpecFlags) -> Result<(
     Ok(())
 }
 
-/// `*:80->8080/tcp`, sorted, for the ports that every node publishes.
+/// `*:80->8080/tcp, *:90-92->90-92/tcp`, for the ports that every node publishes.
 pub(crate) fn shown_ports(ports: &[EndpointPortConfig]) -> String {
-    let mut shown: Vec<_> = ports
+    let mut ports: Vec<(String, i64, i64)> = ports
         .iter()
         .filter(|port| port.publish_mode == Some(EndpointPortConfigPublishModeEnum::INGRESS))
         .map(|port| {
-            let protocol = port.protocol.as_ref().map(ToString::to_string);
-            let published = port.published_port.unwrap_or(0);
-            let target = port.target_port.unwrap_or(0);
-            let text = format!("*:{published}->{target}/{}", protocol.unwrap_or_default());
-            (published, text)
+            let protocol = port.protocol.as_ref().map(ToString::to_string).unwrap_or_default();
+            (protocol, port.published_port.unwrap_or(0), port.target_port.unwrap_or(0))
         })
         .collect();
-    shown.sort();
-    let texts: Vec<_> = shown.into_iter().map(|(_, text)| text).collect();
-    texts.join(", ")
-}
-
-/// The limits that labels put on a published port, for display: ` on 10.0.0.0/8, for 10.1.0.0/16`.
-pub(crate) fn shown_limits(
-    port: &EndpointPortConfig,
-    labels: Option<&HashMap<String, String>>,
-) -> String {
-    let said = |end: &str| {
-        let label = format!("{LABEL_PUBLISH}{}{end}", port_key(port));
-        labels.and_then(|labels| labels.get(&label)).cloned()
+    ports.sort();
+    let mut runs: Vec<(String, [i64; 2], [i64; 2])> = Vec::new();
+    for (protocol, published, target) in ports {
+        match runs.last_mut() {
+            // Its targets count up with the published ports, or are all the same.
+            Some((of_run, outer, inner))
+                if *of_run == protocol
+                    && published == outer[1] + 1
+                    && (target == inner[0] + (published - outer[0]) || [target; 2] == *inner) =>
+            {
+                (outer[1], inner[1]) = (published, target);
+            }
+            _ => runs.push((protocol, [published; 2], [target; 2])),
+        }
+    }
+    let range = |[first, last]: [i64; 2]| match first == last {
+        true => first.to_string(),
+        false => format!("{first}-{last}"),
     };
-    let on = said(PUBLISH_ADDR).map(|blocks| format!(" on {blocks}"));
-    let allowed = said(PUBLISH_ALLOW).map(|blocks| format!(" for {blocks}"));
-    format!("{}{}", on.unwrap_or_default(), allowed.unwrap_or_default())
+    let texts = runs
+        .into_iter()
+        .map(|(protocol, outer, inner)| format!("*:{}->{}/{protocol}", range(outer), range(inner)));
+    texts.collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]
@@ -249,7 +256,7 @@ mod tests {
             "--publish published=80,target=8080,addr=10.0.0.0/8,addr=fd00::/8,allow=192.0.2.1 --publish 53:53/udp \
              --publish mode=host,target=9000 --sticky 10m --endpoint-mode dnsrr",
         );
-        assert_eq!(ports(&spec), "*:53->53/udp, *:80->8080/tcp");
+        assert_eq!(ports(&spec), "*:80->8080/tcp, *:53->53/udp");
         assert_eq!(
             labels(&spec),
             [
@@ -260,15 +267,15 @@ mod tests {
         );
         let endpoint = spec.endpoint_spec.clone().unwrap();
         assert_eq!(endpoint.mode, Some(EndpointSpecModeEnum::DNSRR));
-        let limits = shown_limits(&endpoint.ports.unwrap()[0], spec.labels.as_ref());
-        assert_eq!(limits, " on 10.0.0.0/8,fd00::/8 for 192.0.2.1");
 
         let spec = updated(spec, "--publish-rm 8080 --sticky 0");
         assert_eq!(ports(&spec), "*:53->53/udp");
         assert_eq!(labels(&spec), []);
         let spec =
             updated(spec, "--publish-add published=54,target=53,protocol=udp,allow=10.0.0.0/8");
-        assert_eq!(ports(&spec), "*:54->53/udp");
+        assert_eq!(ports(&spec), "*:53-54->53/udp");
         assert_eq!(labels(&spec)[0].0, "shoal.publish.54:53/udp.allow");
+        assert_eq!(ports(&updated(spec.clone(), "--publish-rm 53")), "*:53-54->53/udp");
+        assert_eq!(ports(&updated(spec, "--publish-rm 53/udp")), "");
     }
 }

@@ -11,8 +11,7 @@ use bollard_stubs::models::{
     TaskSpecPlacementPreferences, TaskSpecPlacementSpread, TaskSpecResources,
     TaskSpecRestartPolicy,
 };
-use shoal_model::container::Capability;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::str::FromStr;
 
 /// Labels of a service through which Docker's API carries settings that it has no field for.
@@ -180,17 +179,53 @@ fn change_list(list: &mut Option<Vec<String>>, add: &[String], remove: &[String]
     }
 }
 
-/// Like [`change_list`], but `net_admin` also removes `CAP_NET_ADMIN`.
-fn change_capabilities(list: &mut Option<Vec<String>>, add: &[String], remove: &[String]) {
-    let gone: Vec<Capability> = remove.iter().filter_map(|name| name.parse().ok()).collect();
-    list.get_or_insert_default().retain(|name| !name.parse().is_ok_and(|it| gone.contains(&it)));
-    change_list(list, add, &[]);
+/// The names as Docker's client spells them.
+fn capabilities(names: &[String]) -> BTreeSet<String> {
+    let spelled = names.iter().map(|name| {
+        let upper = name.to_ascii_uppercase();
+        match upper.strip_prefix("CAP_").unwrap_or(&upper) {
+            word @ ("ALL" | "RESET") => word.to_owned(),
+            word => format!("CAP_{word}"),
+        }
+    });
+    spelled.collect()
 }
 
-/// Capabilities, groups and kernel settings. Adding an item removes it from the drop list, and vice versa.
+/// Adding a dropped capability only takes it off that list, and vice versa. `RESET` empties a list.
+fn change_capabilities(container: &mut TaskSpecContainerSpec, args: &UpdateArgs) {
+    let (mut to_add, mut to_drop) = (capabilities(&args.cap_add), capabilities(&args.cap_drop));
+    let mut added = capabilities(container.capability_add.as_deref().unwrap_or_default());
+    let mut dropped = capabilities(container.capability_drop.as_deref().unwrap_or_default());
+    if to_add.remove("RESET") {
+        added.clear();
+    }
+    if to_drop.remove("RESET") {
+        dropped.clear();
+    }
+    for name in &to_drop - &to_add {
+        if !added.remove(&name) {
+            dropped.insert(name);
+        }
+    }
+    for name in to_add {
+        if !dropped.remove(&name) {
+            added.insert(name);
+        }
+    }
+    let list = |names: BTreeSet<String>| match names.contains("ALL") {
+        true => vec!["ALL".to_owned()],
+        false => names.into_iter().collect(),
+    };
+    container.capability_add = Some(list(added));
+    container.capability_drop = Some(list(dropped));
+}
+
+/// Capabilities, groups and kernel settings.
 fn change_rights(container: &mut TaskSpecContainerSpec, args: &UpdateArgs) {
-    change_capabilities(&mut container.capability_add, &args.cap_add, &args.cap_drop);
-    change_capabilities(&mut container.capability_drop, &args.cap_drop, &args.cap_add);
+    // Another spelling alone would replace the tasks.
+    if !args.cap_add.is_empty() || !args.cap_drop.is_empty() {
+        change_capabilities(container, args);
+    }
     change_list(&mut container.groups, &args.group_add, &args.group_rm);
     let sysctls = container.sysctls.get_or_insert_default();
     change_pairs(sysctls, &args.sysctl_add, &args.sysctl_rm);
@@ -204,14 +239,21 @@ fn change_names(container: &mut TaskSpecContainerSpec, args: &UpdateArgs) -> Res
     change_list(&mut dns.search, &args.dns_search_add, &args.dns_search_rm);
     let hosts = container.hosts.get_or_insert_default();
     for gone in &args.host_rm {
-        let line = host_line(gone).ok();
-        hosts.retain(|host| match &line {
-            Some(line) => host != line,
-            None => host.split_whitespace().nth(1) != Some(gone),
+        let (name, address) = gone.split_once([':', '=']).unwrap_or((gone.as_str(), ""));
+        // A line may have several names.
+        hosts.retain_mut(|line| {
+            let mut words: Vec<&str> = line.split_whitespace().collect();
+            if !words.contains(&name) || (!address.is_empty() && words[0] != address) {
+                return true;
+            }
+            words.retain(|word| *word != name);
+            let has_names = words.len() > 1;
+            *line = words.join(" ");
+            has_names
         });
     }
     let lines = args.host_add.iter().map(|host| host_line(host));
-    hosts.extend(lines.collect::<Result<Vec<_>>>()?);
+    change_list(&mut container.hosts, &lines.collect::<Result<Vec<_>>>()?, &[]);
     Ok(())
 }
 
@@ -316,8 +358,9 @@ pub(crate) fn health(check: &mut Option<HealthConfig>, flags: &HealthFlags) -> R
         return Ok(());
     }
     if let Some(command) = &flags.health_cmd {
-        let test = vec!["CMD-SHELL".to_owned(), command.clone()];
-        check.get_or_insert_default().test = Some(test);
+        // Without a command, the image's counts.
+        let test = (!command.is_empty()).then(|| vec!["CMD-SHELL".to_owned(), command.clone()]);
+        check.get_or_insert_default().test = test;
     }
     let durations = [
         ("--health-interval", &flags.health_interval),
@@ -338,6 +381,10 @@ pub(crate) fn health(check: &mut Option<HealthConfig>, flags: &HealthFlags) -> R
     }
     if let Some(retries) = flags.health_retries {
         check.get_or_insert_default().retries = Some(retries);
+    }
+    // A setting of the check undoes an earlier `--no-healthcheck`.
+    if flags.health_retries.is_some() || durations.iter().any(|(_, text)| text.is_some()) {
+        check.get_or_insert_default().test.take_if(|test| *test == ["NONE"]);
     }
     Ok(())
 }

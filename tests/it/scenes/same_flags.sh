@@ -1,11 +1,23 @@
 # Every flag in the help of Docker's client is in ours, but for those of docs/client.md's "What is missing".
 absent='cpu-count|cpu-percent|io-max.*|disable-content-trust|kernel-memory|checkpoint.*|pause|kubernetes|kubeconfig'
 absent+='|default-stack-orchestrator|availability|group|.*-bytes|scope|secret|sharing|topology-.*|type'
+has_flags() {
+    local ours flag
+    ours=$(shoal $1 --help)
+    for flag in $(docker $1 --help | grep -oE '^ {2,6}(-., )?--[a-z0-9-]+' | grep -vE -- "--($absent)$" || true); do
+        [[ $ours == *\ $flag[]\ [$'\n']* ]] || fail "shoal $1 lacks $flag"
+    done
+}
 for command in '' build run create exec attach commit cp events export history images import inspect kill load login logs ps \
     pull push restart rm rmi save search start stats stop update {container,image,network,volume}\ {ls,inspect,rm,prune} \
     network\ {create,connect,disconnect} volume\ create system\ {df,prune,info} context\ {create,ls,rm,update,inspect}; do
-    ours=$(shoal $command --help)
-    for flag in $(docker $command --help | grep -oE '^ {2,6}(-., )?--[a-z0-9-]+' | grep -vE -- "--($absent)$"); do
-        [[ $ours == *\ $flag[]\ [$'\n']* ]] || fail "shoal $command lacks $flag"
-    done
+    has_flags "$command"
+done
+
+# The commands of a cluster are those that Docker's client lists, and lack only the flags for Kubernetes.
+absent='kubeconfig|namespace|all-namespaces|orchestrator'
+for group in service node swarm secret config stack; do
+    commands=$(docker $group --help | sed -n '/^Commands:/,/^$/s/^  \([a-z-]*\) .*/\1/p')
+    [[ $commands ]] || fail "docker $group lists no commands"
+    for command in $commands; do has_flags "$group $command"; done
 done
