@@ -194,3 +194,23 @@ pub(super) fn without_empty(mut object: Value) -> Value {
     }
     object
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_service_shows_the_mount_of_an_image_as_it_was_given() {
+        let given = json!({
+            "Type": "image",
+            "Source": "site:1",
+            "Target": "/site",
+            "ReadOnly": true,
+            "ImageOptions": { "Subpath": "www" },
+        });
+        let mut fields = Fields::of(json!({ "Mounts": [given] })).unwrap();
+        let (mounts, mut images) = of_service(&mut fields).unwrap();
+        assert!(mounts.is_empty());
+        assert_eq!(write(&images.remove(0).into()), given);
+    }
+}

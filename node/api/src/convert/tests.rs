@@ -210,12 +210,6 @@ fn full_service() -> ServiceSpec {
         },
         Mount { options, kind: tmpfs, target: "/d".into(), read_only: false },
     ];
-    container.image_mounts = vec![shoal_model::mount::ImageMount {
-        image: "site:1".into(),
-        target: "/e".into(),
-        read_only: true,
-        subpath: "www".into(),
-    }];
     spec.endpoint.ports[0].name = "web".into();
     spec.endpoint.sticky_s = Some(90);
     spec.endpoint.ports.push(PortConfig {
