@@ -85,17 +85,21 @@ pub(crate) fn is_serving(task: &Task) -> bool {
 }
 
 /// The task runs the service's current spec: it was made from that version, or from an equal one before a rollback.
-pub(crate) fn is_current(service: &Service, task: &Task) -> bool {
+pub(crate) fn is_current(state: &State, service: &Service, task: &Task) -> bool {
     task.spec_version >= service.spec_version
-        || (has_spec_of(service, task)
+        || (has_spec_of(state, service, task)
             && task.ports == service.ports
             && task.on_partition == service.spec.effective_on_partition())
 }
 
-/// A task's spec has its placeholders filled in.
-fn has_spec_of(service: &Service, task: &Task) -> bool {
+/// A task's spec has its placeholders filled in; those of its node once it is assigned.
+fn has_spec_of(state: &State, service: &Service, task: &Task) -> bool {
     let wanted = &service.spec.task;
-    match template::remade(service, task) {
+    let node_id = task.node_id.filter(|_| task.status.state >= TaskState::Assigned);
+    let node = node_id.and_then(|id| state.node(id));
+    let remade = template::remade(service, task)
+        .map(|made| node.and_then(|it| template::for_node(&made, it)).unwrap_or(made));
+    match remade {
         None => *task.spec == *wanted,
         Some(container) => {
             task.spec.container == container
@@ -218,7 +222,8 @@ impl<'a> PlaceTasks<'a> {
         let Some(best) = self.best() else {
             return;
         };
-        let generation = |task: &Task| (is_current(scene.service, task), task.spec_version);
+        let generation =
+            |task: &Task| (is_current(scene.state, scene.service, task), task.spec_version);
         let newest_generation = self.live().map(|task| generation(task)).max();
         let is_new = |task: &Task| Some(generation(task)) == newest_generation;
         let newest = self.live().filter(|task| is_new(task)).max_by_key(|task| standing(task));

@@ -128,8 +128,9 @@ impl<'a> Progress<'a> {
 
     fn step(&self, place: Place, tasks: PlaceTasks<'a>) -> Step<'a> {
         let all = || tasks.tasks.iter().map(|&task| &**task);
-        let (mut new, old): (Vec<_>, Vec<_>) =
-            all().filter(|task| is_wanted(task)).partition(|task| is_current(self.service, task));
+        let (mut new, old): (Vec<_>, Vec<_>) = all()
+            .filter(|task| is_wanted(task))
+            .partition(|task| is_current(self.state, self.service, task));
         let failures = all().filter(|task| has_failed(task) && self.is_own(task)).collect();
         let mut step = Step { place, tasks, stage: Stage::Outdated, new: new.pop(), old, failures };
         step.stage = self.stage(&step);

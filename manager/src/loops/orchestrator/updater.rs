@@ -31,7 +31,7 @@ pub(super) fn plan(scene: &Scene<'_>, pass: &mut Pass) {
     let service = scene.service;
     let status = service.update_status.as_ref();
     let mut tasks = scene.state.tasks_by_service(service.id);
-    let has_old = tasks.any(|task| is_wanted(task) && !is_current(service, task));
+    let has_old = tasks.any(|task| is_wanted(task) && !is_current(scene.state, service, task));
     if !has_old && !status.is_some_and(|status| status.state.is_moving()) {
         return;
     }

@@ -301,3 +301,18 @@ fn delays_and_monitor_windows_do_not_count_against_the_deadline() {
         ));
     }
 }
+
+#[test]
+fn a_task_that_names_its_node_stays_through_a_version_with_the_same_spec() {
+    let mut world = World::new();
+    step(&mut world, "node a");
+    step(&mut world, "service web 1");
+    world.settle();
+    world.change_service("web", |service| {
+        service.spec.task.container.env = vec!["NODE={{.Node.ID}}".to_owned()];
+    });
+    for line in ["update web", "wait 1", "update web parallel=2", "wait 1", "= web.1@a/2"] {
+        step(&mut world, line);
+        world.settle();
+    }
+}
