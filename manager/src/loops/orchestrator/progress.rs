@@ -83,6 +83,21 @@ impl<'a> Progress<'a> {
         self.steps.iter().filter(|step| stages.contains(&step.stage))
     }
 
+    /// How many places have had their turn in this update, or have it now.
+    pub(super) fn begun(&self) -> usize {
+        let has_begun = |step: &&Step<'_>| match step.stage {
+            Stage::Moving | Stage::Overlapping | Stage::Displaced | Stage::Failed => true,
+            Stage::Done => step.new.is_some_and(|task| self.is_own(task)),
+            Stage::Outdated
+            | Stage::Preparing
+            | Stage::Prepared
+            | Stage::Cramped
+            | Stage::Blocked
+            | Stage::Absent => !step.failures.is_empty(),
+        };
+        self.steps.iter().filter(has_begun).count()
+    }
+
     /// The place of the last good task, as long as that task must stay: no new task has outlived its window, and
     /// another place still can do so or has failed to. Parallelism 0 asks to replace all tasks at once.
     pub(super) fn last_good(&self) -> Option<Place> {

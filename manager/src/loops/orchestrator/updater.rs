@@ -86,9 +86,14 @@ fn advance(scene: &Scene<'_>, progress: &Progress<'_>, status: &UpdateStatus, pa
         n => usize::try_from(n).unwrap_or(usize::MAX),
     };
     let mut room = at_once.saturating_sub(progress.at(&IN_FLIGHT).count());
-    if let Some(wait) = delay_left(scene, progress) {
-        pass.wake_after(wait);
-        room = 0;
+    if config.delay_ns > 0 {
+        // The places of a batch are not ready at the same moment. The delay holds back only the next batch.
+        let in_batch = progress.begun() % at_once;
+        room = room.min(at_once - in_batch);
+        if let Some(wait) = delay_left(scene, progress) {
+            pass.wake_after(wait);
+            room = if in_batch == 0 { 0 } else { room };
+        }
     }
     let last_good = progress.last_good();
     let queued = progress.at(&QUEUED).filter(|step| Some(step.place) != last_good).count()

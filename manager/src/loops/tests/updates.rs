@@ -316,3 +316,19 @@ fn a_task_that_names_its_node_stays_through_a_version_with_the_same_spec() {
         world.settle();
     }
 }
+
+#[test]
+fn the_delay_does_not_hold_back_a_late_place_of_the_same_batch() {
+    check(
+        "node a
+         node b
+         service all global parallel=2 update-delay=100
+         pause a
+         update all
+         wait 1
+         = all.0@a all.0@a/2 all.0@b/2
+         active a
+         wait 1
+         = all.0@a/2 all.0@b/2",
+    );
+}
