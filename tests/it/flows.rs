@@ -173,13 +173,33 @@ fn root_nothing_is_lost_while_authority_unlock_key_and_wireguard_keys_rotate() {
         let stage = Stage::set(test, 1, "worker2", &words).await;
         test.docker("manager1", &["swarm", "update", "--autolock"]).await;
         let flows = Flows::start(test, &stage).await;
-        for host in ["manager1", "manager2"] {
-            test.docker(host, &["swarm", "ca", "--rotate", "--quiet"]).await;
-            test.docker(host, &["swarm", "unlock-key", "--rotate"]).await;
-            change_keys(test).await;
-        }
+        rotate_everything(test).await;
         flows.end().await;
     });
+}
+
+#[test]
+#[ignore = "long: its clients take all processors"]
+fn root_no_new_connection_fails_while_authority_unlock_key_and_wireguard_keys_rotate() {
+    netcheck::with_cluster(3, 2, async |test| {
+        test.allow_slow_restarts().await;
+        let stage = Stage::set(test, 1, "manager3", &["--constraint", &on("worker1")]).await;
+        test.docker("manager1", &["swarm", "update", "--autolock"]).await;
+        let clients = stage.connect(test).await;
+        rotate_everything(test).await;
+        for client in clients {
+            let seen = client.end().await;
+            assert!(seen["failed"] == 0 && seen["answered"].as_u64() > Some(0), "{seen}");
+        }
+    });
+}
+
+async fn rotate_everything(test: &TestCluster) {
+    for host in ["manager1", "manager2"] {
+        test.docker(host, &["swarm", "ca", "--rotate", "--quiet"]).await;
+        test.docker(host, &["swarm", "unlock-key", "--rotate"]).await;
+        change_keys(test).await;
+    }
 }
 
 #[test]

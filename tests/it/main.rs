@@ -65,6 +65,7 @@ mod socket;
 mod spaces;
 mod spreading;
 mod stacks;
+mod stories;
 mod stubborn;
 mod terminals;
 mod tunnels;

@@ -1,0 +1,121 @@
+//! What a user of Swarm does, with Docker's client on three managers and two workers. The scripts are in `stories/`.
+
+use crate::full_disk::{fill, fill_rest, inside, on_small_disk};
+use crate::harness::{TestCluster, docker_program, shoal_program, with_cluster, with_hosts};
+use crate::registry::{REGISTRY, Registry, Users, noise_layer};
+use std::path::Path;
+use std::process::Stdio;
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+
+const SMALL_DISK_BYTES: u64 = 64 << 20;
+
+#[test]
+fn root_secrets_and_configs_reach_only_their_nodes_in_each_version() {
+    story("secrets");
+}
+
+#[test]
+fn root_jobs_keep_their_concurrency_and_schedules_their_overlap() {
+    story("jobs");
+}
+
+#[test]
+fn root_settings_of_a_container_are_added_and_removed_and_probes_steer_its_traffic() {
+    story("settings");
+}
+
+#[test]
+#[ignore = "long: run by `cargo xtask long`"]
+fn root_a_stack_is_deployed_changed_pruned_and_removed() {
+    story("stack");
+}
+
+#[test]
+#[ignore = "long: Docker's client watches each result for five seconds"]
+fn root_updates_are_paused_aborted_and_rolled_back_by_their_own_settings() {
+    story("rollbacks");
+}
+
+#[test]
+#[ignore = "long: run by `cargo xtask long`"]
+fn root_a_locked_cluster_gets_new_keys_and_outlives_its_quorum() {
+    story("keys");
+}
+
+#[test]
+#[ignore = "long: waits for a down limit that no busy machine reaches by accident"]
+fn root_each_kind_of_update_keeps_its_promise_when_a_worker_or_the_leader_dies() {
+    story("faults worker_dies leader_dies");
+}
+
+#[test]
+#[ignore = "long: starts some hundred containers"]
+fn root_each_kind_of_update_keeps_its_promise_without_health_image_room_or_rest() {
+    with_hosts(3, 2, &["--insecure-registry", REGISTRY], async |test| {
+        test.cluster().join_all().await.unwrap();
+        test.wait_ready(5).await;
+        let registry = Registry::start(test, Users::Open).await;
+        let digests = registry.push("app", "2", &[noise_layer("noise", 1_000).0]);
+        let blob = registry.blob_file(digests.last().unwrap()).display().to_string();
+        let variables = [("IMAGE", format!("{REGISTRY}/app:2")), ("BLOB", blob)];
+        let line = "faults health_never_comes image_vanishes ten_updates disk_is_full";
+        tell(test, line, &variables).await;
+        registry.stop(test).await;
+    });
+}
+
+fn story(line: &str) {
+    with_cluster(3, 2, async |test| tell(test, line, &[]).await);
+}
+
+/// Runs the script that the first word names, with the other words as arguments. Each line of its output asks for
+/// an [`act`], and is answered when that is done.
+async fn tell(test: &mut TestCluster, line: &str, variables: &[(&str, String)]) {
+    test.allow_slow_restarts().await;
+    let (name, arguments) = line.split_once(' ').unwrap_or((line, ""));
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("it/stories/{name}.sh"));
+    let (errors, first) = (test.dir().join("errors"), test.cluster().host("manager1").unwrap());
+    let mut shell = tokio::process::Command::new("bash")
+        .arg(script)
+        .args(arguments.split_whitespace())
+        .current_dir(test.dir())
+        .env("SHOAL", shoal_program())
+        .env("DOCKER", docker_program())
+        .env("HOSTS", first.dir.parent().unwrap())
+        .env("NETNS", first.netns.parent().unwrap())
+        .envs(variables.iter().cloned())
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(std::fs::File::create(&errors).unwrap())
+        .kill_on_drop(true)
+        .spawn()
+        .unwrap();
+    let mut answers = shell.stdin.take().unwrap();
+    let mut requests = BufReader::new(shell.stdout.take().unwrap()).lines();
+    while let Some(request) = requests.next_line().await.unwrap() {
+        let (action, host) = request.split_once(' ').unwrap();
+        act(test, action, host).await;
+        answers.write_all(b"\n").await.unwrap();
+    }
+    let status = shell.wait().await.unwrap();
+    assert!(status.success(), "{}", std::fs::read_to_string(errors).unwrap());
+}
+
+/// What a script does to a machine.
+async fn act(test: &mut TestCluster, action: &str, host: &str) {
+    match action {
+        "kill" => test.cluster_mut().host_mut(host).unwrap().kill().await.unwrap(),
+        "reboot" => test.cluster_mut().reboot(host).await.unwrap(),
+        "restart" => {
+            test.cluster_mut().host_mut(host).unwrap().stop_daemon().await.unwrap();
+            test.cluster_mut().restart_daemon(host).await.unwrap();
+        }
+        "shrink" => on_small_disk(test, host, SMALL_DISK_BYTES).await,
+        "fill" => {
+            fill(&inside(test, host, ""), 0);
+            fill_rest(test, host);
+        }
+        "clear" => std::fs::remove_file(inside(test, host, "ballast")).unwrap(),
+        other => panic!("no action `{other}`"),
+    }
+}

@@ -1,0 +1,37 @@
+# What all stories share. They run in an empty folder, with `docker` and `shoal` talking to manager1.
+set -eE
+# Standard output and input belong to `host`.
+exec 8>&1 9<&0 >/dev/null </dev/null
+trap 'echo "${BASH_SOURCE##*/}:$LINENO: $BASH_COMMAND" >&2' ERR
+trap 'failed=$?; trap - ERR; set +e; [ $failed = 0 ] || docker service ps --no-trunc $(docker service ls -q) >&2; exit $failed' EXIT
+export DOCKER_CONFIG=$PWD/docker-config LC_ALL=C
+nodes='manager1 manager2 manager3 worker1 worker2'
+
+docker() { timeout 90 "$DOCKER" "$@" 8>&- 9<&-; }
+shoal() { timeout 90 "$SHOAL" --host "$DOCKER_HOST" "$@" 8>&- 9<&-; }
+# `host ACTION NAME` does something to a machine: see `act` in ../stories.rs.
+host() { echo "$*" >&8; read -r _ <&9; }
+use() { export DOCKER_HOST=unix://$HOSTS/$1/run/shoal.sock; }
+on() { (use $1; "${@:2}"); }
+everywhere() { local node; for node in $nodes; do on $node "$@" || return; done; }
+use manager1
+
+# `is TEXT COMMAND…`: it prints exactly these words. `has`, `refused`: it succeeds or fails, and prints the text.
+wrong() { echo "${*:2}: expected '$1', got: $got" >&2; false; }
+is() { local got; got=$("${@:2}") && [ "$(set -f; echo $got)" = "$1" ] || wrong "$@"; }
+has() { local got; got=$("${@:2}" 2>&1) && [[ $got == *"$1"* ]] || wrong "$@"; }
+refused() { local got; ! got=$("${@:2}" 2>&1) && [[ $got == *"$1"* ]] || wrong "$@"; }
+soon() { local end=$((SECONDS + 60)); while ((SECONDS < end)); do "$@" 2>/dev/null && return; sleep 0.1; done; "$@"; }
+sorted() { "$@" | sort; }
+lines() { "$@" | wc -l; }
+
+create() { docker service create -d --no-resolve-image --stop-signal KILL --name "$@"; }
+update() { docker service update -d --no-resolve-image "$@"; }
+replicas() { docker service ls -f name=$1 --format '{{.Replicas}}'; }
+state() { docker service inspect -f '{{with .UpdateStatus}}{{.State}}{{end}}' "$@"; }
+leader() { docker node ls --format '{{.Hostname}} {{.ManagerStatus}}' | sed -n 's/ Leader$//p'; }
+# The running containers of a service on one node, and a command in each of them.
+containers() { docker ps -qf label=com.docker.swarm.service.name=$1; }
+within() { local id; for id in $(containers $1); do docker exec $id "${@:2}" || return; echo; done; }
+# `page NODE PORT[/PATH]` asks a published port from that node itself.
+page() { nsenter --net=$NETNS/$1 curl -fsS --noproxy '*' -m 10 http://127.0.0.1:$2; }
