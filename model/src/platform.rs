@@ -9,7 +9,7 @@ use std::str::FromStr;
 pub enum PlatformError {
     #[error("expected os/architecture")]
     Format,
-    #[error("only the default variant is supported; leave it out")]
+    #[error("expected a variant such as v6")]
     Variant,
 }
 
@@ -17,6 +17,37 @@ impl Platform {
     /// The platform that this program was compiled for, as images name it.
     pub fn of_this_binary() -> Self {
         Self { os: OS.to_owned(), architecture: oci_architecture(ARCH).to_owned() }
+    }
+
+    /// A variant other than the default one becomes a part of the architecture: `arm/v6`.
+    pub fn new(os: &str, architecture: &str, variant: &str) -> Self {
+        let name = oci_architecture(architecture);
+        let architecture = match (name, variant.trim_start_matches('v')) {
+            (_, "") | ("amd64", "1") | ("arm64", "8") | ("arm", "7") => name.to_owned(),
+            (_, level) if level.starts_with(char::is_numeric) => format!("{name}/v{level}"),
+            _ => format!("{name}/{variant}"),
+        };
+        Self { os: os.to_owned(), architecture }
+    }
+
+    /// The architecture and the variant, as images name them.
+    pub fn parts(&self) -> (&str, &str) {
+        let name = self.architecture.as_str();
+        name.split_once('/').unwrap_or((name, if name == "arm" { "v7" } else { "" }))
+    }
+
+    /// Whether `other` is this platform, or a variant of it.
+    pub fn admits(&self, other: &Self) -> bool {
+        self == other || (self.os == other.os && self.architecture == other.parts().0)
+    }
+}
+
+impl std::fmt::Display for Platform {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.parts() {
+            (architecture, "") => write!(f, "{}/{architecture}", self.os),
+            (architecture, variant) => write!(f, "{}/{architecture}/{variant}", self.os),
+        }
     }
 }
 
@@ -33,16 +64,13 @@ impl FromStr for Platform {
             [os, architecture, variant] => (os, architecture, variant),
             _ => return Err(PlatformError::Format),
         };
-        let architecture = oci_architecture(architecture);
         if os.is_empty() || architecture.is_empty() {
             return Err(PlatformError::Format);
         }
-        match (architecture, variant.trim_start_matches('v')) {
-            (_, "") | ("amd64", "1") | ("arm64", "8") | ("arm", "7") => {
-                Ok(Self { os: os.to_owned(), architecture: architecture.to_owned() })
-            }
-            _ => Err(PlatformError::Variant),
+        if !variant.chars().all(|c| c.is_ascii_alphanumeric() || c == '.') {
+            return Err(PlatformError::Variant);
         }
+        Ok(Self::new(os, architecture, variant))
     }
 }
 
@@ -88,7 +116,9 @@ mod tests {
             ("aarch64", Ok("linux/arm64")),
             ("linux/arm64/v8", Ok("linux/arm64")),
             ("linux/armv7l/7", Ok("linux/arm")),
-            ("linux/amd64/v3", Err(PlatformError::Variant)),
+            ("linux/amd64/v3", Ok("linux/amd64/v3")),
+            ("linux/arm/6", Ok("linux/arm/v6")),
+            ("linux/arm/v 6", Err(PlatformError::Variant)),
             ("linux/", Err(PlatformError::Format)),
             ("a/b/c/d", Err(PlatformError::Format)),
         ] {

@@ -335,7 +335,7 @@ pub struct Placement {
 pub struct Platform {
     /// `linux`.
     pub os: String,
-    /// `amd64`, `arm64`.
+    /// `amd64`, `arm64`. Outside of placements also with a variant: `arm/v6`.
     pub architecture: String,
 }
 

@@ -4,8 +4,8 @@ use crate::content::{ContentError, DOCUMENT_BYTES_MAX};
 use crate::dockerfile::{InstructionError, Settings};
 use crate::feed::feed_archive;
 use crate::hash::sha256;
-use crate::image::{Image, Layer};
-use crate::index::{ImageRecord, Standing};
+use crate::image::{Image, Layer, machine_of};
+use crate::index::{ImageRecord, Index, Standing};
 use crate::layer::{LayerError, LayerJob, Source, stage_layer};
 use crate::manifest::{ManifestError, ParsedConfig, descriptor, synthesise};
 use crate::snapshot::{chain_ids, rechain};
@@ -89,13 +89,10 @@ impl ImageStore {
         settings.change(&import.changes)?;
         let now = Timestamp::from(std::time::SystemTime::now()).rfc3339();
         let platform = import.platform.unwrap_or_else(Platform::of_this_binary);
-        let config = json!({
-            "created": now,
-            "architecture": platform.architecture,
-            "os": platform.os,
-            "config": settings.fields,
-            "history": [{"created": now, "comment": import.message}],
-        });
+        let mut config = machine_of(&platform);
+        config["config"] = json!(settings.fields);
+        config["history"] = json!([{"created": now, "comment": import.message}]);
+        config["created"] = now.into();
         let role = Role::Listed { names: import.name.into_iter().collect(), parent: None };
         let wanted = Arc::new(());
         let layer = feed_archive(tar, &wanted).await.map_err(LayerError::Read)?;
@@ -149,21 +146,27 @@ fn create(inner: &Arc<Inner>, new: NewImage, holder: &str) -> Result<ImageLease,
     inner.change(|index| {
         let is_new = !index.images.contains_key(&id);
         index.images.entry(id.clone()).or_insert(record);
-        match role {
-            Role::Step if is_new => index.notes_mut(&id).standing = Standing::Step,
-            Role::Step => {}
-            Role::Listed { names, parent } => {
-                // Only an older image can be a parent, so there are no circles.
-                if is_new {
-                    index.notes_mut(&id).parent =
-                        parent.filter(|parent| *index.standing(parent) == Standing::Listed);
-                }
-                index.notes_mut(&id).standing = Standing::Listed;
-                names.into_iter().for_each(|name| index.tag(&id, name));
-            }
-        }
+        role.assign(index, &id, is_new);
         Ok(inner.lease(&id, holder))
     })
+}
+
+impl Role {
+    pub(crate) fn assign(self, index: &mut Index, id: &Digest, is_new: bool) {
+        match self {
+            Self::Step if is_new => index.notes_mut(id).standing = Standing::Step,
+            Self::Step => {}
+            Self::Listed { names, parent } => {
+                // Only an older image can be a parent, so there are no circles.
+                if is_new {
+                    index.notes_mut(id).parent =
+                        parent.filter(|parent| *index.standing(parent) == Standing::Listed);
+                }
+                index.notes_mut(id).standing = Standing::Listed;
+                names.into_iter().for_each(|name| index.tag(id, name));
+            }
+        }
+    }
 }
 
 /// `None`: the layer is empty and was left out.
@@ -205,7 +208,7 @@ fn add_layer(
 }
 
 /// An OCI manifest must not use Docker's names for the same formats.
-fn oci_type(layer: &Layer) -> &str {
+pub(crate) fn oci_type(layer: &Layer) -> &str {
     match layer.media_type.strip_prefix("application/vnd.docker.image.rootfs.diff.") {
         Some("tar") => "application/vnd.oci.image.layer.v1.tar",
         Some("tar.gzip") => "application/vnd.oci.image.layer.v1.tar+gzip",

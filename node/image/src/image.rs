@@ -58,11 +58,22 @@ impl Image {
 
     /// The machines that it is for.
     pub fn platform(&self) -> Platform {
-        Platform {
-            os: self.config.os().to_string(),
-            architecture: self.config.architecture().to_string(),
-        }
+        platform_of(&self.json)
     }
+}
+
+/// The platform in a configuration, or in the field `platform` of a descriptor.
+pub fn platform_of(json: &serde_json::Value) -> Platform {
+    let text = |key: &str| json[key].as_str().unwrap_or_default();
+    Platform::new(text("os"), text("architecture"), text("variant"))
+}
+
+/// The fields of a configuration that name a platform.
+pub fn machine_of(platform: &Platform) -> serde_json::Value {
+    let (architecture, variant) = platform.parts();
+    let fields =
+        [("os", platform.os.as_str()), ("architecture", architecture), ("variant", variant)];
+    fields.into_iter().filter(|(_, value)| !value.is_empty()).collect()
 }
 
 /// One layer of an image.

@@ -7,6 +7,7 @@
 //! from this one under the digest that the manifest names.
 
 mod archive;
+mod assemble;
 mod compress;
 mod content;
 mod create;
@@ -34,6 +35,7 @@ pub mod tree;
 mod variants;
 
 pub use archive::{ARCHIVE_FILES_MAX, LoadError};
+pub use assemble::Form;
 pub use compress::Codec;
 pub use content::{ContentError, DOCUMENT_BYTES_MAX};
 pub use create::{CreateError, Import, NewImage, Role};
@@ -42,6 +44,7 @@ pub use ensure::EnsureError;
 pub use feed::ChunkReader;
 pub use hash::{Hasher, sha256};
 pub use image::{DockerConfig, Healthcheck, Image, Layer, LoadedImage, Removed, RootfsLayers};
+pub use image::{machine_of, platform_of};
 pub use index::IndexError;
 pub use layer::LayerError;
 pub use manifest::{IMAGE_LAYERS_MAX, ManifestError};
@@ -54,7 +57,7 @@ pub use registry::settings::{
 };
 pub use registry::{AuthHeaderError, RETRIES_MAX, RegistryAuth, RegistryError, RequestError};
 pub use registry::{Download, SearchResult};
-pub use remote::RemoteImage;
+pub use remote::{Blob, RemoteImage};
 pub use removal::{Removal, RemoveError};
 pub use shoal_model::digest::{Algorithm, Digest, DigestError};
 pub use shoal_model::reference::{PATH_CHARS_MAX, Reference, ReferenceError, TAG_CHARS_MAX};

@@ -170,6 +170,7 @@ pub(crate) fn complete(wanted: &Platform) -> Platform {
 
 impl ImageIndex {
     /// The entry for `wanted`; among several the plainest variant that each machine of the architecture can run.
+    /// If a variant is wanted, the highest one that is not above it.
     pub(crate) fn select(&self, wanted: &Platform) -> Result<&Descriptor, ManifestError> {
         let is_manifest = |d: &&Descriptor| {
             d.media_type.is_empty()
@@ -177,9 +178,10 @@ impl ImageIndex {
                 || d.media_type == DOCKER_MANIFEST
         };
         let candidates: Vec<&Descriptor> = self.manifests.iter().filter(is_manifest).collect();
+        let (architecture, level) = wanted.parts();
         let matching = candidates.iter().filter(|d| {
             let platform = d.platform.as_ref();
-            platform.is_some_and(|p| p.os == wanted.os && p.architecture == wanted.architecture)
+            platform.is_some_and(|p| p.os == wanted.os && p.architecture == architecture)
         });
         let rank = |d: &&&Descriptor| {
             let variant = d.platform.as_ref().and_then(|p| p.variant.as_deref());
@@ -190,7 +192,15 @@ impl ImageIndex {
                 _ => 3,
             }
         };
-        if let Some(found) = matching.min_by_key(rank) {
+        let level_of = |d: &&&Descriptor| {
+            let variant = d.platform.as_ref().and_then(|p| p.variant.as_deref());
+            Platform::new("", architecture, variant.unwrap_or("")).parts().1.to_owned()
+        };
+        let found = match architecture == wanted.architecture {
+            true => matching.min_by_key(rank),
+            false => matching.filter(|d| level_of(d).as_str() <= level).max_by_key(level_of),
+        };
+        if let Some(found) = found {
             return Ok(found);
         }
         // An index without platforms and with one entry is a layout that holds one image.
@@ -255,7 +265,7 @@ impl ParsedConfig {
     pub(crate) fn check_platform(&self, wanted: &Platform) -> Result<(), ManifestError> {
         let os = self.config.os().to_string();
         let architecture = self.config.architecture().to_string();
-        if os == wanted.os && architecture == wanted.architecture {
+        if os == wanted.os && architecture == wanted.parts().0 {
             return Ok(());
         }
         Err(ManifestError::OtherPlatform {
@@ -323,4 +333,27 @@ pub(crate) fn layers_of(
             unpacked_bytes: 0,
         })
         .collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_variant_gets_the_best_manifest_that_it_can_run() {
+        let entry = |variant: &str| {
+            let platform = json!({ "os": "linux", "architecture": "arm", "variant": variant });
+            json!({ "digest": crate::hash::sha256(variant), "platform": platform })
+        };
+        let chosen = |variants: &[&str], wanted: &str| {
+            let manifests: Value = variants.iter().copied().map(entry).collect();
+            let index: ImageIndex =
+                serde_json::from_value(json!({ "manifests": manifests })).unwrap();
+            index.select(&wanted.parse::<Platform>().unwrap()).ok()?.platform.clone()?.variant
+        };
+        assert_eq!(chosen(&["v5", "v7", "v6"], "linux/arm/v6").as_deref(), Some("v6"));
+        assert_eq!(chosen(&["v5", "v7", "v6"], "linux/arm").as_deref(), Some("v7"));
+        assert_eq!(chosen(&["v7", "v5"], "linux/arm/v6").as_deref(), Some("v5"));
+        assert_eq!(chosen(&["v7", ""], "linux/arm/v6"), None);
+    }
 }

@@ -2,6 +2,7 @@
 //!
 //! What came from a registry goes out byte for byte. Layers that were made here are compressed on the way.
 
+use crate::assemble::FORM_FIELD;
 use crate::compress::{Codec, compress};
 use crate::content::{ContentError, StagedBlob};
 use crate::image::Image;
@@ -92,8 +93,10 @@ impl ImageStore {
             let (top, instead_of) = match only {
                 Some(variant) => (pusher.manifest(variant).await?, None),
                 None if !variants.has_index() => (pusher.manifest(variants.own()).await?, None),
-                None if pusher.index(&variants).await? => (variants.top.clone(), None),
-                None => (pusher.manifest(variants.own()).await?, Some(variants.descriptor())),
+                None => match pusher.index(&variants).await? {
+                    Some(index) => (index, None),
+                    None => (pusher.manifest(variants.own()).await?, Some(variants.descriptor())),
+                },
             };
             pusher.registry.put_manifest(target.tag(), &top).await?;
             if only.is_none_or(|variant| variant.digest == image.manifest) {
@@ -154,19 +157,33 @@ struct Pusher<'a> {
 }
 
 impl Pusher<'_> {
-    /// Brings all manifests of the index into the repository. `false`: one is neither here nor in the registry.
-    async fn index(&self, variants: &Variants) -> Result<bool, PushError> {
+    /// Brings all manifests of the index into the repository, and returns the index that names them as they were sent.
+    /// `None`: one is neither here nor in the registry.
+    async fn index(&self, variants: &Variants) -> Result<Option<Stored>, PushError> {
         let (here, absent): (Vec<_>, Vec<_>) =
             variants.list.iter().partition(|variant| variant.is_available());
         for variant in absent {
             if !self.borrow_manifest(&variant.digest).await? {
-                return Ok(false);
+                return Ok(None);
             }
         }
+        let mut top = variants.top.clone();
         for variant in here {
-            self.registry.put_manifest(None, &self.manifest(variant).await?).await?;
+            let sent = self.manifest(variant).await?;
+            self.registry.put_manifest(None, &sent).await?;
+            if sent.digest != variant.digest {
+                top = top.edited(&|json| {
+                    let entries = json.get_mut("manifests").and_then(Value::as_array_mut);
+                    for entry in entries.into_iter().flatten() {
+                        if entry["digest"] == variant.digest.to_string() {
+                            entry["digest"] = sent.digest.to_string().into();
+                            entry["size"] = sent.bytes.len().into();
+                        }
+                    }
+                });
+            }
         }
-        Ok(true)
+        Ok(Some(top))
     }
 
     /// Takes a platform that is not here from a repository of the same registry that the image came from.
@@ -193,7 +210,9 @@ impl Pusher<'_> {
     async fn manifest(&self, variant: &Variant) -> Result<Stored, PushError> {
         let manifest = Stored::read(&self.store.inner.content, &variant.digest)?;
         let index = self.store.inner.index();
-        let is_published = index.origin(&self.image.id).is_some()
+        let is_assembled = !self.image.json[FORM_FIELD].is_null();
+        let listed: Value = serde_json::from_slice(&manifest.bytes).unwrap_or_default();
+        let is_published = (index.origin(&self.image.id).is_some() && !is_assembled)
             || index.digests.keys().any(|name| name.digest() == Some(&variant.digest));
         // Docker's manifests have no media type for zstd.
         let codec = if manifest.media_type == DOCKER_MANIFEST { Codec::Gzip } else { self.codec };
@@ -201,6 +220,9 @@ impl Pusher<'_> {
         let mut work = Vec::new();
         for (at, blob) in variant.blobs.iter().enumerate().filter(|(_, blob)| seen.insert(*blob)) {
             let is_plain = self.image.layers.iter().any(|layer| layer.diff_id == *blob);
+            let kind = at.checked_sub(1).and_then(|at| listed["layers"][at]["mediaType"].as_str());
+            let is_plain =
+                is_plain || (is_assembled && kind.is_some_and(|it| it.ends_with(".tar")));
             // The configuration has no line of its own.
             let progress = if at == 0 { ProgressSink::none() } else { self.progress.clone() };
             progress.layer(blob.short(), LayerState::Preparing);

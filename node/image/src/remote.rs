@@ -1,24 +1,33 @@
-//! An image in a registry, of which only single layers are fetched.
+//! An image in a registry or in a client's OCI layout, of which only single layers are fetched.
 
+use crate::content::{ContentError, DOCUMENT_BYTES_MAX, sync_dir};
 use crate::image::Layer;
-use crate::manifest::{ParsedConfig, complete, layers_of};
+use crate::manifest::{Document, ManifestError, ParsedConfig, complete, layers_of};
 use crate::progress::ProgressSink;
-use crate::pull::{PullError, image_manifest};
+use crate::pull::{INDEX_DEPTH_MAX, PullError, image_manifest};
 use crate::registry::{Registry, RegistryAuth};
 use crate::snapshot::rechain;
 use crate::store::{Hold, ImageStore, layer_names};
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use serde_json::Value;
+use shoal_model::digest::Digest;
 use shoal_model::reference::Reference;
 use shoal_model::spec::Platform;
 use std::sync::{Arc, Mutex, PoisonError};
+use tokio::sync::mpsc;
+
+/// The bytes of a blob, not verified yet.
+pub type Blob = mpsc::Receiver<std::io::Result<Bytes>>;
+type Layout = Box<dyn Fn(&Digest) -> Blob + Send + Sync>;
 
 /// The manifest and the configuration of an image. The layers that it fetches stay at least until it is dropped.
 pub struct RemoteImage {
     pub json: Arc<Value>,
     pub layers: Vec<Layer>,
     store: ImageStore,
-    registry: Registry,
+    registry: Option<Registry>,
+    layout: Option<Layout>,
     name: String,
     holds: Mutex<Vec<Hold>>,
 }
@@ -40,9 +49,82 @@ impl ImageStore {
             let bytes = registry.document(&manifest.config.digest, manifest.config.size).await?;
             let config = ParsedConfig::parse(&bytes).map_err(malformed)?;
             let layers = layers_of(&manifest, &config).map_err(malformed)?;
-            let (store, holds) = (self.clone(), Mutex::default());
-            Ok(RemoteImage { json: config.json, layers, store, registry, name, holds })
+            let (json, store, holds) = (config.json, self.clone(), Mutex::default());
+            let (registry, layout) = (Some(registry), None);
+            Ok(RemoteImage { json, layers, store, registry, layout, name, holds })
         })
+    }
+
+    /// Like [`Self::remote_image`], for the manifest or index `top` among the blobs that `layout` sends.
+    pub fn layout_image<'a>(
+        &'a self,
+        top: Digest,
+        platform: &'a Platform,
+        layout: Box<dyn Fn(&Digest) -> Blob + Send + Sync>,
+    ) -> BoxFuture<'a, Result<RemoteImage, PullError>> {
+        Box::pin(async move {
+            let (name, mut next) = (top.to_string(), top);
+            let malformed = |err| PullError::Manifest { reference: name.clone(), err };
+            for _ in 0..INDEX_DEPTH_MAX {
+                let bytes = self.layout_document(&layout, &next).await?;
+                let manifest = match Document::parse(&bytes).map_err(malformed)? {
+                    Document::Manifest(manifest) => manifest,
+                    Document::Index(index) => {
+                        next = index.select(&complete(platform)).map_err(malformed)?.digest.clone();
+                        continue;
+                    }
+                };
+                let bytes = self.layout_document(&layout, &manifest.config.digest).await?;
+                let config = ParsedConfig::parse(&bytes).map_err(malformed)?;
+                let layers = layers_of(&manifest, &config).map_err(malformed)?;
+                let (json, store, holds) = (config.json, self.clone(), Mutex::default());
+                let (registry, layout, name) = (None, Some(layout), name.clone());
+                return Ok(RemoteImage { json, layers, store, registry, layout, name, holds });
+            }
+            Err(malformed(ManifestError::NotAnImage { media_type: "index of indexes".to_owned() }))
+        })
+    }
+
+    async fn layout_document(
+        &self,
+        layout: &Layout,
+        digest: &Digest,
+    ) -> Result<Vec<u8>, PullError> {
+        let _hold = self.inner.hold(vec![digest.clone()]);
+        self.receive_blob(layout, digest, DOCUMENT_BYTES_MAX).await?;
+        Ok(self.inner.content.read_document(digest)?)
+    }
+
+    /// Stores a blob of at most `room` bytes, on which the caller has a hold.
+    async fn receive_blob(
+        &self,
+        layout: &Layout,
+        digest: &Digest,
+        mut room: u64,
+    ) -> Result<(), PullError> {
+        if self.inner.content.has_blob(digest) {
+            return Ok(());
+        }
+        let (content, expected) = (Arc::clone(&self.inner.content), digest.clone());
+        let mut chunks = layout(digest);
+        let store = move || -> Result<(), ContentError> {
+            let mut stage = content.stage_blob(expected.algorithm())?;
+            while let Some(chunk) = chunks.blocking_recv() {
+                let chunk =
+                    chunk.map_err(|err| ContentError::io("receive", expected.hex(), err))?;
+                let Some(rest) = room.checked_sub(chunk.len() as u64) else { break };
+                room = rest;
+                stage.write(&chunk)?;
+            }
+            let staged = stage.finish();
+            if staged.digest != expected {
+                return Err(ContentError::WrongDigest { expected, found: staged.digest.clone() });
+            }
+            staged.sync()?;
+            staged.publish()?;
+            sync_dir(&content.blobs_dir(expected.algorithm()))
+        };
+        Ok(tokio::task::spawn_blocking(store).await??)
     }
 }
 
@@ -61,17 +143,38 @@ impl RemoteImage {
             let layer = own.unwrap_or(layer);
             let mut layers = [below, std::slice::from_ref(layer)].concat();
             rechain(&mut layers);
-            let hold = self.store.inner.hold(layer_names(&layers[below.len()..]));
-            self.holds.lock().unwrap_or_else(PoisonError::into_inner).push(hold);
-            let fetched = self
-                .store
-                .ensure_layers(&mut layers, Some(&self.registry), &ProgressSink::none())
-                .await;
-            fetched.map(|()| layers).map_err(|(layer, err)| PullError::Layer {
-                reference: self.name.clone(),
-                layer,
-                err: Box::new(err),
-            })
+            self.ensure(layers, below.len(), ProgressSink::none()).await
+        })
+    }
+
+    /// Fetches, verifies and unpacks all of its layers.
+    pub fn fetch_all(
+        &self,
+        progress: ProgressSink,
+    ) -> BoxFuture<'_, Result<Vec<Layer>, PullError>> {
+        Box::pin(self.ensure(self.layers.clone(), 0, progress))
+    }
+
+    /// The first `present` layers are here.
+    async fn ensure(
+        &self,
+        mut layers: Vec<Layer>,
+        present: usize,
+        progress: ProgressSink,
+    ) -> Result<Vec<Layer>, PullError> {
+        let hold = self.store.inner.hold(layer_names(&layers[present..]));
+        self.holds.lock().unwrap_or_else(PoisonError::into_inner).push(hold);
+        if let Some(layout) = &self.layout {
+            for layer in &layers[present..] {
+                self.store.receive_blob(layout, &layer.blob, layer.blob_bytes).await?;
+            }
+        }
+        let fetched =
+            self.store.ensure_layers(&mut layers, self.registry.as_ref(), &progress).await;
+        fetched.map(|()| layers).map_err(|(layer, err)| PullError::Layer {
+            reference: self.name.clone(),
+            layer,
+            err: Box::new(err),
         })
     }
 }

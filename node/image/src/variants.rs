@@ -4,16 +4,15 @@
 
 use crate::content::{Content, ContentError};
 use crate::hash::sha256;
-use crate::image::Image;
+use crate::image::{Image, Layer, platform_of};
 use crate::manifest::{
     DOCKER_INDEX, DOCKER_MANIFEST, Descriptor, IMAGE_LAYERS_MAX, ImageIndex, Manifest, OCI_INDEX,
-    OCI_MANIFEST,
+    OCI_MANIFEST, ParsedConfig, layers_of,
 };
 use crate::store::{ImageStore, ResolveError};
 use bytes::Bytes;
 use serde_json::{Value, json};
 use shoal_model::digest::Digest;
-use shoal_model::platform::oci_architecture;
 use shoal_model::spec::Platform;
 
 /// An index with more entries is not kept.
@@ -89,9 +88,11 @@ impl Variant {
     }
 
     pub(crate) fn is_for(&self, wanted: &Platform) -> bool {
-        let own = &self.descriptor["platform"];
-        own["os"] == wanted.os
-            && own["architecture"].as_str().map(oci_architecture) == Some(&wanted.architecture)
+        wanted.admits(&self.platform())
+    }
+
+    fn platform(&self) -> Platform {
+        platform_of(&self.descriptor["platform"])
     }
 
     fn look_up(mut self, content: &Content) -> Self {
@@ -139,16 +140,21 @@ impl Variants {
     /// The manifest for a platform, which must be here.
     pub(crate) fn select(&self, name: &str, wanted: &Platform) -> Result<&Variant, ResolveError> {
         let others = self.list.iter().filter(|variant| variant.is_available());
-        let found = [self.own()].into_iter().chain(others).find(|variant| variant.is_for(wanted));
-        found.ok_or_else(|| {
-            let own =
-                |key: &str| self.own().descriptor["platform"][key].as_str().unwrap_or_default();
-            ResolveError::Platform {
-                name: name.to_owned(),
-                own: format!("{}/{}", own("os"), own("architecture")),
-                wanted: format!("{}/{}", wanted.os, wanted.architecture),
-            }
+        let fitting = [self.own()].into_iter().chain(others).filter(|one| one.is_for(wanted));
+        fitting.min_by_key(|one| one.platform() != *wanted).ok_or_else(|| ResolveError::Platform {
+            name: name.to_owned(),
+            own: self.own().platform().to_string(),
+            wanted: wanted.to_string(),
         })
+    }
+
+    /// The blobs of a whole OCI layout, and the descriptor of the last, which is its top. An index with gaps is left out.
+    pub fn layout(&self) -> (Vec<Digest>, Value) {
+        if self.has_index() && self.list.iter().all(Variant::is_available) {
+            return (self.content(), self.descriptor());
+        }
+        let own = self.own();
+        (own.blobs.iter().chain([&own.digest]).cloned().collect(), own.descriptor.clone())
     }
 
     /// Everything that must stay while the image is read.
@@ -160,6 +166,23 @@ impl Variants {
 }
 
 impl ImageStore {
+    /// The configuration and the layers of one platform of an image, if they are here. Reads small files.
+    pub fn variant(&self, image: &Image, wanted: &Platform) -> Option<(Value, Vec<Layer>)> {
+        let (content, all) = (&self.inner.content, self.variants(image).ok()?);
+        let variant =
+            all.list.iter().find(|one| one.is_available() && one.platform() == *wanted)?;
+        let manifest = content.read_document(&variant.digest).ok()?;
+        let manifest: Manifest = serde_json::from_slice(&manifest).ok()?;
+        let config = content.read_document(&manifest.config.digest).ok()?;
+        let config = ParsedConfig::parse(&config).ok()?;
+        let mut layers = layers_of(&manifest, &config).ok()?;
+        for layer in &mut layers {
+            let unpacked = content.snapshot(&layer.chain_id).ok().flatten();
+            layer.unpacked_bytes = unpacked.map_or(0, |info| info.bytes);
+        }
+        Some((Value::clone(&config.json), layers))
+    }
+
     /// The manifests of an image. Reads small files.
     pub fn variants(&self, image: &Image) -> Result<Variants, ContentError> {
         let (content, index) = (&self.inner.content, self.inner.index());

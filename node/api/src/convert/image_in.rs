@@ -7,7 +7,6 @@ use futures_util::TryStreamExt as _;
 use http::HeaderMap;
 use serde_json::Value;
 use shoal_engine::image::{Image, Reference, RegistryAuth};
-use shoal_model::platform::oci_architecture;
 use shoal_model::reference::split_tag;
 use shoal_model::spec::Platform;
 use tokio_util::io::StreamReader;
@@ -61,7 +60,7 @@ pub(crate) fn target_platform(params: &Params) -> ApiResult<Option<Platform>> {
         format!("\"{first}\" is an invalid OS component")
     } else if OTHER_SYSTEMS.contains(&first) || platform.os != "linux" {
         "operating system is not supported; use linux".to_owned()
-    } else if first != "linux" && !ARCHITECTURES.contains(&platform.architecture.as_str()) {
+    } else if first != "linux" && !ARCHITECTURES.contains(&platform.parts().0) {
         "unknown operating system or architecture: invalid argument".to_owned()
     } else {
         return Ok(Some(platform));
@@ -92,7 +91,7 @@ fn platform(key: &str, text: &str) -> ApiResult<Platform> {
     else {
         return Err(ApiError::field(key, "expected a JSON object with `os` and `architecture`"));
     };
-    Ok(Platform { os: os.to_owned(), architecture: oci_architecture(architecture).to_owned() })
+    Ok(Platform::new(os, architecture, object["variant"].as_str().unwrap_or_default()))
 }
 
 pub(crate) fn check_platform(
@@ -102,15 +101,10 @@ pub(crate) fn check_platform(
 ) -> ApiResult<()> {
     let own = image.platform();
     match wanted {
-        Some(wanted)
-            if wanted.os != own.os
-                || wanted.architecture != oci_architecture(&own.architecture) =>
-        {
-            Err(ApiError::not_found(format!(
-                "image with reference {name} was found but its platform ({}/{}) does not match the specified platform ({}/{})",
-                own.os, own.architecture, wanted.os, wanted.architecture
-            )))
-        }
+        Some(wanted) if !wanted.admits(&own) => Err(ApiError::not_found(format!(
+            "image with reference {name} was found but its platform ({}/{}) does not match the specified platform ({}/{})",
+            own.os, own.architecture, wanted.os, wanted.architecture
+        ))),
         _ => Ok(()),
     }
 }

@@ -66,8 +66,8 @@ fn check_platform(api: &Api, name: &str, wanted: Option<Platform>) -> ApiResult<
     let image = api.engine.image_inspect(name)?.config;
     let found = format!("{}/{}", image.os(), oci_architecture(&image.architecture().to_string()));
     let is_wanted = wanted.is_some();
-    let Platform { os, architecture } = wanted.unwrap_or_else(Platform::of_this_binary);
-    match format!("{os}/{architecture}") {
+    let wanted = wanted.unwrap_or_else(Platform::of_this_binary);
+    match format!("{}/{}", wanted.os, wanted.parts().0) {
         platform if platform == found => Ok(None),
         platform if is_wanted => Err(ApiError::not_found(format!(
             "image with reference {name} was found but does not match the specified platform: wanted {platform}, \

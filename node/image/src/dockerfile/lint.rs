@@ -392,8 +392,9 @@ impl<'a> Linter<'a> {
             self.report(at, "RedundantTargetPlatform", text);
         }
         let text = globals.word(written.unwrap_or("$TARGETPLATFORM")).unwrap_or_default();
-        let Ok(Platform { os, architecture }) = text.parse() else { return };
-        if written == Some(&text) && !stage.contains(&os) && !stage.contains(&architecture) {
+        let Ok(platform) = text.parse::<Platform>() else { return };
+        let (os, architecture) = (platform.os.as_str(), platform.parts().0);
+        if written == Some(&text) && !stage.contains(os) && !stage.contains(architecture) {
             let text = format!("FROM --platform flag should not use constant value {text:?}");
             self.report(at, "FromPlatformFlagConstDisallowed", text);
         }

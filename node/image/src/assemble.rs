@@ -1,0 +1,207 @@
+//! Gives built images the form that a build has asked for: an index of platforms, annotations, Docker's media types.
+//!
+//! The store has one manifest and one index for each id. So the form goes into the configuration, and with it into the id.
+
+use crate::content::{ContentError, DOCUMENT_BYTES_MAX};
+use crate::create::{CreateError, Role, oci_type};
+use crate::hash::sha256;
+use crate::image::Image;
+use crate::index::{ImageRecord, Origin};
+use crate::manifest::{
+    DOCKER_INDEX, DOCKER_MANIFEST, OCI_CONFIG, OCI_INDEX, OCI_MANIFEST, descriptor,
+};
+use crate::store::{Hold, ImageLease, ImageStore, Inner, ResolveError};
+use serde::Serialize;
+use serde_json::{Map, Value, json};
+use shoal_model::digest::Digest;
+use shoal_model::spec::Platform;
+use std::sync::Arc;
+
+/// The field of a configuration with the digest of its form, and of the other platforms.
+pub(crate) const FORM_FIELD: &str = "shoal.form";
+const DOCKER_CONFIG: &str = "application/vnd.docker.container.image.v1+json";
+
+/// The documents above a configuration. The default is one plain OCI manifest.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+pub struct Form {
+    pub has_index: bool,
+    pub has_docker_types: bool,
+    annotations: Vec<Annotation>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize)]
+struct Annotation {
+    level: Level,
+    /// `None`: all.
+    platform: Option<Platform>,
+    key: String,
+    value: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Serialize)]
+enum Level {
+    Index,
+    /// The index's entry for a manifest.
+    Descriptor,
+    Manifest,
+}
+
+impl Form {
+    /// Adds BuildKit's attribute `annotation.KEY` or `annotation-LEVEL.KEY`, which may have a platform in brackets.
+    pub fn annotate(&mut self, attribute: &str, value: &str) -> Result<(), String> {
+        let wrong = || {
+            format!(
+                "`{attribute}` is not supported: annotate index, manifest[PLATFORM] or manifest-descriptor[PLATFORM]"
+            )
+        };
+        let parts = attribute.split_once('.').filter(|(_, key)| !key.is_empty());
+        let (place, key) = parts.ok_or_else(wrong)?;
+        let (level, platform) = match place.strip_suffix(']').and_then(|it| it.split_once('[')) {
+            Some((level, text)) => (level, Some(text.parse::<Platform>().map_err(|_| wrong())?)),
+            None => (place, None),
+        };
+        let level = match level {
+            "annotation" | "annotation-manifest" => Level::Manifest,
+            "annotation-manifest-descriptor" => Level::Descriptor,
+            "annotation-index" if platform.is_none() => Level::Index,
+            _ => return Err(wrong()),
+        };
+        self.has_index |= level != Level::Manifest;
+        let (key, value) = (key.to_owned(), value.to_owned());
+        self.annotations.push(Annotation { level, platform, key, value });
+        Ok(())
+    }
+
+    /// Fails if an annotation would have no place in a build for `platforms`.
+    pub fn check(&self, platforms: &[Platform]) -> Result<(), String> {
+        if self.has_docker_types && !self.annotations.is_empty() {
+            return Err(
+                "annotations need OCI's media types: leave out `oci-mediatypes=false`".into()
+            );
+        }
+        let mut named = self.annotations.iter().filter_map(|one| one.platform.as_ref());
+        match named.find(|platform| !platforms.contains(platform)) {
+            Some(other) => Err(format!("an annotation is for {other}: add that to --platform")),
+            None => Ok(()),
+        }
+    }
+
+    fn annotated(&self, mut document: Value, level: Level, platform: Option<&Platform>) -> Value {
+        let is_meant = |one: &&Annotation| {
+            one.level == level && (one.platform.is_none() || one.platform.as_ref() == platform)
+        };
+        let meant = self.annotations.iter().filter(is_meant);
+        let all: Map<String, Value> =
+            meant.map(|one| (one.key.clone(), json!(one.value))).collect();
+        if !all.is_empty() {
+            document["annotations"] = all.into();
+        }
+        document
+    }
+}
+
+impl ImageStore {
+    /// Makes one image of `images`, on which the caller holds leases. This machine's platform can run, or else the first.
+    pub async fn assemble(
+        &self,
+        images: Vec<Image>,
+        form: Form,
+        role: Role,
+        holder: &'static str,
+    ) -> Result<(Image, ImageLease), CreateError> {
+        let assembly = Assembly { inner: Arc::clone(&self.inner), form, holds: Vec::new() };
+        let lease =
+            tokio::task::spawn_blocking(move || assembly.run(&images, role, holder)).await??;
+        Ok((self.resolve(&lease.image.to_string())?, lease))
+    }
+}
+
+struct Assembly {
+    inner: Arc<Inner>,
+    form: Form,
+    holds: Vec<Hold>,
+}
+
+impl Assembly {
+    fn run(
+        mut self,
+        images: &[Image],
+        role: Role,
+        holder: &str,
+    ) -> Result<ImageLease, CreateError> {
+        let ids: Vec<_> = images.iter().map(|image| &image.id).collect();
+        let mark = sha256(json!([ids, self.form]).to_string());
+        let (mut entries, mut kept, mut own) = (Vec::new(), Vec::new(), None);
+        for image in images {
+            let (id, record, entry) = self.manifest(image, &mark)?;
+            entries.push(entry);
+            kept.extend(record.layers.iter().map(|layer| layer.blob.clone()));
+            kept.extend([id.clone(), record.manifest.clone()]);
+            if own.is_none() || image.platform() == Platform::of_this_binary() {
+                own = Some((id, record));
+            }
+        }
+        let (id, record) = own.ok_or_else(|| ResolveError::NotFound { name: mark.to_string() })?;
+        let (manifest, mut origin) = (record.manifest.clone(), None);
+        if self.form.has_index {
+            let kind = if self.form.has_docker_types { DOCKER_INDEX } else { OCI_INDEX };
+            let list = json!({ "schemaVersion": 2, "mediaType": kind, "manifests": entries });
+            let list = self.form.annotated(list, Level::Index, None);
+            origin = Some(Origin { manifest: manifest.clone(), top: self.put(&list)?.0, kept });
+        }
+        self.inner.change(|index| {
+            let old = index.images.insert(id.clone(), record).map(|old| old.manifest);
+            role.assign(index, &id, old.is_none());
+            let notes = index.notes_mut(&id);
+            notes.origin = origin;
+            // Services may be pinned to the same image in other blobs.
+            notes.shared.twins.extend(old.filter(|old| *old != manifest));
+            Ok(self.inner.lease(&id, holder))
+        })
+    }
+
+    /// Stores the documents of one platform, and returns its id, its record and its entry for the index.
+    fn manifest(
+        &mut self,
+        image: &Image,
+        mark: &Digest,
+    ) -> Result<(Digest, ImageRecord, Value), ContentError> {
+        let (mut config, mut layers) = (Value::clone(&image.json), image.layers.to_vec());
+        config[FORM_FIELD] = json!(mark);
+        let (id, size) = self.put(&config)?;
+        let (kind, config_kind) = match self.form.has_docker_types {
+            true => (DOCKER_MANIFEST, DOCKER_CONFIG),
+            false => (OCI_MANIFEST, OCI_CONFIG),
+        };
+        let mut blobs = Vec::new();
+        for layer in &mut layers {
+            let oci = oci_type(layer).to_owned();
+            layer.media_type = match oci.strip_prefix("application/vnd.oci.image.layer.v1.") {
+                Some(end) if self.form.has_docker_types => {
+                    format!("application/vnd.docker.image.rootfs.diff.{}", end.replace('+', "."))
+                }
+                _ => oci.clone(),
+            };
+            blobs.push(descriptor(&layer.media_type, layer.blob.clone(), layer.blob_bytes));
+        }
+        let (config, platform) = (descriptor(config_kind, id.clone(), size), image.platform());
+        let json =
+            json!({ "schemaVersion": 2, "mediaType": kind, "config": config, "layers": blobs });
+        let json = self.form.annotated(json, Level::Manifest, Some(&platform));
+        let (manifest, size) = self.put(&json)?;
+        let mut entry = json!(descriptor(kind, manifest.clone(), size));
+        entry["platform"] = image.machine();
+        let entry = self.form.annotated(entry, Level::Descriptor, Some(&platform));
+        Ok((id, ImageRecord { manifest, layers }, entry))
+    }
+
+    fn put(&mut self, document: &Value) -> Result<(Digest, u64), ContentError> {
+        let bytes = document.to_string().into_bytes();
+        let (digest, size) = (sha256(&bytes), bytes.len() as u64);
+        if size > DOCUMENT_BYTES_MAX {
+            return Err(ContentError::DocumentTooLarge { digest, size });
+        }
+        self.holds.push(self.inner.hold(vec![digest]));
+        Ok((self.inner.content.put_document(&bytes)?, size))
+    }
+}
