@@ -3,6 +3,7 @@
 mod cache;
 mod client;
 mod faults;
+mod platforms;
 
 use crate::flags::{play, play_with_restart};
 use crate::harness::with_hosts;
@@ -180,6 +181,28 @@ fn root_secrets_log_in_to_git_and_web_servers() {
         fails 401 build --secret id=GIT_AUTH_HEADER.127.0.0.1:8000,env=HEADER
         build --secret id=GIT_AUTH_TOKEN,env=TOKEN --secret id=HTTP_AUTH_HEADER_127.0.0.1,env=HEADER
         is 'text Dockerfile' within 'cat /file; ls -A /r'
+    "#,
+    );
+}
+
+/// The server has a mount namespace of its own, in which root's home is in the test's directory.
+#[test]
+fn root_add_clones_over_ssh_with_the_clients_agent() {
+    scene(
+        r#"
+        export GIT_CONFIG_GLOBAL=/dev/null; top=${PWD%/*}
+        mkdir -p $top/home/.ssh $top/repo; echo cloned >$top/repo/file
+        (cd $top/repo; git init -q; git add .; git -c user.name=a -c user.email=a@b commit -qm a)
+        ssh-keygen -q -t ed25519 -N '' -f $top/key; cp $top/key.pub $top/home/.ssh/authorized_keys
+        dropbearkey -t ed25519 -f $top/host; echo root:x:0:0::$top/home:/bin/sh >$top/passwd
+        unshare -m sh -c "mount --bind $top/passwd /etc/passwd && exec /usr/sbin/dropbear -FEs -r $top/host -P $top/pid -p 127.0.0.1:2222" >$top/log 2>&1 &
+        server=$!; ssh-agent -D -a $top/agent >/dev/null 2>&1 &
+        trap "kill $server $!" EXIT; export SSH_AUTH_SOCK=$top/agent
+        soon "test -S $top/agent && ssh-keyscan -p 2222 127.0.0.1 2>/dev/null | grep -q ed25519"
+        steps "ADD ssh://root@127.0.0.1:2222$top/repo /r"
+        fails 'build with `--ssh default`' build
+        fails 'Permission denied' build --ssh default
+        ssh-add -q $top/key; build --ssh default; is cloned within 'cat /r/file'
     "#,
     );
 }

@@ -12,6 +12,7 @@ use std::fs::File;
 use std::io::{self, IsTerminal, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Writes the response to a file, or to standard output. A file is replaced only by a complete archive.
 pub(crate) async fn download(call: Call, to: Option<&Path>) -> Result<()> {
@@ -33,7 +34,10 @@ pub(crate) async fn save(chunks: BoxFuture<'_, Result<Chunks>>, to: Option<&Path
     if path.symlink_metadata().is_ok_and(|found| !found.is_file()) {
         return write_all(chunks, &mut File::create(path).map_err(failed())?).await;
     }
-    let partial = path.with_file_name(format!(".shoal-partial-{}", std::process::id()));
+    // A build can write several files into one directory.
+    static FILES: AtomicUsize = AtomicUsize::new(0);
+    let number = FILES.fetch_add(1, Ordering::Relaxed);
+    let partial = path.with_file_name(format!(".shoal-partial-{}-{number}", std::process::id()));
     let created = File::options().write(true).create_new(true).mode(0o600).open(&partial);
     let mut file = created.map_err(failed())?;
     let written =

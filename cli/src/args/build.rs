@@ -43,18 +43,21 @@ pub(crate) struct BuildArgs {
     /// Agent for RUN --mount=type=ssh: default or ID[=SOCKET]
     #[arg(long)]
     pub(crate) ssh: Vec<String>,
-    /// What a name in FROM or --from stands for: NAME=DIRECTORY, NAME=URL or NAME=docker-image://IMAGE
+    /// What a name in FROM or --from stands for: NAME=DIRECTORY, NAME=URL, NAME=docker-image://IMAGE or NAME=oci-layout://PATH
     #[arg(long)]
     pub(crate) build_context: Vec<String>,
-    /// Write the result here, and keep no image: DIRECTORY, - or type=local|tar|oci|docker,dest=PATH
-    #[arg(short, long, conflicts_with_all = ["push", "load", "check"])]
-    pub(crate) output: Option<String>,
+    /// Send the result here, and keep no image: DIRECTORY, -, type=local|tar|oci|docker,dest=PATH or type=image|registry
+    #[arg(short, long, conflicts_with = "check")]
+    pub(crate) output: Vec<String>,
+    /// Annotation for the image: KEY=VALUE, or LEVEL:KEY=VALUE with index, manifest or manifest-descriptor
+    #[arg(long)]
+    pub(crate) annotation: Vec<String>,
     /// Label for the image: KEY=VALUE
     #[arg(long)]
     pub(crate) label: Vec<String>,
-    /// Platform to build for
-    #[arg(long, env = "DOCKER_DEFAULT_PLATFORM")]
-    pub(crate) platform: Option<String>,
+    /// Platforms to build for
+    #[arg(long, env = "DOCKER_DEFAULT_PLATFORM", value_delimiter = ',')]
+    pub(crate) platform: Vec<String>,
     /// Always pull base images
     #[arg(long)]
     pub(crate) pull: bool,
@@ -64,10 +67,10 @@ pub(crate) struct BuildArgs {
     /// Stages to build without the cache
     #[arg(long, value_delimiter = ',')]
     pub(crate) no_cache_filter: Vec<String>,
-    /// Image, here or in a registry, whose steps are reused: NAME or type=registry,ref=NAME
+    /// Image or cache whose steps are reused: NAME, type=registry,ref=NAME or type=local,src=DIRECTORY
     #[arg(long)]
     pub(crate) cache_from: Vec<String>,
-    /// Push the steps for --cache-from: NAME or type=registry,ref=NAME[,mode=max][,ignore-error=true]
+    /// Export the steps for --cache-from: NAME, type=registry,ref=NAME or type=local,dest=DIRECTORY; also mode=max, ignore-error=true
     #[arg(long)]
     pub(crate) cache_to: Vec<String>,
     /// Let RUN steps ask for more rights
@@ -76,8 +79,8 @@ pub(crate) struct BuildArgs {
     /// Check the Dockerfile for mistakes, and build nothing
     #[arg(long)]
     pub(crate) check: bool,
-    /// With check, the same as --check
-    #[arg(long, value_parser = ["build", "check"])]
+    /// Instead of building: check the Dockerfile, outline what the target needs, or list the targets
+    #[arg(long, value_parser = ["build", "check", "outline", "targets"])]
     pub(crate) call: Option<String>,
     /// Push the image under each of its names
     #[arg(long, requires = "tag")]
@@ -91,6 +94,15 @@ pub(crate) struct BuildArgs {
     /// A list of components is never attested
     #[arg(long, value_parser = ["false"])]
     pub(crate) sbom: Option<String>,
+    /// Attestations can only be turned off
+    #[arg(long, value_parser = ["type=provenance,disabled=true", "type=sbom,disabled=true"])]
+    pub(crate) attest: Vec<String>,
+    /// The daemon is the only builder
+    #[arg(long, hide = true, value_parser = ["default"])]
+    pub(crate) builder: Option<String>,
+    /// Signatures of base images are never checked
+    #[arg(long, hide = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = ["true"])]
+    pub(crate) disable_content_trust: Option<String>,
     /// Compress the context with gzip on its way to the daemon
     #[arg(long)]
     pub(crate) compress: bool,

@@ -34,9 +34,11 @@ const SECRETS_BYTES_MAX: usize = 128 << 10;
 
 pub(crate) async fn build(client: &Client, args: &BuildArgs) -> Result<()> {
     let session = Session::open(client, args).await?;
-    let call = request(client, args)?.query(&session.query);
-    if args.check || args.call.as_deref() == Some("check") {
-        let result = Progress::Stdout.result(call.query(&json!({"check": true}))).await?;
+    let call = request(client, args)?.query(&session.query).repeated("cacheto", &session.cache_to);
+    if args.check || args.call.as_deref().is_some_and(|name| name != "build") {
+        let name = args.call.as_deref().filter(|name| !["build", "check"].contains(name));
+        let call = call.query(&json!({"check": true, "call": name}));
+        let result = Progress::Stdout.result(call).await?;
         return if result["Warnings"] == 0 { Ok(()) } else { Err(CliError::Exit(1)) };
     }
     let style = if args.quiet { "quiet" } else { args.progress.as_deref().unwrap_or("auto") };
@@ -79,7 +81,6 @@ fn request(client: &Client, args: &BuildArgs) -> Result<Call> {
         .post(&["build"])
         .query(&query(client, args)?)
         .repeated("t", &args.tag)
-        .repeated("cacheto", &args.cache_to)
         .repeated("allow", &args.allow)
         .repeated("nocachefilter", &args.no_cache_filter)
         .repeated("securityopt", &security.collect::<Result<Vec<_>>>()?)
@@ -135,26 +136,6 @@ async fn show_steps(call: Call, redraws: bool) -> Result<Value> {
     ended.inspect(|result| eprintln!("\nSuccessfully built {}", text(&result["ID"])))
 }
 
-/// `--cache-from`: names with commas between them, or BuildKit's fields.
-fn cache_sources(texts: &[String]) -> Result<Vec<String>> {
-    let mut names = Vec::new();
-    for text in texts {
-        let mut fields = parse::pairs(&parse::fields(text));
-        match (fields.remove("type").as_deref(), fields.remove("ref")) {
-            _ if !text.contains('=') => names.extend(parse::fields(text)),
-            (Some("registry") | None, Some(name)) if fields.is_empty() => names.push(name),
-            _ => {
-                return Err(parse::invalid(
-                    "--cache-from",
-                    text,
-                    "expected NAME or type=registry,ref=NAME",
-                ));
-            }
-        }
-    }
-    Ok(names)
-}
-
 fn query(client: &Client, args: &BuildArgs) -> Result<Value> {
     let mut variables: std::collections::HashMap<_, _> =
         create::proxies(client).into_iter().collect();
@@ -169,10 +150,9 @@ fn query(client: &Client, args: &BuildArgs) -> Result<Value> {
         "skipunused": true,
         "buildargs": variables,
         "labels": parse::pairs(&args.label),
-        "platform": args.platform,
+        "platform": args.platform.join(","),
         "pull": args.pull,
         "nocache": args.no_cache,
-        "cachefrom": cache_sources(&args.cache_from)?,
         "squash": args.squash,
         "rm": args.rm,
         "forcerm": args.force_rm || args.rm != Some(false),

@@ -1,4 +1,4 @@
-//! What `build` serves to the daemon while it runs: ssh agents, named contexts, and the place of `--output`.
+//! What `build` serves to the daemon while it runs: ssh agents, named contexts, caches, and the places of `--output`.
 
 use crate::archive::{self, extract::Extraction, pack::directory};
 use crate::args::build::BuildArgs;
@@ -6,6 +6,7 @@ use crate::client::{Chunks, Client};
 use crate::error::{CliError, Result};
 use crate::spec::parse;
 use futures_util::future::{self, BoxFuture};
+use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use hyper::body::Bytes;
 use serde_json::{Value, json};
@@ -20,9 +21,12 @@ use tokio_util::task::AbortOnDropHandle;
 pub(crate) struct Session {
     /// The parameters of the build.
     pub(crate) query: Value,
+    pub(crate) cache_to: Vec<String>,
     serving: Option<AbortOnDropHandle<()>>,
-    output: Option<(Place, mpsc::Sender<io::Result<Bytes>>, Chunks)>,
+    outputs: Vec<(Place, mpsc::Sender<io::Result<Bytes>>, Chunks)>,
 }
+
+const LAYOUT_SCHEME: &str = "oci-layout://";
 
 enum Place {
     Directory(PathBuf),
@@ -32,66 +36,77 @@ enum Place {
 
 impl Session {
     pub(crate) async fn open(client: &Client, args: &BuildArgs) -> Result<Self> {
-        let (mut offer, mut query, mut output) = (SessionOffer::default(), json!({}), None);
+        let (mut offer, mut query, mut outputs) = (SessionOffer::default(), json!({}), Vec::new());
         offer.agents = parse::each(&args.ssh, agent)?.into_iter().flatten().collect();
         for (number, text) in args.build_context.iter().enumerate() {
-            let wrong =
-                || parse::invalid("--build-context", text, "expected NAME=DIRECTORY or NAME=URL");
-            let (name, place) = text.split_once('=').ok_or_else(wrong)?;
-            query["contexts"][name] = if place.contains("://") || place.starts_with("git@") {
-                place.into()
-            } else {
-                offer.uploads.insert(number.to_string(), directory(Path::new(place))?);
-                format!("{UPLOAD_URL}{number}").into()
-            };
+            let (name, place) = named_context(text, number, &mut offer)?;
+            query["contexts"][name] = place.into();
         }
-        if let Some(text) = &args.output {
-            let (exporter, place) = exporter(text)?;
-            query["outputs"] = json!([exporter]);
+        query["cachefrom"] = cache_sources(&args.cache_from, &mut offer)?.into();
+        let cache_to = cache_targets(&args.cache_to, &mut offer)?;
+        let (mut listed, mut number) = (Vec::new(), 0);
+        for (exporter, place) in exporters(args)? {
             if let Some(place) = place {
                 let (sender, mut chunks) = mpsc::channel(1);
-                offer.output = Some(sender.clone());
-                output =
-                    Some((place, sender, stream::poll_fn(move |cx| chunks.poll_recv(cx)).boxed()));
+                offer.outputs.insert(format!("{number}"), sender.clone());
+                outputs.push((
+                    place,
+                    sender,
+                    stream::poll_fn(move |cx| chunks.poll_recv(cx)).boxed(),
+                ));
             }
+            number += usize::from(exporter["Type"] != "cacheonly");
+            listed.push(exporter);
         }
-        if offer.agents.is_empty() && offer.uploads.is_empty() && output.is_none() {
-            return Ok(Self { query, serving: None, output });
+        query["outputs"] = listed.into();
+        let directories = offer.uploads.len() + offer.readable.len() + offer.writable.len();
+        if offer.agents.is_empty() && directories == 0 && outputs.is_empty() {
+            return Ok(Self { query, cache_to, serving: None, outputs });
         }
         let id = SessionOffer::new_id();
         let connection = client.post(&["session"]).session(&id).await?;
         query["session"] = id.into();
-        Ok(Self {
-            query,
-            serving: Some(AbortOnDropHandle::new(tokio::spawn(offer.serve(connection)))),
-            output,
-        })
+        let serving = Some(AbortOnDropHandle::new(tokio::spawn(offer.serve(connection))));
+        Ok(Self { query, cache_to, serving, outputs })
     }
 
     /// Whether standard output carries an archive.
     pub(crate) fn takes_stdout(&self) -> bool {
-        matches!(self.output, Some((Place::Stdout, ..)))
+        self.outputs.iter().any(|(place, ..)| matches!(place, Place::Stdout))
     }
 
-    /// Writes the output while the build runs.
+    /// Writes the outputs while the build runs.
     pub(crate) async fn during(self, build: BoxFuture<'_, Result<Value>>) -> Result<Value> {
-        let Some((place, sender, chunks)) = self.output else { return build.await };
-        let building = async move {
-            let built = tokio::select! {
-                built = build => built,
-                () = sender.closed() => return None,
-            };
-            drop(self.serving);
-            if built.is_err() {
-                // An unfinished file must not replace the last one.
-                drop(sender.send(Err(io::ErrorKind::Interrupted.into())).await);
-            }
-            Some(built)
-        };
-        match future::join(building, place.write(chunks)).await {
-            (Some(built), written) => built.and_then(|result| written.map(|()| result)),
-            (None, written) => written.map(|()| Value::Null),
+        let Self { serving, outputs, .. } = self;
+        if outputs.is_empty() {
+            return build.await;
         }
+        let (mut senders, writes) = (Vec::new(), FuturesUnordered::new());
+        for (place, sender, chunks) in outputs {
+            senders.push(sender);
+            writes.push(place.write(chunks));
+        }
+        let building = async move {
+            let mut closed = Vec::new();
+            for sender in &senders {
+                closed.push(sender.closed().boxed());
+            }
+            let built = tokio::select! {
+                built = build => Some(built),
+                _ = future::select_all(closed) => None,
+            };
+            drop(serving);
+            if !matches!(built, Some(Ok(_))) {
+                for sender in &senders {
+                    // An unfinished file must not replace the last one.
+                    drop(sender.send(Err(io::ErrorKind::Interrupted.into())).await);
+                }
+            }
+            built
+        };
+        let (built, written) = future::join(building, writes.collect::<Vec<_>>()).await;
+        let result = built.unwrap_or(Ok(Value::Null))?;
+        written.into_iter().collect::<Result<()>>().map(|()| result)
     }
 }
 
@@ -122,6 +137,113 @@ fn agent(text: &str) -> Result<(String, PathBuf)> {
     Ok((id.to_owned(), socket))
 }
 
+/// The name in `--build-context`, and its place as the daemon reaches it.
+fn named_context<'a>(
+    text: &'a str,
+    number: usize,
+    offer: &mut SessionOffer,
+) -> Result<(&'a str, String)> {
+    let wrong = |expected| parse::invalid("--build-context", text, expected);
+    let (name, place) =
+        text.split_once('=').ok_or_else(|| wrong("expected NAME=DIRECTORY or NAME=URL"))?;
+    if let Some(image) = place.strip_prefix(LAYOUT_SCHEME) {
+        let (image, digest) = image.split_once('@').map_or((image, None), |it| (it.0, Some(it.1)));
+        let (dir, tag) = image.rsplit_once(':').map_or((image, None), |it| (it.0, Some(it.1)));
+        let top = digest.map(str::to_owned).or_else(|| top_of(dir, tag));
+        let top = top.ok_or_else(|| wrong("expected an OCI layout that has this tag"))?;
+        offer.readable.insert(format!("oci:{number}"), dir.into());
+        return Ok((name, format!("{LAYOUT_SCHEME}{number}@{top}")));
+    }
+    if place.contains("://") || place.starts_with("git@") {
+        return Ok((name, place.to_owned()));
+    }
+    offer.uploads.insert(number.to_string(), directory(Path::new(place))?);
+    Ok((name, format!("{UPLOAD_URL}{number}")))
+}
+
+/// The digest of the image with this tag in an OCI layout. Without a tag: of its only image, or of `latest`.
+fn top_of(dir: &str, tag: Option<&str>) -> Option<String> {
+    let index = std::fs::read(Path::new(dir).join("index.json")).ok()?;
+    let index: Value = serde_json::from_slice(&index).ok()?;
+    let all = index["manifests"].as_array()?;
+    let found = all.iter().find(|entry| {
+        entry["annotations"]["org.opencontainers.image.ref.name"] == tag.unwrap_or("latest")
+            || (tag.is_none() && all.len() == 1)
+    });
+    found?["digest"].as_str().map(str::to_owned)
+}
+
+/// `--cache-from`: names with commas between them, or BuildKit's fields.
+fn cache_sources(texts: &[String], offer: &mut SessionOffer) -> Result<Vec<String>> {
+    let mut names = Vec::new();
+    for text in texts {
+        let mut fields = parse::pairs(&parse::fields(text));
+        let [kind, name, dir, tag] = ["type", "ref", "src", "tag"].map(|key| fields.remove(key));
+        match (kind.as_deref(), name, dir) {
+            _ if !text.contains('=') => names.extend(parse::fields(text)),
+            (Some("registry") | None, Some(name), None) if fields.is_empty() && tag.is_none() => {
+                names.push(name);
+            }
+            (Some("local"), None, Some(dir)) if fields.is_empty() => {
+                let Some(top) = top_of(&dir, tag.as_deref()) else {
+                    eprintln!("WARNING: `{dir}` holds no cache");
+                    continue;
+                };
+                let id = format!("local:{}", names.len());
+                names.push(format!("{LAYOUT_SCHEME}{id}@{top}"));
+                offer.readable.insert(id, dir.into());
+            }
+            _ => {
+                let expected = "expected NAME, type=registry,ref=NAME or type=local,src=DIRECTORY";
+                return Err(parse::invalid("--cache-from", text, expected));
+            }
+        }
+    }
+    Ok(names)
+}
+
+/// `--cache-to`, with numbers in the place of directories.
+fn cache_targets(texts: &[String], offer: &mut SessionOffer) -> Result<Vec<String>> {
+    let mut targets = Vec::new();
+    for (number, text) in texts.iter().enumerate() {
+        let mut fields = parse::fields(text);
+        for field in &mut fields {
+            if field.starts_with("tag=") || field.starts_with("reset=") {
+                return Err(parse::invalid("--cache-to", text, "`tag` and `reset` need buildx"));
+            }
+            if let Some(dir) = field.strip_prefix("dest=") {
+                offer.writable.insert(format!("local:{number}"), dir.into());
+                *field = format!("dest={number}");
+            }
+        }
+        targets.push(fields.join(","));
+    }
+    Ok(targets)
+}
+
+/// All outputs, with the annotations. The image stays on the node if nothing else is asked for.
+fn exporters(args: &BuildArgs) -> Result<Vec<(Value, Option<Place>)>> {
+    let mut all = parse::each(&args.output, exporter)?.unwrap_or_default();
+    if all.iter().filter(|(_, place)| matches!(place, Some(Place::Stdout))).count() > 1 {
+        return Err(CliError::refused("only one --output can go to standard output"));
+    }
+    let keeps = all.iter().any(|(exporter, _)| exporter["Type"] == "image");
+    if all.is_empty() || ((args.push || args.load) && !keeps) {
+        all.push((json!({ "Type": "image", "Attrs": {} }), None));
+    }
+    for text in &args.annotation {
+        let wrong = || parse::invalid("--annotation", text, "expected [LEVEL:]KEY=VALUE");
+        let (key, value) = text.split_once('=').ok_or_else(wrong)?;
+        let (levels, key) = key.split_once(':').unwrap_or(("manifest", key));
+        for level in levels.split(',') {
+            for (exporter, _) in &mut all {
+                exporter["Attrs"][format!("annotation-{level}.{key}")] = value.into();
+            }
+        }
+    }
+    Ok(all)
+}
+
 /// The daemon's part of `--output`, and ours. A directory travels as an archive.
 fn exporter(text: &str) -> Result<(Value, Option<Place>)> {
     let mut fields = parse::pairs(&parse::fields(text));
@@ -134,15 +256,29 @@ fn exporter(text: &str) -> Result<(Value, Option<Place>)> {
             (if text == "-" { "tar" } else { "local" }.to_owned(), Some(text.to_owned()))
         }
     };
+    let is_unpacked = fields.remove("tar").is_some_and(|value| value == "false");
     let (kind, place) = match (kind.as_str(), dest.as_deref()) {
+        (kind @ ("oci" | "docker"), Some(dir)) if is_unpacked && dir != "-" => {
+            (kind, Some(Place::Directory(dir.into())))
+        }
+        _ if is_unpacked => {
+            return Err(parse::invalid(
+                "--output",
+                text,
+                "`tar=false` needs type=oci,dest=DIRECTORY",
+            ));
+        }
+        ("registry", None) => {
+            fields.insert("push".to_owned(), "true".to_owned());
+            ("image", None)
+        }
         ("local", Some(dir)) if dir != "-" => ("tar", Some(Place::Directory(dir.into()))),
         ("docker" | "image", None) => ("image", None),
         ("cacheonly", None) => ("cacheonly", None),
         (kind @ ("tar" | "oci" | "docker"), None | Some("-")) => (kind, Some(Place::Stdout)),
         (kind @ ("tar" | "oci" | "docker"), Some(file)) => (kind, Some(Place::File(file.into()))),
         _ => {
-            let expected =
-                "expected DIRECTORY, type=local,dest=DIRECTORY or type=tar|oci|docker,dest=FILE";
+            let expected = "expected DIRECTORY, type=local,dest=DIRECTORY, type=tar|oci|docker,dest=FILE or type=image|registry";
             return Err(parse::invalid("--output", text, expected));
         }
     };

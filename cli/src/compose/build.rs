@@ -27,7 +27,7 @@ const FLAGS: &[(&str, &str, Read)] = &[
     ("additional_contexts", "build-context", contexts),
     ("ssh", "ssh", agents),
     ("ulimits", "ulimit", ulimits),
-    ("platforms", "platform", platforms),
+    ("platforms", "platform", read::texts),
     ("entitlements", "allow", |node| {
         node.items()?
             .iter()
@@ -119,11 +119,4 @@ fn agents(node: &Node) -> Result<Value> {
 fn ulimits(node: &Node) -> Result<Value> {
     let flag = |it: &Value| format!("{}={}:{}", text(&it["Name"]), it["Soft"], it["Hard"]);
     Ok(items(&container::ulimits(node)?).iter().map(flag).collect())
-}
-
-fn platforms(node: &Node) -> Result<Value> {
-    match node.items()? {
-        [] | [_] => read::texts(node),
-        _ => Err(node.error("a build is for one platform")),
-    }
 }

@@ -25,6 +25,8 @@ pub(crate) struct Steps {
     /// Lines at the end of the terminal that the next [`Self::draw`] replaces.
     passing: usize,
     warnings: Vec<String>,
+    /// With a space; empty if the build has only one.
+    platform: String,
 }
 
 #[derive(Default)]
@@ -44,8 +46,11 @@ impl Steps {
     pub(crate) fn hear(&mut self, said: &Value, now: Duration) {
         let (id, words) = (number(&said["step"]), text(&said["text"]));
         match text(&said["event"]) {
+            "platform" => self.platform = format!("{words} "),
             "started" => {
-                let title = format!("[{id}/{}] {words}", said["of"]);
+                // Each platform counts its steps anew.
+                self.shown = self.shown.filter(|shown| *shown != id);
+                let title = format!("[{}{id}/{}] {words}", self.platform, said["of"]);
                 self.running.insert(id, Step { title, start: now, ..Step::default() });
                 self.plain(id, None);
             }

@@ -5,18 +5,19 @@ use crate::check::check;
 use crate::context::{Context, ContextSource};
 use crate::error::{BuildError, Result, blocking, invalid};
 use crate::files::{Fetcher, Files};
-use crate::finish::finish;
+use crate::finish::{Built, build_all};
 use crate::import::{CachedStep, StepSource};
 use crate::job::{Job, Slot};
-use crate::options::{BuildOptions, Progress};
+use crate::options::{BuildOptions, CachePlace, Progress};
+use crate::outline;
 use crate::plan::Plan;
-use crate::solve::solve;
 use crate::workspace::Workspace;
 use futures_util::future::BoxFuture;
 use shoal_engine::EngineHandle;
+use shoal_engine::image::Digest;
 use shoal_engine::image::dockerfile::Finding;
-use shoal_engine::image::{Digest, Image, ImageLease};
 use shoal_model::error::chain;
+use shoal_model::spec::Platform;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{Mutex, OnceCell, Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
@@ -39,27 +40,52 @@ pub struct Build {
     options: BuildOptions,
     context: Context,
     plan: Plan,
+    /// For the platforms after the first.
+    more: Vec<(Platform, Plan)>,
 }
 
 impl Build {
     /// Reads the Dockerfile.
     pub fn new(context: Context, options: BuildOptions) -> BoxFuture<'static, Result<Self>> {
-        let read = move || {
-            Ok(Plan::new(&context.dockerfile, &options).map(|plan| Self { plan, options, context }))
-        };
+        let read = move || Ok(Self::read(context, options));
         Box::pin(async { blocking("read the Dockerfile", read).await? })
+    }
+
+    fn read(context: Context, mut options: BuildOptions) -> Result<Self> {
+        let caches = options.cache_to.iter();
+        if caches.filter(|to| matches!(to.place, CachePlace::Layout(_))).count() > 1 {
+            return Err(invalid("a build can export only one cache of type `local`"));
+        }
+        let (first, mut more) = (options.platform.clone(), Vec::new());
+        let mut all = vec![first.clone().unwrap_or_else(Platform::of_this_binary)];
+        all.extend_from_slice(&options.more_platforms);
+        options.form.check(&all).map_err(invalid)?;
+        let asks = options.args.get("BUILDKIT_MULTI_PLATFORM");
+        let asks = asks.and_then(|text| shoal_engine::parse_bool(text)) == Some(true);
+        options.form.has_index |= asks || all.len() > 1;
+        for platform in all.into_iter().skip(1) {
+            options.platform = Some(platform.clone());
+            more.push((platform, Plan::new(&context.dockerfile, &options)?));
+        }
+        options.platform = first;
+        Ok(Self { plan: Plan::new(&context.dockerfile, &options)?, options, context, more })
+    }
+
+    /// `--call=targets` or `--call=outline`, in BuildKit's JSON.
+    pub fn describe(&self, call: &str) -> Result<serde_json::Value> {
+        match call {
+            "targets" => Ok(outline::targets(&self.plan)),
+            "outline" => outline::outline(&self.plan, &self.options),
+            _ => Err(invalid(format!(
+                "`--call={call}` is not supported: use check, outline or targets"
+            ))),
+        }
     }
 
     /// The name and the text of its Dockerfile.
     pub fn dockerfile(&self) -> (&str, &str) {
         (&self.context.dockerfile_name, &self.context.dockerfile)
     }
-}
-
-/// The result of a build. An unlisted image may go once this is dropped.
-pub struct Built {
-    pub image: Image,
-    _lease: ImageLease,
 }
 
 impl Builder {
@@ -171,8 +197,8 @@ impl Builder {
                 .run_until_cancelled(self.enforce(&build))
                 .await
                 .ok_or(BuildError::Cancelled)??;
-            let Build { options, context, plan } = build;
-            let job = Job {
+            let Build { options, context, plan, more } = build;
+            let mut job = Job {
                 engine: &self.engine,
                 workspace: &self.workspace,
                 cache: self.cache().await?,
@@ -187,12 +213,7 @@ impl Builder {
                 progress,
                 cancel,
             };
-            let built = async { finish(&job, solve(&job).await?).await }.await;
-            let built = built.and_then(|image| {
-                let lease = self.engine.image_store().lease(&image, "a build");
-                let gone = |_| invalid("the image was removed during the build");
-                Ok(Built { _lease: lease.map_err(gone)?, image })
-            });
+            let built = Box::pin(build_all(&mut job, more)).await;
             drop(job);
             if let Err(err) = self
                 .prune(PruneOptions {

@@ -2,7 +2,8 @@
 
 use crate::error::{Result, failed, invalid};
 use futures_util::future::BoxFuture;
-use shoal_engine::image::{Reference, RegistryAuth};
+use serde_json::Value;
+use shoal_engine::image::{Blob, Digest, Image, ImageStore, Reference, RegistryAuth};
 use std::collections::BTreeMap;
 use std::io;
 use tokio::io::AsyncRead;
@@ -30,6 +31,17 @@ pub trait Client: Send + Sync {
 
     /// `None`: the URL does not stand for an archive of the client.
     fn upload(&self, url: &str) -> Option<Archive>;
+
+    /// A blob from one of its OCI layouts.
+    fn blob(&self, layout: &str, digest: &Digest) -> Blob;
+
+    /// Writes an image into one of its OCI layouts, and returns the descriptor for that layout's list.
+    fn put_image<'a>(
+        &'a self,
+        layout: &'a str,
+        store: &'a ImageStore,
+        image: &'a Image,
+    ) -> BoxFuture<'a, io::Result<Value>>;
 
     /// `None`: it has none for this registry.
     fn credentials<'a>(&'a self, registry: &'a str) -> BoxFuture<'a, Option<RegistryAuth>>;

@@ -218,7 +218,8 @@ async fn remote(
     };
     if fetch::is_git(url) {
         let keeps_git_dir = switch(instruction, "keep-git-dir")? == Some(true);
-        let clone = fetch::Cloning { asker: fetch::Asker::Dockerfile, keeps_git_dir, secrets };
+        let (asker, client) = (fetch::Asker::Dockerfile, job.options.client.clone());
+        let clone = fetch::Cloning { asker, keeps_git_dir, secrets, client };
         let checkout = clone.run(url, &scratch.0).await?;
         if checksum.is_some_and(|start| !checkout.commit.starts_with(start)) {
             return Err(mismatch(&checkout.commit));

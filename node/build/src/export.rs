@@ -1,32 +1,39 @@
-//! `--cache-to`: pushes the steps of a build as an image of their layers. It is only a list, and not meant to be run.
+//! `--cache-to`: sends the steps of a build away as an image of their layers. It is only a list, and not meant to be run.
 
-use crate::error::Result;
+use crate::error::{Result, failed, invalid};
 use crate::job::Job;
-use crate::options::{CacheExport, StepEvent};
+use crate::options::{CacheExport, CachePlace, StepEvent};
 use crate::stage::{STEPS_FIELD, Stage};
-use serde_json::{Map, json};
-use shoal_engine::image::{IMAGE_LAYERS_MAX, Layer, ProgressSink, Push, Role};
+use serde_json::{Map, Value, json};
+use shoal_engine::image::{IMAGE_LAYERS_MAX, Image, Layer, ProgressSink, Push, Role};
 use shoal_model::error::chain;
 
-pub(crate) async fn export(job: &Job<'_>, target: &Stage) -> Result<()> {
+/// Returns the descriptor of the cache in the client's layout, if there is one.
+pub(crate) async fn export(
+    job: &Job<'_>,
+    targets: &[Stage],
+    others: &[Stage],
+) -> Result<Option<Value>> {
+    let (Some(last), mut descriptor) = (targets.last(), None) else { return Ok(None) };
     for to in &job.options.cache_to {
-        match push(job, target, to).await {
+        let stages =
+            others.iter().chain(targets).skip(if to.has_all_stages { 0 } else { others.len() });
+        let stages: Vec<_> = stages.collect();
+        let sent = async { send(job, &list(job, last, &stages).await?, to).await };
+        match sent.await {
             Err(err) if to.ignores_errors => {
-                let text =
-                    format!("failed to export the cache `{}`: {}", to.name.familiar(), chain(&err));
-                job.tell(target.step, StepEvent::Warning(text)).await?;
+                let text = format!("failed to export the cache: {}", chain(&err));
+                job.tell(last.step, StepEvent::Warning(text)).await?;
             }
-            pushed => pushed?,
+            sent => descriptor = sent?.or(descriptor),
         }
     }
-    Ok(())
+    Ok(descriptor)
 }
 
-async fn push(job: &Job<'_>, target: &Stage, to: &CacheExport) -> Result<()> {
-    let others =
-        job.slots.iter().filter_map(|slot| slot.result.get()).filter(|_| to.has_all_stages);
+async fn list(job: &Job<'_>, target: &Stage, stages: &[&Stage]) -> Result<Image> {
     let (mut layers, mut steps, mut is_cut) = (Vec::<Layer>::new(), Map::new(), false);
-    for stage in others.chain([target]) {
+    for stage in stages {
         for (key, step) in &stage.steps {
             let mut place = None;
             if let Some(layer) = step[1].as_u64().and_then(|at| stage.files.layers.get(at as usize))
@@ -51,10 +58,24 @@ async fn push(job: &Job<'_>, target: &Stage, to: &CacheExport) -> Result<()> {
     }
     let mut config = target.base.machine();
     config[STEPS_FIELD] = steps.into();
-    let image = job.create(config, &layers, None, Role::Step).await?;
-    let auth = job.unless_cancelled(job.options.auth(to.name.registry())).await?;
-    let how = Push { auth, ..Push::default() };
-    job.unless_cancelled(job.engine.image_push(&image, &to.name, how, ProgressSink::none()))
-        .await??;
-    Ok(())
+    job.create(config, &layers, None, Role::Step).await
+}
+
+async fn send(job: &Job<'_>, image: &Image, to: &CacheExport) -> Result<Option<Value>> {
+    match &to.place {
+        CachePlace::Registry(name) => {
+            let auth = job.unless_cancelled(job.options.auth(name.registry())).await?;
+            let how = Push { auth, ..Push::default() };
+            job.unless_cancelled(job.engine.image_push(image, name, how, ProgressSink::none()))
+                .await??;
+            Ok(None)
+        }
+        CachePlace::Layout(id) => {
+            let client = job.options.client.as_ref();
+            let client =
+                client.ok_or_else(|| invalid("a cache of type `local` needs a session"))?;
+            let put = job.unless_cancelled(client.put_image(id, job.engine.image_store(), image));
+            put.await?.map(Some).map_err(failed("write the cache at the client"))
+        }
+    }
 }

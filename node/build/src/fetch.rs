@@ -2,7 +2,8 @@
 //!
 //! Dropping one of these futures ends its download or kills its processes.
 
-use crate::client::Secrets;
+use crate::agent;
+use crate::client::{Client, Secrets};
 use crate::error::{Result, blocking, failed, invalid};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -15,15 +16,23 @@ use shoal_engine::image::{
     Algorithm, Digest, Hasher, ImageStore, LAYER_FILE_BYTES_MAX, mask_credentials, remove_tree,
 };
 use std::io::{self, BufReader};
+use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::Arc;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::{Child, Command};
+use tokio_util::task::AbortOnDropHandle;
 
 /// Memory of each `git` process. A repository of a few kilobytes can name billions of files.
 const GIT_MEMORY_BYTES_MAX: u64 = 2 << 30;
 /// A server can make `git` print without end.
 const GIT_OUTPUT_BYTES_MAX: u64 = 64 << 10;
+const SSH_SETTING: &str = "core.sshCommand";
+/// No settings and no keys of this machine. As in BuildKit any server is believed, unless `/etc/ssh/ssh_known_hosts` differs.
+const BARE_SSH: &str = "ssh -F /dev/null -o IdentityFile=none -o BatchMode=yes -o PreferredAuthentications=publickey \
+    -o UserKnownHostsFile=/dev/null -o StrictHostKeyChecking=accept-new -o LogLevel=ERROR \
+    -o ConnectTimeout=30 -o ServerAliveInterval=40";
 
 pub(crate) fn is_url(text: &str) -> bool {
     text.starts_with("http://") || text.starts_with("https://")
@@ -100,6 +109,8 @@ pub(crate) struct Cloning<'a> {
     pub(crate) asker: Asker,
     pub(crate) keeps_git_dir: bool,
     pub(crate) secrets: Secrets<'a>,
+    /// Its agent `default` logs in over ssh.
+    pub(crate) client: Option<Arc<dyn Client>>,
 }
 
 /// A git URL, taken apart.
@@ -118,12 +129,8 @@ impl Cloning<'_> {
     pub(crate) async fn run(self, address: &str, scratch: &Path) -> Result<Checkout> {
         let address = Address::parse(address)?;
         let (url, revision, asker) = (address.url, &address.revision, self.asker);
-        if asker != Asker::Client && (url.starts_with("git@") || url.starts_with("ssh://")) {
-            return Err(invalid(
-                "ADD can't use ssh: use https, or clone in a RUN with `--mount=type=ssh`",
-            ));
-        }
-        let login = self.login(url).await?;
+        let mut login = self.login(url).await?;
+        let _agent = self.lend_agent(url, scratch, &mut login).await?;
         git(scratch, asker, &[], &["init", "-q", "--template=", "git"]).await?;
         let dir = scratch.join("git");
         let run = async |args: &[&str]| git(&dir, asker, &login, args).await;
@@ -163,6 +170,33 @@ impl Cloning<'_> {
             Ok(Checkout { root: open_folder(&dir, &folder, keeps_git_dir)?, commit })
         })
         .await
+    }
+
+    /// Adds the setting that leads ssh to the client's agent, for as long as the result is kept.
+    async fn lend_agent(
+        &self,
+        url: &str,
+        scratch: &Path,
+        settings: &mut Vec<(String, String)>,
+    ) -> Result<Option<(std::fs::File, AbortOnDropHandle<()>)>> {
+        if !url.starts_with("git@") && !url.starts_with("ssh://") {
+            return Ok(None);
+        }
+        let client = match &self.client {
+            Some(client) if client.has_agent("default").await => Arc::clone(client),
+            _ if self.asker == Asker::Client => return Ok(None),
+            _ => return Err(invalid("ADD over ssh needs your agent: build with `--ssh default`")),
+        };
+        let forwarding = failed("forward an agent");
+        let listener =
+            agent::listen(scratch, "agent", client, "default".to_owned()).map_err(&forwarding)?;
+        // The directory's path may be too long for a socket's address.
+        let dir = std::fs::File::open(scratch).map_err(&forwarding)?;
+        let process = std::fs::canonicalize("/proc/self").map_err(forwarding)?;
+        let ssh = if self.asker == Asker::Client { "ssh" } else { BARE_SSH };
+        let socket = format!("{}/fd/{}/agent", process.display(), dir.as_raw_fd());
+        settings.push((SSH_SETTING.to_owned(), format!("{ssh} -o IdentityAgent={socket}")));
+        Ok(Some((dir, listener)))
     }
 
     /// git's settings for BuildKit's secrets `GIT_AUTH_HEADER` and `GIT_AUTH_TOKEN`, which may end in `.HOST`.
@@ -260,7 +294,10 @@ async fn git(
     command.env("GIT_COMMITTER_NAME", "shoal").env("GIT_COMMITTER_EMAIL", "shoal@localhost");
     command.env("GIT_HTTP_LOW_SPEED_LIMIT", "1").env("GIT_HTTP_LOW_SPEED_TIME", "120");
     if asker != Asker::Client {
-        command.env("GIT_ALLOW_PROTOCOL", "http:https:git").env("GIT_CONFIG_NOSYSTEM", "1");
+        if !settings.iter().any(|(key, _)| key == SSH_SETTING) {
+            command.env("GIT_ALLOW_PROTOCOL", "http:https:git");
+        }
+        command.env("GIT_CONFIG_NOSYSTEM", "1").env_remove("GIT_SSH_COMMAND");
         command
             .env("GIT_CONFIG_GLOBAL", "/dev/null")
             .env("HOME", "/dev/null")

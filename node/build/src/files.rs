@@ -74,6 +74,7 @@ impl<'a> Fetcher<'a> {
                 asker: fetch::Asker::Client,
                 keeps_git_dir: keep.map_or(Ok(false), |text| fetch::switch(KEEP_GIT_DIR, text))?,
                 secrets: self.secrets(),
+                client: self.options.and_then(|options| options.client.clone()),
             };
             let root = clone.run(&format!("{scheme}{url}"), &dir.0).await?.root.into();
             return Ok(Files { root, origin: Origin::Git, _dir: dir });

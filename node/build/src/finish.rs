@@ -1,16 +1,82 @@
-//! Turns the target stage into an image of this node.
+//! Builds the target stage for each platform, and turns the results into an image of this node.
 
 use crate::error::{Result, invalid};
 use crate::export::export;
-use crate::job::Job;
+use crate::import::HOLDER;
+use crate::job::{Job, Slot};
 use crate::options::StepEvent;
+use crate::plan::Plan;
+use crate::solve::solve;
 use crate::stage::{STEPS_FIELD, Stage};
-use serde_json::json;
+use serde_json::{Value, json};
+use shoal_engine::EngineError;
 use shoal_engine::image::tree::{Comparison, Root};
-use shoal_engine::image::{Image, Role};
+use shoal_engine::image::{Form, Image, ImageLease, Role};
+use shoal_model::spec::Platform;
 
-pub(crate) async fn finish(job: &Job<'_>, mut stage: Stage) -> Result<Image> {
-    let (engine, options) = (job.engine, &job.options);
+/// The result of a build. Unlisted images may go once this is dropped.
+pub struct Built {
+    pub image: Image,
+    /// The files and settings for each platform.
+    pub platforms: Vec<Image>,
+    /// The descriptor of the cache that was written into a layout of the client.
+    pub cache: Option<Value>,
+    _leases: Vec<ImageLease>,
+}
+
+/// `more` has the plans for the platforms after the job's own.
+pub(crate) async fn build_all(job: &mut Job<'_>, more: Vec<(Platform, Plan)>) -> Result<Built> {
+    let (mut targets, mut others) = (vec![target(job).await?], Vec::new());
+    for (platform, plan) in more {
+        others.extend(job.slots.iter().filter_map(|slot| slot.result.get().cloned()));
+        job.slots.fill_with(Slot::default);
+        job.imports.take();
+        (job.options.platform, job.plan) = (Some(platform), plan);
+        targets.push(target(job).await?);
+    }
+    others.extend(job.slots.iter().filter_map(|slot| slot.result.get().cloned()));
+    let cache = export(job, &targets, &others).await?;
+    finish(job, targets, cache).await
+}
+
+async fn finish(job: &Job<'_>, targets: Vec<Stage>, cache: Option<Value>) -> Result<Built> {
+    let (store, options) = (job.engine.image_store(), &job.options);
+    let role = |parent| match options.unlisted {
+        true => Role::Step,
+        false => Role::Listed { names: options.names.clone(), parent },
+    };
+    let (is_plain, mut platforms, mut leases) =
+        (options.form == Form::default(), Vec::new(), Vec::new());
+    for stage in targets {
+        let role = if is_plain { role(Some(stage.base.id.clone())) } else { Role::Step };
+        let image = image_of(job, stage, role).await?;
+        let gone = |_| invalid("the image was removed during the build");
+        leases.push(store.lease(&image, HOLDER).map_err(gone)?);
+        platforms.push(image);
+    }
+    if let Some(image) = platforms.first().filter(|_| is_plain).cloned() {
+        return Ok(Built { image, platforms, cache, _leases: leases });
+    }
+    let assembled = store.assemble(platforms.clone(), options.form.clone(), role(None), HOLDER);
+    let (image, lease) = assembled.await.map_err(EngineError::from)?;
+    leases.push(lease);
+    if !options.unlisted {
+        job.engine.tell_of_new_image(&image, &options.names).await;
+    }
+    Ok(Built { image, platforms, cache, _leases: leases })
+}
+
+/// The target stage for the job's present platform, with the client's labels.
+async fn target(job: &Job<'_>) -> Result<Stage> {
+    let options = &job.options;
+    if let Some(platform) = options.platform.clone().filter(|_| !options.more_platforms.is_empty())
+    {
+        job.tell(0, StepEvent::Platform(platform)).await?;
+    }
+    let mut stage = solve(job).await?;
+    // As in BuildKit, `FROM --platform` does not decide what the result is for.
+    let is_other = |wanted: &Platform| !options.is_classic && *wanted != stage.base.platform();
+    stage.platform = options.platform.clone().filter(is_other);
     let unused = job.plan.unused_args(options).join(" ");
     if !unused.is_empty() {
         job.tell(
@@ -27,25 +93,27 @@ pub(crate) async fn finish(job: &Job<'_>, mut stage: Stage) -> Result<Image> {
         }
         job.note(&mut stage, &text).await?;
     }
-    export(job, &stage).await?;
-    if stage.steps.is_empty() {
-        if stage.history.is_empty() {
-            return Err(invalid("No image was generated. Is your Dockerfile empty?"));
-        }
-        for name in &options.names {
-            engine.image_tag(&stage.base.id.to_string(), &name.to_string()).await?;
+    if stage.history.is_empty() {
+        return Err(invalid("No image was generated. Is your Dockerfile empty?"));
+    }
+    Ok(stage)
+}
+
+async fn image_of(job: &Job<'_>, stage: Stage, role: Role) -> Result<Image> {
+    let (engine, options, is_listed) = (job.engine, &job.options, !matches!(role, Role::Step));
+    if stage.steps.is_empty() && stage.platform.is_none() {
+        if is_listed {
+            for name in &options.names {
+                engine.image_tag(&stage.base.id.to_string(), &name.to_string()).await?;
+            }
         }
         return Ok(stage.base);
     }
-    let role = match options.unlisted {
-        true => Role::Step,
-        false => Role::Listed { names: options.names.clone(), parent: Some(stage.base.id.clone()) },
-    };
     let image = match options.squash {
         true => squash(job, stage, role).await?,
         false => job.create(stage.configuration(), &stage.files.layers, None, role).await?,
     };
-    if !options.unlisted {
+    if is_listed {
         engine.tell_of_new_image(&image, &options.names).await;
     }
     Ok(image)

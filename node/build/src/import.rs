@@ -9,8 +9,11 @@ use serde_json::Value;
 use shoal_engine::image::{Digest, Image, ImageLease, ImageStore, Layer, Reference, RemoteImage};
 use shoal_model::Timestamp;
 use shoal_model::error::chain;
+use shoal_model::spec::Platform;
 
 pub(crate) const HOLDER: &str = "a build";
+/// `ID@DIGEST` follows: an image in one of the client's OCI layouts.
+pub const LAYOUT_SCHEME: &str = "oci-layout://";
 
 /// The result of a step.
 pub struct CachedStep {
@@ -51,23 +54,38 @@ impl CachedStep {
     }
 }
 
-/// Opens one value of `--cache-from`: an image of this node, or else of a registry. An error is only a warning.
+/// Opens an image in a registry, or in a layout of the client.
+pub(crate) async fn open_remote(
+    store: &ImageStore,
+    name: &str,
+    platform: &Platform,
+    options: &BuildOptions,
+) -> Result<RemoteImage, String> {
+    let Some(place) = name.strip_prefix(LAYOUT_SCHEME) else {
+        let reference = Reference::parse(name).map_err(|err| chain(&err))?;
+        let auth = options.auth(reference.registry()).await;
+        return store.remote_image(&reference, platform, auth).await.map_err(|err| chain(&err));
+    };
+    let client = options.client.clone().ok_or("the client has opened no session")?;
+    let (layout, top) = place.rsplit_once('@').unwrap_or_default();
+    let (layout, top) = (layout.to_owned(), top.parse::<Digest>().map_err(|err| chain(&err))?);
+    let blobs = Box::new(move |digest: &Digest| client.blob(&layout, digest));
+    store.layout_image(top, platform, blobs).await.map_err(|err| chain(&err))
+}
+
+/// Opens one value of `--cache-from`: an image of this node, or else a remote one. An error is only a warning.
 pub(crate) async fn open(
     store: &ImageStore,
     name: &str,
     options: &BuildOptions,
 ) -> Result<Box<dyn StepSource>, String> {
-    let failed = |err: &dyn std::error::Error| {
-        format!("failed to import the cache `{name}`: {}", chain(err))
-    };
+    let failed = |reason: String| format!("failed to import the cache `{name}`: {reason}");
     if let Ok(image) = store.resolve(name) {
-        let _lease = store.lease(&image, HOLDER).map_err(|err| failed(&err))?;
+        let _lease = store.lease(&image, HOLDER).map_err(|err| failed(chain(&err)))?;
         return Ok(Box::new(LocalImage { image, _lease }));
     }
-    let reference = Reference::parse(name).map_err(|err| failed(&err))?;
-    let auth = options.auth(reference.registry()).await;
     let platform = options.platform.clone().unwrap_or_default();
-    Ok(Box::new(store.remote_image(&reference, &platform, auth).await.map_err(|err| failed(&err))?))
+    Ok(Box::new(open_remote(store, name, &platform, options).await.map_err(failed)?))
 }
 
 struct LocalImage {

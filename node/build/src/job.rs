@@ -7,7 +7,7 @@ use crate::client::{Input, permit};
 use crate::context::Context;
 use crate::error::{BuildError, Result, invalid};
 use crate::files::{Fetcher, Supply};
-use crate::import::{self, CachedStep, HOLDER, StepSource};
+use crate::import::{self, CachedStep, HOLDER, LAYOUT_SCHEME, StepSource};
 use crate::options::{BuildOptions, NamedContext, Progress, StepEvent};
 use crate::plan::Plan;
 use crate::stage::Stage;
@@ -15,8 +15,10 @@ use crate::workspace::Workspace;
 use serde_json::{Value, json};
 use shoal_engine::image::tree::{Comparison, Entry, Root, Sink, tar_stream};
 use shoal_engine::image::{Digest, Image, ImageLease, Layer, NewImage, Reference, Role, sha256};
+use shoal_engine::image::{ProgressSink, machine_of, platform_of};
 use shoal_engine::{EngineError, EngineHandle};
 use shoal_model::Timestamp;
+use shoal_model::error::chain;
 use shoal_model::spec::Platform;
 use std::io::{self, BufRead, Read};
 use std::sync::Arc;
@@ -115,11 +117,23 @@ impl Job<'_> {
     ) -> Result<Image> {
         let key = match self.options.context(name).filter(|_| name != "scratch") {
             None => return self.stored_image(name, platform, step).await,
+            Some((_, NamedContext::Image(other))) if other.starts_with(LAYOUT_SCHEME) => {
+                let permitted = permit(self.options.client.as_deref(), Input::Url(other));
+                self.unless_cancelled(permitted).await??;
+                return Box::pin(self.fetch_unnamed(other, platform.unwrap_or_default(), step))
+                    .await;
+            }
             Some((_, NamedContext::Image(other))) => {
                 return self.stored_image(other, platform, step).await;
             }
-            Some((_, NamedContext::Built(image))) => {
-                let kept = self.keep(Image::clone(image)).await;
+            Some((_, NamedContext::Built(images))) => {
+                let wanted = platform.unwrap_or_else(Platform::of_this_binary);
+                let image = match images.as_slice() {
+                    [only] => Some(only),
+                    all => all.iter().find(|image| image.platform() == wanted),
+                };
+                let lacks = || invalid(format!("the context `{name}` was not built for {wanted}"));
+                let kept = self.keep(image.ok_or_else(lacks)?.clone()).await;
                 return kept.ok_or_else(|| invalid(format!("the context `{name}` was removed")));
             }
             Some((key, NamedContext::Directory(_) | NamedContext::Remote(_))) => key,
@@ -143,25 +157,33 @@ impl Job<'_> {
         step: usize,
     ) -> Result<Image> {
         if name == "scratch" {
-            let Platform { os, architecture } = platform.unwrap_or_else(Platform::of_this_binary);
-            return self
-                .create(json!({ "os": os, "architecture": architecture }), &[], None, Role::Step)
-                .await;
+            let machine = machine_of(&platform.unwrap_or_else(Platform::of_this_binary));
+            return self.create(machine, &[], None, Role::Step).await;
         }
         if let Ok(reference) = Reference::parse(name) {
             self.unless_cancelled(permit(self.options.client.as_deref(), Input::Image(&reference)))
                 .await??;
         }
-        let fits = |image: &Image| {
-            !self.options.pull && platform.as_ref().is_none_or(|wanted| *wanted == image.platform())
-        };
         // With a few digits, a Dockerfile could guess the steps of other people's builds.
         let digits = name.strip_prefix("sha256:").unwrap_or(name);
         let is_meant =
             |image: &Image| digits.len() >= ID_DIGITS_MIN || !image.id.hex().starts_with(digits);
-        let image = match self.engine.image_inspect(name).ok().filter(fits).filter(is_meant) {
-            Some(image) => image,
-            None => self.pull(name, platform.unwrap_or_default(), step).await?,
+        let local = self.engine.image_inspect(name).ok();
+        let local = local.filter(|image| !self.options.pull && is_meant(image));
+        let image = match (local, platform) {
+            (Some(image), None) => image,
+            (Some(image), Some(wanted)) if image.platform() == wanted => image,
+            (_, None) => self.pull(name, Platform::default(), step).await?,
+            (local, Some(wanted)) => {
+                let store = self.engine.image_store();
+                if let Some((config, layers)) = local.and_then(|it| store.variant(&it, &wanted)) {
+                    return self.create(config, &layers, None, Role::Step).await;
+                }
+                if !self.options.is_classic && wanted != Platform::of_this_binary() {
+                    return Box::pin(self.fetch_unnamed(name, wanted, step)).await;
+                }
+                self.pull(name, wanted, step).await?
+            }
         };
         self.keep(image)
             .await
@@ -182,6 +204,25 @@ impl Job<'_> {
         let both =
             futures_util::future::join(self.engine.image_pull(name, platform, auth, sink), forward);
         Ok(self.unless_cancelled(both).await?.0?)
+    }
+
+    /// Fetches an image without a name. A pull would move the name away from the image that runs on this node.
+    async fn fetch_unnamed(&self, name: &str, wanted: Platform, step: usize) -> Result<Image> {
+        let opening = import::open_remote(self.engine.image_store(), name, &wanted, &self.options);
+        let remote = self.unless_cancelled(opening).await?.map_err(invalid)?;
+        let found = platform_of(&remote.json);
+        if !wanted.architecture.is_empty() && found.parts().0 != wanted.parts().0 {
+            return Err(invalid(format!("image `{name}` is for {found}, not for {wanted}")));
+        }
+        let (sink, mut news) = ProgressSink::channel();
+        let forward = async move {
+            while let Some(event) = news.recv().await
+                && self.tell(step, StepEvent::Pull(event)).await.is_ok()
+            {}
+        };
+        let both = futures_util::future::join(remote.fetch_all(sink), forward);
+        let layers = self.unless_cancelled(both).await?.0.map_err(|err| invalid(chain(&err)))?;
+        self.create(Value::clone(&remote.json), &layers, None, Role::Step).await
     }
 
     async fn keep(&self, image: Image) -> Option<Image> {

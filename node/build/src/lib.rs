@@ -19,6 +19,7 @@ mod import;
 mod job;
 mod mounts;
 mod options;
+mod outline;
 mod plan;
 mod run;
 mod solve;
@@ -26,11 +27,14 @@ mod sources;
 mod stage;
 mod workspace;
 
-pub use builder::{Build, Builder, Built};
+pub use builder::{Build, Builder};
 pub use cache::{CacheUsage, PruneOptions};
 pub use client::{Archive, Client, Input};
 pub use context::{Context, ContextSource};
 pub use error::BuildError;
 pub use files::Files;
-pub use import::{CachedStep, StepSource};
-pub use options::{BuildOptions, CacheExport, KeepContainers, NamedContext, Progress, StepEvent};
+pub use finish::Built;
+pub use import::{CachedStep, LAYOUT_SCHEME, StepSource};
+pub use options::{
+    BuildOptions, CacheExport, CachePlace, KeepContainers, NamedContext, Progress, StepEvent,
+};

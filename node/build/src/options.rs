@@ -2,7 +2,7 @@
 
 use crate::client::{Client, Secrets};
 use shoal_engine::image::dockerfile::Variables;
-use shoal_engine::image::{self, Digest, Image, Reference, RegistryAuth};
+use shoal_engine::image::{self, Digest, Form, Image, Reference, RegistryAuth};
 use shoal_engine::{HostConfig, OutputChunk};
 use shoal_model::spec::Platform;
 use shoal_model::{ContainerId, Labels};
@@ -30,12 +30,16 @@ pub struct BuildOptions {
     pub labels: Labels,
     /// `None`: images on this node are used whatever their platform.
     pub platform: Option<Platform>,
+    /// They are built after `platform`, one by one, and share an index with it.
+    pub more_platforms: Vec<Platform>,
+    pub form: Form,
     /// Pull images even if this node has them.
     pub pull: bool,
     pub no_cache: bool,
     /// Stages that are built without the cache.
     pub no_cache_stages: Vec<String>,
-    /// Images, on this node or else in a registry, whose steps are preferred to the node's cache.
+    /// Images, on this node or else in a registry, whose steps are preferred to the node's cache. One in a layout of
+    /// the client is named `oci-layout://ID@DIGEST`.
     pub cache_from: Vec<String>,
     pub cache_to: Vec<CacheExport>,
     /// `RUN --security=insecure` may run in a privileged container.
@@ -62,10 +66,10 @@ pub enum NamedContext {
     Directory(String),
     /// The URL of a git repository, an archive or a file.
     Remote(String),
-    /// The name of another image.
+    /// The name of another image, or `oci-layout://ID@DIGEST`.
     Image(String),
-    /// The result of another build.
-    Built(Box<Image>),
+    /// The result of another build, for each of its platforms.
+    Built(Vec<Image>),
 }
 
 impl BuildOptions {
@@ -92,37 +96,52 @@ impl BuildOptions {
 /// Where `--cache-to` pushes the steps of a build.
 #[derive(Debug, Clone)]
 pub struct CacheExport {
-    pub name: Reference,
+    pub place: CachePlace,
     /// Also those of the stages that are not in the image.
     pub has_all_stages: bool,
     pub ignores_errors: bool,
 }
 
+/// Where an exported cache is kept.
+#[derive(Debug, Clone)]
+pub enum CachePlace {
+    Registry(Reference),
+    /// An OCI layout of the client, by its id.
+    Layout(String),
+}
+
 impl CacheExport {
     /// Reads BuildKit's type and attributes. `None`: `inline`, which every image is.
     pub fn new(kind: &str, attributes: &BTreeMap<String, String>) -> Result<Option<Self>, String> {
-        match kind {
+        let get = |key: &str| {
+            attributes.get(key).ok_or_else(|| format!("a cache of type `{kind}` needs `{key}`"))
+        };
+        let place = match kind {
             "inline" => return Ok(None),
-            "registry" => {}
+            "local" => CachePlace::Layout(format!("local:{}", get("dest")?)),
+            "registry" => CachePlace::Registry(
+                shoal_engine::new_tag(get("ref")?)
+                    .map_err(|err| shoal_model::error::chain(&err))?,
+            ),
             _ => {
                 return Err(format!(
-                    "the cache type `{kind}` is not supported: use registry or inline"
+                    "the cache type `{kind}` is not supported: use registry, local or inline"
                 ));
             }
-        }
-        let name = attributes.get("ref").ok_or("a cache in a registry needs `ref`")?;
-        let name = shoal_engine::new_tag(name).map_err(|err| shoal_model::error::chain(&err))?;
-        let mut export = Self { name, has_all_stages: false, ignores_errors: false };
+        };
+        let mut export = Self { place, has_all_stages: false, ignores_errors: false };
         for (key, value) in attributes {
             match (key.as_str(), value.as_str()) {
-                ("ref", _)
-                | ("image-manifest" | "oci-mediatypes", "true")
-                | ("compression", "gzip") => {}
+                ("image-manifest" | "oci-mediatypes", "true") => {}
+                ("ref", _) | ("compression", "gzip") if kind == "registry" => {}
+                // The client keeps the list of its layout.
+                ("dest" | "tag" | "reset", _) | ("compression", "uncompressed")
+                    if kind == "local" => {}
                 ("mode", "min" | "max") => export.has_all_stages = value == "max",
                 ("ignore-error", "true" | "false") => export.ignores_errors = value == "true",
                 _ => {
                     return Err(format!(
-                        "`{key}={value}` is not supported for a cache: use ref, mode or ignore-error"
+                        "`{key}={value}` is not supported for a cache: use ref, dest, mode or ignore-error"
                     ));
                 }
             }
@@ -151,6 +170,8 @@ pub struct Progress {
 /// What happens in a step.
 #[derive(Debug)]
 pub enum StepEvent {
+    /// In a build for several platforms, the steps that follow are for this one.
+    Platform(Platform),
     /// `of` is the number of the last instruction that may be needed.
     Started {
         of: usize,

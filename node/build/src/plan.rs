@@ -194,14 +194,13 @@ fn is_stage_name(name: &str) -> bool {
 
 pub(crate) fn predefined(options: &BuildOptions) -> Variables {
     let (own, mut variables) = (Platform::of_this_binary(), Variables::new());
-    for (prefix, Platform { os, architecture }) in
+    for (prefix, platform) in
         [("BUILD", &own), ("TARGET", options.platform.as_ref().unwrap_or(&own))]
     {
-        let variant = if architecture == "arm" { "v7" } else { "" };
-        let platform = format!("{os}/{architecture}/{variant}");
+        let ((architecture, variant), name) = (platform.parts(), platform.to_string());
         for (suffix, value) in [
-            ("PLATFORM", platform.trim_end_matches('/')),
-            ("OS", os),
+            ("PLATFORM", name.as_str()),
+            ("OS", platform.os.as_str()),
             ("ARCH", architecture),
             ("VARIANT", variant),
         ] {

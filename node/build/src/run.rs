@@ -14,6 +14,8 @@ use shoal_engine::image::dockerfile::{Instruction, Scope};
 use shoal_engine::image::tree::IgnoreRules;
 use shoal_engine::{AttachOptions, ContainerConfig, NetworkMode, WaitCondition};
 use shoal_model::ContainerId;
+use shoal_model::error::chain;
+use shoal_model::spec::Platform;
 
 /// The end of a failed command's output that its error repeats.
 const TAIL_BYTES_MAX: usize = 2048;
@@ -194,7 +196,16 @@ async fn execute(
         AttachOptions { stdout: true, stderr: true, stream: true, ..AttachOptions::default() };
     let mut output = engine.attach(&name, streams).await?.output;
     let end = engine.wait_begin(&name, WaitCondition::NextExit).await?;
-    engine.start_container(&name).await?;
+    if let Err(err) = engine.start_container(&name).await {
+        let (platform, reason) = (stage.base.platform(), chain(&err));
+        if Platform::of_this_binary().admits(&platform) || !reason.contains("exec format error") {
+            return Err(err.into());
+        }
+        return Err(invalid(format!(
+            "{reason}; this machine can't run programs for {platform}: register an emulator with binfmt_misc \
+             (Debian: qemu-user-static), or cross-compile in a stage `FROM --platform=$BUILDPLATFORM`"
+        )));
+    }
     let mut tail = Vec::new();
     while let Some(chunk) = job.unless_cancelled(output.next()).await?.transpose()? {
         tail.extend_from_slice(&chunk.bytes);

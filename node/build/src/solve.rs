@@ -83,19 +83,20 @@ async fn build_stage(job: &Job<'_>, index: usize) -> Result<Stage> {
 
 /// Starts the stages that these instructions will wait for.
 fn want_sources(job: &Job<'_>, user: usize, instructions: &[Instruction]) {
-    for instruction in instructions {
-        let mounted = instruction
-            .flag_values("mount")
-            .into_iter()
-            .filter_map(|text| Options::parse(text).take(&["from"]));
-        for from in mounted.chain(instruction.flag("from").map(str::to_owned)) {
-            if let Ok(Some(stage)) = job.plan.source(&from, user)
-                && job.options.context(&from).is_none()
-            {
-                job.slots[stage].wanted.notify_one();
-            }
+    for from in instructions.iter().flat_map(sources) {
+        if let Ok(Some(stage)) = job.plan.source(&from, user)
+            && job.options.context(&from).is_none()
+        {
+            job.slots[stage].wanted.notify_one();
         }
     }
+}
+
+/// The stages, images and contexts that an instruction copies or mounts from.
+pub(crate) fn sources(instruction: &Instruction) -> Vec<String> {
+    let mounts = instruction.flag_values("mount").into_iter();
+    let mounted = mounts.filter_map(|text| Options::parse(text).take(&["from"]));
+    mounted.chain(instruction.flag("from").map(str::to_owned)).collect()
 }
 
 async fn announce(job: &Job<'_>, step: usize) -> Result<()> {

@@ -2,8 +2,9 @@
 
 use serde_json::{Value, json};
 use shoal_engine::image::dockerfile::{Scope, Settings, Variables};
-use shoal_engine::image::{Digest, Image};
+use shoal_engine::image::{Digest, Image, machine_of};
 use shoal_model::Timestamp;
+use shoal_model::spec::Platform;
 
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// The field of an image's configuration that lists its steps, for `--cache-from`.
@@ -17,6 +18,8 @@ pub(crate) struct Stage {
     pub(crate) step: usize,
     /// The image that the first stage of its line started from.
     pub(crate) base: Image,
+    /// The platform of the result, if that is not the base's.
+    pub(crate) platform: Option<Platform>,
     /// An image with the layers so far. Its settings mean nothing.
     pub(crate) files: Image,
     pub(crate) settings: Settings,
@@ -38,6 +41,7 @@ impl Stage {
             index: 0,
             step: 0,
             base,
+            platform: None,
             files,
             settings,
             args: Variables::new(),
@@ -79,7 +83,7 @@ impl Stage {
     }
 
     pub(crate) fn configuration(&self) -> Value {
-        let mut config = self.base.machine();
+        let mut config = self.platform.as_ref().map_or_else(|| self.base.machine(), machine_of);
         let times =
             self.steps.values().filter_map(|step| Timestamp::from_rfc3339(step[0].as_str()?));
         config["created"] = times.max().map(|time| time.rfc3339()).into();

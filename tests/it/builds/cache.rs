@@ -89,3 +89,19 @@ fn root_a_cache_in_a_registry_serves_a_machine_without_one() {
         registry.stop(test).await;
     });
 }
+
+#[test]
+fn root_a_cache_in_a_directory_of_the_client_serves_a_machine_without_one() {
+    scene(
+        r#"
+        steps 'RUN cat /proc/sys/kernel/random/uuid >/once; head -c 3000000 /dev/urandom >/large'
+        forget() { shoal rmi built; shoal image prune -f; shoal builder prune -af; }
+        has 'holds no cache' build --cache-from type=local,src=../cache --cache-to type=local,dest=../cache
+        once=$(within 'cat /once'); build --cache-to type=local,dest=../cache,mode=max
+        has shoal.steps skopeo inspect --config --raw oci:../cache:latest
+        forget; is 0 ran --cache-from type=local,src=../cache; is $once within 'cat /once'
+        for blob in $(find ../cache/blobs -size +2M); do echo lie >$blob; done
+        forget; is 1 ran --cache-from type=local,src=../cache; has '[Warning] content has the digest' cat ../said
+    "#,
+    );
+}

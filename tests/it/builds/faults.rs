@@ -86,7 +86,7 @@ fn root_git_urls_reach_neither_programs_nor_files_of_the_host() {
             steps "ADD '$address' /r"; fails Dockerfile:2 build
         done
         test ! -e $top/hit
-        steps "ADD git@127.0.0.1:x.git /r"; fails "ADD can't use ssh" build
+        steps "ADD git@127.0.0.1:x.git /r"; fails 'ADD over ssh needs your agent' build
         steps "ADD --keep-git-dir=true http://me:classified@127.0.0.1:8000/links.git?branch=main /r"
         build; within 'test -e /r/.git/HEAD && ! grep -r classified /r/.git'
         has 'Using cache' build

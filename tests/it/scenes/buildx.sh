@@ -29,9 +29,21 @@ steps
 printf '%s\n' 'package docker' 'default allow := false' 'allow if input.local' 'decision := {"allow": allow}' >Dockerfile.rego
 refused 'busybox:latest` is not allowed by policy' build .
 rm Dockerfile.rego
-refused 'several platforms' build --platform linux/amd64,linux/arm64 .
 refused 'frontend `other/frontend` is not built in' build --build-arg BUILDKIT_SYNTAX=other/frontend .
-refused 'cache type `local`' build --cache-to type=local,dest=../cache .
+refused 'Attestations are not supported' build --provenance=true .
+prints '*first (default)*' build --call targets .
+
+printf '%s\n' 'FROM --platform=$BUILDPLATFORM busybox' 'ARG TARGETARCH' 'RUN echo $TARGETARCH $(cat /proc/sys/kernel/random/uuid) >/for' >Dockerfile
+both=(--platform linux/s390x,linux/arm/v6 --provenance=false --sbom=false)
+build "${both[@]}" --annotation index:a=b -o ../split -o type=oci,tar=false,dest=../layout --cache-to type=local,dest=../cache .
+prints 's390x *' cat ../split/linux_s390x/for
+prints '*"a":"b"*' skopeo inspect --raw oci:../layout:latest
+docker buildx prune -af
+build "${both[@]}" --cache-from type=local,src=../cache -o ../again .
+cmp ../split/linux_arm_v6/for ../again/linux_arm_v6/for
+printf 'FROM scratch\nCOPY --from=base /for /\n' >Dockerfile
+build --platform linux/arm/v6 --build-context base=oci-layout://../layout -o ../laid .
+cmp ../split/linux_arm_v6/for ../laid/for
 
 # A registry that wants a password, which only the client has.
 printf '%s\n' 'version: 0.1' "storage: { filesystem: { rootdirectory: $PWD/../registry } }" 'http: { addr: "127.0.0.1:5000" }' \

@@ -68,6 +68,7 @@ fn order(request: &Message) -> Result<Order> {
         cache_exports: typed(&cache, 4)?,
         cache_imports: typed(&cache, 5)?,
         entitlements: request.texts(9),
+        credentials: BTreeMap::new(),
         has_policy: !request.text(15).is_empty(),
         is_internal: request.flag(11),
     })
@@ -102,7 +103,7 @@ async fn carry_out(api: &Api, job: &Arc<Job>, request: &Message) -> Result<Attri
     match solved.as_deref() {
         Some(Solved::Image(built)) => {
             let session = solve::session(api, job).await?;
-            export(&api.engine, job, session.as_ref(), &built.image).await
+            export(&api.engine, job, session.as_ref(), built).await
         }
         Some(Solved::Files(_)) if has_exports => Err(llb::refusal()),
         _ => Ok(Attributes::new()),

@@ -1,14 +1,17 @@
 //! Where the result of a build goes: among the node's images, to a registry, or to the client.
 
+use super::filesync::{self, Trees};
 use super::grpc::{Result, Status};
 use super::job::{Job, Order, Typed};
 use super::progress::Vertex;
 use super::proto::Attributes;
 use super::session::Session;
-use shoal_build::Client as _;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use shoal_build::{Built, Client as _};
 use shoal_engine::EngineHandle;
-use shoal_engine::image::tree::{Packer, tar_stream};
-use shoal_engine::image::{Codec, Digest, Image, ProgressSink, Push, Reference};
+use shoal_engine::image::tree::tar_stream;
+use shoal_engine::image::{Codec, Digest, Form, Image, ProgressSink, Push, Reference};
 use std::sync::Arc;
 
 /// One `--output`.
@@ -17,6 +20,9 @@ pub(crate) struct Export {
     names: Vec<Reference>,
     push: bool,
     codec: Codec,
+    form: Form,
+    /// Whether each platform gets a directory; `None`: if there are several.
+    splits: Option<bool>,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -24,6 +30,8 @@ enum Kind {
     Image,
     /// As `save` writes it: an OCI layout and Docker's format in one.
     ImageArchive,
+    /// An OCI layout in a directory.
+    Layout,
     Tar,
     Local,
 }
@@ -45,7 +53,8 @@ impl Export {
                 )));
             }
         };
-        let mut export = Self { kind, names: Vec::new(), push: false, codec: Codec::Gzip };
+        let (names, form) = (Vec::new(), Form::default());
+        let mut export = Self { kind, names, push: false, codec: Codec::Gzip, form, splits: None };
         for (key, value) in attributes {
             match (key.as_str(), value.as_str()) {
                 ("name", names) => {
@@ -55,6 +64,12 @@ impl Export {
                 ("push", "true" | "1" | "") if kind == Kind::Image => export.push = true,
                 ("compression", "gzip") if kind == Kind::Image => {}
                 ("compression", "zstd") if kind == Kind::Image => export.codec = Codec::Zstd,
+                ("tar", "false") if kind == Kind::ImageArchive => export.kind = Kind::Layout,
+                ("oci-mediatypes", "false") => export.form.has_docker_types = true,
+                ("platform-split", "true" | "false") => export.splits = Some(value == "true"),
+                _ if key.starts_with("annotation") => {
+                    export.form.annotate(key, value).map_err(Status::unsupported)?;
+                }
                 // These are the client's own, or ask for what is done in any case.
                 (
                     "prefer-image-digest"
@@ -66,7 +81,7 @@ impl Export {
                     _,
                 )
                 | ("tar" | "store" | "oci-mediatypes" | "rewrite-timestamp", "true")
-                | ("push" | "platform-split", "false")
+                | ("push", "false")
                 | ("mode", "copy") => {}
                 _ => {
                     return Err(Status::unsupported(format!(
@@ -75,7 +90,24 @@ impl Export {
                 }
             }
         }
+        if export.form.has_docker_types && export.codec == Codec::Zstd {
+            return Err(Status::invalid(
+                "zstd needs OCI's media types: leave out `oci-mediatypes=false`",
+            ));
+        }
         Ok(export)
+    }
+
+    /// A build makes one image for all of its outputs.
+    pub(crate) fn form(exports: &[Self]) -> Result<Form> {
+        let mut images = exports.iter().filter(|one| !matches!(one.kind, Kind::Tar | Kind::Local));
+        let form = images.next().map(|first| first.form.clone()).unwrap_or_default();
+        if images.any(|other| other.form != form) {
+            return Err(Status::unsupported(
+                "the outputs of one build must have the same annotations and `oci-mediatypes`",
+            ));
+        }
+        Ok(form)
     }
 
     /// The names of the image on this node; `None`: no export keeps it here.
@@ -90,18 +122,20 @@ pub(crate) async fn export(
     engine: &EngineHandle,
     job: &Arc<Job>,
     session: Option<&Session>,
-    image: &Image,
+    built: &Built,
 ) -> Result<Attributes> {
-    let mut response = Attributes::new();
+    let (image, platforms, mut response) =
+        (&built.image, built.platforms.as_slice(), Attributes::new());
+    response.extend(built.cache.as_ref().map(|top| ("cache.manifest".to_owned(), top.to_string())));
     for (number, export) in Export::all(&job.order)?.iter().enumerate() {
         let title = match export.kind {
             Kind::Image => "exporting to image",
             Kind::ImageArchive => "exporting to image archive",
             Kind::Tar => "exporting to client tarball",
-            Kind::Local => "exporting to client directory",
+            Kind::Local | Kind::Layout => "exporting to client directory",
         };
         let vertex = Vertex::start(job, title.to_owned());
-        let work = Exporting { engine, session, image, vertex: &vertex, number };
+        let work = Exporting { engine, job, session, image, platforms, vertex: &vertex, number };
         response.extend(vertex.close(job.unless_cancelled(work.run(export)).await)?);
     }
     Ok(response)
@@ -110,7 +144,9 @@ pub(crate) async fn export(
 struct Exporting<'a> {
     engine: &'a EngineHandle,
     session: Option<&'a Session>,
+    job: &'a Job,
     image: &'a Image,
+    platforms: &'a [Image],
     vertex: &'a Vertex,
     number: usize,
 }
@@ -119,37 +155,48 @@ impl Exporting<'_> {
     async fn run(&self, export: &Export) -> Result<Attributes> {
         let (image, names) = (self.image, &export.names);
         let session = self.session.ok_or_else(|| Status::invalid("this output needs a session"));
-        let (digest, tar) = match export.kind {
+        let store = self.engine.image_store();
+        let (top, tar) = match export.kind {
             Kind::Image => return self.keep(export).await,
             Kind::ImageArchive => (
-                Some(&image.manifest),
-                self.engine.image_store().save_as(image, names).map_err(std::io::Error::other)?,
+                Some(store.variants(image).map_err(std::io::Error::other)?.layout().1),
+                store.save_as(image, names).map_err(std::io::Error::other)?,
             ),
+            Kind::Layout => {
+                let top = session?.put_image("export", store, image).await?;
+                let mut response = self.describe(top["digest"].as_str().unwrap_or_default(), names);
+                let top = STANDARD.encode(top.to_string());
+                response.insert("containerimage.descriptor".to_owned(), top);
+                return Ok(response);
+            }
             Kind::Tar => {
-                let root = self.engine.mount_image(image, None).await?;
-                let tar = tar_stream(move |sink| {
-                    let mut packer = Packer::new(sink);
-                    root.top()?.walk(&mut |path, node| {
-                        if path.is_empty() {
-                            Ok(true)
-                        } else {
-                            packer.add(path, node).map(|()| true)
-                        }
-                    })
-                });
-                (None, tar)
+                let trees = self.trees(export).await?;
+                (None, tar_stream(move |sink| filesync::pack(&trees, sink)))
             }
             Kind::Local => {
-                let root = self.engine.mount_image(image, None).await?;
-                return session?
-                    .send_directory(self.number, root)
-                    .await
-                    .map(|()| Attributes::new());
+                let trees = self.trees(export).await?;
+                session?.send_directory(self.number, trees).await?;
+                return Ok(Attributes::new());
             }
         };
         let bytes = session?.send_file(self.number, tar).await?;
         self.vertex.report("sending tarball", [bytes, 0], true);
-        Ok(digest.map(|digest| self.describe(&digest.to_string(), names)).unwrap_or_default())
+        let digest = top.as_ref().and_then(|top| top["digest"].as_str());
+        Ok(digest.map(|digest| self.describe(digest, names)).unwrap_or_default())
+    }
+
+    async fn trees(&self, export: &Export) -> Result<Trees> {
+        let has_several = self.platforms.len() > 1;
+        let (splits, mut trees) = (export.splits.unwrap_or(has_several), Trees::new());
+        if has_several && !splits {
+            return Err(Status::unsupported("`platform-split=false` needs a single platform"));
+        }
+        for image in self.platforms {
+            let name = if splits { image.platform().to_string() } else { String::new() };
+            trees.push((name.replace('/', "_"), self.engine.mount_image(image, None).await?));
+        }
+        trees.sort_by(|one, other| one.0.cmp(&other.0));
+        Ok(trees)
     }
 
     /// The builder has listed and named the image already.
@@ -166,9 +213,9 @@ impl Exporting<'_> {
     }
 
     async fn push(&self, name: &Reference, codec: Codec) -> Result<Digest> {
-        let auth = match self.session {
-            Some(session) => session.credentials(name.registry()).await,
-            None => None,
+        let auth = match (self.job.order.credentials.get(name.registry()), self.session) {
+            (None, Some(session)) => session.credentials(name.registry()).await,
+            (given, _) => given.cloned(),
         };
         let (sink, mut events) = ProgressSink::channel();
         let mut pushing = Box::pin(self.engine.image_push(

@@ -4,7 +4,7 @@
 use super::grpc::{CHUNK_BYTES, Incoming, Outgoing, Result, Status};
 use super::proto::{Encoded, Message, message};
 use bytes::{Buf as _, Bytes};
-use shoal_engine::image::tree::{Entry, Kind, Packer, PathBudget, Root, Sink, path_of};
+use shoal_engine::image::tree::{Entry, Kind, Packer, PathBudget, Root, Sink, join, path_of};
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, BufRead, BufReader, Read};
 use tokio::runtime::Handle;
@@ -161,8 +161,22 @@ impl Read for Content<'_> {
     }
 }
 
-/// Sends the files of `root`, as far as the receiver wants them.
-pub(crate) fn send(mut packets: Packets, root: &Root) -> io::Result<()> {
+/// Roots, each with the name of its directory in an output, sorted. A lone one may have an empty name.
+pub(crate) type Trees = Vec<(String, Root)>;
+
+pub(crate) fn pack(trees: &Trees, sink: &mut Sink<'_>) -> io::Result<()> {
+    for (name, root) in trees {
+        let mut packer = Packer::new(&mut *sink);
+        root.top()?.walk(&mut |path, node| {
+            let path = join(name.as_bytes(), path);
+            if path.is_empty() { Ok(true) } else { packer.add(&path, node).map(|()| true) }
+        })?;
+    }
+    Ok(())
+}
+
+/// Sends files, as far as the receiver wants them.
+pub(crate) fn send(mut packets: Packets, trees: &Trees) -> io::Result<()> {
     let (mut paths, mut budget) = (Vec::new(), PathBudget::default());
     let mut list = |entry: Entry, _: &mut dyn BufRead| {
         budget.spend(&entry.path)?;
@@ -170,10 +184,7 @@ pub(crate) fn send(mut packets: Packets, root: &Root) -> io::Result<()> {
         paths.push(entry.path);
         Ok(())
     };
-    let mut packer = Packer::new(&mut list);
-    root.top()?.walk(&mut |path, node| {
-        if path.is_empty() { Ok(true) } else { packer.add(path, node).map(|()| true) }
-    })?;
+    pack(trees, &mut list)?;
     packets.send(STAT, message())?;
     let mut buffer = vec![0; CHUNK_BYTES];
     loop {
@@ -182,8 +193,13 @@ pub(crate) fn send(mut packets: Packets, root: &Root) -> io::Result<()> {
             return Ok(packets.finish()?);
         }
         let id = packet.number(3);
-        let path = paths.get(id as usize).ok_or_else(|| Status::invalid("invalid file id"))?;
-        let mut file = root.node(path_of(path))?.open()?;
+        let place = paths.get(id as usize).and_then(|path| {
+            trees
+                .iter()
+                .find_map(|(name, root)| Some((root, path_of(path).strip_prefix(name).ok()?)))
+        });
+        let (root, path) = place.ok_or_else(|| Status::invalid("invalid file id"))?;
+        let mut file = root.node(path)?.open()?;
         loop {
             let count = file.read(&mut buffer)?;
             packets.send(DATA, message().number(3, id).put(4, &buffer[..count]))?;

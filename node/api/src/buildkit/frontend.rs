@@ -8,7 +8,7 @@ use super::proto::Attributes;
 use crate::convert::build_in;
 use crate::request::Params;
 use serde_json::{Value, json};
-use shoal_build::{BuildOptions, CacheExport, ContextSource, NamedContext};
+use shoal_build::{BuildOptions, CacheExport, ContextSource, LAYOUT_SCHEME, NamedContext};
 use std::collections::BTreeMap;
 
 /// Options that are parameters under another name.
@@ -26,7 +26,7 @@ const SAME: [&str; 9] = [
     "cpusetmems",
 ];
 /// BuildKit's own options that this builder has nothing for.
-const REFUSED: [&str; 5] = ["attest:", "contextsubdir", "contextkey", "hostname", "multi-platform"];
+const REFUSED: [&str; 4] = ["attest:", "contextsubdir", "contextkey", "hostname"];
 
 /// The contexts that come as definitions, by their names.
 pub(crate) type Inputs = BTreeMap<String, NamedContext>;
@@ -54,13 +54,10 @@ pub(crate) fn read(
     }) {
         return Err(Status::unsupported(format!("the build option `{key}` is not supported")));
     }
-    if get("platform").is_some_and(|all| all.contains(',')) {
-        return Err(Status::unsupported(
-            "a build for several platforms is not supported: build one at a time, or use \
-             `docker buildx create --driver docker-container`",
-        ));
-    }
     let mut options = build_in::options(&params(attributes, order)?, &http::HeaderMap::new())?;
+    if let Some(value) = get("multi-platform") {
+        options.args.insert("BUILDKIT_MULTI_PLATFORM".to_owned(), value.to_owned());
+    }
     for (kind, attributes) in &order.cache_exports {
         options.cache_to.extend(CacheExport::new(kind, attributes).map_err(Status::unsupported)?);
     }
@@ -94,17 +91,20 @@ pub(crate) fn remote_input(definition: Definition) -> Result<NamedContext> {
 fn params(attributes: &Attributes, order: &Order) -> Result<Params> {
     let get = |key: &str| attributes.get(key).map(String::as_str);
     let object = |start| prefixed(attributes, start).collect::<Value>().to_string();
-    let mut cache_from: Vec<_> = list(get("cache-from")).collect();
+    let mut cache_from: Vec<_> = list(get("cache-from")).map(str::to_owned).collect();
     for (kind, attributes) in &order.cache_imports {
-        let name = attributes.get("ref").filter(|_| kind == "registry");
-        let name = name
-            .ok_or_else(|| {
-                Status::unsupported(format!(
-                    "the cache type `{kind}` is not supported: use registry, with `ref`"
-                ))
-            })?
-            .as_str();
-        cache_from.extend((!cache_from.contains(&name)).then_some(name));
+        let name = match (kind.as_str(), ["ref", "src", "digest"].map(|key| attributes.get(key))) {
+            ("registry", [Some(name), ..]) => name.clone(),
+            ("local", [_, Some(dir), Some(top)]) => format!("{LAYOUT_SCHEME}local:{dir}@{top}"),
+            _ => {
+                return Err(Status::unsupported(format!(
+                    "the cache type `{kind}` is not supported: use registry with `ref`, or local with `src`"
+                )));
+            }
+        };
+        if !cache_from.contains(&name) {
+            cache_from.push(name);
+        }
     }
     let mut pairs = vec![
         ("version", "2".to_owned()),

@@ -91,7 +91,10 @@ async fn solve(api: &Api, job: &Arc<Job>, request: &Message) -> Result<Encoded> 
                 return Ok(message().put(3, message().map(10, report)));
             }
             Some(name) => {
-                return Err(Status::unsupported(format!("`--call={name}` is not supported")));
+                let (build, _) = solve::receive(api, job, wish).await?;
+                let report = build.describe(name).map_err(ApiError::from)?;
+                let report = [("result.json", format!("{report:#}"))];
+                return Ok(message().put(3, message().map(10, report)));
             }
         }
         let built = solve::build(api, job, solve::receive(api, job, wish).await?).await?;
@@ -118,7 +121,7 @@ pub(crate) fn inputs(api: &Api, request: &Message, field: u64) -> Result<Inputs>
     let read = |pair: &Message| {
         let context = match Definition::parse(&pair.message(2)?)? {
             Definition::Result(id) => match &*result(api, &id)? {
-                Solved::Image(built) => NamedContext::Built(Box::new(built.image.clone())),
+                Solved::Image(built) => NamedContext::Built(built.platforms.clone()),
                 Solved::Files(_) => return Err(llb::refusal()),
             },
             other => frontend::remote_input(other)?,

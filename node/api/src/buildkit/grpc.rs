@@ -34,6 +34,7 @@ pub(crate) mod code {
     pub(crate) const UNKNOWN: u64 = 2;
     pub(crate) const INVALID_ARGUMENT: u64 = 3;
     pub(crate) const NOT_FOUND: u64 = 5;
+    pub(crate) const ALREADY_EXISTS: u64 = 6;
     pub(crate) const RESOURCE_EXHAUSTED: u64 = 8;
     pub(crate) const UNIMPLEMENTED: u64 = 12;
 }

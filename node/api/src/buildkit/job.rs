@@ -6,6 +6,7 @@ use super::table::random_id;
 use crate::time::now;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use shoal_build::{Built, Files};
+use shoal_engine::image::RegistryAuth;
 use shoal_model::Timestamp;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -28,6 +29,8 @@ pub(crate) struct Order {
     pub(crate) cache_imports: Vec<Typed>,
     pub(crate) cache_exports: Vec<Typed>,
     pub(crate) entitlements: Vec<String>,
+    /// By registry, if they came with the request. Only a push needs them here.
+    pub(crate) credentials: BTreeMap<String, RegistryAuth>,
     /// The session has a policy that is asked about each input.
     pub(crate) has_policy: bool,
     /// It is not shown in the history.

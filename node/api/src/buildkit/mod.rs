@@ -8,6 +8,7 @@ pub(crate) mod frontend;
 pub(crate) mod gateway;
 pub(crate) mod grpc;
 pub(crate) mod job;
+mod layout;
 mod llb;
 pub(crate) mod offer;
 mod progress;

@@ -1,8 +1,11 @@
 //! The client's end of a session, for `shoal build`. It serves only what its user has named.
 
 use super::grpc::{self, Call, Result, Status, bridge, code, header};
+use super::layout::{self, LAYOUT_HEADER, READ_BLOB, WRITE_BLOB};
 use super::proto::message;
-use super::session::{AGENT_HEADER, CHECK_AGENT, FORWARD_AGENT, PULL_UPLOAD, SEND_FILES};
+use super::session::{
+    AGENT_HEADER, CHECK_AGENT, EXPORTER_HEADER, FORWARD_AGENT, PULL_UPLOAD, SEND_FILES,
+};
 use super::table::random_id;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -25,8 +28,12 @@ pub struct SessionOffer {
     pub agents: BTreeMap<String, PathBuf>,
     /// Archives by what follows [`UPLOAD_URL`](crate::UPLOAD_URL) in their URLs. Each can be fetched once.
     pub uploads: BTreeMap<String, Chunks>,
-    /// Takes the file that the build exports.
-    pub output: Option<mpsc::Sender<io::Result<Bytes>>>,
+    /// Each takes the file of the output with that number.
+    pub outputs: BTreeMap<String, mpsc::Sender<io::Result<Bytes>>>,
+    /// OCI layouts that the build may read, by id.
+    pub readable: BTreeMap<String, PathBuf>,
+    /// OCI layouts that it may write a cache into.
+    pub writable: BTreeMap<String, PathBuf>,
 }
 
 impl SessionOffer {
@@ -73,11 +80,20 @@ async fn answer(offer: Arc<Mutex<SessionOffer>>, mut call: Call) -> Result<()> {
             Ok(())
         }
         SEND_FILES => {
-            let output = offer().output.take().ok_or_else(missing)?;
+            let number = header(&call.headers, EXPORTER_HEADER);
+            let output = offer().outputs.remove(number).ok_or_else(missing)?;
             while let Some(chunk) = call.input.next().await? {
                 output.send(Ok(chunk.bytes(1))).await.map_err(|_| Status::cancelled())?;
             }
             Ok(())
+        }
+        READ_BLOB => {
+            let dir = offer().readable.get(header(&call.headers, LAYOUT_HEADER)).cloned();
+            layout::serve_read(dir.ok_or_else(missing)?, call).await
+        }
+        WRITE_BLOB => {
+            let dir = offer().writable.get(header(&call.headers, LAYOUT_HEADER)).cloned();
+            layout::serve_write(dir.ok_or_else(missing)?, call).await
         }
         other => Err(Status::unsupported(format!("unknown method `{other}`"))),
     }

@@ -104,6 +104,8 @@ pub(crate) struct Display {
     /// By step: the line, and the start of the name. Instructions that only change settings are not shown.
     labels: BTreeMap<usize, (usize, String)>,
     open: BTreeMap<usize, Vertex>,
+    /// With a space; empty if the build has only one.
+    platform: String,
 }
 
 impl Display {
@@ -116,15 +118,17 @@ impl Display {
             text,
             labels: labels(&instructions),
             open: BTreeMap::new(),
+            platform: String::new(),
         }
     }
 
     pub(crate) fn show(&mut self, Progress { step, event }: Progress) {
         match (event, self.open.get_mut(&step)) {
+            (StepEvent::Platform(platform), _) => self.platform = format!("{platform} "),
             (StepEvent::Started { instruction, .. }, _) => {
                 if let Some((_, label)) = self.labels.get(&step) {
-                    self.open
-                        .insert(step, Vertex::start(&self.job, format!("{label} {instruction}")));
+                    let name = format!("[{}{label}] {instruction}", self.platform);
+                    self.open.insert(step, Vertex::start(&self.job, name));
                 }
             }
             (StepEvent::Finished(_), Some(vertex)) => {
@@ -219,7 +223,7 @@ pub(crate) fn ranges((first, last): (usize, usize)) -> Value {
     json!([{ "start": { "line": first }, "end": { "line": last } }])
 }
 
-/// `[stage 2/5]` for each step that changes files.
+/// `stage 2/5` for each step that changes files.
 fn labels(instructions: &[Instruction]) -> BTreeMap<usize, (usize, String)> {
     use Keyword::{Add, Copy, From, Run, Workdir};
     let shown = (1..).zip(instructions);
@@ -234,7 +238,7 @@ fn labels(instructions: &[Instruction]) -> BTreeMap<usize, (usize, String)> {
             None => String::new(),
         };
         for (number, (step, instruction)) in (1..).zip(*steps) {
-            labels.insert(*step, (instruction.line, format!("[{name}{number}/{}]", steps.len())));
+            labels.insert(*step, (instruction.line, format!("{name}{number}/{}", steps.len())));
         }
     }
     labels

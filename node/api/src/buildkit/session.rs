@@ -1,16 +1,17 @@
 //! The calls that a build makes to its client.
 
-use super::filesync::{self, Packets};
+use super::filesync::{self, Packets, Trees};
 use super::grpc::{Channel, Incoming, Outgoing, Result, Status, bridge, code};
 use super::job::Job;
+use super::layout;
 use super::progress::Vertex;
 use super::proto::{Encoded, message};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use shoal_build::{Archive, Client, Input};
-use shoal_engine::image::RegistryAuth;
-use shoal_engine::image::tree::{Root, tar_stream};
+use shoal_engine::image::tree::tar_stream;
+use shoal_engine::image::{Blob, Digest, Image, ImageStore, RegistryAuth};
 use shoal_model::spec::Platform;
 use std::io;
 use std::sync::Arc;
@@ -29,7 +30,7 @@ const GET_SECRET: &str = "/moby.buildkit.secrets.v1.Secrets/GetSecret";
 const CHECK_POLICY: &str =
     "/moby.buildkit.v1.sourcepolicy.policysession.PolicyVerifier/CheckPolicy";
 pub(crate) const AGENT_HEADER: &str = "buildkit.ssh.id";
-const EXPORTER_HEADER: &str = "buildkit-attachable-exporter-id";
+pub(crate) const EXPORTER_HEADER: &str = "buildkit-attachable-exporter-id";
 /// A URL that starts like this stands for an archive of the client.
 pub const UPLOAD_URL: &str = "http://buildkit-session/";
 /// BuildKit's own limit.
@@ -70,9 +71,9 @@ impl Session {
     }
 
     /// Sends a directory to the exporter with this number.
-    pub(crate) async fn send_directory(&self, exporter: usize, root: Root) -> Result<()> {
+    pub(crate) async fn send_directory(&self, exporter: usize, trees: Trees) -> Result<()> {
         let packets = self.packets(self.exporter(exporter).await?, Handle::current());
-        let sent = tokio::task::spawn_blocking(move || filesync::send(packets, &root)).await;
+        let sent = tokio::task::spawn_blocking(move || filesync::send(packets, &trees)).await;
         Ok(sent.map_err(io::Error::from)??)
     }
 
@@ -92,11 +93,12 @@ impl Client for Session {
                 return Ok(());
             }
             let (name, source) = source_operation(input);
-            let wanted =
-                self.job.order.attributes.get("platform").and_then(|text| text.parse().ok());
-            let Platform { os, architecture } = wanted.unwrap_or_else(Platform::of_this_binary);
+            let all = self.job.order.attributes.get("platform");
+            let wanted = all.and_then(|text| text.split(',').next()?.parse::<Platform>().ok());
+            let wanted = wanted.unwrap_or_else(Platform::of_this_binary);
+            let (architecture, variant) = wanted.parts();
             let request = message()
-                .put(1, message().put(1, architecture).put(2, os))
+                .put(1, message().put(1, architecture).put(2, &wanted.os).put(3, variant))
                 .put(2, message().put(1, source));
             let answer = self.channel.ask(CHECK_POLICY, request).await?;
             let decision = answer.message(1).map_err(Status::from)?;
@@ -157,6 +159,28 @@ impl Client for Session {
             }
         });
         Some(reader(chunks.boxed()))
+    }
+
+    fn blob(&self, id: &str, digest: &Digest) -> Blob {
+        let (sender, chunks) = mpsc::channel(1);
+        let (session, id, digest) = (self.clone(), id.to_owned(), digest.clone());
+        tokio::spawn(async move {
+            let reading = layout::read(&session.channel, id, &digest, &sender);
+            if let Err(status) = session.job.unless_cancelled(reading).await {
+                // A reader that has left wants no error either.
+                drop(sender.send(Err(status.into())).await);
+            }
+        });
+        chunks
+    }
+
+    fn put_image<'a>(
+        &'a self,
+        id: &'a str,
+        store: &'a ImageStore,
+        image: &'a Image,
+    ) -> BoxFuture<'a, io::Result<serde_json::Value>> {
+        Box::pin(async move { Ok(layout::put_image(&self.channel, id, store, image).await?) })
     }
 
     fn credentials<'a>(&'a self, registry: &'a str) -> BoxFuture<'a, Option<RegistryAuth>> {

@@ -29,7 +29,9 @@ pub(crate) fn complete(
     job: &Job,
     session: Option<Session>,
 ) -> Result<()> {
-    let names = Export::local_names(&Export::all(&job.order)?);
+    let exports = Export::all(&job.order)?;
+    let names = Export::local_names(&exports);
+    options.form = Export::form(&exports)?;
     options.unlisted = names.is_none();
     options.names = names.unwrap_or_default();
     options.client = session.map(|session| Arc::new(session) as _);

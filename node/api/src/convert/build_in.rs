@@ -9,11 +9,15 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::HeaderMap;
 use serde_json::{Map, Value, json};
-use shoal_build::{BuildOptions, CacheExport, KeepContainers, NamedContext};
+use shoal_build::{BuildOptions, CacheExport, KeepContainers, LAYOUT_SCHEME, NamedContext};
 use shoal_engine::HostConfig;
 use shoal_engine::image::RegistryAuth;
 use shoal_model::reference::registry_of_server;
+use shoal_model::spec::Platform;
 use std::collections::BTreeMap;
+
+/// Platforms of one build.
+const PLATFORMS_MAX: usize = 32;
 
 pub(crate) fn options(params: &Params, headers: &HeaderMap) -> ApiResult<BuildOptions> {
     let mut args = json_param(params, "buildargs")?;
@@ -37,15 +41,19 @@ pub(crate) fn options(params: &Params, headers: &HeaderMap) -> ApiResult<BuildOp
     let contexts = fields.labels("contexts")?.into_iter();
     let contexts =
         contexts.map(|(name, place)| named_context(&name, &place).map(|context| (name, context)));
+    let mut platforms = platforms(params)?.into_iter();
     Ok(BuildOptions {
         contexts: contexts.collect::<ApiResult<_>>()?,
         dockerfile: params.get("dockerfile").map(str::to_owned),
         target: params.get("target").map(str::to_owned),
-        is_classic: !params.flag("skipunused") && params.get("version") != Some("2"),
+        is_classic: !params.flag("skipunused")
+            && params.get("version") != Some("2")
+            && platforms.len() < 2,
         names: names.map(shoal_engine::new_tag).collect::<Result<_, _>>()?,
         args: fields.labels("buildargs")?,
         labels: fields.labels("labels")?,
-        platform: target_platform(params)?,
+        platform: platforms.next(),
+        more_platforms: platforms.collect(),
         pull: params.flag("pull"),
         no_cache: params.flag("nocache"),
         no_cache_stages: params.all("nocachefilter").into_iter().map(str::to_owned).collect(),
@@ -73,6 +81,23 @@ pub(crate) fn options(params: &Params, headers: &HeaderMap) -> ApiResult<BuildOp
     })
 }
 
+/// `platform` may be a list with commas.
+fn platforms(params: &Params) -> ApiResult<Vec<Platform>> {
+    let mut all = Vec::<Platform>::new();
+    for text in params.text("platform").split(',') {
+        let one = target_platform(&Params::of(vec![("platform", text.trim().to_owned())]))?;
+        let one = one.filter(|one| !all.contains(one));
+        all.extend(one);
+        if all.len() > PLATFORMS_MAX {
+            return Err(ApiError::field(
+                "platform",
+                format!("more than {PLATFORMS_MAX} platforms"),
+            ));
+        }
+    }
+    Ok(all)
+}
+
 /// Our own parameter: a name, or the fields of buildx's `--cache-to`.
 fn cache_export(text: &str) -> ApiResult<Option<CacheExport>> {
     let fields = text.split(',').map(|field| field.split_once('=').unwrap_or(("ref", field)));
@@ -89,10 +114,15 @@ pub(crate) fn named_context(name: &str, place: &str) -> ApiResult<NamedContext> 
         ("docker-image", image) => {
             Ok(NamedContext::Image(image.trim_start_matches('/').to_owned()))
         }
+        ("oci-layout", image) => {
+            let (id, digest) = image.trim_start_matches('/').split_once('@').unwrap_or_default();
+            let id = id.split(':').next().unwrap_or_default();
+            Ok(NamedContext::Image(format!("{LAYOUT_SCHEME}oci:{id}@{digest}")))
+        }
         ("http" | "https" | "git" | "ssh", _) => Ok(NamedContext::Remote(place.to_owned())),
         (user, _) if user.starts_with("git@") => Ok(NamedContext::Remote(place.to_owned())),
         (kind, _) => Err(ApiError::not_implemented(format!(
-            "the context `{name}` is of the unsupported kind `{kind}`: use a directory, a URL or docker-image://"
+            "the context `{name}` is of the unsupported kind `{kind}`: use a directory, a URL, docker-image:// or oci-layout://"
         ))),
     }
 }

@@ -57,6 +57,7 @@ async fn build(State(api): State<Api>, params: Params, request: Request) -> ApiR
     let order = Order {
         session: params.text("session"),
         exporters: build_in::outputs(&params)?,
+        credentials: options.credentials.clone(),
         ..Order::default()
     };
     let job = Job::new(id, order, api.stopping.child_token());
@@ -88,7 +89,10 @@ async fn build(State(api): State<Api>, params: Params, request: Request) -> ApiR
         if params.flag("check") {
             let report = async move {
                 let _guard = guard;
-                check_lines(&work.api, &preparing.await?).await
+                match params.get("call") {
+                    Some(call) => Ok(description_lines(&preparing.await?.describe(call)?)),
+                    None => check_lines(&work.api, &preparing.await?).await,
+                }
             };
             let lines = report.map(|lines| lines.unwrap_or_else(|err| error_lines(failure(err))));
             return Ok(answer(stream::once(lines).flat_map(stream::iter).boxed()));
@@ -172,7 +176,7 @@ impl Work {
                 api.builder.run(build, sink, &job.cancel).await
             };
             let built = built.await.map_err(failure)?;
-            let exported = export(&api.engine, &job, session.as_ref(), &built.image).await;
+            let exported = export(&api.engine, &job, session.as_ref(), &built).await;
             exported.map(|_| built.image.id).map_err(|status| (status.message, 1))
         });
         let mut shown = 0;
@@ -194,7 +198,7 @@ impl Work {
             let outcome = async {
                 let built =
                     solve::build(&api, &job, solve::prepare(&job, receiving).await?).await?;
-                let response = export(&api.engine, &job, session.as_ref(), &built.image).await?;
+                let response = export(&api.engine, &job, session.as_ref(), &built).await?;
                 Ok::<_, Status>((built.image.id, response))
             };
             let outcome = outcome.await;
@@ -242,6 +246,35 @@ async fn check_lines(api: &Api, build: &Build) -> Result<Vec<Value>, BuildError>
     Ok(lines)
 }
 
+/// `--call=targets` and `--call=outline` as tables.
+fn description_lines(report: &Value) -> Vec<Value> {
+    let cell = |row: &Value, key: &str| match (&row[key], key == "name" && row["default"] == true) {
+        (Value::String(text), true) => format!("{text} (default)").trim_start().to_owned(),
+        (Value::String(text), false) => text.clone(),
+        (Value::Bool(true), _) => "true".to_owned(),
+        _ => String::new(),
+    };
+    let line = |cells: Vec<String>| {
+        let padded: Vec<_> = cells.iter().map(|text| format!("{text:<23}")).collect();
+        text_line(format!("{}\n", padded.join(" ").trim_end()))
+    };
+    let mut lines = Vec::new();
+    for (list, title, keys) in [
+        ("targets", "TARGET,DESCRIPTION", "name,description"),
+        ("args", "BUILD ARG,VALUE,DESCRIPTION", "name,value,description"),
+        ("secrets", "SECRET,REQUIRED", "name,required"),
+        ("ssh", "SSH,REQUIRED", "name,required"),
+    ] {
+        let Some(rows) = report[list].as_array().filter(|rows| !rows.is_empty()) else { continue };
+        lines.push(line(title.split(',').map(str::to_owned).collect()));
+        for row in rows {
+            lines.push(line(keys.split(',').map(|key| cell(row, key)).collect()));
+        }
+    }
+    lines.push(json!({ "aux": { "Warnings": 0 } }));
+    lines
+}
+
 fn step_object(Progress { step, event }: Progress) -> Value {
     let (kind, mut object) = match event {
         StepEvent::Started { of, instruction } => {
@@ -249,6 +282,7 @@ fn step_object(Progress { step, event }: Progress) -> Value {
         }
         StepEvent::Trigger(text) => ("output", json!({ "text": format!("ONBUILD {text}\n") })),
         StepEvent::Pull(event) => ("pull", image_out::progress(&event)),
+        StepEvent::Platform(platform) => ("platform", json!({ "text": platform.to_string() })),
         StepEvent::Cached => ("cached", json!({})),
         StepEvent::Running(id) => ("running", json!({ "text": id.to_string() })),
         StepEvent::Output(chunk) => {
@@ -275,6 +309,7 @@ fn step_lines(Progress { step, event }: Progress, shown: &mut usize) -> Vec<Valu
     let text = match event {
         StepEvent::Pull(event) => return [lines, vec![image_out::progress(&event)]].concat(),
         StepEvent::StageFinished(id) => return vec![json!({ "aux": { "ID": id } })],
+        StepEvent::Platform(platform) => return vec![text_line(format!("Platform {platform}\n"))],
         StepEvent::Started { of, instruction } => format!("Step {step}/{of} : {instruction}\n"),
         StepEvent::Trigger(instruction) => format!("# Executing build trigger: {instruction}\n"),
         StepEvent::Cached => " ---> Using cache\n".to_owned(),

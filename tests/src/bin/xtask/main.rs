@@ -50,6 +50,7 @@ const PACKAGES: &[(&str, &str)] = &[
     ("golang-cfssl", "cfssl"),
     ("git", "git"),
     ("openssh-client", "ssh-agent"),
+    ("dropbear-bin", "dropbearkey"),
     ("skopeo", "skopeo"),
     ("umoci", "umoci"),
     ("xz-utils", "xz"),
