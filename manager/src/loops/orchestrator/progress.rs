@@ -8,6 +8,7 @@ use shoal_model::spec::{FailureAction, NodeNetwork};
 use shoal_model::task::RefusalKind;
 use shoal_model::volume::SlotKey;
 use shoal_model::{Service, Task, TaskState, Timestamp};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Failed tasks in one place after which an update that tolerates failures moves on.
@@ -96,6 +97,21 @@ impl<'a> Progress<'a> {
             | Stage::Absent => !step.failures.is_empty(),
         };
         self.steps.iter().filter(has_begun).count()
+    }
+
+    /// How many waiting successors were made together with one that the updater has let take over.
+    pub(super) fn late(&self) -> usize {
+        let is_accident = |task: &Task| {
+            self.awaits_lost_node(task)
+                || (ended_badly(task) && task.meta.updated_at >= self.started_at)
+        };
+        let had_turn = self.at(&[Stage::Moving, Stage::Overlapping, Stage::Done]).filter(|step| {
+            !step.tasks.tasks.iter().any(|task| !self.is_own(task) && is_accident(task))
+        });
+        let made_at = |step: &Step<'_>| step.new.map(|task| task.meta.created_at);
+        let batches: BTreeSet<_> = had_turn.filter_map(made_at).collect();
+        let waiting = self.at(&[Stage::Preparing, Stage::Prepared, Stage::Cramped]);
+        waiting.filter_map(made_at).filter(|at| batches.contains(at)).count()
     }
 
     /// The place of the last good task, as long as that task must stay: no new task has outlived its window, and

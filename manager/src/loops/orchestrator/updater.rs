@@ -92,7 +92,7 @@ fn advance(scene: &Scene<'_>, progress: &Progress<'_>, status: &UpdateStatus, pa
         room = room.min(at_once - in_batch);
         if let Some(wait) = delay_left(scene, progress) {
             pass.wake_after(wait);
-            room = if in_batch == 0 { 0 } else { room };
+            room = if in_batch == 0 { 0 } else { room.min(progress.late()) };
         }
     }
     let last_good = progress.last_good();

@@ -318,6 +318,20 @@ fn a_task_that_names_its_node_stays_through_a_version_with_the_same_spec() {
 }
 
 #[test]
+fn scaling_during_the_delay_replaces_no_task() {
+    check(
+        "node a
+         service web 4 parallel=2 update-delay=100
+         update web
+         wait 10
+         = web.1@a/2 web.2@a/2 web.3@a web.4@a
+         scale web 5
+         wait 10
+         = web.1@a/2 web.2@a/2 web.3@a web.4@a web.5@a/2",
+    );
+}
+
+#[test]
 fn the_delay_does_not_hold_back_a_late_place_of_the_same_batch() {
     check(
         "node a
