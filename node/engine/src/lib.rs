@@ -91,7 +91,7 @@ pub use network::{
 pub use network_options::{AddressPool, BRIDGE_MTU_DEFAULT, NetworkOptions};
 pub use options::EngineOptions;
 pub use policy::Policy;
-pub use processes::Process;
+pub use processes::{Process, ProcessExtras};
 pub use requests::{
     ArchivePutOptions, AttachOptions, ContainerUpdate, Created, EventFilter, ExecConfig,
     ListFilter, LogEntry, LogOptions, OutputChunk, PathStat, Pruned, RemoveOptions,

@@ -62,8 +62,20 @@ pub struct Process {
     pub facts: BTreeMap<String, String>,
 }
 
-/// The processes in a control group and below it, by id; or all their threads. Blocks.
-pub(crate) fn list(cgroup: &Path, threads: bool) -> Vec<Process> {
+/// What a list of processes has besides the usual.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct ProcessExtras {
+    /// An entry for each thread.
+    pub threads: bool,
+    /// [`Process::environment`], which a container can make large.
+    pub environment: bool,
+}
+
+/// The processes in a control group and below it, by id. Blocks.
+pub(crate) fn list(
+    cgroup: &Path,
+    ProcessExtras { threads, environment }: ProcessExtras,
+) -> Vec<Process> {
     let uptime = read(Path::new("/proc/uptime"));
     let uptime_s: f64 = uptime.split(' ').next().and_then(|it| it.parse().ok()).unwrap_or(0.0);
     let boot = Timestamp(crate::clock::now().0 - (uptime_s * 1e9) as i64);
@@ -76,7 +88,7 @@ pub(crate) fn list(cgroup: &Path, threads: bool) -> Vec<Process> {
     let dirs = pids.iter().map(|pid| PathBuf::from(format!("/proc/{pid}")));
     let dirs =
         dirs.flat_map(|dir| if threads { subdirectories(&dir.join("task")) } else { vec![dir] });
-    dirs.filter_map(|dir| describe(&dir, boot)).collect()
+    dirs.filter_map(|dir| describe(&dir, boot, environment)).collect()
 }
 
 fn subdirectories(dir: &Path) -> Vec<PathBuf> {
@@ -86,7 +98,7 @@ fn subdirectories(dir: &Path) -> Vec<PathBuf> {
 }
 
 /// `None` if the process has ended meanwhile.
-fn describe(dir: &Path, boot: Timestamp) -> Option<Process> {
+fn describe(dir: &Path, boot: Timestamp, environment: bool) -> Option<Process> {
     let (stat, status) = (read(&dir.join("stat")), read(&dir.join("status")));
     let (head, tail) = stat.rsplit_once(')')?;
     let words: Vec<&str> = tail.split_whitespace().collect();
@@ -97,6 +109,7 @@ fn describe(dir: &Path, boot: Timestamp) -> Option<Process> {
         let line = status.lines().find_map(|line| line.strip_prefix(key))?;
         line.split_whitespace().nth(place)?.parse::<i64>().ok()
     };
+    let environ = if environment { read(&dir.join("environ")) } else { String::new() };
     Some(Process {
         pid: value("Tgid:", 0)?,
         thread: value("Pid:", 0)?,
@@ -124,7 +137,7 @@ fn describe(dir: &Path, boot: Timestamp) -> Option<Process> {
         waits_in: read(&dir.join("wchan")),
         name: head.split_once('(')?.1.to_owned(),
         command_line: read(&dir.join("cmdline")).trim_end_matches('\0').replace('\0', " "),
-        environment: read(&dir.join("environ")).trim_end_matches('\0').replace('\0', " "),
+        environment: environ.trim_end_matches('\0').replace('\0', " "),
         children_cpu_time: ticks(field(16)? + field(17)?),
         policy: field(41)?,
         real_time_priority: field(40)?,

@@ -40,7 +40,7 @@ pub(crate) struct Options {
     pub(super) mixed: bool,
     pub(super) tree: bool,
     /// It follows the command line.
-    pub(super) environment: bool,
+    pub(crate) environment: bool,
     /// Times include those of ended children.
     pub(super) cumulative: bool,
     pub(super) only_running: bool,
