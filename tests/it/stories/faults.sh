@@ -119,7 +119,8 @@ disk_is_full() {
     soon is paused state global
     host clear worker2
     for name in $services; do update --label-rm shoal.update-deadline $name; done
-    soon is 4 lines eval 'state $services | grep completed'
+    # A service whose update had ended before has no state now.
+    soon is '' eval 'state $services | sed /completed/d'
     finish 2
 }
 
