@@ -35,10 +35,9 @@ pub(crate) async fn check(
         let written =
             from.flag("platform").and_then(|text| plan.globals.word(text).ok()?.parse().ok());
         let platform = written.or(options.platform.clone());
-        let local = store
-            .resolve(&name)
-            .ok()
-            .filter(|image| platform.as_ref().is_none_or(|wanted| *wanted == image.platform()));
+        let local = store.resolve(&name).ok().filter(|image| {
+            platform.as_ref().is_none_or(|wanted| wanted.admits(&image.platform()))
+        });
         let config = match (local, Reference::parse(&name)) {
             (Some(image), _) => image.json,
             (None, Ok(reference)) if asks_registries => {

@@ -130,7 +130,10 @@ impl Job<'_> {
                 let wanted = platform.unwrap_or_else(Platform::of_this_binary);
                 let image = match images.as_slice() {
                     [only] => Some(only),
-                    all => all.iter().find(|image| image.platform() == wanted),
+                    all => all
+                        .iter()
+                        .filter(|image| wanted.admits(&image.platform()))
+                        .min_by_key(|image| image.platform() != wanted),
                 };
                 let lacks = || invalid(format!("the context `{name}` was not built for {wanted}"));
                 let kept = self.keep(image.ok_or_else(lacks)?.clone()).await;
@@ -176,13 +179,23 @@ impl Job<'_> {
             (_, None) => self.pull(name, Platform::default(), step).await?,
             (local, Some(wanted)) => {
                 let store = self.engine.image_store();
-                if let Some((config, layers)) = local.and_then(|it| store.variant(&it, &wanted)) {
+                let variant = match &local {
+                    Some(image) => self.unless_cancelled(store.variant(image, &wanted)).await?,
+                    None => None,
+                };
+                let admitted = local.filter(|image| wanted.admits(&image.platform()));
+                if let Some((config, layers)) = variant
+                    && (admitted.is_none() || platform_of(&config) == wanted)
+                {
                     return self.create(config, &layers, None, Role::Step).await;
                 }
-                if !self.options.is_classic && wanted != Platform::of_this_binary() {
-                    return Box::pin(self.fetch_unnamed(name, wanted, step)).await;
+                match admitted {
+                    Some(image) => image,
+                    None if !self.options.is_classic && wanted != Platform::of_this_binary() => {
+                        return Box::pin(self.fetch_unnamed(name, wanted, step)).await;
+                    }
+                    None => self.pull(name, wanted, step).await?,
                 }
-                self.pull(name, wanted, step).await?
             }
         };
         self.keep(image)

@@ -302,6 +302,9 @@ impl Spool {
         for name in names {
             let path = dir.join(&name);
             let fail = |err| ContentError::io("read", &path, err);
+            if !path.metadata().map_err(fail)?.is_file() {
+                return Err(fail(std::io::Error::other("not a regular file")).into());
+            }
             let mut file = std::fs::File::open(&path).map_err(fail)?;
             let key = name.as_os_str().as_encoded_bytes().to_vec();
             let mut stage = content.stage_blob(algorithm_of(&key))?;

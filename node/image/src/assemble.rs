@@ -101,7 +101,8 @@ impl Form {
 }
 
 impl ImageStore {
-    /// Makes one image of `images`, on which the caller holds leases. This machine's platform can run, or else the first.
+    /// Makes one image of `images`, on which the caller holds leases. This machine's platform can run, or else a variant
+    /// of it, or else the first.
     pub async fn assemble(
         &self,
         images: Vec<Image>,
@@ -114,6 +115,11 @@ impl ImageStore {
             tokio::task::spawn_blocking(move || assembly.run(&images, role, holder)).await??;
         Ok((self.resolve(&lease.image.to_string())?, lease))
     }
+}
+
+fn runnable(platforms: &[Platform], machine: &Platform) -> usize {
+    let exact = platforms.iter().position(|one| one == machine);
+    exact.or_else(|| platforms.iter().position(|one| machine.admits(one))).unwrap_or(0)
 }
 
 struct Assembly {
@@ -132,12 +138,14 @@ impl Assembly {
         let ids: Vec<_> = images.iter().map(|image| &image.id).collect();
         let mark = sha256(json!([ids, self.form]).to_string());
         let (mut entries, mut kept, mut own) = (Vec::new(), Vec::new(), None);
-        for image in images {
+        let platforms: Vec<_> = images.iter().map(Image::platform).collect();
+        let runnable = runnable(&platforms, &Platform::of_this_binary());
+        for (at, image) in images.iter().enumerate() {
             let (id, record, entry) = self.manifest(image, &mark)?;
             entries.push(entry);
             kept.extend(record.layers.iter().map(|layer| layer.blob.clone()));
             kept.extend([id.clone(), record.manifest.clone()]);
-            if own.is_none() || image.platform() == Platform::of_this_binary() {
+            if at == runnable {
                 own = Some((id, record));
             }
         }
@@ -203,5 +211,23 @@ impl Assembly {
         }
         self.holds.push(self.inner.hold(vec![digest]));
         Ok((self.inner.content.put_document(&bytes)?, size))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_member_that_fits_the_machine_best_can_run() {
+        let machine = Platform::new("linux", "amd64", "");
+        for (members, expected) in [
+            ("linux/arm64 linux/amd64/v2 linux/amd64", 2),
+            ("linux/arm64 linux/amd64/v2 linux/amd64/v3", 1),
+            ("linux/arm64 linux/s390x", 0),
+        ] {
+            let all: Vec<Platform> = members.split(' ').map(|it| it.parse().unwrap()).collect();
+            assert_eq!(runnable(&all, &machine), expected, "{members}");
+        }
     }
 }

@@ -94,6 +94,7 @@ impl ImageStore {
         };
         if content.has_blob(&layer.blob)
             && let Some(info) = content.snapshot(&layer.chain_id)?
+            && self.is_verified(layer).await
         {
             progress.layer(id, LayerState::AlreadyExists);
             return Ok(info);
@@ -108,6 +109,7 @@ impl ImageStore {
         };
         let staged = self.stage(layer, registry, progress).await?;
         drop(permit);
+        self.inner.verified.note(layer);
         if let Some(below_ready) = below_ready {
             below_ready.await.map_err(|_| LayerError::Cancelled)?;
         }
@@ -118,6 +120,28 @@ impl ImageStore {
         committed.map_err(LayerError::Thread)??;
         progress.layer(id, LayerState::Complete);
         Ok(info)
+    }
+
+    /// Whether the blob, which is here, holds the tar with the layer's diff id.
+    pub(crate) async fn is_verified(&self, layer: &Layer) -> bool {
+        if self.inner.verified.knows(&self.inner.index(), layer) {
+            return true;
+        }
+        let (inner, layer) = (Arc::clone(&self.inner), layer.clone());
+        let check = move || {
+            let bytes_max = inner.options.limits.total_bytes_max;
+            inner.verified.check(&inner.content, &inner.index(), &layer, bytes_max)
+        };
+        tokio::task::spawn_blocking(check).await.unwrap_or(false)
+    }
+
+    /// The size in a manifest bounds the transfer, so it needs a bound itself.
+    pub(crate) fn check_size(&self, layer: &Layer) -> Result<(), LayerError> {
+        let limit = self.inner.options.limits.total_bytes_max;
+        if layer.blob_bytes > limit {
+            return Err(UnpackError::Limit { what: "bytes", limit }.into());
+        }
+        Ok(())
     }
 
     async fn stage(
@@ -145,6 +169,7 @@ impl ImageStore {
             let path = self.inner.content.blob_path(&layer.blob);
             return Err(ContentError::Missing { path }.into());
         };
+        self.check_size(layer)?;
         self.download(layer, registry, progress).await
     }
 

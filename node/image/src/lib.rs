@@ -33,6 +33,7 @@ mod snapshot;
 mod store;
 pub mod tree;
 mod variants;
+mod verify;
 
 pub use archive::{ARCHIVE_FILES_MAX, LoadError};
 pub use assemble::Form;

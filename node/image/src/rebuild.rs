@@ -6,6 +6,8 @@
 use crate::content::{Content, ContentError, DOCUMENT_BYTES_MAX, sync_dir};
 use crate::index::{INDEX_FILE, ImageRecord, Index};
 use crate::manifest::{Document, ParsedConfig, layers_of};
+use crate::tree::unpack::LAYER_BYTES_MAX;
+use crate::verify::Verified;
 use shoal_model::digest::{Algorithm, Digest};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -37,9 +39,14 @@ pub(crate) fn rebuild(content: &Content, reason: &str) -> Result<Index, ContentE
     index.names.retain(|_, id| known.contains_key(id));
     index.digests.retain(|_, id| known.contains_key(id));
     let named = index.names.len();
+    let verified = Verified::default();
     for manifest in documents(content)? {
-        if let Some((id, record)) = image(content, manifest) {
-            index.images.entry(id).or_insert(record);
+        // The manifests of other platforms and of refused images were never compared with their blobs.
+        if let Some((id, record)) = image(content, manifest)
+            && !index.images.contains_key(&id)
+            && record.layers.iter().all(|it| verified.check(content, &index, it, LAYER_BYTES_MAX))
+        {
+            index.images.insert(id, record);
         }
     }
     index.write(content)?;

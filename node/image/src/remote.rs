@@ -166,6 +166,11 @@ impl RemoteImage {
         self.holds.lock().unwrap_or_else(PoisonError::into_inner).push(hold);
         if let Some(layout) = &self.layout {
             for layer in &layers[present..] {
+                self.store.check_size(layer).map_err(|err| PullError::Layer {
+                    reference: self.name.clone(),
+                    layer: layer.blob.clone(),
+                    err: Box::new(err.into()),
+                })?;
                 self.store.receive_blob(layout, &layer.blob, layer.blob_bytes).await?;
             }
         }

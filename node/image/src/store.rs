@@ -7,6 +7,7 @@ use crate::layer::LayerError;
 use crate::manifest::ParsedConfig;
 use crate::rebuild;
 use crate::tree::unpack::UnpackLimits;
+use crate::verify::Verified;
 use shoal_model::digest::Digest;
 use shoal_model::reference::{Reference, ReferenceError};
 use std::collections::{BTreeMap, HashMap};
@@ -123,6 +124,7 @@ pub struct ImageStore {
 
 #[derive(Debug)]
 pub(crate) struct Inner {
+    pub(crate) verified: Verified,
     pub(crate) content: Arc<Content>,
     pub(crate) options: ImageStoreOptions,
     pub(crate) permits: Arc<Semaphore>,
@@ -173,6 +175,7 @@ impl ImageStore {
         };
         let inner = Inner {
             content,
+            verified: Verified::default(),
             options,
             permits: Arc::new(Semaphore::new(layers_at_once)),
             compressing: Arc::default(),

@@ -166,11 +166,20 @@ impl Variants {
 }
 
 impl ImageStore {
-    /// The configuration and the layers of one platform of an image, if they are here. Reads small files.
-    pub fn variant(&self, image: &Image, wanted: &Platform) -> Option<(Value, Vec<Layer>)> {
+    /// The configuration and the layers of one platform of an image, if they are here and fit each other.
+    pub async fn variant(&self, image: &Image, wanted: &Platform) -> Option<(Value, Vec<Layer>)> {
+        let (config, layers) = self.claimed_variant(image, wanted)?;
+        for layer in &layers {
+            if !self.is_verified(layer).await {
+                return None;
+            }
+        }
+        Some((config, layers))
+    }
+
+    fn claimed_variant(&self, image: &Image, wanted: &Platform) -> Option<(Value, Vec<Layer>)> {
         let (content, all) = (&self.inner.content, self.variants(image).ok()?);
-        let variant =
-            all.list.iter().find(|one| one.is_available() && one.platform() == *wanted)?;
+        let variant = all.select("", wanted).ok()?;
         let manifest = content.read_document(&variant.digest).ok()?;
         let manifest: Manifest = serde_json::from_slice(&manifest).ok()?;
         let config = content.read_document(&manifest.config.digest).ok()?;

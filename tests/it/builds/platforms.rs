@@ -28,6 +28,7 @@ fn root_one_build_serves_several_platforms() {
             has vnd.docker.distribution.manifest.v2 remote one --raw; has rootfs.diff.tar.gzip remote one --raw
             shoal build -t plain --platform $own .; shoal push $hub/app; has '"variant":"v7"' remote app --raw
             fails "need OCI's media types" build --annotation a=b -o type=image,oci-mediatypes=false
+            fails 'a push needs a name' shoal build -o type=registry .
             fails 'add that to --platform' build --annotation 'manifest[linux/s390x]:a=b'
 
             # Bases for other platforms come from the store or the registry, and take no name.
@@ -38,6 +39,10 @@ fn root_one_build_serves_several_platforms() {
             mkdir ../layout; tar -C ../layout -xf ../oci.tar
             copies base --build-context base=oci-layout://../layout:latest --platform linux/arm/v7; is linux/arm/v7 cat ../files/for
             shoal pull --platform linux/arm/v6 $hub/app; is v6 shoal inspect -f '{{.Variant}}' $hub/app
+
+            # A base of this node serves for a platform that admits its variant.
+            printf 'FROM scratch\nCOPY Dockerfile /old\n' >Dockerfile; shoal build -t old --platform linux/arm/v6 .
+            copies old --platform linux/arm; has scratch cat ../files/old
 
             # The header of a program for no machine.
             { printf '\177ELF'; head -c 200 /dev/zero; } >program; chmod +x program

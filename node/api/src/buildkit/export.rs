@@ -90,6 +90,11 @@ impl Export {
                 }
             }
         }
+        if export.push && export.names.is_empty() {
+            return Err(Status::invalid(
+                "a push needs a name: add --tag, or `name=` to the output",
+            ));
+        }
         if export.form.has_docker_types && export.codec == Codec::Zstd {
             return Err(Status::invalid(
                 "zstd needs OCI's media types: leave out `oci-mediatypes=false`",

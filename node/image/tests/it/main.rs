@@ -6,6 +6,7 @@
 mod archives;
 mod crash;
 mod fixture;
+mod forgery;
 mod hostile;
 mod meddler;
 mod push;

@@ -1,0 +1,68 @@
+//! Whether a blob holds the tar that a configuration says it does.
+//!
+//! That the blob and a snapshot of the tar are both here proves nothing: they may have come from different senders.
+//! Every pair in the list of images has been verified.
+
+use crate::content::{Content, READ_BYTES};
+use crate::hash::Hasher;
+use crate::image::Layer;
+use crate::index::Index;
+use crate::tree::compression::{Compression, magic};
+use shoal_model::digest::Digest;
+use std::collections::VecDeque;
+use std::io::{self, BufReader, Cursor, Read as _};
+use std::sync::{Mutex, PoisonError};
+
+const RECENT_PAIRS_MAX: usize = 1024;
+
+/// Blobs with their diff ids that were verified lately. Pulls that run at once share them before any image is listed.
+#[derive(Debug, Default)]
+pub(crate) struct Verified(Mutex<VecDeque<(Digest, Digest)>>);
+
+impl Verified {
+    pub(crate) fn note(&self, layer: &Layer) {
+        let mut recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        recent.push_front((layer.blob.clone(), layer.diff_id.clone()));
+        recent.truncate(RECENT_PAIRS_MAX);
+    }
+
+    pub(crate) fn knows(&self, index: &Index, layer: &Layer) -> bool {
+        let mut listed = index.images.values().flat_map(|record| &record.layers);
+        if listed.any(|own| own.blob == layer.blob && own.diff_id == layer.diff_id) {
+            return true;
+        }
+        let recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        recent.iter().any(|(blob, diff_id)| *blob == layer.blob && *diff_id == layer.diff_id)
+    }
+
+    /// Reads the blob unless the pair is known, and at most `bytes_max` of its tar. Blocks.
+    pub(crate) fn check(
+        &self,
+        content: &Content,
+        index: &Index,
+        layer: &Layer,
+        bytes_max: u64,
+    ) -> bool {
+        if self.knows(index, layer) {
+            return true;
+        }
+        let is_true = diff_id(content, layer, bytes_max).is_some_and(|it| it == layer.diff_id);
+        if is_true {
+            self.note(layer);
+        } else {
+            tracing::warn!(blob = %layer.blob, diff_id = %layer.diff_id, "a blob is not the layer that its image names");
+        }
+        is_true
+    }
+}
+
+/// `None`: the blob can't be read to its end.
+fn diff_id(content: &Content, layer: &Layer, bytes_max: u64) -> Option<Digest> {
+    let mut blob = BufReader::with_capacity(READ_BYTES, content.open_blob(&layer.blob).ok()?);
+    let magic = magic(&mut blob).ok()?;
+    let compression = Compression::of(&magic).ok()?;
+    let tar = compression.decoder(Cursor::new(magic).chain(blob)).ok()?;
+    let mut hasher = Hasher::new(layer.diff_id.algorithm());
+    let bytes = io::copy(&mut tar.take(bytes_max.saturating_add(1)), &mut hasher).ok()?;
+    (bytes <= bytes_max).then(|| hasher.finish())
+}
