@@ -11,6 +11,8 @@ use futures_util::{FutureExt as _, StreamExt as _, stream};
 use hyper::body::Bytes;
 use serde_json::{Value, json};
 use shoal_daemon::{SessionOffer, UPLOAD_URL};
+use shoal_engine::image::DOCUMENT_BYTES_MAX;
+use shoal_engine::image::tree::Root;
 use std::io;
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
@@ -163,7 +165,8 @@ fn named_context<'a>(
 
 /// The digest of the image with this tag in an OCI layout. Without a tag: of its only image, or of `latest`.
 fn top_of(dir: &str, tag: Option<&str>) -> Option<String> {
-    let index = std::fs::read(Path::new(dir).join("index.json")).ok()?;
+    let layout = Root::open(Path::new(dir)).ok()?;
+    let index = layout.read(Path::new("index.json"), DOCUMENT_BYTES_MAX).ok()??;
     let index: Value = serde_json::from_slice(&index).ok()?;
     let all = index["manifests"].as_array()?;
     let found = all.iter().find(|entry| {

@@ -102,6 +102,16 @@ fn root_a_cache_in_a_directory_of_the_client_serves_a_machine_without_one() {
         forget; is 0 ran --cache-from type=local,src=../cache; is $once within 'cat /once'
         for blob in $(find ../cache/blobs -size +2M); do echo lie >$blob; done
         forget; is 1 ran --cache-from type=local,src=../cache; has '[Warning] content has the digest' cat ../said
+
+        # An export mends a damaged blob, and follows no link.
+        save() { build --cache-to type=local,dest=../cache; }
+        save; large=$(find ../cache/blobs -size +2900k -size -3000k); echo lie >$large
+        echo mine >../victim; ln -sf ../victim ../cache/oci-layout
+        save; is mine cat ../victim; is "${large##*/} $large" sha256sum $large
+        rm $large; mkfifo $large
+        forget; is 1 ran --cache-from type=local,src=../cache; has 'is not a regular file' cat ../said
+        mkdir ../elsewhere; rm -r ../cache/blobs; ln -s ../elsewhere ../cache/blobs
+        fails 'is a link' save; is '' ls ../elsewhere
     "#,
     );
 }

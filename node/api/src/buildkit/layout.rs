@@ -5,6 +5,7 @@ use super::proto::{Message, message};
 use super::table::random_id;
 use bytes::Bytes;
 use serde_json::{Value, json};
+use shoal_engine::image::tree::{Node, Root};
 use shoal_engine::image::{Digest, Hasher, Image, ImageStore};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -87,17 +88,45 @@ async fn write(
     }
 }
 
-/// The daemon names a blob only by a digest, so it stays inside the layout.
-fn blob_path(dir: &Path, digest: &str) -> Result<(Digest, PathBuf)> {
+/// The daemon names a blob only by a digest, so its path stays inside the layout.
+fn blob_path(digest: &str) -> Result<(Digest, PathBuf)> {
     let digest: Digest = digest.parse().map_err(|_| Status::invalid("a digest is malformed"))?;
-    let path = dir.join("blobs").join(digest.algorithm().name()).join(digest.hex());
+    let path = Path::new("blobs").join(digest.algorithm().name()).join(digest.hex());
     Ok((digest, path))
+}
+
+/// A layout may come from a stranger: links end inside it, and only regular files are read.
+fn open_blob(dir: &Path, path: &Path) -> io::Result<std::fs::File> {
+    let Some(node) = Root::open(dir)?.follow(path)?.filter(Node::is_file) else {
+        let text = format!("`{}` is not a regular file inside `{}`", path.display(), dir.display());
+        return Err(io::Error::new(io::ErrorKind::NotFound, text));
+    };
+    node.open()
+}
+
+async fn is_intact(dir: &Path, path: &Path, digest: &Digest) -> bool {
+    let Ok(mut file) = open_blob(dir, path) else { return false };
+    let mut hasher = Hasher::new(digest.algorithm());
+    let hash = move || io::copy(&mut file, &mut hasher).map(|_| hasher.finish());
+    matches!(tokio::task::spawn_blocking(hash).await, Ok(Ok(found)) if found == *digest)
+}
+
+/// Makes the directories above a blob. A link among them would lead the write out of the layout.
+async fn make_parents(dir: &Path, path: &Path) -> Result<()> {
+    let mut parent = dir.to_owned();
+    for name in path.with_file_name("").iter() {
+        parent.push(name);
+        if parent.is_symlink() {
+            return Err(Status::invalid(format!("`{}` is a link: remove it", parent.display())));
+        }
+    }
+    Ok(fs::create_dir_all(parent).await?)
 }
 
 /// The client's end of a read.
 pub(crate) async fn serve_read(dir: PathBuf, mut call: Call) -> Result<()> {
-    let (_, path) = blob_path(&dir, &call.input.one().await?.text(1))?;
-    let (mut file, mut buffer) = (File::open(path).await?, vec![0; PIECE_BYTES]);
+    let (_, path) = blob_path(&call.input.one().await?.text(1))?;
+    let (mut file, mut buffer) = (File::from_std(open_blob(&dir, &path)?), vec![0; PIECE_BYTES]);
     while let count @ 1.. = file.read(&mut buffer).await? {
         call.output.send(message().put(2, &buffer[..count])).await?;
     }
@@ -107,12 +136,12 @@ pub(crate) async fn serve_read(dir: PathBuf, mut call: Call) -> Result<()> {
 /// The client's end of a write. A manifest becomes the layout's only image, as `latest`.
 pub(crate) async fn serve_write(dir: PathBuf, mut call: Call) -> Result<()> {
     let first = call.input.one().await?;
-    let (digest, path) = blob_path(&dir, &first.text(4))?;
+    let (digest, path) = blob_path(&first.text(4))?;
     let is_top = first.text(2).starts_with(TOP);
-    if !is_top && path.exists() {
+    make_parents(&dir, &path).await?;
+    if !is_top && is_intact(&dir, &path, &digest).await {
         return Err(Status::new(code::ALREADY_EXISTS, "the blob is there"));
     }
-    fs::create_dir_all(path.with_file_name("")).await?;
     let partial = dir.join(format!(".shoal-partial-{}", random_id()));
     let size = match receive(&mut call, first, &digest, &partial).await {
         Ok(size) => size,
@@ -121,7 +150,7 @@ pub(crate) async fn serve_write(dir: PathBuf, mut call: Call) -> Result<()> {
             return Err(status);
         }
     };
-    fs::rename(&partial, path).await?;
+    fs::rename(&partial, dir.join(path)).await?;
     if is_top {
         let top = json!({
             "mediaType": "application/vnd.oci.image.manifest.v1+json",
@@ -129,9 +158,13 @@ pub(crate) async fn serve_write(dir: PathBuf, mut call: Call) -> Result<()> {
             "size": size,
             "annotations": { "org.opencontainers.image.ref.name": "latest" },
         });
-        fs::write(dir.join("oci-layout"), r#"{"imageLayoutVersion":"1.0.0"}"#).await?;
-        fs::write(&partial, json!({ "schemaVersion": 2, "manifests": [top] }).to_string()).await?;
-        fs::rename(&partial, dir.join("index.json")).await?;
+        let version = json!({ "imageLayoutVersion": "1.0.0" });
+        let index = json!({ "schemaVersion": 2, "manifests": [top] });
+        // A rename replaces a link, and a write would follow it.
+        for (name, document) in [("oci-layout", version), ("index.json", index)] {
+            fs::write(&partial, document.to_string()).await?;
+            fs::rename(&partial, dir.join(name)).await?;
+        }
     }
     call.output.send(message()).await
 }
