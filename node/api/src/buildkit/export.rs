@@ -64,6 +64,8 @@ impl Export {
                 ("push", "true" | "1" | "") if kind == Kind::Image => export.push = true,
                 ("compression", "gzip") if kind == Kind::Image => {}
                 ("compression", "zstd") if kind == Kind::Image => export.codec = Codec::Zstd,
+                // bollard's way to say that the daemon keeps the image.
+                ("type", "docker") if kind == Kind::Image => {}
                 ("tar", "false") if kind == Kind::ImageArchive => export.kind = Kind::Layout,
                 ("oci-mediatypes", "false") => export.form.has_docker_types = true,
                 ("platform-split", "true" | "false") => export.splits = Some(value == "true"),
@@ -249,5 +251,21 @@ impl Exporting<'_> {
         ];
         let given = pairs.into_iter().filter(|(_, value)| !value.is_empty());
         given.map(|(key, value)| (key.to_owned(), value)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_image_for_the_daemon_may_have_the_attribute_type_docker() {
+        let parse = |name: &str, kind: &str| {
+            let attributes = Attributes::from([("type".to_owned(), kind.to_owned())]);
+            Export::parse(&(name.to_owned(), attributes))
+        };
+        assert!(parse("moby", "docker").is_ok_and(|export| export.kind == Kind::Image));
+        assert!(parse("moby", "registry").is_err());
+        assert!(parse("local", "docker").is_err());
     }
 }

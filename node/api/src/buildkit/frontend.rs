@@ -94,6 +94,8 @@ fn params(attributes: &Attributes, order: &Order) -> Result<Params> {
     let mut cache_from: Vec<_> = list(get("cache-from")).map(str::to_owned).collect();
     for (kind, attributes) in &order.cache_imports {
         let name = match (kind.as_str(), ["ref", "src", "digest"].map(|key| attributes.get(key))) {
+            // It names no image, so there is nothing to read. BuildKit builds all the same.
+            ("inline", [None, None, None]) => continue,
             ("registry", [Some(name), ..]) => name.clone(),
             ("local", [_, Some(dir), Some(top)]) => format!("{LAYOUT_SCHEME}local:{dir}@{top}"),
             _ => {
@@ -151,4 +153,20 @@ fn prefixed<'a>(
     attributes
         .iter()
         .filter_map(move |(key, value)| Some((key.strip_prefix(start)?, value.as_str())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_inline_cache_that_names_no_image_is_left_out() {
+        let sources = |kind: &str| {
+            let cache_imports = vec![(kind.to_owned(), Attributes::new())];
+            let order = Order { cache_imports, ..Order::default() };
+            read(&Attributes::new(), &order, &Inputs::new()).map(|(_, options)| options.cache_from)
+        };
+        assert!(sources("inline").unwrap().is_empty());
+        assert!(sources("registry").is_err());
+    }
 }
