@@ -182,7 +182,8 @@ impl Exporting<'_> {
             }
             Kind::Local => {
                 let trees = self.trees(export).await?;
-                session?.send_directory(self.number, trees).await?;
+                let bytes = session?.send_directory(self.number, trees).await?;
+                self.vertex.report("copying files", [bytes, 0], true);
                 return Ok(Attributes::new());
             }
         };

@@ -175,8 +175,8 @@ pub(crate) fn pack(trees: &Trees, sink: &mut Sink<'_>) -> io::Result<()> {
     Ok(())
 }
 
-/// Sends files, as far as the receiver wants them.
-pub(crate) fn send(mut packets: Packets, trees: &Trees) -> io::Result<()> {
+/// Sends files, as far as the receiver wants them, and returns the bytes of their contents.
+pub(crate) fn send(mut packets: Packets, trees: &Trees) -> io::Result<u64> {
     let (mut paths, mut budget) = (Vec::new(), PathBudget::default());
     let mut list = |entry: Entry, _: &mut dyn BufRead| {
         budget.spend(&entry.path)?;
@@ -186,11 +186,12 @@ pub(crate) fn send(mut packets: Packets, trees: &Trees) -> io::Result<()> {
     };
     pack(trees, &mut list)?;
     packets.send(STAT, message())?;
-    let mut buffer = vec![0; CHUNK_BYTES];
+    let (mut buffer, mut total) = (vec![0; CHUNK_BYTES], 0_u64);
     loop {
         let packet = packets.next()?;
         if packet.number(1) == FINISH {
-            return Ok(packets.finish()?);
+            packets.finish()?;
+            return Ok(total);
         }
         let id = packet.number(3);
         let place = paths.get(id as usize).and_then(|path| {
@@ -203,6 +204,7 @@ pub(crate) fn send(mut packets: Packets, trees: &Trees) -> io::Result<()> {
         loop {
             let count = file.read(&mut buffer)?;
             packets.send(DATA, message().number(3, id).put(4, &buffer[..count]))?;
+            total += count as u64;
             if count == 0 {
                 break;
             }

@@ -70,8 +70,8 @@ impl Session {
         }
     }
 
-    /// Sends a directory to the exporter with this number.
-    pub(crate) async fn send_directory(&self, exporter: usize, trees: Trees) -> Result<()> {
+    /// Sends a directory to the exporter with this number, and returns the bytes of its files.
+    pub(crate) async fn send_directory(&self, exporter: usize, trees: Trees) -> Result<u64> {
         let packets = self.packets(self.exporter(exporter).await?, Handle::current());
         let sent = tokio::task::spawn_blocking(move || filesync::send(packets, &trees)).await;
         Ok(sent.map_err(io::Error::from)??)
