@@ -33,14 +33,16 @@ pub(super) struct Board {
     salt: u64,
 }
 
-#[derive(Default)]
 struct Slot {
     bids: Vec<Bid>,
     asked: bool,
+    /// Breaks ties, differently on each node.
+    lot: u64,
 }
 
 struct Bid {
     peer: NodeId,
+    lot: u64,
     hash: PieceHash,
     since_ms: u64,
     paused_until_ms: u64,
@@ -91,9 +93,11 @@ impl Board {
     pub(super) fn offer(&mut self, peer: NodeId, piece: Piece, hash: PieceHash, now_ms: u64) {
         let exists = self.counts.get(usize::from(piece.blob)).is_some_and(|it| piece.index < *it);
         if exists && self.peers.contains_key(&peer) && !self.done.contains(&piece) {
-            let bids = &mut self.offered.entry(piece).or_default().bids;
+            let new = || Slot { bids: Vec::new(), asked: false, lot: scatter((self.salt, piece)) };
+            let bids = &mut self.offered.entry(piece).or_insert_with(new).bids;
             if bids.iter().all(|bid| bid.peer != peer) {
-                bids.push(Bid { peer, hash, since_ms: now_ms, paused_until_ms: 0 });
+                let lot = scatter((self.salt, piece, peer));
+                bids.push(Bid { peer, lot, hash, since_ms: now_ms, paused_until_ms: 0 });
             }
         }
     }
@@ -146,44 +150,53 @@ impl Board {
             return None;
         }
         self.choose_vouchers(now_ms);
+        let is_free =
+            |peer: &Peer| peer.asked < ASKED_PER_PEER_MAX && now_ms >= peer.paused_until_ms;
+        if !self.peers.values().any(is_free) {
+            return None;
+        }
         let open = self.offered.iter().filter(|(_, slot)| !slot.asked);
         let open = open
             .filter_map(|(piece, slot)| Some((*piece, slot, self.vouched(piece.blob, slot)?.hash)));
-        let choices = open.take(WINDOW_PIECES).filter_map(|(piece, slot, hash)| {
-            let (copies, ask) = self.best(piece, slot, hash, now_ms)?;
-            Some((
-                (piece.blob, piece.index / BAND_PIECES, copies, scatter((self.salt, piece))),
-                ask,
-            ))
-        });
-        let (_, ask) = choices.min_by_key(|(order, _)| *order)?;
+        // This runs for each offer that arrives, so it looks closely only at pieces that could win.
+        let mut chosen: Option<(_, _, Ask)> = None;
+        for (piece, slot, hash) in open.take(WINDOW_PIECES) {
+            let band = (piece.blob, piece.index / BAND_PIECES);
+            if chosen.is_some_and(|(first, ..)| first < band) {
+                break;
+            }
+            let rarity = (slot.bids.iter().filter(|bid| bid.hash == hash).count(), slot.lot);
+            if chosen.is_none_or(|(_, rarest, _)| rarity < rarest)
+                && let Some(ask) = self.best(piece, slot, hash, now_ms)
+            {
+                chosen = Some((band, rarity, ask));
+            }
+        }
+        let (.., ask) = chosen?;
         self.offered.get_mut(&ask.piece)?.asked = true;
         self.peers.get_mut(&ask.peer)?.asked += 1;
         Some(ask)
     }
 
-    /// The number of copies of a piece, and the least busy node to ask. Origins are spared while a relay can do it.
-    fn best(
-        &self,
-        piece: Piece,
-        slot: &Slot,
-        hash: PieceHash,
-        now_ms: u64,
-    ) -> Option<(usize, Ask)> {
-        let bids = slot.bids.iter().filter(|bid| bid.hash == hash);
-        let relayed =
-            bids.clone().filter(|bid| !self.is_origin(bid.peer)).map(|it| it.since_ms).min();
-        let spares_origins = relayed.is_some_and(|since| now_ms < since + PATIENCE_MS);
-        let able = bids.clone().filter_map(|bid| {
-            let peer = self.peers.get(&bid.peer)?;
-            let is_free = peer.asked < ASKED_PER_PEER_MAX
+    /// The least busy node to ask for a piece. Origins are spared while a relay can do it.
+    fn best(&self, piece: Piece, slot: &Slot, hash: PieceHash, now_ms: u64) -> Option<Ask> {
+        let (mut relayed_ms, mut least) = (u64::MAX, None);
+        for bid in slot.bids.iter().filter(|bid| bid.hash == hash) {
+            let Some(peer) = self.peers.get(&bid.peer) else { continue };
+            if !peer.origin {
+                relayed_ms = relayed_ms.min(bid.since_ms);
+            }
+            let load = (peer.origin, peer.asked, bid.lot, bid.peer);
+            if peer.asked < ASKED_PER_PEER_MAX
                 && now_ms >= peer.paused_until_ms.max(bid.paused_until_ms)
-                && !(peer.origin && spares_origins);
-            is_free
-                .then(|| (peer.origin, peer.asked, scatter((self.salt, piece, bid.peer)), bid.peer))
-        });
-        let (origin, .., peer) = able.min()?;
-        Some((bids.count(), Ask { peer, piece, hash, scarce: origin }))
+                && least.is_none_or(|least| load < least)
+            {
+                least = Some(load);
+            }
+        }
+        let (origin, .., peer) = least?;
+        let spares_origins = relayed_ms != u64::MAX && now_ms < relayed_ms + PATIENCE_MS;
+        (!(origin && spares_origins)).then_some(Ask { peer, piece, hash, scarce: origin })
     }
 
     fn is_origin(&self, peer: NodeId) -> bool {
