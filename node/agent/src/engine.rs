@@ -306,6 +306,10 @@ impl TaskRuntime for EngineRuntime {
         }
     }
 
+    async fn listening(&self, running: &Running, limit: Duration) {
+        crate::listening::wait(running.pid, limit).await;
+    }
+
     async fn probe(
         &self,
         id: ContainerId,

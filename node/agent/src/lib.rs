@@ -24,6 +24,7 @@ mod files;
 mod hardware;
 pub mod images;
 pub mod lease;
+mod listening;
 mod local_networks;
 mod netfeed;
 pub mod network;

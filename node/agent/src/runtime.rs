@@ -156,6 +156,9 @@ pub trait TaskRuntime: Send + Sync + 'static {
         known: Health,
     ) -> Result<ContainerChange, RuntimeError>;
 
+    /// Waits until a container that has just started listens on some port or ends, for at most `limit`.
+    async fn listening(&self, _running: &Running, _limit: Duration) {}
+
     /// Probes a running container once, for at most `limit`.
     async fn probe(
         &self,

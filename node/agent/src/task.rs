@@ -29,6 +29,10 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
 /// Attempts to bring a task up before it is reported as failed, so that managers may try another node.
 const ATTEMPTS_TO_START_MAX: u32 = 5;
 
+/// How long an update keeps a task without a probe or health check out of rotation while it listens on no port.
+/// A program that never listens costs each batch this time.
+const LISTEN_WAIT_MAX: Duration = Duration::from_secs(1);
+
 /// Begins the error of a task that its readiness probe keeps out of rotation.
 const NOT_READY: &str = "not ready: ";
 
@@ -404,6 +408,12 @@ impl Driver {
         }
         let running = self.shared.runtime.start(id).await?;
         drop(permit);
+        let is_unchecked = running.health == Health::Unchecked && task.spec.readiness.is_none();
+        if is_unchecked && task.needs_network() && self.is_monitored(task) {
+            // Other nodes learn of a task faster than most programs open their port.
+            let listening = self.shared.runtime.listening(&running, LISTEN_WAIT_MAX);
+            self.shared.leased(task, id, listening).await;
+        }
         self.status.err.clear();
         self.hold_running(id, running, Some(Instant::now()));
         if self.status.state < TaskState::Running {

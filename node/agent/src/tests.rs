@@ -121,6 +121,11 @@ fn exit(exit_code: i32) -> Exit {
 
 #[async_trait]
 impl TaskRuntime for FakeRuntime {
+    /// Its programs never listen.
+    async fn listening(&self, _running: &Running, limit: Duration) {
+        tokio::time::sleep(limit).await;
+    }
+
     async fn prepare(
         &self,
         _task: &Task,
@@ -427,6 +432,22 @@ async fn an_assigned_task_runs_stops_and_is_forgotten() {
     manager.until("removed", |_| runtime.len() == 0).await;
     let agent = fixture.agent.clone();
     manager.until("forgotten", |_| agent.statuses().is_empty()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_an_update_waits_for_a_reachable_task_to_listen() {
+    for (monitor_ns, networks, waits) in [(Some(1), 1, true), (Some(1), 0, false), (None, 1, false)]
+    {
+        let network_id = shoal_model::NetworkId::from_bits(1);
+        let network = shoal_model::network::NetworkAttachment { network_id, aliases: Vec::new() };
+        let mut task = Task { monitor_ns, ..task() };
+        Arc::make_mut(&mut task.spec).networks = vec![network; networks];
+        let mut fixture = Fixture::new().await;
+        let mut manager = fixture.session(vec![task]).await;
+        let begun = Instant::now();
+        manager.until_state(ID, TaskState::Running).await;
+        assert_eq!(begun.elapsed() >= Duration::from_secs(1), waits, "{monitor_ns:?} {networks}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
