@@ -1,5 +1,6 @@
 //! Images built from Dockerfiles.
 
+mod attestations;
 mod cache;
 mod client;
 mod faults;
@@ -156,6 +157,10 @@ fn root_contexts_and_sources_come_from_servers() {
         shoal build -t built $url/app.tgz; is 'Dockerfile kept left' within 'ls /app'
         steps "ADD --checksum=sha256:$(sha256sum <../www/app.tgz | head -c 64) $url/app.tgz /d/" "ADD $url/repo.git /d/"
         cp Dockerfile ../www; shoal build -t built $url/Dockerfile; is 'app app.tgz' within 'ls -A /d'
+        shoal build --provenance=true -o ../out "http://me:hush@127.0.0.1:8000/repo.git#topic:app"
+        has "\"sha1\":\"$(git rev-parse HEAD)" cat ../out/provenance.json; fails '' grep hush ../out/provenance.json
+        steps "ADD $url/app.tgz?token=hush /"; shoal build --provenance=true -o ../added .
+        has "\"uri\":\"$url/app.tgz\"" cat ../added/provenance.json; cp ../www/Dockerfile .
         echo >>../www/app.tgz; fails 'digest mismatch' build
     "#,
     );

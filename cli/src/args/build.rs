@@ -88,14 +88,14 @@ pub(crate) struct BuildArgs {
     /// Store the image on the node, as always
     #[arg(long)]
     pub(crate) load: bool,
-    /// Provenance is never attested
-    #[arg(long, value_parser = ["false"])]
+    /// Attest how the image was built: true, false, mode=min or mode=max
+    #[arg(long)]
     pub(crate) provenance: Option<String>,
-    /// A list of components is never attested
-    #[arg(long, value_parser = ["false"])]
+    /// Attest the image's components: true, false or generator=IMAGE
+    #[arg(long)]
     pub(crate) sbom: Option<String>,
-    /// Attestations can only be turned off
-    #[arg(long, value_parser = ["type=provenance,disabled=true", "type=sbom,disabled=true"])]
+    /// Attestation: type=provenance|sbom[,OPTION=VALUE]
+    #[arg(long)]
     pub(crate) attest: Vec<String>,
     /// The daemon is the only builder
     #[arg(long, hide = true, value_parser = ["default"])]

@@ -82,6 +82,7 @@ fn request(client: &Client, args: &BuildArgs) -> Result<Call> {
         .query(&query(client, args)?)
         .repeated("t", &args.tag)
         .repeated("allow", &args.allow)
+        .repeated("attest", &attestations(args))
         .repeated("nocachefilter", &args.no_cache_filter)
         .repeated("securityopt", &security.collect::<Result<Vec<_>>>()?)
         .repeated("extrahosts", &hosts);
@@ -105,6 +106,20 @@ fn request(client: &Client, args: &BuildArgs) -> Result<Call> {
         tar = tar.map(gzip).boxed();
     }
     Ok(call.query(&json!({"dockerfile": dockerfile})).archive(tar))
+}
+
+/// `--attest`, and the flags that are short for it.
+fn attestations(args: &BuildArgs) -> Vec<String> {
+    let mut all = Vec::new();
+    for (kind, text) in [("provenance", &args.provenance), ("sbom", &args.sbom)] {
+        let Some(text) = text.as_deref().filter(|text| !text.is_empty()) else { continue };
+        all.push(match shoal_engine::parse_bool(text) {
+            Some(on) => format!("type={kind},disabled={}", !on),
+            None => format!("type={kind},{text}"),
+        });
+    }
+    all.extend_from_slice(&args.attest);
+    all
 }
 
 /// Follows a build on standard error, and returns its result.

@@ -34,8 +34,8 @@ const FLAGS: &[(&str, &str, Read)] = &[
             .map(|it| read::word(it, &["security.insecure", "network.host"]))
             .collect()
     }),
-    ("provenance", "provenance", |node| read::word(node, &["false"])),
-    ("sbom", "sbom", |node| read::word(node, &["false"])),
+    ("provenance", "provenance", read::text),
+    ("sbom", "sbom", read::text),
 ];
 
 /// Without `files`, secrets stay empty.

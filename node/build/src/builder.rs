@@ -62,7 +62,13 @@ impl Build {
         options.form.check(&all).map_err(invalid)?;
         let asks = options.args.get("BUILDKIT_MULTI_PLATFORM");
         let asks = asks.and_then(|text| shoal_engine::parse_bool(text)) == Some(true);
-        options.form.has_index |= asks || all.len() > 1;
+        let attests = options.attest.provenance.is_some() || options.attest.sbom.is_some();
+        if attests && options.form.has_docker_types {
+            return Err(invalid(
+                "attestations need OCI's media types: leave out `oci-mediatypes=false`",
+            ));
+        }
+        options.form.has_index |= asks || attests || all.len() > 1;
         for platform in all.into_iter().skip(1) {
             options.platform = Some(platform.clone());
             more.push((platform, Plan::new(&context.dockerfile, &options)?));

@@ -224,6 +224,7 @@ async fn remote(
         if checksum.is_some_and(|start| !checkout.commit.starts_with(start)) {
             return Err(mismatch(&checkout.commit));
         }
+        job.options.attest.materials.add_commit(url, &checkout.commit, false);
         return Ok(Source {
             root: Arc::new(checkout.root),
             path: "/".into(),
@@ -247,6 +248,7 @@ async fn remote(
     if wanted.is_some_and(|wanted| wanted != found) {
         return Err(mismatch(&found.to_string()));
     }
+    job.options.attest.materials.add_download(url, &found, false);
     let path = url.split(['?', '#']).next().and_then(|url| url.splitn(4, '/').nth(3));
     let name = path.and_then(|path| Path::new(path).file_name()?.to_str()).unwrap_or("download");
     Ok(Source {

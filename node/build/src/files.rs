@@ -76,8 +76,12 @@ impl<'a> Fetcher<'a> {
                 secrets: self.secrets(),
                 client: self.options.and_then(|options| options.client.clone()),
             };
-            let root = clone.run(&format!("{scheme}{url}"), &dir.0).await?.root.into();
-            return Ok(Files { root, origin: Origin::Git, _dir: dir });
+            let url = format!("{scheme}{url}");
+            let checkout = clone.run(&url, &dir.0).await?;
+            if let Some(options) = self.options {
+                options.attest.materials.add_commit(&url, &checkout.commit, true);
+            }
+            return Ok(Files { root: checkout.root.into(), origin: Origin::Git, _dir: dir });
         }
         let (files, name) = (self.download(url, name).await?, name.to_owned());
         let dir = self.workspace.scratch().await?;
@@ -96,8 +100,12 @@ impl<'a> Fetcher<'a> {
         let name =
             name.ok_or_else(|| invalid(format!("the download `{url}` needs a file name")))?;
         let dir = self.workspace.scratch().await?;
-        fetch::download(self.store, self.secrets(), url, &dir.0.join(name), Algorithm::Sha256)
-            .await?;
+        let digest =
+            fetch::download(self.store, self.secrets(), url, &dir.0.join(name), Algorithm::Sha256)
+                .await?;
+        if let Some(options) = self.options {
+            options.attest.materials.add_download(url, &digest, true);
+        }
         let root = Root::open(&dir.0).map_err(failed(READING))?.into();
         Ok(Files { root, origin: Origin::File, _dir: dir })
     }

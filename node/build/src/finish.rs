@@ -1,5 +1,6 @@
 //! Builds the target stage for each platform, and turns the results into an image of this node.
 
+use crate::attest::{Start, attest, with_statements};
 use crate::error::{Result, invalid};
 use crate::export::export;
 use crate::import::HOLDER;
@@ -11,7 +12,7 @@ use crate::stage::{STEPS_FIELD, Stage};
 use serde_json::{Value, json};
 use shoal_engine::EngineError;
 use shoal_engine::image::tree::{Comparison, Root};
-use shoal_engine::image::{Form, Image, ImageLease, Role};
+use shoal_engine::image::{Attestation, Form, Image, ImageLease, Role};
 use shoal_model::spec::Platform;
 
 /// The result of a build. Unlisted images may go once this is dropped.
@@ -19,6 +20,8 @@ pub struct Built {
     pub image: Image,
     /// The files and settings for each platform.
     pub platforms: Vec<Image>,
+    /// What an output of files gets for each platform: with the attestations.
+    pub files: Vec<Image>,
     /// The descriptor of the cache that was written into a layout of the client.
     pub cache: Option<Value>,
     _leases: Vec<ImageLease>,
@@ -26,20 +29,30 @@ pub struct Built {
 
 /// `more` has the plans for the platforms after the job's own.
 pub(crate) async fn build_all(job: &mut Job<'_>, more: Vec<(Platform, Plan)>) -> Result<Built> {
-    let (mut targets, mut others) = (vec![target(job).await?], Vec::new());
+    let start = Start::of(job);
+    let first = target(job).await?;
+    let mut attested = vec![attest(job, &first, &start).await?];
+    let (mut targets, mut others) = (vec![first], Vec::new());
     for (platform, plan) in more {
         others.extend(job.slots.iter().filter_map(|slot| slot.result.get().cloned()));
         job.slots.fill_with(Slot::default);
         job.imports.take();
         (job.options.platform, job.plan) = (Some(platform), plan);
-        targets.push(target(job).await?);
+        let stage = target(job).await?;
+        attested.push(attest(job, &stage, &start).await?);
+        targets.push(stage);
     }
     others.extend(job.slots.iter().filter_map(|slot| slot.result.get().cloned()));
     let cache = export(job, &targets, &others).await?;
-    finish(job, targets, cache).await
+    finish(job, targets, attested, cache).await
 }
 
-async fn finish(job: &Job<'_>, targets: Vec<Stage>, cache: Option<Value>) -> Result<Built> {
+async fn finish(
+    job: &Job<'_>,
+    targets: Vec<Stage>,
+    attested: Vec<Vec<Attestation>>,
+    cache: Option<Value>,
+) -> Result<Built> {
     let (store, options) = (job.engine.image_store(), &job.options);
     let role = |parent| match options.unlisted {
         true => Role::Step,
@@ -47,23 +60,28 @@ async fn finish(job: &Job<'_>, targets: Vec<Stage>, cache: Option<Value>) -> Res
     };
     let (is_plain, mut platforms, mut leases) =
         (options.form == Form::default(), Vec::new(), Vec::new());
-    for stage in targets {
+    let mut files = Vec::new();
+    for (stage, statements) in targets.into_iter().zip(&attested) {
         let role = if is_plain { role(Some(stage.base.id.clone())) } else { Role::Step };
         let image = image_of(job, stage, role).await?;
         let gone = |_| invalid("the image was removed during the build");
         leases.push(store.lease(&image, HOLDER).map_err(gone)?);
+        let exported = with_statements(job, &image, statements).await?;
+        leases.push(store.lease(&exported, HOLDER).map_err(gone)?);
+        files.push(exported);
         platforms.push(image);
     }
     if let Some(image) = platforms.first().filter(|_| is_plain).cloned() {
-        return Ok(Built { image, platforms, cache, _leases: leases });
+        return Ok(Built { image, platforms, files, cache, _leases: leases });
     }
-    let assembled = store.assemble(platforms.clone(), options.form.clone(), role(None), HOLDER);
+    let assembled =
+        store.assemble(platforms.clone(), attested, options.form.clone(), role(None), HOLDER);
     let (image, lease) = assembled.await.map_err(EngineError::from)?;
     leases.push(lease);
     if !options.unlisted {
         job.engine.tell_of_new_image(&image, &options.names).await;
     }
-    Ok(Built { image, platforms, cache, _leases: leases })
+    Ok(Built { image, platforms, files, cache, _leases: leases })
 }
 
 /// The target stage for the job's present platform, with the client's labels.

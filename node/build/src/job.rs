@@ -183,10 +183,13 @@ impl Job<'_> {
                     Some(image) => self.unless_cancelled(store.variant(image, &wanted)).await?,
                     None => None,
                 };
-                let admitted = local.filter(|image| wanted.admits(&image.platform()));
+                let admitted = local.clone().filter(|image| wanted.admits(&image.platform()));
                 if let Some((config, layers)) = variant
                     && (admitted.is_none() || platform_of(&config) == wanted)
                 {
+                    if let Some(image) = &local {
+                        self.add_material(name, image, &wanted);
+                    }
                     return self.create(config, &layers, None, Role::Step).await;
                 }
                 match admitted {
@@ -198,9 +201,28 @@ impl Job<'_> {
                 }
             }
         };
+        self.add_material(name, &image, &image.platform());
         self.keep(image)
             .await
             .ok_or_else(|| invalid(format!("image `{name}` was removed during the build")))
+    }
+
+    /// Lists an image in the provenance: with the digest that it has in its registry, or else on this node.
+    fn add_material(&self, name: &str, image: &Image, platform: &Platform) {
+        if self.options.attest.provenance.is_none() {
+            return;
+        }
+        let published = Reference::parse(name).ok().and_then(|named| {
+            let mut all = image.repo_digests.iter().filter_map(|text| Reference::parse(text).ok());
+            let pulled = all.find(|other| other.repository() == named.repository());
+            named.digest().or(pulled.as_ref().and_then(Reference::digest)).cloned()
+        });
+        let digest = published.or_else(|| {
+            let top = self.engine.image_store().variants(image).ok()?.descriptor();
+            top["digest"].as_str()?.parse::<Digest>().ok()
+        });
+        let digest = digest.unwrap_or_else(|| image.manifest.clone());
+        self.options.attest.materials.add_image(name, platform, &digest);
     }
 
     async fn pull(&self, name: &str, platform: Platform, step: usize) -> Result<Image> {
@@ -227,6 +249,7 @@ impl Job<'_> {
         if !wanted.architecture.is_empty() && found.parts().0 != wanted.parts().0 {
             return Err(invalid(format!("image `{name}` is for {found}, not for {wanted}")));
         }
+        self.options.attest.materials.add_image(name, &found, &remote.digest);
         let (sink, mut news) = ProgressSink::channel();
         let forward = async move {
             while let Some(event) = news.recv().await

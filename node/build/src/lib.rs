@@ -4,6 +4,7 @@
 //! channel, and cancels with a token. Dockerfile and context are hostile: neither reaches a file of the host.
 
 mod agent;
+mod attest;
 mod builder;
 mod cache;
 mod check;
@@ -17,6 +18,7 @@ mod files;
 mod finish;
 mod import;
 mod job;
+mod materials;
 mod mounts;
 mod options;
 mod outline;
@@ -36,5 +38,6 @@ pub use files::Files;
 pub use finish::Built;
 pub use import::{CachedStep, LAYOUT_SCHEME, StepSource};
 pub use options::{
-    BuildOptions, CacheExport, CachePlace, KeepContainers, NamedContext, Progress, StepEvent,
+    Attest, BuildOptions, CacheExport, CachePlace, KeepContainers, NamedContext, Progress,
+    StepEvent,
 };

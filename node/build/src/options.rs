@@ -1,6 +1,7 @@
 //! What a door tells the builder, and what it hears back.
 
 use crate::client::{Client, Secrets};
+use crate::materials::Materials;
 use shoal_engine::image::dockerfile::Variables;
 use shoal_engine::image::{self, Digest, Form, Image, Reference, RegistryAuth};
 use shoal_engine::{HostConfig, OutputChunk};
@@ -33,6 +34,7 @@ pub struct BuildOptions {
     /// They are built after `platform`, one by one, and share an index with it.
     pub more_platforms: Vec<Platform>,
     pub form: Form,
+    pub attest: Attest,
     /// Pull images even if this node has them.
     pub pull: bool,
     pub no_cache: bool,
@@ -90,6 +92,64 @@ impl BuildOptions {
         let short = Reference::parse(name).map_or(name.to_lowercase(), |name| name.familiar());
         let short = short.strip_suffix(":latest").unwrap_or(&short);
         self.contexts.get_key_value(name).or(self.contexts.get_key_value(short))
+    }
+}
+
+/// The options of one `--attest`.
+pub(crate) type AttestFields = BTreeMap<String, String>;
+
+/// The attestations of a build. The default is none.
+#[derive(Default)]
+pub struct Attest {
+    /// An output takes the result's files, and gets the statements among them.
+    pub has_files: bool,
+    pub(crate) provenance: Option<AttestFields>,
+    pub(crate) sbom: Option<AttestFields>,
+    pub(crate) materials: Materials,
+}
+
+impl Attest {
+    /// Reads the values of `--attest`. The last of a type counts.
+    pub fn parse(texts: &[&str]) -> Result<Self, String> {
+        let mut attest = Self::default();
+        for text in texts {
+            let fields =
+                text.split_terminator(',').map(|it| it.split_once('=').unwrap_or((it, "")));
+            let mut fields: AttestFields =
+                fields.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+            let kind = fields.remove("type").unwrap_or_default();
+            let is_off =
+                fields.remove("disabled").map_or(Some(false), |it| shoal_engine::parse_bool(&it));
+            let is_off = is_off.ok_or("`disabled` must be true or false")?;
+            let (slot, known) = match kind.as_str() {
+                "provenance" => {
+                    (&mut attest.provenance, "mode=min|max, builder-id, inline-only or version=v1")
+                }
+                "sbom" => (&mut attest.sbom, "generator, or a parameter of it in capitals"),
+                _ => {
+                    return Err(format!(
+                        "the attestation type `{kind}` is not supported: use provenance or sbom"
+                    ));
+                }
+            };
+            for (key, value) in &fields {
+                match (kind.as_str(), key.as_str(), value.as_str()) {
+                    ("provenance", "mode", "min" | "max")
+                    | ("provenance", "version", "v1")
+                    | ("provenance", "inline-only", "true" | "false")
+                    | ("provenance", "builder-id", _)
+                    | ("sbom", "generator", _) => {}
+                    ("sbom", _, _) if key.starts_with(|c: char| c.is_ascii_uppercase()) => {}
+                    _ => {
+                        return Err(format!(
+                            "`{key}={value}` is not supported for {kind}: use {known}"
+                        ));
+                    }
+                }
+            }
+            *slot = (!is_off).then_some(fields);
+        }
+        Ok(attest)
     }
 }
 

@@ -82,6 +82,13 @@ impl Plan {
         instruction: &Instruction,
         options: &BuildOptions,
     ) -> Result<(), InstructionError> {
+        let widens_scan =
+            instruction.keyword == Keyword::Arg && instruction.text.contains("BUILDKIT_SBOM_SCAN_");
+        if widens_scan && options.attest.sbom.is_some() {
+            return Err(InstructionError(
+                "BUILDKIT_SBOM_SCAN_CONTEXT and BUILDKIT_SBOM_SCAN_STAGE are not supported: only the result is scanned".to_owned(),
+            ));
+        }
         let at = self.instructions.len();
         match (instruction.keyword, self.stages.last_mut()) {
             (Keyword::From, _) => {

@@ -190,6 +190,15 @@ async fn execute(
     miss: Miss,
     mounted: &Mounted,
 ) -> Result<()> {
+    follow(job, stage, id).await?;
+    let info = job.engine.inspect(&id.to_string()).await?;
+    let mut changes = job.engine.changes_in(&info.upper_dir, &stage.files).await?;
+    changes.stubs.extend(mounted.targets.iter().flat_map(|target| changes.old.real_path(target)));
+    job.record(stage, miss, Some(changes)).await
+}
+
+/// Starts a container and passes on its output. Fails unless it ends with 0.
+pub(crate) async fn follow(job: &Job<'_>, stage: &Stage, id: ContainerId) -> Result<()> {
     let (engine, name) = (job.engine, id.to_string());
     job.tell(stage.step, StepEvent::Running(id)).await?;
     let streams =
@@ -213,8 +222,8 @@ async fn execute(
         job.tell(stage.step, StepEvent::Output(chunk)).await?;
     }
     let code = job.unless_cancelled(end).await?.exit_code;
-    let info = engine.inspect(&name).await?;
     if code != 0 {
+        let info = engine.inspect(&name).await?;
         let tail = String::from_utf8_lossy(&tail);
         let lines = tail.lines().skip(tail.lines().count().saturating_sub(TAIL_LINES_MAX));
         let command = info.config.cmd.as_deref().unwrap_or_default().join(" ");
@@ -224,7 +233,5 @@ async fn execute(
             output: lines.flat_map(|line| ["\n  | ", line]).collect(),
         });
     }
-    let mut changes = engine.changes_in(&info.upper_dir, &stage.files).await?;
-    changes.stubs.extend(mounted.targets.iter().flat_map(|target| changes.old.real_path(target)));
-    job.record(stage, miss, Some(changes)).await
+    Ok(())
 }

@@ -2,6 +2,7 @@
 //!
 //! The store has one manifest and one index for each id. So the form goes into the configuration, and with it into the id.
 
+use crate::attestation::{Attestation, documents};
 use crate::content::{ContentError, DOCUMENT_BYTES_MAX};
 use crate::create::{CreateError, Role, oci_type};
 use crate::hash::sha256;
@@ -102,17 +103,19 @@ impl Form {
 
 impl ImageStore {
     /// Makes one image of `images`, on which the caller holds leases. This machine's platform can run, or else a variant
-    /// of it, or else the first.
+    /// of it, or else the first. `attested` has a list for each image, and needs a form with an index.
     pub async fn assemble(
         &self,
         images: Vec<Image>,
+        attested: Vec<Vec<Attestation>>,
         form: Form,
         role: Role,
         holder: &'static str,
     ) -> Result<(Image, ImageLease), CreateError> {
         let assembly = Assembly { inner: Arc::clone(&self.inner), form, holds: Vec::new() };
         let lease =
-            tokio::task::spawn_blocking(move || assembly.run(&images, role, holder)).await??;
+            tokio::task::spawn_blocking(move || assembly.run(&images, &attested, role, holder))
+                .await??;
         Ok((self.resolve(&lease.image.to_string())?, lease))
     }
 }
@@ -132,11 +135,14 @@ impl Assembly {
     fn run(
         mut self,
         images: &[Image],
+        attested: &[Vec<Attestation>],
         role: Role,
         holder: &str,
     ) -> Result<ImageLease, CreateError> {
         let ids: Vec<_> = images.iter().map(|image| &image.id).collect();
-        let mark = sha256(json!([ids, self.form]).to_string());
+        let said = attested.iter().flatten().map(|one| json!([one.names, sha256(&one.predicate)]));
+        let mark = sha256(json!([ids, self.form, said.collect::<Value>()]).to_string());
+        let mut attestations = Vec::new();
         let (mut entries, mut kept, mut own) = (Vec::new(), Vec::new(), None);
         let platforms: Vec<_> = images.iter().map(Image::platform).collect();
         let runnable = runnable(&platforms, &Platform::of_this_binary());
@@ -145,10 +151,19 @@ impl Assembly {
             entries.push(entry);
             kept.extend(record.layers.iter().map(|layer| layer.blob.clone()));
             kept.extend([id.clone(), record.manifest.clone()]);
+            if let Some(all) = attested.get(at).filter(|all| !all.is_empty()) {
+                let (blobs, entry) = documents(all, &record.manifest);
+                for blob in blobs {
+                    self.holds.push(self.inner.hold(vec![sha256(&blob)]));
+                    kept.push(self.inner.content.put_document(blob.as_bytes())?);
+                }
+                attestations.push(entry);
+            }
             if at == runnable {
                 own = Some((id, record));
             }
         }
+        entries.extend(attestations);
         let (id, record) = own.ok_or_else(|| ResolveError::NotFound { name: mark.to_string() })?;
         let (manifest, mut origin) = (record.manifest.clone(), None);
         if self.form.has_index {

@@ -8,6 +8,7 @@
 
 mod archive;
 mod assemble;
+mod attestation;
 mod compress;
 mod content;
 mod create;
@@ -37,6 +38,7 @@ mod verify;
 
 pub use archive::{ARCHIVE_FILES_MAX, LoadError};
 pub use assemble::Form;
+pub use attestation::Attestation;
 pub use compress::Codec;
 pub use content::{ContentError, DOCUMENT_BYTES_MAX};
 pub use create::{CreateError, Import, NewImage, Role};

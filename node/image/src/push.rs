@@ -3,6 +3,7 @@
 //! What came from a registry goes out byte for byte. Layers that were made here are compressed on the way.
 
 use crate::assemble::FORM_FIELD;
+use crate::attestation::restate;
 use crate::compress::{Codec, compress};
 use crate::content::{ContentError, StagedBlob};
 use crate::image::Image;
@@ -11,7 +12,7 @@ use crate::manifest::DOCKER_MANIFEST;
 use crate::progress::{LayerState, ProgressSink};
 use crate::registry::{Outgoing, Registry, RegistryAuth, RegistryError};
 use crate::store::{ImageStore, ResolveError};
-use crate::variants::{Stored, Variant, Variants, blobs_of};
+use crate::variants::{SUBJECT_ANNOTATION, Stored, Variant, Variants, blobs_of};
 use futures_util::future::{BoxFuture, FutureExt as _, try_join_all};
 use serde_json::Value;
 use shoal_model::digest::Digest;
@@ -167,9 +168,20 @@ impl Pusher<'_> {
                 return Ok(None);
             }
         }
-        let mut top = variants.top.clone();
+        let (mut top, mut moved) = (variants.top.clone(), BTreeMap::<Digest, Digest>::new());
         for variant in here {
-            let sent = self.manifest(variant).await?;
+            // Compression gives a manifest another digest, which its attestations must name.
+            let subject = variant.subject.as_ref().and_then(|old| moved.get(old)).cloned();
+            let sent = match subject.clone() {
+                Some(subject) => {
+                    let (inner, old) = (Arc::clone(&self.store.inner), variant.clone());
+                    let (new, _holds) =
+                        tokio::task::spawn_blocking(move || restate(&inner, old, subject))
+                            .await??;
+                    self.manifest(&new).await?
+                }
+                None => self.manifest(variant).await?,
+            };
             self.registry.put_manifest(None, &sent).await?;
             if sent.digest != variant.digest {
                 top = top.edited(&|json| {
@@ -178,9 +190,14 @@ impl Pusher<'_> {
                         if entry["digest"] == variant.digest.to_string() {
                             entry["digest"] = sent.digest.to_string().into();
                             entry["size"] = sent.bytes.len().into();
+                            if let Some(subject) = &subject {
+                                entry["annotations"][SUBJECT_ANNOTATION] =
+                                    subject.to_string().into();
+                            }
                         }
                     }
                 });
+                moved.insert(variant.digest.clone(), sent.digest);
             }
         }
         Ok(Some(top))

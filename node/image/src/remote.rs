@@ -23,6 +23,8 @@ type Layout = Box<dyn Fn(&Digest) -> Blob + Send + Sync>;
 
 /// The manifest and the configuration of an image. The layers that it fetches stay at least until it is dropped.
 pub struct RemoteImage {
+    /// Of the index or manifest that its name points to.
+    pub digest: Digest,
     pub json: Arc<Value>,
     pub layers: Vec<Layer>,
     store: ImageStore,
@@ -44,6 +46,7 @@ impl ImageStore {
             let name = reference.familiar();
             let malformed = |err| PullError::Manifest { reference: name.clone(), err };
             let (registry, top) = Registry::connect(&self.inner.options, reference, auth).await?;
+            let digest = top.digest.clone();
             let (manifest, ..) =
                 image_manifest(&registry, top, &complete(platform), reference).await?;
             let bytes = registry.document(&manifest.config.digest, manifest.config.size).await?;
@@ -51,7 +54,7 @@ impl ImageStore {
             let layers = layers_of(&manifest, &config).map_err(malformed)?;
             let (json, store, holds) = (config.json, self.clone(), Mutex::default());
             let (registry, layout) = (Some(registry), None);
-            Ok(RemoteImage { json, layers, store, registry, layout, name, holds })
+            Ok(RemoteImage { digest, json, layers, store, registry, layout, name, holds })
         })
     }
 
@@ -63,7 +66,7 @@ impl ImageStore {
         layout: Box<dyn Fn(&Digest) -> Blob + Send + Sync>,
     ) -> BoxFuture<'a, Result<RemoteImage, PullError>> {
         Box::pin(async move {
-            let (name, mut next) = (top.to_string(), top);
+            let (name, mut next, digest) = (top.to_string(), top.clone(), top);
             let malformed = |err| PullError::Manifest { reference: name.clone(), err };
             for _ in 0..INDEX_DEPTH_MAX {
                 let bytes = self.layout_document(&layout, &next).await?;
@@ -79,7 +82,16 @@ impl ImageStore {
                 let layers = layers_of(&manifest, &config).map_err(malformed)?;
                 let (json, store, holds) = (config.json, self.clone(), Mutex::default());
                 let (registry, layout, name) = (None, Some(layout), name.clone());
-                return Ok(RemoteImage { json, layers, store, registry, layout, name, holds });
+                return Ok(RemoteImage {
+                    digest,
+                    json,
+                    layers,
+                    store,
+                    registry,
+                    layout,
+                    name,
+                    holds,
+                });
             }
             Err(malformed(ManifestError::NotAnImage { media_type: "index of indexes".to_owned() }))
         })

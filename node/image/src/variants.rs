@@ -18,7 +18,7 @@ use shoal_model::spec::Platform;
 /// An index with more entries is not kept.
 pub(crate) const VARIANTS_MAX: usize = 256;
 /// Names the manifest that an attestation is about.
-const SUBJECT_ANNOTATION: &str = "vnd.docker.reference.digest";
+pub(crate) const SUBJECT_ANNOTATION: &str = "vnd.docker.reference.digest";
 
 /// A manifest or an index, byte for byte.
 #[derive(Debug, Clone)]

@@ -30,7 +30,7 @@ printf '%s\n' 'package docker' 'default allow := false' 'allow if input.local' '
 refused 'busybox:latest` is not allowed by policy' build .
 rm Dockerfile.rego
 refused 'frontend `other/frontend` is not built in' build --build-arg BUILDKIT_SYNTAX=other/frontend .
-refused 'Attestations are not supported' build --provenance=true .
+refused '`version=v0.2` is not supported' build --provenance=version=v0.2 .
 prints '*first (default)*' build --call targets .
 
 printf '%s\n' 'FROM --platform=$BUILDPLATFORM busybox' 'ARG TARGETARCH' 'RUN echo $TARGETARCH $(cat /proc/sys/kernel/random/uuid) >/for' >Dockerfile
@@ -63,6 +63,9 @@ prints "$once" within 'cat /once'
 docker rmi built localhost:5000/app@$digest; docker image prune -f; docker buildx prune -af
 build -t built --cache-from type=registry,ref=localhost:5000/cache .
 prints "$once" within 'cat /once'
+prints '!(*attestation*)' docker buildx imagetools inspect --raw localhost:5000/app
+build -t localhost:5000/attested --push --provenance=mode=max .
+prints '*pkg:docker/busybox@latest*' docker buildx imagetools inspect localhost:5000/attested --format '{{json .Provenance}}'
 
 steps 'RUN --security=insecure busybox mount -t tmpfs none /tmp' 'CMD true'
 refused 'security.insecure' build .

@@ -83,7 +83,7 @@ impl Export {
                     _,
                 )
                 | ("tar" | "store" | "oci-mediatypes" | "rewrite-timestamp", "true")
-                | ("push", "false")
+                | ("push" | "oci-artifact", "false")
                 | ("mode", "copy") => {}
                 _ => {
                     return Err(Status::unsupported(format!(
@@ -105,9 +105,13 @@ impl Export {
         Ok(export)
     }
 
+    pub(crate) fn takes_files(&self) -> bool {
+        matches!(self.kind, Kind::Tar | Kind::Local)
+    }
+
     /// A build makes one image for all of its outputs.
     pub(crate) fn form(exports: &[Self]) -> Result<Form> {
-        let mut images = exports.iter().filter(|one| !matches!(one.kind, Kind::Tar | Kind::Local));
+        let mut images = exports.iter().filter(|one| !one.takes_files());
         let form = images.next().map(|first| first.form.clone()).unwrap_or_default();
         if images.any(|other| other.form != form) {
             return Err(Status::unsupported(
@@ -132,7 +136,7 @@ pub(crate) async fn export(
     built: &Built,
 ) -> Result<Attributes> {
     let (image, platforms, mut response) =
-        (&built.image, built.platforms.as_slice(), Attributes::new());
+        (&built.image, built.files.as_slice(), Attributes::new());
     response.extend(built.cache.as_ref().map(|top| ("cache.manifest".to_owned(), top.to_string())));
     for (number, export) in Export::all(&job.order)?.iter().enumerate() {
         let title = match export.kind {

@@ -26,7 +26,9 @@ const SAME: [&str; 9] = [
     "cpusetmems",
 ];
 /// BuildKit's own options that this builder has nothing for.
-const REFUSED: [&str; 4] = ["attest:", "contextsubdir", "contextkey", "hostname"];
+const REFUSED: [&str; 3] = ["contextsubdir", "contextkey", "hostname"];
+/// buildx sends this unless its user says otherwise. What a user asks for starts with `type=`.
+const UNASKED_PROVENANCE: &str = "mode=min,inline-only=true";
 
 /// The contexts that come as definitions, by their names.
 pub(crate) type Inputs = BTreeMap<String, NamedContext>;
@@ -49,9 +51,9 @@ pub(crate) fn read(
     inputs: &Inputs,
 ) -> Result<(ContextSource, BuildOptions)> {
     let get = |key: &str| attributes.get(key).map(String::as_str);
-    if let Some((key, _)) = attributes.iter().find(|(key, value)| {
-        REFUSED.iter().any(|start| key.starts_with(start)) && !value.contains("disabled=true")
-    }) {
+    if let Some(key) =
+        attributes.keys().find(|key| REFUSED.iter().any(|start| key.starts_with(start)))
+    {
         return Err(Status::unsupported(format!("the build option `{key}` is not supported")));
     }
     let mut options = build_in::options(&params(attributes, order)?, &http::HeaderMap::new())?;
@@ -126,6 +128,8 @@ fn params(attributes: &Attributes, order: &Order) -> Result<Params> {
     pairs.extend(list(get("add-hosts")).map(|host| ("extrahosts", host.replacen('=', ":", 1))));
     pairs.extend(list(get("no-cache")).map(|stage| ("nocachefilter", stage.to_owned())));
     pairs.extend(order.entitlements.iter().map(|name| ("allow", name.clone())));
+    let asked = prefixed(attributes, "attest:").filter(|(_, text)| *text != UNASKED_PROVENANCE);
+    pairs.extend(asked.map(|(kind, text)| ("attest", format!("type={kind},{text}"))));
     Ok(Params::of(pairs))
 }
 

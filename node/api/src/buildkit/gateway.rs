@@ -20,10 +20,10 @@ const FILE_BYTES_MAX: u64 = 15 << 20;
 const GATEWAY_ABILITIES: &str = "solve.base solve.inlinereturn readfile statfile return returnmap importcaches \
     proto.refarray reference.output frontend.inputs frontend.caps gateway.solve.metadata gateway.solve.evaluate \
     gateway.evaluate";
-/// What the definitions in [`llb`] use, and what buildx asks about. Without `exporter.image.attestations` it adds none.
+/// What the definitions in [`llb`] use, and what buildx asks about.
 const LLB_ABILITIES: &str = "source.git source.git.fullurl source.git.subdir source.git.httpauth \
     source.git.knownsshhosts source.git.mountsshsock source.http file.base constraints platform meta.description \
-    exporter.multiple exporter.sourcedateepoch gc.freespacefilter";
+    exporter.image.attestations exporter.multiple exporter.sourcedateepoch gc.freespacefilter";
 
 pub(crate) async fn answer(api: &Api, method: &str, call: &mut Call) -> Result<()> {
     let request = call.input.one().await?;

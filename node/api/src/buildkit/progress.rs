@@ -112,11 +112,14 @@ impl Display {
     pub(crate) fn new(job: &Arc<Job>, file_name: String, text: String) -> Self {
         let instructions =
             Dockerfile::parse(&text).map(|file| file.instructions).unwrap_or_default();
+        let mut labels = labels(&instructions);
+        // The generator of an SBOM.
+        labels.insert(instructions.len() + 1, (0, "internal".to_owned()));
         Self {
             job: Arc::clone(job),
             file_name,
             text,
-            labels: labels(&instructions),
+            labels,
             open: BTreeMap::new(),
             platform: String::new(),
         }

@@ -32,6 +32,7 @@ pub(crate) fn complete(
     let exports = Export::all(&job.order)?;
     let names = Export::local_names(&exports);
     options.form = Export::form(&exports)?;
+    options.attest.has_files = exports.iter().any(Export::takes_files);
     options.unlisted = names.is_none();
     options.names = names.unwrap_or_default();
     options.client = session.map(|session| Arc::new(session) as _);

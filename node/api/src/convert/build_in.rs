@@ -9,7 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::HeaderMap;
 use serde_json::{Map, Value, json};
-use shoal_build::{BuildOptions, CacheExport, KeepContainers, LAYOUT_SCHEME, NamedContext};
+use shoal_build::{Attest, BuildOptions, CacheExport, KeepContainers, LAYOUT_SCHEME, NamedContext};
 use shoal_engine::HostConfig;
 use shoal_engine::image::RegistryAuth;
 use shoal_model::reference::registry_of_server;
@@ -54,6 +54,8 @@ pub(crate) fn options(params: &Params, headers: &HeaderMap) -> ApiResult<BuildOp
         labels: fields.labels("labels")?,
         platform: platforms.next(),
         more_platforms: platforms.collect(),
+        attest: Attest::parse(&params.all("attest"))
+            .map_err(|err| ApiError::field("attest", err))?,
         pull: params.flag("pull"),
         no_cache: params.flag("nocache"),
         no_cache_stages: params.all("nocachefilter").into_iter().map(str::to_owned).collect(),

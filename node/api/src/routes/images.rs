@@ -64,7 +64,7 @@ async fn by_name(
         }
         (Method::GET, Some((name, "get"))) => save(&api, &[name], &params).await,
         (Method::GET, Some((_, "attestations"))) => Err(ApiError::not_implemented(
-            "attestations are not kept on a node: ask the image's registry",
+            "attestations are not served here: use `save`, or ask the image's registry",
         )),
         (Method::POST, Some((name, "tag"))) => tag(&api, name, &params).await,
         (Method::POST, Some((name, "push"))) => {

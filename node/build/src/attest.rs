@@ -1,0 +1,239 @@
+//! What a build says about its result: SLSA provenance, and the SBOM of a generator. The generator is hostile.
+
+use crate::cache::now;
+use crate::error::{BuildError, Result, blocking, invalid};
+use crate::job::Job;
+use crate::materials::package_url;
+use crate::mounts::{Mount, MountKind, Mounted};
+use crate::options::{AttestFields, StepEvent};
+use crate::plan::is_proxy_arg;
+use crate::run::follow;
+use crate::sources::Source;
+use crate::stage::Stage;
+use crate::workspace::{private_dir, remove_container, set_access};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+use shoal_engine::ContainerConfig;
+use shoal_engine::image::tree::{Clash, Entry, Extractor, Kind, Root};
+use shoal_engine::image::{Algorithm, Attestation, Hasher, Image, Role};
+use shoal_model::Timestamp;
+use shoal_model::error::chain;
+use shoal_model::spec::Platform;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+const SLSA: &str = "https://slsa.dev/provenance/v1";
+/// It defines the parameters, which have BuildKit's names.
+const BUILD_TYPE: &str =
+    "https://github.com/moby/buildkit/blob/master/docs/attestations/slsa-definitions.md";
+const SPDX: &str = "https://spdx.dev/Document";
+const GENERATOR: &str = "docker/buildkit-syft-scanner:stable-1";
+/// A generator names its main file after the last part.
+const SCAN_SOURCE: &str = "/run/src/core/sbom";
+const SCAN_DESTINATION: &str = "/run/out";
+/// For all that a generator writes.
+const SBOM_BYTES_MAX: u64 = 32 << 20;
+const SBOM_FILES_MAX: usize = 64;
+
+/// What is known before the first step.
+pub(crate) struct Start {
+    time: Timestamp,
+    /// The Dockerfile's path, with the remote context that it is in.
+    source: Value,
+}
+
+impl Start {
+    pub(crate) fn of(job: &Job<'_>) -> Self {
+        let context = job.options.attest.materials.take().pop();
+        let mut source =
+            context.filter(|_| job.options.dockerfile_directory.is_none()).unwrap_or_default();
+        source["path"] = json!(job.context.dockerfile_name);
+        Self { time: now(), source }
+    }
+}
+
+/// The attestations that the client wants for the job's present platform.
+pub(crate) async fn attest(
+    job: &Job<'_>,
+    stage: &Stage,
+    start: &Start,
+) -> Result<Vec<Attestation>> {
+    let (wanted, mut all) = (&job.options.attest, Vec::new());
+    if let Some(fields) = &wanted.sbom {
+        let generator = fields.get("generator").map_or(GENERATOR, String::as_str);
+        all = Box::pin(scan(job, stage, generator, fields)).await.map_err(|err| match err {
+            BuildError::Cancelled => err,
+            _ => invalid(format!("the SBOM generator `{generator}` failed: {}", chain(&err))),
+        })?;
+    }
+    all.extend(wanted.provenance.as_ref().map(|fields| provenance(job, fields, start)));
+    let platform = stage.platform.clone().unwrap_or_else(|| stage.base.platform());
+    for one in &mut all {
+        one.names = job.options.names.iter().map(|name| package_url(name, &platform)).collect();
+    }
+    Ok(all)
+}
+
+fn provenance(job: &Job<'_>, fields: &AttestFields, start: &Start) -> Attestation {
+    let get = |key: &str| fields.get(key).map_or("", String::as_str);
+    let (options, mut args, mut metadata) = (&job.options, json!({}), json!({}));
+    if let Some(target) = &options.target {
+        args["target"] = json!(target);
+    }
+    if options.no_cache || !options.no_cache_stages.is_empty() {
+        let stages = if options.no_cache { &[][..] } else { &options.no_cache_stages[..] };
+        args["no-cache"] = json!(stages.join(","));
+    }
+    if job.plan.epoch.is_none() {
+        metadata = json!({ "startedOn": start.time.rfc3339(), "finishedOn": now().rfc3339() });
+    }
+    if get("mode") == "max" {
+        // The address of a proxy may hold a password, and clients add it unasked.
+        for (name, value) in options.args.iter().filter(|(name, _)| !is_proxy_arg(name)) {
+            args[format!("build-arg:{name}")] = json!(value);
+        }
+        for (name, value) in &options.labels {
+            args[format!("label:{name}")] = json!(value);
+        }
+        let (name, data) = (&job.context.dockerfile_name, STANDARD.encode(&job.context.dockerfile));
+        metadata["buildkit_metadata"]["source"]["infos"] =
+            json!([{ "filename": name, "language": "Dockerfile", "data": data }]);
+    }
+    let request = json!({ "frontend": "dockerfile.v0", "args": args });
+    let definition = json!({
+        "buildType": BUILD_TYPE,
+        "externalParameters": { "configSource": start.source, "request": request },
+        "internalParameters": { "builderPlatform": Platform::of_this_binary().to_string() },
+        "resolvedDependencies": options.attest.materials.take(),
+    });
+    let details = json!({ "builder": { "id": get("builder-id") }, "metadata": metadata });
+    Attestation {
+        file: (get("inline-only") != "true").then(|| "provenance.json".to_owned()),
+        names: Vec::new(),
+        kind: SLSA,
+        predicate: json!({ "buildDefinition": definition, "runDetails": details }).to_string(),
+    }
+}
+
+/// Runs a generator by BuildKit's protocol, as a step after the Dockerfile's last.
+async fn scan(
+    job: &Job<'_>,
+    stage: &Stage,
+    generator: &str,
+    fields: &AttestFields,
+) -> Result<Vec<Attestation>> {
+    let step = job.plan.instructions.len() + 1;
+    let instruction = format!("generating sbom using {generator}");
+    job.tell(step, StepEvent::Started { of: step, instruction }).await?;
+    let scanner = Stage { step, ..Stage::on(job.image(generator, None, step).await?) };
+    let mut config = ContainerConfig {
+        image: scanner.base.id.to_string(),
+        host: job.options.host.clone(),
+        ..ContainerConfig::default()
+    };
+    "json-file".clone_into(&mut config.host.log.driver);
+    let mut variables = fields.clone();
+    variables.remove("generator");
+    variables.insert("SOURCE".to_owned(), SCAN_SOURCE.to_owned());
+    variables.insert("DESTINATION".to_owned(), SCAN_DESTINATION.to_owned());
+    config.env =
+        variables.iter().map(|(name, value)| format!("BUILDKIT_SCAN_{name}={value}")).collect();
+    let root = Arc::new(job.engine.mount_image(&stage.files, None).await?);
+    let source = Source { root, path: "/".into(), name: "source".into(), unpack: false };
+    let mount = |kind, target: &str, writable| Mount {
+        kind,
+        target: target.to_owned(),
+        writable,
+        owner: (0, 0),
+        mode: 0,
+    };
+    let mounts = vec![
+        mount(MountKind::Bind(source), SCAN_SOURCE, false),
+        mount(MountKind::Tmpfs { bytes: 0 }, "/tmp", true),
+    ];
+    let _mounted = Mounted::prepare(job, mounts, &mut config.host).await?;
+    let scratch = job.workspace.scratch().await?;
+    let (out, dir) = (scratch.0.join("out"), scratch.0.join("out"));
+    let make = move || private_dir(&dir).and_then(|()| set_access(&dir, (0, 0), 0o777));
+    blocking("create a temporary directory", make).await?;
+    config.host.binds.push(format!("{}:{SCAN_DESTINATION}:rw", out.display()));
+    let note = job.workspace.container_note().await?;
+    let name = note.0.file_name().map(|name| name.display().to_string());
+    let id = job.engine.create(name, config).await?.id;
+    let outcome = follow(job, &scanner, id).await;
+    if let Err(err) = remove_container(job.engine, &id.to_string()).await {
+        // The note stays for the next daemon.
+        std::mem::forget(note);
+        return outcome.and(Err(err));
+    }
+    outcome?;
+    let all = blocking("read its statements", move || read_statements(&out)).await?;
+    job.tell(step, StepEvent::Finished(stage.files.id.clone())).await?;
+    Ok(all)
+}
+
+fn read_statements(dir: &Path) -> io::Result<Vec<Attestation>> {
+    let (root, mut all, mut room) = (Root::open(dir)?, Vec::new(), SBOM_BYTES_MAX);
+    let mut names = root.top()?.names()?;
+    if !(1..=SBOM_FILES_MAX).contains(&names.len()) {
+        return Err(io::Error::other(format!("expected 1 to {SBOM_FILES_MAX} files")));
+    }
+    // Readers take the first for the main one.
+    names.sort_by_key(|name| name.as_slice() != b"sbom.spdx.json");
+    for name in names {
+        let name = String::from_utf8_lossy(&name).into_owned();
+        let bytes = root.read(Path::new(&name), room + 1)?.unwrap_or_default();
+        let too_large = || io::Error::other(format!("they have more than {SBOM_BYTES_MAX} bytes"));
+        room = room.checked_sub(bytes.len() as u64).ok_or_else(too_large)?;
+        let statement: Value = serde_json::from_slice(&bytes).unwrap_or_default();
+        if statement["predicateType"] != SPDX || !statement["predicate"].is_object() {
+            return Err(io::Error::other(format!("`{name}` is no in-toto statement of {SPDX}")));
+        }
+        let predicate = statement["predicate"].to_string();
+        all.push(Attestation { file: Some(name), names: Vec::new(), kind: SPDX, predicate });
+    }
+    Ok(all)
+}
+
+/// The files of `image`, and at their top the statements about them.
+pub(crate) async fn with_statements(
+    job: &Job<'_>,
+    image: &Image,
+    all: &[Attestation],
+) -> Result<Image> {
+    if !job.options.attest.has_files || all.iter().all(|one| one.file.is_none()) {
+        return Ok(image.clone());
+    }
+    let scratch = job.workspace.scratch().await?;
+    let root = job.engine.mount_image(image, Some(&scratch.0)).await?;
+    let (all, time) = (all.to_vec(), now().0 / 1_000_000_000);
+    blocking("write the attestations", move || write_statements(&root, &all, time)).await?;
+    let changes = job.engine.changes_in(&scratch.0.join("upper"), image).await?;
+    job.create(image.machine(), &image.layers, Some(changes), Role::Step).await
+}
+
+fn write_statements(root: &Root, all: &[Attestation], time: i64) -> io::Result<()> {
+    let mut subjects = Vec::new();
+    root.top()?.walk(&mut |path, node| {
+        if node.is_file() {
+            let mut hasher = Hasher::new(Algorithm::Sha256);
+            io::copy(&mut node.open()?, &mut hasher)?;
+            subjects.push((String::from_utf8_lossy(path).into_owned(), hasher.finish()));
+        }
+        Ok(true)
+    })?;
+    let mut extractor = Extractor::new(root, Path::new("/"), Clash::Refuse);
+    for one in all {
+        let Some(name) = &one.file else { continue };
+        if root.node(Path::new(name)).is_ok() {
+            return Err(io::Error::other(format!("the result has a file `{name}`: rename it")));
+        }
+        let (text, entry) =
+            (one.statement(&subjects), Entry::new(name.as_str(), Kind::File, 0o644));
+        let entry = Entry { size: text.len() as u64, mtime: (time, 0), ..entry };
+        extractor.put(entry, &mut text.as_bytes())?;
+    }
+    extractor.finish()
+}
