@@ -40,7 +40,7 @@ pub(crate) struct BuildArgs {
     /// Secret for RUN --mount=type=secret: id=ID[,src=FILE|,env=NAME]
     #[arg(long)]
     pub(crate) secret: Vec<String>,
-    /// Agent for RUN --mount=type=ssh: default or ID[=SOCKET]
+    /// Agent or keys for RUN --mount=type=ssh: default or ID[=SOCKET|KEY[,KEY]]
     #[arg(long)]
     pub(crate) ssh: Vec<String>,
     /// What a name in FROM or --from stands for: NAME=DIRECTORY, NAME=URL, NAME=docker-image://IMAGE or NAME=oci-layout://PATH
@@ -113,7 +113,7 @@ pub(crate) struct BuildArgs {
     #[arg(short, long)]
     pub(crate) quiet: bool,
     /// Kind of output; auto is tty on a terminal, and otherwise the lines of Docker's classic builder
-    #[arg(long, env = "BUILDKIT_PROGRESS", value_parser = ["auto", "plain", "tty", "quiet", "none"])]
+    #[arg(long, env = "BUILDKIT_PROGRESS", value_parser = ["auto", "plain", "tty", "rawjson", "quiet", "none"])]
     pub(crate) progress: Option<String>,
     /// Write the image ID to a file
     #[arg(long)]

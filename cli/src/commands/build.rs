@@ -51,6 +51,7 @@ pub(crate) async fn build(client: &Client, args: &BuildArgs) -> Result<()> {
     let following = match style {
         "plain" => show_steps(call, false).boxed(),
         "tty" => show_steps(call, true).boxed(),
+        "rawjson" => show_raw(call).boxed(),
         "auto" if io::stdout().is_terminal() && io::stderr().is_terminal() => {
             show_steps(call, true).boxed()
         }
@@ -149,6 +150,20 @@ async fn show_steps(call: Call, redraws: bool) -> Result<Value> {
     };
     eprint!("{}", steps.end(start.elapsed()));
     ended.inspect(|result| eprintln!("\nSuccessfully built {}", text(&result["ID"])))
+}
+
+/// Like [`show_steps`], with one line of BuildKit's JSON for each update.
+async fn show_raw(call: Call) -> Result<Value> {
+    let mut messages = call.query(&json!({"rawjson": true})).json_lines::<Value>().await?;
+    let mut result = Value::Null;
+    while let Some(said) = messages.next().await {
+        let said = said.and_then(unless_error)?;
+        if let Some(update) = said.get("rawjson") {
+            eprintln!("{update}");
+        }
+        result = said.get("aux").cloned().unwrap_or(result);
+    }
+    Ok(result)
 }
 
 fn query(client: &Client, args: &BuildArgs) -> Result<Value> {

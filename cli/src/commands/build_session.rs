@@ -16,6 +16,9 @@ use shoal_engine::image::tree::Root;
 use std::io;
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::process::{Child, Command};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -26,9 +29,14 @@ pub(crate) struct Session {
     pub(crate) cache_to: Vec<String>,
     serving: Option<AbortOnDropHandle<()>>,
     outputs: Vec<(Place, mpsc::Sender<io::Result<Bytes>>, Chunks)>,
+    /// Each ends its agent when it is dropped.
+    keepers: Vec<Child>,
 }
 
 const LAYOUT_SCHEME: &str = "oci-layout://";
+/// Loads keys into a new agent, and ends it when standard input closes, however this process ends.
+const KEEPER: &str = r#"trap 'kill $SSH_AGENT_PID' EXIT; trap exit HUP INT PIPE TERM
+for key; do ssh-add -q - <"$key" || exit; done; echo "$SSH_AUTH_SOCK"; read -r line"#;
 
 enum Place {
     Directory(PathBuf),
@@ -39,7 +47,11 @@ enum Place {
 impl Session {
     pub(crate) async fn open(client: &Client, args: &BuildArgs) -> Result<Self> {
         let (mut offer, mut query, mut outputs) = (SessionOffer::default(), json!({}), Vec::new());
-        offer.agents = parse::each(&args.ssh, agent)?.into_iter().flatten().collect();
+        let mut keepers = Vec::new();
+        for text in &args.ssh {
+            let (id, socket) = agent(text, &mut keepers).await?;
+            offer.agents.insert(id, socket);
+        }
         for (number, text) in args.build_context.iter().enumerate() {
             let (name, place) = named_context(text, number, &mut offer)?;
             query["contexts"][name] = place.into();
@@ -63,13 +75,13 @@ impl Session {
         query["outputs"] = listed.into();
         let directories = offer.uploads.len() + offer.readable.len() + offer.writable.len();
         if offer.agents.is_empty() && directories == 0 && outputs.is_empty() {
-            return Ok(Self { query, cache_to, serving: None, outputs });
+            return Ok(Self { query, cache_to, serving: None, outputs, keepers });
         }
         let id = SessionOffer::new_id();
         let connection = client.post(&["session"]).session(&id).await?;
         query["session"] = id.into();
         let serving = Some(AbortOnDropHandle::new(tokio::spawn(offer.serve(connection))));
-        Ok(Self { query, cache_to, serving, outputs })
+        Ok(Self { query, cache_to, serving, outputs, keepers })
     }
 
     /// Whether standard output carries an archive.
@@ -79,7 +91,7 @@ impl Session {
 
     /// Writes the outputs while the build runs.
     pub(crate) async fn during(self, build: BoxFuture<'_, Result<Value>>) -> Result<Value> {
-        let Self { serving, outputs, .. } = self;
+        let Self { serving, outputs, keepers: _keepers, .. } = self;
         if outputs.is_empty() {
             return build.await;
         }
@@ -126,14 +138,27 @@ impl Place {
     }
 }
 
-/// The id and the socket of `--ssh`.
-fn agent(text: &str) -> Result<(String, PathBuf)> {
+/// The id and the socket of `--ssh`. Keys get an agent of their own.
+async fn agent(text: &str, keepers: &mut Vec<Child>) -> Result<(String, PathBuf)> {
     let (id, socket) = match text.split_once('=') {
+        Some((id, keys)) if keys.split(',').all(|key| Path::new(key).is_file()) => {
+            let mut command = Command::new("ssh-agent");
+            command.args(["sh", "-c", KEEPER, "sh"]).args(keys.split(','));
+            let started = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+            let mut keeper = started.map_err(CliError::io("run `ssh-agent` for --ssh"))?;
+            let mut socket = String::new();
+            if let Some(output) = keeper.stdout.take() {
+                let read = BufReader::new(output).read_line(&mut socket).await;
+                read.map_err(CliError::io("read from `ssh-agent`"))?;
+            }
+            keepers.push(keeper);
+            (id, PathBuf::from(socket.trim_end()))
+        }
         Some((id, socket)) => (id, socket.into()),
         None => (text, PathBuf::from(std::env::var_os("SSH_AUTH_SOCK").unwrap_or_default())),
     };
     if !socket.metadata().is_ok_and(|found| found.file_type().is_socket()) {
-        let way_out = "expected the socket of an agent, after `=` or in SSH_AUTH_SOCK; load keys with ssh-add";
+        let way_out = "expected private keys or the socket of an agent after `=`, or a socket in SSH_AUTH_SOCK";
         return Err(parse::invalid("--ssh", text, way_out));
     }
     Ok((id.to_owned(), socket))

@@ -39,6 +39,8 @@ fn root_progress_comes_in_each_style() {
         has '=> CACHED [2/2] RUN echo one' build --progress tty
         has '[+] Building' script -qec "$0 build ." /dev/null
         is '' build --progress none
+        has '"cached":true' build --progress rawjson
+        steps 'RUN echo raw'; has "\"data\":\"$(echo raw | base64)" build --progress rawjson
         steps 'RUN echo why; false'; fails '  | why' build --progress tty
     "#,
     );

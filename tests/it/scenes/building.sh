@@ -43,6 +43,7 @@ secrets_and_agents() {
     printf '%s\n' 'FROM scratch' 'COPY tools /' 'RUN --mount=type=ssh,required ["/usr/bin/ssh-add", "-l"]' >Dockerfile
     refused 'ssh `default` was not found' build .
     prints '*the-key (ED25519)*' eval 'build --ssh default=../agent . 2>&1'
+    prints '*256 SHA256:*(ED25519)*' eval 'build --no-cache --ssh default=../key . 2>&1'
     rm -r tools
 }
 

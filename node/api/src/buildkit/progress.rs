@@ -2,7 +2,7 @@
 
 use super::grpc::{Result, Status, code};
 use super::job::Job;
-use super::proto::{Encoded, message};
+use super::proto::{Encoded, Message, message};
 use crate::error::chain;
 use crate::time::now;
 use base64::Engine as _;
@@ -15,6 +15,7 @@ use shoal_engine::image::{self, LayerState, sha256};
 use shoal_model::Timestamp;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// As in BuildKit. The error of a failed command still has the end of its output.
 const OUTPUT_BYTES_MAX: usize = 2 << 20;
@@ -220,6 +221,47 @@ impl Display {
         let more = rest.take_while(|text| text.trim_end().ends_with('\\')).count();
         (line + more).min(self.text.lines().count()).max(line)
     }
+}
+
+/// An update as `--progress rawjson` prints it.
+pub(crate) fn raw_json(update: &Encoded) -> Result<Value> {
+    // Lists and fields are in the order of their numbers. This daemon sends no `-`.
+    const LISTS: [(&str, &str); 4] = [
+        ("vertexes", "digest - name cached started completed error"),
+        ("statuses", "id vertex name current total timestamp started completed"),
+        ("logs", "vertex timestamp stream data"),
+        ("warnings", "vertex level short - url"),
+    ];
+    let (update, mut all) = (Message::parse(bytes::Bytes::copy_from_slice(&update.0))?, json!({}));
+    for (number, (list, fields)) in (1..).zip(LISTS) {
+        let mut rows = Vec::new();
+        for item in update.messages(number)? {
+            let mut row = json!({});
+            for (field, name) in (1..).zip(fields.split(' ')) {
+                let value = match name {
+                    _ if !item.has(field) && item.number(field) == 0 && name != "current" => {
+                        continue;
+                    }
+                    "cached" => json!(item.flag(field)),
+                    "current" | "total" | "stream" | "level" => json!(item.number(field)),
+                    "data" | "short" => json!(STANDARD.encode(item.bytes(field))),
+                    "started" | "completed" | "timestamp" => {
+                        let time = item.message(field)?;
+                        let since = Duration::from_secs(time.number(1))
+                            + Duration::from_nanos(time.number(2));
+                        json!(Timestamp::from_unix(since).rfc3339())
+                    }
+                    _ => json!(item.text(field)),
+                };
+                row[name] = value;
+            }
+            rows.push(row);
+        }
+        if !rows.is_empty() {
+            all[list] = rows.into();
+        }
+    }
+    Ok(all)
 }
 
 pub(crate) fn ranges((first, last): (usize, usize)) -> Value {

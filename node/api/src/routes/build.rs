@@ -3,6 +3,8 @@
 use crate::buildkit::export::export;
 use crate::buildkit::grpc::Status;
 use crate::buildkit::job::{Job, Order};
+use crate::buildkit::progress::raw_json;
+use crate::buildkit::proto::Encoded;
 use crate::buildkit::session::Session;
 use crate::buildkit::solve;
 use crate::buildkit::table::{ARRIVAL_MAX, random_id};
@@ -78,8 +80,8 @@ async fn build(State(api): State<Api>, params: Params, request: Request) -> ApiR
         receiving = std::future::ready(Ok(receiving.await?)).boxed();
     }
     let work = Work { api, job, session };
-    let (steps, work) = if params.get("version") == Some("2") {
-        work.traced(receiving)?
+    let (steps, work) = if params.get("version") == Some("2") || params.flag("rawjson") {
+        work.traced(receiving, params.flag("rawjson"))?
     } else {
         let mut preparing =
             receiving.and_then(|(context, options)| Build::new(context, options)).boxed();
@@ -188,11 +190,18 @@ impl Work {
         (steps.map(lines).flat_map(stream::iter).boxed(), work)
     }
 
-    /// Version 2: the progress is BuildKit's.
-    fn traced(self, receiving: Later<(Context, BuildOptions)>) -> ApiResult<Running> {
+    /// Version 2: the progress is BuildKit's. With `is_json`, our own client gets it decoded.
+    fn traced(
+        self,
+        receiving: Later<(Context, BuildOptions)>,
+        is_json: bool,
+    ) -> ApiResult<Running> {
         let Self { api, job, session } = self;
         api.buildkit.jobs.insert(&job.id, Arc::clone(&job))?;
-        let trace = |update| json!({ "id": "moby.buildkit.trace", "aux": STANDARD.encode(update) });
+        let trace = move |update: Encoded| match is_json {
+            true => json!({ "rawjson": raw_json(&update).unwrap_or_default() }),
+            false => json!({ "id": "moby.buildkit.trace", "aux": STANDARD.encode(update) }),
+        };
         let steps = job.updates().map(trace).boxed();
         let work = tokio::spawn(async move {
             let outcome = async {
