@@ -24,6 +24,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+const SBOM_MEMORY_BYTES_MAX: u64 = 256 << 20;
 const SLSA: &str = "https://slsa.dev/provenance/v1";
 /// It defines the parameters, which have BuildKit's names.
 const BUILD_TYPE: &str =
@@ -187,14 +188,36 @@ fn read_statements(dir: &Path) -> io::Result<Vec<Attestation>> {
         let bytes = root.read(Path::new(&name), room + 1)?.unwrap_or_default();
         let too_large = || io::Error::other(format!("they have more than {SBOM_BYTES_MAX} bytes"));
         room = room.checked_sub(bytes.len() as u64).ok_or_else(too_large)?;
-        let statement: Value = serde_json::from_slice(&bytes).unwrap_or_default();
-        if statement["predicateType"] != SPDX || !statement["predicate"].is_object() {
-            return Err(io::Error::other(format!("`{name}` is no in-toto statement of {SPDX}")));
-        }
-        let predicate = statement["predicate"].to_string();
+        let predicate = predicate_of(&name, &bytes)?;
+        // Numbers can grow when they are written again.
+        let growth = predicate.len().saturating_sub(bytes.len());
+        room = room.checked_sub(growth as u64).ok_or_else(too_large)?;
         all.push(Attestation { file: Some(name), names: Vec::new(), kind: SPDX, predicate });
     }
     Ok(all)
+}
+
+fn predicate_of(name: &str, bytes: &[u8]) -> io::Result<String> {
+    let refuse = |why: &str| Err(io::Error::other(format!("`{}` {why}", name.escape_debug())));
+    // The name ends up in the user's directory.
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+    if !name.ends_with(".spdx.json") || name.starts_with('.') || !name.chars().all(is_plain) {
+        return refuse("is no name for an SBOM: expected NAME.spdx.json");
+    }
+    // What each of these takes in memory once it is parsed, roughly.
+    let cost = |byte: &u8| match byte {
+        b'{' => 640,
+        b'[' | b',' => 128,
+        _ => 1,
+    };
+    if bytes.iter().map(cost).sum::<u64>() > SBOM_MEMORY_BYTES_MAX {
+        return refuse("has too many values");
+    }
+    let statement: Value = serde_json::from_slice(bytes).unwrap_or_default();
+    if statement["predicateType"] != SPDX || !statement["predicate"].is_object() {
+        return refuse(&format!("is no in-toto statement of {SPDX}"));
+    }
+    Ok(statement["predicate"].to_string())
 }
 
 /// The files of `image`, and at their top the statements about them.
@@ -236,4 +259,21 @@ fn write_statements(root: &Root, all: &[Attestation], time: i64) -> io::Result<(
         extractor.put(entry, &mut text.as_bytes())?;
     }
     extractor.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{SPDX, predicate_of};
+
+    #[test]
+    fn a_generator_chooses_neither_any_name_nor_the_daemons_memory() {
+        let with =
+            |list: &str| format!(r#"{{"predicateType":"{SPDX}","predicate":{{"a":[{list}0]}}}}"#);
+        assert_eq!(predicate_of("sbom.spdx.json", with("").as_bytes()).unwrap(), r#"{"a":[0]}"#);
+        for name in [".envrc", "build.sh", ".wh.a.spdx.json", "$(x).spdx.json"] {
+            assert!(predicate_of(name, with("").as_bytes()).is_err(), "{name}");
+        }
+        let bomb = with(&r#"{"":0},"#.repeat(500_000));
+        assert!(predicate_of("sbom.spdx.json", bomb.as_bytes()).is_err());
+    }
 }
