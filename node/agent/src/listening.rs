@@ -6,7 +6,10 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// The kernel's tables of sockets, each with the state of one that waits for peers (proc_net(5)).
-const TABLES: [(&str, &str); 4] = [("tcp", "0A"), ("tcp6", "0A"), ("udp", "07"), ("udp6", "07")];
+const TABLES: [(&str, &str); 4] = [("tcp", "0A"), ("tcp6", "0A"), ("udp", UDP), ("udp6", UDP)];
+const UDP: &str = "07";
+/// A UDP socket from this port on is taken for a client's, such as a resolver's.
+const EPHEMERAL_PORT_MIN: u16 = 32_768;
 /// Listeners come first in a table, and a container chooses how long the rest is.
 const TABLE_BYTES_MAX: u64 = 16 << 10;
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
@@ -38,20 +41,24 @@ fn is_deaf(pid: u32) -> bool {
 /// Loopback does not count: no client reaches it, and the container's resolver is there.
 fn has_listener(table: &str, state: &str) -> bool {
     table.lines().any(|line| match line.split_whitespace().take(4).collect::<Vec<_>>()[..] {
-        [_, local, _, own] if own == state => address(local).is_some_and(|ip| !ip.is_loopback()),
+        [_, local, _, own] if own == state => address(local).is_some_and(|(ip, port)| {
+            !ip.is_loopback() && (state != UDP || port < EPHEMERAL_PORT_MIN)
+        }),
         _ => false,
     })
 }
 
 /// The tables write an address as words of 32 bits in the machine's byte order.
-fn address(socket: &str) -> Option<IpAddr> {
-    let bytes = hex::decode(socket.split_once(':')?.0).ok()?;
+fn address(socket: &str) -> Option<(IpAddr, u16)> {
+    let (ip, port) = socket.split_once(':')?;
+    let bytes = hex::decode(ip).ok()?;
     let words = bytes.as_chunks().0.iter();
     let octets: Vec<_> = words.flat_map(|word| u32::from_be_bytes(*word).to_ne_bytes()).collect();
-    match <[u8; 4]>::try_from(octets) {
-        Ok(octets) => Some(Ipv4Addr::from(octets).into()),
-        Err(octets) => Some(Ipv6Addr::from(<[u8; 16]>::try_from(octets).ok()?).to_canonical()),
-    }
+    let ip = match <[u8; 4]>::try_from(octets) {
+        Ok(octets) => Ipv4Addr::from(octets).into(),
+        Err(octets) => Ipv6Addr::from(<[u8; 16]>::try_from(octets).ok()?).to_canonical(),
+    };
+    Some((ip, u16::from_str_radix(port, 16).ok()?))
 }
 
 #[cfg(all(test, target_endian = "little"))]
@@ -72,5 +79,7 @@ mod tests {
             let table = format!("sl local_address rem_address st\n 0: {local}:1F90 0:0 {state} 0");
             assert_eq!(has_listener(&table, "0A"), counts, "{local} {state}");
         }
+        assert!(has_listener("0: 00000000:0035 0:0 07", super::UDP));
+        assert!(!has_listener("0: 00000000:C350 0:0 07", super::UDP));
     }
 }
