@@ -17,7 +17,7 @@ fn root_an_external_authority_signs_for_a_root_whose_key_the_managers_lack() {
         let script = r#"
             docker swarm init
             join() { shoal -H unix://$worker join --token $(shoal join-token -q worker) $(docker info -f '{{.Swarm.NodeAddr}}'); }
-            openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 800 -subj /CN=company -keyout root.key -out root.pem
+            openssl req -x509 -newkey rsa:3072 -nodes -days 800 -subj /CN=company -keyout root.key -out root.pem
             certificate signer root
             (docker swarm ca; cat root.pem) >callers.pem
             echo '{"signing": {"default": {"expiry": "24h", "usages": ["signing", "server auth"]}, "profiles":
@@ -53,6 +53,40 @@ fn root_an_external_authority_signs_for_a_root_whose_key_the_managers_lack() {
             docker swarm leave --force; down
         "#;
         play_on(test, &format!("worker={}{START}{script}", worker.display())).await;
+    });
+}
+
+#[test]
+fn root_a_root_of_the_users_has_any_usual_kind_of_key() {
+    with_hosts(1, 1, &[], async |test| {
+        let [worker, beside] =
+            ["worker1", "manager1"].map(|name| test.cluster().host(name).unwrap().socket());
+        let script = r#"
+            docker swarm init
+            join() { shoal -H unix://$1 join --token $2 $(docker info -f '{{.Swarm.NodeAddr}}'); }
+            first=$(shoal join-token -q worker)
+            openssl genrsa -traditional -out rsa.key 2048
+            openssl genrsa -out weak.key 1024
+            openssl ecparam -name secp384r1 -genkey -out p384.key
+            for key in rsa weak p384; do openssl req -x509 -key $key.key -days 800 -subj /CN=$key -out $key.pem; done
+            rotate() { shoal swarm ca --rotate --ca-cert $1.pem --ca-key $2.key; }
+            refused 'RSA of 2048' rotate weak weak
+            refused 'would not accept' rotate rsa p384
+            rotate rsa rsa
+            openssl verify -CAfile rsa.pem /var/lib/*/certs/node.crt
+            join $worker $(shoal join-token -q worker)
+            rotate p384 p384
+            openssl verify -CAfile p384.pem /var/lib/*/certs/node.crt
+            soon is 'Ready Ready' eval 'docker node ls --format {{.Status}} | xargs'
+
+            # A daemon on the same machine can't have the port. A token for another root is the worse of the two faults.
+            refused 'remote CA does not match fingerprint' join $beside $first
+            refused 'failed to open the control port' join $beside $(shoal join-token -q worker)
+            is 2 eval 'docker node ls -q | wc -l'
+            docker swarm leave --force; down
+        "#;
+        let sockets = format!("worker={} beside={}", worker.display(), beside.display());
+        play_on(test, &[sockets.as_str(), START, script].concat()).await;
     });
 }
 

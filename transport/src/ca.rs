@@ -1,10 +1,11 @@
 //! The certificate authority of a cluster: pure cryptography, no store, no clock.
 //!
-//! Keys are ECDSA P-256. A node certificate identifies the node: common name = node id, organisational unit = role,
+//! A node certificate identifies the node: common name = node id, organisational unit = role,
 //! organisation = cluster id. Everything in a signing request except its key is ignored: the issuer sets the subject.
 
+use crate::root_key::RootKey;
 pub use crate::x509::sha256;
-use crate::x509::{self, KeyPair, PublicKey, SIGNATURE_ALGORITHM, X509Error};
+use crate::x509::{self, KeyPair, PublicKey, X509Error};
 use der::asn1::{OctetString, UtcTime};
 use der::oid::AssociatedOid;
 use der::oid::db::rfc4519::{CN, O, OU};
@@ -131,7 +132,7 @@ impl Authority {
     pub fn generate(cluster_id: ClusterId, now: Timestamp) -> Result<RootCa, CaError> {
         let key = KeyPair::generate().map_err(CaError::MakeKey)?;
         let key_der = Redacted(key.pkcs8_der.clone());
-        let certificate_der = root_certificate(key, cluster_id, now).map_err(CaError::MakeRoot)?;
+        let certificate_der = root_certificate(&key, cluster_id, now).map_err(CaError::MakeRoot)?;
         Ok(RootCa { certificate_der, key_der })
     }
 
@@ -140,10 +141,12 @@ impl Authority {
     /// # Errors
     /// [`CaError::ReadRoot`].
     pub fn load(root: &RootCa) -> Result<Self, CaError> {
-        let key = KeyPair::from_pkcs8_der(&root.key_der.0).map_err(CaError::ReadRoot)?;
+        let key = RootKey::from_pkcs8_der(&root.key_der.0).map_err(CaError::ReadRoot)?;
         let certificate = Certificate::from_der(&root.certificate_der)
             .map_err(|err| CaError::ReadRoot(err.into()))?;
-        let issuer = Issuer { name: certificate.tbs_certificate.subject, key };
+        let own = certificate.tbs_certificate;
+        let identifier = own.get::<SubjectKeyIdentifier>().ok().flatten().map(|(_, it)| it.0);
+        let issuer = Issuer { name: own.subject, key, identifier };
         Ok(Self { certificate_der: root.certificate_der.clone(), issuer })
     }
 
@@ -176,7 +179,7 @@ impl Authority {
 }
 
 fn root_certificate(
-    key: KeyPair,
+    key: &KeyPair,
     cluster_id: ClusterId,
     now: Timestamp,
 ) -> Result<Vec<u8>, X509Error> {
@@ -185,8 +188,9 @@ fn root_certificate(
         critical(&BasicConstraints { ca: true, path_len_constraint: Some(0) })?,
         critical(&KeyUsage(KeyUsages::KeyCertSign | KeyUsages::CRLSign))?,
     ];
-    let issuer = Issuer { name: name.clone(), key };
-    issuer.sign(name, &issuer.key.public, period(now, ROOT_VALIDITY)?, extensions)
+    let signer = RootKey::from_pkcs8_der(&key.pkcs8_der)?;
+    let issuer = Issuer { name: name.clone(), key: signer, identifier: None };
+    issuer.sign(name, &key.public, period(now, ROOT_VALIDITY)?, extensions)
 }
 
 fn node_certificate(
@@ -200,19 +204,24 @@ fn node_certificate(
         (OU, subject.role.as_str()),
         (O, &subject.cluster_id.to_string()),
     ])?;
-    let key_identifier = Some(key_identifier(&issuer.key.public)?);
-    let extensions = vec![
+    let mut extensions = vec![
         critical(&BasicConstraints { ca: false, path_len_constraint: None })?,
         critical(&KeyUsage(KeyUsages::DigitalSignature.into()))?,
         extension(&ExtendedKeyUsage(vec![ID_KP_SERVER_AUTH, ID_KP_CLIENT_AUTH]))?,
-        extension(&AuthorityKeyIdentifier { key_identifier, ..Default::default() })?,
     ];
+    if issuer.identifier.is_some() {
+        let key_identifier = issuer.identifier.clone();
+        extensions
+            .push(extension(&AuthorityKeyIdentifier { key_identifier, ..Default::default() })?);
+    }
     issuer.sign(name, key, period, extensions)
 }
 
 struct Issuer {
     name: Name,
-    key: KeyPair,
+    key: RootKey,
+    /// As in the root's certificate: OpenSSL finds an issuer by it.
+    identifier: Option<OctetString>,
 }
 
 impl Issuer {
@@ -231,7 +240,7 @@ impl Issuer {
         let tbs_certificate = TbsCertificate {
             version: Version::V3,
             serial_number: SerialNumber::new(&serial)?,
-            signature: SIGNATURE_ALGORITHM,
+            signature: self.key.algorithm(),
             issuer: self.name.clone(),
             validity,
             subject,
@@ -240,8 +249,8 @@ impl Issuer {
             subject_unique_id: None,
             extensions: Some(extensions),
         };
-        let signature = self.key.sign(&tbs_certificate)?;
-        let signature_algorithm = SIGNATURE_ALGORITHM;
+        let signature = self.key.sign(&tbs_certificate.to_der()?)?;
+        let signature_algorithm = self.key.algorithm();
         Ok(Certificate { tbs_certificate, signature_algorithm, signature }.to_der()?)
     }
 }

@@ -5,6 +5,7 @@
 use crate::ca::{BACKDATE, SigningRequest, Subject};
 use crate::files::pem;
 use crate::identity::{Identity, PeerIdentity};
+use crate::root_key::RootPublicKey;
 use crate::tls;
 use der::Decode as _;
 use rustls_pki_types::pem::PemObject as _;
@@ -47,8 +48,8 @@ pub enum ExternalError {
     #[error("its certificate lives for less than two hours: raise `expiry` in its profile")]
     Life,
     #[error(
-        "nodes would not accept its certificate, which must come straight from the root, with \
-         ECDSA and SHA-256, for `server auth` and `client auth`"
+        "nodes would not accept its certificate, which must come straight from the root, for \
+         `server auth` and `client auth`"
     )]
     Unusable(#[source] rustls::Error),
 }
@@ -167,7 +168,8 @@ fn check(der: &[u8], order: &Order<'_>) -> Result<(), ExternalError> {
     if until.saturating_sub(from) < BACKDATE * 2 {
         return Err(ExternalError::Life);
     }
-    if parsed.signature_algorithm != crate::x509::SIGNATURE_ALGORITHM {
+    if RootPublicKey::of_certificate(order.root_der).and_then(|root| root.verify(&parsed)).is_err()
+    {
         return Err(ExternalError::Unusable(rustls::CertificateError::BadSignature.into()));
     }
     let now = UnixTime::since_unix_epoch(order.now.since(Timestamp(0)));

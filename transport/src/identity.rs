@@ -1,6 +1,7 @@
 //! A node's identity: its key, its certificate, and the data in a peer's certificate.
 
 use crate::ca::{BACKDATE, sha256};
+use crate::root_key::RootPublicKey;
 use crate::x509::{self, KeyPair, PublicKey, SIGNATURE_ALGORITHM, X509Error};
 use der::oid::db::rfc4519::{CN, O, OU};
 use der::{Decode, Encode};
@@ -219,16 +220,16 @@ impl Identity {
         trust: Trust,
     ) -> Result<Self, IdentityError> {
         if let Some(other) = &trust.other_root_der {
-            decode(other).map_err(IdentityError::ReadCertificate)?;
+            RootPublicKey::of_certificate(other).map_err(IdentityError::ReadCertificate)?;
         }
         let (parsed, certificate) = parse(&certificate_der)?;
         let node_id = parsed.identity.node_id;
         if parsed.identity.public_key_digest != key.public_key_digest() {
             return Err(IdentityError::KeyMismatch { node_id });
         }
-        let (_, root_key) = decode(&trust.root_der).map_err(IdentityError::ReadCertificate)?;
-        root_key
-            .verify(&certificate.tbs_certificate, &certificate.signature)
+        RootPublicKey::of_certificate(&trust.root_der)
+            .map_err(IdentityError::ReadCertificate)?
+            .verify(&certificate)
             .map_err(|_| IdentityError::NotSigned { node_id })?;
         Ok(Self(Arc::new(IdentityInner {
             peer: parsed.identity,

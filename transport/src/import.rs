@@ -2,10 +2,11 @@
 
 use crate::ca::{Authority, SigningRequest, Subject};
 use crate::identity::{Identity, NodeKey};
+use crate::root_key::{RootKey, RootPublicKey};
 use crate::tls;
-use crate::x509::PublicKey;
 use der::asn1::OctetString;
-use der::oid::db::rfc5912::{ID_EC_PUBLIC_KEY, SECP_256_R_1};
+use der::oid::ObjectIdentifier;
+use der::oid::db::rfc5912::{ID_EC_PUBLIC_KEY, RSA_ENCRYPTION, SECP_256_R_1, SECP_384_R_1};
 use der::{Any, Decode, Encode, Tag};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
@@ -28,9 +29,11 @@ const CERTIFICATE_BYTES_MAX: usize = 4096;
 pub enum ImportError {
     #[error("expected one PEM certificate of at most {CERTIFICATE_BYTES_MAX} bytes")]
     Certificate,
-    #[error("expected an unencrypted ECDSA P-256 key in PEM; RSA is not supported")]
+    #[error(
+        "expected an unencrypted key in PEM: ECDSA P-256 or P-384, or RSA of 2048, 3072 or 4096 bits"
+    )]
     Key,
-    #[error("the certificate's key is not ECDSA P-256; RSA is not supported")]
+    #[error("the certificate's key is not ECDSA P-256, ECDSA P-384 or RSA")]
     KeyKind,
     #[error("the certificate is not that of an authority: it lacks `CA:TRUE`")]
     NotAuthority,
@@ -58,17 +61,8 @@ pub fn certificate(text: &str) -> Result<Vec<u8>, ImportError> {
 /// See [`ImportError`].
 pub fn authority(certificate: &str, key: &str, now: Timestamp) -> Result<RootCa, ImportError> {
     let certificate_der = self::certificate(certificate)?;
-    let key_der = match PrivateKeyDer::from_pem_slice(key.as_bytes()) {
-        Ok(PrivateKeyDer::Pkcs8(key)) => key.secret_pkcs8_der().to_vec(),
-        Ok(PrivateKeyDer::Sec1(key)) => {
-            pkcs8(key.secret_sec1_der()).map_err(|_| ImportError::Key)?
-        }
-        _ if key.is_empty() => Vec::new(),
-        _ => return Err(ImportError::Key),
-    };
-    if !key.is_empty() {
-        NodeKey::from_pkcs8_der(&key_der).map_err(|_| ImportError::Key)?;
-    }
+    let key_der =
+        if key.is_empty() { Vec::new() } else { private_key(key).ok_or(ImportError::Key)? };
     let parsed = Certificate::from_der(&certificate_der).map_err(|_| ImportError::Certificate)?;
     let parsed = parsed.tbs_certificate;
     if !matches!(parsed.get::<BasicConstraints>(), Ok(Some((_, limits))) if limits.ca) {
@@ -83,7 +77,7 @@ pub fn authority(certificate: &str, key: &str, now: Timestamp) -> Result<RootCa,
     if root.has_key() {
         try_out(&root, now).map_err(|err| ImportError::Trial { reason: chain(&*err) })?;
     } else {
-        PublicKey::new(parsed.subject_public_key_info).map_err(|_| ImportError::KeyKind)?;
+        RootPublicKey::of_certificate(&root.certificate_der).map_err(|_| ImportError::KeyKind)?;
     }
     Ok(root)
 }
@@ -104,9 +98,25 @@ fn try_out(root: &RootCa, now: Timestamp) -> Result<(), Box<dyn Error>> {
     Ok(tls::check(&identity, UnixTime::since_unix_epoch(now.since(Timestamp(0))))?)
 }
 
-/// Wraps a key as `openssl ecparam` writes it (RFC 5915) in a `PrivateKeyInfo` (RFC 5208).
-fn pkcs8(sec1: &[u8]) -> der::Result<Vec<u8>> {
+/// PKCS#8 DER of a key that can sign, in any of the forms that OpenSSL writes.
+fn private_key(text: &str) -> Option<Vec<u8>> {
+    let candidates = match PrivateKeyDer::from_pem_slice(text.as_bytes()).ok()? {
+        PrivateKeyDer::Pkcs8(key) => vec![Ok(key.secret_pkcs8_der().to_vec())],
+        PrivateKeyDer::Pkcs1(key) => {
+            vec![pkcs8(RSA_ENCRYPTION, &Any::null(), key.secret_pkcs1_der())]
+        }
+        PrivateKeyDer::Sec1(key) => [SECP_256_R_1, SECP_384_R_1]
+            .into_iter()
+            .map(|curve| pkcs8(ID_EC_PUBLIC_KEY, &Any::from(curve), key.secret_sec1_der()))
+            .collect(),
+        _ => return None,
+    };
+    candidates.into_iter().flatten().find(|der| RootKey::from_pkcs8_der(der).is_ok())
+}
+
+/// Wraps a bare key (RFC 5915, RFC 8017) in a `PrivateKeyInfo` (RFC 5208).
+fn pkcs8(kind: ObjectIdentifier, parameters: &Any, key: &[u8]) -> der::Result<Vec<u8>> {
     let sequence = |parts: &[Vec<u8>]| Any::new(Tag::Sequence, parts.concat())?.to_der();
-    let algorithm = sequence(&[ID_EC_PUBLIC_KEY.to_der()?, SECP_256_R_1.to_der()?])?;
-    sequence(&[0u8.to_der()?, algorithm, OctetString::new(sec1)?.to_der()?])
+    let algorithm = sequence(&[kind.to_der()?, parameters.to_der()?])?;
+    sequence(&[0u8.to_der()?, algorithm, OctetString::new(key)?.to_der()?])
 }

@@ -7,6 +7,8 @@ use crate::rpc::{CallError, Connector, Expect, TransportError, call, exchange};
 use crate::stream::RpcStream;
 use crate::token::JoinToken;
 use async_trait::async_trait;
+use quinn::{ConnectionError, TransportErrorCode};
+use rustls::AlertDescription;
 use serde::Serialize;
 use shoal_model::control::{CertificateResponse, JoinRequest, RenewRequest};
 use shoal_model::node::Availability;
@@ -23,6 +25,12 @@ pub enum JoinError {
     /// The signing request could not be made, or the answer can't be used.
     #[error("the certificate can't be used")]
     Identity(#[from] IdentityError),
+    /// The manager's root is not the one whose digest the token carries.
+    #[error(
+        "remote CA does not match fingerprint: the token is for another cluster, or older than the \
+         root certificate: get a new one with `shoal join-token`"
+    )]
+    ForeignToken,
     /// The answer names another root than the token, or than before.
     #[error("the manager at {addr} answered with a certificate from another cluster")]
     WrongRoot { addr: SocketAddr },
@@ -77,9 +85,33 @@ pub async fn join(
     };
     let response =
         ask_anonymously(connector, addr, token.root_digest, (Method::Join, &request), deadline)
-            .await?;
+            .await
+            .map_err(|err| match err {
+                CallError::Transport(err) if is_unknown_root(&err) => JoinError::ForeignToken,
+                other => JoinError::Call(other),
+            })?;
     let identity = accept(addr, key, &[token.root_digest], &response)?;
     Ok((identity, response))
+}
+
+/// Whether the node at `addr` shows another root than the token names. The token is neither sent nor used up.
+pub async fn is_foreign(
+    connector: &dyn AnonymousConnector,
+    addr: SocketAddr,
+    token: &JoinToken,
+) -> bool {
+    let opened = connector.open_anonymous(addr, token.root_digest, Method::Join).await;
+    opened.is_err_and(|err| is_unknown_root(&err))
+}
+
+/// This side has ended the handshake, because it does not know the peer's root.
+fn is_unknown_root(error: &TransportError) -> bool {
+    let alert = TransportErrorCode::crypto(u8::from(AlertDescription::UnknownCA));
+    matches!(
+        error,
+        TransportError::Handshake { err: ConnectionError::TransportError(own), .. }
+            if own.code == alert
+    )
 }
 
 /// Asks for a new certificate for a node whose old one has expired; the key proves who it is.

@@ -18,6 +18,7 @@ pub mod import;
 pub mod join;
 mod pool;
 pub mod renewal;
+mod root_key;
 pub mod rpc;
 mod server;
 mod strangers;

@@ -1,4 +1,4 @@
-//! X.509 with the one algorithm of a cluster, ECDSA P-256 with SHA-256: ring signs, x509-cert encodes.
+//! X.509 with the one algorithm of nodes' keys, ECDSA P-256 with SHA-256: ring signs, x509-cert encodes.
 //!
 //! This module never decides whether a peer is trusted: rustls verifies the chain at each handshake.
 
@@ -25,6 +25,8 @@ pub enum X509Error {
     Der(#[from] der::Error),
     #[error("the key is not a valid ECDSA P-256 key")]
     Key,
+    #[error("the root's key is not ECDSA P-256, ECDSA P-384 or RSA")]
+    RootKey,
     #[error("the signature is not valid")]
     Signature,
     #[error("failed to get random bytes")]

@@ -180,7 +180,7 @@ pub(crate) struct CaArgs {
     /// The new root certificate, in PEM
     #[arg(long, value_name = "FILE", requires = "rotate")]
     pub(crate) ca_cert: Option<PathBuf>,
-    /// Its ECDSA P-256 key, in PEM
+    /// Its ECDSA or RSA key, in PEM
     #[arg(long, value_name = "FILE", requires = "ca_cert")]
     pub(crate) ca_key: Option<PathBuf>,
     #[command(flatten)]

@@ -27,6 +27,11 @@ pub trait Machine: Send + Sync + 'static {
     /// See [`PortError`].
     fn open_ports(&self, options: PortOptions) -> Result<Arc<dyn Ports>, PortError>;
 
+    /// Calls `peer` from any port, for a node whose own ports can't be opened.
+    fn spare_caller(&self, _peer: SocketAddr) -> Option<Arc<dyn AnonymousConnector>> {
+        None
+    }
+
     /// Starts the overlay. It requests containers' addresses from `managers` through `calls`.
     async fn start_overlay(
         &self,

@@ -48,7 +48,7 @@ async fn the_secret_is_not_sent_to_another_cluster() {
     let mut token = manager.handler.token.clone();
     token.root_digest = Cluster::new(2).authority.digest();
     let err = try_join(&manager, &token).await.unwrap_err();
-    assert!(matches!(err, JoinError::Call(CallError::Transport(_))), "{err}");
+    assert!(matches!(err, JoinError::ForeignToken), "{err}");
     assert!(manager.handler.join_requests.lock().unwrap().is_empty());
 }
 

@@ -79,6 +79,7 @@ impl LifecycleError {
             | Self::Found(_) => ErrorCode::InvalidArgument,
             Self::Join { err, .. } => match &**err {
                 JoinError::Call(CallError::Remote(error)) => error.code,
+                JoinError::ForeignToken => ErrorCode::InvalidArgument,
                 JoinError::Call(_) | JoinError::Identity(_) | JoinError::WrongRoot { .. } => {
                     ErrorCode::Unavailable
                 }

@@ -16,6 +16,7 @@ use shoal_model::control::CertificateResponse;
 use shoal_model::error::chain;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::{ClusterSpec, NodeId, NodeRole};
+use shoal_transport::join::{JoinError, is_foreign};
 use shoal_transport::{Identity, JoinToken, NodeKey};
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -146,7 +147,14 @@ async fn try_join(
         address::choose(&node.options, &options.listen_addr, &options.advertise_addr)?;
     let data_path_addr = address::data_path(&options.data_path_addr)?;
     let key = node.files.identity.load_or_make_key()?;
-    let ports = member::open_ports(node, listen, &key, None)?;
+    // The ports come first, so that a node that can't have them does not use up the token.
+    let ports = match member::open_ports(node, listen, &key, None) {
+        Ok(ports) => ports,
+        Err(err) => {
+            refuse_foreign_token(node, &token, options).await?;
+            return Err(err.into());
+        }
+    };
     let (identity, response) = ask_to_join(&*ports, &token, &key, options).await?;
     let node_id = identity.node_id();
     if !response.managers.iter().any(|peer| peer.node_id == node_id) {
@@ -167,6 +175,23 @@ async fn try_join(
             .await?;
     }
     member::start(node, ports, &identity, record).await
+}
+
+/// A token of another cluster is reported before a port that is in use, as in Docker.
+async fn refuse_foreign_token(
+    node: &Context,
+    token: &JoinToken,
+    options: &JoinOptions,
+) -> Result<(), LifecycleError> {
+    for remote in &options.remote_addrs {
+        for addr in address::look_up(remote, CONTROL_PORT).await? {
+            let Some(caller) = node.machine.spare_caller(addr) else { continue };
+            if is_foreign(&*caller, addr, token).await {
+                return Err(LifecycleError::Join { addr, err: Box::new(JoinError::ForeignToken) });
+            }
+        }
+    }
+    Ok(())
 }
 
 async fn ask_to_join(

@@ -2,7 +2,7 @@
 
 use super::bulk_port::BulkHandler;
 use super::overlay::{Addresses, OverlaySettings};
-use super::ports::QuicPorts;
+use super::ports::{QuicPorts, any_port};
 use crate::machine::{KnownManagers, Machine, MeshPlace, Overlay, PortError, PortOptions, Ports};
 use async_trait::async_trait;
 use shoal_agent::images::Spread;
@@ -12,7 +12,9 @@ use shoal_engine::EngineHandle;
 use shoal_manager::ManagerHandle;
 use shoal_model::Resources;
 use shoal_model::error::chain;
-use shoal_transport::Connector;
+use shoal_transport::join::AnonymousConnector;
+use shoal_transport::{Connector, Endpoint, EndpointOptions, IdentityHandle};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 pub(crate) struct LinuxMachine {
@@ -32,6 +34,11 @@ impl Machine for LinuxMachine {
             door: self.door.clone(),
         };
         Ok(Arc::new(QuicPorts::open(options, Arc::new(bulk), Some(self.spread.clone()))?))
+    }
+
+    fn spare_caller(&self, peer: SocketAddr) -> Option<Arc<dyn AnonymousConnector>> {
+        let (nobody, options) = (IdentityHandle::new(None), EndpointOptions::control());
+        Some(Arc::new(Endpoint::bind(any_port(peer), nobody, options).ok()?))
     }
 
     async fn start_overlay(

@@ -74,11 +74,7 @@ impl QuicPorts {
         if bulk_port.is_none() {
             bulk_thread.handle.spawn(neighbours::give_way(bulk.clone(), moved));
         }
-        let any = match listen {
-            SocketAddr::V4(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
-            SocketAddr::V6(_) => SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0)),
-        };
-        let calls = bind("outgoing", any, EndpointOptions::control())?;
+        let calls = bind("outgoing", any_port(listen), EndpointOptions::control())?;
         {
             let _entered = thread.handle().enter();
             drop(control.serve(control_handler));
@@ -138,6 +134,14 @@ impl Ports for QuicPorts {
         if stopped.await.is_err() {
             tracing::warn!("the control port thread did not exit cleanly");
         }
+    }
+}
+
+/// Any address and port in the family of `like`.
+pub(super) fn any_port(like: SocketAddr) -> SocketAddr {
+    match like {
+        SocketAddr::V4(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
+        SocketAddr::V6(_) => SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0)),
     }
 }
 
