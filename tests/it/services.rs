@@ -140,10 +140,12 @@ fn root_changed_spec_replaces_every_task() {
         let spec = test.shoal("manager1", &format!("svc inspect web --format {format}")).await;
         assert!(spec.contains("V=2"), "{spec}");
         test.wait_running("manager1", "web", 3).await;
-        for line in ["svc rollback --plan web", "svc update --rollback --plan web"] {
-            let plan = test.shoal("manager1", line).await;
+        for line in ["rollback", "update --rollback", "rollback --to 1"] {
+            let plan = test.shoal("manager1", &format!("svc {line} --plan web")).await;
             assert!(plan.contains("2 → 1") && plan.contains("web.3"), "{plan}");
         }
+        let said = test.refused("manager1", "svc rollback --to 7 --plan web").await;
+        assert!(said.contains("has no version 7"), "{said}");
         test.shoal("manager1", "svc rollback web").await;
         let spec = test.shoal("manager1", &format!("svc inspect web --format {format}")).await;
         assert!(spec.contains("V=1"), "{spec}");

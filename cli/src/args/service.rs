@@ -578,7 +578,7 @@ pub(crate) struct RollbackArgs {
     #[arg(long, value_name = "VERSION")]
     pub(crate) to: Option<u64>,
     /// Show what would change, where the tasks would run and whether they fit; change nothing
-    #[arg(long, conflicts_with = "to")]
+    #[arg(long)]
     pub(crate) plan: bool,
     #[command(flatten)]
     pub(crate) wait: WaitArgs,

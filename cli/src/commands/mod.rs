@@ -45,6 +45,7 @@ use crate::connection::config;
 use crate::error::{CliError, INTERRUPTED, Result};
 use crate::render::list::ListStyle;
 use crate::render::template::Format;
+use crate::render::unset;
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::HashMap;
@@ -103,7 +104,10 @@ pub(crate) fn print_objects<T: Serialize>(objects: &[T], format: &FormatArgs) ->
         Some("json") => print(&(serde_json::Value::Array(values).to_string() + "\n")),
         Some(template) => {
             let format = Format::parse(template)?;
-            values.iter().try_for_each(|value| print(&(format.render(value)? + "\n")))
+            values.into_iter().try_for_each(|mut value| {
+                unset::fill(&mut value, template, format.fields());
+                print(&(format.render(&value)? + "\n"))
+            })
         }
     }
 }

@@ -15,6 +15,7 @@ use serde_json::json;
 
 const COLUMNS: &[Column] =
     &[("NETWORK ID", "ID"), ("NAME", "Name"), ("DRIVER", "Driver"), ("SCOPE", "Scope")];
+const RAW: &str = "network_id: {{.ID}}\nname: {{.Name}}\ndriver: {{.Driver}}\nscope: {{.Scope}}\n";
 
 pub(crate) async fn dispatch(client: &Client, command: NetworkCommand) -> Result<()> {
     match command {
@@ -70,7 +71,7 @@ async fn ls(client: &Client, args: ListArgs) -> Result<()> {
 
 fn listed(networks: &[Network], args: &ListArgs) -> Result<String> {
     let rows = list::rows(networks.iter().map(|network| row(network, args.no_trunc)));
-    list::render(&rows, COLUMNS, &[], &style(args, "networksFormat", "ID"))
+    list::render(&rows, COLUMNS, &[], &style(args, "networksFormat", "ID").with_raw(RAW))
 }
 
 fn row(network: &Network, no_trunc: bool) -> serde_json::Value {

@@ -24,6 +24,8 @@ const COLUMNS: &[Column] = &[
     ("MANAGER STATUS", "ManagerStatus"),
     ("ENGINE VERSION", "EngineVersion"),
 ];
+const RAW: &str = "node_id: {{.ID}}\nhostname: {{.Hostname}}\nstatus: {{.Status}}\n\
+    availability: {{.Availability}}\nmanager_status: {{.ManagerStatus}}\n";
 const HEADERS: &[Column] = &[("ID", "ID"), ("", "Self"), ("TLS STATUS", "TLSStatus")];
 
 pub(crate) async fn dispatch(client: &Client, command: NodeCommand) -> Result<()> {
@@ -31,14 +33,7 @@ pub(crate) async fn dispatch(client: &Client, command: NodeCommand) -> Result<()
         NodeCommand::Ls(args) => ls(client, args).await,
         NodeCommand::Inspect { format, pretty, nodes } => {
             describe_each(&nodes, (&format, pretty), render::pretty::node, async |name| {
-                let mut node: Value =
-                    client.get(&["nodes", &resolved(client, name).await?]).json().await?;
-                // Docker's templates see the `false` that the API leaves out.
-                if format.format.is_some() && node["ManagerStatus"].is_object() {
-                    let leads = node["ManagerStatus"]["Leader"] == true;
-                    node["ManagerStatus"]["Leader"] = leads.into();
-                }
-                Ok(node)
+                client.get(&["nodes", &resolved(client, name).await?]).json::<Value>().await
             })
             .await
         }
@@ -90,7 +85,7 @@ async fn ls(client: &Client, args: ListArgs) -> Result<()> {
     let swarm = super::swarm::membership(client).await?;
     nodes.sort_by_key(|node| render::human::natural_order(&hostname(node)));
     let mut rows: Vec<Row> = list::rows(nodes.iter().map(|node| row(node, &swarm)));
-    let style = style(&args, "nodesFormat", "ID");
+    let style = style(&args, "nodesFormat", "ID").with_raw(RAW);
     if !matches!(style.format, None | Some("" | "table")) {
         for row in &mut rows {
             row.remove("Marked");

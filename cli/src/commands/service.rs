@@ -35,6 +35,8 @@ const COLUMNS: &[Column] = &[
     ("IMAGE", "Image"),
     ("PORTS", "Ports"),
 ];
+const RAW: &str = "id: {{.ID}}\nname: {{.Name}}\nmode: {{.Mode}}\nreplicas: {{.Replicas}}\n\
+    image: {{.Image}}\nports: {{.Ports}}\n";
 
 pub(crate) async fn dispatch(client: &Client, command: ServiceCommand) -> Result<()> {
     match command {
@@ -142,7 +144,7 @@ pub(super) async fn ls(client: &Client, args: ListArgs) -> Result<()> {
         .iter()
         .filter_map(|service| row(service, args.no_trunc).as_object().cloned())
         .collect();
-    print(&list::render(&rows, COLUMNS, &[], &style(&args, "servicesFormat", "ID"))?)
+    print(&list::render(&rows, COLUMNS, &[], &style(&args, "servicesFormat", "ID").with_raw(RAW))?)
 }
 
 /// Shows the tasks of the services that are found, and then reports the others.
@@ -341,7 +343,7 @@ async fn network_ids(client: &Client, args: &UpdateArgs) -> Result<NetworkIds> {
 async fn rollback(client: &Client, args: RollbackArgs) -> Result<()> {
     let RollbackArgs { to, plan: only_plans, wait: args } = args;
     if only_plans {
-        return plan::show(client, &json!({ "RollBack": [args.service] })).await;
+        return plan::show(client, &json!({ "RollBack": [args.service], "RollBackTo": to })).await;
     }
     if to.is_some() {
         return rollout::steer(client, &args, "rollback", to).await;

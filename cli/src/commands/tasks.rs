@@ -24,6 +24,9 @@ const COLUMNS: &[Column] = &[
     ("ERROR", "Error"),
     ("PORTS", "Ports"),
 ];
+const RAW: &str = "id: {{.ID}}\nname: {{.Name}}\nimage: {{.Image}}\nnode: {{.Node}}\n\
+    desired_state: {{.DesiredState}}\ncurrent_state: {{.CurrentState}}\nerror: {{.Error}}\n\
+    ports: {{.Ports}}\n";
 
 /// Characters of an error in a table, as docker's.
 const ERROR_WIDTH: usize = 30;
@@ -74,7 +77,7 @@ pub(crate) async fn print_tasks(
     if !resolve {
         tasks.iter_mut().for_each(|found| name_by_id(&mut found.task));
     }
-    let style = super::style(list, "tasksFormat", "ID");
+    let style = super::style(list, "tasksFormat", "ID").with_raw(RAW);
     let row_style = RowStyle {
         now: SystemTime::now().into(),
         no_trunc: list.no_trunc,

@@ -23,6 +23,16 @@ pub(crate) struct ListStyle<'a> {
     pub(crate) quiet: Option<&'static str>,
 }
 
+impl<'a> ListStyle<'a> {
+    /// `--format raw` stands for `template`, and with `--quiet` for its first line.
+    pub(crate) fn with_raw(mut self, template: &'a str) -> Self {
+        if self.format == Some("raw") {
+            self.format = self.quiet.and(template.lines().next()).or(Some(template));
+        }
+        self
+    }
+}
+
 /// Makes rows of objects. A map of `Labels` becomes text, and stays at hand for `.Label`.
 pub(crate) fn rows(objects: impl Iterator<Item = Value>) -> Vec<Row> {
     objects.filter_map(row).collect()
@@ -136,7 +146,7 @@ mod tests {
     }
 
     fn check(format: Option<&str>, quiet: Option<&'static str>, expected: &str) {
-        let style = ListStyle { format, quiet };
+        let style = ListStyle { format, quiet }.with_raw("id: {{.ID}}\nname: {{.Name}}\n");
         assert_eq!(render(&rows(), COLUMNS, &[], &style).unwrap(), expected);
     }
 
@@ -145,6 +155,8 @@ mod tests {
         check(None, None, "ID        NAME\nabc       web\nde        database\n");
         check(None, Some("ID"), "abc\nde\n");
         check(Some("{{.Name}}"), None, "web\ndatabase\n");
+        check(Some("raw"), None, "id: abc\nname: web\n\nid: de\nname: database\n\n");
+        check(Some("raw"), Some("ID"), "id: abc\nid: de\n");
         check(
             Some("table {{.Name}}\\t{{.ID}}"),
             None,

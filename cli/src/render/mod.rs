@@ -9,4 +9,5 @@ pub(crate) mod list;
 pub(crate) mod plan;
 pub(crate) mod pretty;
 pub(crate) mod template;
+pub(crate) mod unset;
 pub(crate) mod usage;

@@ -240,7 +240,7 @@ fn go_time(at: &Value) -> String {
 }
 
 /// `1m30s`, `500ms`
-fn go_duration(ns: i64) -> String {
+pub(super) fn go_duration(ns: i64) -> String {
     let (minutes, seconds) = (ns / (60 * NS_PER_S), (ns % (60 * NS_PER_S)) as f64 / 1e9);
     match ns {
         1..1_000 => format!("{ns}ns"),

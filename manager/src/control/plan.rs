@@ -2,7 +2,7 @@
 
 use super::error::{Failure, rpc_error};
 use super::handler::{Call, Handler};
-use super::{network, secret, service};
+use super::{network, secret, service, steer};
 use crate::consensus::ProposeError;
 use crate::loops::forecast::Forecast;
 use crate::store::State;
@@ -78,7 +78,10 @@ fn make_changes(request: PlanChanges, call: Call<'_>, copy: &mut Forecast) -> Re
     for id in request.roll_back {
         make(&|state| {
             let stored = service::live_service(state, id)?;
-            service::update(state, stored, service::previous_spec(stored)?, true, now)
+            match request.roll_back_to {
+                Some(number) => steer::roll_back_to(stored, number, Call { state, ..call }),
+                None => service::update(state, stored, service::previous_spec(stored)?, true, now),
+            }
         })?;
     }
     for new in &request.networks {

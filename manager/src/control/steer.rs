@@ -87,7 +87,7 @@ fn abort(stored: &Service, call: Call<'_>) -> Decision {
     restore(stored, version, call)
 }
 
-fn roll_back_to(stored: &Service, number: u64, call: Call<'_>) -> Decision {
+pub(super) fn roll_back_to(stored: &Service, number: u64, call: Call<'_>) -> Decision {
     let name = &stored.spec.name;
     let version = stored.versions().find(|version| version.number == number).ok_or_else(|| {
         let message = format!(

@@ -206,6 +206,9 @@ requests! {
         /// These get their previous specs.
         #[serde(default, with = "crate::codec::Setting::<3, 151>")]
         roll_back: Vec<ServiceId>,
+        /// They get the version with this number instead.
+        #[serde(default, with = "crate::codec::Setting::<3, 170>")]
+        roll_back_to: Option<u64>,
     } -> Vec<ServicePlan>;
     SteerService {
         id: ServiceId,

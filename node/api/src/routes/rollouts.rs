@@ -68,6 +68,10 @@ async fn plan(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult
     for name in body.strings("RollBack")? {
         request.roll_back.push(cluster::service(&api, &name).await?.service.id);
     }
+    request.roll_back_to = body.opt_int("RollBackTo")?;
+    if request.roll_back_to.is_some() && request.roll_back.is_empty() {
+        return Err(body.error("RollBackTo", "name the service in `RollBack`"));
+    }
     let warnings = body.warnings();
     body.done()?;
     let plans = ask(&api, request).await?;
