@@ -155,12 +155,12 @@ pub fn expand(
 
 /// Fills in the values that are known before a task has a node; `None`: there is nothing to fill in.
 pub fn for_task(service: &Service, task: &Task) -> Option<ContainerSpec> {
-    filled(&task.spec.container, |it| it.of_task(service, task))
+    filled_for_task(&task.spec.container, service, task)
 }
 
 /// The container that `task` would have if it were made from the service's present spec; `None`: that spec's own.
 pub fn remade(service: &Service, task: &Task) -> Option<ContainerSpec> {
-    filled(&service.spec.task.container, |it| it.of_task(service, task))
+    filled_for_task(&service.spec.task.container, service, task)
 }
 
 /// Fills in the values that are known once a task has its node; `None`: there is nothing to fill in.
@@ -230,26 +230,46 @@ fn action(
 /// The spec with an example for each placeholder, for validating the expanded texts.
 ///
 /// # Errors
-/// The first placeholder that is unknown. In the name of a volume those of a node are: the volume decides about the node.
-pub fn example(spec: &ContainerSpec) -> Result<Option<ContainerSpec>, UnknownPlaceholder> {
+/// What is wrong with the first placeholder that is unknown, or that asks for the node in a volume.
+pub fn example(spec: &ContainerSpec) -> Result<Option<ContainerSpec>, String> {
+    let names = spec.mounts.iter().filter_map(volume_name);
+    for text in names.chain(volume_settings(spec)) {
+        let of_node = std::cell::Cell::new(false);
+        let note = |it: Placeholder<'_>| {
+            of_node.set(of_node.get() || it.is_of_node());
+            None
+        };
+        expand(text, note).map_err(|err| err.to_string())?;
+        if of_node.get() {
+            return Err(format!(
+                "`{}`: a volume can't depend on .Node, because it decides where its task runs: \
+                 each node has its own volume of a name anyway, and .Task.Slot tells replicas apart",
+                text.escape_debug()
+            ));
+        }
+    }
     if !texts(spec).any(|text| text.contains(OPEN)) {
         return Ok(None);
     }
     let mut example = spec.clone();
-    for volume in spec.mounts.iter().filter_map(volume_name) {
-        let of_node = std::cell::Cell::new(false);
-        expand(volume, |it| {
-            of_node.set(of_node.get() || it.is_of_node());
-            None
-        })?;
-        if of_node.get() {
-            return Err(UnknownPlaceholder(volume.clone()));
-        }
-    }
     for text in texts_mut(&mut example) {
-        *text = expand(text, |_| Some("1".to_owned()))?;
+        *text = expand(text, |_| Some("1".to_owned())).map_err(|err| err.to_string())?;
     }
     Ok(Some(example))
+}
+
+/// The options and labels of volumes are filled in only here. [`for_node`] is a rule of the store, which is frozen.
+fn filled_for_task(spec: &ContainerSpec, service: &Service, task: &Task) -> Option<ContainerSpec> {
+    let value = |it: Placeholder<'_>| it.of_task(service, task);
+    let mut made = filled(spec, value);
+    if volume_settings(spec).any(|text| text.contains(OPEN)) {
+        for mount in &mut made.get_or_insert_with(|| spec.clone()).mounts {
+            if let MountKind::Volume { options, labels, .. } = &mut mount.kind {
+                options.values_mut().chain(labels.values_mut()).for_each(|text| fill(text, value));
+            }
+        }
+    }
+    made
 }
 
 fn filled(
@@ -260,13 +280,15 @@ fn filled(
         return None;
     }
     let mut filled = spec.clone();
-    for text in texts_mut(&mut filled) {
-        // Invalid placeholders were rejected when the service was created.
-        if let Ok(expanded) = expand(text, &value) {
-            *text = expanded;
-        }
-    }
+    texts_mut(&mut filled).for_each(|text| fill(text, &value));
     Some(filled)
+}
+
+/// Invalid placeholders were rejected when the service was created.
+fn fill(text: &mut String, value: impl Fn(Placeholder<'_>) -> Option<String>) {
+    if let Ok(expanded) = expand(text, value) {
+        *text = expanded;
+    }
 }
 
 const fn volume_name(mount: &Mount) -> Option<&String> {
@@ -274,6 +296,15 @@ const fn volume_name(mount: &Mount) -> Option<&String> {
         MountKind::Volume { name, .. } => Some(name),
         MountKind::Bind { .. } | MountKind::Tmpfs { .. } => None,
     }
+}
+
+/// The values of the volumes' options and labels.
+fn volume_settings(spec: &ContainerSpec) -> impl Iterator<Item = &String> {
+    let each = spec.mounts.iter().filter_map(|mount| match &mount.kind {
+        MountKind::Volume { options, labels, .. } => Some(options.values().chain(labels.values())),
+        MountKind::Bind { .. } | MountKind::Tmpfs { .. } => None,
+    });
+    each.flatten()
 }
 
 /// The texts in which placeholders may be.
@@ -320,6 +351,25 @@ mod tests {
             let why = for_file(text.as_bytes(), &value).unwrap_err();
             assert!(why.starts_with("line 2 ") && !why.contains("hunter2"), "{why}");
         }
+    }
+
+    #[test]
+    fn options_and_labels_of_volumes_are_filled_in_but_not_from_the_node() {
+        let with = |device: &str| {
+            let options: crate::Labels = [("device".to_owned(), device.to_owned())].into();
+            let (name, driver, labels) = ("data".to_owned(), String::new(), options.clone());
+            let kind = MountKind::Volume { name, driver, options, labels, no_copy: false };
+            let mount =
+                Mount { kind, target: "/d".into(), read_only: false, options: Default::default() };
+            ContainerSpec { mounts: vec![mount], ..ContainerSpec::default() }
+        };
+        let mut service =
+            crate::testing::service(crate::ServiceId::from_bits(1), Default::default());
+        service.spec.task.container = with(":/export/{{.Task.Slot}}");
+        let task = Task { slot: 3, ..crate::testing::task(crate::TaskId::from_bits(1)) };
+        assert_eq!(remade(&service, &task), Some(with(":/export/3")));
+        assert!(example(&with("{{.Task.Slots}}")).unwrap_err().contains("not a valid"));
+        assert!(example(&with("{{.Node.ID}}")).unwrap_err().contains("can't depend on .Node"));
     }
 
     #[test]

@@ -98,7 +98,8 @@ fn healthcheck(node: &Node) -> Result<Value> {
 fn host(node: &Node) -> Result<Value> {
     let parts = node.text()?.split_once(['=', ':']);
     let parts = parts.map(|(host, address)| (host, address.trim_matches(['[', ']'])));
-    match parts.filter(|(_, address)| address.parse::<IpAddr>().is_ok()) {
+    let is_address = |text: &str| text == "host-gateway" || text.parse::<IpAddr>().is_ok();
+    match parts.filter(|&(_, address)| is_address(address)) {
         Some((host, address)) => Ok(format!("{address} {host}").into()),
         None => Err(read::expected(node, "HOST=IP")),
     }

@@ -246,6 +246,9 @@ fn transport_protocol(text: &str, value: &str) -> Result<EndpointPortConfigProto
     match value {
         "tcp" => Ok(EndpointPortConfigProtocolEnum::TCP),
         "udp" => Ok(EndpointPortConfigProtocolEnum::UDP),
+        "sctp" => {
+            Err(invalid(FLAG_PUBLISH, text, "a service can't publish SCTP: use --network host"))
+        }
         _ => Err(invalid(FLAG_PUBLISH, text, "the protocol must be tcp or udp")),
     }
 }

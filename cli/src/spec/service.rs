@@ -88,6 +88,9 @@ fn container(args: &CreateArgs) -> Result<TaskSpecContainerSpec> {
 fn host_line(text: &str) -> Result<String> {
     let error = || CliError::Usage(format!("invalid host entry \"{text}\": expected HOST:IP"));
     let (host, address) = text.split_once([':', '=']).ok_or_else(error)?;
+    if address == "host-gateway" {
+        return Ok(format!("{address} {host}"));
+    }
     let address: std::net::IpAddr = address.parse().map_err(|_| error())?;
     Ok(format!("{address} {host}"))
 }

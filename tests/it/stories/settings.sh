@@ -49,6 +49,18 @@ soon is app-worker2 page manager3 8002
 soon refused '' page manager3 8001
 is '' on worker1 containers app
 
+# Older clients have no flags for swap. A kernel may lack its limit, and cgroup v2 has no swappiness.
+use manager1
+shoal svc create -d --no-resolve-image --name swap --stop-signal KILL --constraint node.hostname==worker1 \
+    --limit-memory 64M --memory-swap 16M --memory-swappiness 7 --host gate:host-gateway busybox sleep 600
+soon is 1/1 replicas swap
+use worker1
+case $(docker info -f '{{.SwapLimit}} {{.CgroupVersion}}') in
+    'true 1') swap='83886080 7' ;; true*) swap='83886080 <nil>' ;; *1) swap='-1 7' ;; *) swap='-1 <nil>' ;;
+esac
+is "$swap" docker inspect -f '{{.HostConfig.MemorySwap}} {{.HostConfig.MemorySwappiness}}' $(containers swap)
+within swap grep -E '^[0-9.]+.gate$' /etc/hosts
+
 # Probes, and the way into a task from a manager that does not run it.
 use manager3
 create web --mode global --constraint node.role==worker --hostname '{{.Node.Hostname}}' -p 8003:8080 \

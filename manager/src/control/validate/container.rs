@@ -24,7 +24,7 @@ pub(super) fn container(spec: &ContainerSpec) -> Result<(), Invalid> {
     match template::example(spec) {
         Ok(None) => checked(spec),
         Ok(Some(example)) => checked(&example),
-        Err(err) => Err(Invalid::new(FIELD, err.to_string())),
+        Err(why) => Err(Invalid::new(FIELD, why)),
     }
 }
 
@@ -136,7 +136,8 @@ fn hosts(lines: &[String]) -> Result<(), Invalid> {
     list_bound(&field("Hosts"), lines)?;
     for line in lines {
         let mut words = line.split_ascii_whitespace();
-        let address = words.next().is_some_and(|word| word.parse::<IpAddr>().is_ok());
+        let is_address = |word: &str| word == "host-gateway" || word.parse::<IpAddr>().is_ok();
+        let address = words.next().is_some_and(is_address);
         ensure(
             address && words.next().is_some() && !line.contains(['\n', '\0']),
             &field("Hosts"),

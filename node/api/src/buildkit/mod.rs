@@ -11,7 +11,7 @@ pub(crate) mod job;
 mod layout;
 mod llb;
 pub(crate) mod offer;
-mod progress;
+pub(crate) mod progress;
 pub(crate) mod proto;
 pub(crate) mod session;
 pub(crate) mod solve;

@@ -475,11 +475,15 @@ fn endpoint_spec(mut fields: Fields) -> ApiResult<EndpointSpec> {
 }
 
 fn port(mut fields: Fields) -> ApiResult<PortConfig> {
-    let protocols = [("tcp", Protocol::Tcp), ("udp", Protocol::Udp)];
+    let protocols = [("tcp", Some(Protocol::Tcp)), ("udp", Some(Protocol::Udp)), ("sctp", None)];
+    let Some(protocol) = fields.word("Protocol", &protocols)?.unwrap_or(Some(Protocol::Tcp)) else {
+        let reason = "a service can't publish SCTP: put it into the network `host`, without ports";
+        return Err(fields.error("Protocol", reason));
+    };
     let modes = [("ingress", PublishMode::Ingress), ("host", PublishMode::Host)];
     let port = PortConfig {
         name: fields.string("Name")?,
-        protocol: fields.word("Protocol", &protocols)?.unwrap_or_default(),
+        protocol,
         target: fields.int("TargetPort")?,
         published: fields.int("PublishedPort")?,
         mode: fields.word("PublishMode", &modes)?.unwrap_or(PublishMode::Ingress),

@@ -279,6 +279,10 @@ fn what_is_not_understood_is_refused_by_name() {
             "invalid `EndpointSpec.Ports[0].TargetPort`: 70000 is out of range",
         ),
         (
+            with(&["EndpointSpec"], json!({"Ports": [{"TargetPort": 1, "Protocol": "sctp"}]})),
+            "invalid `EndpointSpec.Ports[0].Protocol`: a service can't publish SCTP: put it into the network `host`, without ports",
+        ),
+        (
             with(&["TaskTemplate", "RestartPolicy"], json!({"Condition": "sometimes"})),
             "invalid `TaskTemplate.RestartPolicy.Condition`: `sometimes`: expected one of none, on-failure, any",
         ),
