@@ -316,6 +316,10 @@ impl Endpoint {
         let config = self.client_config_for(identity).map_err(TransportError::Tls)?;
         let connection = self.connect(addr, config, true).await?;
         let peer = read_peer(&connection, addr)?;
+        if peer.cluster_id != identity.cluster_id() {
+            let (expected, found) = (Expect::AnyNode, Box::new(peer));
+            return Err(TransportError::WrongPeer { addr, expected, found });
+        }
         // With a stranger's window, one answer that is not read would hold up all others.
         connection.set_receive_window(VarInt::from_u32(self.0.options.window_bytes));
         Ok(Link {

@@ -147,7 +147,13 @@ impl Server {
         let Some(connection) = self.handshake(incoming, addr).await else {
             return;
         };
+        let cluster_id = own.borrow().as_ref().map(|own| own.cluster_id());
         match peer_identity(&connection) {
+            // A user may have given two clusters the same root.
+            Ok(Some(identity)) if Some(identity.cluster_id) != cluster_id => {
+                debug!(%addr, "peer belongs to another cluster");
+                close(&connection);
+            }
             Ok(Some(identity)) => {
                 if let Err(err) = self.greet(&connection).await {
                     debug!(%addr, err = &err as &dyn std::error::Error, "peer left during the handshake");

@@ -63,6 +63,17 @@ async fn certificates_of_another_cluster_are_refused() {
 }
 
 #[tokio::test]
+async fn another_cluster_with_the_same_root_is_refused() {
+    let manager = Manager::start();
+    let root = manager.cluster.root.clone();
+    let authority = shoal_transport::ca::Authority::load(&root).unwrap();
+    let twin = Cluster { root, authority, ..Cluster::new(2) };
+    let stranger = client(Some(twin.identity(20, NodeRole::Manager)));
+    check_no_connection(ask(&stranger, manager.addr, Method::Control).await);
+    assert_eq!(manager.served(), 0);
+}
+
+#[tokio::test]
 async fn a_certificate_that_the_root_did_not_sign_is_no_identity() {
     let manager = Manager::start();
     let stranger = Cluster::new(1);
