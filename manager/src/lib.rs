@@ -12,6 +12,7 @@ mod issuer;
 pub mod loops;
 pub mod manager;
 pub mod netfeed;
+mod node_volumes;
 pub mod raft;
 pub mod role_manager;
 pub mod store;

@@ -32,6 +32,9 @@ pub const UNCACHED_NAMES: u32 = 3;
 /// From this level on, the history of tasks can be unlimited. Older managers would show a number that clients can't read.
 pub const WHOLE_HISTORY: u32 = 3;
 
+/// From this level on, services take `host-gateway`, and placeholders in the options and labels of volumes.
+pub const LATE_VALUES: u32 = 3;
+
 /// The level does not rise while any node has this label, whatever its value.
 pub const HOLD_LABEL: &str = "shoal.hold-feature-level";
 

@@ -120,8 +120,8 @@ impl<'a> Placeholder<'a> {
         }
     }
 
-    /// Known before the task has a node.
-    const fn is_of_node(self) -> bool {
+    /// Known only once the task has a node.
+    pub const fn is_of_node(self) -> bool {
         matches!(self, Self::NodeId | Self::NodeHostname | Self::NodeOs | Self::NodeArchitecture)
     }
 }
@@ -151,11 +151,6 @@ pub fn expand(
     }
     expanded.push_str(rest);
     Ok(expanded)
-}
-
-/// Fills in the values that are known before a task has a node; `None`: there is nothing to fill in.
-pub fn for_task(service: &Service, task: &Task) -> Option<ContainerSpec> {
-    filled_for_task(&task.spec.container, service, task)
 }
 
 /// The container that `task` would have if it were made from the service's present spec; `None`: that spec's own.
@@ -232,22 +227,7 @@ fn action(
 /// # Errors
 /// What is wrong with the first placeholder that is unknown, or that asks for the node in a volume.
 pub fn example(spec: &ContainerSpec) -> Result<Option<ContainerSpec>, String> {
-    let names = spec.mounts.iter().filter_map(volume_name);
-    for text in names.chain(volume_settings(spec)) {
-        let of_node = std::cell::Cell::new(false);
-        let note = |it: Placeholder<'_>| {
-            of_node.set(of_node.get() || it.is_of_node());
-            None
-        };
-        expand(text, note).map_err(|err| err.to_string())?;
-        if of_node.get() {
-            return Err(format!(
-                "`{}`: a volume can't depend on .Node, because it decides where its task runs: \
-                 each node has its own volume of a name anyway, and .Task.Slot tells replicas apart",
-                text.escape_debug()
-            ));
-        }
-    }
+    spec.mounts.iter().try_for_each(check_volume)?;
     if !texts(spec).any(|text| text.contains(OPEN)) {
         return Ok(None);
     }
@@ -258,11 +238,56 @@ pub fn example(spec: &ContainerSpec) -> Result<Option<ContainerSpec>, String> {
     Ok(Some(example))
 }
 
+/// An option may hold a password, so an error quotes only its key.
+fn check_volume(mount: &Mount) -> Result<(), String> {
+    let MountKind::Volume { name, options, labels, .. } = &mount.kind else { return Ok(()) };
+    // How many volumes a text needs: one, one for each slot, one for each task.
+    let grain = |text: &str| {
+        let (finest, of_node) = (std::cell::Cell::new(0), std::cell::Cell::new(false));
+        let note = |it: Placeholder<'_>| {
+            of_node.set(of_node.get() || it.is_of_node());
+            finest.set(finest.get().max(match it {
+                Placeholder::TaskId | Placeholder::TaskName => 2,
+                Placeholder::TaskSlot => 1,
+                _ => 0,
+            }));
+            None
+        };
+        expand(text, note).map(|_| (finest.get(), of_node.get()))
+    };
+    let (named, mut of_node) = grain(name).map_err(|err| err.to_string())?;
+    let settings = options.iter().map(|it| (it, true)).chain(labels.iter().map(|it| (it, false)));
+    for ((key, text), is_option) in settings {
+        let key = key.escape_debug();
+        let invalid =
+            |_| format!("`{key}` of a volume has something that is not a valid placeholder");
+        let (needed, asks_for_node) = grain(text).map_err(invalid)?;
+        of_node |= asks_for_node;
+        if is_option && needed > named && !name.is_empty() {
+            return Err(format!(
+                "the option `{key}` differs between tasks that share a volume: put its placeholder \
+                 into the volume's name too"
+            ));
+        }
+    }
+    if of_node {
+        return Err("the volume of a replica can't depend on .Node, because it decides where the \
+                    replica runs: use .Task.Slot, or `--mode global`"
+            .to_owned());
+    }
+    Ok(())
+}
+
+/// Whether the options or labels of a volume have placeholders.
+pub fn varies_volume_settings(spec: &ContainerSpec) -> bool {
+    volume_settings(spec).any(|text| text.contains(OPEN))
+}
+
 /// The options and labels of volumes are filled in only here. [`for_node`] is a rule of the store, which is frozen.
 fn filled_for_task(spec: &ContainerSpec, service: &Service, task: &Task) -> Option<ContainerSpec> {
     let value = |it: Placeholder<'_>| it.of_task(service, task);
     let mut made = filled(spec, value);
-    if volume_settings(spec).any(|text| text.contains(OPEN)) {
+    if varies_volume_settings(spec) {
         for mount in &mut made.get_or_insert_with(|| spec.clone()).mounts {
             if let MountKind::Volume { options, labels, .. } = &mut mount.kind {
                 options.values_mut().chain(labels.values_mut()).for_each(|text| fill(text, value));
@@ -288,13 +313,6 @@ fn filled(
 fn fill(text: &mut String, value: impl Fn(Placeholder<'_>) -> Option<String>) {
     if let Ok(expanded) = expand(text, value) {
         *text = expanded;
-    }
-}
-
-const fn volume_name(mount: &Mount) -> Option<&String> {
-    match &mount.kind {
-        MountKind::Volume { name, .. } => Some(name),
-        MountKind::Bind { .. } | MountKind::Tmpfs { .. } => None,
     }
 }
 
@@ -368,6 +386,8 @@ mod tests {
         service.spec.task.container = with(":/export/{{.Task.Slot}}");
         let task = Task { slot: 3, ..crate::testing::task(crate::TaskId::from_bits(1)) };
         assert_eq!(remade(&service, &task), Some(with(":/export/3")));
+        assert!(example(&with("{{.Task.Slot}}")).unwrap_err().contains("share a volume"));
+        assert!(!example(&with("pass{{word")).unwrap_err().contains("word"));
         assert!(example(&with("{{.Task.Slots}}")).unwrap_err().contains("not a valid"));
         assert!(example(&with("{{.Node.ID}}")).unwrap_err().contains("can't depend on .Node"));
     }

@@ -124,6 +124,13 @@ fn root_placeholders_are_filled_in_for_each_task() {
         })
         .await;
         assert_eq!(test.shoal("manager1", "volume ls -q").await, "data-1\n");
+        let by_node = "--mount source=on-{{.Node.Hostname}},target=/data,volume-label=at={{.Node.Hostname}} \
+                       --stop-signal KILL busybox sleep 100000";
+        let said = test.refused("manager1", &format!("svc create -d {by_node}")).await;
+        assert!(said.contains("--mode global"), "{said}");
+        test.shoal("manager1", &format!("svc create --name all --mode global {by_node}")).await;
+        let listed = test.shoal("manager1", "volume ls -q -f label=at=manager1").await;
+        assert_eq!(listed, "on-manager1\n");
         let bad = "svc create -d --env A={{.Task.Slots}} busybox";
         let said = test.refused("manager1", bad).await;
         assert!(said.contains(".Task.Slots"), "{said}");

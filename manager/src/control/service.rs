@@ -137,6 +137,7 @@ pub(super) fn update(
     validate::service(&spec, down_limit_min(state))?;
     check_change(&stored.spec, &spec)?;
     check_networks(state, &spec)?;
+    check_late_values(state, &spec)?;
     validate::task_files(state, &spec, None)?;
     let is_forced = spec.task.force_update > stored.spec.task.force_update;
     let mut service = changed(stored, spec, now);
@@ -190,6 +191,7 @@ pub(super) fn creation(
     validate::service(spec, down_limit_min(state))?;
     refuse_taken_name(state, id, &spec.name)?;
     check_networks(state, spec)?;
+    check_late_values(state, spec)?;
     let spec = pinned(state, spec, None);
     validate::task_files(state, &spec, None)?;
     let handled_until = spec.schedule.as_ref().map(|_| now).unwrap_or_default();
@@ -253,6 +255,20 @@ pub(super) fn pinned(
             || (spec.job.is_some() && replaces_tasks(old, &kept))
     });
     if renews { pin(None) } else { kept }
+}
+
+/// Older nodes would take these literally.
+fn check_late_values(state: &State, spec: &ServiceSpec) -> Result<(), Failure> {
+    let (container, level) = (&spec.task.container, shoal_model::level::LATE_VALUES);
+    let has_some = shoal_model::template::varies_volume_settings(container)
+        || container.hosts.iter().any(|line| line.trim_start().starts_with("host-gateway"));
+    if has_some && state.feature_level() < level {
+        return Err(Failure::precondition(format!(
+            "`TaskTemplate.ContainerSpec`: `host-gateway` and placeholders in the options of \
+             volumes need feature level {level}: upgrade every node"
+        )));
+    }
+    Ok(())
 }
 
 /// The networks are there, and are the user's.

@@ -7,6 +7,7 @@ use crate::store::bounds::{SERVICE_SPEC_BYTES_MAX, service_spec_bytes};
 use shoal_model::probe::{Check, Probe, ProbeKind};
 use shoal_model::resources::{GENERIC_RESOURCES_MAX, ResourceRequirements, is_generic_kind};
 use shoal_model::spec::{FailureAction, Placement, RestartPolicy, UpdateConfig};
+use shoal_model::template::Placeholder;
 use shoal_model::{Resources, ServiceMode, ServiceSpec, TaskSpec};
 use shoal_scheduler::constraint;
 use std::collections::BTreeMap;
@@ -53,7 +54,12 @@ pub fn service(spec: &ServiceSpec, down_limit_ms_min: u64) -> Result<(), Invalid
             })?;
         }
     }
-    task(&spec.task)?;
+    let mut example = spec.task.clone();
+    if spec.mode == ServiceMode::Global {
+        let of_node = |it: Placeholder<'_>| it.is_of_node().then(|| "1".to_owned());
+        crate::node_volumes::fill(&mut example.container, &of_node);
+    }
+    task(&example)?;
     network::task_networks(spec)?;
     update_config("UpdateConfig", &spec.update)?;
     update_config("RollbackConfig", &spec.rollback)?;

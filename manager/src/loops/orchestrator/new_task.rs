@@ -2,9 +2,10 @@
 
 use super::places::Place;
 use super::scene::Scene;
+use crate::node_volumes::container_of;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::spec::RestartCondition;
-use shoal_model::{Meta, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, template};
+use shoal_model::{Meta, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp};
 use std::sync::Arc;
 
 /// Makes tasks that share one copy of the spec.
@@ -34,7 +35,7 @@ impl<'a> Maker<'a> {
 
     /// A task that is made now would have another spec than `task`, which is not assigned yet.
     pub(crate) fn would_differ(&self, task: &Task) -> bool {
-        let container = template::remade(self.scene.service, task)
+        let container = container_of(self.scene.state, self.scene.service, task)
             .unwrap_or_else(|| self.spec.container.clone());
         *task.spec != TaskSpec { container, ..TaskSpec::clone(&self.spec) }
     }
@@ -75,7 +76,7 @@ impl<'a> Maker<'a> {
             #[cfg(feature = "next-version")]
             owner: service.spec.owner.clone(),
         };
-        if let Some(container) = template::for_task(service, &task) {
+        if let Some(container) = container_of(self.scene.state, service, &task) {
             task.spec = Arc::new(TaskSpec { container, ..TaskSpec::clone(&task.spec) });
         }
         StoreAction::Create(Object::Task(Box::new(task)))

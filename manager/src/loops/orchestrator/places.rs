@@ -3,6 +3,7 @@
 use super::restart::{self, Verdict};
 use super::scene::{Hearing, Scene, is_lost, is_wanted};
 use crate::loops::runner::Pass;
+use crate::node_volumes::container_of;
 use crate::store::{State, holds_node};
 use shoal_model::command::StoreAction;
 use shoal_model::{
@@ -97,7 +98,7 @@ fn has_spec_of(state: &State, service: &Service, task: &Task) -> bool {
     let wanted = &service.spec.task;
     let node_id = task.node_id.filter(|_| task.status.state >= TaskState::Assigned);
     let node = node_id.and_then(|id| state.node(id));
-    let remade = template::remade(service, task)
+    let remade = container_of(state, service, task)
         .map(|made| node.and_then(|it| template::for_node(&made, it)).unwrap_or(made));
     match remade {
         None => *task.spec == *wanted,
