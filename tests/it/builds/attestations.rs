@@ -42,7 +42,7 @@ fn root_attestations_name_the_manifest_that_a_registry_gets() {
 
             shoal save -o ../saved.tar $hub/app; shoal rmi -f $(shoal inspect -f '{{.Id}}' $hub/app); shoal load -i ../saved.tar
             shoal tag $hub/app $hub/loaded; shoal push $hub/loaded; has slsa.dev/provenance/v1 said loaded
-            shoal rmi -f $(shoal inspect -f '{{.Id}}' $hub/app); is found shoal run --rm $hub/app cat /made"#;
+            shoal rmi -f $(shoal inspect -f '{{.Id}}' $hub/app); shoal pull $hub/app; is found shoal run --rm $hub/app cat /made"#;
         on_host(test, &format!("{PRELUDE}{SCANNER}hub={REGISTRY}{script}")).await;
         registry.stop(test).await;
     });

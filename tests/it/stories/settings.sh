@@ -78,5 +78,7 @@ shoal svc exec web.worker1 touch /tmp/www/ready
 shoal svc exec web.worker2 rm /tmp/www/ready
 soon is worker1 answers
 is "$(echo $before)" everywhere containers web
+doomed=$(on worker2 containers web)
 on worker2 within web touch /tmp/dead || true
-soon has 'liveness probe failed' errors
+soon is exited on worker2 docker inspect -f '{{.State.Status}}' $doomed
+soon is 1 lines on worker2 containers web

@@ -324,10 +324,10 @@ fn scaling_during_the_delay_replaces_no_task() {
          service web 4 parallel=2 update-delay=100
          update web
          wait 10
-         = web.1@a/2 web.2@a/2 web.3@a web.4@a
+         = web.1@a/2 web.2@a/2 web.3@a web.3@a:ready/2 web.4@a web.4@a:ready/2
          scale web 5
          wait 10
-         = web.1@a/2 web.2@a/2 web.3@a web.4@a web.5@a/2",
+         = web.1@a/2 web.2@a/2 web.3@a web.3@a:ready/2 web.4@a web.4@a:ready/2 web.5@a/2",
     );
 }
 

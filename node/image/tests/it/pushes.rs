@@ -334,14 +334,15 @@ async fn a_pull_from_a_registry_that_lies_or_resets_leaves_nothing() {
         (Registry::start(false).await, home_made().await, Fixture::impatient());
     pushed(&source, &image, &reference(&registry.host, "web")).await;
     let (manifest, blob) = (("GET", "/manifests/"), ("GET", "/blobs/"));
-    let cases: [(_, Fault, _); 9] = [
+    let cases: [(_, Fault, _); 10] = [
         (manifest, circle, "too many redirects"),
         (blob, circle, "too many redirects"),
         (blob, |_, _| None, "broke off 1 times"),
         (manifest, wrong_digest, "does not match"),
         (blob, |r, f| Some(f(r).with_body(&[b' '; 9000])), "does not match"),
         (manifest, |r, f| edited(f(r), "/layers/0/size", 1000.into()), "more than the 1000 bytes"),
-        (manifest, |r, f| edited(f(r), "/layers/0/size", (1_u64 << 40).into()), "416"),
+        (manifest, |r, f| edited(f(r), "/layers/0/size", (1_u64 << 24).into()), "416"),
+        (manifest, |r, f| edited(f(r), "/layers/0/size", (1_u64 << 40).into()), "than the limit"),
         (
             manifest,
             |r, f| edited(f(r), "/config/size", (1_u64 << 40).into()),
