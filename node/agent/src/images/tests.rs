@@ -91,7 +91,7 @@ fn scarce_pieces_go_out_once_and_bandwidth_is_bounded() {
         assert_eq!(uploads.admit(upload('b', piece, 0), true), Ok(0));
     }
     assert_eq!(uploads.admit(upload('c', 0, 0), true), Err(Turn::Taken));
-    for peer in ['c', 'd', 'e', 'f'] {
+    for peer in 'h'..='u' {
         assert_eq!(uploads.admit(upload(peer, 0, 0), false), Ok(0));
     }
     assert_eq!(uploads.admit(upload('g', 9, 0), true), Err(Turn::Full));
@@ -108,7 +108,7 @@ fn one_peer_can_not_take_all_uploads() {
     let upload = |peer, piece| Upload { peer: node(peer), hash: [piece; 32], began_us: 0 };
     let mut uploads = Uploads::new(0);
     let admitted = (0..20).filter(|piece| uploads.admit(upload('a', *piece), false).is_ok());
-    assert_eq!(admitted.count(), 6);
+    assert_eq!(admitted.count(), 8);
     assert_eq!(uploads.admit(upload('b', 99), false), Ok(0));
 }
 

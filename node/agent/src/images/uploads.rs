@@ -5,8 +5,9 @@ use shoal_model::NodeId;
 use shoal_model::images::{PIECE_BYTES, PieceHash, Turn};
 use std::collections::VecDeque;
 
-/// Uploads at a time. More of them would only make each piece reach its next relay later.
-const UPLOADS_MAX: usize = 6;
+/// Uploads at a time. Each shares its receiver's link with others, so fewer leave an origin's link idle. More make
+/// each piece reach its next relay later (docs/measurements.md).
+const UPLOADS_MAX: usize = 16;
 /// A scarce piece is sent a second time only beside fewer uploads than this.
 const UPLOADS_BESIDE_REPEAT_MAX: usize = 2;
 /// After this time an upload is in nobody's way, and sending its piece again is not a repeat.
