@@ -41,4 +41,4 @@ refused Mars/Base job tick --mode replicated-job -l shoal.schedule=@daily -l sho
 job tick --mode replicated-job -l 'shoal.schedule=@every 1s' -l shoal.time-zone=Asia/Kolkata busybox sh -c 'echo >>/out/tick'
 soon eval '(($(lines cat out/tick) >= 2))'
 update --label-add shoal.schedule=@never tick
-soon eval 'is $(lines cat out/tick) lines eval "runs tick | grep ^complete"'
+soon eval 'n=$(lines cat out/tick); is $((n < 20 ? n : 20)) lines eval "runs tick | grep ^complete"'

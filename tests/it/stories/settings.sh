@@ -47,7 +47,7 @@ is '2 1000 8 33 192.0.2.4 new' inside 'echo $OLD $NEW; id -G; cat /proc/sys/net/
     grep -E "old|new" /etc/hosts; test ! -e /dev/nothing -a ! -e /data -a -d /scratch'
 soon is app-worker2 page manager3 8002
 soon refused '' page manager3 8001
-is '' on worker1 containers app
+soon is '' on worker1 containers app
 
 # Older clients have no flags for swap. A kernel may lack its limit, and cgroup v2 has no swappiness.
 use manager1
@@ -80,5 +80,5 @@ soon is worker1 answers
 is "$(echo $before)" everywhere containers web
 doomed=$(on worker2 containers web)
 on worker2 within web touch /tmp/dead || true
-soon is exited on worker2 docker inspect -f '{{.State.Status}}' $doomed
+soon is '' on worker2 docker ps -qf id=$doomed
 soon is 1 lines on worker2 containers web

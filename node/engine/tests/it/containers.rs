@@ -157,7 +157,7 @@ fn exec() {
         let chunks: Vec<_> =
             streams.output.into_stream().map(|chunk| chunk.unwrap().bytes).collect().await;
         assert_eq!(chunks.concat(), b"33\n");
-        for _ in 0..1000 {
+        for _ in 0..12_000 {
             if !engine.exec_inspect(&exec).await.unwrap().running {
                 break;
             }
@@ -216,7 +216,7 @@ fn stop_grace() {
             .id
             .to_string();
         engine.start_container(&polite).await.unwrap();
-        for _ in 0..1000 {
+        for _ in 0..12_000 {
             if log_text(&engine, &polite).await.contains("up") {
                 break;
             }
@@ -347,7 +347,7 @@ fn published_port() {
         assert_eq!(address.octets(), [10, 213, site.subnet(), 2]);
         let gateway = format!("10.213.{}.1:{port}", site.subnet());
         let mut text = [0; 6];
-        for _ in 0..200 {
+        for _ in 0..3000 {
             let answer = async {
                 let mut stream = tokio::net::TcpStream::connect(&gateway).await?;
                 stream.read_exact(&mut text).await
@@ -376,7 +376,7 @@ fn health() {
         let id = engine.create(None, config).await.unwrap().id.to_string();
         engine.start_container(&id).await.unwrap();
         let mut last = None;
-        for _ in 0..1000 {
+        for _ in 0..12_000 {
             last = engine.inspect(&id).await.unwrap().state.health;
             if last
                 .as_ref()

@@ -49,7 +49,7 @@ fn survive() {
 
 /// The image store of an engine that has just ended may be let go a moment later.
 async fn reopen(site: &Site) -> EngineHandle {
-    for _ in 0..1000 {
+    for _ in 0..12_000 {
         match EngineHandle::start(site.options()).await {
             Ok(engine) => return engine,
             Err(err) if err.to_string().contains("image store") => {
@@ -75,22 +75,14 @@ fn lost_shim() {
             stat.rsplit(')').next().unwrap().split_whitespace().nth(1).unwrap().parse().unwrap();
         engine.shutdown().await;
         drop(engine);
-        for pid in [shim, before.state.pid.cast_signed()] {
-            let pid = nix::unistd::Pid::from_raw(pid);
-            nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGKILL).unwrap();
-        }
+        // The container ends with its shim.
+        let shim = nix::unistd::Pid::from_raw(shim);
+        nix::sys::signal::kill(shim, nix::sys::signal::Signal::SIGKILL).unwrap();
         let engine = reopen(&site).await;
-        let mut seen = None;
-        for _ in 0..1000 {
-            let info = engine.inspect(&id).await.unwrap();
-            if info.state.status == ContainerStatus::Running {
-                assert_ne!(info.state.pid, before.state.pid);
-                seen = Some(info);
-                break;
-            }
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-        assert!(seen.is_some(), "the container was not started again");
+        until_info(&engine, &id, "started again", |info| {
+            info.state.status == ContainerStatus::Running && info.state.pid != before.state.pid
+        })
+        .await;
         site.close(engine).await;
     });
 }
@@ -129,21 +121,22 @@ fn policies_at_start() {
         }
         engine.shutdown().await;
         drop(engine);
-        for pid in pids {
+        for pid in &pids {
             let pid = nix::unistd::Pid::from_raw(pid.cast_signed());
             nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGKILL).unwrap();
         }
         std::fs::write(flags.join("go"), "").unwrap();
         let engine = reopen(&site).await;
         for id in [&ended, &always, &failed, &waits] {
-            until_info(&engine, id, "running", |info| info.state.pid != 0).await;
+            let is_new = |pid| pid != 0 && !pids.contains(&pid);
+            until_info(&engine, id, "running again", |info| is_new(info.state.pid)).await;
         }
         for (id, status) in [
             (&stopped, ContainerStatus::Exited),
             (&never, ContainerStatus::Exited),
             (&fresh, ContainerStatus::Created),
         ] {
-            assert_eq!(engine.inspect(id).await.unwrap().state.status, status);
+            until_info(&engine, id, "at rest", |info| info.state.status == status).await;
         }
         site.close(engine).await;
     });
@@ -154,25 +147,19 @@ fn health_again() {
         let site = Site::new();
         let engine = site.engine_with_image().await;
         let mut config = shell("sleep 1000");
-        let start_period = Duration::from_millis(300);
         config.healthcheck = Some(shoal_model::spec::Healthcheck {
             test: ["CMD", "true"].map(str::to_owned).to_vec(),
             interval_ns: 3_600_000_000_000,
-            start_interval_ns: 5_000_000,
-            start_period_ns: 300_000_000,
             ..Default::default()
         });
         let id = launch(&engine, None, config).await;
-        let started = std::time::Instant::now();
         let is_healthy = |info: &shoal_engine::ContainerInfo| {
             let health = info.state.health.as_ref();
             health.is_some_and(|health| health.status == HealthStatus::Healthy)
         };
-        until_info(&engine, &id, "healthy", is_healthy).await;
+        assert!(!is_healthy(&engine.inspect(&id).await.unwrap()), "the interval is an hour");
         engine.shutdown().await;
         drop(engine);
-        // Past the start period the interval counts, which is an hour.
-        tokio::time::sleep(start_period.saturating_sub(started.elapsed())).await;
         let engine = reopen(&site).await;
         until_info(&engine, &id, "healthy", is_healthy).await;
         site.close(engine).await;

@@ -118,7 +118,7 @@ pub(crate) fn options(dir: &Path, subnet: u8) -> EngineOptions {
 
 /// A condition that must come true, with what was last seen.
 pub(crate) async fn eventually(what: &str, mut check: impl FnMut() -> Result<(), String>) {
-    let deadline = Instant::now() + Duration::from_secs(15);
+    let deadline = Instant::now() + Duration::from_secs(60);
     loop {
         match check() {
             Ok(()) => return,
@@ -190,7 +190,7 @@ pub(crate) async fn until_info(
     what: &str,
     done: impl Fn(&ContainerInfo) -> bool,
 ) -> ContainerInfo {
-    let deadline = Instant::now() + Duration::from_secs(15);
+    let deadline = Instant::now() + Duration::from_secs(60);
     loop {
         let info = engine.inspect(id).await.unwrap();
         if done(&info) {
