@@ -320,7 +320,15 @@ async fn marks(
     Ok(())
 }
 
-/// Peers of the device, and containers with a resolver, as netd says.
+/// The public keys that the kernel's WireGuard knows.
+async fn kernel_peers(host: &Host) -> Result<Vec<Vec<u8>>, String> {
+    let script = "keys=$(wg show all peers | cut -f2); for key in $keys; do echo $key | base64 -d | od -An -v -tu1 -w32; done";
+    let listed = host.run(["bash", "-euo", "pipefail", "-c", script]).await;
+    let bytes = |line: &str| line.split_whitespace().filter_map(|it| it.parse().ok()).collect();
+    Ok(listed.map_err(|error| error.to_string())?.lines().map(bytes).collect())
+}
+
+/// Peers of the device, as the kernel or netd says, and containers with a resolver.
 async fn device(
     host: &Host,
     store: &Store,
@@ -338,13 +346,22 @@ async fn device(
     let netd = Netd::start(options).await.map_err(failed)?;
     let wanted: BTreeSet<(String, Vec<u8>)> =
         store.known_to(node).iter().map(|other| (other.id.clone(), other.key.clone())).collect();
-    let found = match netd.call(NetdRequest::DeviceStatus).await {
-        Ok(NetdReply::Status(status)) => status.peers,
-        // There is no device before the first peer.
-        Ok(_) | Err(_) => BTreeMap::new(),
-    };
-    let found = found.iter().map(|(id, peer)| (id.to_string(), peer.public_key.to_vec()));
-    differences.sets("peers of the device", &found.collect(), &wanted);
+    let links = json(host, &["ip", "-j", "link", "show", "type", "wireguard"]).await?;
+    if list(&links).any(|link| link["ifname"].is_string()) {
+        let owner =
+            |key: &[u8]| store.nodes.iter().find(|it| it.key == key).map(|it| it.id.clone());
+        let keys = kernel_peers(host).await?.into_iter();
+        let found = keys.map(|key| (owner(&key).unwrap_or_default(), key));
+        differences.sets("peers of the kernel's device", &found.collect(), &wanted);
+    } else {
+        let found = match netd.call(NetdRequest::DeviceStatus).await {
+            Ok(NetdReply::Status(status)) => status.peers,
+            // There is no device before the first peer.
+            Ok(_) | Err(_) => BTreeMap::new(),
+        };
+        let found = found.iter().map(|(id, peer)| (id.to_string(), peer.public_key.to_vec()));
+        differences.sets("peers of the device", &found.collect(), &wanted);
+    }
     match netd.call(NetdRequest::DnsContainers).await.map_err(failed)? {
         NetdReply::DnsContainers(resolvers) if resolvers.len() == containers => {}
         other => differences

@@ -1,6 +1,6 @@
 //! Compares what the kernel of every live host has with what the managers' store says: nothing more, nothing less.
 //!
-//! The store is read by the API, the kernel by `nft`, `ip` and what `shoal netd` says of its device. Nothing here uses
+//! The store is read by the API, the kernel by `nft`, `ip`, `wg` and what `shoal netd` says of its device. Nothing here uses
 //! the code that plans or applies networks: both could be wrong alike.
 
 mod host;

@@ -41,6 +41,7 @@ usage: cargo xtask COMMAND
 const PACKAGES: &[(&str, &str)] = &[
     ("docker-registry", "docker-registry"),
     ("bind9-dnsutils", "dig"),
+    ("wireguard-tools", "wg"),
     ("busybox-static", "busybox"),
     ("conntrack", "conntrack"),
     ("curl", "curl"),
