@@ -39,6 +39,7 @@ fn root_one_build_serves_several_platforms() {
             mkdir ../layout; tar -C ../layout -xf ../oci.tar
             copies base --build-context base=oci-layout://../layout:latest --platform linux/arm/v7; is linux/arm/v7 cat ../files/for
             shoal pull --platform linux/arm/v6 $hub/app; is v6 shoal inspect -f '{{.Variant}}' $hub/app
+            fails "wanted linux/arm/v5, actual: linux/arm/v6" shoal create --pull never --platform linux/arm/v5 $hub/app true
 
             # A base of this node serves for a platform that admits its variant.
             printf 'FROM scratch\nCOPY Dockerfile /old\n' >Dockerfile; shoal build -t old --platform linux/arm/v6 .

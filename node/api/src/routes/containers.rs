@@ -14,7 +14,6 @@ use futures_util::FutureExt;
 use http::{HeaderMap, StatusCode};
 use serde_json::json;
 use shoal_engine::{RemoveOptions, TerminalSize, WaitCondition};
-use shoal_model::platform::oci_architecture;
 use shoal_model::spec::Platform;
 use std::num::IntErrorKind;
 use std::time::Duration;
@@ -63,12 +62,11 @@ async fn create(State(api): State<Api>, params: Params, JsonBody(body): JsonBody
 /// An image of another platform than the wanted one is "not found", so that the client pulls. If none is wanted, a
 /// foreign image gets a warning: the kernel may have an emulator for it.
 fn check_platform(api: &Api, name: &str, wanted: Option<Platform>) -> ApiResult<Option<String>> {
-    let image = api.engine.image_inspect(name)?.config;
-    let found = format!("{}/{}", image.os(), oci_architecture(&image.architecture().to_string()));
+    let found = api.engine.image_inspect(name)?.platform();
     let is_wanted = wanted.is_some();
     let wanted = wanted.unwrap_or_else(Platform::of_this_binary);
-    match format!("{}/{}", wanted.os, wanted.parts().0) {
-        platform if platform == found => Ok(None),
+    match wanted {
+        platform if platform.admits(&found) => Ok(None),
         platform if is_wanted => Err(ApiError::not_found(format!(
             "image with reference {name} was found but does not match the specified platform: wanted {platform}, \
              actual: {found}"
