@@ -61,7 +61,7 @@ impl Options {
         self.take(names).map(read).transpose()
     }
 
-    fn switch(&mut self, names: &[&str]) -> Result<Option<bool>> {
+    pub(crate) fn switch(&mut self, names: &[&str]) -> Result<Option<bool>> {
         self.value(names, |text| text.to_ascii_lowercase().parse().ok())
     }
 

@@ -67,8 +67,8 @@ pub(crate) fn outline(plan: &Plan, options: &BuildOptions) -> Result<Value> {
                 "ssh" => (&mut agents, "default"),
                 _ => continue,
             };
-            let name = mount.take(&["id"]).unwrap_or_else(|| usual.to_owned());
-            let required = mount.take(&["required"]).is_some_and(|value| value != "false");
+            let name = mount.take(&["id", "source", "src"]).unwrap_or_else(|| usual.to_owned());
+            let required = mount.switch(&["required"])? == Some(true);
             if seen.insert(format!("{kind} {name}")) {
                 list.push(json!({ "name": name, "required": required }));
             }

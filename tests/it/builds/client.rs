@@ -67,10 +67,10 @@ fn root_a_step_gets_more_rights_only_if_it_asks_and_the_client_allows() {
 fn root_calls_describe_a_dockerfile_and_build_nothing() {
     scene(
         r#"
-        steps '# WHO is greeted' 'ARG WHO=you' 'RUN --mount=type=secret,id=key,required false' \
+        steps '# WHO is greeted' 'ARG WHO=you' 'RUN --mount=type=secret,id=key,required --mount=type=secret,src=other,required=False false' \
             'FROM busybox AS unused' 'ARG OTHER' '# last is shipped' 'FROM first AS last' 'RUN --mount=type=ssh false'
         is 'TARGET DESCRIPTION first unused last (default) is shipped' build --call targets
-        is 'BUILD ARG VALUE DESCRIPTION WHO me is greeted SECRET REQUIRED key true SSH REQUIRED default' \
+        is 'BUILD ARG VALUE DESCRIPTION WHO me is greeted SECRET REQUIRED key true other SSH REQUIRED default' \
             build --call outline --build-arg WHO=me --attest type=sbom,disabled=true
         is '' shoal images -q built
     "#,
