@@ -127,6 +127,7 @@ impl ImageStore {
                 let Some(rest) = room.checked_sub(chunk.len() as u64) else { break };
                 room = rest;
                 stage.write(&chunk)?;
+                stage.write_back();
             }
             let staged = stage.finish();
             if staged.digest != expected {
