@@ -10,7 +10,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use hyper::body::Bytes;
 use serde_json::{Value, json};
-use shoal_daemon::{SessionOffer, UPLOAD_URL};
+use shoal_daemon::{LAYOUT_SCHEME, SessionOffer, UPLOAD_URL};
 use shoal_engine::image::DOCUMENT_BYTES_MAX;
 use shoal_engine::image::tree::Root;
 use std::io;
@@ -33,7 +33,6 @@ pub(crate) struct Session {
     keepers: Vec<Child>,
 }
 
-const LAYOUT_SCHEME: &str = "oci-layout://";
 /// Loads keys into a new agent, and ends it when standard input closes, however this process ends.
 const KEEPER: &str = r#"trap 'kill $SSH_AGENT_PID' EXIT; trap exit HUP INT PIPE TERM
 for key; do ssh-add -q - <"$key" || exit; done; echo "$SSH_AUTH_SOCK"; read -r line"#;

@@ -53,6 +53,7 @@ pub use ops::{
 };
 pub use server::{ApiOptions, ApiServer};
 pub use settings::DaemonSettings;
+pub use shoal_build::LAYOUT_SCHEME;
 pub use tunnel::relay;
 pub use version::SERVER_VERSION;
 pub use version::{API_VERSION, API_VERSION_MIN};
