@@ -8,6 +8,7 @@ use crate::manifest::ParsedConfig;
 use crate::rebuild;
 use crate::tree::unpack::UnpackLimits;
 use crate::verify::Verified;
+use nix::fcntl::{Flock, FlockArg};
 use shoal_model::digest::Digest;
 use shoal_model::reference::{Reference, ReferenceError};
 use std::collections::{BTreeMap, HashMap};
@@ -137,8 +138,9 @@ pub(crate) struct Inner {
     uses: Mutex<Uses>,
     layer_locks: Mutex<HashMap<Digest, Weak<tokio::sync::Mutex<()>>>>,
     pub(crate) changed: tokio::sync::watch::Sender<()>,
-    /// Locked as long as this process has the store.
-    _lock: File,
+    /// Held as long as this process has the store. Closing the file would not release it: a child that is being spawned
+    /// has a copy of the descriptor.
+    _lock: Flock<File>,
 }
 
 #[derive(Debug, Default)]
@@ -164,9 +166,9 @@ impl ImageStore {
         let lock_path = options.root.join("lock");
         let lock =
             File::create(&lock_path).map_err(|err| ContentError::io("create", &lock_path, err))?;
-        if lock.try_lock().is_err() {
+        let Ok(lock) = Flock::lock(lock, FlockArg::LockExclusiveNonblock) else {
             return Err(OpenError::InUse { path: options.root });
-        }
+        };
         let layers_at_once = options.layers_at_once.map_or(LAYERS_AT_ONCE_MAX, |n| n.get().into());
         let content = Content::open(&options.root)?;
         let (index, rebuilt) = match Index::read(&content) {
@@ -591,4 +593,19 @@ fn file_names(dir: &std::path::Path) -> Result<Vec<String>, ContentError> {
         names.push(entry.map_err(fail)?.file_name().to_string_lossy().into_owned());
     }
     Ok(names)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_closed_store_opens_while_a_child_still_has_its_descriptor() {
+        let dir = tempfile::tempdir().unwrap();
+        let options = ImageStoreOptions { root: dir.path().to_owned(), ..Default::default() };
+        let store = ImageStore::open(options.clone()).unwrap();
+        let _inherited = store.inner._lock.try_clone().unwrap();
+        drop(store);
+        ImageStore::open(options).unwrap();
+    }
 }
