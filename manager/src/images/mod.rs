@@ -123,7 +123,7 @@ impl Tracker {
                         || catalogue::task_images(state, caller).any(|used| used == *name),
                 )?;
                 let settled = term.is_settled(state, now_ms);
-                Ok(settled.then(|| names::resolve(state, &term.catalogue, name)))
+                Ok(settled.then(|| names::resolve(state, &term.catalogue, caller, name)))
             })?;
             match answer {
                 Some(naming) => return Ok(naming),

@@ -1,12 +1,12 @@
 //! Which image a name stands for, among those that the nodes have. Pure.
 
-use super::catalogue::{Catalogue, is_manager};
+use super::catalogue::{Catalogue, architecture, is_manager};
 use crate::store::State;
 use shoal_model::images::{
     BUILDER_LABEL, Holding, MANAGERS_ONLY_LABEL, Naming, Pin, Provenance, Rank,
 };
 use shoal_model::reference::Reference;
-use shoal_model::{NodeId, Timestamp};
+use shoal_model::{NodeId, TaskState, Timestamp};
 use std::cmp::Reverse;
 
 /// Maximum number of different contents that a dispute lists.
@@ -37,7 +37,12 @@ impl Claim<'_> {
 
 /// The claims of the highest rank that no newer one replaces. What workers have made competes with what managers have made.
 /// A worker's claim never counts for a repository that some node has from a registry.
-pub(super) fn resolve(state: &State, catalogue: &Catalogue, name: &Reference) -> Option<Naming> {
+pub(super) fn resolve(
+    state: &State,
+    catalogue: &Catalogue,
+    caller: NodeId,
+    name: &Reference,
+) -> Option<Naming> {
     if let Some(digest) = name.digest() {
         let mut holders = catalogue.holders(digest).filter(|(_, held)| !held.is_pulled_from(name));
         let (node, held) = holders.next()?;
@@ -73,6 +78,11 @@ pub(super) fn resolve(state: &State, catalogue: &Catalogue, name: &Reference) ->
         }
     }
     found.retain(|it| hears_workers || it.rank != Rank::MadeOnWorker);
+    // A task needs an image that its node can run. A manager that pins a name must see all platforms.
+    let fits = |it: &Claim<'_>| it.held.pin.platform.architecture == architecture(state, caller);
+    if found.iter().any(fits) && awaits(state, caller, name) {
+        found.retain(fits);
+    }
     let rank = found.iter().map(|it| it.rank).min()?;
     found.retain(|it| {
         it.rank == rank || (rank == Rank::MadeOnManager && it.rank == Rank::MadeOnWorker)
@@ -90,4 +100,11 @@ pub(super) fn resolve(state: &State, catalogue: &Catalogue, name: &Reference) ->
     }
     let essence = found.first()?.held.essence.clone().filter(|_| claims.len() == 1);
     Some(Naming { rank, claims, newest: found.iter().map(|it| it.at).max()?, essence })
+}
+
+/// Whether a task of the node still has to get the image.
+fn awaits(state: &State, node: NodeId, name: &Reference) -> bool {
+    let tasks = state.tasks_by_node(node).filter(|task| task.status.state <= TaskState::Preparing);
+    let mut images = tasks.flat_map(|task| task.spec.container.images());
+    images.any(|image| Reference::parse(image).is_ok_and(|used| used == *name))
 }

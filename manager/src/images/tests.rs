@@ -63,6 +63,7 @@ fn cluster(label: &str) -> State {
 
 /// `3aM`: node 3 has image `a` as `web`, Made, Pulled or Copied. With `p` or `c` it is borrowed, and has no tag.
 /// A digit may follow for the time of the name. The images `a` and `A` differ only in their age.
+/// The image `x` is for another platform than the nodes'.
 fn catalogue(holdings: &str) -> Catalogue {
     let mut catalogue = Catalogue::default();
     for number in 1..=5 {
@@ -81,7 +82,7 @@ fn catalogue(holdings: &str) -> Catalogue {
                     digest,
                     media_type: String::new(),
                     bytes: 1,
-                    platform: Platform::default(),
+                    platform: Platform::new("", if word[1] == b'x' { "s390x" } else { "" }, ""),
                 },
                 aliases: Vec::new(),
                 names: vec![(name, how)],
@@ -99,7 +100,7 @@ fn catalogue(holdings: &str) -> Catalogue {
 #[test]
 fn name_goes_to_the_most_trusted_claim() {
     let check = |label, holdings, expected: Option<(Rank, &str)>| {
-        let found = names::resolve(&cluster(label), &catalogue(holdings), &web());
+        let found = names::resolve(&cluster(label), &catalogue(holdings), node(1), &web());
         let found = found.map(|it| (it.rank, it.claims.into_iter().map(|it| it.0).collect()));
         assert_eq!(found, expected.map(|(rank, nodes)| (rank, nodes.to_owned())), "{holdings}");
     };
@@ -121,6 +122,29 @@ fn name_goes_to_the_most_trusted_claim() {
     check("", "1aM1 3AM2", Some((Rank::MadeOnManager, "1")));
     check("", "1aM1 3bM2 4cp", Some((Rank::MadeOnManager, "1")));
     check(MANAGERS_ONLY_LABEL, "1aM1 3bM2", Some((Rank::MadeOnManager, "1")));
+}
+
+#[test]
+fn task_with_a_bare_name_gets_the_image_of_its_platform() {
+    let (mut state, mut spec) = (cluster(""), ServiceSpec::default());
+    spec.task.container.image = "web".to_owned();
+    let service = testing::service(ServiceId::from_bits(1), spec);
+    let task = testing::task_of(TaskId::from_bits(2), &service);
+    let task = Task { node_id: Some(node(5)), slot: 0, ..task };
+    let actions = vec![StoreAction::Create(Object::Task(Box::new(task)))];
+    let (outcome, _) = state.apply(2, &Command { time: Timestamp(2), actions });
+    assert!(matches!(outcome, Outcome::Applied { .. }), "{outcome:?}");
+    for (caller, holdings, rank, nodes) in [
+        (5, "1xM2 2aM1", Rank::MadeOnManager, "2"),
+        (5, "1xM2 3aM1", Rank::MadeOnWorker, "3"),
+        (5, "3xM 4aM", Rank::MadeOnWorker, "4"),
+        (5, "1xM", Rank::MadeOnManager, "1"),
+        (2, "1xM2 2aM1", Rank::MadeOnManager, "12"),
+    ] {
+        let found = names::resolve(&state, &catalogue(holdings), node(caller), &web()).unwrap();
+        let names: String = found.claims.into_iter().map(|it| it.0).collect();
+        assert_eq!((found.rank, names.as_str()), (rank, nodes), "{holdings}");
+    }
 }
 
 #[test]
