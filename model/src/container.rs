@@ -107,6 +107,14 @@ pub enum SettingError {
     UlimitOrder { name: &'static str, soft: i64, hard: i64 },
 }
 
+/// In an extra line of /etc/hosts, it stands for the address of the container's host.
+pub const HOST_GATEWAY: &str = "host-gateway";
+
+/// Whether an extra line of /etc/hosts may have this as its address.
+pub fn is_host_address(text: &str) -> bool {
+    text == HOST_GATEWAY || text.parse::<std::net::IpAddr>().is_ok()
+}
+
 /// Parsed from `KILL`, `SIGKILL`, `9` or `RTMIN+3`, in any case.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Signal(i32);
@@ -228,6 +236,12 @@ impl TryFrom<&Ulimit> for Rlimit {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_extra_host_has_an_address_or_the_gateway() {
+        assert!(["host-gateway", "10.0.0.1", "::1"].into_iter().all(is_host_address));
+        assert!(!["", "host-gateway2", "10.0.0", "[::1]"].into_iter().any(is_host_address));
+    }
 
     #[test]
     fn signals_have_names_and_numbers() {

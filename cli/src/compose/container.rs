@@ -7,10 +7,9 @@ use crate::error::Result;
 use crate::spec::hardware;
 use bollard_stubs::models::TaskSpecContainerSpecPrivileges;
 use serde_json::{Value, json};
-use shoal_model::container::Capability;
+use shoal_model::container::{Capability, is_host_address};
 use shoal_model::device::Device;
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 
 const SETTINGS: &[(&str, &str, Read)] = &[
     ("entrypoint", "Command", entrypoint),
@@ -98,8 +97,7 @@ fn healthcheck(node: &Node) -> Result<Value> {
 fn host(node: &Node) -> Result<Value> {
     let parts = node.text()?.split_once(['=', ':']);
     let parts = parts.map(|(host, address)| (host, address.trim_matches(['[', ']'])));
-    let is_address = |text: &str| text == "host-gateway" || text.parse::<IpAddr>().is_ok();
-    match parts.filter(|&(_, address)| is_address(address)) {
+    match parts.filter(|&(_, address)| is_host_address(address)) {
         Some((host, address)) => Ok(format!("{address} {host}").into()),
         None => Err(read::expected(node, "HOST=IP")),
     }

@@ -11,6 +11,7 @@ use bollard_stubs::models::{
     TaskSpecPlacementPreferences, TaskSpecPlacementSpread, TaskSpecResources,
     TaskSpecRestartPolicy,
 };
+use shoal_model::container::is_host_address;
 use std::collections::{BTreeSet, HashMap};
 use std::str::FromStr;
 
@@ -88,11 +89,7 @@ fn container(args: &CreateArgs) -> Result<TaskSpecContainerSpec> {
 fn host_line(text: &str) -> Result<String> {
     let error = || CliError::Usage(format!("invalid host entry \"{text}\": expected HOST:IP"));
     let (host, address) = text.split_once([':', '=']).ok_or_else(error)?;
-    if address == "host-gateway" {
-        return Ok(format!("{address} {host}"));
-    }
-    let address: std::net::IpAddr = address.parse().map_err(|_| error())?;
-    Ok(format!("{address} {host}"))
+    is_host_address(address).then(|| format!("{address} {host}")).ok_or_else(error)
 }
 
 fn preferences(texts: &[String]) -> Result<Vec<TaskSpecPlacementPreferences>> {

@@ -7,6 +7,7 @@ use crate::allocator;
 use crate::store::State;
 use shoal_model::cluster::LEASE_MARGIN_MS;
 use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, Object, ObjectKey, StoreAction};
+use shoal_model::container::HOST_GATEWAY;
 use shoal_model::control::ServiceView;
 use shoal_model::control::request::{
     CreateService, GetService, ListServices, RemoveService, UpdateService,
@@ -261,7 +262,7 @@ pub(super) fn pinned(
 fn check_late_values(state: &State, spec: &ServiceSpec) -> Result<(), Failure> {
     let (container, level) = (&spec.task.container, shoal_model::level::LATE_VALUES);
     let has_some = shoal_model::template::varies_volume_settings(container)
-        || container.hosts.iter().any(|line| line.trim_start().starts_with("host-gateway"));
+        || container.hosts.iter().any(|line| line.trim_start().starts_with(HOST_GATEWAY));
     if has_some && state.feature_level() < level {
         return Err(Failure::precondition(format!(
             "`TaskTemplate.ContainerSpec`: `host-gateway` and placeholders in the options of \

@@ -586,7 +586,7 @@ fn extra_hosts(lines: &[String]) -> Result<Vec<String>, RuntimeError> {
     for line in lines {
         let mut words = line.split_whitespace();
         let address = words.next().unwrap_or_default();
-        if address != "host-gateway" && address.parse::<std::net::IpAddr>().is_err() {
+        if !shoal_model::container::is_host_address(address) {
             let reason = format!("hosts: `{line}` does not begin with an address");
             return Err(RuntimeError::Rejected { reason });
         }

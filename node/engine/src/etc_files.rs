@@ -2,6 +2,7 @@
 
 use crate::config::ContainerConfig;
 use shoal_image::sha256;
+use shoal_model::container::is_host_address;
 use shoal_overlay_net::DnsOptions;
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -89,8 +90,7 @@ pub(crate) fn split_extra_host(entry: &str) -> Option<(&str, &str)> {
         None => entry.split_once(':')?,
     };
     let address = address.trim_start_matches('[').trim_end_matches(']');
-    let known = address == "host-gateway" || address.parse::<IpAddr>().is_ok();
-    (!name.is_empty() && known).then_some((name, address))
+    (!name.is_empty() && is_host_address(address)).then_some((name, address))
 }
 
 /// Content of /etc/resolv.conf: the host's, unless the user says otherwise. `own_network`: the container can't reach

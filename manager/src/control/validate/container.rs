@@ -1,7 +1,9 @@
 //! Container specs.
 
 use super::{Invalid, duration, ensure, labels, list_bound, mounts, names, no_nul};
-use shoal_model::container::{Capability, Rlimit, SettingError, Signal, SysctlNamespace};
+use shoal_model::container::{
+    Capability, Rlimit, SettingError, Signal, SysctlNamespace, is_host_address,
+};
 use shoal_model::device::Device;
 use shoal_model::spec::{DnsConfig, Healthcheck, Ulimit};
 use shoal_model::{ContainerSpec, template};
@@ -136,8 +138,7 @@ fn hosts(lines: &[String]) -> Result<(), Invalid> {
     list_bound(&field("Hosts"), lines)?;
     for line in lines {
         let mut words = line.split_ascii_whitespace();
-        let is_address = |word: &str| word == "host-gateway" || word.parse::<IpAddr>().is_ok();
-        let address = words.next().is_some_and(is_address);
+        let address = words.next().is_some_and(is_host_address);
         ensure(
             address && words.next().is_some() && !line.contains(['\n', '\0']),
             &field("Hosts"),
