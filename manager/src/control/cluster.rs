@@ -1,6 +1,6 @@
 //! Settings of the cluster, its join tokens, its unlock key and its authority.
 
-use super::error::{Failure, no_cluster, rpc_error};
+use super::error::{Failure, level_refusal, no_cluster, rpc_error};
 use super::handler::{Call, Handler};
 use super::validate;
 use crate::context::Context;
@@ -35,10 +35,8 @@ impl Handler for UpdateCluster {
         }
         validate::cluster(&self.spec)?;
         if self.spec.task_history_max == TASK_HISTORY_ALL && state.feature_level() < WHOLE_HISTORY {
-            return Err(Failure::precondition(format!(
-                "`Orchestration.TaskHistoryRetentionLimit`: -1 needs feature level {WHOLE_HISTORY}: \
-                 upgrade every node"
-            )));
+            let what = "`Orchestration.TaskHistoryRetentionLimit`: -1";
+            return Err(level_refusal(state, what, WHOLE_HISTORY).into());
         }
         if self.spec.mesh_pool != stored.spec.mesh_pool {
             return Err(Failure::invalid(format!(

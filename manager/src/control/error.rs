@@ -2,9 +2,11 @@
 
 use crate::allocator::AllocationError;
 use crate::consensus::ProposeError;
+use crate::store::State;
 use shoal_model::command::Rejection;
 use shoal_model::error::chain;
 use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_model::{Node, level};
 use std::error::Error;
 
 /// A failed attempt, with its known effect.
@@ -87,6 +89,16 @@ impl From<ProposeError> for Failure {
 /// An answer that holds the whole chain of causes.
 pub(crate) fn rpc_error(code: ErrorCode, err: &dyn Error) -> RpcError {
     RpcError::new(code, chain(err))
+}
+
+/// Says that `what` needs a higher feature level, and which nodes are in the way.
+pub(super) fn level_refusal(state: &State, what: &str, level: u32) -> RpcError {
+    let agreed = state.feature_level();
+    let nodes: Vec<&Node> = state.nodes().map(|node| &**node).collect();
+    let step = level::next_step(&nodes, level).unwrap_or_else(|| "try again".to_owned());
+    let message =
+        format!("{what} needs feature level {level}, but the cluster is at {agreed}: {step}");
+    RpcError::new(ErrorCode::FailedPrecondition, message)
 }
 
 const fn propose_code(err: &ProposeError) -> ErrorCode {

@@ -1,14 +1,14 @@
 //! Where a request is executed: here, if this manager leads, else on the leader.
 
 use super::answer::Answer;
-use super::error::{Effect, Failure, rpc_error};
+use super::error::{Effect, Failure, level_refusal, rpc_error};
 use crate::consensus::Leadership;
 use crate::context::Context;
 use crate::store::{State, role_now};
 use shoal_model::codec::{self, CodecError};
 use shoal_model::control::request::ListNodes;
 use shoal_model::control::{ControlRequest, ControlResponse, ForwardedRequest, NodeView, Response};
-use shoal_model::level::{self, FEATURE_LEVEL};
+use shoal_model::level::FEATURE_LEVEL;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_model::session::ManagerPeer;
 use shoal_model::{Node, NodeId, NodeRole};
@@ -65,7 +65,7 @@ impl ControlApi {
                     ControlRequest::ListSecrets(_) => {
                         Ok(Answer::Local(vec![ControlResponse::End].into_iter()))
                     }
-                    _ => Err(level_refusal(&self.context.store.view(), needed)),
+                    _ => Err(level_refusal(&self.context.store.view(), "a setting", needed)),
                 };
             }
         }
@@ -174,18 +174,9 @@ fn check_level(state: &State, request: &ControlRequest) -> Result<(), RpcError> 
     if agreed < FEATURE_LEVEL
         && let Err(CodecError::NeedsLevel { level }) = codec::encode_at(agreed, request)
     {
-        return Err(level_refusal(state, level));
+        return Err(level_refusal(state, "a setting", level));
     }
     Ok(())
-}
-
-fn level_refusal(state: &State, level: u32) -> RpcError {
-    let agreed = state.feature_level();
-    let nodes: Vec<&Node> = state.nodes().map(|node| &**node).collect();
-    let step = level::next_step(&nodes, level).unwrap_or_else(|| "try again".to_owned());
-    let message =
-        format!("a setting needs feature level {level}, but the cluster is at {agreed}: {step}");
-    RpcError::new(ErrorCode::FailedPrecondition, message)
 }
 
 /// Requests that any node may make, about itself only ([`Method::Attach`]).

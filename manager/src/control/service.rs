@@ -1,6 +1,6 @@
 //! Services: create, update, roll back, remove, list.
 
-use super::error::Failure;
+use super::error::{Failure, level_refusal};
 use super::handler::{Call, Handler};
 use super::validate;
 use crate::allocator;
@@ -264,10 +264,8 @@ fn check_late_values(state: &State, spec: &ServiceSpec) -> Result<(), Failure> {
     let has_some = shoal_model::template::varies_volume_settings(container)
         || container.hosts.iter().any(|line| line.trim_start().starts_with(HOST_GATEWAY));
     if has_some && state.feature_level() < level {
-        return Err(Failure::precondition(format!(
-            "`TaskTemplate.ContainerSpec`: `host-gateway` and placeholders in the options of \
-             volumes need feature level {level}: upgrade every node"
-        )));
+        let what = "`TaskTemplate.ContainerSpec`: `host-gateway`, or a placeholder in the options of a volume,";
+        return Err(level_refusal(state, what, level).into());
     }
     Ok(())
 }
