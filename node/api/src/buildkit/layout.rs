@@ -5,6 +5,7 @@ use super::proto::{Message, message};
 use super::table::random_id;
 use bytes::Bytes;
 use serde_json::{Value, json};
+use shoal_atomic_file::{Durability, replace, sync_dir};
 use shoal_engine::image::tree::{Node, Root};
 use shoal_engine::image::{Digest, Hasher, Image, ImageStore};
 use std::io;
@@ -152,21 +153,32 @@ pub(crate) async fn serve_write(dir: PathBuf, mut call: Call) -> Result<()> {
     };
     fs::rename(&partial, dir.join(path)).await?;
     if is_top {
-        let top = json!({
-            "mediaType": "application/vnd.oci.image.manifest.v1+json",
-            "digest": digest,
-            "size": size,
-            "annotations": { "org.opencontainers.image.ref.name": "latest" },
-        });
-        let version = json!({ "imageLayoutVersion": "1.0.0" });
-        let index = json!({ "schemaVersion": 2, "manifests": [top] });
-        // A rename replaces a link, and a write would follow it.
-        for (name, document) in [("oci-layout", version), ("index.json", index)] {
-            fs::write(&partial, document.to_string()).await?;
-            fs::rename(&partial, dir.join(name)).await?;
-        }
+        let index = tokio::task::spawn_blocking(move || write_index(&dir, &digest, size));
+        index.await.map_err(io::Error::other)??;
     }
     call.output.send(message()).await
+}
+
+/// Names the top blob, once the names of all blobs are on the disk. Blocks.
+fn write_index(dir: &Path, digest: &Digest, size: u64) -> io::Result<()> {
+    let blobs = dir.join("blobs");
+    sync_dir(&blobs.join(digest.algorithm().name()))?;
+    sync_dir(&blobs)?;
+    // Two builds may export to one layout, and `replace` wants one writer. Not every file system has locks.
+    let turn = std::fs::File::open(dir)?;
+    drop(turn.lock());
+    let top = json!({
+        "mediaType": "application/vnd.oci.image.manifest.v1+json",
+        "digest": digest,
+        "size": size,
+        "annotations": { "org.opencontainers.image.ref.name": "latest" },
+    });
+    let version = json!({ "imageLayoutVersion": "1.0.0" });
+    let index = json!({ "schemaVersion": 2, "manifests": [top] });
+    for (name, document) in [("oci-layout", version), ("index.json", index)] {
+        replace(&dir.join(name), document.to_string().as_bytes(), 0o666, Durability::Synced)?;
+    }
+    Ok(())
 }
 
 /// Answers all messages but the last, and returns the bytes of the blob.
@@ -187,4 +199,23 @@ async fn receive(call: &mut Call, mut next: Message, digest: &Digest, to: &Path)
     file.flush().await?;
     file.sync_all().await?;
     Ok(file.metadata().await?.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn exports_at_the_same_time_leave_a_whole_index() {
+        let (dir, digest) = (tempfile::tempdir().unwrap(), Digest::from_sha256([1; 32]));
+        std::fs::create_dir_all(dir.path().join("blobs/sha256")).unwrap();
+        std::thread::scope(|scope| {
+            for _ in 0..4 {
+                scope.spawn(|| write_index(dir.path(), &digest, 7).unwrap());
+            }
+        });
+        let index = std::fs::read(dir.path().join("index.json")).unwrap();
+        assert_eq!(serde_json::from_slice::<Value>(&index).unwrap()["manifests"][0]["size"], 7);
+        assert_eq!(dir.path().read_dir().unwrap().count(), 3);
+    }
 }
