@@ -42,8 +42,6 @@ pub struct Process {
     pub resident_kib: i64,
     pub cpu_time: Duration,
     pub started: Timestamp,
-    /// The kernel function that it sleeps in, or `0`.
-    pub waits_in: String,
     /// Its program's name. The container chooses this and the command line.
     pub name: String,
     /// Empty for a zombie.
@@ -56,6 +54,8 @@ pub struct Process {
     pub policy: i64,
     pub real_time_priority: i64,
     pub code_bytes: i64,
+    /// The start of the stack, the stack pointer and the instruction pointer.
+    pub pointers: [i64; 3],
     /// The file `status`, for what has no field here.
     pub status: String,
     /// Single facts by their paths below `/proc/PID`: `cgroup`, `exe`, `ns/net`… Empty where the kernel has none.
@@ -69,13 +69,12 @@ pub struct ProcessExtras {
     pub threads: bool,
     /// [`Process::environment`], which a container can make large.
     pub environment: bool,
+    /// [`Process::facts`], which take many reads.
+    pub facts: bool,
 }
 
 /// The processes in a control group and below it, by id. Blocks.
-pub(crate) fn list(
-    cgroup: &Path,
-    ProcessExtras { threads, environment }: ProcessExtras,
-) -> Vec<Process> {
+pub(crate) fn list(cgroup: &Path, extras: ProcessExtras) -> Vec<Process> {
     let uptime = read(Path::new("/proc/uptime"));
     let uptime_s: f64 = uptime.split(' ').next().and_then(|it| it.parse().ok()).unwrap_or(0.0);
     let boot = Timestamp(crate::clock::now().0 - (uptime_s * 1e9) as i64);
@@ -86,9 +85,9 @@ pub(crate) fn list(
         groups.extend(subdirectories(&group));
     }
     let dirs = pids.iter().map(|pid| PathBuf::from(format!("/proc/{pid}")));
-    let dirs =
-        dirs.flat_map(|dir| if threads { subdirectories(&dir.join("task")) } else { vec![dir] });
-    dirs.filter_map(|dir| describe(&dir, boot, environment)).collect()
+    let dirs = dirs
+        .flat_map(|dir| if extras.threads { subdirectories(&dir.join("task")) } else { vec![dir] });
+    dirs.filter_map(|dir| describe(&dir, boot, extras)).collect()
 }
 
 fn subdirectories(dir: &Path) -> Vec<PathBuf> {
@@ -98,7 +97,7 @@ fn subdirectories(dir: &Path) -> Vec<PathBuf> {
 }
 
 /// `None` if the process has ended meanwhile.
-fn describe(dir: &Path, boot: Timestamp, environment: bool) -> Option<Process> {
+fn describe(dir: &Path, boot: Timestamp, extras: ProcessExtras) -> Option<Process> {
     let (stat, status) = (read(&dir.join("stat")), read(&dir.join("status")));
     let (head, tail) = stat.rsplit_once(')')?;
     let words: Vec<&str> = tail.split_whitespace().collect();
@@ -109,7 +108,7 @@ fn describe(dir: &Path, boot: Timestamp, environment: bool) -> Option<Process> {
         let line = status.lines().find_map(|line| line.strip_prefix(key))?;
         line.split_whitespace().nth(place)?.parse::<i64>().ok()
     };
-    let environ = if environment { read(&dir.join("environ")) } else { String::new() };
+    let environ = if extras.environment { read(&dir.join("environ")) } else { String::new() };
     Some(Process {
         pid: value("Tgid:", 0)?,
         thread: value("Pid:", 0)?,
@@ -134,7 +133,6 @@ fn describe(dir: &Path, boot: Timestamp, environment: bool) -> Option<Process> {
         resident_kib: value("VmRSS:", 0).unwrap_or(0),
         cpu_time: ticks(field(14)? + field(15)?),
         started: boot.plus(ticks(field(22)?)),
-        waits_in: read(&dir.join("wchan")),
         name: head.split_once('(')?.1.to_owned(),
         command_line: read(&dir.join("cmdline")).trim_end_matches('\0').replace('\0', " "),
         environment: environ.trim_end_matches('\0').replace('\0', " "),
@@ -142,14 +140,15 @@ fn describe(dir: &Path, boot: Timestamp, environment: bool) -> Option<Process> {
         policy: field(41)?,
         real_time_priority: field(40)?,
         code_bytes: field(27).zip(field(26)).map_or(0, |(end, start)| end - start),
-        facts: facts(dir),
+        pointers: [28, 29, 30].map(|number| field(number).unwrap_or(0)),
+        facts: if extras.facts { facts(dir) } else { BTreeMap::new() },
         status,
     })
 }
 
 fn facts(dir: &Path) -> BTreeMap<String, String> {
     let mut facts = BTreeMap::new();
-    for file in ["attr/current", "cgroup", "oom_score", "oom_score_adj"] {
+    for file in ["attr/current", "cgroup", "oom_score", "oom_score_adj", "wchan"] {
         let text = read(&dir.join(file));
         facts.insert(file.to_owned(), text.trim_end_matches(['\0', '\n']).replace('\n', ","));
     }

@@ -38,6 +38,12 @@ impl Column {
         });
         found.ok_or_else(|| format!("unknown format specifier `{keyword}`"))
     }
+
+    /// Whether it shows one of [`Process::facts`].
+    pub(super) fn is_fact(self) -> bool {
+        let titles = ["LABEL", "CONTEXT", "CGROUP", "EXE", "OOM", "OOMADJ", "WCHAN"];
+        titles.contains(&self.title) || self.title.ends_with("NS")
+    }
 }
 
 /// Each keyword with its title.
@@ -115,8 +121,11 @@ const COLUMNS: &[(&str, Fill)] = &[
     ("opri=PRI", |it, _| number(60 + it.priority)),
     ("priority=PRI", |it, _| number(it.priority)),
     ("f=F flag=F flags=F", |it, _| number((it.flags >> 6) & 7)),
-    ("addr=ADDR", |_, _| text("-")),
-    ("wchan=WCHAN", |it, _| text(if it.waits_in.len() > 1 { &it.waits_in } else { "-" })),
+    ("addr=ADDR tmout=TMOUT alarm=ALARM", |_, _| text("-")),
+    ("stackp=STACKP", |it, _| pointer(it.pointers[0])),
+    ("esp=ESP", |it, _| pointer(it.pointers[1])),
+    ("eip=EIP", |it, _| pointer(it.pointers[2])),
+    ("wchan=WCHAN", |it, _| or_dash(fact(it, "wchan").text.trim_start_matches('0'))),
     ("s=S state=S", |it, _| text(&it.state)),
     ("stat=STAT", |it, _| state(it)),
     ("tname=TTY tty=TT tt=TT", |it, _| terminal(it.terminal)),
@@ -141,6 +150,10 @@ const COLUMNS: &[(&str, Fill)] = &[
 
 fn number(number: i64) -> Cell {
     Cell { number, text: number.to_string() }
+}
+
+fn pointer(number: i64) -> Cell {
+    Cell { number, text: format!("{number:016x}") }
 }
 
 fn text(text: &str) -> Cell {

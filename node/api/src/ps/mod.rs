@@ -136,6 +136,7 @@ mod tests {
             ("-lj", "F S UID PID PPID PGID SID C PRI NI ADDR SZ WCHAN TTY TIME CMD"),
             ("-lc", "F S UID PID PPID CLS PRI ADDR SZ WCHAN TTY TIME CMD"),
             ("-c", "PID CLS PRI TTY TIME CMD"),
+            ("X", "PID STACKP ESP EIP TMOUT ALARM STAT TTY TIME COMMAND"),
             ("-P", "PID PSR TTY TIME CMD"),
             ("-fP", "UID PID PPID PSR C STIME TTY TIME CMD"),
         ] {
@@ -148,12 +149,22 @@ mod tests {
         check("-N 7 -o pid", "PID; 10");
         check("-d -o pid", "PID; 10");
         check("r -o pid", "PID");
+        check("T -o pid", "PID; 7; 10");
+        check("T -N -o pid", "PID");
+        check("h 7 -o pid,esp,wchan", "||; 7|0000000000000000|-");
         check("-m -p 7", "PID|TTY|TIME|CMD; 7|?|00:01:05|sh; -|-|00:01:05|-");
         check("enS 7 -o pid,user,times,args", "PID|USER|TIME|COMMAND; 7|0|70|sh -c ?[m A=b");
         check(
             "7 -o pid,suid,supgid,netns,label,cls",
             "PID|SUID|SUPGID|NETNS|LABEL|CLS; 7|3|5,6|42|-|TS",
         );
+    }
+
+    #[test]
+    fn facts_are_read_only_if_they_are_shown_or_sorted_by() {
+        let reads = |args: &str| Options::parse(args).unwrap().extras().facts;
+        assert!(!["-ef", "aux"].into_iter().any(reads));
+        assert!(["-l", "Z", "-o pid,netns=N", "--sort oom"].into_iter().all(reads));
     }
 
     #[test]

@@ -1,12 +1,14 @@
 //! The command line of `ps` in its three styles: `-ef`, `aux` and `--sort`. Pure.
 
 use super::columns::Column;
+use shoal_engine::ProcessExtras;
 
 /// Longest command line. It bounds the number of columns.
 const ARGS_BYTES_MAX: usize = 1024;
 
 /// The formats that options stand for. The first whose options are all given is used.
-const FORMATS: [(&[&str], &str); 13] = [
+const FORMATS: [(&[&str], &str); 14] = [
+    (&["X"], "pid,stackp,esp,eip,tmout,alarm,stat,tname,bsdtime,args"),
     (&["s"], "uid,pid,pending,blocked,ignored,caught,stat,tname,bsdtime,args"),
     (&["v"], "pid,tname,stat,bsdtime,maj_flt,trs,drs,rss,%mem,args"),
     (&["-l", "-F"], "f,s,user=UID,pid,ppid,c,opri,ni,addr,sz,wchan,rss,psr,stime,tname,time,cmd"),
@@ -29,18 +31,18 @@ const BSD: &str = "bsd";
 const EVERY: [&str; 5] = ["-e", "-A", "a", "x", "g"];
 /// Options without a value. Lines are never cut, so `w` changes nothing.
 const SWITCHES: &str = "-e -A -a -f -F -l -j -w -H -L -T -m -M -Z -P -c -y -d -N \
-                        a x g u j l s v w f c e n r m H S Z --forest --context --cumulative --deselect";
+                        a x g u j l s v w f c e n r m h H S T X Z --forest --context --cumulative --deselect";
 
 /// What a table shows.
 #[derive(Default)]
 pub(crate) struct Options {
     /// Threads instead of processes.
-    pub(crate) threads: bool,
+    pub(super) threads: bool,
     /// Each process has a row above those of its threads.
     pub(super) mixed: bool,
     pub(super) tree: bool,
     /// It follows the command line.
-    pub(crate) environment: bool,
+    pub(super) environment: bool,
     /// Times include those of ended children.
     pub(super) cumulative: bool,
     pub(super) only_running: bool,
@@ -70,6 +72,10 @@ impl Options {
         options.cumulative = has("S") || has("--cumulative");
         (options.followers, options.negated) = (has("-d"), has("-N") || has("--deselect"));
         options.tree = has("f") || has("-H") || has("--forest");
+        if has("T") {
+            // The terminal of `ps` would be the daemon's, which has none.
+            options.set("t", Some("?"))?;
+        }
         if EVERY.into_iter().any(has) {
             options.selection.clear();
             options.followers = false;
@@ -86,10 +92,20 @@ impl Options {
                 }
             }
         }
+        if has("h") {
+            options.columns.iter_mut().for_each(|(_, title)| title.clear());
+        }
         if !options.columns.iter().any(|(column, _)| column.title == "PID") {
             return Err("Couldn't find PID field in ps output: add `-o pid`".to_owned());
         }
         Ok(options)
+    }
+
+    /// What has to be read besides the usual.
+    pub(crate) fn extras(&self) -> ProcessExtras {
+        let facts = self.columns.iter().any(|(column, _)| column.is_fact())
+            || self.order.iter().any(|(column, _)| column.is_fact());
+        ProcessExtras { threads: self.threads, environment: self.environment, facts }
     }
 
     pub(crate) fn titles(&self) -> Vec<String> {

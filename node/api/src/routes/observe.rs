@@ -71,9 +71,7 @@ async fn sample(api: &Api, id: &str) -> ApiResult<Option<ContainerStats>> {
 async fn top(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
     let options = ps::Options::parse(params.get("ps_args").unwrap_or("-ef"));
     let options = options.map_err(|reason| ApiError::field("ps_args", reason))?;
-    let extras =
-        shoal_engine::ProcessExtras { threads: options.threads, environment: options.environment };
-    let processes = api.engine.top(&id, extras).await?;
+    let processes = api.engine.top(&id, options.extras()).await?;
     let host = ps::Host {
         now: crate::time::now(),
         zone_offset_s: crate::time::local_offset_s(),
