@@ -117,7 +117,9 @@ pub(crate) async fn images(client: &Client, mut args: ImagesArgs) -> Result<()> 
     if args.digests {
         columns.insert(2, ("DIGEST", "Digest"));
     }
-    print(&list::render(&rows, &columns, &[], &style(&args.list, "imagesFormat", "ID"))?)
+    let raw = images::raw_format(args.list.quiet, args.digests);
+    let style = style(&args.list, "imagesFormat", "ID").with_raw(&raw);
+    print(&list::render(&rows, &columns, &[], &style)?)
 }
 
 pub(crate) async fn inspect(client: &Client, args: InspectArgs) -> Result<()> {

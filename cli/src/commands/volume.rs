@@ -16,7 +16,6 @@ use hyper::Method;
 use serde_json::{Value, json};
 
 const COLUMNS: &[Column] = &[("DRIVER", "Driver"), ("VOLUME NAME", "Name")];
-const RAW: &str = "name: {{.Name}}\ndriver: {{.Driver}}\n";
 const CLUSTER_COLUMNS: &[Column] = &[
     ("ID", "ID"),
     ("VOLUME NAME", "Name"),
@@ -71,7 +70,8 @@ async fn ls(client: &Client, args: ListArgs) -> Result<()> {
 }
 
 fn show(rows: &[Row], columns: &[Column], args: &ListArgs) -> Result<()> {
-    print(&list::render(rows, columns, &[], &style(args, "volumesFormat", "Name").with_raw(RAW))?)
+    let style = style(args, "volumesFormat", "Name").with_raw(disk_usage::VOLUME_RAW);
+    print(&list::render(rows, columns, &[], &style)?)
 }
 
 fn text(volume: &Value, field: &str) -> String {

@@ -5,6 +5,7 @@ use super::list::{self, Column, ListStyle};
 use super::{containers, images, template};
 use crate::error::Result;
 use crate::json::{items, number, text};
+use crate::local_time;
 use serde_json::{Value, json};
 use shoal_model::Timestamp;
 
@@ -37,6 +38,15 @@ const CACHE: &[Column] = &[
     ("USAGE", "UsageCount"),
     ("SHARED", "Shared"),
 ];
+
+const SUMMARY_RAW: &str = "type: {{.Type}}\ntotal: {{.TotalCount}}\nactive: {{.Active}}\nsize: {{.Size}}\n\
+    reclaimable: {{.Reclaimable}}\n";
+/// The template that `--format raw` stands for.
+pub(crate) const VOLUME_RAW: &str = "name: {{.Name}}\ndriver: {{.Driver}}\n";
+const CACHE_RAW: &str = "build_cache_id: {{.ID}}\nparent_id: \nbuild_cache_type: {{.CacheType}}\n\
+    description: {{.Description}}\ncreated_at: {{.CreatedAt}}\ncreated_since: {{.CreatedSince}}\n\
+    last_used_at: {{.LastUsedAt}}\nlast_used_since: {{.LastUsedSince}}\nusage_count: {{.UsageCount}}\n\
+    in_use: {{.InUse}}\nshared: {{.Shared}}\n";
 
 /// Whether an object is in use, and the bytes that only it takes.
 type Measure = fn(&Value) -> (bool, i64);
@@ -80,7 +90,7 @@ pub(crate) fn summary(usage: &Value, format: Option<&str>) -> Result<String> {
             "Reclaimable": precise_size(free) + &share.unwrap_or_default(),
         })
     }));
-    list::render(&rows, SUMMARY, &[], &ListStyle { format, quiet: None })
+    list::render(&rows, SUMMARY, &[], &ListStyle { format, quiet: None }.with_raw(SUMMARY_RAW))
 }
 
 pub(crate) fn details(usage: &Value, format: Option<&str>, now: Timestamp) -> Result<String> {
@@ -94,7 +104,19 @@ pub(crate) fn details(usage: &Value, format: Option<&str>, now: Timestamp) -> Re
         row
     }));
     let volumes = list::rows(all("Volumes").map(volume_row));
-    let cache = list::rows(all("BuildCache").map(|one| cache_row(one, now)));
+    let cache = list::rows(all("BuildCache").map(|one| cache_row(one, now, whole)));
+    if format == Some("raw") {
+        let raw = |kind: &str, rows: &[list::Row], template: &str| {
+            list::lines(rows, &format!("type: {kind}\n{template}"))
+        };
+        return Ok([
+            raw("Image", &images, &images::raw_format(false, true))?,
+            raw("Container", &containers, &containers::raw_format(false, true))?,
+            raw("Volume", &volumes, VOLUME_RAW)?,
+            raw("Build Cache", &cache, CACHE_RAW)?,
+        ]
+        .concat());
+    }
     if let Some(format) = format {
         let value = json!({"Images": images, "Containers": containers, "Volumes": volumes, "BuildCache": cache});
         return Ok(template::Format::parse(format)?.render(&value)? + "\n");
@@ -127,11 +149,15 @@ pub(crate) fn volume_row(volume: &Value) -> Value {
     })
 }
 
-fn cache_row(record: &Value, now: Timestamp) -> Value {
-    let ago =
-        |field: &str| human::parse(text(&record[field])).map(|at| human::since(at, now) + " ago");
+fn cache_row(record: &Value, now: Timestamp, whole: bool) -> Value {
+    let (id, time) = (text(&record["ID"]), |field: &str| human::parse(text(&record[field])));
+    let ago = |field: &str| time(field).map(|at| human::since(at, now) + " ago");
     json!({
-        "ID": human::short_id(text(&record["ID"])),
+        "ID": if whole { id.to_owned() } else { human::short_id(id) },
+        "Description": images::one_line(&record["Description"], true),
+        "CreatedAt": time("CreatedAt").map(local_time::absolute),
+        "LastUsedAt": time("LastUsedAt").map(local_time::absolute),
+        "InUse": record["InUse"],
         "CacheType": record["Type"],
         "Size": human::size(number(&record["Size"])),
         "CreatedSince": ago("CreatedAt"),
@@ -139,4 +165,23 @@ fn cache_row(record: &Value, now: Timestamp) -> Value {
         "UsageCount": record["UsageCount"],
         "Shared": record["Shared"],
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn raw_format_has_dockers_keys() {
+        let usage = json!({
+            "Images": [{"Id": "sha256:ab", "RepoTags": ["web:1"]}],
+            "Volumes": [{"Name": "data", "Driver": "local"}],
+        });
+        let short = summary(&usage, Some("raw")).unwrap();
+        assert!(short.contains("\n\ntype: Local Volumes\ntotal: 1\nactive: 0\n"), "{short}");
+        let long = details(&usage, Some("raw"), Timestamp(0)).unwrap();
+        let image = "type: Image\nrepository: web\ntag: 1\ndigest: <none>\nimage_id: sha256:ab\n";
+        assert!(long.starts_with(image), "{long}");
+        assert!(long.ends_with("\n\ntype: Volume\nname: data\ndriver: local\n\n"), "{long}");
+    }
 }

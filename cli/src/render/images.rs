@@ -20,6 +20,19 @@ pub(crate) const COLUMNS: &[Column] = &[
 const TEXT_WIDTH: usize = 45;
 const NONE: &str = "<none>";
 
+/// The template that `--format raw` stands for.
+pub(crate) fn raw_format(quiet: bool, with_digest: bool) -> String {
+    if quiet {
+        return "image_id: {{.ID}}".to_owned();
+    }
+    [
+        "repository: {{.Repository}}\ntag: {{.Tag}}\n",
+        if with_digest { "digest: {{.Digest}}\n" } else { "" },
+        "image_id: {{.ID}}\ncreated_at: {{.CreatedAt}}\nvirtual_size: {{.Size}}\n",
+    ]
+    .concat()
+}
+
 /// One row for each name of an image; one without a name if it has none.
 pub(crate) fn rows(image: &Value, now: Timestamp, whole: bool) -> Vec<Value> {
     let created = Timestamp::from_seconds(number(&image["Created"]));

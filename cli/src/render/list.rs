@@ -72,7 +72,7 @@ fn text(row: &Row, field: &str) -> String {
     row.get(field).map(json::shown).unwrap_or_default()
 }
 
-fn lines(rows: &[Row], template: &str) -> Result<String> {
+pub(super) fn lines(rows: &[Row], template: &str) -> Result<String> {
     let format = Format::parse(template)?;
     rows.iter().try_fold(String::new(), |out, row| {
         Ok(out + &format.render(&Value::Object(row.clone()))? + "\n")

@@ -37,6 +37,8 @@ both inspect -f '{{.ID}} {{.HostConfig.NanoCPUs}} {{printf "%s\n" .Name}}' web
 both inspect -f '{{.Name}}' net10 vol10
 both image inspect -f '{{.ID}} {{json .Config.Cmd}}' made:1
 both image ls --digests made
+both image ls --digests --format raw made
+both image ls -q --format raw made
 both history made:1
 both history -H=false --no-trunc made:1
 both volume ls
