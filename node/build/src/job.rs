@@ -14,8 +14,8 @@ use crate::stage::Stage;
 use crate::workspace::Workspace;
 use serde_json::{Value, json};
 use shoal_engine::image::tree::{Comparison, Entry, Root, Sink, tar_stream};
+use shoal_engine::image::{self, ProgressSink, machine_of, platform_of};
 use shoal_engine::image::{Digest, Image, ImageLease, Layer, NewImage, Reference, Role, sha256};
-use shoal_engine::image::{ProgressSink, machine_of, platform_of};
 use shoal_engine::{EngineError, EngineHandle};
 use shoal_model::Timestamp;
 use shoal_model::error::chain;
@@ -73,6 +73,13 @@ impl Job<'_> {
         self.unless_cancelled(self.progress.send(Progress { step, event }))
             .await?
             .map_err(|_| BuildError::Cancelled)
+    }
+
+    /// Passes on the news of a pull, until it ends or the client leaves.
+    async fn tell_pull(&self, step: usize, mut news: mpsc::Receiver<image::Progress>) {
+        while let Some(event) = news.recv().await
+            && self.tell(step, StepEvent::Pull(event)).await.is_ok()
+        {}
     }
 
     /// Starts a stage if need be, and waits for it.
@@ -230,14 +237,9 @@ impl Job<'_> {
             Ok(name) => self.unless_cancelled(self.options.auth(name.registry())).await?,
             Err(_) => None,
         };
-        let (sink, mut news) = mpsc::channel(1);
-        let forward = async move {
-            while let Some(event) = news.recv().await
-                && self.tell(step, StepEvent::Pull(event)).await.is_ok()
-            {}
-        };
-        let both =
-            futures_util::future::join(self.engine.image_pull(name, platform, auth, sink), forward);
+        let (sink, news) = mpsc::channel(1);
+        let pull = self.engine.image_pull(name, platform, auth, sink);
+        let both = futures_util::future::join(pull, self.tell_pull(step, news));
         Ok(self.unless_cancelled(both).await?.0?)
     }
 
@@ -250,13 +252,8 @@ impl Job<'_> {
             return Err(invalid(format!("image `{name}` is for {found}, not for {wanted}")));
         }
         self.options.attest.materials.add_image(name, &found, &remote.digest);
-        let (sink, mut news) = ProgressSink::channel();
-        let forward = async move {
-            while let Some(event) = news.recv().await
-                && self.tell(step, StepEvent::Pull(event)).await.is_ok()
-            {}
-        };
-        let both = futures_util::future::join(remote.fetch_all(sink), forward);
+        let (sink, news) = ProgressSink::channel();
+        let both = futures_util::future::join(remote.fetch_all(sink), self.tell_pull(step, news));
         let layers = self.unless_cancelled(both).await?.0.map_err(|err| invalid(chain(&err)))?;
         self.create(Value::clone(&remote.json), &layers, None, Role::Step).await
     }
