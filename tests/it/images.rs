@@ -150,3 +150,27 @@ fn root_a_push_passes_a_proxy_that_wants_a_certificate_and_small_requests() {
         down"#,
     );
 }
+
+#[test]
+fn root_registries_are_reached_through_the_proxies_of_the_environment() {
+    crate::host_script::play(
+        r#"
+        echo '{version: 0.1, storage: {inmemory: {}}, http: {addr: "127.0.0.1:5000", relativeurls: true}}' >registry.yml
+        docker-registry serve registry.yml 2>/dev/null >&2 & registry=$!
+        mkdir -p /var/lib/nginx
+        echo 'daemon off; master_process off; pid pid; events {} http { log_format short "$server_port $request";
+            server { listen 127.0.0.1:3128; listen 127.0.0.1:3129; access_log access.log short; client_max_body_size 0;
+            location / { proxy_pass http://127.0.0.1:5000; } } }' >nginx.conf
+        nginx -p $PWD -c nginx.conf -e stderr & trap "kill $! $registry" EXIT
+        rm /etc/hosts; echo '127.0.0.1 near.test' >/etc/hosts
+        via='env HTTP_PROXY=http://127.0.0.1:3128 https_proxy=http://127.0.0.1:3129 NO_PROXY=near.test'
+        up --insecure-registry far.test --insecure-registry near.test:5000; soon curl -f http://127.0.0.1:3128/v2/
+        # Only the proxy reaches far.test. It refuses tunnels, so plain HTTP follows.
+        docker tag busybox far.test/own; docker push far.test/own
+        soon grep '^3129 CONNECT far.test:443 ' access.log
+        soon grep '^3128 PUT http://far.test/v2/own/manifests/latest ' access.log
+        docker pull near.test:5000/own; docker pull far.test/own
+        refused '' grep near.test access.log
+        down"#,
+    );
+}
