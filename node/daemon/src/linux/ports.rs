@@ -11,7 +11,8 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::watch;
 
-/// The bulk port of this daemon's last membership is closed in the background.
+/// A port may stay taken for a moment: the bulk port of the last membership is closed in the background, and a child
+/// process holds a copy of every socket until its `exec`.
 const CLOSING_MAX: std::time::Duration = std::time::Duration::from_millis(250);
 
 pub(crate) struct QuicPorts {
@@ -42,11 +43,12 @@ impl QuicPorts {
         let bulk_thread = BulkRuntime::start().map_err(PortError::BulkThread)?;
         let secret = |label| Some(key.derive_secret(label));
         let bind = |port: &'static str, addr: SocketAddr, options: EndpointOptions| {
-            Endpoint::bind(addr, identity.clone(), options).map_err(|err| PortError::Bind {
-                port,
-                addr,
-                err,
-            })
+            let attempt = || Endpoint::bind(addr, identity.clone(), options.clone());
+            match attempt() {
+                Err(_) if neighbours::is_free_within(addr, CLOSING_MAX) => attempt(),
+                outcome => outcome,
+            }
+            .map_err(|err| PortError::Bind { port, addr, err })
         };
         let control = {
             let _entered = thread.handle().enter();
