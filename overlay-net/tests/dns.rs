@@ -77,14 +77,16 @@ fn root_other_names_are_asked_outside_and_a_dead_server_is_passed_over_once() {
         scene.container("app", DnsOptions::default()).await;
         let live = Outside::start(None, "127.0.0.3:53".parse().unwrap(), "192.0.2.1");
         // 127.0.0.2 accepts packets and never replies.
-        let _silent = std::net::UdpSocket::bind("127.0.0.2:53").unwrap();
+        let silent = std::net::UdpSocket::bind("127.0.0.2:53").unwrap();
+        silent.set_nonblocking(true).unwrap();
+        let ignored = || std::iter::from_fn(|| silent.recv(&mut [0; 512]).ok()).count();
         scene.host_resolvers(&["127.0.0.2", "127.0.0.3"]);
         let started = Instant::now();
         assert_eq!(scene.dig("app", "example.org A +short +timeout=9"), "192.0.2.1");
         assert!(started.elapsed() >= Duration::from_secs(2), "the first server had its time");
-        let started = Instant::now();
+        assert_ne!(ignored(), 0);
         assert_eq!(scene.dig("app", "example.net A +short"), "192.0.2.1");
-        assert!(started.elapsed() < Duration::from_secs(1), "the second one is remembered");
+        assert_eq!(ignored(), 0, "the second one is remembered");
         assert_eq!(scene.dig("app", "example.org A +short +tcp"), "192.0.2.1");
         assert_eq!(live.questions(), 3);
         // A local name is never forwarded, whatever the query type.

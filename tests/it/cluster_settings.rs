@@ -33,7 +33,8 @@ fn root_an_external_authority_signs_for_a_root_whose_key_the_managers_lack() {
             soon is "$(cat root.pem)" docker swarm ca
             join; soon is 'Ready Ready' eval 'docker node ls --format {{.Status}} | xargs'
             soon openssl verify -CAfile root.pem /var/lib/*/certs/node.crt
-            refused 'an external CA must sign' shoal swarm update --external-ca none
+            # The rotation's last step may come between the client's read and its write.
+            soon refused 'an external CA must sign' shoal swarm update --external-ca none
             shoal swarm backup --key-file key backup
             refused 'not a swarm manager' shoal -H unix://$worker swarm backup --key-file unused backup
             [ ! -e unused ]

@@ -54,7 +54,7 @@ fn root_members_on_neighbouring_ports_form_a_cluster_with_another_host() {
             for door in 127.0.0.1 $far; do soon is 'm1 m2 m3 worker1' answers $door:8080; done
             soon who 2 web; soon who 3 $here:8080
             # The first member does not know the other network.
-            soon is m3 on 3 exec $(task 3 apart) wget -qO- 127.0.0.1
+            soon is m3 eval 'on 3 exec $(task 3 apart) wget -qO- 127.0.0.1'
             refused '' on 1 exec $(task 1) timeout 0.5 wget -qO- $(address 3 apart other)
             soon on 1 net check
             on 2 network inspect -v net | grep '"web"'

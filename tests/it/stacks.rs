@@ -66,6 +66,8 @@ fn root_new_versions_roll_roll_back_or_arrive_in_place() {
         echo two | shoal secret update pw -
         soon is completed state
         is 'web.1 two' within web cat /pw
+        # The bad version fails while it is watched, however late it gets a processor.
+        shoal svc update -d --update-monitor 10m --rollback-monitor 1s web
         echo bad | shoal secret update pw -
         soon is rollback_completed state
         shoal svc update -d --label-add a=b web

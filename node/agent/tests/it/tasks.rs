@@ -111,7 +111,9 @@ fn fencing() {
         let (_site, engine, runtime) = Site::new(3).await;
         let fenced = task(&["sleep", "1000"], |_| {});
         let lease = 1_500_000_000;
-        let id = launch(&runtime, &fenced, Some(boottime_ns() + lease)).await;
+        // The short lease begins after the start, however long that takes.
+        let id = launch(&runtime, &fenced, Some(boottime_ns() + 100 * lease)).await;
+        runtime.renew(id, boottime_ns() + lease).await.unwrap();
         let last = boottime_ns() + 2 * lease;
         runtime.renew(id, last).await.unwrap();
         let exit = exited(&runtime, id, Health::Unchecked).await;

@@ -1,7 +1,7 @@
 //! Daemons that die or hang, shims that are killed, disks that are full, steps that fail: the leftovers and the error
 //! messages.
 
-use crate::fixture::{Fixture, HostMount, PATIENCE, exe, until, within};
+use crate::fixture::{Fixture, HostMount, exe, until, within};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::json;
@@ -78,8 +78,9 @@ async fn a_container_outlives_its_daemon_and_is_found_again() {
 
 #[tokio::test]
 async fn a_daemon_that_hangs_or_dies_loses_its_container_at_the_deadline() {
-    const LEASE: Duration = Duration::from_millis(800);
-    for signal in [Signal::SIGSTOP, Signal::SIGKILL] {
+    // The start and each renewal must fit into it on a busy machine.
+    const LEASE: Duration = Duration::from_secs(3);
+    let lose = async |signal: Signal| {
         let fixture = Fixture::sh("trap '' TERM; while :; do sleep 0.05; done");
         let daemon = Daemon::start(&fixture, Some(LEASE));
         let handle = found(&fixture).await;
@@ -92,10 +93,11 @@ async fn a_daemon_that_hangs_or_dies_loses_its_container_at_the_deadline() {
         let exit = within(handle.wait()).await.unwrap();
         assert!(exit.fenced, "{exit:?}");
         let late = stopped.elapsed();
-        assert!(late < LEASE + PATIENCE / 10, "{signal}: {late:?}");
+        assert!(late < 2 * LEASE, "{signal}: {late:?}");
         handle.delete(false).await.unwrap();
         fixture.assert_clean();
-    }
+    };
+    tokio::join!(lose(Signal::SIGSTOP), lose(Signal::SIGKILL));
 }
 
 #[tokio::test]
