@@ -2,6 +2,7 @@
 //!
 //! The client is thin: it parses, makes a request, renders the answer. It decides nothing about the cluster.
 
+mod allocator;
 mod archive;
 mod args;
 mod client;
@@ -24,11 +25,6 @@ use clap::CommandFactory;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
-
-/// A third of the time of Raft's thread under load went into the C library's allocator. Without transparent huge pages:
-/// they would double the memory of an idle daemon.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     match shim_bundle(std::env::args_os()) {
