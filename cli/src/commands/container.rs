@@ -31,10 +31,11 @@ pub(crate) async fn ps(client: &Client, args: PsArgs) -> Result<()> {
         "size": args.size || style.format.is_some_and(|format| format.contains(".Size")),
         "filters": filters(&args.list.filters)?,
     });
-    let found: Value = client.get(&["containers", "json"]).query(&query).json().await?;
-    let now = SystemTime::now().into();
-    let rows =
-        list::rows(items(&found).iter().map(|one| containers::row(one, now, args.list.no_trunc)));
+    let found: Option<Vec<containers::Summary>> =
+        client.get(&["containers", "json"]).query(&query).json().await?;
+    let (now, all_fields) = (SystemTime::now().into(), style.format.is_some() || args.size);
+    let found = found.into_iter().flatten();
+    let rows = list::rows(found.map(|one| one.row(now, args.list.no_trunc, all_fields)));
     let mut columns = containers::COLUMNS.to_vec();
     columns.extend(args.size.then_some(("SIZE", "Size")));
     print(&list::render(&rows, &columns, &[], &style)?)

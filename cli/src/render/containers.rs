@@ -2,10 +2,13 @@
 
 use super::human::{self, short_id};
 use super::list::Column;
-use crate::json::{fields, items, number, text};
+use crate::json::{items, number, text};
 use crate::local_time;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 use shoal_model::Timestamp;
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 pub(crate) const COLUMNS: &[Column] = &[
@@ -37,54 +40,95 @@ pub(crate) fn raw_format(quiet: bool, with_size: bool) -> String {
     .concat()
 }
 
-pub(crate) fn row(container: &Value, now: Timestamp, whole: bool) -> Value {
-    let cut = |text: &str, width| human::ellipsis(text, if whole { usize::MAX } else { width });
-    let (id, image) = (text(&container["Id"]), text(&container["Image"]));
-    let image = match whole {
-        true => image.to_owned(),
-        false if short_id(image) == short_id(text(&container["ImageID"])) => short_id(image),
-        false => {
-            let name = image.split('@').next().unwrap_or(image);
-            name.trim_start_matches("docker.io/").trim_start_matches("library/").to_owned()
+/// What rows need of a container in a list. Most of the answer is skipped, which halves the time of a long `ps`.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct Summary {
+    id: Value,
+    names: Value,
+    image: Value,
+    #[serde(rename = "ImageID")]
+    image_id: Value,
+    image_manifest_descriptor: Option<Descriptor>,
+    command: Value,
+    created: Value,
+    ports: Value,
+    size_rw: Value,
+    size_root_fs: Value,
+    labels: Value,
+    state: Value,
+    status: Value,
+    network_settings: Option<NetworkSettings>,
+    mounts: Value,
+}
+
+#[derive(Deserialize)]
+struct Descriptor {
+    platform: Option<Value>,
+}
+
+#[derive(Deserialize)]
+struct NetworkSettings {
+    #[serde(rename = "Networks")]
+    networks: Option<BTreeMap<String, IgnoredAny>>,
+}
+
+impl Summary {
+    /// With every field that a template may name, or with those of [`COLUMNS`] only.
+    pub(crate) fn row(&self, now: Timestamp, whole: bool, all_fields: bool) -> Value {
+        let cut = |text: &str, width| human::ellipsis(text, if whole { usize::MAX } else { width });
+        let (id, image) = (text(&self.id), text(&self.image));
+        let image = match whole {
+            true => image.to_owned(),
+            false if short_id(image) == short_id(text(&self.image_id)) => short_id(image),
+            false => {
+                let name = image.split('@').next().unwrap_or(image);
+                name.trim_start_matches("docker.io/").trim_start_matches("library/").to_owned()
+            }
+        };
+        let created = Timestamp::from_seconds(number(&self.created));
+        // The other names are those of links.
+        let names = items(&self.names).iter().map(|name| text(name).trim_start_matches('/'));
+        let names: Vec<_> = names.filter(|name| whole || !name.contains('/')).collect();
+        let status = text(&self.status);
+        let mut row = json!({
+            "ID": if whole { id.to_owned() } else { short_id(id) },
+            "Image": image,
+            "Command": format!("{:?}", cut(text(&self.command), COMMAND_WIDTH)),
+            "RunningFor": format!("{} ago", human::since(created, now)),
+            "Status": status,
+            "Ports": ports(items(&self.ports)),
+            "Names": names.join(","),
+        });
+        if !all_fields {
+            return row;
         }
-    };
-    let created = Timestamp::from_seconds(number(&container["Created"]));
-    // The other names are those of links.
-    let names = items(&container["Names"]).iter().map(|name| text(name).trim_start_matches('/'));
-    let names: Vec<_> = names.filter(|name| whole || !name.contains('/')).collect();
-    let networks: Vec<_> =
-        fields(&container["NetworkSettings"]["Networks"]).map(|(name, _)| name.as_str()).collect();
-    let mounts = items(&container["Mounts"]);
-    let source = |mount: &Value| match text(&mount["Name"]) {
-        "" => cut(text(&mount["Source"]), MOUNT_WIDTH),
-        name => cut(name, MOUNT_WIDTH),
-    };
-    let mut size = human::size(number(&container["SizeRw"]));
-    if let root @ 1.. = number(&container["SizeRootFs"]) {
-        size = format!("{size} (virtual {})", human::size(root));
+        let networks = self.network_settings.iter().flat_map(|all| all.networks.iter().flatten());
+        let mounts = items(&self.mounts);
+        let source = |mount: &Value| match text(&mount["Name"]) {
+            "" => cut(text(&mount["Source"]), MOUNT_WIDTH),
+            name => cut(name, MOUNT_WIDTH),
+        };
+        let mut size = human::size(number(&self.size_rw));
+        if let root @ 1.. = number(&self.size_root_fs) {
+            size = format!("{size} (virtual {})", human::size(root));
+        }
+        let health = ["unhealthy", "healthy", "starting"]
+            .into_iter()
+            .find(|word| status.strip_suffix(')').is_some_and(|rest| rest.ends_with(word)));
+        let local = mounts.iter().filter(|mount| mount["Driver"] == "local");
+        row["CreatedAt"] = local_time::absolute(created).into();
+        row["HealthStatus"] = health.unwrap_or_default().into();
+        row["State"] = self.state.clone();
+        row["Platform"] = json!(self.image_manifest_descriptor.as_ref().map(|it| &it.platform));
+        row["Labels"] = self.labels.clone();
+        row["Networks"] =
+            networks.map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(",").into();
+        row["Mounts"] = mounts.iter().map(source).collect::<Vec<_>>().join(",").into();
+        row["LocalVolumes"] = local.count().to_string().into();
+        row["Size"] = size.into();
+        row
     }
-    let status = text(&container["Status"]);
-    let health = ["unhealthy", "healthy", "starting"]
-        .into_iter()
-        .find(|word| status.strip_suffix(')').is_some_and(|rest| rest.ends_with(word)));
-    json!({
-        "ID": if whole { id.to_owned() } else { short_id(id) },
-        "Image": image,
-        "Command": format!("{:?}", cut(text(&container["Command"]), COMMAND_WIDTH)),
-        "CreatedAt": local_time::absolute(created),
-        "RunningFor": format!("{} ago", human::since(created, now)),
-        "Status": status,
-        "HealthStatus": health.unwrap_or_default(),
-        "State": container["State"],
-        "Platform": container["ImageManifestDescriptor"]["platform"],
-        "Ports": ports(items(&container["Ports"])),
-        "Names": names.join(","),
-        "Labels": container["Labels"],
-        "Networks": networks.join(","),
-        "Mounts": mounts.iter().map(source).collect::<Vec<_>>().join(","),
-        "LocalVolumes": mounts.iter().filter(|mount| mount["Driver"] == "local").count().to_string(),
-        "Size": size,
-    })
 }
 
 /// An address before a port: IPv6 has brackets.

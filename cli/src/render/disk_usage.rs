@@ -6,6 +6,7 @@ use super::{containers, images, template};
 use crate::error::Result;
 use crate::json::{items, number, text};
 use crate::local_time;
+use serde::Deserialize as _;
 use serde_json::{Value, json};
 use shoal_model::Timestamp;
 
@@ -99,7 +100,8 @@ pub(crate) fn details(usage: &Value, format: Option<&str>, now: Timestamp) -> Re
     let images =
         list::rows(all("Images").flat_map(|one| images::rows(one, now, whole).into_iter().take(1)));
     let containers = list::rows(all("Containers").map(|one| {
-        let mut row = containers::row(one, now, whole);
+        let mut row =
+            containers::Summary::deserialize(one).unwrap_or_default().row(now, whole, true);
         row["Size"] = human::size(number(&one["SizeRw"])).into();
         row
     }));
