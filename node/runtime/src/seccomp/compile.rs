@@ -7,7 +7,6 @@ use oci_spec::runtime::{
     Arch, LinuxSeccomp, LinuxSeccompAction, LinuxSeccompArg, LinuxSeccompFilterFlag,
     LinuxSeccompOperator,
 };
-use std::collections::BTreeMap;
 
 /// Instructions that the kernel accepts in one filter.
 const INSTRUCTIONS_MAX: usize = 4096;
@@ -94,24 +93,21 @@ pub(crate) fn compile(profile: &LinuxSeccomp) -> Result<Program, SeccompError> {
         return Err(SeccompError::Architecture(*arch));
     }
     let default = action(profile.default_action(), profile.default_errno_ret())?;
+    let rules = rules(profile)?;
     let mut code = vec![statement(LOAD, OFFSET_ARCH)];
     if native == Arch::ScmpArchX86_64 {
         // x32 shares the architecture word with x86_64: one tree holds both ranges of numbers.
-        let mut bounds = intervals(0, rules(profile, lookup(x86_64::SYSCALLS))?, default);
-        let x32 = if arches.contains(&Arch::ScmpArchX32) {
-            rules(profile, lookup_x32())?
-        } else {
-            BTreeMap::new()
-        };
-        bounds.extend(intervals(X32_BIT, x32, default));
+        let mut bounds = intervals(0, &numbered(&rules, lookup(x86_64::SYSCALLS)), default);
+        let x32 = arches.contains(&Arch::ScmpArchX32).then(|| numbered(&rules, lookup_x32()));
+        bounds.extend(intervals(X32_BIT, &x32.unwrap_or_default(), default));
         section(&mut code, AUDIT_ARCH_X86_64, &bounds);
         if arches.contains(&Arch::ScmpArchX86) {
-            let rules = rules(profile, lookup(x86::SYSCALLS))?;
-            section(&mut code, AUDIT_ARCH_I386, &intervals(0, rules, default));
+            let rules = numbered(&rules, lookup(x86::SYSCALLS));
+            section(&mut code, AUDIT_ARCH_I386, &intervals(0, &rules, default));
         }
     } else {
-        let rules = rules(profile, lookup(aarch64::SYSCALLS))?;
-        section(&mut code, AUDIT_ARCH_AARCH64, &intervals(0, rules, default));
+        let rules = numbered(&rules, lookup(aarch64::SYSCALLS));
+        section(&mut code, AUDIT_ARCH_AARCH64, &intervals(0, &rules, default));
     }
     code.push(statement(RETURN, libc::SECCOMP_RET_KILL_PROCESS));
     if code.len() > INSTRUCTIONS_MAX {
@@ -159,22 +155,28 @@ fn lookup_x32() -> impl FnMut(&str) -> Option<u32> {
     move |name| Some(own(name).or(shared(name))? | X32_BIT)
 }
 
-/// The rules by number. Names that the architecture lacks are skipped, as libseccomp does.
-fn rules(
-    profile: &LinuxSeccomp,
-    mut number: impl FnMut(&str) -> Option<u32>,
-) -> Result<BTreeMap<u32, Vec<Rule>>, SeccompError> {
-    let mut rules: BTreeMap<u32, Vec<Rule>> = BTreeMap::new();
+/// Each rule with the names of its system calls.
+fn rules(profile: &LinuxSeccomp) -> Result<Vec<(&[String], Rule)>, SeccompError> {
+    let mut rules = Vec::new();
     for syscall in profile.syscalls().iter().flatten() {
         let action = action(syscall.action(), syscall.errno_ret())?;
-        let args = syscall.args().iter().flatten();
-        let args = args.map(comparison).collect::<Result<Vec<_>, _>>()?;
-        for number in syscall.names().iter().filter_map(|name| number(name)) {
-            let args = args.clone();
-            rules.entry(number).or_default().push(Rule { action, args });
-        }
+        let args = syscall.args().iter().flatten().map(comparison).collect::<Result<_, _>>()?;
+        rules.push((syscall.names().as_slice(), Rule { action, args }));
     }
     Ok(rules)
+}
+
+/// The rules by number, and then in the profile's order. Names that the architecture lacks are skipped, as libseccomp does.
+fn numbered<'a>(
+    rules: &'a [(&[String], Rule)],
+    mut number: impl FnMut(&str) -> Option<u32>,
+) -> Vec<(u32, &'a Rule)> {
+    let mut found = Vec::new();
+    for (names, rule) in rules {
+        found.extend(names.iter().filter_map(|name| Some((number(name)?, rule))));
+    }
+    found.sort_by_key(|(number, _)| *number);
+    found
 }
 
 fn comparison(arg: &LinuxSeccompArg) -> Result<Comparison, SeccompError> {
@@ -191,19 +193,19 @@ fn comparison(arg: &LinuxSeccompArg) -> Result<Comparison, SeccompError> {
 }
 
 /// First number of each range with its verdict, in order, beginning at `first`; neighbours differ.
-fn intervals(first: u32, rules: BTreeMap<u32, Vec<Rule>>, default: u32) -> Vec<(u32, Verdict)> {
+fn intervals(first: u32, rules: &[(u32, &Rule)], default: u32) -> Vec<(u32, Verdict)> {
     let gap = Verdict::Always(default);
     let mut bounds = vec![(first, gap.clone())];
     if rules.is_empty() {
         return bounds;
     }
-    for (number, mut rules) in rules {
-        let unconditional = rules.iter().find(|rule| rule.args.is_empty()).map(|r| r.action);
-        let verdict = match unconditional {
-            Some(action) => Verdict::Always(action),
+    for rules in rules.chunk_by(|a, b| a.0 == b.0) {
+        let (number, rules) = (rules[0].0, rules.iter().map(|(_, rule)| *rule));
+        let verdict = match rules.clone().find(|rule| rule.args.is_empty()) {
+            Some(unconditional) => Verdict::Always(unconditional.action),
             None => {
-                rules.push(Rule { action: default, args: Vec::new() });
-                Verdict::ByArguments(rules)
+                let otherwise = Rule { action: default, args: Vec::new() };
+                Verdict::ByArguments(rules.cloned().chain([otherwise]).collect())
             }
         };
         match bounds.last_mut() {
