@@ -15,7 +15,9 @@ use crate::rootfs::Layers;
 use crate::user::Identity;
 use oci_spec::runtime::{LinuxNamespaceType, Spec};
 use shoal_model::{ContainerId, Timestamp};
-use shoal_runtime::{Bundle, Rootfs, ShimHandle, ShimSpec, SpawnOptions, StartError, StdioSpec};
+use shoal_runtime::{
+    Bundle, IdleShim, Rootfs, ShimHandle, ShimSpec, SpawnOptions, StartError, StdioSpec,
+};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::{Mutex, OwnedMutexGuard};
@@ -49,6 +51,7 @@ pub(crate) struct Started {
 #[derive(Default)]
 struct Made {
     lease: Lease,
+    idle: Option<IdleShim>,
     shim: Option<ShimHandle>,
 }
 
@@ -66,6 +69,11 @@ pub(crate) async fn start(input: StartInput) -> Result<Started> {
 }
 
 async fn undo(env: &Env, record: &ContainerRecord, made: Made) {
+    if let Some(idle) = made.idle
+        && let Err(err) = idle.abandon().await
+    {
+        tracing::warn!(container_id = %record.id, err = chain(&err), "the shim did not exit cleanly");
+    }
     if let Some(shim) = made.shim {
         delete_shim(record.id, shim).await;
     }
@@ -86,28 +94,30 @@ async fn steps(input: &StartInput, made: &mut Made) -> Result<Started> {
     let mut state = input.state.clone();
     state.phase = Phase::Starting;
     state.lease = Lease::default();
-    write_state(input, &state).await?;
 
-    let (prepared, network) =
-        tokio::join!(prepare(input), make_network(env, record, &mut made.lease));
-    let prepared = prepared?;
-    let network = network?;
-    let joined = joined_namespaces(env, record).await?;
-    let spec = spec(input, &prepared, &made.lease, network, joined)?;
-    write_bundle(input, env.root_layers(prepared.lower), &made.lease, spec).await?;
-
-    // The shim enters the namespace by its path: links and ports can be made beside it.
     let options = SpawnOptions::new(&env.options.exe, dir.bundle());
+    let spawning = IdleShim::spawn(options, record.config.host.pid_mode == NamespaceMode::Private);
+    let (idle, bundled) = tokio::join!(spawning, make_bundle(input, &state, &mut made.lease));
+    let idle = idle.map_err(|err| start_error(&StartError::from(err)))?;
     let nothing = Lease::default();
-    let connecting = connect::apply(env, record, &nothing, &mut made.lease);
-    let (spawned, connected) =
-        if record.config.host.sysctls.keys().any(|key| key.starts_with("net")) {
-            // Unless it sets sysctls, which may concern the links.
-            connecting.await?;
-            (ShimHandle::spawn(options).await, Ok(()))
+    // Its sysctls may concern the links. Otherwise links and ports are made beside the container.
+    let links_first = record.config.host.sysctls.keys().any(|key| key.starts_with("net"));
+    let ready = match bundled {
+        Ok(()) if links_first => connect::apply(env, record, &nothing, &mut made.lease).await,
+        bundled => bundled,
+    };
+    if let Err(err) = ready {
+        made.idle = Some(idle);
+        return Err(err);
+    }
+    let connecting = async {
+        if links_first {
+            Ok(())
         } else {
-            tokio::join!(ShimHandle::spawn(options), connecting)
-        };
+            connect::apply(env, record, &nothing, &mut made.lease).await
+        }
+    };
+    let (spawned, connected) = tokio::join!(idle.create(), connecting);
     made.shim = spawned.as_ref().ok().cloned();
     connected?;
     let shim = spawned.map_err(|err| start_error(&StartError::from(err)))?;
@@ -125,6 +135,17 @@ async fn steps(input: &StartInput, made: &mut Made) -> Result<Started> {
     write_state(input, &state).await?;
     connect::announce(env, record.id, &nothing, &state.lease).await;
     Ok(Started { shim, state, _layer_lock: layer_lock })
+}
+
+/// Everything that the shim needs: the network namespace, the addresses and the bundle.
+async fn make_bundle(input: &StartInput, state: &StateRecord, lease: &mut Lease) -> Result<()> {
+    let StartInput { env, record, .. } = input;
+    write_state(input, state).await?;
+    let (prepared, network) = tokio::join!(prepare(input), make_network(env, record, lease));
+    let (prepared, network) = (prepared?, network?);
+    let joined = joined_namespaces(env, record).await?;
+    let spec = spec(input, &prepared, lease, network, joined)?;
+    write_bundle(input, env.root_layers(prepared.lower), lease, spec).await
 }
 
 fn start_error(err: &StartError) -> EngineError {

@@ -52,6 +52,11 @@ impl Conn {
         self.stream.write_all(&frame).await
     }
 
+    /// Tells a new shim that its bundle is written.
+    pub(super) async fn wake(&mut self) -> io::Result<()> {
+        self.stream.write_all(&[0]).await
+    }
+
     /// The next frame with the descriptors that arrived by then; `None` when the shim closed the connection.
     pub(super) async fn recv<T: DeserializeOwned>(
         &mut self,

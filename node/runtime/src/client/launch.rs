@@ -13,6 +13,7 @@ use tokio::process::{Child, Command};
 
 /// The detached read-only mount that one shim runs from. Every process of the container starts as a copy of the shim, so
 /// `/proc/self/exe` leads here. Unlike a copy of the file, a mount shares its pages with all other shims.
+#[derive(Debug)]
 pub(super) struct Executable(OwnedFd);
 
 impl Executable {
@@ -26,7 +27,11 @@ impl Executable {
 }
 
 /// Dropping the child leaves the shim running; tokio reaps it when it ends.
-pub(super) fn launch(exe: &Path, bundle: &Bundle) -> io::Result<(Conn, Child, Executable)> {
+pub(super) async fn launch(
+    exe: &Path,
+    bundle: &Bundle,
+    as_init: bool,
+) -> io::Result<(Conn, Child, Executable)> {
     let (ours, theirs) = UnixStream::pair()?;
     let conn = Conn::from_fd(ours.into())?;
     let mount = readonly_mount(exe)?;
@@ -35,20 +40,24 @@ pub(super) fn launch(exe: &Path, bundle: &Bundle) -> io::Result<(Conn, Child, Ex
     let name = exe.read_link().unwrap_or_else(|_| exe.to_owned());
     command.arg0(name).args(["shim", "--bundle"]).arg(bundle.dir()).env_clear();
     command.stdin(OwnedFd::from(theirs)).stdout(Stdio::null()).stderr(Stdio::null());
-    // A process can't join a PID namespace that is not below its own.
-    let child =
-        if bundle.has_new_pid_namespace() { spawn_as_init(command) } else { command.spawn() };
+    let child = if as_init { spawn_as_init(command).await } else { command.spawn() };
     Ok((conn, child?, Executable(mount)))
 }
 
 /// Makes the shim process 1 of a PID namespace that encloses the container's. When the shim dies, the kernel kills every
 /// process in both. A parent-death signal is not enough: the kernel clears it when a program changes its user.
-fn spawn_as_init(mut command: Command) -> io::Result<Child> {
+async fn spawn_as_init(mut command: Command) -> io::Result<Child> {
     let runtime = tokio::runtime::Handle::current();
-    let thread = std::thread::Builder::new().spawn(move || {
+    let (sender, spawned) = tokio::sync::oneshot::channel();
+    std::thread::Builder::new().spawn(move || {
         let _entered = runtime.enter();
-        unshare(CloneFlags::CLONE_NEWPID)?;
-        command.spawn()
+        let child = unshare(CloneFlags::CLONE_NEWPID)
+            .map_err(io::Error::from)
+            .and_then(|()| command.spawn());
+        // Our copy of the shim's socket would hide its death.
+        drop(command);
+        // Without a receiver the connection is closed too, and the shim exits.
+        drop(sender.send(child));
     })?;
-    thread.join().map_err(|_| io::Error::other("the spawning thread panicked"))?
+    spawned.await.map_err(|_| io::Error::other("the spawning thread panicked"))?
 }

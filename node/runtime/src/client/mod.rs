@@ -167,26 +167,56 @@ struct Inner {
     destroyed: AtomicBool,
 }
 
-impl ShimHandle {
-    /// Starts a shim, which makes the container up to, but not including, its first instruction: the namespaces
-    /// exist and [`ShimHandle::pid`] is known.
+/// A shim that has made nothing yet, and waits for its bundle. It exits when this is dropped, or the daemon dies.
+#[derive(Debug)]
+pub struct IdleShim {
+    options: SpawnOptions,
+    conn: Conn,
+    child: tokio::process::Child,
+    executable: launch::Executable,
+}
+
+impl IdleShim {
+    /// Starts a shim, so that the kernel loads it while the bundle is written. The directory must exist.
+    ///
+    /// `new_pid_namespace` says whether the container will have one. Then the shim gets one too; otherwise it must not,
+    /// because a process can only join a PID namespace below its own.
+    ///
+    /// # Errors
+    /// The bundle has a shim, or the program can't be started.
+    pub async fn spawn(options: SpawnOptions, new_pid_namespace: bool) -> Result<Self, ShimError> {
+        if let Existing::Alive(_) = ShimHandle::attach_existing(&options.bundle).await? {
+            return Err(ShimError::AlreadyRunning { bundle: options.bundle });
+        }
+        match launch::launch(&options.exe, &Bundle::new(&options.bundle), new_pid_namespace).await {
+            Ok((conn, child, executable)) => Ok(Self { options, conn, child, executable }),
+            Err(source) => Err(ShimError::Spawn { exe: options.exe, source }),
+        }
+    }
+
+    /// Makes the container of the bundle up to, but not including, its first instruction: the namespaces exist and
+    /// [`ShimHandle::pid`] is known.
     ///
     /// # Errors
     /// [`ShimError::Setup`] names the stage that failed; nothing remains of a container that failed.
-    pub async fn spawn(options: SpawnOptions) -> Result<Self, ShimError> {
+    pub async fn create(self) -> Result<ShimHandle, ShimError> {
+        let Self { options, mut conn, mut child, executable } = self;
         let bundle = Bundle::new(&options.bundle);
-        if let Existing::Alive(_) = Self::attach_existing(&options.bundle).await? {
-            return Err(ShimError::AlreadyRunning { bundle: options.bundle });
-        }
-        let spawn_failed = |source| ShimError::Spawn { exe: options.exe.clone(), source };
-        let (mut conn, mut child, executable) =
-            launch::launch(&options.exe, &bundle).map_err(spawn_failed)?;
-        let error = match timeout(options.setup_timeout, conn.recv::<Response>()).await {
+        let answer = async {
+            conn.wake().await?;
+            conn.recv::<Response>().await
+        };
+        let error = match timeout(options.setup_timeout, answer).await {
             Ok(Ok(Some((Response::Status(status), _)))) => match executable.seal() {
                 Ok(()) => {
-                    return Ok(Self::new(bundle, status.shim_pid, status.init_pid, Some(conn)));
+                    return Ok(ShimHandle::new(
+                        bundle,
+                        status.shim_pid,
+                        status.init_pid,
+                        Some(conn),
+                    ));
                 }
-                Err(source) => spawn_failed(source),
+                Err(source) => ShimError::Spawn { exe: options.exe, source },
             },
             Ok(Ok(Some((Response::Failed(failure), _)))) => {
                 // The shim cleans up and exits by itself.
@@ -195,7 +225,7 @@ impl ShimHandle {
             }
             Ok(Ok(Some(_))) => bundle.protocol(),
             Ok(Ok(None)) => bundle.lost(),
-            Ok(Err(source)) => bundle.io("hear from", source),
+            Ok(Err(source)) => bundle.gone_or("hear from", source),
             Err(_) => ShimError::TimedOut {
                 bundle: options.bundle,
                 what: "create the container",
@@ -206,6 +236,25 @@ impl ShimHandle {
         reap(&mut child, &bundle).await?;
         recover::clean_up(&bundle).await?;
         Err(error)
+    }
+
+    /// Ends the shim, and returns when it is gone.
+    ///
+    /// # Errors
+    /// The kernel refuses the signal.
+    pub async fn abandon(mut self) -> Result<(), ShimError> {
+        self.child.kill().await.map_err(|e| Bundle::new(self.options.bundle).io("kill", e))
+    }
+}
+
+impl ShimHandle {
+    /// [`IdleShim::spawn`] and [`IdleShim::create`], for a bundle that is written already.
+    ///
+    /// # Errors
+    /// Those of both.
+    pub async fn spawn(options: SpawnOptions) -> Result<Self, ShimError> {
+        let new_pid_namespace = Bundle::new(&options.bundle).has_new_pid_namespace();
+        IdleShim::spawn(options, new_pid_namespace).await?.create().await
     }
 
     /// The process id of the bundle's shim, if it is alive. The shim is not contacted.

@@ -53,7 +53,7 @@ pub(super) fn become_shim() -> Result<(), Errno> {
     Ok(())
 }
 
-/// Takes the control connection from standard input, which becomes `/dev/null`.
+/// Takes the control connection from standard input, which becomes `/dev/null`. Returns once the bundle is written.
 fn control() -> io::Result<Connection> {
     // SAFETY: our parent left the connection there; nothing else uses it.
     let socket = unsafe { OwnedFd::from_raw_fd(0) };
@@ -64,7 +64,9 @@ fn control() -> io::Result<Connection> {
     // Standard input stays open: it belongs to the process, not to this value.
     std::mem::forget(socket);
     replaced?;
-    let mut connection = Connection::new(UnixStream::from(moved))?;
+    let mut stream = UnixStream::from(moved);
+    io::Read::read_exact(&mut stream, &mut [0])?;
+    let mut connection = Connection::new(stream)?;
     connection.role = Role::Pending;
     Ok(connection)
 }
@@ -114,6 +116,13 @@ fn plan(bundle: &Bundle) -> Result<Plan, Failure> {
     let shim = bundle.read_shim_spec().map_err(|e| bundle_failure(&e))?;
     container::validate(&spec)?;
     let linux = spec.linux().as_ref();
+    let mut namespaces = linux.iter().flat_map(|linux| linux.namespaces()).flatten();
+    if namespaces.any(|one| one.typ() == LinuxNamespaceType::Pid && one.path().is_none())
+        && std::process::id() != 1
+    {
+        let reason = "the container could outlive its shim, which has no PID namespace";
+        return Err(Failure::new(Stage::Namespaces, reason));
+    }
     let layout = Layout::detect(Path::new(CGROUP_ROOT)).map_err(|e| cgroup_failure(&e))?;
     let default = || PathBuf::from(format!("/shoal/{}", shim.container_id));
     let path = linux.and_then(|linux| linux.cgroups_path().clone()).unwrap_or_else(default);

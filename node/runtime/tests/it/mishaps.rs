@@ -5,7 +5,9 @@ use crate::fixture::{Fixture, HostMount, exe, until, within};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::json;
-use shoal_runtime::{ExecSpec, Existing, LogConfig, Rootfs, ShimError, ShimHandle, Stage, spec};
+use shoal_runtime::{
+    ExecSpec, Existing, IdleShim, LogConfig, Rootfs, ShimError, ShimHandle, Stage, spec,
+};
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -214,6 +216,40 @@ async fn a_shim_that_is_killed_while_it_makes_a_container_leaves_nothing() {
     assert!(matches!(result, Err(ShimError::Lost { .. })), "{result:?}");
     fixture.assert_clean();
     until("the end of the first process", || kill(Pid::from_raw(init), None).is_err()).await;
+}
+
+#[tokio::test]
+async fn an_idle_shim_waits_for_its_bundle_and_ends_without_its_daemon() {
+    let fixture = Fixture::sh("exit 7");
+    let shims = || {
+        let ending = format!("--bundle\0{}\0", fixture.bundle().dir().display());
+        let processes = std::fs::read_dir("/proc").unwrap().flatten();
+        let lines = processes.filter_map(|entry| std::fs::read(entry.path().join("cmdline")).ok());
+        lines.filter(|line| line.ends_with(ending.as_bytes())).count()
+    };
+    let idle = IdleShim::spawn(fixture.options(), true).await.unwrap();
+    until("the shim", || shims() == 1).await;
+    drop(idle);
+    until("the end of the shim", || shims() == 0).await;
+    fixture.assert_clean();
+
+    let idle = IdleShim::spawn(fixture.options(), true).await.unwrap();
+    until("the shim", || shims() == 1).await;
+    fixture.bundle().write(&fixture.spec, &fixture.shim).unwrap();
+    let handle = idle.create().await.unwrap();
+    handle.start().await.unwrap();
+    assert_eq!(within(handle.wait()).await.unwrap().code, 7);
+    handle.delete(false).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_shim_makes_no_container_that_could_outlive_it() {
+    let fixture = Fixture::sh("true");
+    fixture.bundle().write(&fixture.spec, &fixture.shim).unwrap();
+    let idle = IdleShim::spawn(fixture.options(), false).await.unwrap();
+    let error = idle.create().await.unwrap_err();
+    assert!(error.to_string().contains("could outlive its shim"), "{error}");
+    fixture.assert_clean();
 }
 
 #[tokio::test]
