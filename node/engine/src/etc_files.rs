@@ -76,11 +76,37 @@ pub(crate) fn update_resolv_conf(path: &Path, text: &str) -> io::Result<()> {
     file.set_len(text.len() as u64)
 }
 
+/// The values of each line of a resolv.conf that has one of these keywords, and a value.
+fn directives<'a>(text: &'a str, keywords: &[&str]) -> Vec<Vec<&'a str>> {
+    let mut found = Vec::new();
+    for line in text.lines() {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        if words.len() > 1 && keywords.contains(&words[0]) {
+            found.push(words[1..].to_vec());
+        }
+    }
+    found
+}
+
 /// The servers of a resolv.conf.
 pub(crate) fn nameservers(text: &str) -> Vec<IpAddr> {
-    text.lines()
-        .filter_map(|line| line.trim().strip_prefix("nameserver")?.trim().parse().ok())
-        .collect()
+    directives(text, &["nameserver"]).iter().filter_map(|values| values[0].parse().ok()).collect()
+}
+
+/// The user's search domains and options, else the host's.
+fn search_and_options(chosen: &DnsOptions, host: &str) -> (Vec<String>, Vec<String>) {
+    let owned = |words: Vec<&str>| words.into_iter().map(str::to_owned).collect::<Vec<_>>();
+    let search = match chosen.search.as_slice() {
+        // `domain` is the older keyword. The last line with either counts, whereas options add up.
+        [] => owned(directives(host, &["search", "domain"]).pop().unwrap_or_default()),
+        [dot] if dot == "." => Vec::new(),
+        own => own.to_vec(),
+    };
+    let options = match chosen.options.as_slice() {
+        [] => owned(directives(host, &["options"]).concat()),
+        own => own.to_vec(),
+    };
+    (search, options)
 }
 
 /// `NAME:ADDRESS` or `NAME=ADDRESS`; the address may have colons.
@@ -93,37 +119,35 @@ pub(crate) fn split_extra_host(entry: &str) -> Option<(&str, &str)> {
     (!name.is_empty() && is_host_address(address)).then_some((name, address))
 }
 
-/// Content of /etc/resolv.conf: the host's, unless the user says otherwise. `own_network`: the container can't reach
-/// resolvers on the host's loopback.
-pub(crate) fn resolv_conf(chosen: &DnsOptions, host: &str, own_network: bool) -> String {
-    let field = |key: &'static str| {
-        host.lines()
-            .map(str::trim)
-            .filter_map(move |line| line.strip_prefix(key))
-            .filter(|rest| rest.starts_with([' ', '\t']))
-            .map(|rest| rest.trim().to_owned())
-    };
+/// Which of the host's name servers a container can ask.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reach {
+    /// It is in the host's network, so also those on the loopback.
+    Host,
+    Ipv4,
+    DualStack,
+}
+
+/// Content of /etc/resolv.conf: the host's, unless the user says otherwise.
+pub(crate) fn resolv_conf(chosen: &DnsOptions, host: &str, reach: Reach) -> String {
     let reachable = |address: &String| {
         let bare = address.split('%').next().unwrap_or(address);
-        !own_network || bare.parse::<IpAddr>().is_ok_and(|ip| !ip.is_loopback())
+        bare.parse::<IpAddr>().is_ok_and(|ip| match reach {
+            Reach::Host => true,
+            Reach::Ipv4 => ip.is_ipv4() && !ip.is_loopback(),
+            Reach::DualStack => !ip.is_loopback(),
+        })
     };
     let mut servers: Vec<String> = if chosen.nameservers.is_empty() {
-        field("nameserver").filter(reachable).collect()
+        let lines = directives(host, &["nameserver"]);
+        lines.iter().map(|values| values[0].to_owned()).filter(reachable).collect()
     } else {
         chosen.nameservers.iter().map(ToString::to_string).collect()
     };
     if servers.is_empty() {
         servers = FALLBACK_RESOLVERS.map(str::to_owned).to_vec();
     }
-    let search: Vec<String> = match chosen.search.as_slice() {
-        [] => field("search").next_back().into_iter().collect(),
-        [dot] if dot == "." => Vec::new(),
-        own => own.to_vec(),
-    };
-    let options: Vec<String> = match chosen.options.as_slice() {
-        [] => field("options").collect(),
-        own => own.to_vec(),
-    };
+    let (search, options) = search_and_options(chosen, host);
     let mut text = String::new();
     for server in servers {
         text.push_str(&format!("nameserver {server}\n"));
@@ -139,24 +163,11 @@ pub(crate) fn resolv_conf(chosen: &DnsOptions, host: &str, own_network: bool) ->
 
 /// Resolver settings of a container whose names netd answers: the user's, else the host's.
 pub(crate) fn resolver_options(chosen: &DnsOptions, host: &str) -> DnsOptions {
-    let words = |key: &str| -> Vec<String> {
-        let line = host
-            .lines()
-            .map(str::trim)
-            .rfind(|line| line.strip_prefix(key).is_some_and(|rest| rest.starts_with([' ', '\t'])));
-        let words = line.into_iter().flat_map(|line| line.split_whitespace());
-        words.skip(1).map(str::to_owned).collect()
-    };
-    let search = match chosen.search.as_slice() {
-        [] => words("search"),
-        [dot] if dot == "." => Vec::new(),
-        own => own.to_vec(),
-    };
-    let options = match chosen.options.as_slice() {
+    let (search, mut options) = search_and_options(chosen, host);
+    if chosen.options.is_empty() {
         // How many dots a name needs is a matter of the names in the container's networks.
-        [] => words("options").into_iter().filter(|option| !option.starts_with("ndots:")).collect(),
-        own => own.to_vec(),
-    };
+        options.retain(|option| !option.starts_with("ndots:"));
+    }
     DnsOptions { nameservers: chosen.nameservers.clone(), search, options }
 }
 
@@ -194,11 +205,38 @@ mod tests {
     fn loopback_resolvers_are_replaced_in_an_own_network() {
         let chosen = DnsOptions::default();
         let host = "# c\nnameserver 127.0.0.53\nsearch a.b\noptions edns0\n";
-        let own = resolv_conf(&chosen, host, true);
+        let own = resolv_conf(&chosen, host, Reach::Ipv4);
         assert_eq!(own, "nameserver 8.8.8.8\nnameserver 8.8.4.4\nsearch a.b\noptions edns0\n");
-        assert!(resolv_conf(&chosen, host, false).starts_with("nameserver 127.0.0.53\n"));
+        assert!(resolv_conf(&chosen, host, Reach::Host).starts_with("nameserver 127.0.0.53\n"));
         let host = "nameserver 127.0.0.1\nnameserver 10.0.0.2\n";
-        assert_eq!(resolv_conf(&chosen, host, true), "nameserver 10.0.0.2\n");
+        assert_eq!(resolv_conf(&chosen, host, Reach::Ipv4), "nameserver 10.0.0.2\n");
+    }
+
+    #[test]
+    fn the_hosts_file_is_read_as_resolver_libraries_read_it() {
+        let chosen = DnsOptions::default();
+        let host = "search old.example\ndomain corp.example\nsearch\nnameserver 10.0.0.2 # office\n\
+                    nameserver\n#nameserver 10.0.0.3\noptions timeout:1\noptions rotate\n";
+        assert_eq!(nameservers(host), [IpAddr::from([10, 0, 0, 2])]);
+        assert_eq!(
+            resolv_conf(&chosen, host, Reach::Ipv4),
+            "nameserver 10.0.0.2\nsearch corp.example\noptions timeout:1 rotate\n"
+        );
+        let dns = resolver_options(&chosen, host);
+        assert_eq!(dns.search, ["corp.example"]);
+        assert_eq!(dns.options, ["timeout:1", "rotate"]);
+    }
+
+    #[test]
+    fn a_container_without_ipv6_gets_no_server_that_needs_it() {
+        let check = |host: &str, reach: Reach, expected: &str| {
+            assert_eq!(resolv_conf(&DnsOptions::default(), host, reach), expected);
+        };
+        let both = "nameserver fd00::53\nnameserver 10.0.0.2\n";
+        check(both, Reach::Ipv4, "nameserver 10.0.0.2\n");
+        check(both, Reach::DualStack, both);
+        check(both, Reach::Host, both);
+        check("nameserver fe80::1%eth0\n", Reach::Ipv4, "nameserver 8.8.8.8\nnameserver 8.8.4.4\n");
     }
 
     #[test]
@@ -225,7 +263,7 @@ mod tests {
             search: vec![".".to_owned()],
             options: vec!["ndots:2".to_owned()],
         };
-        let text = resolv_conf(&chosen, "nameserver 9.9.9.9\nsearch x\n", true);
+        let text = resolv_conf(&chosen, "nameserver 9.9.9.9\nsearch x\n", Reach::Ipv4);
         assert_eq!(text, "nameserver 1.2.3.4\noptions ndots:2\n");
     }
 

@@ -5,7 +5,7 @@ use super::wiring::Wiring;
 use super::wish::DEFAULT_NETWORK;
 use crate::config::{ContainerConfig, NetworkMode};
 use crate::error::{EngineError, Result};
-use crate::etc_files;
+use crate::etc_files::{self, Reach};
 use crate::info::{ContainerInfo, Endpoint};
 use shoal_overlay_net::DnsOptions;
 use std::net::IpAddr;
@@ -59,15 +59,21 @@ impl Wiring<'_> {
         if lease.has_resolver() {
             return shoal_overlay_net::dns::resolv_conf(&self.dns());
         }
-        let own_network = self.config.host.network_mode != NetworkMode::Host;
+        let reach = if self.config.host.network_mode == NetworkMode::Host {
+            Reach::Host
+        } else if lease.endpoints.iter().any(|end| end.net(true).is_some()) {
+            Reach::DualStack
+        } else {
+            Reach::Ipv4
+        };
         let mut host = etc_files::read_host_resolv_conf(&self.networks.resolv_conf);
-        if own_network
+        if reach != Reach::Host
             && etc_files::nameservers(&host) == [IpAddr::from([127, 0, 0, 53])]
             && Path::new(RESOLVED_UPSTREAMS).exists()
         {
             host = etc_files::read_host_resolv_conf(Path::new(RESOLVED_UPSTREAMS));
         }
-        etc_files::resolv_conf(&self.chosen_dns(), &host, own_network)
+        etc_files::resolv_conf(&self.chosen_dns(), &host, reach)
     }
 
     /// Settings of the resolver in netd.
