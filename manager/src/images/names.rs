@@ -6,7 +6,7 @@ use shoal_model::images::{
     BUILDER_LABEL, Holding, MANAGERS_ONLY_LABEL, Naming, Pin, Provenance, Rank,
 };
 use shoal_model::reference::Reference;
-use shoal_model::{NodeId, TaskState, Timestamp};
+use shoal_model::{NodeId, Timestamp};
 use std::cmp::Reverse;
 
 /// Maximum number of different contents that a dispute lists.
@@ -78,18 +78,16 @@ pub(super) fn resolve(
         }
     }
     found.retain(|it| hears_workers || it.rank != Rank::MadeOnWorker);
-    // A task needs an image that its node can run. A manager that pins a name must see all platforms.
-    let fits = |it: &Claim<'_>| it.held.pin.platform.architecture == architecture(state, caller);
-    if found.iter().any(fits) && awaits(state, caller, name) {
-        found.retain(fits);
-    }
     let rank = found.iter().map(|it| it.rank).min()?;
     found.retain(|it| {
         it.rank == rank || (rank == Rank::MadeOnManager && it.rank == Rank::MadeOnWorker)
     });
     let trusted: Vec<_> = found.iter().copied().filter(|it| it.is_trusted).collect();
     found.retain(|it| !trusted.iter().any(|other| other.replaces(it)));
-    found.sort_by_key(|it| (!it.is_trusted, Reverse(it.at)));
+    // A task takes the first claim. Trust comes before the platform, so a worker gains nothing by its choice of one.
+    let is_foreign =
+        |it: &Claim<'_>| it.held.pin.platform.architecture != architecture(state, caller);
+    found.sort_by_key(|it| (!it.is_trusted, is_foreign(it), Reverse(it.at)));
     let mut claims: Vec<(String, Pin)> = Vec::new();
     for Claim { node, held, .. } in &found {
         if claims.len() < CLAIMS_MAX
@@ -100,11 +98,4 @@ pub(super) fn resolve(
     }
     let essence = found.first()?.held.essence.clone().filter(|_| claims.len() == 1);
     Some(Naming { rank, claims, newest: found.iter().map(|it| it.at).max()?, essence })
-}
-
-/// Whether a task of the node still has to get the image.
-fn awaits(state: &State, node: NodeId, name: &Reference) -> bool {
-    let tasks = state.tasks_by_node(node).filter(|task| task.status.state <= TaskState::Preparing);
-    let mut images = tasks.flat_map(|task| task.spec.container.images());
-    images.any(|image| Reference::parse(image).is_ok_and(|used| used == *name))
 }

@@ -125,25 +125,11 @@ fn name_goes_to_the_most_trusted_claim() {
 }
 
 #[test]
-fn task_with_a_bare_name_gets_the_image_of_its_platform() {
-    let (mut state, mut spec) = (cluster(""), ServiceSpec::default());
-    spec.task.container.image = "web".to_owned();
-    let service = testing::service(ServiceId::from_bits(1), spec);
-    let task = testing::task_of(TaskId::from_bits(2), &service);
-    let task = Task { node_id: Some(node(5)), slot: 0, ..task };
-    let actions = vec![StoreAction::Create(Object::Task(Box::new(task)))];
-    let (outcome, _) = state.apply(2, &Command { time: Timestamp(2), actions });
-    assert!(matches!(outcome, Outcome::Applied { .. }), "{outcome:?}");
-    for (caller, holdings, rank, nodes) in [
-        (5, "1xM2 2aM1", Rank::MadeOnManager, "2"),
-        (5, "1xM2 3aM1", Rank::MadeOnWorker, "3"),
-        (5, "3xM 4aM", Rank::MadeOnWorker, "4"),
-        (5, "1xM", Rank::MadeOnManager, "1"),
-        (2, "1xM2 2aM1", Rank::MadeOnManager, "12"),
-    ] {
-        let found = names::resolve(&state, &catalogue(holdings), node(caller), &web()).unwrap();
+fn the_callers_platform_comes_first_but_never_before_trust() {
+    for (holdings, nodes) in [("1xM2 2aM1", "21"), ("1xM1 3aM2", "13"), ("1xM", "1")] {
+        let found = names::resolve(&cluster(""), &catalogue(holdings), node(5), &web()).unwrap();
         let names: String = found.claims.into_iter().map(|it| it.0).collect();
-        assert_eq!((found.rank, names.as_str()), (rank, nodes), "{holdings}");
+        assert_eq!((found.rank, names.as_str()), (Rank::MadeOnManager, nodes), "{holdings}");
     }
 }
 
