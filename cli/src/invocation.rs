@@ -4,9 +4,10 @@ use crate::args::{Cli, GlobalFlags};
 use crate::connection::{self, config, context};
 use crate::error::{self, CliError, Result};
 use crate::json::{items, text};
+use crate::spec::parse::boolean;
 use clap::error::{ContextKind, ErrorKind};
-use clap::{Args, FromArgMatches, Parser};
-use std::ffi::OsString;
+use clap::{Arg, Args, CommandFactory, FromArgMatches, Parser};
+use std::ffi::{OsStr, OsString};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -62,20 +63,69 @@ fn rewrite(words: &mut Vec<OsString>, refusal: &clap::Error) -> Option<()> {
             let count = if words[at] == *refused { 2 } else { 1 };
             return words.get_mut(1..at + count).map(|front| front.rotate_right(count));
         }
+        // A switch with a value of its own knows only `true` and `false`.
+        (ErrorKind::InvalidValue, _) => {
+            let (flag, _) = refused.split_once("[=")?;
+            let (at, on) = texts.enumerate().find_map(|(at, word)| {
+                let value = word.strip_prefix(flag)?.strip_prefix('=')?;
+                Some((at, boolean(value).filter(|_| !matches!(value, "true" | "false"))?))
+            })?;
+            words[at] = format!("{flag}={on}").into();
+            return Some(());
+        }
         _ => return None,
     };
-    let (at, flag, on) = texts.enumerate().find_map(|(at, word)| {
-        let (flag, value) = word.split_once('=')?;
-        let letters = flag.strip_prefix('-')?.bytes().all(|byte| byte.is_ascii_alphabetic());
-        let on = crate::spec::parse::boolean(value)?;
-        (if short { letters } else { flag == refused }).then(|| (at, flag.to_owned(), on))
+    let mut root = Cli::command();
+    root.build();
+    let (mut command, mut first) = (&root, 1);
+    let mut found = None;
+    for (at, word) in texts.enumerate().skip(1) {
+        if let Some(inner) = command.find_subcommand(word) {
+            (command, first) = (inner, at + 1);
+        } else if let Some((flag, value)) = word.split_once('=')
+            && let Some(letters) = flag.strip_prefix('-')
+            && let Some(on) = boolean(value)
+            // `-u=0` and `-eDEBUG=1` are no switches.
+            && (if short { letters.chars().all(|one| is_switch(command, one)) } else { flag == refused })
+        {
+            found = Some((at, flag.to_owned(), on));
+            break;
+        }
+    }
+    let (at, flag, on) = found?;
+    let switch = command.get_arguments().find(|arg| match flag.strip_prefix("--") {
+        Some(long) => arg.get_long() == Some(long),
+        None => arg.get_short() == flag.chars().next_back(),
     })?;
-    match on {
-        true => words[at] = flag.into(),
-        false if short && flag.len() > 2 => words[at] = flag[..flag.len() - 1].into(),
-        false => drop(words.remove(at)),
+    words[at] = flag.into();
+    if !on {
+        // The last one decides, so `--privileged --privileged=false` is not privileged.
+        let kept: Vec<_> =
+            words.drain(first..=at).filter_map(|word| without(&word, switch, command)).collect();
+        words.splice(first..first, kept);
     }
     Some(())
+}
+
+fn is_switch(command: &clap::Command, letter: char) -> bool {
+    command.get_arguments().any(|arg| {
+        arg.get_short() == Some(letter)
+            && (arg.is_require_equals_set() || !arg.get_action().takes_values())
+    })
+}
+
+/// What is left of a word, such as `--tty` or `-itu0`, without that switch.
+fn without(word: &OsStr, switch: &Arg, command: &clap::Command) -> Option<OsString> {
+    let Some(letters) = word.to_str().and_then(|word| word.strip_prefix('-')) else {
+        return Some(word.to_owned());
+    };
+    if let Some(long) = letters.strip_prefix('-') {
+        return (switch.get_long() != Some(long)).then(|| word.to_owned());
+    }
+    let end = letters.find(|letter: char| !is_switch(command, letter)).unwrap_or(letters.len());
+    let (switches, rest) = letters.split_at(end);
+    let kept: String = switches.chars().filter(|one| Some(*one) != switch.get_short()).collect();
+    (end == 0 || !kept.is_empty() || !rest.is_empty()).then(|| format!("-{kept}{rest}").into())
 }
 
 /// Executes `docker-NAME` if the refusal is about the unknown command NAME. Returns if there is no such plugin.
@@ -122,5 +172,20 @@ mod tests {
         check("d run -d=1 -it=false i -t=0", "d run -d -i i -t=0");
         check("d ps -a -H unix:///s -q", "d -H unix:///s ps -a -q");
         check("d run --name a --name b i -H x", "d run --name a --name b i -H x");
+        check("d run --init=1 --sig-proxy=F i", "d run --init=true --sig-proxy=false i");
+    }
+
+    #[test]
+    fn the_last_value_of_a_switch_decides() {
+        check("d run --privileged --rm --privileged=false i --rm=0", "d run --rm i --rm=0");
+        check("d container run -itu0 -t --tty=false i -t", "d container run -iu0 i -t");
+        check("d run --detach -d=false i", "d run i");
+        check("d run --rm=false --rm i", "d run --rm i");
+        check("d -l debug ps -l -l=false", "d -l debug ps");
+    }
+
+    #[test]
+    fn a_value_that_looks_like_a_switch_stays() {
+        check("d run -u=0 -eDEBUG=1 -d=true i", "d run -u=0 -eDEBUG=1 -d i");
     }
 }
