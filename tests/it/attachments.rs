@@ -84,6 +84,11 @@ fn root_running_container_comes_into_networks_and_leaves_them() {
         for name in ["box", "other", "box.two"] {
             named(test, "manager1", &witness, name, &[BOX]).await;
         }
+        for (old, new) in [("box", "crate"), ("crate", "box")] {
+            test.shoal("worker1", &format!("rename {old} {new}")).await;
+            named(test, "manager1", &witness, new, &[BOX]).await;
+            named(test, "manager1", &witness, old, &[]).await;
+        }
         named(test, "worker1", id, "in-two", &[vip4(test, "in-two").await]).await;
         let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
         let two_links: BTreeSet<String> = names(&["eth0", "eth1"]);

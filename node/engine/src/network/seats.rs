@@ -34,6 +34,13 @@ impl Wiring<'_> {
             // Whatever comes of the question, the managers may have given addresses out.
             lease.asked = true;
             given = self.overlay.ask(&joined, self.id, self.name, &remote).await?;
+        } else if lease
+            .overlay()
+            .any(|end| end.dns_names.first().is_some_and(|old| old != self.name))
+            && let Some(joined) = self.overlay.now()
+        {
+            // The rename has happened already. Managers that miss it learn the name at the next start.
+            self.complain(self.overlay.ask(&joined, self.id, self.name, &remote).await.map(drop));
         }
         let mut given = given.into_iter();
         for wish in wishes {
