@@ -17,13 +17,17 @@ use shoal_model::cluster::JoinSecret;
 use shoal_model::control::request::{
     ExplainService, NetworkCheck, RebindVolume, RemoveVolume, RotateNetworkKeys, UpdateCluster,
 };
-use shoal_model::control::{WatchEvent, WatchRequest};
+use shoal_model::control::{NodeNetworkView, WatchEvent, WatchRequest};
 use shoal_model::images::Source;
 use shoal_model::reference::Reference;
 use shoal_model::volume::SlotKey;
 use shoal_model::{NodeRole, NodeState};
 use shoal_overlay_net::NodeNetCheck;
 use std::time::Duration;
+
+/// How often, and how far apart, a check asks again while a change is on its way to a node.
+const CATCH_UP_ROUNDS: usize = 20;
+const CATCH_UP_PAUSE: Duration = Duration::from_millis(50);
 
 pub(super) fn routes() -> Router<Api> {
     Router::new()
@@ -151,7 +155,14 @@ async fn watch(State(api): State<Api>, params: Params) -> ApiResult {
 
 /// The leader's view of every node's networks, and every node's report on the paths to its peers.
 async fn net_check(State(api): State<Api>) -> ApiResult {
-    let known = ask(&api, NetworkCheck).await?;
+    let mut known = ask(&api, NetworkCheck).await?;
+    for _ in 0..CATCH_UP_ROUNDS {
+        if !known.iter().any(is_behind) {
+            break;
+        }
+        tokio::time::sleep(CATCH_UP_PAUSE).await;
+        catch_up(&mut known, &ask(&api, NetworkCheck).await?);
+    }
     let nodes = cluster::nodes(&api).await?;
     let asked = nodes.iter().map(async |view| {
         let id = view.node.id;
@@ -175,6 +186,19 @@ async fn net_check(State(api): State<Api>) -> ApiResult {
     });
     let checks = future::join_all(asked).await;
     Ok(Json(json!({ "Nodes": known, "Checks": checks })).into_response())
+}
+
+fn is_behind(view: &NodeNetworkView) -> bool {
+    view.applied.is_some_and(|applied| applied < view.wanted)
+}
+
+/// Takes over what the nodes have applied since. The goal stays, or a busy cluster would never reach it.
+fn catch_up(known: &mut [NodeNetworkView], later: &[NodeNetworkView]) {
+    for view in known.iter_mut().filter(|view| is_behind(view)) {
+        if let Some(now) = later.iter().find(|now| now.node_id == view.node_id) {
+            view.applied = now.applied;
+        }
+    }
 }
 
 /// One reading of every node and its containers. A node that gives none has an `error`.
@@ -212,4 +236,27 @@ async fn rotate_keys(State(api): State<Api>, params: Params) -> ApiResult {
 
 async fn debug(State(api): State<Api>) -> ApiResult {
     Ok(Json(api.cluster.debug().await).into_response())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_model::{NodeId, Version};
+
+    #[test]
+    fn a_node_is_behind_until_it_has_what_was_wanted_when_the_check_began() {
+        let view = |applied, wanted| NodeNetworkView {
+            node_id: NodeId::from_bits(1),
+            name: String::new(),
+            mesh: None,
+            wireguard: None,
+            applied: Some(Version(applied)),
+            wanted: Version(wanted),
+        };
+        let mut known = [view(5, 7)];
+        catch_up(&mut known, &[view(6, 8)]);
+        assert!(is_behind(&known[0]));
+        catch_up(&mut known, &[view(7, 9)]);
+        assert!(!is_behind(&known[0]));
+    }
 }
