@@ -78,25 +78,27 @@ fn rewrite(words: &mut Vec<OsString>, refusal: &clap::Error) -> Option<()> {
     let mut root = Cli::command();
     root.build();
     let (mut command, mut first) = (&root, 1);
-    let mut found = None;
+    let (mut found, mut is_value) = (None, false);
     for (at, word) in texts.enumerate().skip(1) {
+        if std::mem::take(&mut is_value) {
+            continue;
+        }
+        let (flag, value) = word.split_once('=').unwrap_or((word, ""));
         if let Some(inner) = command.find_subcommand(word) {
             (command, first) = (inner, at + 1);
-        } else if let Some((flag, value)) = word.split_once('=')
-            && let Some(letters) = flag.strip_prefix('-')
-            && let Some(on) = boolean(value)
-            // `-u=0` and `-eDEBUG=1` are no switches.
-            && (if short { letters.chars().all(|one| is_switch(command, one)) } else { flag == refused })
-        {
-            found = Some((at, flag.to_owned(), on));
-            break;
+        } else if let Some(arg) = last_flag(command, flag) {
+            let is_refused = if short { !flag.starts_with("--") } else { flag == refused };
+            is_value = flag == word && !is_switch(arg);
+            // `-u=0` has a value, and is no switch.
+            if let Some(on) =
+                boolean(value).filter(|_| is_refused && !arg.get_action().takes_values())
+            {
+                found = Some((at, flag.to_owned(), arg, on));
+                break;
+            }
         }
     }
-    let (at, flag, on) = found?;
-    let switch = command.get_arguments().find(|arg| match flag.strip_prefix("--") {
-        Some(long) => arg.get_long() == Some(long),
-        None => arg.get_short() == flag.chars().next_back(),
-    })?;
+    let (at, flag, switch, on) = found?;
     words[at] = flag.into();
     if !on {
         // The last one decides, so `--privileged --privileged=false` is not privileged.
@@ -107,11 +109,23 @@ fn rewrite(words: &mut Vec<OsString>, refusal: &clap::Error) -> Option<()> {
     Some(())
 }
 
-fn is_switch(command: &clap::Command, letter: char) -> bool {
-    command.get_arguments().any(|arg| {
-        arg.get_short() == Some(letter)
-            && (arg.is_require_equals_set() || !arg.get_action().takes_values())
-    })
+/// The flag that `--tty` or `-it` ends with. `-eDEBUG` ends with a value instead.
+fn last_flag<'a>(command: &'a clap::Command, word: &str) -> Option<&'a Arg> {
+    if let Some(long) = word.strip_prefix("--") {
+        return command.get_arguments().find(|arg| arg.get_long() == Some(long));
+    }
+    let mut flags = word.strip_prefix('-')?.chars().map(|letter| short_flag(command, letter));
+    let last = flags.next_back()?;
+    last.filter(|_| flags.all(|flag| flag.is_some_and(is_switch)))
+}
+
+fn short_flag(command: &clap::Command, letter: char) -> Option<&Arg> {
+    command.get_arguments().find(|arg| arg.get_short() == Some(letter))
+}
+
+/// Whether it stands without a value.
+fn is_switch(arg: &Arg) -> bool {
+    arg.is_require_equals_set() || !arg.get_action().takes_values()
 }
 
 /// What is left of a word, such as `--tty` or `-itu0`, without that switch.
@@ -122,7 +136,9 @@ fn without(word: &OsStr, switch: &Arg, command: &clap::Command) -> Option<OsStri
     if let Some(long) = letters.strip_prefix('-') {
         return (switch.get_long() != Some(long)).then(|| word.to_owned());
     }
-    let end = letters.find(|letter: char| !is_switch(command, letter)).unwrap_or(letters.len());
+    let end = letters
+        .find(|letter: char| !short_flag(command, letter).is_some_and(is_switch))
+        .unwrap_or(letters.len());
     let (switches, rest) = letters.split_at(end);
     let kept: String = switches.chars().filter(|one| Some(*one) != switch.get_short()).collect();
     (end == 0 || !kept.is_empty() || !rest.is_empty()).then(|| format!("-{kept}{rest}").into())
@@ -187,5 +203,6 @@ mod tests {
     #[test]
     fn a_value_that_looks_like_a_switch_stays() {
         check("d run -u=0 -eDEBUG=1 -d=true i", "d run -u=0 -eDEBUG=1 -d i");
+        check("d --config config ps -a=1", "d --config config ps -a");
     }
 }
