@@ -105,7 +105,7 @@ impl Cursor {
         if self.files.len() == 1 {
             let (newer, known) = files::after(&self.path, self.current)?;
             if newer.is_empty() {
-                return Ok(false);
+                return self.rewind_if_truncated();
             }
             self.overtaken |= known.is_none();
             // The writer may have added to this file between our last read and its rename.
@@ -120,6 +120,18 @@ impl Cursor {
         self.buffer.clear();
         self.skipping = false;
         Ok(true)
+    }
+
+    /// People free disk space with `truncate -s 0`. The writer appends, so it goes on at the start.
+    fn rewind_if_truncated(&mut self) -> io::Result<bool> {
+        let file = &mut self.files[0];
+        let truncated = file.metadata()?.len() < file.stream_position()?;
+        if truncated {
+            file.rewind()?;
+            self.buffer.clear();
+            self.skipping = false;
+        }
+        Ok(truncated)
     }
 
     fn take_lines(&mut self, entries: &mut Vec<LogEntry>) {

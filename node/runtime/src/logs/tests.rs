@@ -63,6 +63,20 @@ fn a_record_is_dockers_line() {
 }
 
 #[test]
+fn a_follower_goes_on_after_the_log_was_emptied() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("log");
+    let mut writer = LogWriter::open(&config(&path, None, 1)).unwrap();
+    writer.write(StreamKind::Stdout, b"one\ntwo\n", Timestamp(0));
+    let mut follower = Cursor::resume(&path, None).unwrap();
+    assert_eq!(follower.read().unwrap().len(), 2);
+    std::fs::File::options().write(true).open(&path).unwrap().set_len(0).unwrap();
+    writer.write(StreamKind::Stdout, b"three\n", Timestamp(0));
+    assert_eq!(texts(&follower.read().unwrap()), ["three\n"]);
+    assert!(follower.read().unwrap().is_empty());
+}
+
+#[test]
 fn readers_keep_their_place_through_rotation_and_compression() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("log");
