@@ -37,6 +37,9 @@ pub(crate) struct ContainerFlags {
     /// Assign a name to the container
     #[arg(long)]
     pub(crate) name: Option<String>,
+    /// Signatures are never checked
+    #[arg(long, hide = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = ["true"])]
+    pub(crate) disable_content_trust: Option<String>,
     /// Automatically remove the container when it exits
     #[arg(long)]
     pub(crate) rm: bool,

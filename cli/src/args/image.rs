@@ -28,6 +28,9 @@ pub(crate) struct LogoutArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct TransferArgs {
+    /// Signatures are never checked
+    #[arg(long, hide = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = ["true"])]
+    pub(crate) disable_content_trust: Option<String>,
     /// All tags of the repository
     #[arg(short, long)]
     pub(crate) all_tags: bool,

@@ -63,7 +63,13 @@ pub(crate) async fn build(client: &Client, args: &BuildArgs) -> Result<()> {
         .ok_or_else(|| CliError::Protocol("the build ended without an image".to_owned()))?;
     for name in args.tag.iter().filter(|_| args.push) {
         let (image, quiet) = (name.clone(), matches!(progress, Progress::Hidden));
-        let transfer = TransferArgs { all_tags: false, quiet, platform: None, image };
+        let transfer = TransferArgs {
+            disable_content_trust: None,
+            all_tags: false,
+            quiet,
+            platform: None,
+            image,
+        };
         push(client, PushArgs { cluster: false, transfer, compression: None }).await?;
     }
     let metadata = json!({"containerimage.config.digest": id, "image.name": args.tag.join(",")});
