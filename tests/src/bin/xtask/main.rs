@@ -147,10 +147,11 @@ fn cargo(args: &[&str]) -> Command {
     command
 }
 
-/// Tests always unwind. If the programs beside them do too, each crate is compiled once instead of twice.
+/// Tests always unwind, and check assertions. If the programs beside them do too, each crate is compiled once instead of twice.
 fn cargo_for_tests(args: &[&str]) -> Command {
     let mut command = cargo(args);
     command.env("CARGO_PROFILE_DEV_PANIC", "unwind");
+    command.env("CARGO_PROFILE_DEV_DEBUG_ASSERTIONS", "true");
     command
 }
 
