@@ -9,6 +9,7 @@ use crate::error::{EngineError, Result};
 use crate::handle::EngineHandle;
 use crate::info::ContainerInfo;
 use crate::requests::{ArchivePutOptions, PathStat};
+use crate::rootfs::Root;
 use nix::sys::statfs;
 use place::Place;
 use shoal_image::ChunkReader;
@@ -28,14 +29,16 @@ const NOBODY: u32 = 65_534;
 impl EngineHandle {
     /// Facts about a file in the container.
     pub async fn archive_stat(&self, name: &str, path: &str) -> Result<PathStat> {
-        let info = self.controllable(name, "read files of").await?.info();
-        Ok(self.find_file(info, path).await?.2)
+        let entry = self.controllable(name, "read files of").await?;
+        let (info, root) = place::current(&self.engine.env, &entry).await?;
+        Ok(self.find_file(info, root, path).await?.2)
     }
 
     /// A file or directory of the container as a tar stream.
     pub async fn archive_get(&self, name: &str, path: &str) -> Result<(PathStat, TarStream)> {
-        let info = self.controllable(name, "copy from").await?.info();
-        let (place, top, stat) = self.find_file(Arc::clone(&info), path).await?;
+        let entry = self.controllable(name, "copy from").await?;
+        let (info, root) = place::current(&self.engine.env, &entry).await?;
+        let (place, top, stat) = self.find_file(Arc::clone(&info), root, path).await?;
         let tar = tar_stream(move |sink| {
             // The mounts of a stopped container last as long as all of the place.
             let place = place;
@@ -71,12 +74,12 @@ impl EngineHandle {
         let (env, entry) = (&self.engine.env, self.controllable(name, "copy into").await?);
         let lock = Arc::clone(&entry.snapshots.borrow().layer_lock);
         let lock = lock.lock_owned().await;
-        let (info, path) = (entry.info(), path.to_owned());
+        let ((info, root), path) = (place::current(env, &entry).await?, path.to_owned());
         let lock = (info.state.pid == 0).then_some(lock);
         let lower = env.root_layers(env.lower(&env.image(&info.image_id)?).await?);
         self.with_mounts(Arc::clone(&info), move || {
             let _lock = lock;
-            let place = Place::open(&info, lower, &path, Access::Write)?;
+            let place = Place::open(&info, root, lower, &path, Access::Write)?;
             place.root.node(&place.path.join(".")).map_err(|err| path_error(&info, &path, err))?;
             let tar = ChunkReader::feed(tar);
             as_container_root(&place, || unpack(&place, &info, tar, options))
@@ -90,12 +93,13 @@ impl EngineHandle {
     async fn find_file(
         &self,
         info: Arc<ContainerInfo>,
+        root: Option<Root>,
         path: &str,
     ) -> Result<(Place, Node, PathStat)> {
         let (env, path) = (&self.engine.env, path.to_owned());
         let lower = env.root_layers(env.lower(&env.image(&info.image_id)?).await?);
         self.with_mounts(Arc::clone(&info), move || {
-            let place = Place::open(&info, lower, &path, Access::Read)?;
+            let place = Place::open(&info, root, lower, &path, Access::Read)?;
             let node = place.root.node(&place.path).map_err(|err| path_error(&info, &path, err))?;
             let target =
                 (node.kind() == Some(Kind::Symlink)).then(|| place.root.real_path(&place.path));

@@ -466,6 +466,14 @@ fn copy() {
             engine.archive_stat(&id, "/nope").await.unwrap_err().kind(),
             ErrorKind::NotFound
         );
+        // The engine still shows the process that has just ended.
+        let pid = engine.inspect(&id).await.unwrap().state.pid;
+        let first = nix::unistd::Pid::from_raw(pid.cast_signed());
+        nix::sys::signal::kill(first, nix::sys::signal::SIGKILL).unwrap();
+        while std::fs::metadata(format!("/proc/{pid}/root")).is_ok() {
+            std::thread::yield_now();
+        }
+        assert_eq!(engine.archive_stat(&id, "/data/new").await.unwrap().size, 4);
         site.close(engine).await;
     });
 }

@@ -44,6 +44,20 @@ pub(super) fn living(bundle: &Bundle) -> io::Result<Option<StateRecord>> {
     Ok(alive.then_some(state))
 }
 
+impl Bundle {
+    /// Whether the container's first process, `pid`, has ended. If it has not, what was opened under `/proc/PID` before
+    /// this call belongs to the container, and not to a later process with that id.
+    pub fn first_process_ended(&self, pid: u32) -> bool {
+        match self.read_state() {
+            Ok(Some(state)) if state.init_pid == pid => {
+                is_alive(pid, state.init_start_ticks).is_ok_and(|alive| !alive)
+            }
+            Ok(_) => true,
+            Err(_) => false,
+        }
+    }
+}
+
 /// Kills the shim and the container, and removes the control groups. Blocks.
 pub(super) fn destroy(state: &StateRecord) -> io::Result<()> {
     if state.boot_id != crate::shim::boot_id()? {

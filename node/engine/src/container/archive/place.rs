@@ -2,12 +2,21 @@
 
 use super::stopped;
 use super::stopped::Access;
+use crate::container::record::ContainerDir;
+use crate::env::Env;
 use crate::error::{EngineError, Result};
 use crate::info::ContainerInfo;
 use crate::rootfs::Root;
+use crate::supervisor::Entry;
 use shoal_image::tree::normal;
+use shoal_runtime::Bundle;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Longest wait for the engine to notice that a container's first process has ended.
+const END_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Where a path of a container is: a root and the path below it.
 pub(super) struct Place {
@@ -22,26 +31,46 @@ pub(super) struct Place {
 }
 
 impl Place {
-    /// Blocks.
+    /// `running` is from [`current`]. Blocks.
     pub(super) fn open(
         info: &ContainerInfo,
+        running: Option<Root>,
         lower: Vec<PathBuf>,
         asked: &str,
         access: Access,
     ) -> Result<Self> {
-        let root = match info.state.pid {
-            0 => stopped::root(info, lower, access)?,
-            pid => {
-                let path = format!("/proc/{pid}/root");
-                Root::open(Path::new(&path)).map_err(EngineError::disk("open", &path))?
-            }
-        };
+        let root = running.map_or_else(|| stopped::root(info, lower, access), Ok)?;
         let sources =
             info.mounts.iter().filter_map(|point| nix::sys::stat::stat(point.source.as_str()).ok());
         let devices = sources.map(|stat| stat.st_dev).collect();
         let asked = Path::new(asked);
         let id_map = info.config.host.id_map.clone().filter(|_| info.state.pid != 0);
         Ok(Self { root, path: with_end(normal(asked), asked), name: base(asked), devices, id_map })
+    }
+}
+
+/// The container's state, and its root if it runs. The engine learns of an end a little late, and by then the id of the
+/// first process may be that of a process on the host.
+pub(super) async fn current(
+    env: &Env,
+    entry: &Entry,
+) -> Result<(Arc<ContainerInfo>, Option<Root>)> {
+    let bundle = Bundle::new(ContainerDir::new(&env.containers_dir, &entry.id).bundle());
+    let mut snapshots = entry.snapshots.clone();
+    loop {
+        let info = Arc::clone(&snapshots.borrow_and_update().info);
+        if info.state.pid == 0 {
+            return Ok((info, None));
+        }
+        let path = format!("/proc/{}/root", info.state.pid);
+        let root = Root::open(Path::new(&path));
+        if !bundle.first_process_ended(info.state.pid) {
+            return Ok((info, Some(root.map_err(EngineError::disk("open", &path))?)));
+        }
+        if !matches!(tokio::time::timeout(END_WAIT_MAX, snapshots.changed()).await, Ok(Ok(()))) {
+            let name = &info.name;
+            return Err(EngineError::conflict(format!("container `{name}` is ending: try again")));
+        }
     }
 }
 
