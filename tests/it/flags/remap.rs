@@ -23,6 +23,8 @@ fn root_remapped_container_owns_its_files_and_its_network() {
         is out inside 'echo out > /dev/stdout' -u web --init --read-only
         has '1000 5' inside 'stat -c "%u %g" /dev/console' -t -u web
         inside 'ping -c 1 192.0.2.1' --network container:box --pid container:box
+        inside 'touch /b/x' -v $PWD/made/here:/b
+        is '0 300000' sh -c 'stat -c %u made made/here | xargs'
         echo in > file; shoal cp file box:/; shoal cp file box:/v
         is '0:0 0:0' shoal exec box stat -c %u:%g /file /v/file
         shoal cp box:/new - | tar tv --numeric-owner | grep ' 7/8 '

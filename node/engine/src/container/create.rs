@@ -48,7 +48,8 @@ pub(crate) async fn create(
         .map_err(|err| EngineError::Image { kind: ErrorKind::Conflict, message: chain(&err) })?;
     let mut made_volumes = Vec::new();
     let made = async {
-        let points = mount_points(env, id, wishes, &mut made_volumes).await?;
+        let points =
+            mount_points(env, id, wishes, config.host.id_map.as_ref(), &mut made_volumes).await?;
         copy_up(env, &image, &points).await?;
         let record = ContainerRecord {
             id,
@@ -311,12 +312,13 @@ async fn mount_points(
     env: &Env,
     id: ContainerId,
     wishes: Vec<MountWish>,
+    id_map: Option<&shoal_runtime::IdMap>,
     made: &mut Vec<String>,
 ) -> Result<Vec<MountPoint>> {
     let mut points = Vec::with_capacity(wishes.len());
     for MountWish { mut point, volume } in wishes {
         match point.kind {
-            MountPointKind::Bind => start::check_source(&point)?,
+            MountPointKind::Bind => start::check_source(&point, id_map)?,
             MountPointKind::Image if point.source.is_empty() => {
                 env.sources.find_image(&mut point)?
             }

@@ -13,10 +13,11 @@ use crate::oci::{self, Joined, NetworkNamespace};
 use crate::oci_mounts::SHARED_MEMORY;
 use crate::rootfs::Layers;
 use crate::user::Identity;
+use nix::fcntl::OFlag;
 use oci_spec::runtime::{LinuxNamespaceType, Spec};
 use shoal_model::{ContainerId, Timestamp};
 use shoal_runtime::{
-    Bundle, IdleShim, Rootfs, ShimHandle, ShimSpec, SpawnOptions, StartError, StdioSpec,
+    Bundle, IdMap, IdleShim, Rootfs, ShimHandle, ShimSpec, SpawnOptions, StartError, StdioSpec,
 };
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -186,7 +187,7 @@ async fn prepare(input: &StartInput) -> Result<Prepared> {
     env.sources.begin_run(record.id, &record.config.host, &record.mounts).await?;
     env.sources.announce(record.id, &record.mounts).await;
     for point in record.mounts.iter() {
-        check_source(point)?;
+        check_source(point, record.config.host.id_map.as_ref())?;
         // The engine chose `rslave` for these, whatever the host's mounts are.
         if point.propagation != "rslave" || !crate::mounts::overlaps(point, &env.options.data_root)
         {
@@ -206,15 +207,20 @@ async fn prepare(input: &StartInput) -> Result<Prepared> {
     Ok(Prepared { lower, identity, names, hostname })
 }
 
-/// Ensures that a bind's source exists, creating it if the short form calls for that. A volume's data is never
-/// recreated here.
-pub(crate) fn check_source(point: &MountPoint) -> Result<()> {
+/// Ensures that a bind's source exists, creating it for the container's root if the short form calls for that.
+/// A volume's data is never recreated here.
+pub(crate) fn check_source(point: &MountPoint, id_map: Option<&IdMap>) -> Result<()> {
     let path = Path::new(&point.source);
     if point.kind == MountPointKind::Tmpfs || path.exists() {
         return Ok(());
     }
     match (point.kind, point.create_source) {
-        (MountPointKind::Bind, true) => disk::create_dir_all(path, 0o755),
+        (MountPointKind::Bind, true) => {
+            disk::create_dir_all(path, 0o755)?;
+            let Some(IdMap { users, groups }) = id_map else { return Ok(()) };
+            give_to(path, users.to_host(0), groups.to_host(0))
+                .map_err(EngineError::disk("change the owner of", path))
+        }
         (MountPointKind::Volume, _) => Err(EngineError::NoSuch {
             object: "volume",
             name: format!("{} (its directory `{}` is missing)", point.name, point.source),
@@ -224,6 +230,17 @@ pub(crate) fn check_source(point: &MountPoint) -> Result<()> {
             format!("bind source path does not exist: {}", point.source),
         )),
     }
+}
+
+/// Another container may have swapped the new directory for a link, or for one that holds files.
+fn give_to(dir: &Path, user: Option<u32>, group: Option<u32>) -> std::io::Result<()> {
+    let flags = OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
+    let mut opened = nix::dir::Dir::open(dir, flags, nix::sys::stat::Mode::empty())?;
+    // `.` and `..`
+    if opened.iter().nth(2).is_some() {
+        return Ok(());
+    }
+    std::os::unix::fs::fchown(&opened, user, group)
 }
 
 /// The process of another container, for joining its namespaces.

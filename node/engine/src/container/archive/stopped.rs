@@ -139,7 +139,7 @@ fn binds(info: &ContainerInfo, access: Access) -> Result<Vec<Bind<'_>>> {
         if point.kind == MountPointKind::Tmpfs {
             binds.push(Bind::whole(None, target, true));
         } else if access == Access::Write || source.exists() {
-            check_source(point)?;
+            check_source(point, info.config.host.id_map.as_ref())?;
             binds.push(Bind {
                 source: Some(source),
                 target,
