@@ -34,6 +34,7 @@ use crate::role_manager::RoleManager;
 use crate::store::{State, Store};
 use futures_util::future::BoxFuture;
 use member::MemberRecord;
+use shoal_model::Opaque;
 use shoal_model::cluster::RaftTicks;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::GetCluster;
@@ -215,7 +216,7 @@ async fn start_raft(
 /// A running manager. Clones are the same one.
 #[derive(Clone)]
 pub struct ManagerHandle {
-    parts: Arc<Parts>,
+    parts: Opaque<Parts>,
 }
 
 struct Parts {
@@ -252,7 +253,7 @@ impl ManagerHandle {
         let control = ControlApi::new(context.clone(), Arc::clone(&connector));
         let dispatcher = Dispatcher::new(context.clone());
         Self {
-            parts: Arc::new(Parts {
+            parts: Opaque::new(Parts {
                 raft,
                 raft_id,
                 control,

@@ -14,6 +14,7 @@ pub use types::{
 use crate::check::NodeNetCheck;
 use crate::metrics::OverlayMetrics;
 use futures_util::future::BoxFuture;
+use shoal_model::Opaque;
 use shoal_model::netstate::NetState;
 use shoal_model::network::WireGuardDescription;
 use shoal_model::{ContainerId, NodeId, Version};
@@ -24,7 +25,7 @@ use worker::Worker;
 
 /// The overlay network of one node. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct OverlayHandle(Arc<Worker>);
+pub struct OverlayHandle(Opaque<Worker>);
 
 impl OverlayHandle {
     /// Starts the overlay: its key and its `shoal netd` are there afterwards. Nothing else changes before the first
@@ -33,7 +34,7 @@ impl OverlayHandle {
     /// # Errors
     /// When there is no WireGuard of the kind that is asked for, or netd does not start.
     pub fn start(options: OverlayOptions) -> BoxFuture<'static, Result<Self, OverlayError>> {
-        Box::pin(async move { Ok(Self(Worker::start(options).await?)) })
+        Box::pin(async move { Ok(Self(Opaque::new(Worker::start(options).await?))) })
     }
 
     /// A node's mesh address, if this node has received it.

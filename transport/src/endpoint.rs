@@ -24,6 +24,7 @@ use quinn::{
 use ring::hmac;
 use ring::rand::{SecureRandom, SystemRandom};
 use shoal_model::NodeRole;
+use shoal_model::Opaque;
 use shoal_model::rpc::{Access, Method};
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
@@ -133,7 +134,7 @@ pub enum BindError {
 
 /// A UDP socket that serves calls of other nodes and makes calls to them. Cheap to clone.
 #[derive(Clone)]
-pub struct Endpoint(Arc<Inner>);
+pub struct Endpoint(Opaque<Inner>);
 
 struct Inner {
     quic: quinn::Endpoint,
@@ -190,7 +191,7 @@ impl Endpoint {
             quinn::Endpoint::new(endpoint_config(&secret)?, server, socket, Arc::new(TokioRuntime))
                 .map_err(bind)?;
         let local_addr = quic.local_addr().map_err(bind)?;
-        let endpoint = Self(Arc::new(Inner {
+        let endpoint = Self(Opaque::new(Inner {
             quic,
             local_addr,
             identity,

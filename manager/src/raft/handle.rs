@@ -26,6 +26,7 @@ use openraft::error::{
 };
 use openraft::raft::ClientWriteResponse;
 use openraft::{Instant as _, RaftMetrics, ReadPolicy, ServerState};
+use shoal_model::Opaque;
 use shoal_model::codec;
 use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, Command, Outcome, StoreAction};
 use shoal_model::level::FEATURE_LEVEL;
@@ -57,7 +58,7 @@ type WriteResult =
 /// One member of Raft. Clones are the same member.
 #[derive(Clone)]
 pub struct RaftHandle {
-    pub(crate) inner: Arc<Inner>,
+    pub(crate) inner: Opaque<Inner>,
 }
 
 /// Carries one group of proposals to Raft. One that never ran, since Raft's thread has ended, abandons its waiting
@@ -195,7 +196,7 @@ impl RaftHandle {
             writer_ended: Mutex::new(Some(ended)),
             changing_members: Mutex::new(()),
         };
-        Ok(Self { inner: Arc::new(inner) })
+        Ok(Self { inner: Opaque::new(inner) })
     }
 
     /// Whether this member has a log: it was bootstrapped, or a leader added it.

@@ -4,6 +4,7 @@ use super::change::Change;
 use super::spec_versions::SpecVersions;
 use super::state::State;
 use arc_swap::ArcSwap;
+use shoal_model::Opaque;
 use shoal_model::command::{Command, ObjectKey, Outcome};
 use shoal_model::{Timestamp, Version};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -35,7 +36,7 @@ pub enum WatchItem {
 /// The store of this manager. Clones share it.
 #[derive(Debug, Clone)]
 pub struct Store {
-    shared: Arc<Shared>,
+    shared: Opaque<Shared>,
 }
 
 #[derive(Debug)]
@@ -58,7 +59,7 @@ impl Store {
     /// An empty store.
     pub fn new() -> Self {
         Self {
-            shared: Arc::new(Shared {
+            shared: Opaque::new(Shared {
                 newest: ArcSwap::from_pointee(State::new()),
                 writer: Mutex::new(()),
                 specs: Mutex::default(),

@@ -22,6 +22,7 @@ use crate::{list, signal};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, StreamExt as _};
 use shoal_model::ContainerId;
+use shoal_model::Opaque;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +33,7 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(20);
 /// A running engine. Cheap to clone; the containers outlive it.
 #[derive(Clone)]
 pub struct EngineHandle {
-    pub(crate) engine: Arc<Engine>,
+    pub(crate) engine: Opaque<Engine>,
 }
 
 impl std::fmt::Debug for EngineHandle {
@@ -51,7 +52,7 @@ impl EngineHandle {
     pub fn start(options: EngineOptions) -> BoxFuture<'static, Result<Self>> {
         Box::pin(async move {
             let engine = Engine::start(options).await?;
-            Ok(Self { engine: Arc::new(engine) })
+            Ok(Self { engine: Opaque::new(engine) })
         })
     }
 

@@ -11,6 +11,7 @@ use shoal_engine::image::share::{Step, StepLookup};
 use shoal_engine::image::{Algorithm, Distribution, Layer, RegistryAuth};
 use shoal_engine::{EngineHandle, Event, EventType};
 use shoal_model::NodeId;
+use shoal_model::Opaque;
 use shoal_model::digest::Digest;
 use shoal_model::images::{ImageRequest, Orders, Rank, Source, TakeImage};
 use shoal_model::reference::Reference;
@@ -29,7 +30,7 @@ const SPARE_PAUSE: Duration = Duration::from_secs(30);
 
 /// This node's part in passing images on. Clones are the same one.
 #[derive(Clone)]
-pub struct Spread(Arc<Inner>);
+pub struct Spread(Opaque<Inner>);
 
 struct Inner {
     engine: EngineHandle,
@@ -55,7 +56,7 @@ impl std::fmt::Debug for Spread {
 impl Spread {
     /// Does nothing until it has a link.
     pub fn new(engine: EngineHandle, options: SpreadOptions) -> Self {
-        Self(Arc::new(Inner {
+        Self(Opaque::new(Inner {
             counter: Counter::new(engine.image_store().clone(), options.bytes_per_second),
             keeper: Keeper::new(engine.clone(), options),
             engine,
@@ -153,7 +154,7 @@ impl Spread {
 
     /// It goes on without its caller, for as long as the leader sees a need.
     async fn transfer(&self, order: Order) -> Result<u64, Failure> {
-        let (inner, link) = (Arc::clone(&self.0), self.link()?);
+        let (inner, link) = (self.0.clone(), self.link()?);
         let turn = {
             let mut turns = locked(&inner.turns);
             turns.retain(|_, turn| turn.strong_count() > 0);

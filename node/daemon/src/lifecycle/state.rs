@@ -15,6 +15,7 @@ use shoal_agent::AgentHandle;
 use shoal_agent::agent::SessionState;
 use shoal_api::{LocalNode, LocalState};
 use shoal_manager::ManagerHandle;
+use shoal_model::Opaque;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::session::ManagerPeer;
 use shoal_model::{ClusterId, NodeId, NodeRole};
@@ -69,7 +70,7 @@ pub(crate) struct Member {
 
 /// Clones share one state.
 #[derive(Clone, Default)]
-pub(super) struct SharedState(Arc<ArcSwap<State>>);
+pub(super) struct SharedState(Opaque<ArcSwap<State>>);
 
 impl State {
     pub(super) fn member(&self) -> Option<&Arc<Member>> {
