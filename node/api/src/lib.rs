@@ -30,6 +30,7 @@ mod peer;
 mod ps;
 mod request;
 mod routes;
+mod routing;
 mod server;
 mod settings;
 mod state;

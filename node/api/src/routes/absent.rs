@@ -3,10 +3,10 @@
 
 use crate::error::ApiError;
 use crate::json::Json;
+use crate::routing::{any, get};
 use crate::state::Api;
 use axum::Router;
 use axum::extract::Path;
-use axum::routing::{any, get};
 use serde_json::json;
 
 pub(super) fn routes() -> Router<Api> {

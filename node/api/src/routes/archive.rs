@@ -4,12 +4,12 @@ use crate::convert::image_in::body_reader;
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::request::Params;
+use crate::routing::{get, head, put};
 use crate::state::Api;
 use crate::stream::tar_response;
 use axum::Router;
 use axum::extract::{Path, Request, State};
 use axum::response::IntoResponse;
-use axum::routing::{get, head};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::{HeaderName, HeaderValue, StatusCode};
@@ -20,7 +20,10 @@ const PATH_STAT: HeaderName = HeaderName::from_static("x-docker-container-path-s
 
 pub(super) fn routes() -> Router<Api> {
     Router::new()
-        .route("/containers/{id}/archive", head(archive_stat).get(archive_get).put(archive_put))
+        .route(
+            "/containers/{id}/archive",
+            head(archive_stat).merge(get(archive_get)).merge(put(archive_put)),
+        )
         .route("/containers/{id}/changes", get(changes))
         .route("/containers/{id}/export", get(export))
 }

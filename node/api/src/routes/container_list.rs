@@ -3,13 +3,13 @@
 use crate::convert::container_out;
 use crate::error::ApiResult;
 use crate::request::Params;
+use crate::routing::get;
 use crate::state::Api;
 use crate::stream::JSON;
 use crate::version::ApiVersion;
 use axum::Router;
 use axum::extract::State;
 use axum::response::IntoResponse;
-use axum::routing::get;
 use serde_json::{Value, json};
 use shoal_engine::{ContainerInfo, LIST_FILTER_KEYS, ListFilter};
 use shoal_model::{ContainerId, Timestamp};

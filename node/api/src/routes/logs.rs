@@ -5,11 +5,11 @@ use super::log_lines::{LineFormat, Subject, attributes, failure_bytes, line_byte
 use crate::cluster;
 use crate::error::{ApiError, ApiResult};
 use crate::request::Params;
+use crate::routing::get;
 use crate::state::Api;
 use crate::stream::{output_type, streaming};
 use axum::Router;
 use axum::extract::{Path, State};
-use axum::routing::get;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, future};

@@ -6,11 +6,11 @@ use crate::convert::{endpoint_in, local_network, network_in};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::request::{Filters, JsonBody, Params, labels_allow_pruning, labels_match, passes};
+use crate::routing::{delete, get, post};
 use crate::state::Api;
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
-use axum::routing::{get, post};
 use http::StatusCode;
 use serde_json::{Value, json};
 use shoal_engine::info::NetworkInfo;
@@ -34,7 +34,7 @@ pub(super) fn routes() -> Router<Api> {
         .route("/networks/", get(list))
         .route("/networks/create", post(create))
         .route("/networks/prune", post(prune))
-        .route("/networks/{id}", get(inspect).delete(remove))
+        .route("/networks/{id}", get(inspect).merge(delete(remove)))
         .route("/networks/{id}/connect", post(connect))
         .route("/networks/{id}/disconnect", post(disconnect))
 }

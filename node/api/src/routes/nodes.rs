@@ -5,11 +5,11 @@ use crate::convert::node as convert;
 use crate::error::ApiResult;
 use crate::json::Json;
 use crate::request::{Filters, JsonBody, Params, labels_match, passes};
+use crate::routing::{delete, get, post};
 use crate::state::Api;
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
-use axum::routing::{get, post};
 use http::StatusCode;
 use serde_json::Value;
 use shoal_model::Labels;
@@ -19,7 +19,7 @@ use shoal_model::control::request::{RemoveNode, UpdateNode};
 pub(super) fn routes() -> Router<Api> {
     Router::new()
         .route("/nodes", get(list))
-        .route("/nodes/{id}", get(inspect).delete(remove))
+        .route("/nodes/{id}", get(inspect).merge(delete(remove)))
         .route("/nodes/{id}/update", post(update))
 }
 

@@ -7,12 +7,12 @@ use crate::error::{ApiError, ApiResult};
 use crate::fields::Fields;
 use crate::json::Json;
 use crate::request::{JsonBody, Params};
+use crate::routing::{get, post};
 use crate::state::Api;
 use crate::time::rfc3339;
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
-use axum::routing::{get, post};
 use http::StatusCode;
 use serde_json::{Value, json};
 use shoal_model::control::request::{
@@ -33,7 +33,7 @@ pub(super) fn routes() -> Router<Api> {
         .route("/shoal/v1/services/{id}/history", get(history))
         .route("/shoal/v1/services/{id}/diff", get(diff))
         .route("/shoal/v1/services/{id}/rollout", post(steer))
-        .route("/shoal/v1/services/{id}/runs", get(runs).post(run))
+        .route("/shoal/v1/services/{id}/runs", get(runs).merge(post(run)))
 }
 
 /// The body is described in docs/updates.md.

@@ -5,11 +5,11 @@ use crate::convert::secret as convert;
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::request::{JsonBody, Params, labels_match, passes};
+use crate::routing::{delete, get, post};
 use crate::state::Api;
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
-use axum::routing::{get, post};
 use http::{StatusCode, Uri};
 use serde_json::{Value, json};
 use shoal_model::control::request::{CreateSecret, ListSecrets, RemoveSecret, UpdateSecret};
@@ -24,7 +24,7 @@ pub(super) fn routes() -> Router<Api> {
         router
             .route(&format!("/{kind}s"), get(list))
             .route(&format!("/{kind}s/create"), post(create))
-            .route(&format!("/{kind}s/{{id}}"), get(inspect).delete(remove))
+            .route(&format!("/{kind}s/{{id}}"), get(inspect).merge(delete(remove)))
             .route(&format!("/{kind}s/{{id}}/update"), post(update))
             .route(&format!("{OWN}/{kind}s/{{id}}/update"), post(update))
     })

@@ -7,11 +7,11 @@ use crate::error::{ApiError, ApiResult};
 use crate::fields::Fields;
 use crate::json::Json;
 use crate::request::{Filters, JsonBody, Params, labels_match, passes};
+use crate::routing::{delete, get, post};
 use crate::state::Api;
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
-use axum::routing::{get, post};
 use http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
 use shoal_engine::image::RegistryAuth;
@@ -31,7 +31,7 @@ pub(super) fn routes() -> Router<Api> {
     Router::new()
         .route("/services", get(list))
         .route("/services/create", post(create))
-        .route("/services/{id}", get(inspect).delete(remove))
+        .route("/services/{id}", get(inspect).merge(delete(remove)))
         .route("/services/{id}/update", post(update))
 }
 

@@ -4,11 +4,11 @@ use crate::convert::local_out;
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::request::{JsonBody, Params};
+use crate::routing::{delete, get, post, put};
 use crate::state::Api;
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
-use axum::routing::{get, post};
 use http::StatusCode;
 use serde_json::{Value, json};
 use shoal_engine::VolumeCreate;
@@ -18,7 +18,7 @@ pub(super) fn routes() -> Router<Api> {
         .route("/volumes", get(list))
         .route("/volumes/create", post(create))
         .route("/volumes/prune", post(prune))
-        .route("/volumes/{name}", get(inspect).put(update).delete(remove))
+        .route("/volumes/{name}", get(inspect).merge(put(update)).merge(delete(remove)))
 }
 
 async fn list(State(api): State<Api>, params: Params) -> ApiResult {
