@@ -215,7 +215,6 @@ mod tests {
             fs::create_dir(&path).unwrap();
             path
         };
-        let before = fs::read_to_string("/proc/self/mountinfo").unwrap();
         check(mount_overlay(&layers).unwrap());
         check(mount_in_namespace(&layers).unwrap());
         let (upper, work) = (make("upper"), make("work"));
@@ -227,7 +226,9 @@ mod tests {
         file.unwrap();
         assert!(upper.join("new").exists());
         check(root);
-        assert_eq!(fs::read_to_string("/proc/self/mountinfo").unwrap(), before);
+        // Other tests mount at the same time.
+        let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap();
+        assert!(!mounts.contains(dir.path().to_str().unwrap()), "{mounts}");
     }
 
     fn check(root: OwnedFd) {
