@@ -78,9 +78,10 @@ fn rewrite(words: &mut Vec<OsString>, refusal: &clap::Error) -> Option<()> {
     let mut root = Cli::command();
     root.build();
     let (mut command, mut first) = (&root, 1);
-    let (mut found, mut is_value) = (None, false);
+    let (mut found, mut is_value, mut values) = (None, false, Vec::new());
     for (at, word) in texts.enumerate().skip(1) {
         if std::mem::take(&mut is_value) {
+            values.push(at);
             continue;
         }
         let (flag, value) = word.split_once('=').unwrap_or((word, ""));
@@ -102,8 +103,10 @@ fn rewrite(words: &mut Vec<OsString>, refusal: &clap::Error) -> Option<()> {
     words[at] = flag.into();
     if !on {
         // The last one decides, so `--privileged --privileged=false` is not privileged.
-        let kept: Vec<_> =
-            words.drain(first..=at).filter_map(|word| without(&word, switch, command)).collect();
+        let keep = |(at, word): (usize, OsString)| {
+            if values.contains(&at) { Some(word) } else { without(&word, switch, command) }
+        };
+        let kept: Vec<_> = (first..).zip(words.drain(first..=at)).filter_map(keep).collect();
         words.splice(first..first, kept);
     }
     Some(())
@@ -203,6 +206,7 @@ mod tests {
     #[test]
     fn a_value_that_looks_like_a_switch_stays() {
         check("d run -u=0 -eDEBUG=1 -d=true i", "d run -u=0 -eDEBUG=1 -d i");
+        check("d service update --args -q --quiet=false s", "d service update --args -q s");
         check("d --config config ps -a=1", "d --config config ps -a");
     }
 }
