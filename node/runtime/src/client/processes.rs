@@ -47,13 +47,13 @@ pub(super) fn living(bundle: &Bundle) -> io::Result<Option<StateRecord>> {
 impl Bundle {
     /// Whether the container's first process, `pid`, has ended. If it has not, what was opened under `/proc/PID` before
     /// this call belongs to the container, and not to a later process with that id.
-    pub fn first_process_ended(&self, pid: u32) -> bool {
-        match self.read_state() {
-            Ok(Some(state)) if state.init_pid == pid => {
-                is_alive(pid, state.init_start_ticks).is_ok_and(|alive| !alive)
-            }
-            Ok(_) => true,
-            Err(_) => false,
+    ///
+    /// # Errors
+    /// The shim's record or `/proc` can't be read.
+    pub fn first_process_ended(&self, pid: u32) -> io::Result<bool> {
+        match self.read_state().map_err(io::Error::other)? {
+            Some(state) if state.init_pid == pid => Ok(!is_alive(pid, state.init_start_ticks)?),
+            _ => Ok(true),
         }
     }
 }

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Longest wait for the engine to notice that a container's first process has ended.
-const END_WAIT_MAX: Duration = Duration::from_secs(30);
+const END_WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// Where a path of a container is: a root and the path below it.
 pub(super) struct Place {
@@ -57,6 +57,7 @@ pub(super) async fn current(
 ) -> Result<(Arc<ContainerInfo>, Option<Root>)> {
     let bundle = Bundle::new(ContainerDir::new(&env.containers_dir, &entry.id).bundle());
     let mut snapshots = entry.snapshots.clone();
+    let deadline = tokio::time::Instant::now() + END_WAIT_MAX;
     loop {
         let info = Arc::clone(&snapshots.borrow_and_update().info);
         if info.state.pid == 0 {
@@ -64,12 +65,15 @@ pub(super) async fn current(
         }
         let path = format!("/proc/{}/root", info.state.pid);
         let root = Root::open(Path::new(&path));
-        if !bundle.first_process_ended(info.state.pid) {
+        let ended = bundle.first_process_ended(info.state.pid);
+        if !ended.map_err(EngineError::disk("check", &path))? {
             return Ok((info, Some(root.map_err(EngineError::disk("open", &path))?)));
         }
-        if !matches!(tokio::time::timeout(END_WAIT_MAX, snapshots.changed()).await, Ok(Ok(()))) {
+        if !matches!(tokio::time::timeout_at(deadline, snapshots.changed()).await, Ok(Ok(()))) {
             let name = &info.name;
-            return Err(EngineError::conflict(format!("container `{name}` is ending: try again")));
+            return Err(EngineError::conflict(format!(
+                "the first process of container `{name}` has ended: try again when the container has stopped"
+            )));
         }
     }
 }
