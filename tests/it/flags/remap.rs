@@ -39,6 +39,7 @@ fn root_remapped_container_owns_its_files_and_its_network() {
 fn root_remapped_root_is_nobody_on_the_host() {
     play(
         r#"
+        mkdir private; ln -s private link; fails 'Permission denied' inside 'touch /b/x' -v $PWD/link/new:/b
         mkdir bait; echo secret > bait/file; chmod 600 bait/file
         fails 'Permission denied' inside 'cat /b/file' -v $PWD/bait:/b --cap-add ALL
         shoal volume create -o type=none -o o=bind -o device=$PWD/bait bound

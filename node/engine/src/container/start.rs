@@ -13,7 +13,7 @@ use crate::oci::{self, Joined, NetworkNamespace};
 use crate::oci_mounts::SHARED_MEMORY;
 use crate::rootfs::Layers;
 use crate::user::Identity;
-use nix::fcntl::OFlag;
+use nix::fcntl::{AT_FDCWD, OFlag, OpenHow, ResolveFlag, openat2};
 use oci_spec::runtime::{LinuxNamespaceType, Spec};
 use shoal_model::{ContainerId, Timestamp};
 use shoal_runtime::{
@@ -232,10 +232,16 @@ pub(crate) fn check_source(point: &MountPoint, id_map: Option<&IdMap>) -> Result
     }
 }
 
-/// Another container may have swapped the new directory for a link, or for one that holds files.
+/// Another container may have put a link on the way to the new directory, or swapped it for one that holds files. Then
+/// the owner stays.
 fn give_to(dir: &Path, user: Option<u32>, group: Option<u32>) -> std::io::Result<()> {
-    let flags = OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-    let mut opened = nix::dir::Dir::open(dir, flags, nix::sys::stat::Mode::empty())?;
+    let how = OpenHow::new()
+        .flags(OFlag::O_DIRECTORY | OFlag::O_CLOEXEC)
+        .resolve(ResolveFlag::RESOLVE_NO_SYMLINKS);
+    let mut opened = match openat2(AT_FDCWD, dir, how) {
+        Err(nix::Error::ELOOP) => return Ok(()),
+        opened => nix::dir::Dir::from_fd(opened?)?,
+    };
     // `.` and `..`
     if opened.iter().nth(2).is_some() {
         return Ok(());
