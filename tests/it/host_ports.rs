@@ -1,11 +1,12 @@
 //! Published ports beside the host's own processes: kept from them, never taken from them, and there at both loopback
 //! addresses.
 
-use crate::harness::{SOON, TestCluster, eventually, with_cluster};
+use crate::harness::{TestCluster, eventually, with_cluster};
 use crate::networks::{container_on, create_who};
 use crate::spaces::{Space, wire};
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
+use std::time::Duration;
 
 const V4: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 const V6: IpAddr = IpAddr::V6(Ipv6Addr::UNSPECIFIED);
@@ -98,8 +99,7 @@ fn root_published_port_is_kept_from_processes_of_the_host() {
         let manager = test.cluster_mut().host_mut("manager1").unwrap();
         manager.kill_daemon().await.unwrap();
         assert!(!is_free(&host, V4, 8_001));
-        let place = SocketAddr::new(LOCAL[1], 8_001);
-        eventually("the port answers without the daemon", async || host.ask(place)).await;
+        host.ask(SocketAddr::new(LOCAL[1], 8_001)).unwrap();
         test.cluster_mut().restart_daemon("manager1").await.unwrap();
         eventually("the port is withdrawn", async || {
             let line = "svc update -d --publish-rm 8080 web";
@@ -116,7 +116,7 @@ fn root_published_port_is_kept_from_processes_of_the_host() {
 fn echoed(place: SocketAddr) -> std::io::Result<()> {
     let any = if place.is_ipv4() { V4 } else { V6 };
     let socket = UdpSocket::bind((any, 0))?;
-    socket.set_read_timeout(Some(SOON))?;
+    socket.set_read_timeout(Some(Duration::from_secs(3)))?;
     socket.connect(place)?;
     socket.send(b"hello")?;
     let mut buffer = [0; 10];

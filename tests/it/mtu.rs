@@ -228,7 +228,7 @@ fn root_clients_of_published_ports_are_told_of_the_tunnels_mtu() {
             eventually("the port answers", async || outside.ask(place)).await;
         }
         let packets = tcp_packets(&backend);
-        eventually("the port answers", async || outside.ask(door.at(80)[0])).await;
+        outside.ask(door.at(80)[0]).unwrap();
         assert_eq!(offered(&packets, 8080), TUNNEL_MTU - HEADERS);
         for place in door.at(80) {
             let known = path_mtu(&outside, place, 1_420);
