@@ -64,6 +64,7 @@ const PACKAGES: &[(&str, &str)] = &[
     ("util-linux", "nsenter"),
     ("e2fsprogs", "mkfs.ext4"),
     ("nginx", "nginx"),
+    ("redis-server", "redis-server"),
     ("socat", "socat"),
     ("procps", "sysctl"),
     ("tzdata", "/usr/share/zoneinfo/Asia/Kolkata"),
@@ -75,7 +76,6 @@ const GUEST_PACKAGES: &[(&str, &str)] =
 const LONG_PACKAGES: &[(&str, &str)] = &[
     ("postgresql", "pg_ctlcluster"),
     ("docker-compose", "docker-compose"),
-    ("redis-server", "redis-server"),
     ("php-cli", "php"),
     ("php-pgsql", "/usr/share/doc/php-pgsql"),
     ("prometheus", "prometheus"),
