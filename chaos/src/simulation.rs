@@ -131,7 +131,7 @@ pub fn simulate(seed: u64, trace: Trace) -> Result<Summary, Failure> {
     sim.host(CLIENT, move || {
         let user = user.clone();
         async move {
-            tokio::spawn(operator::run(user.clone()));
+            shoal_spawn::spawn(operator::run(user.clone()));
             client::run(user).await
         }
     });

@@ -246,7 +246,7 @@ impl Call {
                     .await
                     .map_err(protocol)?;
             // Ends with the response or with the peer; its error reaches the request that is under way.
-            tokio::spawn(connection.with_upgrades());
+            shoal_spawn::spawn(connection.with_upgrades());
             // No deadline: `stop -t -1` or a large `cp` is answered when it is done.
             let response =
                 sender.send_request(request).await.map_err(

@@ -32,6 +32,7 @@ use crate::raft::{
 };
 use crate::role_manager::RoleManager;
 use crate::store::{State, Store};
+use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use member::MemberRecord;
 use shoal_model::Opaque;
@@ -351,17 +352,17 @@ impl ManagerHandle {
 
     fn spawn_loops(&self, ticks: TicksFile) {
         let parts = &self.parts;
-        parts.tasks.spawn(loops::run_while_leading(parts.context.clone()));
+        parts.tasks.spawn(loops::run_while_leading(parts.context.clone()).boxed());
         let dispatcher = parts.dispatcher.clone();
-        parts.tasks.spawn(async move { dispatcher.run().await });
+        parts.tasks.spawn(async move { dispatcher.run().await }.boxed());
         let roles = parts.roles.clone();
         let cancel = parts.context.cancel.clone();
-        parts.tasks.spawn(async move { roles.run(cancel).await });
+        parts.tasks.spawn(async move { roles.run(cancel).await }.boxed());
         // The tasks hold the parts, and end when the parts are shut down.
         let handle = self.clone();
-        parts.tasks.spawn(async move { handle.follow_settings(ticks).await });
+        parts.tasks.spawn(async move { handle.follow_settings(ticks).await }.boxed());
         let handle = self.clone();
-        parts.tasks.spawn(async move { handle.announce().await });
+        parts.tasks.spawn(async move { handle.announce().await }.boxed());
     }
 
     /// Keeps Raft in line with the cluster's settings.

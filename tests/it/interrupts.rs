@@ -13,7 +13,7 @@ use tokio::process::{Child, Command};
 struct Running {
     child: Child,
     said: Arc<Mutex<String>>,
-    readers: Vec<tokio::task::JoinHandle<()>>,
+    readers: Vec<shoal_spawn::JoinHandle<()>>,
 }
 
 impl Running {
@@ -75,8 +75,8 @@ impl Running {
 fn follow(
     mut from: impl tokio::io::AsyncRead + Send + Unpin + 'static,
     said: Arc<Mutex<String>>,
-) -> tokio::task::JoinHandle<()> {
-    tokio::spawn(async move {
+) -> shoal_spawn::JoinHandle<()> {
+    shoal_spawn::spawn(async move {
         let mut bytes = [0; 4096];
         while let Ok(len @ 1..) = from.read(&mut bytes).await {
             let text = String::from_utf8_lossy(&bytes[..len]).into_owned();

@@ -150,7 +150,7 @@ async fn serve_health(listener: tokio::net::TcpListener, state: Arc<AtomicU8>) {
         let mut connection = h2::server::handshake(stream).await?;
         while let Some((request, mut respond)) = connection.accept().await.transpose()? {
             let state = state.load(Ordering::Relaxed);
-            tokio::spawn(async move {
+            shoal_spawn::spawn(async move {
                 assert_eq!(request.uri().path(), "/grpc.health.v1.Health/Check");
                 assert_eq!(
                     request.into_body().data().await.unwrap()?,
@@ -201,7 +201,7 @@ fn root_probes_stay_inside_the_container() {
             Space::of_container(test, "worker1", &container_on(test, "worker1", "grpc").await);
         let (listener, state) = (inside.listen(9000), Arc::new(AtomicU8::new(1)));
         listener.set_nonblocking(true).unwrap();
-        tokio::spawn(serve_health(listener.try_into().unwrap(), Arc::clone(&state)));
+        shoal_spawn::spawn(serve_health(listener.try_into().unwrap(), Arc::clone(&state)));
         shows(test, "grpc", &["grpc.1 Running"]).await;
         state.store(2, Ordering::Relaxed);
         shows(test, "grpc", &["grpc.1 Starting not ready: gRPC: not serving"]).await;

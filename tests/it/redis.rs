@@ -3,6 +3,7 @@
 use crate::harness::{TestCluster, eventually, within};
 use crate::netcheck;
 use shoal_playground::Host;
+use shoal_spawn::JoinHandle;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -12,7 +13,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 
 const IMAGE: &str = "redis:debian";
 const MEMBERS: usize = 6;
@@ -156,7 +156,7 @@ impl Load {
         let acknowledged = Arc::new(AtomicUsize::new(0));
         let (place, tag, doors) = (place.clone(), tag.to_owned(), doors.to_vec());
         let writing = write(place, tag, doors, Arc::clone(&acknowledged), ended.clone());
-        Self { acknowledged, writing: tokio::spawn(writing) }
+        Self { acknowledged, writing: shoal_spawn::spawn(writing) }
     }
 }
 

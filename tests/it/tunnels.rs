@@ -93,7 +93,7 @@ fn root_forwarded_port_loses_no_byte_and_outlives_its_task() {
 
         // A client that does not read is slowed down, and holds up nobody else.
         let mut stalled = TcpStream::connect(open).await.unwrap();
-        let flood = tokio::spawn(async move {
+        let flood = shoal_spawn::spawn(async move {
             for _ in 0..1024 {
                 stalled.write_all(&[0; 1 << 18]).await?;
             }
@@ -146,7 +146,7 @@ async fn plain(stream: RpcStream) -> DuplexStream {
     let (read, write) = stream.into_bytes().await.unwrap();
     let (ours, mut theirs) = tokio::io::duplex(1 << 16);
     let carrier = Box::new(tokio::io::join(read, write));
-    tokio::spawn(async move { shoal_api::relay(&mut theirs, carrier).await });
+    shoal_spawn::spawn(async move { shoal_api::relay(&mut theirs, carrier).await });
     ours
 }
 

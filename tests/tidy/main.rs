@@ -13,9 +13,12 @@ const FILE_LINES_MAX: usize = 800;
 
 /// Every crate that does I/O may depend on this one.
 const ATOMIC_FILE: &str = "shoal-atomic-file";
+/// Every crate that starts tasks may depend on this one.
+const SPAWN: &str = "shoal-spawn";
 /// Which crate of ours may depend on which. Transitive arrows need not be repeated, but are allowed.
 const ARROWS: &[(&str, &[&str])] = &[
     (ATOMIC_FILE, &[]),
+    (SPAWN, &[]),
     ("shoal-model", &[]),
     ("shoal-scheduler", &["shoal-model"]),
     ("shoal-transport", &["shoal-model"]),
@@ -63,8 +66,8 @@ const ANYTHING: &[&str] = &["shoal-tests", "shoal-chaos", "shoal-playground"];
 const PLAYGROUND_USERS: &[&str] = &["shoal-cli", "shoal-tests", "shoal-chaos"];
 /// Crates without a clock, randomness, threads or I/O.
 const PURE: &[(&str, &[&str])] = &[
-    ("shoal-model", &[ATOMIC_FILE, "tokio", "rand", "nix", "libc"]),
-    ("shoal-scheduler", &[ATOMIC_FILE, "tokio", "rand", "nix", "libc", "tracing"]),
+    ("shoal-model", &[ATOMIC_FILE, SPAWN, "tokio", "rand", "nix", "libc"]),
+    ("shoal-scheduler", &[ATOMIC_FILE, SPAWN, "tokio", "rand", "nix", "libc", "tracing"]),
 ];
 
 fn root() -> PathBuf {
@@ -101,7 +104,7 @@ fn arrows_point_at_something_purer() {
         for dependency in dependencies.iter().filter(|name| name.starts_with("shoal-")) {
             let may = match allowed.get(name.as_str()) {
                 Some(allowed) => {
-                    dependency == ATOMIC_FILE || allowed.contains(&dependency.as_str())
+                    [ATOMIC_FILE, SPAWN].iter().chain(*allowed).any(|name| name == dependency)
                 }
                 None => ANYTHING.contains(&name.as_str()),
             };

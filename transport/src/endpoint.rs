@@ -15,6 +15,7 @@ use crate::server::{
 use crate::stream::RpcStream;
 use crate::tls;
 use async_trait::async_trait;
+use futures_util::FutureExt as _;
 use nix::sys::socket::{setsockopt, sockopt};
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{
@@ -213,29 +214,37 @@ impl Endpoint {
         let transport = Arc::clone(&self.0.transport);
         let cancel = self.0.cancel.clone();
         let mut presented = presented;
-        self.0.tracker.spawn(cancel.run_until_cancelled_owned(async move {
-            loop {
-                let wanted = changes.borrow_and_update().clone();
-                let same = match (&wanted, &presented) {
-                    (Some(wanted), Some(presented)) => wanted.is_same(presented),
-                    (None, None) => true,
-                    (Some(_), None) | (None, Some(_)) => false,
-                };
-                if !same {
-                    match wanted.as_ref().map(|new| server_config(new, &transport)).transpose() {
-                        Ok(config) => quic.set_server_config(config),
-                        Err(err) => error!(
-                            err = &err as &dyn std::error::Error,
-                            "failed to present the new certificate"
-                        ),
+        self.0.tracker.spawn(
+            cancel
+                .run_until_cancelled_owned(async move {
+                    loop {
+                        let wanted = changes.borrow_and_update().clone();
+                        let same = match (&wanted, &presented) {
+                            (Some(wanted), Some(presented)) => wanted.is_same(presented),
+                            (None, None) => true,
+                            (Some(_), None) | (None, Some(_)) => false,
+                        };
+                        if !same {
+                            match wanted
+                                .as_ref()
+                                .map(|new| server_config(new, &transport))
+                                .transpose()
+                            {
+                                Ok(config) => quic.set_server_config(config),
+                                Err(err) => error!(
+                                    err = &err as &dyn std::error::Error,
+                                    "failed to present the new certificate"
+                                ),
+                            }
+                            presented = wanted;
+                        }
+                        if changes.changed().await.is_err() {
+                            return;
+                        }
                     }
-                    presented = wanted;
-                }
-                if changes.changed().await.is_err() {
-                    return;
-                }
-            }
-        }));
+                })
+                .boxed(),
+        );
     }
 
     /// Serves calls with `handler` until [`Self::shutdown`].
@@ -246,7 +255,7 @@ impl Endpoint {
         };
         let server =
             Arc::new(Server::new(handler, self.identity().clone(), limits, self.0.tracker.clone()));
-        self.0.tracker.spawn(server.run(self.0.quic.clone()))
+        self.0.tracker.spawn(server.run(self.0.quic.clone()).boxed())
     }
 
     /// Moves to a free port, which it returns, and lets go of the old one. Calls that others have open with this

@@ -4,6 +4,7 @@ use crate::identity::{Identity, IdentityHandle, PeerIdentity};
 use crate::rpc::{Peer, RpcHandler};
 use crate::strangers::Strangers;
 use crate::stream::{OPEN_FRAME_BYTES_MAX, Refused, RpcStream, StreamError, read_header};
+use futures_util::FutureExt as _;
 use quinn::{Connection, Incoming, RecvStream, SendStream, VarInt};
 use rustls_pki_types::{CertificateDer, UnixTime};
 use shoal_model::rpc::Method;
@@ -133,7 +134,7 @@ impl Server {
                 }
             } else {
                 let server = Arc::clone(&self);
-                self.tracker.spawn(async move { server.connection(incoming).await });
+                self.tracker.spawn(async move { server.connection(incoming).await }.boxed());
             }
         }
     }
@@ -239,11 +240,14 @@ impl Server {
             let server = Arc::clone(self);
             let connection = connection.clone();
             let identity = identity.clone();
-            self.tracker.spawn(async move {
-                // A peer may have moved since it connected.
-                let peer = Peer { addr: canonical(connection.remote_address()), identity };
-                server.stream(&connection, peer, level_max, send, recv).await;
-            });
+            self.tracker.spawn(
+                async move {
+                    // A peer may have moved since it connected.
+                    let peer = Peer { addr: canonical(connection.remote_address()), identity };
+                    server.stream(&connection, peer, level_max, send, recv).await;
+                }
+                .boxed(),
+            );
         }
     }
 

@@ -51,7 +51,7 @@ pub(crate) async fn save(chunks: BoxFuture<'_, Result<Chunks>>, to: Option<&Path
 /// Unpacks an archive as it arrives.
 pub(crate) async fn unpack(chunks: Chunks, extraction: Extraction) -> Result<()> {
     let (reader, mut writer) = io::pipe().map_err(CliError::io("create a pipe"))?;
-    let extracting = tokio::task::spawn_blocking(move || {
+    let extracting = shoal_spawn::spawn_blocking(move || {
         let mut reader = io::BufReader::new(reader);
         extraction.run(&mut reader)?;
         io::copy(&mut reader, &mut io::sink()).map_err(CliError::io("read the archive"))

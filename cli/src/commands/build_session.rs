@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use shoal_daemon::{LAYOUT_SCHEME, SessionOffer, UPLOAD_URL};
 use shoal_engine::image::DOCUMENT_BYTES_MAX;
 use shoal_engine::image::tree::Root;
+use shoal_spawn::AbortOnDropHandle;
 use std::io;
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
@@ -20,7 +21,6 @@ use std::process::Stdio;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
 use tokio::sync::mpsc;
-use tokio_util::task::AbortOnDropHandle;
 
 /// An open session, if the build needs one.
 pub(crate) struct Session {
@@ -79,7 +79,7 @@ impl Session {
         let id = SessionOffer::new_id();
         let connection = client.post(&["session"]).session(&id).await?;
         query["session"] = id.into();
-        let serving = Some(AbortOnDropHandle::new(tokio::spawn(offer.serve(connection))));
+        let serving = Some(AbortOnDropHandle::new(shoal_spawn::spawn(offer.serve(connection))));
         Ok(Self { query, cache_to, serving, outputs, keepers })
     }
 

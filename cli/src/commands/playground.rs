@@ -178,7 +178,7 @@ pub(crate) async fn web(port: u16) -> std::io::Result<()> {
             _ = terminate.recv() => return Ok(()),
         };
         let body = format!("{hostname} serves {client}\n");
-        tokio::spawn(async move {
+        shoal_spawn::spawn(async move {
             let mut request = [0; 4096];
             // A client that goes away early is its own matter.
             drop(stream.read(&mut request).await);

@@ -68,7 +68,7 @@ async fn accept(client: &Client, task: &str, listener: TcpListener, port: u16) {
     loop {
         match listener.accept().await {
             Ok((stream, _)) => {
-                drop(tokio::spawn(forward(client.clone(), task.to_owned(), port, stream)))
+                drop(shoal_spawn::spawn(forward(client.clone(), task.to_owned(), port, stream)))
             }
             Err(err) => {
                 CliError::io("accept a connection")(err).report();

@@ -208,7 +208,7 @@ async fn attached(client: &Client, id: &str, session: &Session) -> Result<Option
         Session { start: true, .. } => "next-exit",
         _ => "not-running",
     };
-    let waiting = tokio::spawn(container::exit_code(client, id, condition).await?);
+    let waiting = shoal_spawn::spawn(container::exit_code(client, id, condition).await?);
     // Only a terminal that is typed at can be raw; else Ctrl-C stays a signal, which is passed on. Caught before the
     // start: a signal may arrive as soon as the program prints its first output.
     let typed_at = session.tty && attach.stdin;
@@ -223,10 +223,11 @@ async fn attached(client: &Client, id: &str, session: &Session) -> Result<Option
         return exit_or_detach(client, id, waiting, false).await;
     }
     let raw = typed_at.then(RawMode::enter).transpose()?;
-    let resizing =
-        session.tty.then(|| tokio::spawn(resize_loop(client.clone(), "containers", id.to_owned())));
-    let signals =
-        caught.map(|caught| tokio::spawn(forward_signals(client.clone(), id.to_owned(), caught)));
+    let resizing = session
+        .tty
+        .then(|| shoal_spawn::spawn(resize_loop(client.clone(), "containers", id.to_owned())));
+    let signals = caught
+        .map(|caught| shoal_spawn::spawn(forward_signals(client.clone(), id.to_owned(), caught)));
     let copied = copy(streams, session.tty, attach.stdin).await;
     for task in [resizing, signals].into_iter().flatten() {
         task.abort();
@@ -244,7 +245,7 @@ async fn attached(client: &Client, id: &str, session: &Session) -> Result<Option
 async fn exit_or_detach(
     client: &Client,
     id: &str,
-    mut waiting: tokio::task::JoinHandle<Result<i64>>,
+    mut waiting: shoal_spawn::JoinHandle<Result<i64>>,
     detachable: bool,
 ) -> Result<Option<i64>> {
     if detachable {
@@ -266,7 +267,7 @@ async fn exit_or_detach(
 async fn copy(streams: TokioIo<Upgraded>, tty: bool, interactive: bool) -> Result<()> {
     let (output, mut input) = tokio::io::split(streams);
     let feeding = interactive.then(|| {
-        tokio::spawn(async move {
+        shoal_spawn::spawn(async move {
             let mut stdin = tokio::io::stdin();
             // The container may exit first; then there is no reader, and nothing to report.
             if tokio::io::copy(&mut stdin, &mut input).await.is_ok() {
@@ -357,7 +358,7 @@ pub(crate) async fn exec(client: &Client, args: ExecArgs) -> Result<()> {
     let streams = start.upgrade().await?;
     let _raw = (args.tty && args.interactive).then(RawMode::enter).transpose()?;
     let resizing =
-        args.tty.then(|| tokio::spawn(resize_loop(client.clone(), "exec", exec.clone())));
+        args.tty.then(|| shoal_spawn::spawn(resize_loop(client.clone(), "exec", exec.clone())));
     let copied = copy(streams, args.tty, args.interactive).await;
     if let Some(resizing) = resizing {
         resizing.abort();

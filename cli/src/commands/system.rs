@@ -71,7 +71,7 @@ fn event_line(event: &Value) -> String {
 /// Lasts until the daemon closes: the end of the input is only passed on.
 async fn dial_stdio(client: &Client) -> Result<()> {
     let (mut from_daemon, mut to_daemon) = tokio::io::split(client.dialer.connect().await?);
-    let feeding = tokio::spawn(async move {
+    let feeding = shoal_spawn::spawn(async move {
         let fed = tokio::io::copy(&mut tokio::io::stdin(), &mut to_daemon).await;
         to_daemon.shutdown().await.and(fed)
     });

@@ -12,7 +12,7 @@ const BUFFER_BYTES: usize = 64 << 10;
 pub(crate) fn through(carrier: Box<dyn Stream>) -> Box<dyn Stream> {
     let (ours, mut theirs) = tokio::io::duplex(BUFFER_BYTES);
     let (failure, mut failed) = oneshot::channel();
-    tokio::spawn(async move {
+    shoal_spawn::spawn(async move {
         let relayed = shoal_daemon::relay(&mut theirs, Box::new(carrier)).await;
         // A program may end without reading all of its input. Its output is whole then.
         if relayed.is_err_and(|err| err.kind() != io::ErrorKind::BrokenPipe) {

@@ -111,7 +111,7 @@ async fn open(addr: SocketAddr) -> anyhow::Result<SendRequest<Bytes>> {
     let stream = TcpStream::connect(addr).await?;
     stream.set_nodelay(true)?;
     let (send, connection) = h2::client::handshake(stream).await?;
-    tokio::spawn(async move {
+    shoal_spawn::spawn(async move {
         if let Err(err) = connection.await {
             eprintln!("a connection to etcd ended: {err}");
         }

@@ -63,7 +63,7 @@ where
     let mut tasks = Vec::new();
     for client in 0..clients {
         let (write, counting, stop) = (write.clone(), counting.clone(), stop.clone());
-        tasks.push(tokio::spawn(async move {
+        tasks.push(shoal_spawn::spawn(async move {
             let filler = "x".repeat(VALUE_BYTES);
             let mut latencies = Vec::new();
             let mut round = 0u64;

@@ -77,7 +77,7 @@ pub(crate) async fn serve(id: u64, directory: PathBuf) -> anyhow::Result<()> {
     let bind = async move {
         Endpoint::bind(addr(id), IdentityHandle::new(Some(identity)), EndpointOptions::control())
     };
-    let endpoint = runtime.handle().spawn(bind).await??;
+    let endpoint = shoal_spawn::spawn_on(runtime.handle(), bind).await??;
     let store = Store::new();
     let key = RaftKey::load_or_create(&RealDisk, &directory.join("raft.key"))?;
     let raft = RaftHandle::start(RaftOptions {
@@ -97,7 +97,8 @@ pub(crate) async fn serve(id: u64, directory: PathBuf) -> anyhow::Result<()> {
     })
     .await?;
     let handler = Arc::new(Handler { raft, store });
-    let serving = runtime.handle().spawn(async move { endpoint.serve(handler).await });
+    let serving =
+        shoal_spawn::spawn_on(runtime.handle(), async move { endpoint.serve(handler).await });
     serving.await??;
     Ok(())
 }

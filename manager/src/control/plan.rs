@@ -27,7 +27,7 @@ impl Handler for PlanChanges {
     async fn handle(self, call: Call<'_>) -> Result<Vec<ServicePlan>, Failure> {
         let (context, before, caller) = (call.context.clone(), call.state.clone(), call.caller);
         // The threads of this runtime also answer heartbeats.
-        let planned = tokio::task::spawn_blocking(move || {
+        let planned = shoal_spawn::spawn_blocking(move || {
             plan(self, Call { context: &context, state: &before, caller, repeated: false })
         });
         planned.await.map_err(|err| Failure::from(rpc_error(ErrorCode::Internal, &err)))?

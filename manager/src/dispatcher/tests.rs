@@ -104,7 +104,7 @@ struct Fixture {
     consensus: Arc<Memory>,
     store: Store,
     dispatcher: Dispatcher,
-    _running: tokio::task::JoinHandle<()>,
+    _running: shoal_spawn::JoinHandle<()>,
 }
 
 fn service() -> Service {
@@ -153,7 +153,7 @@ impl Fixture {
             cancel: CancellationToken::new(),
         });
         let running = dispatcher.clone();
-        let running = tokio::spawn(async move { running.run().await });
+        let running = shoal_spawn::spawn(async move { running.run().await });
         // The paused clock moves only once everything else waits.
         tokio::time::sleep(Duration::from_millis(1)).await;
         Self { consensus, store, dispatcher, _running: running }
@@ -213,7 +213,7 @@ impl Fixture {
                 public_key_digest: [0; 32],
             }),
         };
-        tokio::spawn(serve(peer, served));
+        shoal_spawn::spawn(serve(peer, served));
         let (read, write) = tokio::io::split(near);
         RpcStream::new(Box::new(read), Box::new(write))
     }

@@ -25,18 +25,19 @@ mod tests;
 pub use runner::{Moment, Pass};
 
 use crate::context::Context;
+use futures_util::FutureExt as _;
 use tokio::task::JoinSet;
 
 /// Runs all loops until they are cancelled or this manager stops. The caller sees to it that this manager leads.
 pub async fn run_all(context: Context) {
     let mut loops = JoinSet::new();
-    loops.spawn(runner::run(context.clone(), orchestrator::Orchestrator::default()));
-    loops.spawn(runner::run(context.clone(), scheduler::SchedulerLoop::default()));
-    loops.spawn(runner::run(context.clone(), enforcer::Enforcer::default()));
-    loops.spawn(runner::run(context.clone(), reaper::Reaper::default()));
+    loops.spawn(runner::run(context.clone(), orchestrator::Orchestrator::default()).boxed());
+    loops.spawn(runner::run(context.clone(), scheduler::SchedulerLoop::default()).boxed());
+    loops.spawn(runner::run(context.clone(), enforcer::Enforcer::default()).boxed());
+    loops.spawn(runner::run(context.clone(), reaper::Reaper::default()).boxed());
     let netfeeds = context.netfeeds.clone();
     let allocator = allocator::AllocatorLoop::new(move || netfeeds.confirmed());
-    loops.spawn(runner::run(context.clone(), allocator));
+    loops.spawn(runner::run(context.clone(), allocator).boxed());
     while let Some(ended) = loops.join_next().await {
         // A loop that panicked must not leave a leader that looks alive and does half of its work.
         if let Err(err) = ended

@@ -33,6 +33,7 @@ use shoal_model::level::FEATURE_LEVEL;
 use shoal_model::rpc::Method;
 use shoal_model::session::ManagerPeer;
 use shoal_model::{NodeId, RaftNodeId, Version};
+use shoal_spawn::AbortOnDropHandle;
 use shoal_transport::{Peer, RpcStream};
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -43,7 +44,6 @@ use std::time::Duration;
 use tokio::sync::{Mutex, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::AbortOnDropHandle;
 
 /// Wait before a leader without a lease is asked again.
 const LEASE_RETRY: Duration = Duration::from_millis(5);

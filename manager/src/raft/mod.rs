@@ -29,6 +29,7 @@ mod state_machine;
 mod stop;
 #[cfg(test)]
 mod tests;
+mod tokio_runtime;
 mod types;
 mod wire;
 mod writer;

@@ -6,6 +6,7 @@
 
 use super::error::StartError;
 use super::types::Rt;
+use shoal_spawn::{spawn_blocking, spawn_on};
 use std::future::Future;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,7 +14,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
-use tokio::task;
 
 /// How the kernel schedules a thread.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -122,17 +122,18 @@ impl Executor {
     }
 
     /// Runs a future where Raft runs.
-    pub(crate) fn spawn<F>(&self, future: F) -> task::JoinHandle<F::Output>
+    pub(crate) fn spawn<F>(&self, future: F) -> shoal_spawn::JoinHandle<F::Output>
     where
         F: Future + Send + 'static,
         F::Output: Send + 'static,
     {
         let seed = self.seed.fetch_add(0x9e37_79b9_7f4a_7c15, Ordering::Relaxed);
         let future = Rt::scope(seed, future);
-        match &self.placement {
-            Placement::Threads(runtime) => runtime.handle().spawn(future),
-            Placement::Caller => self.caller.spawn(future),
-        }
+        let runtime = match &self.placement {
+            Placement::Threads(runtime) => runtime.handle(),
+            Placement::Caller => &self.caller,
+        };
+        spawn_on(runtime, future)
     }
 
     /// Starts a thread beside Raft's, with its priority.
@@ -164,7 +165,7 @@ impl Executor {
             return work();
         }
         // Through a task on the caller's runtime: a thread inherits the priority of the one that starts it.
-        let done = self.caller.spawn(async move { task::spawn_blocking(work).await });
+        let done = spawn_on(&self.caller, async move { spawn_blocking(work).await });
         done.await.map_err(io::Error::other)?.map_err(io::Error::other)?
     }
 }

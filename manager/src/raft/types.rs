@@ -4,6 +4,7 @@
 //! followers move them without looking inside, and `apply` alone decodes them.
 
 use super::commands::Commands;
+use super::tokio_runtime::TokioRuntime;
 use serde::{Deserialize, Serialize};
 use shoal_model::command::Outcome;
 use shoal_model::{NodeId, RaftNodeId};
@@ -11,7 +12,7 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 /// The async runtime under Raft: tokio, with every random number drawn from a seed that spawned tasks inherit.
-pub(crate) type Rt = openraft_rt::deterministic_rng::DeterministicRng<openraft::TokioRuntime>;
+pub(crate) type Rt = openraft_rt::deterministic_rng::DeterministicRng<TokioRuntime>;
 
 openraft::declare_raft_types!(
     /// Raft as Shoal uses it.

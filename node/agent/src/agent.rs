@@ -13,6 +13,7 @@ use crate::runtime::{RuntimeError, TaskRuntime};
 use crate::session::{Search, SessionLoop};
 use crate::task::Shared;
 use crate::tasks::Tasks;
+use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -128,8 +129,8 @@ impl Agent {
                     network,
                     session: session_state.clone(),
                 };
-                tracker.spawn(cancel.clone().run_until_cancelled_owned(lease));
-                tracker.spawn(cancel.clone().run_until_cancelled_owned(feed.run()));
+                tracker.spawn(cancel.clone().run_until_cancelled_owned(lease).boxed());
+                tracker.spawn(cancel.clone().run_until_cancelled_owned(feed.run()).boxed());
             }
             let search = Search {
                 connector: options.connector,
@@ -149,10 +150,10 @@ impl Agent {
                 restarting: false,
                 random: StdRng::seed_from_u64(options.seed),
             };
-            tracker.spawn(cancel.clone().run_until_cancelled_owned(session.run()));
+            tracker.spawn(cancel.clone().run_until_cancelled_owned(session.run()).boxed());
             let keeper = tasks.clone();
             let disk = options.disk;
-            tracker.spawn(async move { keeper.keep_on_disk(disk).await });
+            tracker.spawn(async move { keeper.keep_on_disk(disk).await }.boxed());
             Ok(AgentHandle {
                 tasks,
                 description: Arc::new(description),

@@ -87,7 +87,7 @@ async fn http(mut stream: TcpStream, port: u16, path: &str) -> Result<(), String
             None => return Err("the answer is not HTTP".to_owned()),
         }
     };
-    tokio::spawn(async move {
+    shoal_spawn::spawn(async move {
         drop(
             timeout(REST_TIME_MAX, tokio::io::copy_buf(&mut answer, &mut tokio::io::sink())).await,
         );

@@ -138,7 +138,7 @@ impl AgentDisk for FileDisk {
 
     async fn save(&self, bytes: Vec<u8>) -> Result<(), DiskError> {
         let (path, durable) = (self.path.clone(), self.durable);
-        let written = tokio::task::spawn_blocking(move || {
+        let written = shoal_spawn::spawn_blocking(move || {
             replace(&path, &bytes, durable).map_err(|err| DiskError::Write { path, err })
         });
         written.await.map_err(|_| DiskError::Cut)?
@@ -146,7 +146,7 @@ impl AgentDisk for FileDisk {
 
     async fn set_aside(&self) -> Result<Option<PathBuf>, DiskError> {
         let path = self.path.clone();
-        let moved = tokio::task::spawn_blocking(move || {
+        let moved = shoal_spawn::spawn_blocking(move || {
             set_aside(&path).map_err(|err| DiskError::Write { path, err })
         });
         moved.await.map_err(|_| DiskError::Cut)?.map(Some)

@@ -71,7 +71,7 @@ impl EngineRuntime {
         work: impl FnOnce(FileDir) -> std::io::Result<T> + Send + 'static,
     ) -> Result<T, RuntimeError> {
         let dir = FileDir::new(&self.files_root, task_id);
-        let done = tokio::task::spawn_blocking(move || work(dir)).await;
+        let done = shoal_spawn::spawn_blocking(move || work(dir)).await;
         done.unwrap_or_else(|err| Err(err.into())).map_err(|err| RuntimeError::Unavailable {
             reason: format!("failed to change the files in `{}`: {err}", self.files_root.display()),
         })

@@ -18,7 +18,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(5);
 /// `limit`.
 pub(crate) async fn wait(pid: u32, limit: Duration) {
     let start = Instant::now();
-    while tokio::task::spawn_blocking(move || is_deaf(pid)).await.unwrap_or(false) {
+    while shoal_spawn::spawn_blocking(move || is_deaf(pid)).await.unwrap_or(false) {
         let Some(left) = limit.checked_sub(start.elapsed()) else { return };
         sleep((start.elapsed() / 4).max(FIRST_PAUSE).min(left)).await;
     }

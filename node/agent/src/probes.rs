@@ -3,11 +3,11 @@
 use crate::runtime::{Finding, TaskRuntime};
 use shoal_model::probe::{Check, ProbeKind, Schedule};
 use shoal_model::{ContainerId, TaskSpec};
+use shoal_spawn::AbortOnDropHandle;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tokio_util::task::AbortOnDropHandle;
 
 /// The first pause of a probe that has not passed yet. It grows with the container's age, up to the interval.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
@@ -45,7 +45,7 @@ impl Probes {
             let check = Check::parse(&probe.check)?;
             let mut judge = Judge::new(kind, probe.schedule(kind), was_ready);
             let (runtime, sender, start) = (Arc::clone(runtime), sender.clone(), Instant::now());
-            Some(AbortOnDropHandle::new(tokio::spawn(async move {
+            Some(AbortOnDropHandle::new(shoal_spawn::spawn(async move {
                 loop {
                     let finding = runtime.probe(id, kind, &check, judge.schedule.timeout).await;
                     sender.send_if_modified(|known| judge.take(finding, start.elapsed(), known));

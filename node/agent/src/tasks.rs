@@ -3,6 +3,7 @@
 use crate::disk::{AgentDisk, AgentRecord, TaskRecord};
 use crate::runtime::{ContainerPhase, Found, RuntimeError};
 use crate::task::{Assignment, Driver, Shared, first_status};
+use futures_util::FutureExt as _;
 use shoal_model::cluster::Redacted;
 use shoal_model::secret::TaskFiles;
 use shoal_model::session::{
@@ -87,7 +88,7 @@ impl Tasks {
         if !by_task.is_empty() {
             state.inherited_deadlines = true;
             let replace = self.clone().replace_inherited_deadlines();
-            self.0.tracker.spawn(self.0.cancel.clone().run_until_cancelled_owned(replace));
+            self.0.tracker.spawn(self.0.cancel.clone().run_until_cancelled_owned(replace).boxed());
         }
         for task_id in self.0.shared.runtime.file_holders() {
             by_task.entry(task_id).or_default();
@@ -164,7 +165,7 @@ impl Tasks {
         let tasks = self.clone();
         let run = driver.run(move |id| tasks.may_forget(id));
         let cancel = self.0.cancel.clone();
-        self.0.tracker.spawn(async move { cancel.run_until_cancelled(run).await });
+        self.0.tracker.spawn(async move { cancel.run_until_cancelled(run).await }.boxed());
     }
 
     /// The task has nothing left here. False if it was reassigned in the meantime.
@@ -267,7 +268,7 @@ impl Tasks {
         }
         for (task_id, containers) in std::mem::take(&mut state.unclaimed) {
             let runtime = Arc::clone(&self.0.shared.runtime);
-            self.0.tracker.spawn(async move { runtime.drop_files(task_id).await });
+            self.0.tracker.spawn(async move { runtime.drop_files(task_id).await }.boxed());
             for found in containers {
                 warn!(%task_id, container_id = %found.container_id, "removing an orphaned container");
                 self.discard(found.container_id);
@@ -305,7 +306,7 @@ impl Tasks {
                 }
             };
             cancel.run_until_cancelled(discard).await
-        });
+        }.boxed());
     }
 
     pub(crate) fn managers(&self) -> Vec<ManagerPeer> {

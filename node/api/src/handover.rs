@@ -6,6 +6,7 @@ use crate::hijack::{self, Session};
 use crate::keeper::{Job, LAST_CHUNK, OpenResponse};
 use axum::body::Body;
 use axum::response::Response;
+use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
@@ -109,7 +110,9 @@ impl Unfinished {
     ) -> Response {
         let extensions = response.extensions_mut();
         if let Some((upgrade, session)) = extensions.remove().as_ref().and_then(Slot::take) {
-            self.parking.sessions.spawn(converse(upgrade, session, Arc::clone(&self.parking)));
+            self.parking
+                .sessions
+                .spawn(converse(upgrade, session, Arc::clone(&self.parking)).boxed());
         }
         let feed: Option<Feed> = extensions.remove().as_ref().and_then(Slot::take);
         let chunked = version != http::Version::HTTP_10;

@@ -112,7 +112,7 @@ fn plain(api: &Api, input: Body, streams: AttachStreams) -> Response {
         stdin.flush().await
     };
     // A request body can't be handed over. The output ends with it, or the client would not notice the lost input.
-    tokio::spawn(api.stopping.clone().run_until_cancelled_owned(copy));
+    shoal_spawn::spawn(api.stopping.clone().run_until_cancelled_owned(copy));
     let frames = output.into_stream().filter_map(move |chunk| {
         std::future::ready(chunk.ok().map(|chunk| frame(tty, chunk.stream, &[&chunk.bytes])))
     });

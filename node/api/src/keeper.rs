@@ -55,7 +55,7 @@ pub fn streams_main(daemon: &Path) -> io::Result<()> {
         let (mut execs, mut jobs) = (KeptExecs::default(), tokio::task::JoinSet::new());
         for parcel in parcels {
             match parcel.unpack::<Job>() {
-                Ok(job) => drop(jobs.spawn(job.resume(&mut execs, daemon.to_owned()))),
+                Ok(job) => drop(jobs.spawn(job.resume(&mut execs, daemon.to_owned()).boxed())),
                 Err(err) => eprintln!("failed to take over a stream: {err}"),
             }
         }

@@ -7,6 +7,7 @@ use nix::sys::socket::{setsockopt, sockopt};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
+use shoal_spawn::JoinHandle;
 use std::collections::VecDeque;
 use std::io;
 use std::os::fd::{AsFd as _, OwnedFd};
@@ -17,7 +18,6 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
 const SOCKET_MODE: u32 = 0o660;
@@ -187,10 +187,10 @@ impl Listener {
                 handshakes.drain(..surplus).for_each(|oldest| oldest.abort());
                 let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream));
                 let clients = clients.clone();
-                handshakes.push_back(tokio::spawn(async move {
+                handshakes.push_back(shoal_spawn::spawn(async move {
                     match handshake.await.unwrap_or_else(|late| Err(late.into())) {
                         // It ends with either of its sides, and an error is just such an end.
-                        Ok(stream) => drop(tokio::spawn(relay(stream, clients))),
+                        Ok(stream) => drop(shoal_spawn::spawn(relay(stream, clients))),
                         Err(err) => tracing::debug!(%peer, %err, "refused a TLS client"),
                     }
                 }));

@@ -8,6 +8,7 @@ use axum::Router;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use futures_util::FutureExt as _;
 use http::{StatusCode, header};
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -87,9 +88,12 @@ impl MetricsServer {
                 Ok((stream, _)) => {
                     let (router, stop) = (router.clone(), stop.clone());
                     let admitted = connections.admit();
-                    tracker.spawn(async move {
-                        stop.run_until_cancelled(converse(stream, &admitted, router)).await;
-                    });
+                    tracker.spawn(
+                        async move {
+                            stop.run_until_cancelled(converse(stream, &admitted, router)).await;
+                        }
+                        .boxed(),
+                    );
                 }
                 Err(err) => {
                     tracing::warn!(%err, "failed to accept a connection to the metrics address");

@@ -15,6 +15,7 @@ use crate::version::{API_VERSION, ApiVersion};
 use axum::Router;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
+use futures_util::FutureExt as _;
 use http::{HeaderName, HeaderValue};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
@@ -104,7 +105,7 @@ impl ApiServer {
         let connections = Connections::new(connections_max());
         let tracker = TaskTracker::new();
         let builder = Arc::clone(&self.api.builder);
-        tracker.spawn(async move { *builder.recover().await });
+        tracker.spawn(async move { *builder.recover().await }.boxed());
         let (admitted, mut clients) = tokio::sync::mpsc::channel(1);
         let admitting = self.listeners.iter().map(|listener| listener.admit(&admitted));
         let admitting = futures_util::future::join_all(admitting);
@@ -118,18 +119,21 @@ impl ApiServer {
                 };
                 let (router, parking) = (router.clone(), Arc::clone(&open.parking));
                 let (api, admitted) = (self.api.clone(), connections.admit());
-                tracker.spawn(async move {
-                    match is_http2(&stream, &admitted, &api.stopping).await {
-                        Some(false) => {
-                            serve_connection(stream, visitor, admitted, router, parking).await
+                tracker.spawn(
+                    async move {
+                        match is_http2(&stream, &admitted, &api.stopping).await {
+                            Some(false) => {
+                                serve_connection(stream, visitor, admitted, router, parking).await
+                            }
+                            // Like an upgraded connection, it no longer counts.
+                            Some(true) if visitor.is_none() => {
+                                drop(shoal_spawn::spawn(routes::serve_grpc(api, Box::new(stream))))
+                            }
+                            Some(true) | None => {}
                         }
-                        // Like an upgraded connection, it no longer counts.
-                        Some(true) if visitor.is_none() => {
-                            drop(tokio::spawn(routes::serve_grpc(api, Box::new(stream))))
-                        }
-                        Some(true) | None => {}
                     }
-                });
+                    .boxed(),
+                );
             }
         };
         stop.run_until_cancelled(futures_util::future::join(admitting, serving)).await;

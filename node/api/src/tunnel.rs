@@ -155,13 +155,13 @@ async fn tell(to_peer: &Mutex<WriteHalf<Carrier>>, frame: &[u8]) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use shoal_spawn::JoinHandle;
     use tokio::io::{DuplexStream, duplex};
-    use tokio::task::JoinHandle;
 
     /// The user's side of a relay on `carrier`.
     fn end(carrier: DuplexStream) -> (DuplexStream, JoinHandle<io::Result<()>>) {
         let (user, mut plain) = duplex(FRAME_BYTES_MAX);
-        (user, tokio::spawn(async move { relay(&mut plain, Box::new(carrier)).await }))
+        (user, shoal_spawn::spawn(async move { relay(&mut plain, Box::new(carrier)).await }))
     }
 
     #[tokio::test]
@@ -170,7 +170,7 @@ mod tests {
         let ((client, near), (mut server, far)) = (end(near), end(far));
         let data: Vec<u8> = (0..2_000_000_u32).map(|number| (number % 251) as u8).collect();
         let ((mut answers, mut upload), sent) = (tokio::io::split(client), data.clone());
-        let uploading = tokio::spawn(async move {
+        let uploading = shoal_spawn::spawn(async move {
             upload.write_all(&sent).await.unwrap();
             upload.shutdown().await.unwrap();
         });

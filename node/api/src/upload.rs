@@ -6,11 +6,11 @@ use axum::body::Body;
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
+use shoal_spawn::JoinHandle;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 /// Maximum amount drained from an abandoned request: 1 GiB. A client that has its response stops long before.
@@ -80,7 +80,7 @@ impl Drop for Upload {
             return;
         };
         let stopping = self.stopping.clone();
-        let reading = runtime.spawn(async move {
+        let reading = shoal_spawn::spawn_on(&runtime, async move {
             tokio::select! {
                 () = read(body) => {}
                 () = tokio::time::sleep(REST_TIME_MAX) => {}

@@ -1,13 +1,14 @@
 //! The socket of `RUN --mount=type=ssh`. It leads to the client's agent for as long as the step runs.
 
 use crate::client::Client;
+use futures_util::FutureExt as _;
+use shoal_spawn::AbortOnDropHandle;
 use std::io;
 use std::os::fd::AsRawFd as _;
 use std::path::Path;
 use std::sync::Arc;
 use tokio::net::UnixListener;
 use tokio::task::JoinSet;
-use tokio_util::task::AbortOnDropHandle;
 
 /// Connections of one step at a time. Further ones wait.
 const CONNECTIONS_MAX: usize = 32;
@@ -22,10 +23,10 @@ pub(crate) fn listen(
     // The directory's path may be too long for a socket's address.
     let dir = std::fs::File::open(dir)?;
     let listener = UnixListener::bind(format!("/proc/self/fd/{}/{name}", dir.as_raw_fd()))?;
-    Ok(AbortOnDropHandle::new(tokio::spawn(async move {
+    Ok(AbortOnDropHandle::new(shoal_spawn::spawn(async move {
         let mut open = JoinSet::new();
         while let Ok((connection, _)) = listener.accept().await {
-            open.spawn(client.forward_agent(&id, connection));
+            open.spawn(client.forward_agent(&id, connection).boxed());
             if open.len() >= CONNECTIONS_MAX
                 && let Some(Ok(Err(err))) = open.join_next().await
             {

@@ -15,6 +15,7 @@ use shoal_engine::image::tree::{Node, Root, is_archive, path_of};
 use shoal_engine::image::{
     Algorithm, Digest, Hasher, ImageStore, LAYER_FILE_BYTES_MAX, mask_credentials, remove_tree,
 };
+use shoal_spawn::AbortOnDropHandle;
 use std::io::{self, BufReader};
 use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
@@ -22,7 +23,6 @@ use std::process::Stdio;
 use std::sync::Arc;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::{Child, Command};
-use tokio_util::task::AbortOnDropHandle;
 
 /// Memory of each `git` process. A repository of a few kilobytes can name billions of files.
 const GIT_MEMORY_BYTES_MAX: u64 = 2 << 30;

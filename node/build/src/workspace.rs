@@ -67,7 +67,7 @@ impl Drop for Scratch {
         let (path, Ok(runtime)) = (self.0.clone(), tokio::runtime::Handle::try_current()) else {
             return;
         };
-        runtime.spawn_blocking(move || {
+        shoal_spawn::spawn_blocking_on(&runtime, move || {
             if let Err(err) = remove_tree(&path) {
                 tracing::warn!(path = %path.display(), %err, "files of a build stay until the next start");
             }

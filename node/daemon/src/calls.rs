@@ -126,7 +126,7 @@ pub(crate) async fn watch(
 /// A stream to the manager in this process, served as if it came from the network with this node's own identity.
 fn local_call(manager: ManagerHandle, caller: NodeId, method: Method) -> RpcStream {
     let [ours, served] = pair();
-    tokio::spawn(async move {
+    shoal_spawn::spawn(async move {
         let control = manager.control();
         let outcome = match method {
             Method::ControlWatch => control.serve_watch(served).await,

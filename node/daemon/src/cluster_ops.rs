@@ -124,7 +124,7 @@ impl ClusterOps for Daemon {
         }
         let ([ours, served], door) = (calls::pair(), self.door.clone());
         // The caller sees a failure by itself.
-        tokio::spawn(async move { drop(door.serve(served).await) });
+        shoal_spawn::spawn(async move { drop(door.serve(served).await) });
         Ok(ours)
     }
 

@@ -158,12 +158,12 @@ async fn run(
     if let Some(addr) = options.metrics_addr {
         let server = MetricsServer::bind(addr, daemon.clone()).await.map_err(|err| chain(&err))?;
         tracing::info!(addr = %server.addr(), "serving metrics");
-        measuring = Some(tokio::spawn(server.serve(stop.clone())));
+        measuring = Some(shoal_spawn::spawn(server.serve(stop.clone())));
     }
     // The API answers while the node finds its way back into its cluster. Requests about the cluster wait for that.
-    let resuming = tokio::spawn(lifecycle.resume());
+    let resuming = shoal_spawn::spawn(lifecycle.resume());
     tracing::info!(hosts = ?options.hosts, data_root = %options.engine.data_root.display(), "serving the API");
-    let serving = tokio::spawn(server.with_visits(visits).serve(stop.clone()));
+    let serving = shoal_spawn::spawn(server.with_visits(visits).serve(stop.clone()));
     let mut reloaded = None;
     service::notify("READY=1");
     while signals.asks_for_reload().await {

@@ -115,9 +115,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
     what: &'static str,
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    // Boxed, so that the runtime's code is compiled once for each type of answer.
-    let work: Box<dyn FnOnce() -> Result<T> + Send> = Box::new(work);
-    tokio::task::spawn_blocking(work).await.map_err(|_| EngineError::WorkLost { what })?
+    shoal_spawn::spawn_blocking(work).await.map_err(|_| EngineError::WorkLost { what })?
 }
 
 /// Creates a directory that only its owner may enter, or restricts an existing one.

@@ -62,7 +62,7 @@ impl ExecPipe {
 /// Reads a terminal that has no client, or the program would block on it.
 pub(crate) fn discard(terminal: StreamFd, exited: Exited) {
     let mut pipe = ExecPipe::new(Some(terminal));
-    tokio::spawn(async move { while pipe.next(&exited).await.is_some() {} });
+    shoal_spawn::spawn(async move { while pipe.next(&exited).await.is_some() {} });
 }
 
 /// Reads from the kernel directly, because tokio may not have seen the last write yet. The capacity is the limit, because

@@ -132,7 +132,7 @@ impl Actor for PullActor {
         let (store, request, listeners) =
             (self.store.clone(), self.request.clone(), self.listeners.clone());
         let events = self.events.clone();
-        let work = self.runtime.spawn(async move {
+        let work = shoal_spawn::spawn_on(&self.runtime, async move {
             let sink = ProgressSink::new(move |event| {
                 // With no listeners, the event can be dropped.
                 drop(listeners.send(event));

@@ -30,7 +30,7 @@ impl EngineHandle {
         }
         env.overlay.install(Joined { handle: overlay, attacher: Arc::clone(&attacher) }).await;
         let returns = Arc::clone(&env.overlay.returns).run(attacher);
-        env.overlay.give_back_in(env.runtime.spawn(returns));
+        env.overlay.give_back_in(shoal_spawn::spawn_on(&env.runtime, returns));
         Ok(())
     }
 

@@ -9,6 +9,7 @@ use crate::exec_output::Exited;
 use crate::info::ExecId;
 use crate::requests::ExecConfig;
 use crate::stdio::Output;
+use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use shoal_runtime::{ExecHandle, StreamFd, parcel};
@@ -135,7 +136,7 @@ impl KeptExecs {
                 crate::exec_output::discard(terminal.try_clone()?, exited);
             }
             let terminal = Arc::new(terminal);
-            let serving = tokio::spawn(serve(listener, Arc::clone(&terminal)));
+            let serving = shoal_spawn::spawn(serve(listener, Arc::clone(&terminal)));
             let code = handle.wait().await.map_or(EXIT_KILLED, |exit| exit.code).to_string();
             let written =
                 disk::write_file(&dir.exit_path(&id), code.as_bytes(), 0o600, Durability::Cached);
@@ -159,10 +160,13 @@ async fn serve(listener: Option<Listener>, terminal: Arc<Option<StreamFd>>) -> i
         let (mut socket, _) = listener.accept().await?;
         while connections.try_join_next().is_some() {}
         let terminal = Arc::clone(&terminal);
-        connections.spawn(async move {
-            let (width, height) = (socket.read_u16_le().await?, socket.read_u16_le().await?);
-            terminal.iter().try_for_each(|terminal| terminal.resize(width, height))
-        });
+        connections.spawn(
+            async move {
+                let (width, height) = (socket.read_u16_le().await?, socket.read_u16_le().await?);
+                terminal.iter().try_for_each(|terminal| terminal.resize(width, height))
+            }
+            .boxed(),
+        );
     }
 }
 

@@ -21,7 +21,7 @@ impl EngineHandle {
     pub async fn network_create(&self, request: NetworkCreate) -> Result<(String, String)> {
         let env = Arc::clone(&self.engine.env);
         // A client that goes away does not stop it half-way.
-        let work = self.engine.env.runtime.spawn(async move {
+        let work = shoal_spawn::spawn_on(&self.engine.env.runtime, async move {
             let (network, warning) = env.networks.create(request).await?;
             env.publish(event("create", &network)).await;
             Ok((network.id.clone(), warning))
@@ -35,7 +35,7 @@ impl EngineHandle {
     /// It is predefined, or a container runs in it.
     pub async fn network_remove(&self, name: &str) -> Result<()> {
         let (env, name) = (Arc::clone(&self.engine.env), name.to_owned());
-        let work = self.engine.env.runtime.spawn(async move {
+        let work = shoal_spawn::spawn_on(&self.engine.env.runtime, async move {
             let network = env.networks.remove(&name).await?;
             env.publish(event("destroy", &network)).await;
             Ok(())

@@ -236,7 +236,7 @@ impl Log {
     pub fn resume(&mut self) {
         if let Some(end) = self.end.take() {
             let ended = self.reader.resume();
-            tokio::spawn(async move {
+            shoal_spawn::spawn(async move {
                 end.wait().await;
                 ended.send_replace(true);
             });

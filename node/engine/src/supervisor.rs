@@ -38,7 +38,7 @@ impl Entry {
     pub(crate) fn next_exit(&self) -> tokio::sync::oneshot::Receiver<()> {
         let (mut sender, receiver) = tokio::sync::oneshot::channel();
         let (mut snapshots, exits) = (self.snapshots.clone(), self.snapshots.borrow().exits);
-        tokio::spawn(async move {
+        shoal_spawn::spawn(async move {
             tokio::select! {
                 _ = snapshots.wait_for(|now| now.exits > exits) => {}
                 () = sender.closed() => {}
@@ -195,8 +195,9 @@ impl Handler<Create> for Supervisor {
             Err(err) => return Box::pin(std::future::ready(Err(err)).into_actor(self)),
         };
         let (env, config, reserved) = (Arc::clone(&self.env), message.config, name.clone());
-        let work =
-            self.env.runtime.spawn(async move { create::create(&env, id, name, config).await });
+        let work = shoal_spawn::spawn_on(&self.env.runtime, async move {
+            create::create(&env, id, name, config).await
+        });
         Box::pin(work.into_actor(self).map(move |made, actor, ctx| {
             let made = made.unwrap_or(Err(EngineError::WorkLost { what: "container creation" }));
             match made {

@@ -143,7 +143,7 @@ impl ImageStore {
         let wanted = Arc::new(());
         let reader = ChunkReader::of(feed_archive(tar, &wanted).await.map_err(TarError::Read)?);
         let inner = Arc::clone(&self.inner);
-        let found = tokio::task::spawn_blocking(move || {
+        let found = shoal_spawn::spawn_blocking(move || {
             let spool = Spool::read_archive(&inner.content, reader)?;
             spool.images(&inner, &platforms)
         });
@@ -161,7 +161,7 @@ impl ImageStore {
         progress: ProgressSink,
     ) -> Result<Vec<LoadedImage>, LoadError> {
         let (inner, dir) = (Arc::clone(&self.inner), dir.to_owned());
-        let found = tokio::task::spawn_blocking(move || {
+        let found = shoal_spawn::spawn_blocking(move || {
             let spool = Spool::read_layout(&inner.content, &dir)?;
             spool.images(&inner, &[])
         });
@@ -202,7 +202,7 @@ impl ImageStore {
             .await
             .map_err(|(layer, err)| LoadError::Layer { layer, err: Box::new(err) })?;
         let (inner, id, names) = (Arc::clone(&self.inner), found.id.clone(), found.names.clone());
-        tokio::task::spawn_blocking(move || -> Result<(), ContentError> {
+        shoal_spawn::spawn_blocking(move || -> Result<(), ContentError> {
             inner.content.put_document(&found.config_bytes)?;
             let record = ImageRecord {
                 manifest: inner.content.put_document(&found.manifest_bytes)?,

@@ -114,7 +114,7 @@ impl ImageStore {
     ) -> Result<(Image, ImageLease), CreateError> {
         let assembly = Assembly { inner: Arc::clone(&self.inner), form, holds: Vec::new() };
         let lease =
-            tokio::task::spawn_blocking(move || assembly.run(&images, &attested, role, holder))
+            shoal_spawn::spawn_blocking(move || assembly.run(&images, &attested, role, holder))
                 .await??;
         Ok((self.resolve(&lease.image.to_string())?, lease))
     }

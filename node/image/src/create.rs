@@ -107,7 +107,7 @@ impl ImageStore {
         holder: &'static str,
     ) -> Result<(Image, ImageLease), CreateError> {
         let inner = Arc::clone(&self.inner);
-        let lease = tokio::task::spawn_blocking(move || create(&inner, new, holder)).await??;
+        let lease = shoal_spawn::spawn_blocking(move || create(&inner, new, holder)).await??;
         Ok((self.resolve(&lease.image.to_string())?, lease))
     }
 }

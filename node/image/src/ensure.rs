@@ -116,7 +116,7 @@ impl ImageStore {
         let info = staged.info.clone();
         let (content, chain, below) = (Arc::clone(content), layer.chain_id.clone(), below.to_vec());
         let commit = move || content.commit_layer(staged, &chain, &below);
-        let committed = tokio::task::spawn_blocking(commit).await;
+        let committed = shoal_spawn::spawn_blocking(commit).await;
         committed.map_err(LayerError::Thread)??;
         progress.layer(id, LayerState::Complete);
         Ok(info)
@@ -132,7 +132,7 @@ impl ImageStore {
             let bytes_max = inner.options.limits.total_bytes_max;
             inner.verified.check(&inner.content, &inner.index(), &layer, bytes_max)
         };
-        tokio::task::spawn_blocking(check).await.unwrap_or(false)
+        shoal_spawn::spawn_blocking(check).await.unwrap_or(false)
     }
 
     /// The size in a manifest bounds the transfer, so it needs a bound itself.
@@ -184,7 +184,7 @@ impl ImageStore {
             progress.counter(&layer.blob, move |current| LayerState::Extracting { current, total });
         let (job, _cancel) = self.job(layer, Source::File(file), Box::new(counts));
         let content = Arc::clone(&self.inner.content);
-        tokio::task::spawn_blocking(move || stage_layer(&content, job))
+        shoal_spawn::spawn_blocking(move || stage_layer(&content, job))
             .await
             .map_err(LayerError::Thread)?
     }
@@ -202,7 +202,7 @@ impl ImageStore {
         let (mut job, _cancel) = self.job(layer, Source::Stream(receiver), Box::new(counts));
         job.keep = true;
         let content = Arc::clone(&self.inner.content);
-        let staging = tokio::task::spawn_blocking(move || stage_layer(&content, job));
+        let staging = shoal_spawn::spawn_blocking(move || stage_layer(&content, job));
         let id = layer.blob.short().to_owned();
         let on_retry = |attempt| progress.layer(&id, LayerState::Retrying { attempt });
         let fetched = registry.blob(&layer.blob, total, sender, on_retry).await;

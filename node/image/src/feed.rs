@@ -14,7 +14,7 @@ pub(crate) fn feed(
     mut source: impl AsyncRead + Send + Unpin + 'static,
 ) -> mpsc::Receiver<Result<Bytes, io::Error>> {
     let (sender, receiver) = mpsc::channel(DOWNLOAD_CHUNKS_MAX);
-    tokio::spawn(async move {
+    shoal_spawn::spawn(async move {
         loop {
             let mut buffer = BytesMut::with_capacity(READ_BYTES);
             let read = tokio::select! {
@@ -49,7 +49,7 @@ pub(crate) async fn feed_archive(
     }
     let (source, wanted) = (ChunkReader::of(receiver), Arc::downgrade(wanted));
     let (sender, receiver) = mpsc::channel(DOWNLOAD_CHUNKS_MAX);
-    tokio::task::spawn_blocking(move || {
+    shoal_spawn::spawn_blocking(move || {
         let passed = decompressed(source).and_then(|mut plain| {
             while wanted.strong_count() > 0 {
                 let mut chunk = vec![0; READ_BYTES];

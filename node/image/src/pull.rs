@@ -163,7 +163,7 @@ impl ImageStore {
         }
         let inner = Arc::clone(&self.inner);
         let image_id = id.clone();
-        tokio::task::spawn_blocking(move || -> Result<(), ContentError> {
+        shoal_spawn::spawn_blocking(move || -> Result<(), ContentError> {
             for document in [Some(fetched), index].into_iter().flatten() {
                 inner.content.put_document(&document.bytes)?;
             }

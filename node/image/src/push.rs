@@ -121,7 +121,7 @@ impl ImageStore {
                 Ok(())
             })
         };
-        tokio::task::spawn_blocking(change).await?
+        shoal_spawn::spawn_blocking(change).await?
     }
 }
 
@@ -176,7 +176,7 @@ impl Pusher<'_> {
                 Some(subject) => {
                     let (inner, old) = (Arc::clone(&self.store.inner), variant.clone());
                     let (new, _holds) =
-                        tokio::task::spawn_blocking(move || restate(&inner, old, subject))
+                        shoal_spawn::spawn_blocking(move || restate(&inner, old, subject))
                             .await??;
                     self.manifest(&new).await?
                 }
@@ -294,7 +294,7 @@ impl Pusher<'_> {
         let (content, blob) = (Arc::clone(&self.store.inner.content), blob.clone());
         let waiting = Arc::new(());
         let waiter = Arc::downgrade(&waiting);
-        let staged = tokio::task::spawn_blocking(move || {
+        let staged = shoal_spawn::spawn_blocking(move || {
             let _alone = alone;
             compress(&content, &blob, codec, &|| waiter.strong_count() > 0)
         });
@@ -370,6 +370,6 @@ impl Pusher<'_> {
                 Ok(())
             })
         };
-        tokio::task::spawn_blocking(change).await?
+        shoal_spawn::spawn_blocking(change).await?
     }
 }

@@ -137,7 +137,7 @@ impl ImageStore {
             staged.publish()?;
             sync_dir(&content.blobs_dir(expected.algorithm()))
         };
-        Ok(tokio::task::spawn_blocking(store).await??)
+        Ok(shoal_spawn::spawn_blocking(store).await??)
     }
 }
 

@@ -64,7 +64,7 @@ impl ImageStore {
     /// Removes the layers and blobs that no image needs; a pull that runs keeps what it has.
     pub async fn collect_garbage(&self) -> Result<Vec<Digest>, RemoveError> {
         let inner = Arc::clone(&self.inner);
-        Ok(tokio::task::spawn_blocking(move || inner.collect_garbage()).await??)
+        Ok(shoal_spawn::spawn_blocking(move || inner.collect_garbage()).await??)
     }
 
     async fn sweep(
@@ -87,7 +87,7 @@ impl ImageStore {
 
     async fn edit(&self, edit: Edit) -> Result<Vec<Removed>, RemoveError> {
         let inner = Arc::clone(&self.inner);
-        tokio::task::spawn_blocking(move || {
+        shoal_spawn::spawn_blocking(move || {
             let mut removed = inner.change(|index| {
                 let mut remover = Remover { inner: &inner, index, removed: Vec::new() };
                 edit(&mut remover).map(|()| remover.removed)

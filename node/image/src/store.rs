@@ -238,7 +238,7 @@ impl ImageStore {
         }
         let inner = Arc::clone(&self.inner);
         let (id, name) = (id.clone(), reference.without_digest());
-        tokio::task::spawn_blocking(move || {
+        shoal_spawn::spawn_blocking(move || {
             inner.change(|index| {
                 if !index.images.contains_key(&id) {
                     let name = id.to_string();

@@ -428,5 +428,5 @@ impl DataPlane {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ApplyError> {
-    tokio::task::spawn_blocking(work).await.map_err(|_| ApplyError::Stopped)
+    shoal_spawn::spawn_blocking(work).await.map_err(|_| ApplyError::Stopped)
 }

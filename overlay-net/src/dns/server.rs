@@ -8,6 +8,7 @@ use super::table::DnsUpdate;
 use super::upstream::{HostResolvers, Upstreams};
 use super::zone::Zone;
 use super::{tcp, udp};
+use futures_util::FutureExt as _;
 use rand::seq::SliceRandom;
 use serde::{Deserialize, Serialize};
 use shoal_model::{ContainerId, NetworkId};
@@ -307,8 +308,8 @@ impl DnsServer {
             forwards: Semaphore::new(FORWARDS_PER_CONTAINER_MAX),
         });
         let mut loops = JoinSet::new();
-        loops.spawn(udp::serve(Arc::clone(&self.core), Arc::clone(&served), udp));
-        loops.spawn(tcp::serve(Arc::clone(&self.core), Arc::clone(&served), tcp));
+        loops.spawn(udp::serve(Arc::clone(&self.core), Arc::clone(&served), udp).boxed());
+        loops.spawn(tcp::serve(Arc::clone(&self.core), Arc::clone(&served), tcp).boxed());
         *slot = Some(Running { served, namespace, _loops: loops });
         Ok(())
     }

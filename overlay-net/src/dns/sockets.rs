@@ -45,7 +45,7 @@ pub(super) async fn listen(
     })
     .await?;
     // Closing takes milliseconds, which the container's start does not wait for.
-    tokio::task::spawn_blocking(move || drop(session));
+    shoal_spawn::spawn_blocking(move || drop(session));
     Ok((tokio::net::UdpSocket::from_std(udp)?, tokio::net::TcpListener::from_std(tcp)?))
 }
 

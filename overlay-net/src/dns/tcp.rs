@@ -2,6 +2,7 @@
 
 use super::message::{Reply, Transport};
 use super::server::{Core, Served};
+use futures_util::FutureExt as _;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +30,7 @@ pub(super) async fn serve(core: Arc<Core>, served: Arc<Served>, listener: TcpLis
                         if let Err(err) = converse(&core, &served, stream).await {
                             tracing::debug!(container = %served.id, %err, "a resolver's connection ended");
                         }
-                    });
+                    }.boxed());
                 }
                 Err(err) => {
                     tracing::warn!(container = %served.id, %err, "the resolver can't accept a connection");

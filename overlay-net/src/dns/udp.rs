@@ -2,6 +2,7 @@
 
 use super::message::{self, Reply, Transport, UDP_BYTES_MAX};
 use super::server::{Core, Served};
+use futures_util::FutureExt as _;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -25,15 +26,19 @@ pub(super) async fn serve(core: Arc<Core>, served: Arc<Served>, socket: UdpSocke
         if let Some((question, client, failure)) = take(&core, &served, &socket) {
             let (core, served) = (Arc::clone(&core), Arc::clone(&served));
             let socket = Arc::clone(&socket);
-            waiting.spawn(async move {
-                let answer = core.ask_outside(&served, &question, Transport::Udp, failure).await;
-                let limit = message::udp_limit(&question);
-                let answer = match message::cut(&answer) {
-                    Some(short) if answer.len() > limit => short,
-                    _ => answer,
-                };
-                send(&socket, &answer, client);
-            });
+            waiting.spawn(
+                async move {
+                    let answer =
+                        core.ask_outside(&served, &question, Transport::Udp, failure).await;
+                    let limit = message::udp_limit(&question);
+                    let answer = match message::cut(&answer) {
+                        Some(short) if answer.len() > limit => short,
+                        _ => answer,
+                    };
+                    send(&socket, &answer, client);
+                }
+                .boxed(),
+            );
         }
     }
 }

@@ -177,7 +177,7 @@ impl LocalNet {
         }
         drop(retired);
         let net = self.clone();
-        tokio::spawn(async move {
+        shoal_spawn::spawn(async move {
             tokio::time::sleep(RETIREMENT).await;
             if let Err(err) = net.delete_retired().await {
                 tracing::warn!(
@@ -217,9 +217,7 @@ impl LocalNet {
         work: impl FnOnce(&mut Filter) -> Result<T, crate::nft::NftError> + Send + 'static,
     ) -> Result<T, LocalNetError> {
         let filter = Arc::clone(&self.filter);
-        // Boxed, so that the runtime's code is compiled once for each type of answer.
-        let work: Box<dyn FnOnce() -> _ + Send> =
-            Box::new(move || work(&mut filter.lock().unwrap_or_else(PoisonError::into_inner)));
-        Ok(tokio::task::spawn_blocking(work).await.map_err(|_| LocalNetError::Stopped)??)
+        let work = move || work(&mut filter.lock().unwrap_or_else(PoisonError::into_inner));
+        Ok(shoal_spawn::spawn_blocking(work).await.map_err(|_| LocalNetError::Stopped)??)
     }
 }

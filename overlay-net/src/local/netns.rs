@@ -153,6 +153,6 @@ pub async fn tcp_socket_in(path: PathBuf, ipv6: bool) -> io::Result<TcpSocket> {
 pub(crate) fn connect() -> io::Result<Handle> {
     let (connection, handle, _) = rtnetlink::new_connection()?;
     // Ends by itself when the last handle is dropped.
-    tokio::spawn(connection);
+    shoal_spawn::spawn(connection);
     Ok(handle)
 }

@@ -301,7 +301,7 @@ async fn wireguard_call<T: Send + 'static>(
     name: String,
     work: impl FnOnce(&str) -> io::Result<T> + Send + 'static,
 ) -> Result<T, KernelError> {
-    match tokio::task::spawn_blocking(move || work(&name)).await {
+    match shoal_spawn::spawn_blocking(move || work(&name)).await {
         Ok(result) => result.map_err(KernelError::Refused),
         Err(_) => Err(KernelError::Stopped),
     }

@@ -49,7 +49,7 @@ impl Mesh {
         let device = device_name(&options.instance);
         let (worker, description, made) = Worker::start(options).await?;
         let (messages, queue) = mpsc::channel(MESSAGES_MAX);
-        tokio::spawn(worker.run(queue));
+        shoal_spawn::spawn(worker.run(queue));
         Ok(Self { messages, description, made, device: device.into() })
     }
 

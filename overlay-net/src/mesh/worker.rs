@@ -332,7 +332,7 @@ async fn make_device(
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, MeshError> + Send + 'static,
 ) -> Result<T, MeshError> {
-    match tokio::task::spawn_blocking(work).await {
+    match shoal_spawn::spawn_blocking(work).await {
         Ok(result) => result,
         Err(_) => Err(MeshError::Stopped),
     }

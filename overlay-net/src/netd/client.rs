@@ -100,7 +100,7 @@ impl Netd {
         let (calls, queue) = mpsc::channel(QUEUE_MAX);
         let (announce, generation) = watch::channel(1);
         let keeper = Keeper { options, queue, announce, number: 0 };
-        tokio::spawn(keeper.run(connection));
+        shoal_spawn::spawn(keeper.run(connection));
         Ok(Self { calls, generation, path: Arc::new(path) })
     }
 
@@ -204,7 +204,7 @@ impl Keeper {
     async fn serve(&mut self, connection: UnixStream) -> Ended {
         let (reader, mut writer) = connection.into_split();
         let (replies_in, mut replies) = mpsc::channel(QUEUE_MAX);
-        let reading = tokio::spawn(read(reader, replies_in));
+        let reading = shoal_spawn::spawn(read(reader, replies_in));
         let mut open: BTreeMap<u64, (Answer, bool)> = BTreeMap::new();
         let ended = loop {
             tokio::select! {

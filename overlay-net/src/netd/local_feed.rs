@@ -92,7 +92,7 @@ impl LocalFeed {
             }
             started => started?,
         };
-        tokio::spawn(follow(Arc::downgrade(self), netd.generation()));
+        shoal_spawn::spawn(follow(Arc::downgrade(self), netd.generation()));
         self.send_all(slot.insert(netd)).await;
         Ok(())
     }

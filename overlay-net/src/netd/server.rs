@@ -9,6 +9,7 @@ use crate::dns::{DnsServer, DnsServerOptions, DnsTable};
 use crate::mesh::device::{UserDevice, UserDeviceError};
 use crate::ports::{self, Claims, Proxy};
 use crate::probe::Responder;
+use futures_util::FutureExt as _;
 use shoal_model::ContainerId;
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -85,7 +86,7 @@ impl Server {
                             if let Err(err) = converse(core, stream).await {
                                 tracing::warn!(err = chain(&err), "dropping a connection");
                             }
-                        });
+                        }.boxed());
                     }
                     (_, Err(err)) => tracing::warn!(%err, "failed to accept a connection"),
                     (Err(_), _) => return,
@@ -178,7 +179,7 @@ async fn take(
                 return Ok(());
             };
             let (core, answers) = (Arc::clone(&core), answers.clone());
-            tokio::spawn(async move {
+            shoal_spawn::spawn(async move {
                 let _slot = slot;
                 let body = core.answer(body).await;
                 // Sending only fails if the connection is gone.

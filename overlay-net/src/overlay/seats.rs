@@ -92,7 +92,7 @@ impl Occupant {
         let table = LinkNames::of(&self.tag).table;
         let mut batch = Batch::new(FAMILY_INET, &table);
         batch.flush_set("published");
-        let flushed = tokio::task::spawn_blocking(move || {
+        let flushed = shoal_spawn::spawn_blocking(move || {
             if nft::table_exists(FAMILY_INET, &table)? {
                 nft::commit(&table, batch)
             } else {

@@ -140,7 +140,7 @@ impl Worker {
             changes,
             report,
         };
-        tokio::spawn(rounds.run());
+        shoal_spawn::spawn(rounds.run());
         Ok(worker)
     }
 

@@ -2,6 +2,7 @@
 //!
 //! IPv6 has no `route_localnet`: a packet from `::1` never leaves the loopback device, so NAT can't do it.
 
+use futures_util::FutureExt as _;
 use nix::sys::socket::{setsockopt, sockopt};
 use shoal_model::spec::Protocol;
 use std::collections::BTreeMap;
@@ -40,11 +41,11 @@ impl Proxy {
         match protocol {
             Protocol::Tcp => {
                 let listener = TcpListener::from_std(socket.into())?;
-                serving.spawn(accept(listener, to));
+                serving.spawn(accept(listener, to).boxed());
             }
             Protocol::Udp => {
                 let socket = UdpSocket::from_std(socket.into())?;
-                serving.spawn(pass_on(Arc::new(socket), to));
+                serving.spawn(pass_on(Arc::new(socket), to).boxed());
             }
         }
         Ok(Self { serving })
@@ -70,12 +71,15 @@ async fn accept(listener: TcpListener, to: SocketAddr) {
         };
         match listener.accept().await {
             Ok((client, _)) => {
-                connections.spawn(async move {
-                    let _slot = slot;
-                    if let Err(err) = join(client, to).await {
-                        tracing::trace!(%to, %err, "a connection via [::1] ended");
+                connections.spawn(
+                    async move {
+                        let _slot = slot;
+                        if let Err(err) = join(client, to).await {
+                            tracing::trace!(%to, %err, "a connection via [::1] ended");
+                        }
                     }
-                });
+                    .boxed(),
+                );
             }
             Err(err) => {
                 tracing::debug!(%to, %err, "failed to accept a connection on [::1]");
@@ -138,7 +142,8 @@ async fn pass_on(socket: Arc<UdpSocket>, to: SocketAddr) {
             let Ok(opened) = opened.await else {
                 continue;
             };
-            let answering = loops.spawn(answer(Arc::clone(&opened), Arc::clone(&socket), from));
+            let answering =
+                loops.spawn(answer(Arc::clone(&opened), Arc::clone(&socket), from).boxed());
             let client = Client { socket: opened, answering, heard: Instant::now() };
             clients.insert(from, client);
         }

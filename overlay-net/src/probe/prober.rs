@@ -3,6 +3,7 @@
 use super::detector::{Detector, DetectorOptions, PeerProbe, Ping};
 use super::packet::{self, PACKET_BYTES_MAX, PROBE_PORT, Stamp};
 use crate::mesh::set_number;
+use futures_util::FutureExt as _;
 use nix::sys::socket::{setsockopt, sockopt};
 use shoal_model::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -80,7 +81,7 @@ impl Prober {
             reported: false,
         };
         let mut task = JoinSet::new();
-        task.spawn(rounds.run());
+        task.spawn(rounds.run().boxed());
         Self { shared, suspects, narrow, _loop: Arc::new(task) }
     }
 

@@ -2,6 +2,7 @@
 
 use super::packet::{self, PACKET_BYTES_MAX, PROBE_PORT};
 use super::prober::bound;
+use futures_util::FutureExt as _;
 use std::io;
 use std::net::Ipv4Addr;
 use tokio::net::UdpSocket;
@@ -34,7 +35,7 @@ impl Responder {
         let socket = bound(address, PROBE_PORT).map_err(failed)?;
         let socket = UdpSocket::from_std(socket).map_err(failed)?;
         let mut task = JoinSet::new();
-        task.spawn(answer(socket));
+        task.spawn(answer(socket).boxed());
         Ok(Self { address, _loop: task })
     }
 

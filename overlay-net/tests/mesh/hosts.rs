@@ -326,7 +326,7 @@ fn run_on<T: Send + 'static>(
     work: impl Future<Output = T> + Send + 'static,
 ) -> T {
     let (sender, receiver) = std::sync::mpsc::channel();
-    runtime.spawn(async move { sender.send(work.await) });
+    shoal_spawn::spawn_on(runtime.handle(), async move { sender.send(work.await) });
     receiver.recv_timeout(Duration::from_secs(30)).unwrap()
 }
 

@@ -57,7 +57,7 @@ impl Api {
             stream.with_context(|| format!("failed to connect to `{}`", self.socket.display()))?;
         let (mut sender, connection) =
             hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-        let connection = tokio::spawn(connection);
+        let connection = shoal_spawn::spawn(connection);
         let body = match body {
             Value::Null => Bytes::new(),
             body => Bytes::from(body.to_string()),

@@ -3,13 +3,13 @@
 use super::checks::patiently;
 use super::{LEDGERS, hosts, managers};
 use crate::harness::{TestCluster, inside, shoal_program};
+use shoal_spawn::JoinHandle;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 const STORE_PERIOD: Duration = Duration::from_millis(400);
@@ -59,7 +59,7 @@ impl Writers {
         let sockets: Vec<_> = managers(test).map(|host| host.socket()).collect();
         let doors = doors(test);
         let (wanted, go_on) = watch::channel(());
-        let task = tokio::spawn(async move {
+        let task = shoal_spawn::spawn(async move {
             let store = async {
                 while !wanted.is_closed() {
                     self.store.write(&sockets[self.store.sent % sockets.len()]).await;
@@ -147,7 +147,7 @@ impl LedgerWriter {
             stream.write_all(line.as_bytes())?;
             stream.read_exact(&mut vec![0; line.len()])
         };
-        tokio::task::spawn_blocking(move || inside(&netns, exchange)).await.unwrap()?;
+        shoal_spawn::spawn_blocking(move || inside(&netns, exchange)).await.unwrap()?;
         self.acknowledged.entry(door.service).or_default().insert(self.sent.to_string());
         Ok(())
     }

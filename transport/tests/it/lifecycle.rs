@@ -112,7 +112,7 @@ impl Relay {
         let socket = tokio::net::UdpSocket::bind(loopback()).await.unwrap();
         let addr = socket.local_addr().unwrap();
         let (target, now) = tokio::sync::watch::channel(target);
-        tokio::spawn(async move {
+        shoal_spawn::spawn(async move {
             let mut servers = Vec::new();
             let mut client = None;
             let mut bytes = vec![0; 65_536];
@@ -230,7 +230,7 @@ async fn the_renewal_loop_swaps_and_stores_what_it_gets() {
             Ok::<_, std::io::Error>(issuer.identity_at(key, 20, NodeRole::Manager, later))
         }
     };
-    let running = tokio::spawn(run(context, renew));
+    let running = shoal_spawn::spawn(run(context, renew));
     let mut changes = identity.subscribe();
     changes.mark_unchanged();
     handle.renew_now();

@@ -188,7 +188,7 @@ async fn plan_whose_outcome_is_unknown_is_not_made_a_second_time() {
     consensus.lose_next.store(true, Ordering::SeqCst);
     let cancel = CancellationToken::new();
     let context = context(&consensus, &cancel);
-    let orchestrator = tokio::spawn(runner::run(context, Orchestrator::default()));
+    let orchestrator = shoal_spawn::spawn(runner::run(context, Orchestrator::default()));
     let mut watcher = store.watch();
     while store.view().tasks_len() == 0 {
         watcher.next().await.unwrap();
@@ -204,7 +204,7 @@ async fn loops_act_while_leading_only() {
     let store = Store::new();
     let consensus = Alone::new(&store, Leadership::Follower { leader: None });
     let cancel = CancellationToken::new();
-    let loops = tokio::spawn(run_while_leading(context(&consensus, &cancel)));
+    let loops = shoal_spawn::spawn(run_while_leading(context(&consensus, &cancel)));
     consensus.commit((1..=5).map(node).collect()).unwrap();
     consensus.commit(vec![service(100)]).unwrap();
     idle().await;

@@ -342,7 +342,7 @@ async fn waiting_ends_at_the_deadline_with_the_names_of_those_who_did_not_answer
     let got = scene.receive(1).unwrap();
     let term = Arc::clone(&scene.term);
     let deadline = Instant::now() + Duration::from_secs(2);
-    let waiting = tokio::spawn(async move { term.wait_confirmed(version, deadline).await });
+    let waiting = shoal_spawn::spawn(async move { term.wait_confirmed(version, deadline).await });
     tokio::task::yield_now().await;
     scene.applied(1, got);
     assert_eq!(waiting.await.unwrap(), Ok(()));

@@ -144,7 +144,7 @@ impl Connector for Link {
                 public_key_digest: [0; 32],
             }),
         };
-        let serving = tokio::spawn(async move {
+        let serving = shoal_spawn::spawn(async move {
             let accepted = RpcStream::accept(Box::new(far_read), Box::new(far_write)).await;
             if let Ok((method, stream)) = accepted {
                 member.handle_rpc(peer, method, stream).await;

@@ -47,7 +47,7 @@ async fn member(authority: &Authority, cluster_id: ClusterId, id: u64, dir: &Pat
     let bind = async move {
         Endpoint::bind(any, IdentityHandle::new(Some(identity)), EndpointOptions::control())
     };
-    let endpoint = runtime.handle().spawn(bind).await.unwrap().unwrap();
+    let endpoint = shoal_spawn::spawn_on(runtime.handle(), bind).await.unwrap().unwrap();
     let store = Store::new();
     let raft = RaftHandle::start(RaftOptions {
         data_dir: dir.join(id.to_string()),
@@ -68,7 +68,7 @@ async fn member(authority: &Authority, cluster_id: ClusterId, id: u64, dir: &Pat
     .unwrap();
     let handler = Arc::new(Handler(raft.clone()));
     let served = endpoint.clone();
-    drop(runtime.handle().spawn(async move { served.serve(handler).await }));
+    drop(shoal_spawn::spawn_on(runtime.handle(), async move { served.serve(handler).await }));
     Member { id, raft, store, endpoint, runtime }
 }
 
@@ -114,6 +114,6 @@ async fn three_members_over_quic_survive_the_loss_of_their_leader() {
     for member in members {
         member.raft.shutdown().await;
         member.endpoint.shutdown().await;
-        tokio::task::spawn_blocking(move || member.runtime.stop()).await.unwrap();
+        shoal_spawn::spawn_blocking(move || member.runtime.stop()).await.unwrap();
     }
 }

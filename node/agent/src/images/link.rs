@@ -1,5 +1,6 @@
 //! A member's ways to the leader and to other nodes.
 
+use futures_util::FutureExt as _;
 use serde::de::DeserializeOwned;
 use shoal_model::error::chain;
 use shoal_model::images::ImageRequest;
@@ -60,7 +61,7 @@ impl Link {
             }
             Err(failure)
         };
-        asking.spawn_on(ask, &self.ordinary);
+        asking.spawn_on(ask.boxed(), &self.ordinary);
         asking.join_next().await.and_then(Result::ok).unwrap_or_else(|| Err(stopping()))
     }
 }
@@ -82,5 +83,5 @@ pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, RpcError> {
-    tokio::task::spawn_blocking(work).await.map_err(|_| stopping())
+    shoal_spawn::spawn_blocking(work).await.map_err(|_| stopping())
 }

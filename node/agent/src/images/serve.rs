@@ -141,7 +141,7 @@ impl Counter {
             blobs.iter().zip(0_u8..).filter_map(|(it, at)| Some((stock.position(it)?, at)));
         let wanted: BTreeMap<_, _> = wanted.collect();
         let (weak, store) = (Arc::downgrade(stock), self.store.clone());
-        tokio::task::spawn_blocking(move || {
+        shoal_spawn::spawn_blocking(move || {
             if let Err(err) = Stock::hash(&weak, &store, &blobs) {
                 tracing::debug!(%err, "a blob can't be offered");
             }

@@ -3,6 +3,7 @@
 use super::board::Ask;
 use super::link::{Link, PIECE_WAIT_MAX, blocking, stopping, unavailable};
 use super::stock::{Stock, piece_bytes, pieces};
+use futures_util::FutureExt as _;
 use futures_util::{StreamExt, TryStreamExt};
 use shoal_engine::EngineHandle;
 use shoal_engine::image::share::{Part, Upstream};
@@ -100,7 +101,7 @@ pub(super) async fn send_for(
         stream.recv().await.ok()?
     };
     let mut calls = tokio::task::JoinSet::new();
-    calls.spawn_on(call, &link.transfers);
+    calls.spawn_on(call.boxed(), &link.transfers);
     let answer = calls.join_next().await.and_then(Result::ok).flatten();
     answer.unwrap_or_else(|| Err(unavailable("the node does not answer")))
 }

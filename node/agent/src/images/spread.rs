@@ -6,6 +6,7 @@ use super::names;
 use super::policy::SpreadOptions;
 use super::serve::Counter;
 use super::transfer::{Failure, Order, Transfer};
+use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, join_all};
 use shoal_engine::image::share::{Step, StepLookup};
 use shoal_engine::image::{Algorithm, Distribution, Layer, RegistryAuth};
@@ -68,7 +69,7 @@ impl Spread {
     /// Takes part in a cluster until [`Self::detach`].
     pub fn attach(&self, link: Link) {
         let (this, own, mut work) = (self.clone(), link.clone(), JoinSet::new());
-        work.spawn_on(async move { this.follow_leader(&own).await }, &link.ordinary);
+        work.spawn_on(async move { this.follow_leader(&own).await }.boxed(), &link.ordinary);
         self.0.counter.reset();
         *locked(&self.0.link) = Some((link, work));
     }
@@ -170,7 +171,7 @@ impl Spread {
         if order.registry.is_some() && inner.engine.image_inspect(&name).is_ok() {
             return Ok(0);
         }
-        let transfer = link.transfers.clone().spawn(async move {
+        let transfer = shoal_spawn::spawn_on(&link.transfers.clone(), async move {
             let ended = Transfer::new(inner.engine.clone(), link, order.clone());
             let ended = ended.run(&inner.counter).await;
             *last = ended.clone().err().map(|failure| (order, failure));
@@ -283,7 +284,7 @@ impl Spread {
             let (engine, transfers, mut work) =
                 (self.0.engine.clone(), link.transfers.clone(), JoinSet::new());
             work.spawn_on(
-                async move { super::steps::find(&engine, &link, key, &below).await },
+                async move { super::steps::find(&engine, &link, key, &below).await }.boxed(),
                 &transfers,
             );
             work.join_next().await.and_then(Result::ok).unwrap_or(Ok(None))

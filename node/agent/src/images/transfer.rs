@@ -6,6 +6,7 @@ use super::policy::{Course, course};
 use super::serve::Counter;
 use super::sources::{self, Address, Errand, News, addresses, registry_error};
 use super::stock::{Stock, piece_bytes, pieces};
+use futures_util::FutureExt as _;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use shoal_engine::EngineHandle;
@@ -393,7 +394,7 @@ impl Gathering<'_> {
                     Some(Watch::Open(_, place)) => place.get().copied(),
                     Some(Watch::Ended(_)) | None => None,
                 };
-                self.calls.spawn(Arc::clone(&self.errand).ask(place, ask));
+                self.calls.spawn(Arc::clone(&self.errand).ask(place, ask).boxed());
             }
         }
     }
@@ -403,7 +404,7 @@ impl Gathering<'_> {
     }
 
     fn fetch(&mut self) {
-        self.calls.spawn(Arc::clone(self.transfer).fetch(Arc::clone(&self.errand)));
+        self.calls.spawn(Arc::clone(self.transfer).fetch(Arc::clone(&self.errand)).boxed());
     }
 
     fn hear(&mut self, news: News) -> Result<(), Failure> {
@@ -492,7 +493,7 @@ impl Gathering<'_> {
                     let (places, found) =
                         (addresses(&self.transfer.engine, source), Arc::default());
                     let watch = Arc::clone(&self.errand).watch(peer, places, Arc::clone(&found));
-                    self.watches.insert(peer, Watch::Open(self.calls.spawn(watch), found));
+                    self.watches.insert(peer, Watch::Open(self.calls.spawn(watch.boxed()), found));
                 }
                 Some(Watch::Ended(_)) | None => continue,
             }

@@ -269,12 +269,12 @@ mod tests {
         };
         let ((near, far), cancel) = (tokio::io::duplex(CHUNK_BYTES), CancellationToken::new());
         let handler: Handler = Arc::new(move |call| Box::pin(sender(call)));
-        tokio::spawn(serve(Box::new(far), handler, cancel.clone()));
+        shoal_spawn::spawn(serve(Box::new(far), handler, cancel.clone()));
         let (channel, carrying) = Channel::open(Box::new(near)).await.unwrap();
-        tokio::spawn(carrying);
+        shoal_spawn::spawn(carrying);
         let call = channel.call("/", &[]).await.unwrap();
         let packets = Packets { call, runtime: Handle::current(), cancel };
-        let work = tokio::task::spawn_blocking(move || {
+        let work = shoal_spawn::spawn_blocking(move || {
             let mut text = String::new();
             let read = receive(packets, &mut |_, data| data.read_to_string(&mut text).map(drop));
             read.map_or_else(|err| err.to_string(), |_| text)

@@ -141,7 +141,7 @@ async fn with_file(
         Solved::Image(built) => api.engine.mount_image(&built.image, None).await?.into(),
         Solved::Files(files) => Arc::clone(&files.root),
     };
-    let done = tokio::task::spawn_blocking(move || {
+    let done = shoal_spawn::spawn_blocking(move || {
         let path = PathBuf::from(request.text(2));
         let missing = || {
             Status::new(code::NOT_FOUND, format!("{}: no such file or directory", path.display()))

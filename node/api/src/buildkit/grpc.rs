@@ -328,7 +328,7 @@ pub(crate) async fn serve(
             .handshake(connection)
             .await?;
         while let Some((request, respond)) = server.accept().await.transpose()? {
-            tokio::spawn(answer(request, respond, Arc::clone(&handler), calls.child_token()));
+            shoal_spawn::spawn(answer(request, respond, Arc::clone(&handler), calls.child_token()));
         }
         Ok::<_, h2::Error>(())
     };
@@ -401,7 +401,7 @@ impl Channel {
         let (response, mut stream) = self.0.clone().ready().await?.send_request(request, false)?;
         let (output, messages) = mpsc::channel(1);
         // Its failure shows in the response.
-        tokio::spawn(async move {
+        shoal_spawn::spawn(async move {
             pump(&mut stream, messages).await?;
             Ok::<_, Status>(stream.send_data(Bytes::new(), true)?)
         });
@@ -436,9 +436,9 @@ mod tests {
     async fn messages_beyond_the_window_and_any_error_text_arrive_but_oversized_ones_do_not() {
         let (near, far) = tokio::io::duplex(CHUNK_BYTES);
         let handler: Handler = Arc::new(|call| Box::pin(echo(call)));
-        tokio::spawn(serve(Box::new(far), handler, CancellationToken::new()));
+        shoal_spawn::spawn(serve(Box::new(far), handler, CancellationToken::new()));
         let (channel, carrying) = Channel::open(Box::new(near)).await.unwrap();
-        tokio::spawn(carrying);
+        shoal_spawn::spawn(carrying);
         let large = vec![7; 3 * CALL_WINDOW_BYTES as usize];
         assert!(channel.ask("/echo", message().put(1, &large)).await.unwrap().bytes(1) == large);
         let text = "a+b=c & 100% é\nnext";

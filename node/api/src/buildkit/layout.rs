@@ -109,7 +109,7 @@ async fn is_intact(dir: &Path, path: &Path, digest: &Digest) -> bool {
     let Ok(mut file) = open_blob(dir, path) else { return false };
     let mut hasher = Hasher::new(digest.algorithm());
     let hash = move || io::copy(&mut file, &mut hasher).map(|_| hasher.finish());
-    matches!(tokio::task::spawn_blocking(hash).await, Ok(Ok(found)) if found == *digest)
+    matches!(shoal_spawn::spawn_blocking(hash).await, Ok(Ok(found)) if found == *digest)
 }
 
 /// Makes the directories above a blob. A link among them would lead the write out of the layout.
@@ -153,7 +153,7 @@ pub(crate) async fn serve_write(dir: PathBuf, mut call: Call) -> Result<()> {
     };
     fs::rename(&partial, dir.join(path)).await?;
     if is_top {
-        let index = tokio::task::spawn_blocking(move || write_index(&dir, &digest, size));
+        let index = shoal_spawn::spawn_blocking(move || write_index(&dir, &digest, size));
         index.await.map_err(io::Error::other)??;
     }
     call.output.send(message()).await

@@ -73,7 +73,7 @@ impl Session {
     /// Sends a directory to the exporter with this number, and returns the bytes of its files.
     pub(crate) async fn send_directory(&self, exporter: usize, trees: Trees) -> Result<u64> {
         let packets = self.packets(self.exporter(exporter).await?, Handle::current());
-        let sent = tokio::task::spawn_blocking(move || filesync::send(packets, &trees)).await;
+        let sent = shoal_spawn::spawn_blocking(move || filesync::send(packets, &trees)).await;
         Ok(sent.map_err(io::Error::from)??)
     }
 
@@ -164,7 +164,7 @@ impl Client for Session {
     fn blob(&self, id: &str, digest: &Digest) -> Blob {
         let (sender, chunks) = mpsc::channel(1);
         let (session, id, digest) = (self.clone(), id.to_owned(), digest.clone());
-        tokio::spawn(async move {
+        shoal_spawn::spawn(async move {
             let reading = layout::read(&session.channel, id, &digest, &sender);
             if let Err(status) = session.job.unless_cancelled(reading).await {
                 // A reader that has left wants no error either.

@@ -33,10 +33,10 @@ use shoal_build::{
 };
 use shoal_engine::image::{Digest, Reference};
 use shoal_engine::{EventType, StdStream};
+use shoal_spawn::JoinHandle;
 use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
 use tokio_util::io::InspectReader;
 use tokio_util::sync::CancellationToken;
 
@@ -160,7 +160,7 @@ impl Work {
     fn classic(self, preparing: Later<Build>, is_structured: bool) -> Running {
         let Self { api, job, session } = self;
         let (sink, mut progress) = mpsc::channel(EVENTS_MAX);
-        let work = tokio::spawn(async move {
+        let work = shoal_spawn::spawn(async move {
             let built = async {
                 let build = job
                     .cancel
@@ -203,7 +203,7 @@ impl Work {
             false => json!({ "id": "moby.buildkit.trace", "aux": STANDARD.encode(update) }),
         };
         let steps = job.updates().map(trace).boxed();
-        let work = tokio::spawn(async move {
+        let work = shoal_spawn::spawn(async move {
             let outcome = async {
                 let built =
                     solve::build(&api, &job, solve::prepare(&job, receiving).await?).await?;

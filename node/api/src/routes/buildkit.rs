@@ -46,7 +46,7 @@ fn upgrade(mut request: Request, protocol: Protocol) -> ApiResult {
         other => return Err(ApiError::bad_request(format!("protocol {other} not supported"))),
     }
     let upgraded = hyper::upgrade::on(&mut request);
-    tokio::spawn(async move {
+    shoal_spawn::spawn(async move {
         if let Ok(connection) = upgraded.await {
             protocol(Box::new(TokioIo::new(connection))).await;
         }

@@ -33,7 +33,8 @@ async fn commit(State(api): State<Api>, params: Params, JsonBody(body): JsonBody
     let (author, comment) = (params.text("author"), params.text("comment"));
     let commit = Commit { name, author, comment, settings, pause: params.flag_or("pause", true) };
     // It goes on if the client leaves: the container must be thawed.
-    let work = tokio::spawn(async move { api.engine.commit(&info.id.to_string(), commit).await });
+    let work =
+        shoal_spawn::spawn(async move { api.engine.commit(&info.id.to_string(), commit).await });
     let image = work
         .await
         .map_err(|err| ApiError::internal(format!("the commit was aborted: {err}")))??;

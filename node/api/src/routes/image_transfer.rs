@@ -163,7 +163,7 @@ fn with_result(
     work: impl Future<Output = Result<Vec<Value>, EngineError>> + Send + 'static,
 ) -> impl Stream<Item = ApiResult<Value>> + Send {
     // The work continues if the client leaves; otherwise a partial download would be lost.
-    let work = tokio::spawn(work);
+    let work = shoal_spawn::spawn(work);
     let result = stream::once(work).flat_map(|joined| {
         let lines = match joined {
             Ok(Ok(lines)) => lines.into_iter().map(Ok).collect(),

@@ -72,7 +72,7 @@ async fn tunnel(
                 format!("cannot reach `{}` on node `{}`: {why}", task.name(), node.display_name());
             ApiError::unavailable(printable(&text, ANSWER_BYTES_MAX))
         })?;
-    tokio::spawn(api.stopping.clone().run_until_cancelled_owned(join(upgrade, halves)));
+    shoal_spawn::spawn(api.stopping.clone().run_until_cancelled_owned(join(upgrade, halves)));
     let headers = [(header::CONNECTION, "Upgrade"), (header::UPGRADE, "tcp")];
     Ok((StatusCode::SWITCHING_PROTOCOLS, headers).into_response())
 }

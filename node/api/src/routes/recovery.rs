@@ -50,7 +50,7 @@ async fn unlock_key(State(api): State<Api>) -> ApiResult {
     };
     let rest = async move {
         // Spawned, because a client may hang up once it has the key.
-        if let Err(err) = tokio::spawn(put_in_force(api, next)).await? {
+        if let Err(err) = shoal_spawn::spawn(put_in_force(api, next)).await? {
             tracing::error!(err = err.message(), "failed to put the new unlock key in force");
             return Err(io::Error::other(err.message().to_owned()));
         }

@@ -27,7 +27,7 @@ pub(crate) struct Server {
     pub(crate) cluster: Arc<FakeCluster>,
     engine: EngineHandle,
     stop: CancellationToken,
-    serving: tokio::task::JoinHandle<shoal_api::OpenStreams>,
+    serving: shoal_spawn::JoinHandle<shoal_api::OpenStreams>,
 }
 
 impl Server {
@@ -47,7 +47,7 @@ impl Server {
             git_commit: "abc".to_owned(),
         });
         let stop = CancellationToken::new();
-        let serving = tokio::spawn(server.serve(stop.clone()));
+        let serving = shoal_spawn::spawn(server.serve(stop.clone()));
         Self { _leavings: leavings, directory, cluster, engine, stop, serving }
     }
 
@@ -125,7 +125,7 @@ async fn request(socket: &Path, method: &str, path: &str, body: Bytes) -> (u16, 
     let stream = UnixStream::connect(socket).await.unwrap();
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.unwrap();
-    let connection = tokio::spawn(connection);
+    let connection = shoal_spawn::spawn(connection);
     let request = hyper::Request::builder()
         .method(method)
         .uri(path)

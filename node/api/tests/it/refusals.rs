@@ -31,7 +31,7 @@ async fn metrics_are_served_and_nothing_else_at_their_address() {
     let addr = listener.addr();
     let taken = MetricsServer::bind(addr, server.cluster.clone()).await;
     assert!(taken.is_err(), "the address is taken");
-    let serving = tokio::spawn(listener.serve(stop.clone()));
+    let serving = shoal_spawn::spawn(listener.serve(stop.clone()));
     for (path, expected) in [
         ("/metrics", "HTTP/1.1 200 OK"),
         ("/info", "HTTP/1.1 404 Not Found"),

@@ -111,7 +111,7 @@ pub(crate) async fn look_up(
         return Ok(vec![address]);
     }
     let failed = |err| AddressError::LookUp { text: text.to_owned(), err };
-    let found = tokio::task::spawn_blocking(move || full.to_socket_addrs())
+    let found = shoal_spawn::spawn_blocking(move || full.to_socket_addrs())
         .await
         .map_err(|err| failed(std::io::Error::other(err)))?
         .map_err(failed)?;

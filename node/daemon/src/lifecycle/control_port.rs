@@ -48,7 +48,7 @@ impl RpcHandler for ControlHandler {
             | Method::TakeImage
             | Method::Reach => {
                 let work = async move { manager.handle(peer, method, stream).await };
-                if self.ordinary.spawn(work).await.is_err() {
+                if shoal_spawn::spawn_on(&self.ordinary, work).await.is_err() {
                     tracing::debug!(?method, "a call was cancelled by shutdown");
                 }
             }

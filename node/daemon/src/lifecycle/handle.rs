@@ -124,7 +124,7 @@ impl Lifecycle {
         self.run(Box::pin(async move {
             transitions::unlock(&this.node, &key)?;
             if transitions::resume(&this.node).await.is_continue() {
-                drop(tokio::spawn(this.resume()));
+                drop(shoal_spawn::spawn(this.resume()));
             }
             Ok(())
         }))
@@ -214,7 +214,7 @@ impl Lifecycle {
         let (turn, stopping) = (self.turn.clone(), self.stopping.clone());
         Box::pin(async move {
             let turn = turn.lock_owned().await;
-            let running = tokio::spawn(async move {
+            let running = shoal_spawn::spawn(async move {
                 let _turn = turn;
                 stopping.run_until_cancelled(transition).await
             });
@@ -230,7 +230,7 @@ impl Lifecycle {
 async fn aside<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, RecoveryError> + Send + 'static,
 ) -> Result<T, RpcError> {
-    let done = tokio::task::spawn_blocking(work).await;
+    let done = shoal_spawn::spawn_blocking(work).await;
     let done = done.map_err(|err| RpcError::new(ErrorCode::Internal, err.to_string()))?;
     Ok(done.map_err(LifecycleError::Recovery)?)
 }

@@ -8,6 +8,7 @@ use super::state::{Member, Role, State};
 use super::{certificate, role};
 use crate::machine::{MeshPlace, PortError, PortOptions, Ports};
 use crate::options::pairs;
+use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use shoal_agent::{Agent, AgentNetwork, AgentOptions};
 use shoal_model::NodeDescription;
@@ -111,7 +112,7 @@ fn spawn_loops(node: &Arc<Context>, member: &Arc<Member>, description: NodeDescr
         Box::pin(async move { overlay.follow(agent, description).await }),
     ];
     for work in loops {
-        member.loops.spawn(member.cancel.clone().run_until_cancelled_owned(work));
+        member.loops.spawn(member.cancel.clone().run_until_cancelled_owned(work).boxed());
     }
 }
 

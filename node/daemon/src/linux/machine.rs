@@ -59,8 +59,8 @@ impl Machine for LinuxMachine {
     fn announce_changes(&self, manager: &ManagerHandle) {
         let (store, consensus) = (manager.store().clone(), Arc::downgrade(manager.consensus()));
         let since = std::time::SystemTime::now().into();
-        tokio::spawn(super::events::announce(self.engine.clone(), store.watch(), since));
-        tokio::spawn(super::events::announce_managers(self.engine.clone(), store, consensus));
+        shoal_spawn::spawn(super::events::announce(self.engine.clone(), store.watch(), since));
+        shoal_spawn::spawn(super::events::announce_managers(self.engine.clone(), store, consensus));
     }
 
     async fn resources(&self) -> Resources {

@@ -74,7 +74,7 @@ impl QuicPorts {
         };
         let (moved, port) = watch::channel(bulk.local_addr().port());
         if bulk_port.is_none() {
-            bulk_thread.handle.spawn(neighbours::give_way(bulk.clone(), moved));
+            shoal_spawn::spawn_on(&bulk_thread.handle, neighbours::give_way(bulk.clone(), moved));
         }
         let calls = bind("outgoing", any_port(listen), EndpointOptions::control())?;
         {
@@ -132,7 +132,7 @@ impl Ports for QuicPorts {
         tokio::join!(self.control.shutdown(), self.bulk.shutdown(), self.calls.shutdown());
         self.bulk_thread.stop();
         let thread = self.thread.clone();
-        let stopped = tokio::task::spawn_blocking(move || thread.stop());
+        let stopped = shoal_spawn::spawn_blocking(move || thread.stop());
         if stopped.await.is_err() {
             tracing::warn!("the control port thread did not exit cleanly");
         }

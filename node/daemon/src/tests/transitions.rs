@@ -77,8 +77,9 @@ async fn shutdown_interrupts_a_join_and_refuses_later_requests() {
     let (manager, host) = (Host::founded().await, Host::new());
     let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
     let remote_addrs = vec![silent.local_addr().unwrap().to_string(); 30];
-    let join =
-        tokio::spawn(host.node.join(JoinOptions { remote_addrs, ..manager.invitation(Worker) }));
+    let join = shoal_spawn::spawn(
+        host.node.join(JoinOptions { remote_addrs, ..manager.invitation(Worker) }),
+    );
     host.wait("the join to begin", || host.state() == LocalState::Pending).await;
     host.node.shutdown().await;
     let later = host.node.init(InitOptions::default()).await;

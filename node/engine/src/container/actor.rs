@@ -303,7 +303,7 @@ impl ContainerActor {
         };
         let shim = run.shim.clone();
         self.follow_trouble(shim.trouble(), ctx);
-        let waiting = self.env.runtime.spawn(wait_for_end(shim, self.record.id));
+        let waiting = shoal_spawn::spawn_on(&self.env.runtime, wait_for_end(shim, self.record.id));
         ctx.spawn(waiting.into_actor(self).map(|exit, actor, ctx| {
             let ended = match exit {
                 Ok(Ok(exit)) => Ended {
@@ -341,7 +341,7 @@ impl ContainerActor {
                 started,
                 at_once: run.adopted,
             };
-            let task = actor.env.runtime.spawn(health::probe_loop(prober));
+            let task = shoal_spawn::spawn_on(&actor.env.runtime, health::probe_loop(prober));
             run.prober = Some(task.abort_handle());
         }));
     }
@@ -377,11 +377,12 @@ impl ContainerActor {
         let stays = std::mem::take(&mut self.restarting) || again;
         let auto_remove = self.record.config.host.auto_remove && !stays;
         let (events, record) = (self.end_events(&ended), Arc::clone(&self.record));
-        let work = self.env.runtime.spawn(async move {
+        let work = shoal_spawn::spawn_on(&self.env.runtime, async move {
             start::teardown(&env, &record, run.shim, &lease).await;
             if !auto_remove {
                 let durability = if again { Durability::Cached } else { Durability::Synced };
-                let written = blocking("state record", move || dir.write_state(&state, durability)).await;
+                let written =
+                    blocking("state record", move || dir.write_state(&state, durability)).await;
                 if let Err(err) = written {
                     tracing::error!(container_id = %id, err = chain(&err), "failed to record a container's exit");
                 }
@@ -500,7 +501,7 @@ impl ContainerActor {
             attachers: std::mem::take(&mut self.attachers),
             layer_lock: Arc::clone(&self.publisher.borrow().layer_lock),
         };
-        let work = self.env.runtime.spawn(start::start(input));
+        let work = shoal_spawn::spawn_on(&self.env.runtime, start::start(input));
         async move { work.await.map_err(|_| EngineError::WorkLost { what: "container start" })? }
     }
 }
@@ -530,7 +531,7 @@ impl Actor for ContainerActor {
     fn started(&mut self, ctx: &mut Self::Context) {
         ctx.set_mailbox_capacity(MAILBOX_CAPACITY);
         if let Some(queue) = logs::queue(&self.env.options, &self.record) {
-            self.env.runtime.spawn(queue.forward(self.ended.subscribe()));
+            shoal_spawn::spawn_on(&self.env.runtime, queue.forward(self.ended.subscribe()));
         }
         self.follow_kept_execs(ctx);
         self.follow_run(ctx);

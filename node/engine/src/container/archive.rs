@@ -128,7 +128,7 @@ impl EngineHandle {
         work: impl FnOnce() -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let env = Arc::clone(&self.engine.env);
-        let task = tokio::spawn(async move { env.sources.during(&info.mounts, work).await });
+        let task = shoal_spawn::spawn(async move { env.sources.during(&info.mounts, work).await });
         task.await.map_err(|_| EngineError::WorkLost { what: "container files" })?
     }
 }

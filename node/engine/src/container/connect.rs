@@ -129,7 +129,7 @@ pub(super) async fn linked_container(env: &Env, link: &Link) -> Result<Entry> {
 pub(super) fn tell_linked(env: &Arc<Env>, id: ContainerId) {
     for parent in env.networks.linked_to(id) {
         let shared = Arc::clone(env);
-        env.runtime.spawn(async move {
+        shoal_spawn::spawn_on(&env.runtime, async move {
             let told =
                 async { resolve(&shared, &parent.to_string()).await?.address.send(Rewire).await? };
             if let Err(err) = told.await {

@@ -240,7 +240,7 @@ impl Handler<StartExec> for ContainerActor {
             ..(*record).clone()
         };
         let address = ctx.address();
-        let work = self.env.runtime.spawn(async move {
+        let work = shoal_spawn::spawn_on(&self.env.runtime, async move {
             let started = begin(&env, &record, &dir, &config, shim, detach).await;
             match started {
                 Ok(handle) => Ok(follow(&env, address, id, &config, handle, detach).await?),
@@ -308,7 +308,7 @@ async fn follow(
     address.send(ExecStarted { id: id.clone(), pid, process }).await?;
     let (recorded, exited) = Exited::new();
     let streams = streams(id.clone(), stdio, config, detach, exited);
-    env.runtime.spawn(async move {
+    shoal_spawn::spawn_on(&env.runtime, async move {
         let exit = async { handle.lock().await.as_mut()?.wait().await.ok() };
         let code = tokio::select! {
             biased;

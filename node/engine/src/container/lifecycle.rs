@@ -191,7 +191,7 @@ impl Handler<Signal> for ContainerActor {
         let noted = (self.stopping && self.record.restart_policy() != RestartPolicy::No)
             .then(|| self.save_first(ctx));
         self.tell(self.event("kill").with("signal", number.to_string()), ctx);
-        let work = self.env.runtime.spawn(async move {
+        let work = shoal_spawn::spawn_on(&self.env.runtime, async move {
             // Only logged: a full disk must not keep a container from being stopped.
             if let Some(noted) = noted
                 && let Ok(Err(err)) = noted.await
@@ -251,7 +251,7 @@ impl Handler<Freeze> for ContainerActor {
             Err(err) => return now(self, Err(err)),
         };
         let id = self.record.id;
-        let work = self.env.runtime.spawn(async move {
+        let work = shoal_spawn::spawn_on(&self.env.runtime, async move {
             if freeze {
                 shim.pause().await.map_err(|err| runtime_error("pause", id)(&err))
             } else {
@@ -336,7 +336,7 @@ impl Handler<Update> for ContainerActor {
         }
         let (env, path) = (Arc::clone(&self.env), self.dir.record_path());
         let shim = self.run.as_ref().map(|run| run.shim.clone());
-        let work = self.env.runtime.spawn(async move {
+        let work = shoal_spawn::spawn_on(&self.env.runtime, async move {
             let host = &mut Arc::make_mut(&mut record.config).host;
             host.restart_policy = restart_policy.unwrap_or(host.restart_policy);
             let mut warnings = Vec::new();
@@ -418,10 +418,9 @@ impl Handler<Attach> for ContainerActor {
         match &self.run {
             Some(run) => {
                 let shim = run.shim.clone();
-                let work = self
-                    .env
-                    .runtime
-                    .spawn(async move { streams::attach(&shim, options, tty).await });
+                let work = shoal_spawn::spawn_on(&self.env.runtime, async move {
+                    streams::attach(&shim, options, tty).await
+                });
                 Box::pin(
                     work.map(|done| done.map_err(|_| EngineError::WorkLost { what: "attach" })?),
                 )
@@ -529,8 +528,8 @@ pub(crate) fn removal(
     let event = actor.event("destroy");
     let lease = actor.lease.take();
     actor.attachers.clear();
-    let work = env.runtime.clone().spawn(async move {
-                // The name records, for an engine that finds it later, whether to remove the anonymous volumes too.
+    let work = shoal_spawn::spawn_on(&env.runtime.clone(), async move {
+        // The name records, for an engine that finds it later, whether to remove the anonymous volumes too.
         let prefix = if volumes { REMOVING_WITH_VOLUMES } else { ".removing-" };
         let hidden = env.containers_dir.join(format!("{prefix}{}", record.id));
         let (from, to) = (dir.path().to_owned(), hidden.clone());
@@ -548,14 +547,18 @@ pub(crate) fn removal(
                 match env.volumes.send(RemoveVolume(name)).await? {
                     // Another container may have it by --volumes-from.
                     Ok(()) | Err(EngineError::Conflict { .. } | EngineError::NoSuch { .. }) => {}
-                    Err(err) => tracing::warn!(container_id = %record.id, err = chain(&err), "an anonymous volume was not removed"),
+                    Err(err) => {
+                        tracing::warn!(container_id = %record.id, err = chain(&err), "an anonymous volume was not removed")
+                    }
                 }
             }
         }
         env.supervisor()?.send(Forget(record.id)).await?;
         env.publish(event).await;
-        env.runtime.clone().spawn(async move {
-            if let Err(err) = blocking("container removal", move || disk::remove_dir_all(&hidden)).await {
+        shoal_spawn::spawn_on(&env.runtime.clone(), async move {
+            if let Err(err) =
+                blocking("container removal", move || disk::remove_dir_all(&hidden)).await
+            {
                 // The next start of the engine tries again.
                 tracing::warn!(container_id = %record.id, err = chain(&err), "failed to delete a removed container's files");
             }

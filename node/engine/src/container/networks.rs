@@ -101,7 +101,7 @@ impl ContainerActor {
 
     fn make(&self, change: Result<Change>) -> Answer {
         // On the daemon's runtime: a client that goes away does not stop it half-way.
-        let work = self.env.runtime.spawn(async move { change?.make().await });
+        let work = shoal_spawn::spawn_on(&self.env.runtime, async move { change?.make().await });
         AtomicResponse::new(Box::pin(work.into_actor(self).map(|changed, actor, _| {
             let (record, lease) =
                 changed.map_err(|_| EngineError::WorkLost { what: "change of networks" })??;

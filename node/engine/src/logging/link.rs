@@ -77,7 +77,7 @@ impl Link {
             Address::Tcp(peer, Some(tls)) => {
                 let name = ServerName::try_from(peer.0.clone()).map_err(io::Error::other)?;
                 let (tcp, tls) = (TcpStream::connect(peer).await?, tls.clone());
-                let connector = tokio::task::spawn_blocking(move || tls.connector()).await??;
+                let connector = shoal_spawn::spawn_blocking(move || tls.connector()).await??;
                 Self::Stream(Box::new(connector.connect(name, tcp).await?))
             }
             Address::Unix(path) => {

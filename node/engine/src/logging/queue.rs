@@ -14,12 +14,12 @@ use crate::disk::{self, Durability};
 use crate::error::{Result, chain};
 use shoal_model::ContainerId;
 use shoal_runtime::logs::{Cursor, LogEntry, Position};
+use shoal_spawn::spawn_blocking;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 const QUEUES_DIR: &str = "log-queues";
@@ -51,7 +51,7 @@ impl Queue {
         let entries = data_root.join(QUEUES_DIR).read_dir().into_iter().flatten().flatten();
         let ids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
         for queue in ids.map(|id| Self::of(data_root, id)).filter(Self::is_orphan) {
-            tokio::spawn(queue.forward(watch::channel(true).1));
+            shoal_spawn::spawn(queue.forward(watch::channel(true).1));
         }
     }
 

@@ -218,7 +218,7 @@ mod tests {
 
         let returns = Arc::new(Returns::open(dir.path()).unwrap());
         let managers = Arc::new(Managers { refuse_first: 3, ..Managers::default() });
-        let running = tokio::spawn(Arc::clone(&returns).run(managers.clone()));
+        let running = shoal_spawn::spawn(Arc::clone(&returns).run(managers.clone()));
         while !returns.pending.lock().await.containers.is_empty() {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
@@ -234,13 +234,13 @@ mod tests {
         let hold = Arc::new(Notify::new());
         let managers = Arc::new(Managers { hold: Some(Arc::clone(&hold)), ..Managers::default() });
         returns.add(id(1)).await.unwrap();
-        let running = tokio::spawn(Arc::clone(&returns).run(managers.clone()));
+        let running = shoal_spawn::spawn(Arc::clone(&returns).run(managers.clone()));
         while returns.pending.lock().await.in_flight.is_none() {
             tokio::task::yield_now().await;
         }
         // Another container is not held up.
         returns.cancel(id(2)).await.unwrap();
-        let starting = tokio::spawn({
+        let starting = shoal_spawn::spawn({
             let returns = Arc::clone(&returns);
             async move { returns.cancel(id(1)).await }
         });

@@ -13,10 +13,11 @@ use shoal_model::ContainerId;
 use shoal_model::network::{AttachmentWish, Endpoint};
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_overlay_net::{OverlayAttach, OverlayError, OverlayHandle, OverlayInterface};
+use shoal_spawn::JoinHandle;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::task::{AbortHandle, JoinHandle};
+use tokio::task::AbortHandle;
 
 /// How long a start waits for the overlay of a node that is part of a cluster.
 const OVERLAY_WAIT: Duration = Duration::from_secs(15);

@@ -7,6 +7,7 @@ use super::wiring::Wiring;
 use super::wish::DEFAULT_NETWORK;
 use crate::disk;
 use crate::error::{EngineError, Result, chain};
+use futures_util::FutureExt as _;
 use shoal_overlay_net::LocalNet;
 use shoal_overlay_net::local::{Presence, Turn};
 use std::collections::{BTreeMap, BTreeSet};
@@ -71,7 +72,7 @@ impl Networks {
                     .map_err(failed("delete a network namespace"))?;
             }
         }
-        self.changing.lock().await.spawn(keep_filter(self.local.clone(), presence));
+        self.changing.lock().await.spawn(keep_filter(self.local.clone(), presence).boxed());
         Ok(())
     }
 

@@ -100,10 +100,10 @@ async fn slow_registry(
 ) -> std::net::SocketAddr {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    tokio::spawn(async move {
+    shoal_spawn::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             let (asked, answer) = (Arc::clone(&asked), Arc::clone(&answer));
-            tokio::spawn(async move {
+            shoal_spawn::spawn(async move {
                 let mut request = vec![0; 4096];
                 let count = stream.read(&mut request).await.unwrap_or(0);
                 let request = String::from_utf8_lossy(&request[..count]).into_owned();
@@ -134,7 +134,7 @@ fn pulls() {
         let name = format!("{address}/nope:1");
         let pull = || {
             let (engine, name) = (engine.clone(), name.clone());
-            tokio::spawn(async move {
+            shoal_spawn::spawn(async move {
                 let platform =
                     Platform { os: "linux".to_owned(), architecture: "amd64".to_owned() };
                 let (progress, _events) = tokio::sync::mpsc::channel(64);

@@ -56,7 +56,7 @@ impl Payload {
                     let mut piece = vec![0; (next - at) as usize];
                     file.read_exact_at(&mut piece, at).map(|()| Bytes::from(piece))
                 };
-                let piece = tokio::task::spawn_blocking(read).await??;
+                let piece = shoal_spawn::spawn_blocking(read).await??;
                 Ok(Some((Frame::data(piece), next)))
             }
         });

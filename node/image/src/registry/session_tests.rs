@@ -28,7 +28,7 @@ async fn server(respond: impl Fn(&str) -> String + Send + 'static) -> (String, A
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let seen = Arc::new(Mutex::new(String::new()));
     let result = (format!("http://{}", listener.local_addr().unwrap()), Arc::clone(&seen));
-    tokio::spawn(async move {
+    shoal_spawn::spawn(async move {
         while let Ok((mut client, _)) = listener.accept().await {
             let head = read_head(&mut client).await;
             seen.lock().unwrap().push_str(&head);
@@ -117,14 +117,14 @@ async fn authority_and_name_are_verified_through_a_proxys_tunnel() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let proxy = format!("http://{}", listener.local_addr().unwrap());
     let socket = dir.path().join("socket");
-    tokio::spawn(async move {
+    shoal_spawn::spawn(async move {
         while let Ok((mut client, _)) = listener.accept().await {
             assert!(read_head(&mut client).await.starts_with("connect "));
             client.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
             let mut registry = UnixStream::connect(&socket).await.unwrap();
-            tokio::spawn(
-                async move { tokio::io::copy_bidirectional(&mut client, &mut registry).await },
-            );
+            shoal_spawn::spawn(async move {
+                tokio::io::copy_bidirectional(&mut client, &mut registry).await
+            });
         }
     });
     let own = || vec![CertificateDer::from_pem_file(dir.path().join("crt")).unwrap()];

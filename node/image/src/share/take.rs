@@ -11,6 +11,7 @@ use crate::layer::{DOWNLOAD_CHUNKS_MAX, LayerError, Source, StagedLayer, stage_l
 use crate::store::{Hold, ImageStore, LAYERS_AT_ONCE_MAX, layer_names};
 use crate::tree::unpack::UnpackError;
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use shoal_model::digest::Digest;
@@ -125,7 +126,7 @@ impl Part {
                 () = sender.closed() => return,
             };
             let part = Arc::clone(&self);
-            let read = tokio::task::spawn_blocking(move || {
+            let read = shoal_spawn::spawn_blocking(move || {
                 let mut chunk = vec![0; (end - offset) as usize];
                 part.file.read_exact_at(&mut chunk, offset).map(|()| Bytes::from(chunk))
             });
@@ -197,7 +198,7 @@ impl Intake {
             let layers = if known { None } else { Some(self.layers(parts).await?) };
             let (inner, outline) = (Arc::clone(&self.store.inner), self.outline.clone());
             let naming = naming.clone();
-            let listed = tokio::task::spawn_blocking(move || {
+            let listed = shoal_spawn::spawn_blocking(move || {
                 for (_, bytes) in &outline.documents {
                     inner.content.put_document(bytes)?;
                 }
@@ -222,7 +223,7 @@ impl Intake {
                     let inner = Arc::clone(&self.store.inner);
                     let (chain, below) = (layer.chain_id.clone(), below.clone());
                     let alone = inner.layer_lock(&chain).lock_owned().await;
-                    let commit = tokio::task::spawn_blocking(move || {
+                    let commit = shoal_spawn::spawn_blocking(move || {
                         let _alone = alone;
                         // This syncs the part as well.
                         inner.content.commit_layer(staged, &chain, &below)?;
@@ -285,9 +286,9 @@ impl Intake {
         let (mut job, _cancel) = self.store.job(layer, Source::Stream(receiver), Box::new(|_| {}));
         job.limits.total_bytes_max = job.limits.total_bytes_max.min(bytes_max);
         let mut feed = tokio::task::JoinSet::new();
-        feed.spawn(Arc::clone(part).feed(sender));
+        feed.spawn(Arc::clone(part).feed(sender).boxed());
         let content = Arc::clone(&self.store.inner.content);
-        let staged = tokio::task::spawn_blocking(move || stage_layer(&content, job)).await;
+        let staged = shoal_spawn::spawn_blocking(move || stage_layer(&content, job)).await;
         staged.map_err(LayerError::Thread)?
     }
 }

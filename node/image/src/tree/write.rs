@@ -116,7 +116,7 @@ type Fill = Box<dyn FnOnce(&mut Sink<'_>) -> io::Result<()> + Send>;
 
 fn spawn_writer(fill: Fill) -> mpsc::Receiver<io::Result<Bytes>> {
     let (sender, receiver) = mpsc::channel(PIECES_MAX);
-    tokio::task::spawn_blocking(move || {
+    shoal_spawn::spawn_blocking(move || {
         let mut tar = TarWriter(BufWriter::with_capacity(PIECE_BYTES, Pieces(sender.clone())));
         if let Err(err) = fill(&mut |entry, data| tar.put(entry, data)).and_then(|()| tar.finish())
         {

@@ -123,14 +123,14 @@ impl Proxy {
             bytes: Arc::new(AtomicUsize::new(0)),
         };
         let (cuts, bytes) = (Arc::clone(&proxy.cuts), Arc::clone(&proxy.bytes));
-        tokio::spawn(async move {
+        shoal_spawn::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
                 let (target, cuts, bytes) = (target.clone(), Arc::clone(&cuts), Arc::clone(&bytes));
-                tokio::spawn(async move {
+                shoal_spawn::spawn(async move {
                     let server = TcpStream::connect(target).await.unwrap();
                     let (mut from_client, mut to_client) = client.into_split();
                     let (mut from_server, mut to_server) = server.into_split();
-                    let up = tokio::spawn(async move {
+                    let up = shoal_spawn::spawn(async move {
                         tokio::io::copy(&mut from_client, &mut to_server).await
                     });
                     let mut buffer = vec![0; 8192];
@@ -345,10 +345,12 @@ async fn token_server(target: String, tokens: Arc<AtomicUsize>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let host = listener.local_addr().unwrap().to_string();
     let own = host.clone();
-    tokio::spawn(async move {
+    shoal_spawn::spawn(async move {
         while let Ok((client, _)) = listener.accept().await {
             let (target, own, tokens) = (target.clone(), own.clone(), Arc::clone(&tokens));
-            tokio::spawn(async move { serve_with_tokens(client, &target, &own, &tokens).await });
+            shoal_spawn::spawn(
+                async move { serve_with_tokens(client, &target, &own, &tokens).await },
+            );
         }
     });
     host

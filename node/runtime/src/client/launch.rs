@@ -21,7 +21,7 @@ impl Executable {
     pub(super) fn seal(self) -> io::Result<()> {
         mount_setattr(self.0.as_fd(), false, libc::MOUNT_ATTR_NOEXEC, 0)?;
         // Closing makes the flags final, even for CAP_SYS_ADMIN. It waits for an RCU grace period.
-        tokio::task::spawn_blocking(move || drop(self));
+        shoal_spawn::spawn_blocking(move || drop(self));
         Ok(())
     }
 }

@@ -33,7 +33,7 @@ pub(super) async fn clean_up(bundle: &Bundle) -> Result<(), ShimError> {
     let Some(state) = processes::find(bundle).map_err(|e| bundle.io("look for", e))? else {
         return Ok(());
     };
-    let task = tokio::task::spawn_blocking(move || processes::destroy(&state));
+    let task = shoal_spawn::spawn_blocking(move || processes::destroy(&state));
     match task.await {
         Ok(result) => result.map_err(|source| bundle.io("clean up after", source))?,
         Err(error) => return Err(bundle.io("clean up after", io::Error::other(error))),

@@ -6,13 +6,13 @@ use crate::stream_fd::StreamFd;
 use nix::errno::Errno;
 use serde::{Deserialize, Serialize};
 use shoal_model::Timestamp;
+use shoal_spawn::JoinHandle;
 use std::collections::VecDeque;
 use std::io;
 use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 
 /// Which records, and whether to wait for more.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -189,7 +189,7 @@ impl LogStream {
             std::mem::replace(&mut self.state, State::Over)
         {
             self.last_pass = *self.ended.borrow();
-            self.state = State::Reading(tokio::task::spawn_blocking(move || {
+            self.state = State::Reading(shoal_spawn::spawn_blocking(move || {
                 let batch = cursor.read();
                 (cursor, batch)
             }));

@@ -219,7 +219,7 @@ fn following_sees_everything_across_rotations_and_ends_with_the_container() {
         let options = LogOptions { follow: true, ..LogOptions::default() };
         let mut stream = read_logs(&path, options, receiver).unwrap();
         let writer_path = path.clone();
-        let writing = tokio::task::spawn_blocking(move || {
+        let writing = shoal_spawn::spawn_blocking(move || {
             let mut writer = LogWriter::open(&config(&writer_path, Some(4096), 1000)).unwrap();
             for n in 0..LINES {
                 writer.write(StreamKind::Stdout, format!("{n}\n").as_bytes(), Timestamp(n));

@@ -203,7 +203,7 @@ fn hanging() -> Fixture {
 async fn a_shim_that_is_killed_while_it_makes_a_container_leaves_nothing() {
     let fixture = hanging();
     fixture.bundle().write(&fixture.spec, &fixture.shim).unwrap();
-    let spawning = tokio::spawn(ShimHandle::spawn(fixture.options()));
+    let spawning = shoal_spawn::spawn(ShimHandle::spawn(fixture.options()));
     let pid = |who: &str| -> i32 {
         let state = std::fs::read(fixture.path("state.json")).unwrap_or_default();
         let state: serde_json::Value = serde_json::from_slice(&state).unwrap_or_default();

@@ -170,7 +170,7 @@ impl Crowd {
                     let mut stream = tokio::net::TcpStream::connect(server).await?;
                     polite::ask(&mut stream, true).await
                 });
-                let asked = tokio::task::spawn_blocking(|| asked.join()).await?;
+                let asked = shoal_spawn::spawn_blocking(|| asked.join()).await?;
                 Ok(asked.is_ok_and(|asked| asked.is_ok()).then_some(()))
             })
             .await?;

@@ -113,7 +113,7 @@ impl Way {
             times.sort_unstable();
             Ok((times[ROUND_TRIPS / 2], times[ROUND_TRIPS * 99 / 100]))
         });
-        let ended = tokio::task::spawn_blocking(|| (client.join(), server.join())).await?;
+        let ended = shoal_spawn::spawn_blocking(|| (client.join(), server.join())).await?;
         ended.1.map_err(|_| anyhow!("a thread died"))??;
         ended.0.map_err(|_| anyhow!("a thread died"))?
     }

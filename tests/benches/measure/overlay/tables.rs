@@ -58,7 +58,7 @@ async fn growth(hosts: &Hosts, times: usize) -> Result<()> {
         })
         .await?;
         runs.push(begin.elapsed());
-        let ended = tokio::task::spawn_blocking(|| {
+        let ended = shoal_spawn::spawn_blocking(|| {
             let ended = watchers
                 .into_iter()
                 .map(|watcher| watcher.join().map_err(|_| anyhow!("a thread died"))?);

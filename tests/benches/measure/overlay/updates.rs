@@ -87,7 +87,7 @@ fn spec(name: &str, image: &str, replicas: usize, mode: &str) -> Value {
 async fn update(api: &Api, place: &Place, replicas: usize) -> Result<String> {
     let warm = place
         .thread(async || until("the service answers", async || request().await.map(Some)).await);
-    tokio::task::spawn_blocking(|| warm.join()).await?.map_err(|_| anyhow!("a client died"))??;
+    shoal_spawn::spawn_blocking(|| warm.join()).await?.map_err(|_| anyhow!("a client died"))??;
     let stop = Arc::new(AtomicBool::new(false));
     let client = |_| {
         let stop = Arc::clone(&stop);

@@ -92,8 +92,14 @@ const CLIENT_PACKAGES: &[(&str, &str)] = &[("virtualenv", "virtualenv"), ("npm",
 const DOCKER_PACKAGE: (&str, &str) = ("docker.io", "/usr/bin/docker");
 
 /// Crates whose tests need neither root nor packages.
-const FAST: &[&str] =
-    &["shoal-atomic-file", "shoal-model", "shoal-scheduler", "shoal-transport", "shoal-manager"];
+const FAST: &[&str] = &[
+    "shoal-atomic-file",
+    "shoal-spawn",
+    "shoal-model",
+    "shoal-scheduler",
+    "shoal-transport",
+    "shoal-manager",
+];
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();

@@ -1,0 +1,185 @@
+//! Starts tokio tasks whose type is erased.
+//!
+//! tokio compiles about 300 functions for each type of future that is spawned, and half as many for each blocking
+//! closure. Here it sees one type of each. The price is one allocation for the task, and one for a result other than
+//! `()`. Everything else is as in [`tokio::task`].
+//!
+//! A `JoinSet` or a `TaskTracker` is given a boxed future for the same reason.
+
+#![forbid(unsafe_code)]
+#![expect(
+    clippy::disallowed_methods,
+    reason = "all other crates reach these methods through this one"
+)]
+
+use std::any::Any;
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use tokio::runtime::Handle;
+use tokio::task::{AbortHandle, JoinError};
+
+/// Runs `future` on the current runtime.
+///
+/// # Panics
+/// Outside of a runtime.
+pub fn spawn<F>(future: F) -> JoinHandle<F::Output>
+where
+    F: Future<Output: Send> + Send + 'static,
+{
+    spawn_on(&Handle::current(), future)
+}
+
+/// Runs `future` on `runtime`.
+pub fn spawn_on<F>(runtime: &Handle, future: F) -> JoinHandle<F::Output>
+where
+    F: Future<Output: Send> + Send + 'static,
+{
+    JoinHandle { task: start(runtime, Box::pin(future)), output: PhantomData }
+}
+
+/// Runs `work` on a thread of the current runtime where it may block.
+///
+/// # Panics
+/// Outside of a runtime.
+pub fn spawn_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> JoinHandle<T> {
+    spawn_blocking_on(&Handle::current(), work)
+}
+
+/// Runs `work` on a thread of `runtime` where it may block.
+pub fn spawn_blocking_on<T: Send + 'static>(
+    runtime: &Handle,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> JoinHandle<T> {
+    JoinHandle { task: start_blocking(runtime, Box::new(|| Box::new(work()))), output: PhantomData }
+}
+
+/// Yields the result of a task. Dropping it leaves the task running.
+#[derive(Debug)]
+pub struct JoinHandle<T> {
+    task: Task,
+    output: PhantomData<fn() -> T>,
+}
+
+impl<T> JoinHandle<T> {
+    /// Drops the task's future at its next `await`. Blocking work that has started runs to its end.
+    pub fn abort(&self) {
+        self.task.abort();
+    }
+
+    /// Can abort the task without waiting for it.
+    pub fn abort_handle(&self) -> AbortHandle {
+        self.task.abort_handle()
+    }
+
+    /// Whether the task has ended, in any way.
+    pub fn is_finished(&self) -> bool {
+        self.task.is_finished()
+    }
+}
+
+impl<T: 'static> Future for JoinHandle<T> {
+    type Output = Result<T, JoinError>;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        // A `match` compiles to one function for each `T`, and `map` to five.
+        match Pin::new(&mut self.get_mut().task).poll(context) {
+            Poll::Ready(Ok(output)) => match output.downcast() {
+                Ok(output) => Poll::Ready(Ok(*output)),
+                Err(_) => unreachable!("a handle is made with the type of its task's output"),
+            },
+            Poll::Ready(Err(err)) => Poll::Ready(Err(err)),
+            Poll::Pending => Poll::Pending,
+        }
+    }
+}
+
+/// A [`JoinHandle`] whose task ends with it.
+#[derive(Debug)]
+#[must_use = "dropping the handle aborts the task"]
+pub struct AbortOnDropHandle<T>(JoinHandle<T>);
+
+impl<T> AbortOnDropHandle<T> {
+    /// Ties the task to the returned value.
+    pub fn new(handle: JoinHandle<T>) -> Self {
+        Self(handle)
+    }
+}
+
+impl<T: 'static> Future for AbortOnDropHandle<T> {
+    type Output = Result<T, JoinError>;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        Pin::new(&mut self.get_mut().0).poll(context)
+    }
+}
+
+impl<T> Drop for AbortOnDropHandle<T> {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+type Output = Box<dyn Any + Send>;
+type Task = tokio::task::JoinHandle<Output>;
+
+/// Not an `async` block around the future, which would hold room for it twice.
+trait ErasedFuture {
+    fn poll_erased(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Output>;
+}
+
+impl<F: Future<Output: Send + 'static>> ErasedFuture for F {
+    fn poll_erased(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Output> {
+        match self.poll(context) {
+            Poll::Ready(output) => Poll::Ready(Box::new(output)),
+            Poll::Pending => Poll::Pending,
+        }
+    }
+}
+
+fn start(runtime: &Handle, mut future: Pin<Box<dyn ErasedFuture + Send>>) -> Task {
+    runtime.spawn(std::future::poll_fn(move |context| future.as_mut().poll_erased(context)))
+}
+
+fn start_blocking(runtime: &Handle, work: Box<dyn FnOnce() -> Output + Send>) -> Task {
+    runtime.spawn_blocking(work)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::sync::oneshot;
+
+    #[tokio::test]
+    async fn a_result_keeps_its_type() {
+        assert_eq!(spawn(async { "text".to_owned() }).await.unwrap(), "text");
+        assert_eq!(spawn_blocking(|| Some(7_u8)).await.unwrap(), Some(7));
+        // A result that is itself erased is not mistaken for the box around it.
+        let nested = spawn_blocking(|| -> Output { Box::new(7_u8) }).await.unwrap();
+        assert_eq!(nested.downcast_ref(), Some(&7_u8));
+    }
+
+    #[tokio::test]
+    async fn a_task_outlives_its_handle() {
+        let (sender, receiver) = oneshot::channel();
+        drop(spawn(async move { sender.send(()) }));
+        receiver.await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_task_ends_with_a_handle_that_aborts_on_drop() {
+        let (sender, receiver) = oneshot::channel();
+        drop(AbortOnDropHandle::new(spawn(async move { sender.send(()) })));
+        receiver.await.unwrap_err();
+    }
+
+    #[tokio::test]
+    async fn the_handle_tells_an_abort_from_a_panic() {
+        let aborted = spawn(std::future::pending::<()>());
+        aborted.abort();
+        assert!(aborted.await.unwrap_err().is_cancelled());
+        assert!(spawn_blocking::<()>(|| panic!("on purpose")).await.unwrap_err().is_panic());
+    }
+}
