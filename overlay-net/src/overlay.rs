@@ -119,20 +119,20 @@ impl OverlayHandle {
     }
 
     /// The paths to the peers, and the published ports that it can't serve.
-    pub async fn check(&self) -> NodeNetCheck {
-        self.0.check().await
+    pub fn check(&self) -> BoxFuture<'_, NodeNetCheck> {
+        Box::pin(async move { self.0.check().await })
     }
 
     /// Counters.
-    pub async fn metrics(&self) -> OverlayMetrics {
-        self.0.metrics().await
+    pub fn metrics(&self) -> BoxFuture<'_, OverlayMetrics> {
+        Box::pin(async move { self.0.metrics().await })
     }
 
     /// Removes everything from the kernel, and ends `shoal netd`: the node leaves its cluster.
     ///
     /// # Errors
     /// The first failure; the rest is removed all the same.
-    pub async fn leave(&self) -> Result<(), OverlayError> {
-        self.0.leave().await
+    pub fn leave(&self) -> BoxFuture<'_, Result<(), OverlayError>> {
+        Box::pin(async move { self.0.leave().await })
     }
 }

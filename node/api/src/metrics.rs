@@ -9,6 +9,7 @@ use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use http::{StatusCode, header};
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -76,33 +77,35 @@ impl MetricsServer {
     }
 
     /// Serves until `stop` is cancelled.
-    pub async fn serve(self, stop: CancellationToken) {
-        let router = Router::new()
-            .route("/metrics", get(metrics))
-            .fallback(nothing_else)
-            .with_state(self.cluster);
-        let connections = Connections::new(CONNECTIONS_MAX);
-        let tracker = TaskTracker::new();
-        while let Some(accepted) = stop.run_until_cancelled(self.listener.accept()).await {
-            match accepted {
-                Ok((stream, _)) => {
-                    let (router, stop) = (router.clone(), stop.clone());
-                    let admitted = connections.admit();
-                    tracker.spawn(
-                        async move {
-                            stop.run_until_cancelled(converse(stream, &admitted, router)).await;
-                        }
-                        .boxed(),
-                    );
-                }
-                Err(err) => {
-                    tracing::warn!(%err, "failed to accept a connection to the metrics address");
-                    tokio::time::sleep(ACCEPT_RETRY).await;
+    pub fn serve(self, stop: CancellationToken) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let router = Router::new()
+                .route("/metrics", get(metrics))
+                .fallback(nothing_else)
+                .with_state(self.cluster);
+            let connections = Connections::new(CONNECTIONS_MAX);
+            let tracker = TaskTracker::new();
+            while let Some(accepted) = stop.run_until_cancelled(self.listener.accept()).await {
+                match accepted {
+                    Ok((stream, _)) => {
+                        let (router, stop) = (router.clone(), stop.clone());
+                        let admitted = connections.admit();
+                        tracker.spawn(
+                            async move {
+                                stop.run_until_cancelled(converse(stream, &admitted, router)).await;
+                            }
+                            .boxed(),
+                        );
+                    }
+                    Err(err) => {
+                        tracing::warn!(%err, "failed to accept a connection to the metrics address");
+                        tokio::time::sleep(ACCEPT_RETRY).await;
+                    }
                 }
             }
-        }
-        tracker.close();
-        tracker.wait().await;
+            tracker.close();
+            tracker.wait().await;
+        })
     }
 }
 

@@ -16,6 +16,7 @@ use axum::Router;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use http::{HeaderName, HeaderValue};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
@@ -94,56 +95,62 @@ impl ApiServer {
     }
 
     /// Serves until `stop` is cancelled; then removes the socket and returns the streams that can carry on.
-    pub async fn serve(mut self, stop: CancellationToken) -> OpenStreams {
-        let open = OpenStreams::new(
-            self.api.engine.clone(),
-            self.listeners.iter().find_map(|listener| listener.path.clone()).unwrap_or_default(),
-            self.api.stopping.clone(),
-        );
-        let cluster = Arc::clone(&self.api.cluster);
-        let router = Endpoints { router: routes::router(self.api.clone()), cluster };
-        let connections = Connections::new(connections_max());
-        let tracker = TaskTracker::new();
-        let builder = Arc::clone(&self.api.builder);
-        tracker.spawn(async move { *builder.recover().await }.boxed());
-        let (admitted, mut clients) = tokio::sync::mpsc::channel(1);
-        let admitting = self.listeners.iter().map(|listener| listener.admit(&admitted));
-        let admitting = futures_util::future::join_all(admitting);
-        let mut visits = self.visits.take();
-        let serving = async {
-            loop {
-                let (stream, visitor) = tokio::select! {
-                    Some(stream) = clients.recv() => (stream, None),
-                    Some(visit) = async { visits.as_mut()?.next().await } => visit,
-                    else => break,
-                };
-                let (router, parking) = (router.clone(), Arc::clone(&open.parking));
-                let (api, admitted) = (self.api.clone(), connections.admit());
-                tracker.spawn(
-                    async move {
-                        match is_http2(&stream, &admitted, &api.stopping).await {
-                            Some(false) => {
-                                serve_connection(stream, visitor, admitted, router, parking).await
+    pub fn serve(mut self, stop: CancellationToken) -> BoxFuture<'static, OpenStreams> {
+        Box::pin(async move {
+            let open = OpenStreams::new(
+                self.api.engine.clone(),
+                self.listeners
+                    .iter()
+                    .find_map(|listener| listener.path.clone())
+                    .unwrap_or_default(),
+                self.api.stopping.clone(),
+            );
+            let cluster = Arc::clone(&self.api.cluster);
+            let router = Endpoints { router: routes::router(self.api.clone()), cluster };
+            let connections = Connections::new(connections_max());
+            let tracker = TaskTracker::new();
+            let builder = Arc::clone(&self.api.builder);
+            tracker.spawn(async move { *builder.recover().await }.boxed());
+            let (admitted, mut clients) = tokio::sync::mpsc::channel(1);
+            let admitting = self.listeners.iter().map(|listener| listener.admit(&admitted));
+            let admitting = futures_util::future::join_all(admitting);
+            let mut visits = self.visits.take();
+            let serving = async {
+                loop {
+                    let (stream, visitor) = tokio::select! {
+                        Some(stream) = clients.recv() => (stream, None),
+                        Some(visit) = async { visits.as_mut()?.next().await } => visit,
+                        else => break,
+                    };
+                    let (router, parking) = (router.clone(), Arc::clone(&open.parking));
+                    let (api, admitted) = (self.api.clone(), connections.admit());
+                    tracker.spawn(
+                        async move {
+                            match is_http2(&stream, &admitted, &api.stopping).await {
+                                Some(false) => {
+                                    serve_connection(stream, visitor, admitted, router, parking)
+                                        .await
+                                }
+                                // Like an upgraded connection, it no longer counts.
+                                Some(true) if visitor.is_none() => drop(shoal_spawn::spawn(
+                                    routes::serve_grpc(api, Box::new(stream)),
+                                )),
+                                Some(true) | None => {}
                             }
-                            // Like an upgraded connection, it no longer counts.
-                            Some(true) if visitor.is_none() => {
-                                drop(shoal_spawn::spawn(routes::serve_grpc(api, Box::new(stream))))
-                            }
-                            Some(true) | None => {}
                         }
-                    }
-                    .boxed(),
-                );
+                        .boxed(),
+                    );
+                }
+            };
+            stop.run_until_cancelled(futures_util::future::join(admitting, serving)).await;
+            drop(visits);
+            self.api.stopping.cancel();
+            tracker.close();
+            if tokio::time::timeout(DRAIN_MAX, tracker.wait()).await.is_err() {
+                tracing::warn!(count = tracker.len(), "unfinished requests end with the daemon");
             }
-        };
-        stop.run_until_cancelled(futures_util::future::join(admitting, serving)).await;
-        drop(visits);
-        self.api.stopping.cancel();
-        tracker.close();
-        if tokio::time::timeout(DRAIN_MAX, tracker.wait()).await.is_err() {
-            tracing::warn!(count = tracker.len(), "unfinished requests end with the daemon");
-        }
-        open
+            open
+        })
     }
 }
 

@@ -323,14 +323,18 @@ impl EngineHandle {
     ///
     /// # Errors
     /// When the driver keeps none.
-    pub async fn logs(
-        &self,
-        name: &str,
+    pub fn logs<'a>(
+        &'a self,
+        name: &'a str,
         options: LogOptions,
-    ) -> Result<BoxStream<'static, Result<LogEntry>>> {
-        let log = Box::new(self.open_log(name, options).await?);
-        Ok(futures_util::stream::unfold(log, |mut log| async { Some((log.next().await?, log)) })
+    ) -> BoxFuture<'a, Result<BoxStream<'static, Result<LogEntry>>>> {
+        Box::pin(async move {
+            let log = Box::new(self.open_log(name, options).await?);
+            Ok(futures_util::stream::unfold(log, |mut log| async {
+                Some((log.next().await?, log))
+            })
             .boxed())
+        })
     }
 
     /// Like [`Self::logs`], in a form that can outlive the engine.

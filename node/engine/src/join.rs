@@ -5,6 +5,7 @@ use crate::handle::EngineHandle;
 use crate::network::overlay::Joined;
 use crate::network::{Attacher, Lease, Wiring};
 use crate::supervisor::All;
+use futures_util::future::BoxFuture;
 use shoal_overlay_net::{OverlayAttach, OverlayHandle};
 use std::sync::Arc;
 
@@ -14,24 +15,26 @@ impl EngineHandle {
     ///
     /// # Errors
     /// When the engine stops.
-    pub async fn join_overlay(
+    pub fn join_overlay(
         &self,
         overlay: OverlayHandle,
         attacher: Arc<dyn Attacher>,
-    ) -> Result<()> {
-        let env = &self.engine.env;
-        let running = self.attached().await?;
-        if let Err(err) = overlay.reconcile(&running).await {
-            // Leftovers are harmless; the containers' owners report anything missing.
-            tracing::error!(
-                err = chain(&err),
-                "failed to reconcile the networks of running containers"
-            );
-        }
-        env.overlay.install(Joined { handle: overlay, attacher: Arc::clone(&attacher) }).await;
-        let returns = Arc::clone(&env.overlay.returns).run(attacher);
-        env.overlay.give_back_in(shoal_spawn::spawn_on(&env.runtime, returns));
-        Ok(())
+    ) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let env = &self.engine.env;
+            let running = self.attached().await?;
+            if let Err(err) = overlay.reconcile(&running).await {
+                // Leftovers are harmless; the containers' owners report anything missing.
+                tracing::error!(
+                    err = chain(&err),
+                    "failed to reconcile the networks of running containers"
+                );
+            }
+            env.overlay.install(Joined { handle: overlay, attacher: Arc::clone(&attacher) }).await;
+            let returns = Arc::clone(&env.overlay.returns).run(attacher);
+            env.overlay.give_back_in(shoal_spawn::spawn_on(&env.runtime, returns));
+            Ok(())
+        })
     }
 
     /// The node is in a cluster and can't have its networks: containers that need one are refused with `reason`.
@@ -43,11 +46,13 @@ impl EngineHandle {
     ///
     /// # Errors
     /// When the record of addresses to give back can't be written.
-    pub async fn leave_overlay(&self) -> Result<()> {
-        let overlay = &self.engine.env.overlay;
-        overlay.remove();
-        overlay.stop_giving_back();
-        overlay.returns.clear().await
+    pub fn leave_overlay(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let overlay = &self.engine.env.overlay;
+            overlay.remove();
+            overlay.stop_giving_back();
+            overlay.returns.clear().await
+        })
     }
 
     /// The overlay, while the node has one.
