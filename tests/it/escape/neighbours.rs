@@ -66,6 +66,24 @@ fn root_router_advertisements_reach_neither_host_nor_neighbour() {
     });
 }
 
+/// With another start time in the shim's record, the first process looks like a stranger that was given the same id.
+#[test]
+fn root_namespaces_of_a_process_with_a_reused_id_are_not_joined() {
+    crate::host_script::play(
+        r#"
+        up --data-root "$PWD/data"
+        docker run -d --name box --ipc shareable busybox sleep 600
+        record=$(grep -rl --include state.json init_start_ticks data); cp "$record" true-record
+        sed -i -E 's/("init_start_ticks": ?)[0-9]+/\11/' "$record"
+        for flag in network pid ipc; do
+            refused 'ended while its namespaces were being joined' docker run --rm --$flag container:box busybox true
+        done
+        cp true-record "$record"
+        docker run --rm --network container:box --pid container:box --ipc container:box busybox true
+        docker rm -f box; down"#,
+    );
+}
+
 struct Station {
     space: Space,
     link: nix::sys::socket::LinkAddr,

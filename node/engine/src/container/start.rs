@@ -7,7 +7,7 @@ use crate::config::{IpcSharing, NamespaceMode, NetworkMode};
 use crate::disk::{self, Durability, blocking};
 use crate::env::Env;
 use crate::error::{EngineError, ErrorKind, Result, chain};
-use crate::info::{MountPoint, MountPointKind};
+use crate::info::{ContainerInfo, MountPoint, MountPointKind};
 use crate::network::Lease;
 use crate::oci::{self, Joined, NetworkNamespace};
 use crate::oci_mounts::SHARED_MEMORY;
@@ -96,6 +96,7 @@ async fn steps(input: &StartInput, made: &mut Made) -> Result<Started> {
     state.phase = Phase::Starting;
     state.lease = Lease::default();
 
+    let joined = joined_containers(env, record).await;
     let options = SpawnOptions::new(&env.options.exe, dir.bundle());
     let spawning = IdleShim::spawn(options, record.config.host.pid_mode == NamespaceMode::Private);
     let (idle, bundled) = tokio::join!(spawning, make_bundle(input, &state, &mut made.lease));
@@ -122,6 +123,7 @@ async fn steps(input: &StartInput, made: &mut Made) -> Result<Started> {
     made.shim = spawned.as_ref().ok().cloned();
     connected?;
     let shim = spawned.map_err(|err| start_error(&StartError::from(err)))?;
+    check_still_running(env, &joined?)?;
     for attacher in &input.attachers {
         attacher.connect(&shim).await;
     }
@@ -260,6 +262,38 @@ pub(crate) async fn running_pid(env: &Env, name: &str, action: &str) -> Result<u
         )));
     }
     Ok(info.state.pid)
+}
+
+/// The containers whose namespaces this one joins.
+async fn joined_containers(env: &Env, record: &ContainerRecord) -> Result<Vec<Arc<ContainerInfo>>> {
+    let mut joined = Vec::new();
+    for mode in [&record.config.host.pid_mode, &record.config.host.ipc_mode] {
+        if let NamespaceMode::Container(name) = mode {
+            joined.push(crate::supervisor::resolve(env, name).await?.info());
+        }
+    }
+    if let NetworkMode::Container(name) = &record.network_mode
+        && !record.config.network_disabled
+    {
+        joined.push(crate::supervisor::resolve(env, name).await?.info());
+    }
+    Ok(joined)
+}
+
+/// Namespaces are joined through `/proc/PID`. The engine learns of an end a little late, and by then the id may be that
+/// of a process on the host. A process that still runs after the join owned what was opened.
+fn check_still_running(env: &Env, joined: &[Arc<ContainerInfo>]) -> Result<()> {
+    for other in joined {
+        let dir = ContainerDir::new(&env.containers_dir, &other.id).bundle();
+        let ended = Bundle::new(&dir).first_process_ended(other.state.pid);
+        if ended.map_err(EngineError::disk("check", &dir))? {
+            let name = &other.name;
+            return Err(EngineError::conflict(format!(
+                "container `{name}` ended while its namespaces were being joined: start it, and try again"
+            )));
+        }
+    }
+    Ok(())
 }
 
 async fn joined_namespaces(env: &Env, record: &ContainerRecord) -> Result<Joined> {
