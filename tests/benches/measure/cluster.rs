@@ -4,7 +4,7 @@ use crate::api::{Api, Sleepers, until};
 use crate::hosts::{Hosts, IMAGE};
 use crate::series::Series;
 use anyhow::{Context as _, Result, bail};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 const REPLICAS: [usize; 4] = [1, 10, 50, 100];
 
@@ -12,7 +12,7 @@ const REPLICAS: [usize; 4] = [1, 10, 50, 100];
 const NETWORK: &str = "bench";
 
 /// A cluster under measurement: the first node takes the requests.
-struct Subject {
+pub(crate) struct Subject {
     nodes: Vec<Api>,
     image: String,
     /// How services are reached in [`NETWORK`], if they are in it.
@@ -52,17 +52,9 @@ async fn series(
     times: usize,
 ) -> Result<()> {
     hosts.join().await?;
-    // Through the leader, as with the rival.
-    let leader = hosts.leader().await?;
-    let mut names: Vec<_> =
-        hosts.cluster.state.hosts.iter().map(|host| host.name.clone()).collect();
-    names.sort_by_key(|name| *name != leader);
-    let nodes = names.iter().map(|name| hosts.api(name)).collect::<Result<_>>()?;
-    let ours = Subject { nodes, image: IMAGE.to_owned(), endpoint: on_network.then_some("vip") };
-    if on_network {
-        for subject in std::iter::once(&ours).chain(&rival) {
-            subject.nodes[0].create_network(NETWORK).await?;
-        }
+    let ours = Subject::on(hosts, on_network).await?;
+    if on_network && let Some(rival) = &rival {
+        rival.nodes[0].create_network(NETWORK).await?;
     }
     println!("min / median / max; 5 nodes; looked at every 20 ms");
     for replicas in REPLICAS {
@@ -83,19 +75,37 @@ async fn series(
 }
 
 impl Subject {
+    /// Shoal on `hosts`, which have joined. Creates [`NETWORK`] if the services are to be in it.
+    pub(crate) async fn on(hosts: &Hosts, on_network: bool) -> Result<Self> {
+        // Through the leader, as with the rival.
+        let leader = hosts.leader().await?;
+        let mut names: Vec<_> =
+            hosts.cluster.state.hosts.iter().map(|host| host.name.clone()).collect();
+        names.sort_by_key(|name| *name != leader);
+        let nodes: Vec<_> = names.iter().map(|name| hosts.api(name)).collect::<Result<_>>()?;
+        if on_network {
+            nodes[0].create_network(NETWORK).await?;
+        }
+        Ok(Self { nodes, image: IMAGE.to_owned(), endpoint: on_network.then_some("vip") })
+    }
+
+    /// How long it takes to create a service, and to remove it.
+    pub(crate) async fn once(&self, name: &str, replicas: usize) -> Result<[Duration; 2]> {
+        let start = Instant::now();
+        self.create(name, replicas).await?;
+        let up = start.elapsed();
+        self.remove(name).await?;
+        Ok([up, start.elapsed() - up])
+    }
+
     async fn repeat(&self, replicas: usize, times: usize) -> Result<(Series, Series)> {
         let (mut created, mut removed) = (Series::default(), Series::default());
         for number in 0..=times {
-            let name = format!("b{replicas}-{number}");
-            let start = Instant::now();
-            self.create(&name, replicas).await?;
-            let up = start.elapsed();
-            let start = Instant::now();
-            self.remove(&name).await?;
+            let [up, down] = self.once(&format!("b{replicas}-{number}"), replicas).await?;
             // The first one warms up.
             if number > 0 {
                 created.push(up);
-                removed.push(start.elapsed());
+                removed.push(down);
             }
         }
         Ok((created, removed))

@@ -36,11 +36,21 @@ impl Hosts {
 
     /// As [`Self::start`], with flags for the daemons.
     pub(crate) async fn start_with(managers: u8, workers: u8, flags: &[&str]) -> Result<Self> {
+        Self::start_program(shoal_program()?, managers, workers, flags).await
+    }
+
+    /// As [`Self::start_with`], with any build of `shoal`.
+    pub(crate) async fn start_program(
+        exe: PathBuf,
+        managers: u8,
+        workers: u8,
+        flags: &[&str],
+    ) -> Result<Self> {
         ensure!(nix::unistd::geteuid().is_root(), "namespaces need root");
         let dir = tempfile::Builder::new().prefix("shoal-bench-").tempdir()?;
         let options = ClusterOptions {
             dir: dir.path().join("pg"),
-            exe: shoal_program()?,
+            exe,
             managers,
             workers,
             tethered: true,

@@ -1,6 +1,7 @@
 //! Latencies that users see, measured on hosts made of namespaces, and compared with a rival if one is available.
 //!
 //! ```text
+//! cargo xtask bench beside PATH [PAIRS] containers and services, in turn with another build of `shoal`
 //! cargo xtask bench cluster [network] [TIMES]  a service created and removed, in a network across hosts or in none:
 //!                                       3 managers, 2 workers
 //! cargo xtask bench failover [TIMES]    hosts killed and cut off
@@ -28,6 +29,7 @@
 
 mod agents;
 mod api;
+mod beside;
 mod busy;
 #[path = "../../it/busybox.rs"]
 #[expect(clippy::unwrap_used, reason = "shared with the tests; writes to memory only")]
@@ -52,7 +54,7 @@ use anyhow::{Context as _, Result, bail};
 async fn main() -> Result<()> {
     let mut words = std::env::args().skip(1);
     let name = words.next().context(
-        "which measurement? cluster, failover, busy, run, images, dockerfile, agents, spread, stack, updates, overlay or netstate",
+        "which measurement? beside, cluster, failover, busy, run, images, dockerfile, agents, spread, stack, updates, overlay or netstate",
     )?;
     let rest: Vec<_> = words.collect();
     match name.as_str() {
@@ -68,6 +70,7 @@ async fn main() -> Result<()> {
     let part = parts.first().copied();
     println!("load before: {}", std::fs::read_to_string("/proc/loadavg")?.trim());
     match name.as_str() {
+        "beside" => beside::measure(part, times).await?,
         "cluster" => cluster::measure(part, times).await?,
         "failover" => failover::measure(times).await?,
         "busy" => busy::measure(times).await?,
@@ -82,7 +85,7 @@ async fn main() -> Result<()> {
         "netstate" => netstate::measure(times).await?,
         other => {
             bail!(
-                "`{other}` is not one of cluster, failover, busy, run, images, dockerfile, agents, spread, stack, updates, overlay, netstate"
+                "`{other}` is not one of beside, cluster, failover, busy, run, images, dockerfile, agents, spread, stack, updates, overlay, netstate"
             )
         }
     }

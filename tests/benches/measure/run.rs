@@ -25,7 +25,7 @@ const NETWORK: &str = "bench";
 /// Time without work before memory at rest is looked at.
 const REST: Duration = Duration::from_secs(5);
 /// Pause before a timed command, so that no engine pays for the cleanup after the one before it.
-const SETTLE: Duration = Duration::from_millis(50);
+pub(crate) const SETTLE: Duration = Duration::from_millis(50);
 
 /// An engine's command line up to and without the subcommand.
 #[derive(Debug, Clone)]
@@ -101,7 +101,7 @@ async fn series(hosts: &Hosts, times: usize) -> Result<()> {
 }
 
 /// Without the stop signal, podman's `rm -f` waits ten seconds for each.
-fn sleeper<'a>(options: &[&'a str]) -> Vec<&'a str> {
+pub(crate) fn sleeper<'a>(options: &[&'a str]) -> Vec<&'a str> {
     [&["run", "-d", "--stop-signal", "KILL"], options, &[IMAGE, "sleep", "1000"]].concat()
 }
 
@@ -143,16 +143,23 @@ async fn logs(engine: &Engine) -> Result<()> {
     Ok(())
 }
 
+/// Starts [`MANY`] containers, and returns their ids.
+pub(crate) async fn start_many(engine: &Engine) -> Result<Vec<String>> {
+    let starts = (0..MANY).map(|_| async { engine.run(&sleeper(&[])).await });
+    let mut starts = futures_util::stream::iter(starts).buffer_unordered(AT_A_TIME);
+    let mut ids = Vec::new();
+    while let Some(outcome) = starts.next().await {
+        ids.push(outcome?.0.trim().to_owned());
+    }
+    Ok(ids)
+}
+
 /// Starts many containers, and times commands beside them.
 async fn many(hosts: &Hosts, engine: &Engine, times: usize) -> Result<()> {
     let (name, mut ids) = (engine.name, Vec::new());
     for _ in 0..BATCHES {
         let start = Instant::now();
-        let starts = (0..MANY).map(|_| async { engine.run(&sleeper(&[])).await });
-        let mut starts = futures_util::stream::iter(starts).buffer_unordered(AT_A_TIME);
-        while let Some(outcome) = starts.next().await {
-            ids.push(outcome?.0.trim().to_owned());
-        }
+        ids.extend(start_many(engine).await?);
         let rate = MANY as f64 / start.elapsed().as_secs_f64();
         println!("run -d, {AT_A_TIME} at a time, up to {}, {name}: {rate:.1}/s", ids.len());
         if name == "shoal" {
