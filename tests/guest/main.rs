@@ -86,7 +86,6 @@ fn programs(names: &[String]) -> Result<Vec<(String, PathBuf)>> {
     command.arg("--message-format=json-render-diagnostics");
     // All, whatever is wanted: with other packages cargo would build other variants of what they share.
     command.arg("--workspace").env("CARGO_PROFILE_DEV_PANIC", "unwind");
-    command.env("CARGO_PROFILE_DEV_DEBUG_ASSERTIONS", "true");
     command.stderr(std::process::Stdio::inherit());
     let output = command.output().context("failed to run cargo")?;
     if !output.status.success() {

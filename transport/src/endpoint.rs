@@ -303,7 +303,7 @@ impl Endpoint {
         root_digest: [u8; 32],
         method: Method,
     ) -> Result<AnonymousCall, TransportError> {
-        debug_assert_eq!(method.access(), Access::Open);
+        assert_eq!(method.access(), Access::Open);
         let config = tls::anonymous_client(root_digest)
             .and_then(|config| self.client_config(config))
             .map_err(TransportError::Tls)?;

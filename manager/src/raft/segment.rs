@@ -156,7 +156,7 @@ fn encode_head(number: u64, size: u64, salt: &[u8; SALT_BYTES], key: &RaftKey) -
     head.extend_from_slice(&size.to_le_bytes());
     head.extend_from_slice(salt);
     head.extend_from_slice(&key.id()[..]);
-    debug_assert_eq!(head.len() + 4, HEAD_BYTES);
+    assert_eq!(head.len() + 4, HEAD_BYTES);
     let crc = crc32c(&head);
     head.extend_from_slice(&crc.to_le_bytes());
     head.resize(BLOCK_BYTES, 0);

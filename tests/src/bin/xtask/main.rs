@@ -28,7 +28,8 @@ usage: cargo xtask COMMAND
   deny             licences, advisories, sources (installs cargo-deny if it is missing)
   bench NAME [ARG…] run a benchmark with the `dist` profile: scheduler, raft, runtime, image; with the whole product, as root:
                    cluster [network], failover, busy, run, dockerfile, images, agents, overlay [traffic|rolling|requests|tables],
-                   netstate [SERVICES], spread [shoal|swarm] [MB], updates [shoal|swarm] [REPLICAS], stack
+                   netstate [SERVICES], spread [shoal|swarm] [MB], updates [shoal|swarm] [REPLICAS], stack,
+                   beside PATH [PAIRS] (in turn with another build of shoal)
   bench build [COMMIT…]
                    time the first build and rebuilds of these commits and of HEAD
   ci               check, then test: what continuous integration runs
@@ -149,15 +150,27 @@ fn run(command: &mut Command) -> Result<()> {
 
 fn cargo(args: &[&str]) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    command.args(args).current_dir(root());
+    without_package(&mut command).args(args).current_dir(root());
     command
 }
 
-/// Tests always unwind, and check assertions. If the programs beside them do too, each crate is compiled once instead of twice.
+/// Removes the variables with which `cargo run` describes this program. ring's build script watches them, so ring and all
+/// above it would be compiled again. cargo-machete takes its own name for a path if they are set.
+fn without_package(command: &mut Command) -> &mut Command {
+    for (name, _) in std::env::vars_os() {
+        let starts = |prefix| name.to_string_lossy().starts_with(prefix);
+        if starts("CARGO_PKG_") || starts("CARGO_MANIFEST_") {
+            command.env_remove(&name);
+        }
+    }
+    command
+}
+
+/// Tests always unwind. If the programs beside them do too, and have their profile, each crate is compiled once instead of twice.
 fn cargo_for_tests(args: &[&str]) -> Command {
-    let mut command = cargo(args);
+    let mut command = cargo(&[]);
+    command.args(args.first()).args(["--profile", "test"]).args(args.iter().skip(1));
     command.env("CARGO_PROFILE_DEV_PANIC", "unwind");
-    command.env("CARGO_PROFILE_DEV_DEBUG_ASSERTIONS", "true");
     command
 }
 
@@ -252,8 +265,7 @@ fn check() -> Result<()> {
     if !is_installed("cargo-machete") {
         run(&mut cargo(&["install", "cargo-machete@0.9.1", "--locked", "--debug"]))?;
     }
-    // With this variable set, cargo-machete assumes `cargo run` and takes its own name for a path.
-    run(cargo(&["machete"]).env_remove("CARGO_PKG_NAME"))?;
+    run(&mut cargo(&["machete"]))?;
     let lints = ["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"];
     run(&mut cargo_for_tests(&lints))?;
     let mut doc = cargo_for_tests(&["doc", "--workspace", "--no-deps", "--document-private-items"]);
@@ -273,8 +285,8 @@ fn bench(name: &str, further: &[&str]) -> Result<()> {
         "raft" => "shoal-manager",
         "runtime" => "shoal-runtime",
         "image" => "shoal-image",
-        "cluster" | "failover" | "busy" | "run" | "dockerfile" | "images" | "agents" | "spread"
-        | "overlay" | "netstate" | "stack" | "updates" => {
+        "beside" | "cluster" | "failover" | "busy" | "run" | "dockerfile" | "images" | "agents"
+        | "spread" | "overlay" | "netstate" | "stack" | "updates" => {
             return measure(name, further);
         }
         other => bail!("there is no benchmark `{other}`\n{USAGE}"),
@@ -293,7 +305,7 @@ fn guest(further: &[&str]) -> Result<()> {
     let mut build =
         cargo_for_tests(&["build", "--workspace", "--bin", "shoal", "--example", "guest"]);
     run(&mut build)?;
-    run(Command::new(example("guest", "debug")?).args(further))
+    run(without_package(&mut Command::new(example("guest", "debug")?)).args(further))
 }
 
 /// An example that was built.

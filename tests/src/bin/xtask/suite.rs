@@ -15,6 +15,9 @@ const CLUSTERS_MAX: &str = "3";
 /// Packages whose tests have short real timeouts (elections, probes), and so wait until the clusters are gone.
 const NEED_QUIET: [&str; 3] = ["manager", "overlay-net", "transport"];
 
+/// The one of these whose tests keep all cores busy. The others mostly wait, and run side by side after it.
+const BUSY: &str = "manager";
+
 /// The test programs of the workspace.
 pub(crate) struct Suite {
     multi_host: Program,
@@ -69,7 +72,15 @@ impl Suite {
         if !multi_host.wait()?.success() {
             failed.push(self.multi_host.source.display().to_string());
         }
-        failed.extend(after.into_iter().filter_map(failure));
+        let (busy, waiting): (Vec<_>, Vec<_>) =
+            after.into_iter().partition(|program| program.package_dir.ends_with(BUSY));
+        failed.extend(busy.into_iter().filter_map(failure));
+        std::thread::scope(|scope| {
+            let runs: Vec<_> =
+                waiting.iter().map(|program| scope.spawn(|| failure(program))).collect();
+            failed
+                .extend(runs.into_iter().filter_map(|run| run.join().expect("a run only prints")));
+        });
         ensure!(failed.is_empty(), "tests failed in:\n  {}", failed.join("\n  "));
         println!("\nAll {} test programs passed.", self.others.len() + 1);
         Ok(())
