@@ -228,7 +228,7 @@ impl Call {
         whole(self.response().await?, bytes_max).await
     }
 
-    /// The response, unless it is an error. "Not modified" is none: the object was in the wanted state already.
+    /// The response, unless it is an error. "Not modified" is not an error: the object was already in the wanted state.
     fn response(self) -> BoxFuture<'static, Result<Response<Incoming>>> {
         Box::pin(async move {
             let request = self.head.uri(self.target?).body(self.body?).map_err(unencodable)?;

@@ -90,7 +90,7 @@ fn rewrite(words: &mut Vec<OsString>, refusal: &clap::Error) -> Option<()> {
         } else if let Some(arg) = last_flag(command, flag) {
             let is_refused = if short { !flag.starts_with("--") } else { flag == refused };
             is_value = flag == word && !is_switch(arg);
-            // `-u=0` has a value, and is no switch.
+            // `-u=0` is a flag with a value, not a switch.
             if let Some(on) =
                 boolean(value).filter(|_| is_refused && !arg.get_action().takes_values())
             {
@@ -131,7 +131,7 @@ fn is_switch(arg: &Arg) -> bool {
     arg.is_require_equals_set() || !arg.get_action().takes_values()
 }
 
-/// What is left of a word, such as `--tty` or `-itu0`, without that switch.
+/// Removes the switch from a word such as `--tty` or `-itu0`, and returns the rest.
 fn without(word: &OsStr, switch: &Arg, command: &clap::Command) -> Option<OsString> {
     let Some(letters) = word.to_str().and_then(|word| word.strip_prefix('-')) else {
         return Some(word.to_owned());

@@ -1,4 +1,4 @@
-//! Reads the daemon's answers as Go does: what is null or missing is empty.
+//! Reads the daemon's answers as Go does: null and missing values are empty.
 
 use serde_json::Value;
 

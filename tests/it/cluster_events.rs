@@ -1,4 +1,4 @@
-//! What Docker's client learns of changes in the cluster: `events`, and the progress of `--detach=false`.
+//! How Docker's client sees changes in the cluster: `events`, and the progress of `--detach=false`.
 
 use crate::harness::with_cluster;
 

@@ -1,4 +1,4 @@
-//! An external authority, Raft's settings, and networks of the cluster that are no overlays.
+//! An external authority, Raft's settings, and cluster networks that are not overlays.
 
 use crate::harness::with_hosts;
 use crate::host_script::{play, play_on};

@@ -245,7 +245,7 @@ fn root_damaged_files_of_a_worker_cost_no_container() {
         test.wait_running("manager1", "web", 3).await;
         assert_eq!(containers(test, "worker1").await, before);
 
-        // An unreadable state is no reason to kill.
+        // An unreadable state file must not get a container killed.
         let task = before.iter().find(|id| **id != own).unwrap();
         stop(test, "worker1").await;
         for id in [task, &own] {

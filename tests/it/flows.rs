@@ -296,7 +296,7 @@ fn assert_spread(seen: &Value) {
     }
 }
 
-/// The servers that run: the address on `backend`, and whether the task is told to stop.
+/// The running servers: the address on `backend`, and whether the task should stop.
 async fn echo_tasks(test: &TestCluster) -> Result<Vec<(IpAddr, bool)>, String> {
     let tasks = netcheck::get(test.cluster().host("manager1").unwrap(), "/tasks").await?;
     let running = tasks.as_array().into_iter().flatten().filter(|task| {

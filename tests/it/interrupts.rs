@@ -176,7 +176,7 @@ fn root_interrupted_demo_leaves_nothing() {
             let dir = test.dir().join("demo");
             let mut demo = demo(&dir);
             demo.comes_to(words, &dir).await;
-            // So that finding none of them later says something.
+            // Otherwise finding none of them later would prove nothing.
             assert!(words != "svc create" || !cgroups(&dir).is_empty());
             demo.signal(Signal::SIGINT);
             let status = demo.ends().await;

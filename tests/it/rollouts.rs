@@ -197,7 +197,7 @@ fn root_a_scheduled_job_runs_once_for_each_time_when_the_leader_dies() {
         .await;
         let times: BTreeSet<_> = runs.lines().map(|run| run.split('/').next()).collect();
         assert_eq!(times.len(), runs.lines().count(), "{runs}");
-        // Each run counts one iteration, after the first, which is none.
+        // Each run adds one iteration to the initial one, which is not a run.
         let line = "svc inspect tick --format {{.JobStatus.JobIteration.Index}}";
         assert_eq!(test.shoal(other, line).await.trim(), (ticks(test) + 1).to_string(), "{runs}");
     });

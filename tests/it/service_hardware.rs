@@ -1,4 +1,4 @@
-//! What services get of their nodes: networks, devices, privileges and generic resources.
+//! The node resources that services get: networks, devices, privileges and generic resources.
 
 use crate::host_script::play;
 

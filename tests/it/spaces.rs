@@ -21,7 +21,7 @@ impl Space {
         Self(File::open(&test.cluster().host(host).unwrap().netns).unwrap())
     }
 
-    /// Of a running container. Its namespace is pinned in its host's mount namespace.
+    /// Opens a running container's namespace, which is pinned in its host's mount namespace.
     pub(crate) fn of_container(test: &TestCluster, host: &str, id: &str) -> Self {
         let host = test.cluster().host(host).unwrap();
         let root = format!("/proc/{}/root", host.init_pid.unwrap());

@@ -167,7 +167,7 @@ fn root_name_of_a_worker_yields_to_managers_and_registries_and_a_dispute_is_refu
 
 /// `web` runs on worker1, with the manager's image.
 async fn newer_image_is_not_hidden(test: &TestCluster) {
-    // A further name does not make the manager's image newer.
+    // An extra name does not make the manager's image newer.
     build(test, "worker2", "web", "four", 1).await;
     test.shoal("manager1", "tag web web:kept").await;
     eventually("the worker's newer image is offered", async || {

@@ -1,4 +1,4 @@
-//! What a user of Swarm does, with Docker's client on three managers and two workers. The scripts are in `stories/`.
+//! Typical Swarm workflows, with Docker's client on three managers and two workers. The scripts are in `stories/`.
 
 use crate::full_disk::{fill, fill_rest, inside, on_small_disk};
 use crate::harness::{TestCluster, docker_program, shoal_program, with_cluster, with_hosts};
@@ -101,7 +101,7 @@ async fn tell(test: &mut TestCluster, line: &str, variables: &[(&str, String)]) 
     assert!(status.success(), "{}", std::fs::read_to_string(errors).unwrap());
 }
 
-/// What a script does to a machine.
+/// Performs a script's action on a machine.
 async fn act(test: &mut TestCluster, action: &str, host: &str) {
     match action {
         "kill" => test.cluster_mut().host_mut(host).unwrap().kill().await.unwrap(),

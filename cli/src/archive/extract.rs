@@ -26,7 +26,7 @@ pub(crate) struct Extraction {
     pub(crate) dir: PathBuf,
     /// The name at the top of every entry; empty if the archive holds the content of a directory.
     pub(crate) from: PathBuf,
-    /// What that name becomes in `dir`.
+    /// The name that replaces `from` in `dir`.
     pub(crate) to: PathBuf,
     /// Keep owners. Without them set-id bits go too: they would lend out the user's own identity.
     pub(crate) owners: bool,

@@ -1,4 +1,5 @@
-//! What `build` serves to the daemon while it runs: ssh agents, named contexts, caches, and the places of `--output`.
+//! The resources that `build` serves to the daemon while it runs: ssh agents, named contexts, caches, and `--output`
+//! targets.
 
 use crate::archive::{self, extract::Extraction, pack::directory};
 use crate::args::build::BuildArgs;

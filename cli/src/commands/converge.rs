@@ -115,7 +115,7 @@ pub(super) struct Progress {
     /// Counts only if it lasts: the managers may be about to replace the tasks.
     pub(super) job_failure: Option<String>,
     slots: BTreeMap<String, String>,
-    /// Of each task: how many containers have ended, and when the last one did.
+    /// For each task: how many containers have ended, and when the last one did.
     ends: BTreeMap<String, (usize, Option<String>)>,
 }
 
@@ -283,7 +283,7 @@ impl Changes {
         Self { body: client.own(Method::GET, &path).chunks().await.ok() }
     }
 
-    /// Like [`Self::next`], for those who watch a whole cluster: a burst of changes counts as one.
+    /// Like [`Self::next`], for callers that watch a whole cluster: a burst of changes counts as one.
     pub(super) async fn after_a_pause(&mut self, most: Duration) {
         self.next(most).await;
         let end = tokio::time::Instant::now() + BURST;

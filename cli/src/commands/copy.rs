@@ -100,7 +100,7 @@ impl Container<'_> {
         self.client.docker(method, &["containers", self.name, "archive"]).query(&[("path", path)])
     }
 
-    /// What is at a path, or with `follow` at the end of its link.
+    /// Looks up the path and kind of a file. With `follow`, a link resolves to its target.
     async fn look(&self, path: &str, follow: bool) -> Result<(String, Kind)> {
         let header =
             match self.archive(Method::HEAD, path).header("X-Docker-Container-Path-Stat").await {

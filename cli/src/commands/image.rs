@@ -150,7 +150,7 @@ pub(crate) async fn history(client: &Client, args: HistoryArgs) -> Result<()> {
 
 pub(crate) async fn search(client: &Client, args: SearchArgs) -> Result<()> {
     let query = json!({"term": args.term, "limit": args.limit, "filters": filters(&args.filters)?});
-    // A term need not be a name, and one that is none must not get the credentials of Docker Hub.
+    // A term need not be a name, and if it isn't, it must not get the Docker Hub credentials.
     let name =
         args.term.split_once('/').map_or("any".to_owned(), |(first, _)| format!("{first}/any"));
     let auth = if is_bare(&name) { credentials(&name)? } else { None };

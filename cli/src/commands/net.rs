@@ -128,7 +128,7 @@ fn applied(view: Option<&NodeNetworkView>) -> (String, bool) {
             (format!("{applied} of {wanted}"), true)
         }
         Some((Some(applied), _)) => (applied.to_string(), false),
-        // Nothing is asked of it.
+        // No applied version. That is fine if none is wanted.
         Some((None, wanted)) => ("-".to_owned(), wanted != Version::default()),
         None => ("-".to_owned(), false),
     }

@@ -9,7 +9,7 @@ use crate::json::{items, number, text};
 use crate::render::{human, images};
 use serde_json::{Value, json};
 
-/// What is removed.
+/// The kind of object to prune.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Unused {
     Containers,

@@ -78,7 +78,7 @@ async fn accept(client: &Client, task: &str, listener: TcpListener, port: u16) {
     }
 }
 
-/// Each connection chooses its task anew, so forwarding goes on after an update.
+/// Each connection picks its task again, so forwarding continues after an update.
 async fn forward(client: Client, task: String, port: u16, mut stream: TcpStream) {
     let relayed = async {
         let failed = || CliError::io(format!("forward a connection to {task}:{port}"));

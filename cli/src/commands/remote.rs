@@ -1,4 +1,4 @@
-//! `shoal registry`: what a registry holds. The daemon asks, with its authorities and proxies.
+//! `shoal registry`: queries a registry's contents. The daemon makes the requests, with its own CAs and proxies.
 
 use crate::args::image::RegistryCommand;
 use crate::client::{Call, Client};

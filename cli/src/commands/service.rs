@@ -180,7 +180,7 @@ fn row(service: &Service, no_trunc: bool) -> serde_json::Value {
         replicas.push_str(&format!(" (max {max} per node)"));
     }
     let image = task.container_spec.and_then(|container| container.image).unwrap_or_default();
-    // Those of the object have the numbers that were chosen.
+    // The endpoint's ports have the numbers that were assigned.
     let ports =
         service.endpoint.as_ref().and_then(|endpoint| endpoint.ports.clone()).unwrap_or_default();
     json!({
@@ -290,7 +290,7 @@ async fn update(client: &Client, args: UpdateArgs) -> Result<()> {
         return plan::show(client, &json!({ "RollBack": [args.service] })).await;
     }
     let how = Sending { rollback: args.rollback, with_auth: args.flags.with_registry_auth };
-    // Whatever takes time comes before the service is read: it must not change meanwhile.
+    // Do the slow work before reading the service, which must not change between the read and the update.
     let ids = network_ids(client, &args).await?;
     let secrets =
         secret::resolve(client, SecretKind::Secret, &args.secret_add, &args.secret_rm).await?;

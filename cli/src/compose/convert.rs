@@ -77,7 +77,7 @@ fn each<'a, T>(
     all
 }
 
-/// What services refer to, by its key in the file.
+/// The objects that services refer to, by their keys in the file.
 struct Context<'a> {
     project: &'a Project<'a>,
     stack: Namespace<'a>,

@@ -150,7 +150,7 @@ fn logging(node: &Node) -> Result<Value> {
     Fields::of(node)?.rest(&[("driver", "Name", read::text), ("options", "Options", read::pairs)])
 }
 
-/// What a service asks for besides processors and memory.
+/// The resources that a service requests other than CPU and memory.
 #[derive(Default)]
 struct Hardware {
     /// Values of `--device`.

@@ -18,7 +18,7 @@ const STDIN: &str = "-";
 pub(crate) const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
 const SECTIONS: [&str; 5] = ["services", "networks", "volumes", "secrets", "configs"];
 
-/// All that the result depends on.
+/// Everything that the result depends on.
 pub(crate) struct Input<'a> {
     /// The working directory.
     pub(crate) dir: PathBuf,

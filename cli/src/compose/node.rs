@@ -9,9 +9,9 @@ use std::path::{Component, Path, PathBuf};
 use std::rc::Rc;
 
 pub(crate) const FILE_BYTES_MAX: usize = 4 << 20;
-/// What files, aliases, variables and `extends` may add up to. A few lines could otherwise fill the memory.
+/// Total size limit for files, aliases, variables and `extends`. A few lines could otherwise fill memory.
 const TOTAL_BYTES_MAX: usize = 64 << 20;
-/// What a file costs besides its bytes, so that the number of reads is bounded too.
+/// A fixed charge per file on top of its size, so that the number of reads is bounded too.
 const FILE_COST_BYTES: usize = 16 << 10;
 const PATH_BYTES_MAX: usize = 4_096;
 const NAME_BYTES_MAX: usize = 255;
@@ -41,7 +41,7 @@ pub(super) struct Node {
     pub(super) body: Body,
 }
 
-/// What a value does to the one that it is merged onto.
+/// How a value affects the one that it is merged onto.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Tag {
     Reset,

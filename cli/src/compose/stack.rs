@@ -1,4 +1,4 @@
-//! What a stack consists of. Specs are in the form of Docker's API, and name other objects by name.
+//! The parts of a stack. Specs are in the form of Docker's API, and name other objects by name.
 
 use serde_json::{Value, json};
 use shoal_model::secret::SecretKind;
@@ -11,7 +11,7 @@ pub(crate) const LABEL_IMAGE: &str = "com.docker.stack.image";
 #[derive(Debug, Default)]
 pub(crate) struct Stack {
     pub(crate) name: String,
-    /// Those that a service is in.
+    /// Only the ones that a service is attached to.
     pub(crate) networks: Vec<Network>,
     pub(crate) secrets: Vec<Secret>,
     /// Each comes after those that it depends on.

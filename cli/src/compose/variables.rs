@@ -48,7 +48,7 @@ impl Interpolation<'_> {
         Ok(out + rest)
     }
 
-    /// What stands between `${` and `}`.
+    /// Evaluates the text between `${` and `}`.
     fn expression(&mut self, text: &str, lookup: Lookup<'_>, depth: usize) -> Filled {
         let name = name_of(text);
         let (rest, mut value) = (&text[name.len()..], lookup(name));

@@ -16,7 +16,7 @@ pub(crate) fn through(carrier: Box<dyn Stream>) -> Box<dyn Stream> {
         let relayed = shoal_daemon::relay(&mut theirs, Box::new(carrier)).await;
         // A program may end without reading all of its input. Its output is whole then.
         if relayed.is_err_and(|err| err.kind() != io::ErrorKind::BrokenPipe) {
-            // Before `theirs` is dropped, which ends the reading. Nobody may be left to tell.
+            // Send before `theirs` is dropped, which ends the reading. The receiver may be gone.
             drop(failure.send(io::Error::other("the connection to the task was lost")));
         }
     });

@@ -48,7 +48,7 @@ impl Steps {
         match text(&said["event"]) {
             "platform" => self.platform = format!("{words} "),
             "started" => {
-                // Each platform counts its steps anew.
+                // Step numbers restart for each platform.
                 self.shown = self.shown.filter(|shown| *shown != id);
                 let title = format!("[{}{id}/{}] {words}", self.platform, said["of"]);
                 self.running.insert(id, Step { title, start: now, ..Step::default() });
@@ -73,7 +73,7 @@ impl Steps {
         }
     }
 
-    /// What to print now.
+    /// Returns the text to print now.
     pub(crate) fn draw(&mut self, now: Duration) -> String {
         let Some((rows, _)) = self.terminal else { return std::mem::take(&mut self.lasting) };
         let mut lines = Vec::new();

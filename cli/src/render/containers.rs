@@ -40,7 +40,7 @@ pub(crate) fn raw_format(quiet: bool, with_size: bool) -> String {
     .concat()
 }
 
-/// What rows need of a container in a list. Most of the answer is skipped, which halves the time of a long `ps`.
+/// The fields of a listed container that rows need. Skipping the rest of the answer halves the time of a long `ps`.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct Summary {

@@ -48,8 +48,8 @@ fn row(object: Value) -> Option<Row> {
     Some(row)
 }
 
-/// Renders `rows`. `columns` are those of the default table. `headers` names further fields for `table TEMPLATE`, if
-/// capitals do not make their headers.
+/// Renders `rows`. `columns` are those of the default table. `headers` lists more fields for `table TEMPLATE`, where
+/// the header is not just the name in capitals.
 pub(crate) fn render(
     rows: &[Row],
     columns: &[Column],

@@ -76,7 +76,7 @@ impl Format {
         &self.fields
     }
 
-    /// For values that differ in their fields, as events do: a missing one is no error.
+    /// For values whose fields vary, such as events: a missing field is not an error.
     pub(crate) fn render_lenient(&self, value: &Json) -> Result<String> {
         let filled =
             self.template.execute_to_string(&to_template(value, &Value::Nil, &self.fields));

@@ -52,7 +52,7 @@ pub struct AgentOptions {
     /// The node's part in networks across hosts; `None`: it has none.
     pub network: Option<AgentNetwork>,
     pub clock: Arc<dyn AgentClock>,
-    /// Of the jitter.
+    /// Seeds the jitter.
     pub seed: u64,
     pub description: NodeDescription,
 }

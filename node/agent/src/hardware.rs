@@ -1,4 +1,4 @@
-//! What a task gets of its node besides processors and memory: devices, generic resources, and tuned interfaces.
+//! A task's node resources other than CPU and memory: devices, generic resources, and tuned interfaces.
 
 use shoal_engine::{ContainerConfig, DeviceMapping, DeviceRequest, HostConfig, NetworkMode};
 use shoal_model::Task;

@@ -6,7 +6,7 @@
 //!
 //! * [`step`]: the next action of one task, pure. [`repair`]: what an exit means, pure.
 //! * `task`: one loop per task that carries actions out through the [`runtime::TaskRuntime`] seam.
-//! * `probes`: when a container is probed, and what follows from it. `checks`: one probe.
+//! * `probes`: when a container is probed, and how the results are handled. `checks`: one probe.
 //! * `tasks`: all tasks and their reports. [`disk`]: the state that survives a restart.
 //! * [`images`]: gets the images of tasks from other nodes, and gives them its own.
 //! * `session`: the stream to the leader. `netfeed`: the stream of the node's networks, for the [`network`] seam. [`lease`]: until when `stop` tasks may run.

@@ -50,7 +50,7 @@ pub(crate) async fn keep(state: &NetState, disk: &dyn AgentDisk) -> Result<(), D
     disk.save(bytes).await
 }
 
-/// Reads the last state. One that is damaged is none: the managers send it again.
+/// Reads the last state. A damaged state counts as missing: the managers send it again.
 pub(crate) async fn kept(disk: &dyn AgentDisk) -> Option<NetState> {
     let bytes = match disk.load().await {
         Ok(bytes) => bytes?,

@@ -15,7 +15,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const REASON_KEPT_MIN: Duration = Duration::from_secs(1);
 const REASON_KEPT_MAX: Duration = Duration::from_secs(60);
 
-/// What the probes have concluded so far.
+/// The probes' results so far.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Conclusion {
     /// Why the readiness probe keeps the task out of rotation. Empty before its first result.

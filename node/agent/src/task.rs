@@ -126,7 +126,7 @@ pub(crate) struct Driver {
     /// An earlier daemon has seen its monitor window end.
     is_past_window: bool,
     held: Option<Held>,
-    /// Of the container that runs.
+    /// The probes of the running container.
     probes: Option<Probes>,
     /// The container before, kept for its log.
     previous: Option<ContainerId>,

@@ -125,7 +125,7 @@ impl Tasks {
         self.lock().inherited_deadlines = false;
     }
 
-    /// Gives every fenced container the lease's deadline. Returns false if one may have another.
+    /// Gives every fenced container the lease's deadline. Returns false if any might still have a different one.
     pub(crate) async fn pass_lease_on(&self) -> bool {
         let Shared { runtime, lease, .. } = &*self.0.shared;
         let Ok(mut containers) = runtime.found().await else {
@@ -276,7 +276,7 @@ impl Tasks {
         }
     }
 
-    /// Nothing of the cluster is to run here any more.
+    /// No cluster task may run here any more.
     pub(crate) fn drop_all(&self) {
         let mut state = self.lock();
         state.gathering = None;

@@ -1,6 +1,6 @@
 //! Reads a JSON body field by field, so that nothing a client sends is dropped silently.
 //!
-//! Every field is taken out by name. A field that Docker knows is read or refused. Whatever is left at the end is
+//! Every field is taken out by name. A field that Docker knows is read or refused. Fields left over at the end are
 //! ignored and reported. Like Go's decoder, `null` is the same as absent, and names match without regard to case.
 
 use crate::error::{ApiError, ApiResult};
@@ -23,7 +23,7 @@ pub(crate) struct Fields {
     warnings: Warnings,
 }
 
-/// Whose API a body belongs to.
+/// The API that a body belongs to.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Dialect {
     /// Unknown fields are ignored: every client's newest field is unknown to some daemon.
@@ -32,7 +32,7 @@ pub(crate) enum Dialect {
     Shoal,
 }
 
-/// What a client should know about its body. Warnings that no answer takes go to the log.
+/// Warnings for the client about its request body. Those that no response includes are logged.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Warnings(Arc<Mutex<Vec<String>>>);
 
@@ -379,7 +379,7 @@ impl Fields {
         self.unread().next().map_or(Ok(()), |name| Err(self.error(name, why)))
     }
 
-    /// Ends the reading. What becomes of unread fields depends on the [`Dialect`].
+    /// Finishes reading. The [`Dialect`] decides how unread fields are handled.
     pub(crate) fn done(self) -> ApiResult<()> {
         for name in self.unread() {
             let text = format!("unknown field `{:.PATH_CHARS_MAX$}`", self.path_of(name));

@@ -25,7 +25,7 @@ impl FirstLine {
         cx: &mut Context<'_>,
         out: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        // What is read must fit even if it is all quotes.
+        // The bytes read must fit even if they are all quotes.
         let room = READ_BYTES_MAX.min(out.remaining() / ESCAPED_QUOTE.len());
         self.ended |= room == 0;
         if self.ended {

@@ -89,7 +89,7 @@ impl OpenStreams {
     }
 }
 
-/// What one HTTP connection would leave unfinished.
+/// The work that one HTTP connection would leave unfinished.
 pub(crate) struct Unfinished {
     parking: Arc<Parking>,
     socket: Arc<OwnedFd>,

@@ -322,7 +322,7 @@ impl DetachKeys {
         self.typed > 0 && self.typed == self.keys.len()
     }
 
-    /// Holds back a beginning of the keys until it is sure that it is none.
+    /// Holds back a partial match of the keys until it is clear that the rest does not follow.
     fn filter(&mut self, bytes: &[u8]) -> Vec<u8> {
         let mut out = Vec::with_capacity(bytes.len() + self.typed);
         for &byte in bytes {

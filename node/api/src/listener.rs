@@ -94,9 +94,9 @@ impl TlsFiles {
 /// A listening socket. Clients wait in its queue until a server takes it. Its constructors need a runtime.
 pub struct Listener {
     kind: Kind,
-    /// Of a unix socket.
+    /// Set for a unix socket.
     pub(crate) path: Option<PathBuf>,
-    /// Of the file, if it is ours to remove.
+    /// The socket file's inode, if the file is ours to remove.
     inode: Option<u64>,
 }
 

@@ -93,7 +93,7 @@ pub struct StateSummary {
     pub cluster_id: String,
     /// The newest change of an object in it, in RFC 3339. Later changes are lost.
     pub changed_at: String,
-    /// Their names.
+    /// Service names.
     pub services: Vec<String>,
     pub nodes: usize,
     pub networks: usize,
@@ -146,7 +146,7 @@ pub trait ClusterOps: Send + Sync + 'static {
     /// Returns once this manager's keys are sealed as the cluster wants.
     async fn settle_keys(&self) -> Result<(), RpcError>;
 
-    /// What `ForceNewCluster` would keep.
+    /// Summarizes the state that `ForceNewCluster` would keep.
     async fn preview_new_cluster(&self) -> Result<StateSummary, RpcError>;
 
     /// The cluster's state, sealed with `key`. Without a quorum it takes `force`.
@@ -169,9 +169,9 @@ pub trait ClusterOps: Send + Sync + 'static {
         request: WatchRequest,
     ) -> Result<BoxStream<'static, Result<WatchEvent, RpcError>>, RpcError>;
 
-    /// Asks the node at `addr` (its bulk port) for logs of tasks that it runs. With `follow` the node goes on with
-    /// later containers of these tasks and with the tasks that come through `further`; once that is closed, the
-    /// stream ends with the containers that run.
+    /// Asks the node at `addr` (its bulk port) for logs of tasks that it runs. With `follow` the node also streams
+    /// later containers of these tasks, and the tasks received on `further`. Once that channel is closed, the stream
+    /// ends when the running containers do.
     async fn task_logs(
         &self,
         node_id: NodeId,

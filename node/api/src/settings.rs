@@ -10,7 +10,7 @@ pub struct DaemonSettings {
     pub id: String,
     pub debug: bool,
     pub experimental: bool,
-    /// Clients are told to use the classic builder.
+    /// Advertise the classic builder to clients.
     pub classic_builder: bool,
     pub live_restore: bool,
     pub labels: Vec<String>,

@@ -1,4 +1,4 @@
-//! What the server and all handlers share.
+//! State shared by the server and all handlers.
 
 use crate::buildkit::tables::Tables;
 use crate::ops::ClusterOps;

@@ -28,7 +28,7 @@ type Plain<'a> = &'a mut dyn Connection;
 /// Joins `plain` to the other end of `carrier`, until both directions have arrived whole.
 ///
 /// # Errors
-/// The way broke, or `plain` did. The caller must let its peer know: what has arrived may be incomplete.
+/// The carrier or `plain` failed. The caller must notify its peer, because the received data may be incomplete.
 /// `BrokenPipe` means that not all of the data was taken.
 pub fn relay(plain: Plain<'_>, carrier: Carrier) -> BoxFuture<'_, io::Result<()>> {
     Box::pin(async move {

@@ -11,7 +11,7 @@ pub const API_VERSION: &str = "1.57";
 /// Oldest version of Docker's API that is spoken.
 pub const API_VERSION_MIN: &str = "1.24";
 
-/// What `Version` and `ServerVersion` say: the release of Docker whose behaviour clients may expect. Tools compare
+/// The value of `Version` and `ServerVersion`: the release of Docker whose behaviour clients may expect. Tools compare
 /// these numbers, and some refuse a text with a second version in it.
 pub const SERVER_VERSION: &str = "29.0.0+shoal";
 

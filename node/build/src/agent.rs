@@ -10,7 +10,7 @@ use std::sync::Arc;
 use tokio::net::UnixListener;
 use tokio::task::JoinSet;
 
-/// Connections of one step at a time. Further ones wait.
+/// Maximum number of concurrent connections per step. Any others wait.
 const CONNECTIONS_MAX: usize = 32;
 
 /// Listens at `dir/name` until the handle is dropped.

@@ -1,4 +1,4 @@
-//! What a build says about its result: SLSA provenance, and the SBOM of a generator. The generator is hostile.
+//! Attestations for a build's result: SLSA provenance, and the SBOM of a generator. The generator is hostile.
 
 use crate::cache::now;
 use crate::error::{BuildError, Result, blocking, invalid};
@@ -38,7 +38,7 @@ const SCAN_DESTINATION: &str = "/run/out";
 const SBOM_BYTES_MAX: u64 = 32 << 20;
 const SBOM_FILES_MAX: usize = 64;
 
-/// What is known before the first step.
+/// Facts known before the first step.
 pub(crate) struct Start {
     time: Timestamp,
     /// The Dockerfile's path, with the remote context that it is in.
@@ -204,7 +204,7 @@ fn predicate_of(name: &str, bytes: &[u8]) -> io::Result<String> {
     if !name.ends_with(".spdx.json") || name.starts_with('.') || !name.chars().all(is_plain) {
         return refuse("is no name for an SBOM: expected NAME.spdx.json");
     }
-    // What each of these takes in memory once it is parsed, roughly.
+    // The approximate memory cost of each byte once it is parsed.
     let cost = |byte: &u8| match byte {
         b'{' => 640,
         b'[' | b',' => 128,

@@ -67,7 +67,7 @@ pub struct CacheUsage {
     pub shared: bool,
 }
 
-/// What a prune removes.
+/// Selects the cache entries that a prune removes.
 pub struct PruneOptions<'a> {
     pub select: &'a (dyn Fn(&CacheUsage) -> bool + Sync),
     /// It stops once the cache has no more bytes of its own than this; `None`: never.

@@ -1,4 +1,4 @@
-//! What a client can lend to a build while it runs. The builder asks only for what a step needs.
+//! Resources that a client can provide to a running build. The builder requests only what a step needs.
 
 use crate::error::{Result, failed, invalid};
 use futures_util::future::BoxFuture;
@@ -21,7 +21,7 @@ pub enum Input<'a> {
     Directory(&'a str),
 }
 
-/// The way back to the client, through whatever protocol the door speaks. Its answers are hostile.
+/// The connection back to the client, over the protocol of the API in use. Its answers are hostile.
 pub trait Client: Send + Sync {
     /// Fails if the client's policy forbids the input.
     fn permit<'a>(&'a self, input: Input<'a>) -> BoxFuture<'a, io::Result<()>>;

@@ -10,7 +10,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Clients add a Dockerfile that is no part of the context under such a name.
+/// Clients use such a name to add a Dockerfile that is not part of the context.
 const ADDED_DOCKERFILE: &str = ".dockerfile.";
 
 /// Where a context comes from.
@@ -23,7 +23,7 @@ pub enum ContextSource {
     Directory(String),
 }
 
-/// A Dockerfile that has arrived, and the way to its files.
+/// A Dockerfile that has arrived, and access to its files.
 pub struct Context {
     /// For errors.
     pub dockerfile_name: String,

@@ -80,7 +80,7 @@ pub(crate) async fn copy(
     edit(job, stage, miss, &below, Box::new(write)).await
 }
 
-/// What the result of a copy depends on among the files so far.
+/// The part of the stage's current files that the result of a copy depends on.
 async fn ground(
     job: &Job<'_>,
     stage: &Stage,

@@ -95,7 +95,7 @@ pub(crate) struct Checkout {
     pub(crate) commit: String,
 }
 
-/// Who has named a repository.
+/// The origin of a repository's URL.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Asker {
     /// As with Docker, git has the keys and settings of the daemon's user.

@@ -32,11 +32,11 @@ pub struct Files {
 pub(crate) enum Origin {
     Archive,
     Git,
-    /// A download that is no archive.
+    /// A download that is not an archive.
     File,
 }
 
-/// What is needed to get files.
+/// Everything needed to fetch files.
 #[derive(Clone, Copy)]
 pub(crate) struct Fetcher<'a> {
     pub(crate) workspace: &'a Workspace,
@@ -150,7 +150,7 @@ impl Supply {
         Self { from, state: Mutex::new(Fetched { rules, ..Fetched::default() }) }
     }
 
-    /// What its `.dockerignore` excludes.
+    /// The rules in its `.dockerignore`.
     pub(crate) async fn rules(&self, fetcher: Fetcher<'_>) -> Result<IgnoreRules> {
         let mut state = self.state.lock().await;
         if let Some(rules) = &state.rules {

@@ -20,7 +20,7 @@ pub struct Built {
     pub image: Image,
     /// The files and settings for each platform.
     pub platforms: Vec<Image>,
-    /// What an output of files gets for each platform: with the attestations.
+    /// The contents of a file output for each platform, including the attestations.
     pub files: Vec<Image>,
     /// The descriptor of the cache that was written into a layout of the client.
     pub cache: Option<Value>,

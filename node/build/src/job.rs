@@ -1,4 +1,4 @@
-//! What the stages of one build share: images, the cache, each other's results, and the way to the client.
+//! State shared by the stages of one build: images, the cache, each other's results, and the client connection.
 //!
 //! Cancellation is cooperative. Only waits are cut short, so no step is dropped between making and removing a container.
 
@@ -34,7 +34,7 @@ pub(crate) struct Job<'a> {
     pub(crate) engine: &'a EngineHandle,
     pub(crate) workspace: &'a Workspace,
     pub(crate) cache: &'a Cache,
-    /// Those of `--cache-from`, opened for the first step.
+    /// The `--cache-from` sources, opened for the first step.
     pub(crate) imports: OnceCell<Vec<Box<dyn StepSource>>>,
     /// Asked for what the node's cache lacks.
     pub(crate) neighbours: Option<&'a dyn StepSource>,

@@ -1,7 +1,7 @@
 //! Builds images from Dockerfiles. A RUN is a container of the engine.
 //!
-//! This crate knows no protocol. A door hands it a [`ContextSource`] and [`BuildOptions`], reads [`Progress`] from a
-//! channel, and cancels with a token. Dockerfile and context are hostile: neither reaches a file of the host.
+//! This crate knows no protocol. An API handler passes it a [`ContextSource`] and [`BuildOptions`], reads [`Progress`]
+//! from a channel, and cancels with a token. Dockerfile and context are hostile: neither reaches a file of the host.
 
 mod agent;
 mod attest;

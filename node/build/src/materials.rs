@@ -1,4 +1,4 @@
-//! What a build has read from elsewhere, for its provenance. No password gets in here.
+//! The external inputs that a build has read, for its provenance. Passwords are never recorded.
 
 use serde_json::{Value, json};
 use shoal_engine::image::{Digest, Reference};

@@ -39,7 +39,7 @@ pub(crate) enum MountKind {
     Script(String),
 }
 
-/// The options of one mount. Those that nobody takes are refused.
+/// The options of one mount. Options that are never read are refused.
 pub(crate) struct Options(BTreeMap<String, String>);
 
 impl Options {
@@ -230,7 +230,7 @@ impl Mount {
     }
 }
 
-/// What the mounts of one RUN hold on the host.
+/// The host resources held by the mounts of one RUN.
 #[derive(Default)]
 pub(crate) struct Mounted {
     pub(crate) targets: Vec<PathBuf>,

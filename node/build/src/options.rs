@@ -1,4 +1,4 @@
-//! What a door tells the builder, and what it hears back.
+//! The options that the API passes to the builder, and the progress that it gets back.
 
 use crate::client::{Client, Secrets};
 use crate::materials::Materials;
@@ -61,7 +61,7 @@ pub struct BuildOptions {
     pub client: Option<Arc<dyn Client>>,
 }
 
-/// What a name in `FROM` or `--from` stands for.
+/// The source that a name in `FROM` or `--from` refers to.
 #[derive(Clone)]
 pub enum NamedContext {
     /// A directory of the client, by its name there.
@@ -227,7 +227,7 @@ pub struct Progress {
     pub event: StepEvent,
 }
 
-/// What happens in a step.
+/// An event in a build step.
 #[derive(Debug)]
 pub enum StepEvent {
     /// In a build for several platforms, the steps that follow are for this one.

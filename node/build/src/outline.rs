@@ -1,4 +1,4 @@
-//! What a Dockerfile offers and needs: `--call=targets` and `--call=outline`. Nothing here does I/O.
+//! A Dockerfile's targets and inputs: `--call=targets` and `--call=outline`. Nothing here does I/O.
 
 use crate::error::Result;
 use crate::mounts::Options;

@@ -1,4 +1,4 @@
-//! RUN: an ordinary container on the stage's layers. What it writes is the next layer.
+//! RUN: an ordinary container on the stage's layers. Its writes become the next layer.
 
 use crate::error::{BuildError, Result, blocking, invalid};
 use crate::job::{Job, Miss};

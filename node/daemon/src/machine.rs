@@ -96,7 +96,7 @@ pub trait Machine: Send + Sync + 'static {
 /// Returns the managers that the agent knows, the last leader first. There are none while no agent runs.
 pub type KnownManagers = Arc<dyn Fn() -> Vec<ManagerPeer> + Send + Sync>;
 
-/// Whose overlay starts, and where.
+/// The identity and addresses of the node whose overlay starts.
 #[derive(Debug, Clone)]
 pub struct MeshPlace {
     pub node_id: NodeId,

@@ -69,7 +69,7 @@ impl std::str::FromStr for Host {
     }
 }
 
-/// What flags and file come to. The tables in `config` describe the fields.
+/// The options merged from flags and the config file. The tables in `config` describe the fields.
 pub(crate) struct DaemonOptions {
     pub(crate) program: Program,
     pub(crate) engine: EngineOptions,

@@ -49,7 +49,7 @@ fn configure_and_run(invocation: &Invocation) -> Result<(), Failure> {
     if !nix::unistd::geteuid().is_root() {
         return Err("must run as root: it creates namespaces, mounts and network links".into());
     }
-    // The modes of containers' roots and of built files must not depend on who has started the daemon.
+    // The modes of containers' roots and of built files must not depend on who started the daemon.
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(WORKER_THREADS)
@@ -63,7 +63,7 @@ fn configure_and_run(invocation: &Invocation) -> Result<(), Failure> {
     });
     let _pidfile = pidfile.transpose()?;
     let ended = runtime.block_on(run(invocation, &config, &levels, inherited));
-    // Whoever waits for the pid file to go must find the data root free.
+    // Drop this first: a process that waits for the pid file to disappear must find the data root free.
     drop(runtime);
     ended
 }

@@ -1,4 +1,4 @@
-//! What a service manager expects of a daemon: a pid file, inherited sockets, and notices of its state.
+//! Service manager integration: a pid file, inherited sockets, and status notifications.
 
 use crate::options::{DaemonOptions, Host, Program};
 use shoal_api::{BindError, Listener};

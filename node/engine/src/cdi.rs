@@ -11,7 +11,7 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// What the requested devices add to a container.
+/// The changes that the requested devices make to a container.
 #[derive(Debug, Default)]
 pub(crate) struct Edits {
     pub(crate) env: Vec<String>,

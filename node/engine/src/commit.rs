@@ -1,4 +1,4 @@
-//! What a container has written, as a list, an archive or an image; and the views of layers that a builder needs.
+//! A container's file changes, as a list, an archive or an image; and the views of layers that a builder needs.
 
 use crate::container::lifecycle::Freeze;
 use crate::disk::{self, blocking};
@@ -168,7 +168,7 @@ impl EngineHandle {
         .await
     }
 
-    /// What an upper directory changes in an image.
+    /// The changes that an upper directory makes to an image.
     pub async fn changes_in(&self, upper: &Path, image: &Image) -> Result<Comparison> {
         compare(
             self.engine.env.lower(image).await?,

@@ -356,7 +356,7 @@ pub struct HostConfig {
     pub device_requests: Vec<DeviceRequest>,
     /// `size`.
     pub storage_opt: BTreeMap<String, String>,
-    /// Of volumes in the short form; empty: `local`.
+    /// The driver for volumes in the short form; empty: `local`.
     pub volume_driver: String,
     pub umask: Option<u32>,
     /// Keep the host's users although the daemon remaps them.

@@ -3,7 +3,7 @@
 use shoal_model::spec::Ulimit;
 use std::path::PathBuf;
 
-/// What a container gets unless its own configuration says otherwise. The engine checks the values when it starts.
+/// Settings that apply unless a container overrides them. The engine checks the values when it starts.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ContainerDefaults {
     pub ulimits: Vec<Ulimit>,
@@ -17,7 +17,7 @@ pub struct ContainerDefaults {
     /// The path of a profile in Docker's format, `unconfined` or `builtin`. Empty: `builtin`.
     pub seccomp_profile: String,
     pub init: bool,
-    /// `USER[:GROUP]` or `default`: whose subordinate ids the containers use. Empty: no user namespaces.
+    /// `USER[:GROUP]` or `default`: the user whose subordinate ids the containers use. Empty: no user namespaces.
     pub userns_remap: String,
     /// Later directories win. `None`: /etc/cdi and /var/run/cdi. An empty list turns CDI off.
     pub cdi_spec_dirs: Option<Vec<PathBuf>>,

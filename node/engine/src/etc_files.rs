@@ -32,7 +32,7 @@ pub(crate) fn own_names(config: &ContainerConfig, hostname: &str) -> String {
     }
 }
 
-/// The content of /etc/hosts with the lines `new` in place of `old`. Whatever else the container has written stays.
+/// The content of /etc/hosts with the lines `new` in place of `old`. Other lines that the container wrote are kept.
 pub(crate) fn changed_hosts(text: &str, old: &[String], new: &[String]) -> String {
     let among = |lines: &[String], line: &str| lines.iter().any(|known| known == line);
     let kept = text.lines().filter(|line| among(new, line) || !among(old, line));

@@ -1,6 +1,7 @@
 //! Ends containers for a daemon without live restore.
 //!
-//! Signals go straight to the shims. This is no user's stop, so restart policies bring the containers back.
+//! Signals go straight to the shims. This does not count as a stop by the user, so restart policies bring the
+//! containers back.
 
 use crate::container::lifecycle::{GetShim, stop_signal};
 use crate::error::{Result, chain};

@@ -173,7 +173,7 @@ impl EngineHandle {
     /// Stops if it runs, then starts.
     ///
     /// # Errors
-    /// Those of a stop and of a start.
+    /// Any error from stopping or starting.
     pub async fn restart(
         &self,
         name: &str,
@@ -260,7 +260,7 @@ impl EngineHandle {
             // Without a sender the actor has ended: the last snapshot is the last word.
             drop(snapshots.wait_for(holds).await);
             let last = snapshots.borrow();
-            // Whoever started it has heard why that failed. Clients would print it twice.
+            // The client that started it already has the start error. Clients would print it twice.
             let removed = last.gone && matches!(condition, WaitCondition::Removed);
             let error = if removed { String::new() } else { last.info.state.error.clone() };
             WaitResult { exit_code: last.last_exit_code, error }
@@ -319,7 +319,7 @@ impl EngineHandle {
         list::select(infos, &filter, &self.engine.env.images)
     }
 
-    /// Its log.
+    /// Reads the container's log.
     ///
     /// # Errors
     /// When the driver keeps none.
@@ -537,7 +537,7 @@ async fn hasten_removal(entry: &Entry) {
     let mut snapshots = entry.snapshots.clone();
     if is_due(&snapshots.borrow()) {
         snapshots.borrow().awaited.notify_one();
-        // Whatever is left is the caller's to report.
+        // The caller reports anything that is left.
         drop(tokio::time::timeout(KILL_TIMEOUT, snapshots.wait_for(|now| !is_due(now))).await);
     }
 }

@@ -15,7 +15,7 @@ pub struct ContainerMount {
     pub options: MountOptions,
 }
 
-/// What is mounted.
+/// The source of a mount.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum MountSource {
@@ -39,7 +39,7 @@ impl From<ImageMount> for ContainerMount {
 }
 
 impl ContainerMount {
-    /// All that a service's spec mounts, except for secrets and configs.
+    /// Everything that a service's spec mounts, except for secrets and configs.
     pub fn all_of(spec: &shoal_model::ContainerSpec) -> Vec<Self> {
         let images = spec.image_mounts.iter().cloned().map(Self::from);
         spec.mounts.iter().cloned().map(Self::from).chain(images).collect()

@@ -35,12 +35,12 @@ pub struct NetworkOptions {
     pub address_pools: Vec<AddressPool>,
     /// Options of new networks, by driver.
     pub default_network_opts: BTreeMap<String, BTreeMap<String, String>>,
-    /// Of the default bridge.
+    /// The default bridge's MTU.
     pub mtu: u32,
     pub dns: Vec<IpAddr>,
     pub dns_search: Vec<String>,
     pub dns_options: Vec<String>,
-    /// What `host-gateway` stands for. Empty: the default bridge's addresses.
+    /// The addresses that `host-gateway` resolves to. Empty: the default bridge's addresses.
     pub host_gateway_ips: Vec<IpAddr>,
     /// Containers on the default bridge reach each other without a link.
     pub icc: bool,

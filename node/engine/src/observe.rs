@@ -1,4 +1,4 @@
-//! What runs in a container and what it uses. Changes nothing.
+//! A container's processes and resource usage. Read-only.
 
 use crate::container::lifecycle::GetShim;
 use crate::disk::blocking;
@@ -51,7 +51,7 @@ fn cgroups(shim: &ShimHandle) -> Result<Vec<PathBuf>> {
     bundle.read_cgroups().map_err(failed)
 }
 
-/// The shim's answer is frozen. What it lacks is read from the control groups, which works with shims of any age.
+/// The shim's answer format is frozen. Missing values come from the control groups, which works with any shim version.
 fn sample(stats: Stats, cgroups: &[PathBuf], memory_bytes: u64) -> ContainerStats {
     let read = |name: &str| {
         let found = cgroups.iter().find_map(|dir| std::fs::read_to_string(dir.join(name)).ok());

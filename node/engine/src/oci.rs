@@ -43,14 +43,14 @@ pub(crate) struct Inputs<'a> {
     pub(crate) devices: Edits,
 }
 
-/// What the container shares with others.
+/// The resources that the container shares with others.
 pub(crate) struct Joined {
     pub(crate) namespaces: Vec<(LinuxNamespaceType, PathBuf)>,
     /// The source of `/dev/shm`, unless that is a new file system.
     pub(crate) memory: Option<PathBuf>,
 }
 
-/// The description.
+/// Builds the container's OCI spec.
 pub(crate) fn build(inputs: &Inputs<'_>) -> Result<Spec> {
     let config = inputs.config;
     let mut words = vec![inputs.command.path.clone()];

@@ -143,7 +143,7 @@ impl Policy {
         cdi::Registry::read(&self.cdi_spec_dirs()).names().map(str::to_owned).collect()
     }
 
-    /// What confines containers by default, as `docker info` lists it.
+    /// The default security options of containers, as `docker info` lists them.
     pub fn security_options(&self) -> Vec<String> {
         let defaults = &self.defaults;
         let profile = if self.seccomp.is_empty() { "builtin" } else { &defaults.seccomp_profile };

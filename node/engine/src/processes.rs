@@ -48,7 +48,7 @@ pub struct Process {
     pub command_line: String,
     /// Separated by blanks.
     pub environment: String,
-    /// Of the children that it has waited for.
+    /// Counts only the children that it has waited for.
     pub children_cpu_time: Duration,
     /// As in sched(7).
     pub policy: i64,
@@ -62,7 +62,7 @@ pub struct Process {
     pub facts: BTreeMap<String, String>,
 }
 
-/// What a list of processes has besides the usual.
+/// Optional data to include in a list of processes.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ProcessExtras {
     /// An entry for each thread.

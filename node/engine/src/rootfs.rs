@@ -115,7 +115,7 @@ fn mount_by_layers(layers: &Layers) -> io::Result<OwnedFd> {
     owned(raw)
 }
 
-/// Mounts in a mount namespace that only a thread of its own is in, and takes the mount out of it. mount(2) has room
+/// Mounts in the private mount namespace of a dedicated thread, and takes the mount out of it. mount(2) has room
 /// for a page of options: layers are named by descriptors, relative to the directory that the thread is in.
 fn mount_in_namespace(layers: &Layers) -> io::Result<OwnedFd> {
     std::thread::scope(|scope| {

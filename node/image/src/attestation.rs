@@ -13,7 +13,7 @@ use std::sync::Arc;
 /// A statement is rewritten in memory.
 const STATEMENT_BYTES_MAX: u64 = 64 << 20;
 
-/// What a build says about one platform of its result.
+/// A build's statement about one platform of its result.
 #[derive(Debug, Clone)]
 pub struct Attestation {
     /// Its name among exported files; `None`: only images have it.

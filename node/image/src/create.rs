@@ -55,7 +55,7 @@ pub struct NewImage {
     pub role: Role,
 }
 
-/// What a new image is for.
+/// The purpose of a new image.
 #[derive(Debug)]
 pub enum Role {
     Listed {

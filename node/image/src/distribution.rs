@@ -16,7 +16,7 @@ pub struct Distribution {
     pub media_type: String,
     /// The digest that the name is pinned to.
     pub digest: Digest,
-    /// Its bytes.
+    /// In bytes.
     pub size: u64,
     /// The machines that the image is for.
     pub platforms: Vec<Platform>,

@@ -48,7 +48,7 @@ struct FirstLine {
     digest: Digest,
 }
 
-/// What came with an image from other nodes.
+/// Metadata of an image that came from other nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Shared {
@@ -90,7 +90,7 @@ pub(crate) struct Origin {
     pub(crate) kept: Vec<Digest>,
 }
 
-/// What a push made of a layer. The bytes are not kept.
+/// Describes the blob that a push made from a layer. The bytes are not kept.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Packed {
     pub(crate) codec: Codec,
@@ -105,7 +105,7 @@ pub(crate) enum Standing {
     Listed,
     /// The result of a build step.
     Step,
-    /// Removed by force while these containers had it. Leases can't tell: they are taken anew after a restart.
+    /// Removed by force while these containers used it. Leases can't record this: they are taken again after a restart.
     Retired(Vec<String>),
 }
 
@@ -117,7 +117,7 @@ pub(crate) struct Index {
     pub(crate) names: BTreeMap<Reference, Digest>,
     /// Repositories with the digest of the manifest.
     pub(crate) digests: BTreeMap<Reference, Digest>,
-    /// What only this node knows about its images.
+    /// Image metadata that is local to this node.
     #[serde(default)]
     pub(crate) notes: BTreeMap<Digest, Notes>,
     /// By the digest of the uncompressed layer.

@@ -34,7 +34,7 @@ pub enum LayerError {
     BlobDigest {
         /// From the manifest.
         expected: Digest,
-        /// Of the received data.
+        /// Computed from the received data.
         found: Digest,
     },
     /// The unpacked tar is not the one that the configuration names.
@@ -44,7 +44,7 @@ pub enum LayerError {
     DiffId {
         /// From the configuration.
         expected: Digest,
-        /// Of the received data.
+        /// Computed from the received data.
         found: Digest,
     },
     /// More bytes than the manifest says.

@@ -1,6 +1,6 @@
 //! Pushes an image to a registry: blobs first, and last the document that the name points to.
 //!
-//! What came from a registry goes out byte for byte. Layers that were made here are compressed on the way.
+//! Content from a registry is pushed byte for byte. Layers that were made here are compressed on the way.
 
 use crate::assemble::FORM_FIELD;
 use crate::attestation::restate;

@@ -68,7 +68,7 @@ fn put_aside(content: &Content, path: &Path) -> Result<PathBuf, ContentError> {
     Ok(aside)
 }
 
-/// All that an image needs is there; its layers can be unpacked again.
+/// Everything that an image needs is there; its layers can be unpacked again.
 fn is_whole(content: &Content, id: &Digest, record: &ImageRecord) -> bool {
     content.read_document(id).is_ok()
         && content.read_document(&record.manifest).is_ok()

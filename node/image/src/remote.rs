@@ -23,7 +23,7 @@ type Layout = Box<dyn Fn(&Digest) -> Blob + Send + Sync>;
 
 /// The manifest and the configuration of an image. The layers that it fetches stay at least until it is dropped.
 pub struct RemoteImage {
-    /// Of the index or manifest that its name points to.
+    /// The digest of the index or manifest that its name points to.
     pub digest: Digest,
     pub json: Arc<Value>,
     pub layers: Vec<Layer>,

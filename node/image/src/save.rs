@@ -27,7 +27,7 @@ struct Saved {
     names: BTreeSet<Reference>,
     /// The manifests that are written. Docker's own list has only the first.
     variants: Vec<Variant>,
-    /// What its tags point to.
+    /// The document that its tags point to.
     top: Stored,
     /// The manifest and the index that a name with a digest may point to.
     originals: Vec<Stored>,

@@ -124,7 +124,7 @@ pub struct Variants {
 }
 
 impl Variants {
-    /// Of the index, or else of the only manifest.
+    /// The descriptor of the index, or else of the only manifest.
     pub fn descriptor(&self) -> Value {
         self.top.descriptor()
     }

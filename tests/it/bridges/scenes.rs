@@ -1,4 +1,4 @@
-//! What people do with networks every day.
+//! Everyday uses of networks.
 
 use super::{on_host, play};
 use crate::harness::{with_cluster, with_hosts};

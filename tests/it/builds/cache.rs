@@ -1,4 +1,4 @@
-//! What the cache keeps, on one machine and between several.
+//! Tests of the build cache, on one machine and across several.
 
 use super::{PRELUDE, scene};
 use crate::flags::on_host;

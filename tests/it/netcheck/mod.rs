@@ -46,7 +46,7 @@ pub(crate) async fn rotation(
     addresses(test, service, None).await
 }
 
-/// Those of them that are on a host.
+/// Like [`rotation`], but only the tasks on `host`.
 pub(crate) async fn addresses_on(
     test: &TestCluster,
     service: &str,

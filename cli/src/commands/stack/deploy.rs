@@ -54,7 +54,7 @@ pub(super) async fn deploy(client: &Client, args: &DeployArgs) -> Result<()> {
     let outcome = preview.check().await?;
     renewal::note_restarts(&mut services, &present, &outcome.renewed);
 
-    // Those that this deployment does not send keep their versions until one does.
+    // Services that this deployment does not send keep their versions until a later one sends them.
     let own = all.iter().filter(|it| objects::stack_of(it) == stack.name);
     let spared: Vec<_> = own.map(|it| objects::id_of(it).to_owned()).collect();
     support.apply(client, &spared).await?;

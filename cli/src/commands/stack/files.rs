@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-/// What `config` calls the stack while it checks the files.
+/// The stack name that `config` uses while it checks the files.
 const UNNAMED: &str = "stack";
 
 pub(super) fn stack(flags: &FileFlags, name: &str) -> Result<Stack> {
@@ -61,7 +61,7 @@ fn input(flags: &FileFlags) -> Result<Input<'_>> {
     })
 }
 
-/// Of a file that is too large, just enough to refuse it.
+/// Reads a file. If it is too large, reads just enough to reject it.
 fn read(path: &Path) -> io::Result<Vec<u8>> {
     let source: Box<dyn Read> = match path.to_str() {
         Some("-") => Box::new(io::stdin()),

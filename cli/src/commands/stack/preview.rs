@@ -69,7 +69,7 @@ impl Preview<'_> {
                 let place = meant.map(|(_, it)| format!("{}: ", it.place)).unwrap_or_default();
                 Err(CliError::Refused(format!("{place}{message}\nNothing was changed.")))
             }
-            // Older managers make no plans. Any other trouble shows again in earnest.
+            // Older managers don't support plans. Any other error comes up again in the real deployment.
             other => Ok(Outcome::of(&other.unwrap_or_default())),
         }
     }
@@ -77,7 +77,7 @@ impl Preview<'_> {
     /// The managers' plan, or null if the request has more than `bytes_max`.
     async fn trial(&self, bytes_max: usize) -> Result<Value> {
         let mut renewed = BTreeSet::new();
-        // Each further round follows the next link in the chains of `restart: true`.
+        // Each extra round follows the next link in the chains of `restart: true`.
         loop {
             let request = self.request(&renewed).await?;
             if request.to_string().len() > bytes_max {

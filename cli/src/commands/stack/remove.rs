@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 /// The states in which a task may have a container.
 const ALIVE: [&str; 6] = ["assigned", "accepted", "preparing", "ready", "starting", "running"];
 
-/// What can't be removed does not keep the rest.
+/// Removes a stack. If one object can't be removed, the others still are.
 pub(super) async fn remove(client: &Client, stack: &str, detach: bool) -> Result<()> {
     let (mut errors, mut is_empty) = (Vec::new(), true);
     for kind in ["service", "secret", "config", "network"] {

@@ -1,4 +1,4 @@
-//! The networks, secrets and configs of a stack: what is missing or has changed, and bringing that about.
+//! The networks, secrets and configs of a stack: finds the missing or changed ones, and creates or updates them.
 
 use super::objects::{id_of, list, name_of, own};
 use crate::client::Client;
@@ -17,7 +17,7 @@ const STAND_IN: &str = "dGhlIG5ldyB2ZXJzaW9u";
 
 /// How the cluster differs from the files.
 pub(super) struct Support<'a> {
-    /// Those that are missing.
+    /// Only the missing ones.
     networks: Vec<&'a Value>,
     secrets: Vec<Compared<'a>>,
 }
@@ -53,7 +53,7 @@ impl<'a> Support<'a> {
         Ok(support)
     }
 
-    /// What [`Self::apply`] would do: as part of a request for a plan, and as lines for the user.
+    /// The changes that [`Self::apply`] would make: as part of a plan request, and as lines for the user.
     pub(super) fn planned(&self) -> (Value, String) {
         let mut request = json!({ "Networks": self.networks });
         let mut lines: String =

@@ -12,7 +12,7 @@ pub(super) async fn warn_of_changes(client: &Client, services: &[Service], deplo
     if wanted.is_empty() {
         return;
     }
-    // A warning is no reason to fail.
+    // This only feeds a warning, so errors are ignored.
     let local = client.get(&["volumes"]).json::<Value>().await.unwrap_or_default();
     let local = items(&local["Volumes"]).iter().map(|it| (text(&it["Name"]), &it["Options"]));
     let changed: BTreeSet<_> = local

@@ -1,4 +1,4 @@
-//! Which piece to ask of whom. Pure.
+//! Chooses which piece to request from which peer. Pure.
 //!
 //! A manifest has no hashes of pieces. For each blob one origin vouches for them, and a piece is asked only of nodes that
 //! announce the same hash. So a wrong piece convicts its sender, and a wrong blob convicts the voucher.
@@ -21,7 +21,7 @@ const TAKEN_PAUSE_MS: u64 = 150;
 const FULL_PAUSE_MS: u64 = 40;
 const FAILED_PAUSE_MS: u64 = 1_000;
 
-/// The missing pieces of one image, and who offers them.
+/// The missing pieces of one image, and the peers that offer them.
 pub(super) struct Board {
     /// The number of pieces in each blob.
     counts: Vec<u32>,
@@ -122,7 +122,7 @@ impl Board {
             self.got(ask.piece);
         } else if let Some(slot) = self.offered.get_mut(&ask.piece) {
             slot.asked = false;
-            // Whoever gives no answer may do so again, so the others get the first try.
+            // A peer that did not answer may fail again, so the others get the first try.
             let pause = if turn.is_some() { TAKEN_PAUSE_MS } else { 2 * FAILED_PAUSE_MS };
             for bid in slot.bids.iter_mut().filter(|bid| bid.peer == ask.peer) {
                 bid.paused_until_ms = now_ms + pause;

@@ -37,7 +37,7 @@ impl Keeper {
         locked(&self.idle).remove(manifest);
     }
 
-    /// Keeps a stream to the leader, whoever that is, and passes its orders on. Never returns.
+    /// Keeps a stream to the current leader, and passes its orders on. Never returns.
     pub(super) async fn announce(&self, link: &Link, orders: &watch::Sender<Orders>) {
         let mut pause = SEARCH_PAUSE_FIRST;
         loop {

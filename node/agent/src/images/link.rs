@@ -17,7 +17,7 @@ pub(super) const PIECE_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Longest time for the leader's answer. A new leader may wait for the lists of the nodes first.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// What a node has while it is in a cluster.
+/// A node's connections and runtimes while it is in a cluster.
 #[derive(Clone)]
 pub struct Link {
     /// Reaches managers. Its connections carry heartbeats too, so it is used on [`Self::ordinary`] only.

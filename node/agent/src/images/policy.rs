@@ -34,7 +34,7 @@ impl Default for SpreadOptions {
     }
 }
 
-/// What a node does about the registry while it gets an image.
+/// How a node uses the registry while it gets an image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Course {
     Stay,

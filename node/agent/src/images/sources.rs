@@ -78,7 +78,7 @@ pub(super) async fn answer<T: serde::de::DeserializeOwned>(stream: &mut RpcStrea
     stream.recv::<Result<T, RpcError>>().await.ok()??.ok()
 }
 
-/// Whatever a node gives as the documents of an image.
+/// Fetches the documents of an image from a node, without checking them.
 pub(super) async fn documents(
     link: &Link,
     mut places: Vec<Address>,
@@ -106,7 +106,7 @@ pub(super) async fn send_for(
     answer.unwrap_or_else(|| Err(unavailable("the node does not answer")))
 }
 
-/// What the calls of one attempt share.
+/// State shared by the calls of one attempt.
 pub(super) struct Errand {
     pub(super) link: Link,
     pub(super) image: Digest,

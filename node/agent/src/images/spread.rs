@@ -39,7 +39,7 @@ struct Inner {
     keeper: Keeper,
     /// With the loop that talks to the leader.
     link: Mutex<Option<(Link, JoinSet<()>)>>,
-    /// One transfer at a time for each image. The last failure answers those who have waited with the same order.
+    /// One transfer at a time for each image. Callers that waited with the same order get the last failure.
     turns: Mutex<BTreeMap<Digest, Weak<Turn>>>,
 }
 

@@ -54,7 +54,7 @@ impl Stock {
         self.shelf.blobs.iter().position(|own| own == blob)
     }
 
-    /// Keeps a piece, unless it is here already: what was unpacked or passed on must not change. Blocks.
+    /// Stores a piece, unless it is already here: data that was unpacked or passed on must not change. Blocks.
     pub(super) fn put(
         &self,
         part: &Part,

@@ -95,7 +95,7 @@ fn scarce_pieces_go_out_once_and_bandwidth_is_bounded() {
         assert_eq!(uploads.admit(upload(peer, 0, 0), false), Ok(0));
     }
     assert_eq!(uploads.admit(upload('g', 9, 0), true), Err(Turn::Full));
-    // Those that never end are in nobody's way for long.
+    // Uploads that never end do not block others for long.
     assert_eq!(uploads.admit(upload('g', 0, 1_500), true), Ok(0));
 
     let mut slow = Uploads::new(2 * PIECE_BYTES);

@@ -40,7 +40,7 @@ const WATCHED_MAX: usize = 16;
 const ATTEMPTS_MAX: usize = 5;
 /// Maximum number of documents of an image: indexes, manifests, configuration.
 const DOCUMENTS_MAX: usize = 64;
-/// Less than this in [`STARVED_AFTER_MS`] is a trickle, and the leader is told as if nothing came.
+/// Less than this in [`STARVED_AFTER_MS`] is a trickle, and is reported to the leader as no progress.
 const PROGRESS_BYTES_MIN: u64 = 2 << 20;
 const NEWS_MAX: usize = 64;
 

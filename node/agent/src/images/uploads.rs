@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 const UPLOADS_MAX: usize = 16;
 /// A scarce piece is sent a second time only beside fewer uploads than this.
 const UPLOADS_BESIDE_REPEAT_MAX: usize = 2;
-/// After this time an upload is in nobody's way, and sending its piece again is not a repeat.
+/// After this time an upload no longer blocks others, and sending its piece again is not a repeat.
 const MEMORY_MS: u64 = 1_500;
 /// Longest wait for bandwidth.
 const WAIT_MAX_US: u64 = 1_000_000;

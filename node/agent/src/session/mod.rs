@@ -47,7 +47,7 @@ pub(crate) struct SessionLoop {
     pub(crate) state: watch::Sender<SessionState>,
     /// This daemon has announced its own restart.
     pub(crate) restarting: bool,
-    /// Of the jitter.
+    /// The source of jitter.
     pub(crate) random: StdRng,
 }
 

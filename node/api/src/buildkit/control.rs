@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub(crate) const SESSION_HEADER: &str = "x-docker-expose-session-uuid";
-/// The release whose protocol this door follows. Clients compare it before they use newer options.
+/// The BuildKit release whose protocol is implemented here. Clients check it before they use newer options.
 const BUILDKIT_VERSION: &str = "v0.32.2";
 
 pub(crate) async fn answer(api: &Api, method: &str, call: &mut Call) -> Result<()> {

@@ -1,5 +1,5 @@
-//! BuildKit's way to move a directory: the sender lists its files, and the receiver asks for contents by their places in
-//! that list. Everything here blocks. What is received only goes to a [`Sink`], never to a path.
+//! BuildKit's way to move a directory: the sender lists its files, and the receiver asks for contents by their positions in
+//! that list. Everything here blocks. Received data only goes to a [`Sink`], never to a path.
 
 use super::grpc::{CHUNK_BYTES, Incoming, Outgoing, Result, Status};
 use super::proto::{Encoded, Message, message};
@@ -122,7 +122,7 @@ struct Contents {
 #[derive(Default)]
 struct Asked {
     waiting: bytes::BytesMut,
-    /// Bytes that are still to come. What a file has grown since it was listed is left out.
+    /// Bytes that are still to come. If the file has grown since it was listed, the extra bytes are left out.
     room: u64,
     ended: bool,
 }
@@ -254,7 +254,7 @@ mod tests {
     use crate::buildkit::grpc::{Call, Channel, Handler, serve};
     use std::sync::Arc;
 
-    /// What is received from a sender that lists files of these sizes, and then sends these pieces unasked.
+    /// Receives from a sender that lists files of these sizes, and then sends these pieces without being asked.
     async fn received(sizes: &'static [u64], pieces: &'static [(u64, &str)]) -> String {
         let sender = move |mut call: Call| async move {
             for (id, size) in sizes.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! Reads the options of the frontend `dockerfile.v0`. Most become parameters of `POST /build`, so both doors check them
+//! Reads the options of the frontend `dockerfile.v0`. Most become parameters of `POST /build`, so both APIs check them
 //! in the same way.
 
 use super::grpc::{Result, Status};
@@ -27,7 +27,7 @@ const SAME: [&str; 9] = [
 ];
 /// BuildKit's own options that this builder has nothing for.
 const REFUSED: [&str; 3] = ["contextsubdir", "contextkey", "hostname"];
-/// buildx sends this unless its user says otherwise. What a user asks for starts with `type=`.
+/// buildx sends this unless its user says otherwise. A value set by the user starts with `type=`.
 const UNASKED_PROVENANCE: &str = "mode=min,inline-only=true";
 
 /// The contexts that come as definitions, by their names.

@@ -20,7 +20,7 @@ const FILE_BYTES_MAX: u64 = 15 << 20;
 const GATEWAY_ABILITIES: &str = "solve.base solve.inlinereturn readfile statfile return returnmap importcaches \
     proto.refarray reference.output frontend.inputs frontend.caps gateway.solve.metadata gateway.solve.evaluate \
     gateway.evaluate";
-/// What the definitions in [`llb`] use, and what buildx asks about.
+/// The capabilities that the definitions in [`llb`] use, and those that buildx checks for.
 const LLB_ABILITIES: &str = "source.git source.git.fullurl source.git.subdir source.git.httpauth \
     source.git.knownsshhosts source.git.mountsshsock source.http file.base constraints platform meta.description \
     exporter.image.attestations exporter.multiple exporter.sourcedateepoch gc.freespacefilter";

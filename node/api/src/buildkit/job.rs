@@ -1,4 +1,4 @@
-//! One build as BuildKit's clients see it: what was ordered, its progress so far, and its results.
+//! One build as BuildKit's clients see it: the request, its progress so far, and its results.
 
 use super::grpc::{Result, Status};
 use super::proto::{Attributes, Encoded, Message, message};
@@ -13,14 +13,14 @@ use std::sync::Arc;
 use tokio::sync::{SetOnce, watch};
 use tokio_util::sync::CancellationToken;
 
-/// A build never waits for its watchers. One that is further behind than this misses the oldest news.
+/// A build never waits for its watchers. A watcher that lags by more than this misses the oldest updates.
 const UPDATES_BYTES_MAX: usize = 16 << 20;
 const RESULTS_MAX: usize = 64;
 
 /// The type and the attributes of an exporter or a cache.
 pub(crate) type Typed = (String, Attributes);
 
-/// What the client has asked for.
+/// The client's build request.
 #[derive(Default)]
 pub(crate) struct Order {
     pub(crate) session: String,
@@ -37,7 +37,7 @@ pub(crate) struct Order {
     pub(crate) is_internal: bool,
 }
 
-/// What a reference of the gateway stands for.
+/// The result that a gateway reference points to.
 pub(crate) enum Solved {
     Image(Box<Built>),
     Files(Files),

@@ -6,7 +6,7 @@ use shoal_engine::image::sha256;
 
 const OWN_SCHEME: &str = "shoal://";
 
-/// What a definition stands for.
+/// The meaning of a definition.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Definition {
     /// The id of a result.

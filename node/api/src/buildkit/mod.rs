@@ -1,4 +1,4 @@
-//! BuildKit's door to the builder: the gRPC services that buildx calls, and the session in which a client serves its
+//! The BuildKit API of the builder: the gRPC services that buildx calls, and the session in which a client serves its
 //! files, secrets and agents. Every build is a Dockerfile for our own builder; LLB is never executed.
 
 pub(crate) mod control;

@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 type Chunks = BoxStream<'static, io::Result<Bytes>>;
 
-/// What a client offers to one build.
+/// The resources that a client offers to one build.
 #[derive(Default)]
 pub struct SessionOffer {
     /// The sockets of ssh agents, by id.

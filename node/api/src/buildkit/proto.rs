@@ -16,7 +16,7 @@ const FIXED_32: u64 = 5;
 /// A `map<string, string>`.
 pub(crate) type Attributes = BTreeMap<String, String>;
 
-/// The bytes are no message.
+/// The bytes are not a valid message.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a protobuf message is malformed, or has more than {FIELDS_MAX} fields")]
 pub(crate) struct Malformed;

@@ -85,7 +85,7 @@ pub(crate) async fn build(
     job: &Job,
     (build, mut display): (Build, Display),
 ) -> Result<Built> {
-    // What keeps the rules from being applied fails the build too, in its own step.
+    // An error that prevents the check also fails the build, which reports it in the affected step.
     if let Some(Ok(findings)) =
         job.cancel.run_until_cancelled(api.builder.check(&build, false)).await
     {

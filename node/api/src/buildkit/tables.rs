@@ -1,4 +1,4 @@
-//! All that the door remembers. Nothing of it outlives the daemon.
+//! The state of the BuildKit API. None of it outlives the daemon.
 
 use super::grpc::{Channel, Connection, Result, Status};
 use super::job::Job;

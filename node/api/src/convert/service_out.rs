@@ -49,7 +49,7 @@ pub(crate) fn service(view: &ServiceView, detail: ServiceDetail) -> Value {
         spec["RollbackConfig"] = update_config(&config);
     }
     let mut endpoint = json!({ "Spec": spec.get("EndpointSpec").unwrap_or(&json!({})) });
-    // Those of the object have the numbers that were chosen.
+    // The object's ports have the numbers that were assigned.
     let published =
         if service.ports.is_empty() { &service.spec.endpoint.ports } else { &service.ports };
     if !published.is_empty() {

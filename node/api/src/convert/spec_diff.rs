@@ -10,7 +10,7 @@ const CONTAINER: &str = "TaskTemplate.ContainerSpec";
 
 type Leaves = BTreeMap<String, Value>;
 
-/// `Field`, `Old` and `New` of each difference; what is not set is null. Without `old`, what differs from the defaults.
+/// `Field`, `Old` and `New` of each difference; unset values are null. Without `old`, compares with the defaults.
 pub(crate) fn changes(
     old: Option<&ServiceSpec>,
     new: &ServiceSpec,

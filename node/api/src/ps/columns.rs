@@ -5,7 +5,7 @@ use shoal_model::Timestamp;
 
 const DAY_S: u64 = 24 * 3600;
 
-/// What columns need to know about the machine.
+/// Facts about the machine that columns need.
 pub(crate) struct Host {
     pub(crate) now: Timestamp,
     pub(crate) zone_offset_s: i64,

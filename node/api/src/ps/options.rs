@@ -33,7 +33,7 @@ const EVERY: [&str; 5] = ["-e", "-A", "a", "x", "g"];
 const SWITCHES: &str = "-e -A -a -f -F -l -j -w -H -L -T -m -M -Z -P -c -y -d -N \
                         a x g u j l s v w f c e n r m h H S T X Z --forest --context --cumulative --deselect";
 
-/// What a table shows.
+/// The rows and columns that a table shows.
 #[derive(Default)]
 pub(crate) struct Options {
     /// Threads instead of processes.
@@ -48,7 +48,7 @@ pub(crate) struct Options {
     pub(super) only_running: bool,
     /// All but the leaders of sessions are selected.
     pub(super) followers: bool,
-    /// What is not selected is shown.
+    /// Inverts the selection.
     pub(super) negated: bool,
     /// With their titles.
     pub(super) columns: Vec<(Column, String)>,
@@ -101,7 +101,7 @@ impl Options {
         Ok(options)
     }
 
-    /// What has to be read besides the usual.
+    /// The optional process data that has to be read.
     pub(crate) fn extras(&self) -> ProcessExtras {
         let facts = self.columns.iter().any(|(column, _)| column.is_fact())
             || self.order.iter().any(|(column, _)| column.is_fact());

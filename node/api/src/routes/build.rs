@@ -1,4 +1,4 @@
-//! The builder's classic door, and its cache. Programs parse these lines, so they keep Docker's wording.
+//! The classic build API, and the build cache. Programs parse these lines, so they keep Docker's wording.
 
 use crate::buildkit::export::export;
 use crate::buildkit::grpc::Status;

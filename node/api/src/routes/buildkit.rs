@@ -1,4 +1,4 @@
-//! The ways into BuildKit's door: two upgrades of HTTP/1, and HTTP/2 from a connection's first byte.
+//! The entry points of the BuildKit API: two upgrades of HTTP/1, and HTTP/2 from a connection's first byte.
 
 use super::build::{cache_type, prune_cache, selection};
 use crate::buildkit::control::{self, SESSION_HEADER};

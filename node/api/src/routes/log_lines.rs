@@ -12,7 +12,7 @@ use shoal_model::{Labels, NodeId, ServiceId, TaskId};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-/// Whose log it is.
+/// The service or task that a log belongs to.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Subject {
     Service(ServiceId),

@@ -141,7 +141,7 @@ fn is_unused_here(info: &NetworkInfo) -> bool {
     !info.network.is_predefined() && info.containers.is_empty()
 }
 
-/// The views of a list name no users, so each network is asked for.
+/// Listed views don't include a network's users, so each network is queried separately.
 async fn is_unused(api: &Api, listed: &NetworkView) -> ApiResult<bool> {
     match ask(api, GetNetwork(listed.network.id)).await {
         Ok(view) => {

@@ -1,4 +1,4 @@
-//! What runs in a container and what it uses: `top` and `stats`.
+//! A container's processes and resource usage: `top` and `stats`.
 
 use crate::convert::stats_out;
 use crate::error::{ApiError, ApiResult};

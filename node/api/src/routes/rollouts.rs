@@ -1,4 +1,4 @@
-//! What Docker's API lacks around updates: plans, the versions of a spec, steering, and the runs of scheduled jobs.
+//! Extensions to Docker's API for updates: plans, the versions of a spec, steering, and the runs of scheduled jobs.
 
 use super::services::{complete, generated_name, network_names};
 use crate::cluster::{self, ask};

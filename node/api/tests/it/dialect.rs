@@ -1,4 +1,4 @@
-//! What SDKs and tools rely on, request by request.
+//! Behaviour that SDKs and tools rely on, request by request.
 
 use crate::cluster::FakeCluster;
 use crate::harness::{Server, clients};

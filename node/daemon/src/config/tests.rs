@@ -1,4 +1,4 @@
-//! What flags and files come to.
+//! Tests of the options that flags and files produce.
 
 use super::*;
 use std::collections::BTreeSet;

@@ -141,7 +141,7 @@ impl Lifecycle {
         .await
     }
 
-    /// What a new cluster from this manager's log would keep.
+    /// Summarizes the state that a new cluster would keep from this manager's log.
     pub(crate) async fn preview_new_cluster(&self) -> Result<StateSummary, RpcError> {
         recovery::preview(&self.node).await
     }

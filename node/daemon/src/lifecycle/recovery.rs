@@ -31,7 +31,7 @@ pub(super) async fn force_new_cluster(
     Ok(take_over(node, &member, state).await?)
 }
 
-/// What [`force_new_cluster`] would keep.
+/// Summarizes the state that [`force_new_cluster`] would keep.
 pub(super) async fn preview(node: &Context) -> Result<StateSummary, RpcError> {
     let state = survivor(node).await?.newest_state().map_err(LifecycleError::Recovery)?;
     Ok(summary(node, &state))

@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use std::sync::Weak;
 use std::time::{Duration, SystemTime};
 
-/// Between two looks at the managers. A change is told once two looks in a row agree.
+/// How often the managers are polled. A change is reported once two polls in a row agree.
 const MANAGERS_PERIOD: Duration = Duration::from_millis(500);
 
-/// What was last told of each manager: whether it leads, and whether it is reachable.
+/// The last reported state of each manager: whether it leads, and whether it is reachable.
 type Told = BTreeMap<NodeId, (bool, bool)>;
 
 /// Attributes whose old and new values an update tells, where the object has them.
@@ -35,7 +35,7 @@ pub(super) async fn announce(engine: EngineHandle, mut changes: Watcher, since: 
     }
 }
 
-/// Who leads and who answers is not in the store. Ends with the manager.
+/// Announces changes in leadership and reachability, which are not in the store. Ends with the manager.
 pub(super) async fn announce_managers(
     engine: EngineHandle,
     store: Store,
@@ -121,7 +121,7 @@ fn event(change: &Change, time: Timestamp) -> Option<Event> {
         }
         _ => return Some(event),
     };
-    // The managers' own bookkeeping is no event.
+    // The managers' own bookkeeping does not produce an event.
     if !is_edited && old == new {
         return None;
     }

@@ -22,8 +22,8 @@ pub(crate) type Lines = BoxStream<'static, Result<LogLine, RpcError>>;
 
 /// The lines of the tasks' containers, each log in its own order. A task may have had several containers.
 ///
-/// With `follow` the lines go on with those of later containers of these tasks, and of the tasks that come through
-/// `further`; when that is closed, until the containers that run now have ended.
+/// With `follow` the stream also includes later containers of these tasks, and the tasks received on `further`. Once
+/// that channel is closed, the stream ends when the running containers do.
 pub(crate) async fn read(
     engine: &EngineHandle,
     request: LogsRequest,

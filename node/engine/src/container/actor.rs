@@ -153,7 +153,7 @@ impl ContainerActor {
         self.tell_linked(&before);
     }
 
-    /// Publishes state and events in one step: whoever learns of one finds the other.
+    /// Publishes state and events in one step: an observer that sees one also sees the other.
     fn publish_with(&self, events: Vec<Event>, ctx: &mut Context<Self>) {
         let mut snapshot = self.snapshot();
         self.publisher.send_modify(|shown| {

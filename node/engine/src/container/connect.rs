@@ -43,7 +43,7 @@ pub(super) async fn settle(env: &Env, config: &mut ContainerConfig) -> Result<()
     Ok(())
 }
 
-/// What the creator of a container should know of its ports.
+/// Warnings about a container's ports, for the client that creates it.
 pub(super) async fn warnings(env: &Env, config: &ContainerConfig) -> Vec<String> {
     let unexposed =
         config.host.port_bindings.keys().filter(|port| {

@@ -65,7 +65,7 @@ pub(crate) struct Execs {
 }
 
 impl Execs {
-    /// Those that an earlier engine recorded when it stopped.
+    /// Loads the execs that an earlier engine recorded when it stopped.
     pub(crate) fn load(dir: &ContainerDir) -> Self {
         let table = ExecDir::of(dir.path()).load().unwrap_or_else(|err| {
             tracing::warn!(err = chain(&err), "a container's earlier execs are unknown");
@@ -80,7 +80,7 @@ impl Execs {
         execs
     }
 
-    /// Those that were started, oldest first.
+    /// The execs that were started, oldest first.
     fn table(&self) -> Vec<ExecRecord> {
         let mut table = BTreeMap::new();
         for (id, exec) in &self.known {
@@ -100,7 +100,7 @@ impl Execs {
         self.known.keys()
     }
 
-    /// Those that have not ended.
+    /// The execs that have not ended.
     pub(crate) fn unfinished(&self) -> Vec<ExecId> {
         let open =
             self.known.iter().filter(|(_, exec)| !matches!(exec.phase, ExecPhase::Ended { .. }));

@@ -40,7 +40,7 @@ struct Change {
     before: Arc<ContainerRecord>,
     state: StateRecord,
     record: ContainerRecord,
-    /// Of a container that runs: what it keeps of its lease.
+    /// The part of its lease that the container keeps. `None` unless it is running.
     lease: Option<Lease>,
     force: bool,
 }

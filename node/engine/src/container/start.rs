@@ -48,7 +48,7 @@ pub(crate) struct Started {
     _layer_lock: OwnedMutexGuard<()>,
 }
 
-/// What the steps leave behind.
+/// The resources that the steps have created.
 #[derive(Default)]
 struct Made {
     lease: Lease,
@@ -173,7 +173,7 @@ async fn write_state(input: &StartInput, state: &StateRecord) -> Result<()> {
 struct Prepared {
     lower: Vec<PathBuf>,
     identity: Identity,
-    /// Whose files of names it has: its own, or those of the container whose network it shares.
+    /// The directory with its name files: its own, or that of the container whose network it shares.
     names: ContainerDir,
     hostname: String,
 }

@@ -1,4 +1,4 @@
-//! What a driver's name and options come to. Pure.
+//! Parses a log driver's name and options. Pure.
 
 use super::collector::Collector;
 use super::options::{Options, invalid};

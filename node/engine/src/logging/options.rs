@@ -7,7 +7,7 @@ use std::time::Duration;
 pub(super) struct Options(pub(super) BTreeMap<String, String>);
 
 impl Options {
-    /// An empty value is none.
+    /// An empty value counts as unset.
     pub(super) fn text(&mut self, key: &str) -> Option<String> {
         self.0.remove(key).filter(|value| !value.is_empty())
     }
@@ -49,7 +49,7 @@ impl Options {
         })
     }
 
-    /// Zero is none.
+    /// Zero counts as unset.
     pub(super) fn duration(&mut self, key: &str) -> Result<Option<Duration>> {
         let read =
             self.read(key, "a duration such as 1s", &shoal_model::time::parse_go_duration)?;

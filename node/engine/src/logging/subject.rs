@@ -1,4 +1,4 @@
-//! What log messages say about their container: its tag, and chosen labels and variables.
+//! The container metadata in log messages: its tag, and chosen labels and variables.
 
 use super::options::{Options, invalid};
 use crate::config::ContainerConfig;

@@ -42,7 +42,7 @@ struct Subnet {
     prefix_len: u8,
 }
 
-/// Whose link the default bridge is.
+/// The owner of the default bridge's link.
 #[derive(Clone, Copy, PartialEq)]
 enum Owner {
     /// It may have to be made yet.

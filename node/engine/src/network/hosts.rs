@@ -1,4 +1,4 @@
-//! What a container is told of its networks: /etc/hosts, /etc/resolv.conf, and the environment of links.
+//! The network information that a container receives: /etc/hosts, /etc/resolv.conf, and the environment of links.
 
 use super::lease::{Lease, Linked};
 use super::wiring::Wiring;
@@ -139,7 +139,7 @@ impl Lease {
     }
 }
 
-/// What container `parent` gets of `child` by linking to it as `alias`.
+/// The data that container `parent` gets by linking to `child` as `alias`.
 pub(crate) fn linked(parent: &str, alias: &str, child: &ContainerInfo) -> Linked {
     let on_default = child.network.endpoints.iter().filter(|end| end.network == DEFAULT_NETWORK);
     let addresses: Vec<_> = on_default.flat_map(Endpoint::addresses).collect();

@@ -1,4 +1,4 @@
-//! What a running container holds in networks: a list of attachments, and its published ports.
+//! The network resources of a running container: a list of attachments, and its published ports.
 
 use super::object::Driver;
 use super::wish::{DEFAULT_NETWORK, NetworkWish};
@@ -109,7 +109,7 @@ impl Endpoint {
             && self.wish.link_local.is_empty()
     }
 
-    /// Of an overlay: as the managers gave it out, and the number of its interface.
+    /// For an overlay: the endpoint as the managers assigned it, and its interface number.
     pub(super) fn in_cluster(&self) -> Option<(ClusterEndpoint, u16)> {
         let given = ClusterEndpoint {
             network_id: self.network_id.parse().ok()?,

@@ -183,7 +183,7 @@ impl Networks {
         })
     }
 
-    /// Of a network that is not in the catalogue. Others may share its parent.
+    /// Removes the link of a network that is not in the catalogue. Others may share its parent.
     pub(super) async fn remove_link(&self, network: &Network) {
         if let Some(link) = network.link()
             && !self.all().iter().any(|other| other.link().as_ref() == Some(&link))

@@ -208,7 +208,7 @@ fn cluster_objection(wish: &NetworkWish) -> Option<String> {
     ))
 }
 
-/// Of a container that has no networks of its own.
+/// Checks for conflicting settings in a container that has no networks of its own.
 fn check_conflicts(config: &ContainerConfig, others: &[NetworkWish]) -> Result<()> {
     let host = &config.host;
     let shared = matches!(host.network_mode, NetworkMode::Container(_));

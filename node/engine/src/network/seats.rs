@@ -31,7 +31,7 @@ impl Wiring<'_> {
         let mut given = self.config.endpoints.clone();
         if remote.len() > lease.overlay().count() {
             let joined = self.overlay.ready().await?;
-            // Whatever comes of the question, the managers may have given addresses out.
+            // Even if the request fails, the managers may have assigned addresses.
             lease.asked = true;
             given = self.overlay.ask(&joined, self.id, self.name, &remote).await?;
         } else if lease

@@ -198,7 +198,7 @@ impl Wiring<'_> {
         })
     }
 
-    /// What users see of a running container's lease. `host` and `none` count as networks.
+    /// The user-facing view of a running container's lease. `host` and `none` count as networks.
     pub(crate) fn shown(&self, lease: &Lease) -> NetworkSettings {
         let mut endpoints = lease.endpoints.clone();
         if let Some(network) =

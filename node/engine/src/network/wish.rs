@@ -1,4 +1,4 @@
-//! What a user asks of a container's place in a network.
+//! The settings that a user requests for a container in a network.
 
 use serde::{Deserialize, Serialize};
 use shoal_model::ContainerId;
@@ -57,7 +57,7 @@ impl NetworkWish {
         self.network == DEFAULT_NETWORK
     }
 
-    /// What the managers are asked, unless the network is local.
+    /// The request to send to the managers, unless the network is local.
     pub(crate) fn for_managers(&self) -> Option<AttachmentWish> {
         self.local_id.is_none().then(|| AttachmentWish {
             network: self.network.clone(),

@@ -1,6 +1,6 @@
 //! Mistakes in a Dockerfile. All are the author's, so callers only pass on the text.
 
-/// What is wrong with one instruction.
+/// An error in one instruction.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct InstructionError(pub String);

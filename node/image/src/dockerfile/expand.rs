@@ -15,7 +15,7 @@ const NESTING_MAX: usize = 32;
 /// Values by name.
 pub type Variables = BTreeMap<String, String>;
 
-/// What an instruction's words are read with.
+/// The context for expanding an instruction's words.
 #[derive(Debug, Clone)]
 pub struct Scope {
     pub variables: Variables,

@@ -30,7 +30,7 @@ pub struct Finding {
     pub lines: (usize, usize),
 }
 
-/// What the rules need to know besides the Dockerfile.
+/// The inputs that the rules need other than the Dockerfile.
 #[derive(Debug, Default)]
 pub struct Surroundings {
     /// The platform arguments.
@@ -120,7 +120,7 @@ impl CheckOptions {
     }
 }
 
-/// Checks a parsed file, in the order of its lines. Mistakes that fail a build anyway are no findings.
+/// Checks a parsed file, in the order of its lines. Mistakes that fail a build anyway are not reported.
 pub fn lint(file: &Dockerfile, around: &Surroundings) -> Result<Vec<Finding>> {
     let scope = Scope { variables: around.predefined.clone(), escape: file.escape };
     let in_case = |case: fn(&str) -> String| {

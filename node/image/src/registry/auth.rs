@@ -35,7 +35,7 @@ impl RegistryAuth {
         })
     }
 
-    /// Reads Docker's header `X-Registry-Auth`: base64 of JSON. Empty credentials are none.
+    /// Reads Docker's header `X-Registry-Auth`: base64 of JSON. Empty credentials count as absent.
     ///
     /// # Errors
     /// It is malformed.

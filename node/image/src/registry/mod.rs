@@ -78,7 +78,7 @@ pub enum RegistryError {
     )]
     PlainHttp {
         registry: String,
-        /// What https came to.
+        /// The error from the https attempt.
         #[source]
         err: RequestError,
     },
@@ -91,18 +91,17 @@ pub enum RegistryError {
         registry: String,
         /// Where certificates for registries are looked for.
         certs_dir: PathBuf,
-        /// What the connection came to.
+        /// The connection error.
         #[source]
         err: RequestError,
     },
     /// A blob of the image is not there.
     #[error("registry `{registry}` does not have the blob {digest}")]
     UnknownBlob { registry: String, digest: Digest },
-    /// What came is not what was asked for.
+    /// The received content does not match the request.
     #[error("registry `{registry}` sent content that does not match {expected}")]
     WrongDigest {
         registry: String,
-        /// What was asked for.
         expected: String,
     },
     /// A document is larger than any honest one.

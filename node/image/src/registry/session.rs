@@ -216,7 +216,7 @@ impl Session {
         Ok(Some(format!("Bearer {token}")))
     }
 
-    /// What the session needs, and what this request needs besides: to mount from another repository, or to delete.
+    /// The session's scopes, plus any that this request needs to mount from another repository or to delete.
     fn scopes(&self, url: &Uri, asked: &str) -> Vec<String> {
         let pull = format!("repository:{}:pull", self.repository);
         let own = match url.path() {

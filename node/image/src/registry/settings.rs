@@ -63,7 +63,7 @@ impl RegistrySettings {
 pub struct Mirror {
     pub(super) scheme: Scheme,
     pub(super) host: String,
-    /// What precedes `/v2/`.
+    /// The path prefix before `/v2/`.
     pub(super) path: String,
 }
 

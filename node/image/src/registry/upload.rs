@@ -37,7 +37,7 @@ struct Upload {
 }
 
 impl Registry {
-    /// Whether the repository has the blob. Who may not ask learns why at the upload, whose refusal has words.
+    /// Whether the repository has the blob. A refusal counts as no: the upload then fails with an error message.
     pub(crate) async fn has_blob(&self, digest: &Digest) -> Result<bool, RegistryError> {
         self.has(&format!("blobs/{digest}"), &[]).await
     }

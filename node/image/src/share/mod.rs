@@ -1,4 +1,4 @@
-//! The store's side of passing images between nodes: what it can give, and how it takes an image in pieces.
+//! The store's side of passing images between nodes: offering images, and receiving them in pieces.
 //!
 //! *Absent:* nodes, and any trust in the source. Documents and layers are checked against the digest that was asked for.
 

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// What happened to a path. The numbers are those of Docker's API.
+/// The kind of change to a path. The numbers are those of Docker's API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change {
     Modified = 0,
@@ -25,7 +25,7 @@ pub struct Comparison {
     pub upper: Option<PathBuf>,
     /// Mounts the new tree. With `upper` that is needed only where overlayfs left content in a lower layer.
     pub new: Box<dyn Fn() -> io::Result<Root> + Send>,
-    /// Absolute paths that the runtime creates for its own use. They are no change while they are empty.
+    /// Absolute paths that the runtime creates for its own use. They don't count as changes while they are empty.
     pub stubs: Vec<PathBuf>,
 }
 

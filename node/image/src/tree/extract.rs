@@ -21,7 +21,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
-/// What happens when a directory and a file of another kind want the same name.
+/// How to resolve a name clash between a directory and a file of another kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Clash {
     Refuse,

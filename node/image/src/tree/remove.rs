@@ -20,7 +20,7 @@ const LEVELS_MAX: u32 = 32;
 /// entered: it ends the removal with `EBUSY`.
 ///
 /// # Errors
-/// Those of the system calls; part of the content may be gone then.
+/// When a system call fails; part of the content may already be gone.
 pub fn remove_tree(path: &Path) -> io::Result<()> {
     let removed = match fs::symlink_metadata(path) {
         Ok(meta) if meta.is_dir() => remove_directory(path),

@@ -251,7 +251,7 @@ impl ShimHandle {
     /// [`IdleShim::spawn`] and [`IdleShim::create`], for a bundle that is written already.
     ///
     /// # Errors
-    /// Those of both.
+    /// Any error from starting the shim or creating the container.
     pub async fn spawn(options: SpawnOptions) -> Result<Self, ShimError> {
         let new_pid_namespace = Bundle::new(&options.bundle).has_new_pid_namespace();
         IdleShim::spawn(options, new_pid_namespace).await?.create().await

@@ -127,7 +127,7 @@ fn join(kind: LinuxNamespaceType, path: &Path) -> Result<(OwnedFd, i32), Failure
     Ok((own.into(), flag(kind)))
 }
 
-/// All that happens in the new process.
+/// Everything that happens in the new process.
 fn run(context: &InitContext<'_>, stdio: ChildStdio, sync: &ChildSide) -> Result<(), Failure> {
     let linux = context.linux()?;
     let process = context.process()?;

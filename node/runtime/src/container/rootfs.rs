@@ -89,7 +89,7 @@ pub(super) fn mount_root(shim: &ShimSpec, target: &Path) -> Result<(), Failure> 
     }
 }
 
-/// A volatile mount leaves a mark that forbids further mounts, such as that of a restart. The kernel's overlayfs.rst
+/// A volatile mount leaves a mark that forbids mounting again, for example on a restart. The kernel's overlayfs.rst
 /// allows its removal where the layer is not used after a crash.
 fn allow_next_mount(work: &Path) -> Result<(), Failure> {
     let mark = work.join("work/incompat/volatile");
@@ -99,7 +99,7 @@ fn allow_next_mount(work: &Path) -> Result<(), Failure> {
     })
 }
 
-/// `prefix` holds further options, each followed by a comma.
+/// `prefix` holds extra options, each followed by a comma.
 fn mount_overlay(
     prefix: &str,
     lower: &[PathBuf],

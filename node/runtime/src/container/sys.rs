@@ -1,4 +1,4 @@
-//! System calls that the libraries have no words for.
+//! System calls that the libraries don't wrap.
 
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
@@ -137,7 +137,7 @@ pub(super) fn new_mount(
     })
 }
 
-/// fsconfig(2); an empty key is none.
+/// fsconfig(2); an empty key means no key.
 fn configure(context: &OwnedFd, command: u32, key: &str, value: Option<&str>) -> SysResult<()> {
     let text = |text: &str| CString::new(text).map_err(|_| Errno::EINVAL);
     let key = Some(key).filter(|key| !key.is_empty()).map(text).transpose()?;

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 /// Older files that are looked for.
 const OLDER_FILES_MAX: u32 = 1000;
-/// Of a plain and of a compressed file. While both exist, the first counts.
+/// The suffixes of a plain and a compressed file. While both exist, the plain one is used.
 const SUFFIXES: [&str; 2] = ["", ".gz"];
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 /// Name and length of our field in the gzip header (RFC 1952, section 2.3.1.1), and the offset of its value.
@@ -51,7 +51,7 @@ pub(super) fn unpack(file: &mut File, log: &Path) -> io::Result<()> {
     let mut plain = options.open(log.with_file_name(""))?;
     match io::copy(&mut flate2::read::GzDecoder::new(&*file), &mut plain) {
         Err(err) if err.raw_os_error().is_some() => return Err(err),
-        // What a power cut has damaged is skipped, like a torn record.
+        // Data damaged by a power cut is skipped, like a torn record.
         Ok(_) | Err(_) => *file = plain,
     }
     file.rewind()

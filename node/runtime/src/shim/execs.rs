@@ -130,7 +130,7 @@ impl Shim {
                         exec.host_pid = host_pid(&pidfd).unwrap_or(0);
                         exec.pidfd = pidfd;
                     }
-                    // A program that has died can't be told; its supervisor reports that.
+                    // Sending fails if the program has died; its supervisor reports that.
                     sync.send(&Message::Start).ok();
                 }
                 Ok(Some((Message::Failed(failure), _))) => exec.failure = Some(failure),
