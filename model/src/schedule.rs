@@ -222,7 +222,7 @@ fn field(
         values.map(|value| 1u64 << value).reduce(|all, bit| all | bit)
     };
     text.split(',').try_fold(0, |all, part| {
-        let wrong = || format!("`{part}` is no {name}: use numbers from {min} to {max}");
+        let wrong = || format!("`{part}` is not a valid {name}: use numbers from {min} to {max}");
         Ok(all | bits(part).ok_or_else(wrong)?)
     })
 }

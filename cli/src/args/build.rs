@@ -43,7 +43,7 @@ pub(crate) struct BuildArgs {
     /// Agent or keys for RUN --mount=type=ssh: default or ID[=SOCKET|KEY[,KEY]]
     #[arg(long)]
     pub(crate) ssh: Vec<String>,
-    /// What a name in FROM or --from stands for: NAME=DIRECTORY, NAME=URL, NAME=docker-image://IMAGE or NAME=oci-layout://PATH
+    /// Named context for FROM or --from: NAME=DIRECTORY, NAME=URL, NAME=docker-image://IMAGE or NAME=oci-layout://PATH
     #[arg(long)]
     pub(crate) build_context: Vec<String>,
     /// Send the result here, and keep no image: DIRECTORY, -, type=local|tar|oci|docker,dest=PATH or type=image|registry

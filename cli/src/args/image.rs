@@ -219,7 +219,7 @@ pub(crate) struct SearchArgs {
     /// Maximum number of results
     #[arg(long)]
     pub(crate) limit: Option<i64>,
-    /// What to look for, after REGISTRY/ unless it is Docker Hub
+    /// Search term; begin with REGISTRY/ to search a registry other than Docker Hub
     pub(crate) term: String,
 }
 

@@ -85,7 +85,7 @@ pub(crate) enum ServiceCommand {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RolloutCommand {
-    /// Replace no further tasks
+    /// Stop replacing tasks
     Pause {
         /// Name or ID
         service: String,

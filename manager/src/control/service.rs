@@ -295,7 +295,7 @@ fn check_networks(state: &State, spec: &ServiceSpec) -> Result<(), Failure> {
         };
         if network.spec.local.is_some() {
             return Err(Failure::invalid(format!(
-                "`{field}`: `{}` is no overlay",
+                "`{field}`: `{}` is not an overlay network",
                 network.spec.name
             )));
         }

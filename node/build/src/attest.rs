@@ -202,7 +202,7 @@ fn predicate_of(name: &str, bytes: &[u8]) -> io::Result<String> {
     // The name ends up in the user's directory.
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     if !name.ends_with(".spdx.json") || name.starts_with('.') || !name.chars().all(is_plain) {
-        return refuse("is no name for an SBOM: expected NAME.spdx.json");
+        return refuse("is not a valid SBOM name: expected NAME.spdx.json");
     }
     // The approximate memory cost of each byte once it is parsed.
     let cost = |byte: &u8| match byte {
@@ -215,7 +215,7 @@ fn predicate_of(name: &str, bytes: &[u8]) -> io::Result<String> {
     }
     let statement: Value = serde_json::from_slice(bytes).unwrap_or_default();
     if statement["predicateType"] != SPDX || !statement["predicate"].is_object() {
-        return refuse(&format!("is no in-toto statement of {SPDX}"));
+        return refuse(&format!("is not an in-toto statement of type {SPDX}"));
     }
     Ok(statement["predicate"].to_string())
 }

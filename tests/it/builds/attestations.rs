@@ -57,7 +57,7 @@ fn root_attestations_are_exported_as_files_and_a_generator_is_not_trusted() {
         for file in provenance.json sbom.spdx.json; do has $(sha256sum <../out/made | head -c 64) cat ../out/$file; done
         fails '' grep -e classified -e '"data"' ../out/provenance.json
         fails 'non-zero code: 3' build --sbom 'generator=scanner,DO=exit 3'
-        fails '`link.spdx.json` is no in-toto statement' build --sbom "generator=scanner,DO=busybox ln -s ${PWD%/*}/out/sbom.spdx.json link.spdx.json"
+        fails '`link.spdx.json` is not an in-toto statement' build --sbom "generator=scanner,DO=busybox ln -s ${PWD%/*}/out/sbom.spdx.json link.spdx.json"
         fails '`version=v0.2` is not supported' build --provenance version=v0.2
         fails 'type `other` is not supported' build --attest type=other
         steps 'ARG BUILDKIT_SBOM_SCAN_STAGE=true'; fails 'only the result is scanned' build --sbom true

@@ -75,9 +75,9 @@ fn root_namespaces_of_a_process_with_a_reused_id_are_not_joined() {
         docker run -d --name box --ipc shareable busybox sleep 600
         record=$(grep -rl --include state.json init_start_ticks data); cp "$record" true-record
         sed -i -E 's/("init_start_ticks": ?)[0-9]+/\11/' "$record"
-        for flag in network pid ipc; do
-            refused 'ended while its namespaces were being joined' docker run --rm --$flag container:box busybox true
-        done
+        refused 'non running container' docker run --rm --network container:box busybox true
+        refused 'is not running' docker run --rm --pid container:box busybox true
+        refused 'is not running' docker run --rm --ipc container:box busybox true
         cp true-record "$record"
         docker run --rm --network container:box --pid container:box --ipc container:box busybox true
         docker rm -f box; down"#,

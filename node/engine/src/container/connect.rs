@@ -1,7 +1,7 @@
 //! The network of a container that starts or ends, as far as it involves other containers and listeners.
 
+use super::first_process::FirstProcess;
 use super::record::ContainerRecord;
-use super::start::running_pid;
 use crate::actors::message;
 use crate::config::{ContainerConfig, NetworkMode};
 use crate::env::Env;
@@ -59,17 +59,27 @@ pub(super) async fn warnings(env: &Env, config: &ContainerConfig) -> Vec<String>
 }
 
 /// Makes the namespace and gets the addresses; connects nothing yet. After an error, `lease` holds what to release.
+/// The path of another container's namespace is valid while `held` exists.
 pub(super) async fn make_network(
     env: &Env,
     record: &ContainerRecord,
     lease: &mut Lease,
+    held: &mut Vec<FirstProcess>,
 ) -> Result<NetworkNamespace> {
     match &record.network_mode {
         _ if record.config.network_disabled => {}
         NetworkMode::Host => return Ok(NetworkNamespace::Host),
         NetworkMode::Container(name) => {
-            let pid = running_pid(env, name, "join the network namespace of").await?;
-            return Ok(NetworkNamespace::Path(format!("/proc/{pid}/ns/net").into()));
+            let other = resolve(env, name).await?.info();
+            let Some(process) = FirstProcess::open(env, &other)? else {
+                return Err(EngineError::conflict(format!(
+                    "cannot join the network namespace of a non running container: {}",
+                    other.id
+                )));
+            };
+            let path = process.path("ns/net");
+            held.push(process);
+            return Ok(NetworkNamespace::Path(path));
         }
         NetworkMode::None | NetworkMode::Bridge | NetworkMode::Named(_) => {}
     }

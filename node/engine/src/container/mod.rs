@@ -6,6 +6,7 @@ pub(crate) mod boot;
 pub(crate) mod connect;
 pub(crate) mod create;
 pub(crate) mod exec;
+mod first_process;
 pub(crate) mod health;
 pub(crate) mod lifecycle;
 pub(crate) mod logs;

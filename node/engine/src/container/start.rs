@@ -1,13 +1,14 @@
 //! The way to a running container: a row of named steps, each undone if a later one fails.
 
 use super::connect::{self, make_network, wiring};
+use super::first_process::FirstProcess;
 use super::record::{ContainerDir, ContainerRecord, Phase, StateRecord};
 use super::streams::PendingAttach;
 use crate::config::{IpcSharing, NamespaceMode, NetworkMode};
 use crate::disk::{self, Durability, blocking};
 use crate::env::Env;
 use crate::error::{EngineError, ErrorKind, Result, chain};
-use crate::info::{ContainerInfo, MountPoint, MountPointKind};
+use crate::info::{MountPoint, MountPointKind};
 use crate::network::Lease;
 use crate::oci::{self, Joined, NetworkNamespace};
 use crate::oci_mounts::SHARED_MEMORY;
@@ -52,6 +53,8 @@ pub(crate) struct Started {
 #[derive(Default)]
 struct Made {
     lease: Lease,
+    /// Containers whose namespaces the shim joins.
+    joined: Vec<FirstProcess>,
     idle: Option<IdleShim>,
     shim: Option<ShimHandle>,
 }
@@ -96,10 +99,9 @@ async fn steps(input: &StartInput, made: &mut Made) -> Result<Started> {
     state.phase = Phase::Starting;
     state.lease = Lease::default();
 
-    let joined = joined_containers(env, record).await;
     let options = SpawnOptions::new(&env.options.exe, dir.bundle());
     let spawning = IdleShim::spawn(options, record.config.host.pid_mode == NamespaceMode::Private);
-    let (idle, bundled) = tokio::join!(spawning, make_bundle(input, &state, &mut made.lease));
+    let (idle, bundled) = tokio::join!(spawning, make_bundle(input, &state, made));
     let idle = idle.map_err(|err| start_error(&StartError::from(err)))?;
     let nothing = Lease::default();
     // Its sysctls may concern the links. Otherwise links and ports are made beside the container.
@@ -123,7 +125,6 @@ async fn steps(input: &StartInput, made: &mut Made) -> Result<Started> {
     made.shim = spawned.as_ref().ok().cloned();
     connected?;
     let shim = spawned.map_err(|err| start_error(&StartError::from(err)))?;
-    check_still_running(env, &joined?)?;
     for attacher in &input.attachers {
         attacher.connect(&shim).await;
     }
@@ -141,12 +142,13 @@ async fn steps(input: &StartInput, made: &mut Made) -> Result<Started> {
 }
 
 /// Everything that the shim needs: the network namespace, the addresses and the bundle.
-async fn make_bundle(input: &StartInput, state: &StateRecord, lease: &mut Lease) -> Result<()> {
+async fn make_bundle(input: &StartInput, state: &StateRecord, made: &mut Made) -> Result<()> {
     let StartInput { env, record, .. } = input;
+    let Made { lease, joined: held, .. } = made;
     write_state(input, state).await?;
-    let (prepared, network) = tokio::join!(prepare(input), make_network(env, record, lease));
+    let (prepared, network) = tokio::join!(prepare(input), make_network(env, record, lease, held));
     let (prepared, network) = (prepared?, network?);
-    let joined = joined_namespaces(env, record).await?;
+    let joined = joined_namespaces(env, record, held).await?;
     let spec = spec(input, &prepared, lease, network, joined)?;
     write_bundle(input, env.root_layers(prepared.lower), lease, spec).await
 }
@@ -251,52 +253,12 @@ fn give_to(dir: &Path, user: Option<u32>, group: Option<u32>) -> std::io::Result
     std::os::unix::fs::fchown(&opened, user, group)
 }
 
-/// The process of another container, for joining its namespaces.
-pub(crate) async fn running_pid(env: &Env, name: &str, action: &str) -> Result<u32> {
-    let entry = crate::supervisor::resolve(env, name).await?;
-    let info = entry.info();
-    if info.state.pid == 0 {
-        return Err(EngineError::conflict(format!(
-            "cannot {action} a non running container: {}",
-            info.id
-        )));
-    }
-    Ok(info.state.pid)
-}
-
-/// The containers whose namespaces this one joins.
-async fn joined_containers(env: &Env, record: &ContainerRecord) -> Result<Vec<Arc<ContainerInfo>>> {
-    let mut joined = Vec::new();
-    for mode in [&record.config.host.pid_mode, &record.config.host.ipc_mode] {
-        if let NamespaceMode::Container(name) = mode {
-            joined.push(crate::supervisor::resolve(env, name).await?.info());
-        }
-    }
-    if let NetworkMode::Container(name) = &record.network_mode
-        && !record.config.network_disabled
-    {
-        joined.push(crate::supervisor::resolve(env, name).await?.info());
-    }
-    Ok(joined)
-}
-
-/// Namespaces are joined through `/proc/PID`. The engine learns of an end a little late, and by then the id may be that
-/// of a process on the host. A process that still runs after the join owned what was opened.
-fn check_still_running(env: &Env, joined: &[Arc<ContainerInfo>]) -> Result<()> {
-    for other in joined {
-        let dir = ContainerDir::new(&env.containers_dir, &other.id).bundle();
-        let ended = Bundle::new(&dir).first_process_ended(other.state.pid);
-        if ended.map_err(EngineError::disk("check", &dir))? {
-            let name = &other.name;
-            return Err(EngineError::conflict(format!(
-                "container `{name}` ended while its namespaces were being joined: start it, and try again"
-            )));
-        }
-    }
-    Ok(())
-}
-
-async fn joined_namespaces(env: &Env, record: &ContainerRecord) -> Result<Joined> {
+/// The paths are valid while `held` exists.
+async fn joined_namespaces(
+    env: &Env,
+    record: &ContainerRecord,
+    held: &mut Vec<FirstProcess>,
+) -> Result<Joined> {
     let host = &record.config.host;
     let of_host = (host.ipc_mode == NamespaceMode::Host).then(|| SHARED_MEMORY.into());
     let memory = of_host.or_else(|| env.sources.shared_memory(record.id, host));
@@ -307,15 +269,15 @@ async fn joined_namespaces(env: &Env, record: &ContainerRecord) -> Result<Joined
     ] {
         let NamespaceMode::Container(name) = mode else { continue };
         let other = crate::supervisor::resolve(env, name).await?.info();
-        let (id, pid, theirs) = (other.id, other.state.pid, &other.config.host);
+        let (id, theirs) = (other.id, &other.config.host);
         let refuse = |kind, why: &str| {
             let message =
                 format!("failed to join {} namespace: container {id} {why}", file.to_uppercase());
             Err(EngineError::Setting { kind, message })
         };
-        if pid == 0 {
+        let Some(process) = FirstProcess::open(env, &other)? else {
             return refuse(ErrorKind::Internal, "is not running");
-        }
+        };
         if typ == LinuxNamespaceType::Ipc {
             if matches!(theirs.ipc_sharing, Some(IpcSharing::Private | IpcSharing::NoMemory)) {
                 return refuse(
@@ -323,10 +285,11 @@ async fn joined_namespaces(env: &Env, record: &ContainerRecord) -> Result<Joined
                     "has non-shareable IPC; give it `--ipc shareable`",
                 );
             }
-            let inside = || format!("/proc/{pid}/root{SHARED_MEMORY}").into();
+            let inside = || process.path(&format!("root{SHARED_MEMORY}"));
             joined.memory = Some(env.sources.shared_memory(id, theirs).unwrap_or_else(inside));
         }
-        joined.namespaces.push((typ, format!("/proc/{pid}/ns/{file}").into()));
+        joined.namespaces.push((typ, process.path(&format!("ns/{file}"))));
+        held.push(process);
     }
     Ok(joined)
 }

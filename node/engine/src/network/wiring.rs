@@ -130,7 +130,7 @@ impl Wiring<'_> {
         let local = &self.networks.local;
         self.complain(self.set_rules(lease, ContainerRules::default()).await);
         if let Err(err) = self.networks.netd.set(self.id, LocalNeeds::default()).await {
-            tracing::warn!(container_id = %self.id, err = chain(&err), "netd was not told of a container's end");
+            tracing::warn!(container_id = %self.id, err = chain(&err), "failed to notify netd that a container ended");
         }
         // The next holder of their addresses would not find these links by their names.
         for end in lease.local() {

@@ -100,10 +100,7 @@ pub enum RegistryError {
     UnknownBlob { registry: String, digest: Digest },
     /// The received content does not match the request.
     #[error("registry `{registry}` sent content that does not match {expected}")]
-    WrongDigest {
-        registry: String,
-        expected: String,
-    },
+    WrongDigest { registry: String, expected: String },
     /// A document is larger than any honest one.
     #[error(
         "registry `{registry}` has a document {digest} of {size} bytes, more than the limit of {DOCUMENT_BYTES_MAX}"

@@ -246,14 +246,14 @@ pub fn open_subpath(base: &Path, subpath: &Path) -> Result<OwnedFd, Failure> {
     })
 }
 
-/// `/proc/PID/root/PATH` as the process' directory in /proc, and the path as the process sees it.
+/// Splits `/proc/PID/root/PATH` into the process' directory and the path as the process sees it. The directory may also
+/// be one that is held open, `/proc/PID/fd/N`.
 fn inside_process(source: &Path) -> Option<(PathBuf, PathBuf)> {
-    let mut parts = source.strip_prefix("/proc").ok()?.components();
-    let pid = parts.next()?.as_os_str();
-    let is_process = pid.to_str()?.parse::<u32>().is_ok();
-    let is_root = parts.next()?.as_os_str() == "root";
-    let path = Path::new("/").join(parts.as_path());
-    (is_process && is_root).then(|| (Path::new("/proc").join(pid), path))
+    let (process, path) = source.to_str()?.strip_prefix("/proc/")?.split_once("/root")?;
+    let is_number = |text: &str| text.parse::<u32>().is_ok();
+    let is_process = process.splitn(2, "/fd/").all(is_number);
+    let is_root = path.is_empty() || path.starts_with('/');
+    (is_process && is_root).then(|| (Path::new("/proc").join(process), Path::new("/").join(path)))
 }
 
 /// Runs `work` among the mounts of another process: the kernel copies no mount of a namespace that one is not in.
@@ -355,6 +355,20 @@ fn hierarchy(group: CgroupTree, kind: &str, attributes: u64) -> SysResult<OwnedF
 mod tests {
     use super::*;
     use crate::spec;
+
+    #[test]
+    fn a_source_below_the_root_of_a_process_is_recognised() {
+        let check = |source: &str, expected: Option<(&str, &str)>| {
+            let expected = expected.map(|(process, path)| (process.into(), path.into()));
+            assert_eq!(inside_process(Path::new(source)), expected, "{source}");
+        };
+        check("/proc/7/root/dev/shm", Some(("/proc/7", "/dev/shm")));
+        check("/proc/7/fd/9/root/root", Some(("/proc/7/fd/9", "/root")));
+        check("/proc/7/root", Some(("/proc/7", "/")));
+        for other in ["/proc/7/rootfs", "/proc/self/root/x", "/proc/7/cwd/root", "/srv/7/root"] {
+            check(other, None);
+        }
+    }
 
     #[test]
     fn options_are_sorted_out() {

@@ -23,7 +23,7 @@ pub(super) fn push_rfc3339(text: &mut String, time: Timestamp) {
     // Writing to a string can't fail.
     let written =
         write!(text, "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{nanos:09}");
-    debug_assert!(written.is_ok());
+    assert!(written.is_ok());
     let kept = text[start..].trim_end_matches('0').trim_end_matches('.').len();
     text.truncate(start + kept);
     text.push('Z');

@@ -102,6 +102,9 @@ const FAST: &[&str] = &[
     "shoal-manager",
 ];
 
+/// Tests always unwind. If the programs beside them do too, each crate is compiled once instead of twice.
+const UNWIND: (&str, &str) = ("CARGO_PROFILE_DEV_PANIC", "unwind");
+
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let words: Vec<&str> = args.iter().map(String::as_str).collect();
@@ -166,11 +169,11 @@ fn without_package(command: &mut Command) -> &mut Command {
     command
 }
 
-/// Tests always unwind. If the programs beside them do too, and have their profile, each crate is compiled once instead of twice.
+/// Gives the programs beside the tests the same profile, so that they share all crates.
 fn cargo_for_tests(args: &[&str]) -> Command {
     let mut command = cargo(&[]);
     command.args(args.first()).args(["--profile", "test"]).args(args.iter().skip(1));
-    command.env("CARGO_PROFILE_DEV_PANIC", "unwind");
+    command.env(UNWIND.0, UNWIND.1);
     command
 }
 
@@ -267,9 +270,10 @@ fn check() -> Result<()> {
     }
     run(&mut cargo(&["machete"]))?;
     let lints = ["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"];
-    run(&mut cargo_for_tests(&lints))?;
-    let mut doc = cargo_for_tests(&["doc", "--workspace", "--no-deps", "--document-private-items"]);
-    run(doc.env("RUSTDOCFLAGS", "-D warnings"))
+    // Not with the profile `test`, which makes clippy see programs only as tests.
+    run(cargo(&lints).env(UNWIND.0, UNWIND.1))?;
+    let mut doc = cargo(&["doc", "--workspace", "--no-deps", "--document-private-items"]);
+    run(doc.env(UNWIND.0, UNWIND.1).env("RUSTDOCFLAGS", "-D warnings"))
 }
 
 fn deny() -> Result<()> {

@@ -1,0 +1,36 @@
+//! The first process of another container, held so that its namespaces can be joined.
+
+use super::record::ContainerDir;
+use crate::env::Env;
+use crate::error::{EngineError, Result};
+use crate::info::ContainerInfo;
+use shoal_runtime::Bundle;
+use std::fs::File;
+use std::os::fd::AsRawFd as _;
+use std::path::PathBuf;
+
+/// An open `/proc/PID`. The engine learns of an end a little late, and by then the id may be that of a process on the
+/// host. An open directory never leads to a later process with the same id (proc(5)).
+pub(super) struct FirstProcess(File);
+
+impl FirstProcess {
+    /// `None` if the container does not run.
+    pub(super) fn open(env: &Env, info: &ContainerInfo) -> Result<Option<Self>> {
+        let pid = info.state.pid;
+        if pid == 0 {
+            return Ok(None);
+        }
+        let path = format!("/proc/{pid}");
+        let dir = File::open(&path);
+        let bundle = Bundle::new(ContainerDir::new(&env.containers_dir, &info.id).bundle());
+        if bundle.first_process_ended(pid).map_err(EngineError::disk("check", &path))? {
+            return Ok(None);
+        }
+        Ok(Some(Self(dir.map_err(EngineError::disk("open", &path))?)))
+    }
+
+    /// The path of `/proc/PID/{file}`, for the shim. It is valid until `self` is dropped.
+    pub(super) fn path(&self, file: &str) -> PathBuf {
+        format!("/proc/{}/fd/{}/{file}", std::process::id(), self.0.as_raw_fd()).into()
+    }
+}
