@@ -21,10 +21,10 @@ const STEP_MAX: Duration = Duration::from_millis(10);
 pub struct Watch {
     container_changes: u64,
     leader: Option<u64>,
-    /// Of each manager: which start of it, and the version of its store.
+    /// For each manager: which of its starts this is, and the version of its store.
     versions: BTreeMap<u64, (u64, u64)>,
     states: BTreeMap<u64, Arc<State>>,
-    /// Since when a task is to stop.
+    /// The time since which each task has been due to stop.
     unwanted: BTreeMap<TaskId, Duration>,
     /// Those of them whose node was down then: they are notified as soon as it is back.
     lost: BTreeSet<TaskId>,

@@ -156,7 +156,7 @@ impl Faults {
         }
     }
 
-    /// Everything on the machine is gone, and what was not synced.
+    /// Everything running on the machine is lost, along with unsynced data.
     fn lose_power(&mut self, sim: &mut Sim<'_>, node: u64) {
         self.kill_daemon(sim, node);
         self.note(format_args!("node{node} loses its power"));

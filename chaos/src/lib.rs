@@ -5,9 +5,9 @@
 //! turmoil's TCP), the clocks ([`SimulatedClock`]), the containers ([`FakeEngine`]) and the overlay ([`FakeOverlay`]).
 //! Nothing here starts a thread or asks the machine for the time.
 //!
-//! * [`simulate`]: one run: faults by seed, then healing, then everything must be well.
-//! * [`World`]: what outlives a crash, and what is known of it from outside.
-//! * [`checks`]: what must hold at every instant, and what must hold in the end.
+//! * [`simulate`]: one run: seeded faults, then healing, then a check that everything has recovered.
+//! * [`World`]: the state that outlives a crash, and outside observations of it.
+//! * [`checks`]: conditions that must hold at every instant, or at the end.
 #![forbid(unsafe_code)]
 
 pub mod checks;

@@ -77,7 +77,6 @@ pub enum StoreAction {
     UnbindVolume { volume_id: VolumeId, slot: SlotKey },
     /// One use of a join token.
     UseJoinToken {
-        /// Which of the two.
         role: NodeRole,
     },
     /// The node's addresses in the mesh; ignored when it has some, or is unknown.

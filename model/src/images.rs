@@ -1,4 +1,4 @@
-//! Images in a cluster: what nodes tell the leader, and what they ask each other. See docs/images-in-a-cluster.md.
+//! Images in a cluster: reports to the leader, and requests between nodes. See docs/images-in-a-cluster.md.
 //!
 //! An image is known by the digest that its name is pinned to: that of a manifest or of an index.
 
@@ -35,7 +35,7 @@ pub const BUILDER_LABEL: &str = "shoal.builder";
 pub enum ImageRequest {
     /// The node's images. Another list follows at each change. The answers are [`Orders`].
     Announce(Vec<Holding>),
-    /// What does this name stand for? The answer is an `Option<Naming>`.
+    /// Resolves a name to an image. The answer is an `Option<Naming>`.
     Resolve(Reference),
     /// Repeated while the node gets an image. The answer is a [`Guide`].
     Want(Want),
@@ -178,7 +178,7 @@ pub struct Orders {
     pub spares: Vec<Reference>,
 }
 
-/// What the services need an image for, the least first.
+/// The services' need for an image, in ascending order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Need {
     Nothing,

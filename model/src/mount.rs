@@ -17,7 +17,7 @@ pub struct MountOptions {
     pub consistency: String,
 }
 
-/// What becomes of the mounts below a bind's source.
+/// The treatment of mounts below a bind's source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Submounts {
     /// They are read-only if the bind is.

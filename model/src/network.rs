@@ -70,7 +70,7 @@ pub struct NetworkSpec {
     pub ipam: Vec<IpamConfig>,
     /// Driver options as the user wrote them, for `network inspect`.
     pub options: Labels,
-    /// It is no overlay: each node makes a network of its own from this. It then has a placeholder for its subnets.
+    /// Not an overlay: each node creates its own network from this. The stored network has a placeholder for its subnets.
     #[serde(default, with = "Setting::<3, 124>")]
     pub local: Option<LocalDefinition>,
 }

@@ -39,7 +39,7 @@ pub struct Schedule {
     pub start_period: Duration,
 }
 
-/// What a probe does.
+/// The check that a probe performs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Check {
     /// Program and arguments.

@@ -37,7 +37,7 @@ pub const GENERIC_RESOURCES_MAX: usize = 256;
 /// A node's generic resources by kind, such as GPUs or licences.
 pub type GenericResources = BTreeMap<String, GenericResource>;
 
-/// What a node has of one kind.
+/// A node's resources of one kind.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GenericResource {
     /// Units that are all alike.
@@ -56,7 +56,7 @@ impl GenericResource {
     }
 }
 
-/// What reservations take of a node. A unit that is reserved by name, `KIND=NAME`, also counts for its kind.
+/// The units that reservations use on a node. A unit that is reserved by name, `KIND=NAME`, also counts for its kind.
 pub fn generic_needs(reserved: &BTreeMap<String, u64>) -> BTreeMap<String, u64> {
     let mut needs = reserved.clone();
     for (kind, _) in reserved.keys().filter_map(|key| key.split_once('=')) {

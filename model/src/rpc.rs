@@ -20,7 +20,7 @@ pub enum Method {
     NetFeed = 13,
     /// Addresses for containers of the calling node.
     Attach = 14,
-    /// Who has which image ([`crate::images::ImageRequest`]).
+    /// The locations of images ([`crate::images::ImageRequest`]).
     Images = 15,
     /// Raft: append entries.
     RaftAppend = 20,

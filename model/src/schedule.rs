@@ -24,7 +24,7 @@ pub struct Schedule {
     pub overlap: Overlap,
 }
 
-/// What becomes of a run that is due while the last one has not ended.
+/// The policy for a run that is due before the previous one has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Overlap {
     #[default]
@@ -75,7 +75,7 @@ impl Runs {
         self.log.iter().rfind(|run| run.state == state)
     }
 
-    /// Whether a further run would be skipped.
+    /// Whether another run would be skipped.
     pub fn is_busy(&self, overlap: Overlap) -> bool {
         self.find(RunState::Waiting).is_some()
             || (overlap == Overlap::Skip && self.find(RunState::Running).is_some())
@@ -118,7 +118,7 @@ impl Schedule {
     /// Checks [`Self::times`].
     ///
     /// # Errors
-    /// What is wrong, in words for the user.
+    /// A description of the problem, for the user.
     pub fn check_times(&self) -> Result<(), String> {
         match Times::parse(&self.times)? {
             Times::Calendar(calendar) if calendar.next_after(0, &Zone::named("")).is_none() => {

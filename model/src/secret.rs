@@ -72,7 +72,7 @@ pub struct SecretRef {
     pub revision: u64,
 }
 
-/// What a node gets for one [`SecretRef`].
+/// The file that a node receives for one [`SecretRef`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskFile {
     /// With its placeholders filled in.

@@ -96,7 +96,7 @@ pub enum ManagerMessage {
     },
     /// The session is over, with the reason; reconnect.
     Closed(String),
-    /// The node was removed from the cluster: nothing of it is to run there any more.
+    /// The node was removed from the cluster: it must stop running the cluster's tasks.
     Removed,
     /// The hold is in the store: the lease lasts for [`HELD_LEASE`] from when the node sent it. The node ends the hold
     /// once no container has that deadline any more. Sent from [`crate::level::HELD_LEASES`] on.

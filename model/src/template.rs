@@ -225,7 +225,7 @@ fn action(
 /// The spec with an example for each placeholder, for validating the expanded texts.
 ///
 /// # Errors
-/// What is wrong with the first placeholder that is unknown, or that asks for the node in a volume.
+/// Describes the first placeholder that is unknown, or that refers to the node in a volume.
 pub fn example(spec: &ContainerSpec) -> Result<Option<ContainerSpec>, String> {
     spec.mounts.iter().try_for_each(check_volume)?;
     if !texts(spec).any(|text| text.contains(OPEN)) {

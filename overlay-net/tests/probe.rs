@@ -153,7 +153,7 @@ fn root_a_silent_peer_is_suspected_and_trusted_again_when_it_answers() {
         scene.responders.remove(&3);
         let took = scene.suspected(&[3]).await;
         assert!(took > Duration::from_millis(300), "{took:?}: one lost answer is not silence");
-        // An aim of the product on an idle machine is 1 s; this one may be busy.
+        // The target on an idle machine is 1 s, but this machine may be busy.
         assert!(took < Duration::from_millis(2_000), "{took:?}");
         assert!(scene.prober.peers()[&node(3)].suspect);
 

@@ -211,7 +211,7 @@ impl Host {
         }
     }
 
-    /// Waits until a process is no more, or is a zombie: the playground is not always its parent.
+    /// Waits until a process is gone or is a zombie: the playground is not always its parent.
     async fn gone(&self, pid: i32) -> Result<(), PlaygroundError> {
         let ended = || {
             let Ok(stat) = std::fs::read_to_string(format!("/proc/{pid}/stat")) else {

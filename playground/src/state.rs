@@ -65,7 +65,7 @@ fn inhabitants(namespaces: &[(u64, u64)]) -> Vec<i32> {
         .collect()
 }
 
-/// A playground as it is written down.
+/// The stored state of a playground.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct State {
     /// Format of this file.
@@ -186,8 +186,8 @@ impl State {
                 first = result;
             }
         };
-        // Whatever was written down: a process id may be another's by now, and a host may have started without a note of
-        // it. In these namespaces is nothing else than the playground's.
+        // Ignore the recorded process ids: one may have been reused, and a host may have started without being recorded.
+        // These namespaces contain only the playground's processes.
         note(kill_inhabitants(&self.dir.join("netns")).await);
         for host in &mut self.hosts {
             host.forget();

@@ -99,7 +99,7 @@ pub struct Order<'a> {
 /// # Errors
 /// See [`ExternalError`].
 pub async fn sign(service: &ExternalCa, order: Order<'_>) -> Result<Vec<u8>, ExternalError> {
-    // A service copies what it finds in a request, and any holder of a token writes one.
+    // A signing service copies the contents of a request, and any holder of a token can write a request.
     let request_der = order.request.bare_der().ok_or(ExternalError::Request)?;
     let Subject { node_id, role, cluster_id } = order.subject;
     let mut body = json!({

@@ -158,7 +158,7 @@ enum Change {
     Grown,
 }
 
-/// A lease as it is to be.
+/// The planned state of a lease.
 #[derive(Debug, Clone, Default)]
 struct Draft {
     /// Version of the stored one.

@@ -23,7 +23,7 @@ pub enum AllocationError {
         subnet: IpNet,
         /// The subnet that it overlaps.
         other: IpNet,
-        /// Whose that is: a network, a node, the mesh.
+        /// The owner of that subnet: a network, a node or the mesh.
         holder: String,
     },
     /// No subnet is left in the pools.
@@ -81,7 +81,6 @@ pub enum AllocationError {
     AddressTaken {
         network: String,
         address: Ipv4Addr,
-        /// Whose it is.
         holder: String,
     },
     /// The requested address is not assignable.

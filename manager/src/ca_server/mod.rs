@@ -261,7 +261,7 @@ impl CaServer {
     }
 }
 
-/// Who a request may join as. A key that the cluster does not know gets `new_id`.
+/// Determines which node a request may join as. A key that the cluster does not know gets `new_id`.
 fn admit(
     state: &State,
     request: &JoinRequest,
@@ -312,7 +312,7 @@ fn not_leader(reason: &str) -> RpcError {
     RpcError::new(ErrorCode::NotLeader, format!("{reason}: try again"))
 }
 
-/// A node as it is at first.
+/// The initial state of a node.
 pub(crate) fn new_node(
     id: NodeId,
     public_key_digest: [u8; 32],

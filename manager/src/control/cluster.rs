@@ -171,7 +171,7 @@ async fn try_next_root(
     issued.map(drop).map_err(|err| Failure::invalid(format!("`CAConfig.ExternalCAs`: {err}")))
 }
 
-/// Starts a rotation; the role manager takes the further steps.
+/// Starts a rotation; the role manager takes the remaining steps.
 fn rotate_root(
     request: &UpdateCluster,
     context: &Context,

@@ -242,7 +242,7 @@ pub(super) fn pinned(
             let newest = state.secret(used.id).map_or(0, |secret| secret.newest.number);
             used.revision = kept.and_then(|it| it.task.revision_of(used.id)).unwrap_or(newest);
         }
-        // Clients differ in the empty objects that they send. That alone is no new version.
+        // Clients differ in the empty objects that they send. That alone does not make a new version.
         if let Some(old) = before
             && (ServiceSpec { left_out: old.left_out.clone(), ..spec.clone() }) == *old
         {
@@ -270,7 +270,7 @@ fn check_late_values(state: &State, spec: &ServiceSpec) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The networks are there, and are the user's.
+/// Checks that the networks exist and are user-defined.
 fn check_networks(state: &State, spec: &ServiceSpec) -> Result<(), Failure> {
     let removed = state.cluster().is_some_and(|cluster| cluster.spec.manual_ingress);
     if spec.endpoint.has_ingress_ports() && removed && state.ingress_network().is_none() {

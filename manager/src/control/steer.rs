@@ -72,7 +72,7 @@ fn resume(stored: &Service, repeated: bool, now: Timestamp) -> Decision {
 }
 
 fn abort(stored: &Service, call: Call<'_>) -> Decision {
-    // A rollback that still runs may lead to another version. `restore` tells.
+    // A rollback in progress may lead to another version. `restore` determines that.
     let status = stored.update_status.as_ref();
     if call.repeated && status.is_none_or(|it| it.state == UpdateState::RollbackCompleted) {
         return Ok(Vec::new());

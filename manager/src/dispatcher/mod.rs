@@ -6,7 +6,7 @@
 //!
 //! * [`assignments`]: which tasks a node must know, pure.
 //! * `gate`: the tasks whose stop request is held back.
-//! * [`liveness`]: who has been silent for how long, pure.
+//! * [`liveness`]: how long each node has been silent, pure.
 //! * `outbox`: a session's unsent changes, coalesced per task.
 //! * `router`: follows the store and fills the outboxes of the nodes concerned.
 //! * `writer`: puts everything that sessions report into as few entries as possible.

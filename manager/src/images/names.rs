@@ -35,7 +35,7 @@ impl Claim<'_> {
     }
 }
 
-/// The claims of the highest rank that no newer one replaces. What workers have made competes with what managers have made.
+/// The claims of the highest rank that no newer one replaces. Images made on workers compete with those made on managers.
 /// A worker's claim never counts for a repository that some node has from a registry.
 pub(super) fn resolve(
     state: &State,

@@ -1,4 +1,4 @@
-//! The nodes that are getting an image: who may, from whom, and who goes to the registry. Pure.
+//! The nodes that are getting an image: their permissions, their sources, and which of them use the registry. Pure.
 
 use super::catalogue::{Catalogue, architecture, is_manager, task_images};
 use crate::store::State;

@@ -72,7 +72,7 @@ pub(super) fn log_dir_name(raft_id: RaftNodeId) -> String {
 /// must have been shut down.
 ///
 /// # Errors
-/// The disk failed; the record goes first, so that what remains is never taken for a place.
+/// The disk failed. The record is removed first, so leftover files are never mistaken for a membership.
 pub fn forget(disk: &dyn Disk, data_dir: &Path) -> Result<(), RecordError> {
     remove(disk, &data_dir.join(RECORD_NAME))?;
     remove(disk, &data_dir.join(super::ticks::FILE_NAME))?;

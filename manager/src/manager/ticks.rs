@@ -14,7 +14,7 @@ use std::time::Duration;
 
 pub(super) const FILE_NAME: &str = "ticks";
 
-/// Longest time for one manager to tell the settings.
+/// Timeout for fetching the settings from one manager.
 const ASK_DEADLINE: Duration = Duration::from_secs(1);
 
 /// The file. Without it the ticks are the default ones.
@@ -43,7 +43,7 @@ impl TicksFile {
     }
 }
 
-/// The ticks of the cluster that a new manager enters, if a manager tells them in time.
+/// The ticks of the cluster that a new manager joins, if a manager reports them in time.
 pub(super) async fn ask(connector: &dyn Connector, managers: &[ManagerPeer]) -> Option<RaftTicks> {
     let request = ControlRequest::from(GetCluster);
     for peer in managers {

@@ -284,7 +284,7 @@ impl FeedTerm {
         }
     }
 
-    /// Takes an item with all that has come meanwhile: records are looked at once.
+    /// Processes an item together with all that have arrived since, so records are examined only once.
     pub(super) fn take(&self, first: WatchItem, watcher: &mut Watcher) {
         let mut batches: Vec<Arc<ChangeBatch>> = Vec::new();
         let mut next = Some(first);

@@ -1,4 +1,4 @@
-//! Applying entries: all of one or nothing of it, the same on every manager.
+//! Applying entries: each one atomically, with the same result on every manager.
 
 use super::change::Change;
 use super::state::State;

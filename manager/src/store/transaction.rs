@@ -47,7 +47,7 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    /// This command has touched the object. Versions don't tell: the commands of an entry share one.
+    /// Whether this command has touched the object. Versions can't show that: the commands of an entry share one.
     pub(super) fn has_touched(&self, key: ObjectKey) -> bool {
         self.touched.iter().any(|(touched, _)| *touched == key)
     }

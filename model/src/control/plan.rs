@@ -1,4 +1,4 @@
-//! What a change would do to a service.
+//! The predicted effect of a change on a service.
 
 use crate::task::Refusal;
 use crate::{ServiceSpec, Timestamp};

@@ -194,7 +194,7 @@ requests! {
     } -> ();
     /// Remove a secret or config that no service uses.
     RemoveSecret(SecretId) -> ();
-    /// What these changes would do to each service that they touch. Nothing is written.
+    /// Predicts the effect of these changes on each service that they touch. Nothing is written.
     #[derive(Default)]
     PlanChanges {
         remove: Vec<ServiceId>,
@@ -216,10 +216,10 @@ requests! {
     } -> ();
 }
 
-/// What a [`SteerService`] does.
+/// The action of a [`SteerService`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Steering {
-    /// No further task is replaced.
+    /// No more tasks are replaced.
     Pause,
     Resume,
     /// Returns to the last version that reached every task.

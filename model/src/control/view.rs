@@ -59,7 +59,7 @@ pub struct ServiceView {
     pub completed_tasks: u64,
 }
 
-/// Why a service is as it is.
+/// The reasons for a service's current state.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Explanation {
     /// One line about the service, followed by the state of an unfinished update.
@@ -68,7 +68,7 @@ pub struct Explanation {
     pub tasks: Vec<TaskExplanation>,
 }
 
-/// Why a task is as it is.
+/// The reasons for a task's current state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskExplanation {
     pub task_id: TaskId,

@@ -37,7 +37,7 @@ pub(super) struct Kernel {
     alias: String,
 }
 
-/// A device of ours as it is.
+/// The current state of one of our devices.
 struct Device {
     index: u32,
     mac: Vec<u8>,
@@ -552,7 +552,7 @@ fn fdb_entry_of(message: &NeighbourMessage) -> Option<FdbEntry> {
     Some(FdbEntry { mac: mac?, node: node? })
 }
 
-/// A route with our origin. One whose device is not ours, or that we would not make so, is none of the wanted ones.
+/// A route with our origin. If its device is not ours, or we would not create it that way, it matches no wanted route.
 fn route_of(message: &RouteMessage, devices: &Devices) -> Option<Route> {
     let unspecified = match message.header.address_family {
         AddressFamily::Inet => IpAddr::V4(Ipv4Addr::UNSPECIFIED),

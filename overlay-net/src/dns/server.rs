@@ -112,11 +112,11 @@ struct View {
     sources: Sources,
     /// `None`: the host's.
     upstreams: Option<Upstreams>,
-    /// Where the daemon's settings name another file than the server's.
+    /// Set if the daemon's settings name a different file from the server's.
     host: Option<HostResolvers>,
 }
 
-/// Who wants a container to have a resolver. It has one while either does.
+/// The sources that request a resolver for a container. It has one as long as either does.
 #[derive(Debug, Clone, Default, PartialEq)]
 struct Sources {
     cluster: Option<DnsContainer>,
@@ -198,7 +198,7 @@ struct Running {
     _loops: JoinSet<()>,
 }
 
-/// The place of one container: changes of it come one after the other.
+/// The slot of one container. It serialises changes to that container.
 type Slot = Arc<tokio::sync::Mutex<Option<Running>>>;
 
 /// A running server. Cheap to clone.

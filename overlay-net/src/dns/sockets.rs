@@ -12,7 +12,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// Which namespace is pinned at a path: another one may take the path later.
+/// Identifies the namespace pinned at a path, since another namespace may take the path later.
 pub(super) fn identity(netns: &Path) -> io::Result<(u64, u64)> {
     let metadata = std::fs::metadata(netns)?;
     Ok((metadata.dev(), metadata.ino()))

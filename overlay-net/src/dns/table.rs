@@ -25,7 +25,7 @@ impl Addresses {
     }
 }
 
-/// Whose names they are.
+/// The owner of a set of names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum NameOwner {
     /// A service and its tasks.

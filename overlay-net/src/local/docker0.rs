@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 
 /// The name of Docker's default bridge.
 pub const DOCKER0: &str = "docker0";
-/// On while one of our daemons uses the bridge, even as a bridge of the user's.
+/// Enabled while one of our daemons uses the bridge, even as a user-defined bridge.
 const ROUTE_LOCALNET: &str = "/proc/sys/net/ipv4/conf/docker0/route_localnet";
 
 /// Docker does not mark its bridge, but it listens in `EXEC_ROOT/libnetwork`, and sockets are listed by network namespace.

@@ -32,7 +32,7 @@ pub(crate) fn errno(err: &rtnetlink::Error) -> i32 {
     }
 }
 
-/// What we need to know of a link.
+/// The properties of a link that we need.
 #[derive(Debug, Default)]
 pub(crate) struct Link {
     pub(crate) name: String,

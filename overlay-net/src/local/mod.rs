@@ -121,7 +121,7 @@ impl LocalNet {
         self.filter(move |filter| filter.set_container(container, rules)).await
     }
 
-    /// Compares the kernel's packet filter with the model, and writes it anew if they differ. Returns the differences.
+    /// Compares the kernel's packet filter with the model, and rewrites it if they differ. Returns the differences.
     ///
     /// # Errors
     /// When the packet filter can't be read or written.

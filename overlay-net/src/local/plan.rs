@@ -132,7 +132,7 @@ impl fmt::Display for Transport {
     }
 }
 
-/// What the daemon's settings say about all bridges.
+/// The daemon's settings that apply to all bridges.
 #[derive(Debug, Clone, Default)]
 pub struct HostPolicy {
     /// The data root. Once it is gone, other daemons may remove this one's bridges.
@@ -170,7 +170,7 @@ pub struct BridgeSubnet {
     /// The host's address in it.
     pub address: Option<IpAddr>,
     pub mode: GatewayMode,
-    /// The source of what leaves, instead of the address of the outgoing link.
+    /// The source address of outbound packets, instead of the address of the outgoing link.
     pub source: Option<IpAddr>,
 }
 
@@ -226,7 +226,7 @@ pub struct AttachSpec {
     pub mtu: Option<u32>,
     /// Paths below /proc/sys/net, with their values.
     pub sysctls: Vec<(String, String)>,
-    /// Neighbours may remember another hardware address, and are told the new one.
+    /// Announce the new hardware address, since neighbours may have cached another one.
     pub announce: bool,
 }
 
@@ -257,7 +257,7 @@ pub struct Sender {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ContainerRules {
     pub ports: Vec<PortPublish>,
-    /// Its published ports at its own addresses, for those who may route to them.
+    /// Its published ports at its own addresses, for clients that may route to them.
     pub open: Vec<(Transport, SocketAddr)>,
     pub senders: Vec<Sender>,
     /// Its address, and a neighbour's port that it reaches although their links are apart.

@@ -37,8 +37,8 @@ struct Held {
 }
 
 impl HostPorts {
-    /// Takes the first port of the range that is free at all addresses; with `(0, 0)`, any. What the same port of the
-    /// container holds already counts as free.
+    /// Takes the first port of the range that is free at all addresses; with `(0, 0)`, any. A host port already held for
+    /// the same container port counts as free.
     ///
     /// # Errors
     /// [`LocalNetError::PortTaken`] names the holder.
@@ -57,7 +57,7 @@ impl HostPorts {
         self.take_one(request, last)
     }
 
-    /// Notes a port of a container that ran before this daemon did. It keeps the port, whoever has bound it since.
+    /// Records a port of a container that predates this daemon. It keeps the port even if another process has bound it.
     pub fn adopt(&mut self, request: &PortRequest<'_>, port: u16) {
         for address in request.addresses {
             let socket = hold(request.transport, (*address, port).into())

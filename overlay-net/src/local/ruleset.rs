@@ -190,7 +190,7 @@ fn detour_rules(family: Family, bridge: &BridgeSpec) -> Vec<Rule> {
     rules
 }
 
-/// What may enter a bridge from beyond it, other bridges included.
+/// The rules for traffic that enters a bridge from outside, including from other bridges.
 fn entering_rules(
     family: Family,
     policy: &HostPolicy,

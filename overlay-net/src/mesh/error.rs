@@ -4,7 +4,7 @@ use super::kernel;
 use super::keys::KeyError;
 use crate::netd::NetdError;
 
-/// Why the mesh is not as it is to be.
+/// Why the mesh is not in the desired state.
 #[derive(Debug, thiserror::Error)]
 pub enum MeshError {
     /// The node's keys.

@@ -67,7 +67,7 @@ pub fn forget_keys(dir: &Path) -> Result<(), KeyError> {
     }
 }
 
-/// The UDP port that the mesh had last, if its key file in `dir` can tell.
+/// The UDP port that the mesh used last, if its key file in `dir` records it.
 pub fn last_port(dir: &Path) -> Option<u16> {
     let KeyFile::V1(record) = codec::decode(&fs::read(dir.join(FILE)).ok()?).ok()?;
     (record.port != 0).then_some(record.port)
@@ -144,7 +144,7 @@ impl Keys {
         Ok(())
     }
 
-    /// Whole or not at all, whatever happens meanwhile.
+    /// Writes the record atomically.
     fn save(&self, record: &KeyRecord) -> Result<(), KeyError> {
         let failed = |err| KeyError::File { action: "write", path: self.path.clone(), err };
         let bytes = codec::encode(&KeyFile::V1(record.clone()))

@@ -113,7 +113,7 @@ fn allowed_ip(network: &IpNet) -> WireguardAllowedIp {
     ])
 }
 
-/// A device as it is.
+/// The current state of a device.
 #[derive(Debug, Default)]
 pub(super) struct ReadDevice {
     private_key: Option<Redacted<[u8; 32]>>,
@@ -121,7 +121,7 @@ pub(super) struct ReadDevice {
     pub(super) peers: BTreeMap<[u8; 32], ReadPeer>,
 }
 
-/// A peer as it is.
+/// The current state of a peer.
 #[derive(Debug, Default)]
 pub(super) struct ReadPeer {
     pub(super) endpoint: Option<SocketAddr>,

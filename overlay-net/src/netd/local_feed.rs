@@ -41,7 +41,7 @@ impl LocalFeed {
     /// Changes what one container needs. Calls for one container must not overlap.
     ///
     /// # Errors
-    /// When netd refuses or does not start. The next netd is told all the same.
+    /// When netd refuses or does not start. The next netd still receives the change.
     pub async fn set(
         self: &Arc<Self>,
         id: ContainerId,
@@ -73,7 +73,7 @@ impl LocalFeed {
         }
     }
 
-    /// Exists while a netd may hold something of the engine's.
+    /// Exists while a netd may hold state for the engine.
     fn marker(&self) -> std::path::PathBuf {
         self.options.run_root.join("netd.local")
     }

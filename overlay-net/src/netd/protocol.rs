@@ -80,13 +80,13 @@ pub enum NetdRequest {
     Ports(PortClaims),
     /// The process ends, and takes the device with it. While it serves the engine, it only forgets the cluster.
     Stop,
-    /// What the engine needs for a container, in place of what it needed before.
+    /// Replaces the engine's needs for a container.
     Local(ContainerId, LocalNeeds),
-    /// The engine needs nothing for other containers than these.
+    /// The engine needs nothing for any container except these.
     LocalOnly(Vec<ContainerId>),
 }
 
-/// What netd does for a container without any cluster. The default is nothing.
+/// The services that netd provides to a container independently of any cluster. The default is none.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct LocalNeeds {
     pub names: Option<LocalNames>,

@@ -27,7 +27,7 @@ pub(super) struct Occupant {
     tag: InstanceTag,
     group: u32,
     seat: Seat,
-    /// Older versions don't tell, nor their roots.
+    /// Older versions report neither their node id nor their roots.
     node_id: Option<NodeId>,
     data_root: Option<PathBuf>,
     run_root: Option<PathBuf>,
@@ -228,7 +228,7 @@ mod tests {
         let names = LinkNames::of(&tag);
         let (mesh, container) = (names.mesh.as_str(), format!("{}1", names.container_prefix));
         let (here, gone) = ("/", "/no/such/root");
-        // Its data root and run root, which an older version does not tell; its link; whether it is of our cluster.
+        // Its data root and run root, which an older version does not report; its link; whether it is in our cluster.
         for (roots, link, is_sibling, expected) in [
             (None, mesh, false, false),
             (None, container.as_str(), false, false),

@@ -322,8 +322,8 @@ impl Backends {
         self.change_destination(rule, family, TYPE_INTEGER, keys)
     }
 
-    /// A client goes where it went before, if that is still a backend; else to where its address leads, which is the
-    /// same on every node; and that is remembered. Clients beyond what can be remembered go by their address.
+    /// A client goes to its previous backend, if that is still a backend. Otherwise its address selects one, the same on
+    /// every node, and the choice is remembered. Once no more can be remembered, the address alone decides.
     ///
     /// The choice travels from rule to rule as the packet's mark. Within one rule it would have to be looked up by the
     /// result of another look-up, and `nft` 1.0.6 aborts when it lists such a rule.

@@ -283,7 +283,7 @@ fn source_rules(names: &LinkNames, mesh: Option<MeshAddress>, group: u32) -> Vec
             rules.push(to_mesh(rule, family));
         }
     }
-    // What goes to a sibling's link stays in the cluster.
+    // Traffic to a sibling's link stays in the cluster.
     rules.push(Rule::default().output_group(group).ends(Verdict::Accept));
     for family in Family::BOTH {
         let outside = format!("outside{}", family.suffix());
@@ -296,7 +296,7 @@ fn source_rules(names: &LinkNames, mesh: Option<MeshAddress>, group: u32) -> Vec
     rules
 }
 
-/// Which way the packets of connections to published ports take; that of the first is marked with its backend.
+/// Selects the path for packets of connections to published ports. The first packet is marked when its backend is chosen.
 fn add_marks(seat: Seat, names: &LinkNames, chains: &mut Chains) {
     const BEFORE_DNAT: i32 = -150;
     const AFTER_SNAT: i32 = 200;
@@ -318,8 +318,8 @@ fn add_marks(seat: Seat, names: &LinkNames, chains: &mut Chains) {
     chains.base("unmark", at, vec![unmark]);
 }
 
-/// The packets that follow the first take its way. They are marked before NAT, which looks for a way when it changes a
-/// packet of the host itself, and finds none for a client at 127.0.0.1 but the marked one.
+/// Later packets take the same route as the first. They are marked before NAT, which looks up a route when it changes
+/// one of the host's own packets. For a client at 127.0.0.1, only the marked route exists.
 fn outgoing_marks(seat: Seat) -> Vec<Rule> {
     let onwards = Rule::default()
         .reply(false)
@@ -373,7 +373,7 @@ fn add_forward(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
     }
     let astray = Rule::default().input_is(&names.tunnel);
     rules.push(astray.count("tunnel").ends(Verdict::Drop));
-    // A sibling may not know the networks of this node's containers, so what goes straight to them is judged here too.
+    // A sibling may not know the networks of this node's containers, so direct traffic to them is filtered here too.
     let sibling = || from_sibling(input, names);
     rules.push(sibling().output_starts(&names.container_prefix, false).ends(Verdict::Accept));
     rules.push(sibling().destination_was_changed().ends(Verdict::Accept));

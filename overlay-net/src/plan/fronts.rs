@@ -32,7 +32,7 @@ pub struct Forget {
 }
 
 impl Forget {
-    /// There are none.
+    /// Whether there is nothing to forget.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }

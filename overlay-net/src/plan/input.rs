@@ -1,4 +1,4 @@
-//! What a plan is computed from.
+//! The input for computing a plan.
 
 use super::seat::Seat;
 use crate::local::InstanceTag;

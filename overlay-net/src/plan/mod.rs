@@ -60,7 +60,7 @@ pub struct Plan {
     pub routes: BTreeSet<Route>,
     /// Which marked packets take which of our routing tables.
     pub rules: BTreeSet<MarkRule>,
-    /// Whose packets take the table of the seat.
+    /// The senders whose packets use the seat's routing table.
     pub senders: BTreeSet<Sender>,
     /// Permanent neighbours on our devices.
     pub neighbours: BTreeSet<Neighbour>,

@@ -1,4 +1,4 @@
-//! What keeps members of one cluster apart when they share a network namespace. See docs/overlay.md.
+//! Separates members of one cluster that share a network namespace. See docs/overlay.md.
 
 use shoal_model::ClusterId;
 
@@ -23,7 +23,7 @@ const MARK_PRIORITIES: u32 = 4;
 const GROUP_BITS: u32 = 0xe000_00e0;
 const GROUP_MASK: u32 = 0xf000_00f0;
 
-/// A member's number in its network namespace. It is local: no other node can tell it. A member that is alone has 0.
+/// A member's number in its network namespace. It is local: other nodes can't see it. A member that is alone has 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Seat(pub u8);
 

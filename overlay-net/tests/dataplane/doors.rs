@@ -249,7 +249,7 @@ fn one_port_of_a_client_enters_by_another_door_soon_after() {
             for door in doors_at {
                 let started = Instant::now();
                 let mut stream = Stream::open(6_000, door);
-                // The server's end waits out what may still be under way of this connection.
+                // The server's end waits for any packets of this connection that are still in flight.
                 assert_eq!(exchange(&mut stream, END).ip(), own);
                 let mut rest = String::new();
                 assert_eq!(stream.0.read_line(&mut rest).unwrap(), 0);

@@ -3,7 +3,7 @@
 use nix::mount::{MntFlags, umount2};
 use std::path::Path;
 
-/// Removed when dropped, with what is mounted on the files in it: those can't be removed before.
+/// Removed when dropped, along with any mounts on its files, which would otherwise block the removal.
 pub(crate) struct Scratch(tempfile::TempDir);
 
 impl Scratch {

@@ -1,4 +1,4 @@
-//! What every filter implements, and the wording that their refusals share.
+//! The interface that every filter implements, and the wording that their refusals share.
 
 use crate::node::{NodeEntry, Seat};
 use shoal_model::task::RefusalKind;

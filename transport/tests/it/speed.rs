@@ -1,4 +1,4 @@
-//! Sanity of speed: floors far below what is measured, so that only a broken path falls under them.
+//! Speed sanity checks. The thresholds are far below measured values, so only a broken path fails them.
 
 use crate::fixture::{DEADLINE, Manager, client};
 use shoal_model::NodeRole;

@@ -1,4 +1,4 @@
-//! Secrets: what answers hold, which revisions are kept, and what the store refuses.
+//! Secrets: the contents of responses, the revisions that are kept, and the writes that the store refuses.
 
 use super::{World, spec};
 use crate::consensus::Consensus as _;

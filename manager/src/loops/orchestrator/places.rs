@@ -202,7 +202,7 @@ impl<'a> PlaceTasks<'a> {
         }
     }
 
-    /// A task that is no longer wanted may still run, so that a new one would be the second.
+    /// Whether an unwanted task may still be running, so that a new one would be a duplicate.
     fn is_blocked(&self, scene: &Scene<'_>, pass: &mut Pass) -> bool {
         let mut blocked = false;
         for task in self.tasks.iter().filter(|task| holds_node(task)) {

@@ -73,7 +73,7 @@ impl Scene {
         }
     }
 
-    /// Takes what waits for a node, as it would come in messages; the version to acknowledge.
+    /// Takes a node's pending updates, as messages would deliver them. Returns the version to acknowledge.
     fn receive(&mut self, number: u128) -> Option<Version> {
         let follower = self.followers.get_mut(&number).unwrap();
         let parcel: Parcel = self.term.parcel(node_id(number), follower.id).unwrap();

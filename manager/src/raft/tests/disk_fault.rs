@@ -14,7 +14,7 @@ struct Faults {
     sync: Arc<AtomicBool>,
     write: Arc<AtomicBool>,
     unsynced: Arc<Mutex<Vec<Unsynced>>>,
-    /// Which file has which name: it is made under one and written on under another.
+    /// The file behind each name. A file is created under one name, and writing continues under another.
     names: Arc<Mutex<BTreeMap<PathBuf, u64>>>,
 }
 

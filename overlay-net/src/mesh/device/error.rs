@@ -35,7 +35,7 @@ pub(crate) enum UserDeviceError {
     /// The packet thread is gone, or far behind.
     #[error("the packet thread does not answer")]
     Silent,
-    /// There is none to give peers to.
+    /// There is no device to add peers to.
     #[error("the device does not exist")]
     NoDevice,
 }

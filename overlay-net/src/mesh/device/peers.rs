@@ -93,7 +93,7 @@ pub(super) struct Peers {
     recent: [Option<(IpAddr, usize)>; 2],
 }
 
-/// Whose address is looked for.
+/// The address of a packet to look up.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum End {
     Source,
@@ -453,7 +453,7 @@ impl Peers {
             .collect()
     }
 
-    /// Nodes that are to be kept in touch with, and with which there is no session.
+    /// Nodes that we must stay in contact with, but have no session with.
     pub(super) fn without_session(&self) -> Vec<usize> {
         let groups = self.groups.iter().enumerate();
         groups

@@ -64,7 +64,7 @@ impl Train {
     /// A datagram of `bytes` was written there.
     pub(super) fn push(&mut self, bytes: usize, emit: &mut impl FnMut(Load<'_>)) {
         if self.count > 0 && bytes > self.datagram_bytes {
-            // Only the last one may be of another size, and that a smaller one.
+            // Only the last datagram may differ in size, and it must be smaller.
             let (begin, to) = (self.end, self.to);
             self.send(emit);
             self.buffer.copy_within(begin..begin + bytes, 0);
