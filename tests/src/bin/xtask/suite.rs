@@ -8,15 +8,23 @@ use serde_json::Value;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::thread::ScopedJoinHandle;
 
 /// Multi-host tests that run at a time. Two cores carry this many clusters without starving one.
 const CLUSTERS_MAX: &str = "3";
 
-/// Packages whose tests have short real timeouts (elections, probes), and so wait until the clusters are gone.
-const NEED_QUIET: [&str; 3] = ["manager", "overlay-net", "transport"];
-
-/// The one of these whose tests keep all cores busy. The others mostly wait, and run side by side after it.
-const BUSY: &str = "manager";
+/// When a test program runs.
+#[derive(Clone, Copy, PartialEq)]
+enum Turn {
+    /// Beside the multi-host tests.
+    Beside,
+    /// Also beside them, at the lowest priority: simulated time does not mind.
+    Idle,
+    /// After them, since it has short real timeouts (elections), and keeps all cores busy.
+    Alone,
+    /// Together at the end: these have short real timeouts too (probes), but mostly wait.
+    Last,
+}
 
 /// The test programs of the workspace.
 pub(crate) struct Suite {
@@ -60,31 +68,36 @@ impl Suite {
 
     /// Runs every program with `args`, even after one has failed.
     pub(crate) fn run(&self, args: &[&str]) -> Result<()> {
+        let of = |turn| self.others.iter().filter(move |program| program.turn() == turn);
         let mut multi_host = self.multi_host().args(args).spawn()?;
-        let (after, beside): (Vec<_>, Vec<_>) = self
-            .others
-            .iter()
-            .partition(|program| NEED_QUIET.iter().any(|name| program.package_dir.ends_with(name)));
-        let failure = |program: &Program| {
-            Some(format!("{}: {}", program.source.display(), program.run(args).err()?))
-        };
-        let mut failed: Vec<_> = beside.into_iter().filter_map(failure).collect();
+        let mut failed =
+            run_lanes(vec![of(Turn::Beside).collect(), of(Turn::Idle).collect()], args);
         if !multi_host.wait()?.success() {
             failed.push(self.multi_host.source.display().to_string());
         }
-        let (busy, waiting): (Vec<_>, Vec<_>) =
-            after.into_iter().partition(|program| program.package_dir.ends_with(BUSY));
-        failed.extend(busy.into_iter().filter_map(failure));
-        std::thread::scope(|scope| {
-            let runs: Vec<_> =
-                waiting.iter().map(|program| scope.spawn(|| failure(program))).collect();
-            failed
-                .extend(runs.into_iter().filter_map(|run| run.join().expect("a run only prints")));
-        });
+        failed.extend(run_lanes(vec![of(Turn::Alone).collect()], args));
+        failed.extend(run_lanes(of(Turn::Last).map(|program| vec![program]).collect(), args));
         ensure!(failed.is_empty(), "tests failed in:\n  {}", failed.join("\n  "));
         println!("\nAll {} test programs passed.", self.others.len() + 1);
         Ok(())
     }
+}
+
+/// Runs the lanes side by side, and the programs of each in order. Returns the failures.
+fn run_lanes(lanes: Vec<Vec<&Program>>, args: &[&str]) -> Vec<String> {
+    let failure = |program: &Program| {
+        Some(format!("{}: {}", program.source.display(), program.run(args).err()?))
+    };
+    std::thread::scope(|scope| {
+        let start = |lane: Vec<_>| {
+            scope.spawn(move || lane.into_iter().filter_map(failure).collect::<Vec<_>>())
+        };
+        let running: Vec<_> = lanes.into_iter().map(start).collect();
+        let end = |lane: ScopedJoinHandle<'_, _>| {
+            lane.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        };
+        running.into_iter().flat_map(end).collect()
+    })
 }
 
 impl Program {
@@ -98,8 +111,21 @@ impl Program {
         (message["profile"]["test"] == true).then_some(program)
     }
 
+    fn turn(&self) -> Turn {
+        match self.package_dir.file_name().and_then(|name| name.to_str()) {
+            Some("chaos") => Turn::Idle,
+            Some("manager") => Turn::Alone,
+            Some("overlay-net" | "transport") => Turn::Last,
+            _ => Turn::Beside,
+        }
+    }
+
     fn command(&self) -> Command {
         let mut command = Command::new(&self.executable);
+        if self.turn() == Turn::Idle {
+            command = Command::new("nice");
+            command.arg("-n19").arg(&self.executable);
+        }
         command.current_dir(&self.package_dir).stdin(Stdio::null());
         command
     }
