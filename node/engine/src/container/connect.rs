@@ -71,7 +71,7 @@ pub(super) async fn make_network(
         NetworkMode::Host => return Ok(NetworkNamespace::Host),
         NetworkMode::Container(name) => {
             let other = resolve(env, name).await?.info();
-            let Some(process) = FirstProcess::open(env, &other)? else {
+            let Some(process) = FirstProcess::open(&env.containers_dir, &other)? else {
                 return Err(EngineError::conflict(format!(
                     "cannot join the network namespace of a non running container: {}",
                     other.id

@@ -1,13 +1,12 @@
 //! The first process of another container, held so that its namespaces can be joined.
 
 use super::record::ContainerDir;
-use crate::env::Env;
 use crate::error::{EngineError, Result};
 use crate::info::ContainerInfo;
 use shoal_runtime::Bundle;
 use std::fs::File;
 use std::os::fd::AsRawFd as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// An open `/proc/PID`. The engine learns of an end a little late, and by then the id may be that of a process on the
 /// host. An open directory never leads to a later process with the same id (proc(5)).
@@ -15,14 +14,14 @@ pub(super) struct FirstProcess(File);
 
 impl FirstProcess {
     /// `None` if the container does not run.
-    pub(super) fn open(env: &Env, info: &ContainerInfo) -> Result<Option<Self>> {
+    pub(super) fn open(containers_dir: &Path, info: &ContainerInfo) -> Result<Option<Self>> {
         let pid = info.state.pid;
         if pid == 0 {
             return Ok(None);
         }
         let path = format!("/proc/{pid}");
         let dir = File::open(&path);
-        let bundle = Bundle::new(ContainerDir::new(&env.containers_dir, &info.id).bundle());
+        let bundle = Bundle::new(ContainerDir::new(containers_dir, &info.id).bundle());
         if bundle.first_process_ended(pid).map_err(EngineError::disk("check", &path))? {
             return Ok(None);
         }

@@ -275,7 +275,7 @@ async fn joined_namespaces(
                 format!("failed to join {} namespace: container {id} {why}", file.to_uppercase());
             Err(EngineError::Setting { kind, message })
         };
-        let Some(process) = FirstProcess::open(env, &other)? else {
+        let Some(process) = FirstProcess::open(&env.containers_dir, &other)? else {
             return refuse(ErrorKind::Internal, "is not running");
         };
         if typ == LinuxNamespaceType::Ipc {
