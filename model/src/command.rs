@@ -76,9 +76,7 @@ pub enum StoreAction {
     /// Frees slots from their volume (an explicit command of the user).
     UnbindVolume { volume_id: VolumeId, slot: SlotKey },
     /// One use of a join token.
-    UseJoinToken {
-        role: NodeRole,
-    },
+    UseJoinToken { role: NodeRole },
     /// The node's addresses in the mesh; ignored when it has some, or is unknown.
     SetNodeMesh {
         node_id: NodeId,

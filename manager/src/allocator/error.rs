@@ -78,11 +78,7 @@ pub enum AllocationError {
     #[error(
         "address {address} of network `{network}` is in use by {holder}: choose another, or leave it out"
     )]
-    AddressTaken {
-        network: String,
-        address: Ipv4Addr,
-        holder: String,
-    },
+    AddressTaken { network: String, address: Ipv4Addr, holder: String },
     /// The requested address is not assignable.
     #[error("address {address} can't be allocated in network `{network}`: {problem}")]
     BadAddress { network: String, address: Ipv4Addr, problem: String },
