@@ -8,6 +8,7 @@
 pub mod apply;
 pub mod check;
 pub mod dns;
+mod host_addresses;
 pub mod local;
 pub mod mesh;
 pub mod metrics;

@@ -1,7 +1,9 @@
 //! Forgetting tracked connections: NAT decides once per connection, so a decision that became wrong must go.
 
+use crate::host_addresses::host_addresses;
 use crate::nft::{Attrs, attributes, request};
 use crate::plan::Forget;
+use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 
@@ -58,17 +60,21 @@ fn address(bytes: &[u8]) -> Option<IpAddr> {
     }
 }
 
-fn to_forget(what: &Forget, original: &Tuple, reply: &Tuple) -> bool {
+/// `host` has the addresses of this machine.
+fn to_forget(what: &Forget, host: &BTreeSet<IpAddr>, original: &Tuple, reply: &Tuple) -> bool {
     let balanced = original.destination != reply.source;
     match original.protocol {
         TCP => balanced && what.gone.contains(&reply.source),
         UDP if balanced => {
             what.gone.contains(&reply.source) || what.resting.contains(&reply.source)
         }
-        // Packets that went nowhere because there was no such port yet.
+        // Packets that went nowhere because there was no such port yet. A flow that only passes through may have the
+        // same port number, and its replies can't find their way back without the entry.
         UDP => {
+            let is_to_host =
+                original.destination.is_loopback() || host.contains(&original.destination);
             what.new_vips.contains(&original.destination)
-                || what.new_udp_ports.contains(&original.destination_port)
+                || (is_to_host && what.new_udp_ports.contains(&original.destination_port))
         }
         _ => false,
     }
@@ -87,6 +93,7 @@ pub(crate) fn forget(what: &Forget) -> io::Result<usize> {
 }
 
 fn stale(what: &Forget) -> io::Result<Vec<Stale>> {
+    let host = if what.new_udp_ports.is_empty() { BTreeSet::new() } else { host_addresses()? };
     let mut found = Vec::new();
     for connection in request(GET, 0, &Attrs::default(), true)? {
         let part = |kind| attributes(&connection).find(|(k, _)| *k == kind);
@@ -97,7 +104,7 @@ fn stale(what: &Forget) -> io::Result<Vec<Stale>> {
         let (Some(first), Some(second)) = (Tuple::parse(original), Tuple::parse(reply)) else {
             continue;
         };
-        if !to_forget(what, &first, &second) {
+        if !to_forget(what, &host, &first, &second) {
             continue;
         }
         // By the backend's direction: since the walk, the client may have begun another connection from the same
@@ -129,7 +136,6 @@ fn remove(stale: Vec<Stale>) -> io::Result<usize> {
 mod tests {
     use super::*;
     use nix::sched::{CloneFlags, unshare};
-    use std::collections::BTreeSet;
     use std::process::Command;
 
     fn conntrack(line: &str) -> String {
@@ -168,6 +174,24 @@ mod tests {
             begin("10.1.0.5");
             assert_eq!(forget(&what).unwrap(), 1);
             assert_eq!(conntrack("-L"), "");
+        };
+        std::thread::spawn(work).join().unwrap();
+    }
+
+    #[test]
+    fn root_a_new_udp_port_only_concerns_flows_to_this_host() {
+        let work = || {
+            unshare(CloneFlags::CLONE_NEWNET).unwrap();
+            let add = ["address", "add", "192.0.2.1/32", "dev", "lo"];
+            assert!(Command::new("ip").args(add).status().unwrap().success());
+            // The last two are a container on this host, and a server elsewhere.
+            for to in ["192.0.2.1", "127.0.0.53", "10.1.0.5", "198.51.100.8"] {
+                conntrack(&format!("-I -p udp -s 10.1.0.2 -d {to} --sport 4000 --dport 53 -t 60"));
+            }
+            let what = Forget { new_udp_ports: BTreeSet::from([53]), ..Forget::default() };
+            assert_eq!(forget(&what).unwrap(), 2);
+            let left = conntrack("-L");
+            assert!(left.contains("10.1.0.5") && left.contains("198.51.100.8"), "{left}");
         };
         std::thread::spawn(work).join().unwrap();
     }

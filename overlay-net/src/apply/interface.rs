@@ -22,7 +22,8 @@ pub struct InterfaceSpec {
 }
 
 impl InterfaceSpec {
-    pub(super) fn attached(&self) -> AttachedInterface {
+    /// What the plan knows of it.
+    pub fn attached(&self) -> AttachedInterface {
         AttachedInterface { host_link: self.host_link.clone(), endpoint: self.endpoint.clone() }
     }
 

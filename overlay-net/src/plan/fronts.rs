@@ -27,7 +27,7 @@ pub struct Forget {
     pub resting: BTreeSet<IpAddr>,
     /// Virtual addresses that were not there before.
     pub new_vips: BTreeSet<IpAddr>,
-    /// UDP ports that were not published before.
+    /// UDP ports of this host that were not published before. After a restart, these are all published ones.
     pub new_udp_ports: BTreeSet<u16>,
 }
 

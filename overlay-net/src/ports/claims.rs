@@ -2,6 +2,7 @@
 
 use super::loopback::Proxy;
 use super::{HostPort, PortClaims};
+use crate::host_addresses::host_addresses;
 use crate::local::bind_shared;
 use ipnet::IpNet;
 use nix::sys::socket::{Backlog, listen, setsockopt, sockopt};
@@ -29,7 +30,10 @@ impl Claims {
     /// Holds exactly these ports, and returns those that another process holds. Must be called within a tokio runtime.
     pub(crate) fn set(&mut self, wanted: &PortClaims) -> BTreeSet<HostPort> {
         let own = if wanted.values().any(|blocks| !blocks.is_empty()) {
-            own_addresses()
+            host_addresses().unwrap_or_else(|err| {
+                tracing::warn!(%err, "failed to list the host's addresses");
+                BTreeSet::new()
+            })
         } else {
             BTreeSet::new()
         };
@@ -63,24 +67,6 @@ impl Claims {
         }
         taken
     }
-}
-
-/// The addresses of the host's interfaces.
-fn own_addresses() -> BTreeSet<IpAddr> {
-    let interfaces = match nix::ifaddrs::getifaddrs() {
-        Ok(interfaces) => interfaces,
-        Err(err) => {
-            tracing::warn!(%err, "failed to list the host's addresses");
-            return BTreeSet::new();
-        }
-    };
-    interfaces
-        .filter_map(|interface| {
-            let address = interface.address?;
-            let v4 = address.as_sockaddr_in().map(|v4| IpAddr::V4(v4.ip()));
-            v4.or_else(|| address.as_sockaddr_in6().map(|v6| IpAddr::V6(v6.ip())))
-        })
-        .collect()
 }
 
 fn hold_everywhere(port: HostPort) -> io::Result<Held> {

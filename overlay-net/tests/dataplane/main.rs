@@ -5,6 +5,7 @@
 #[path = "../carrier/mod.rs"]
 mod carrier;
 mod doors;
+mod restarts;
 mod scene;
 
 use scene::{
@@ -203,8 +204,7 @@ fn networks_are_isolated() {
     let mesh = IpAddr::V4(web.hosts[1].node.mesh.ipv4);
     for host in &web.hosts {
         host.space.sh("true");
-        let listener =
-            Container { id: stranger.id, space: clone_of(&host.space), endpoints: Vec::new() };
+        let listener = Container::bare(stranger.id, clone_of(&host.space));
         listener.serve(2377, "daemon");
     }
     assert!(ask(&stranger.space, mesh, 2377).is_err());
@@ -265,8 +265,7 @@ fn forged_sources_are_dropped_and_counted() {
 fn internal_networks_have_no_way_out_and_others_have() {
     let web = Web::new();
     let outsider = web.outsider();
-    let listener =
-        Container { id: web.backends[0].id, space: clone_of(&outsider), endpoints: Vec::new() };
+    let listener = Container::bare(web.backends[0].id, clone_of(&outsider));
     listener.serve(7000, "world");
     let free = web.client(2, 1);
     let (name, seen) = ask(&free.space, "192.168.77.9".parse::<IpAddr>().unwrap(), 7000).unwrap();

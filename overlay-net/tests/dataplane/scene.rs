@@ -11,6 +11,7 @@ use shoal_model::spec::{EndpointMode, OnPartition, PortConfig, Protocol, Publish
 use shoal_model::{ContainerId, NetworkId, NodeId, ServiceId, TaskId, Version};
 use shoal_overlay_net::InstanceTag;
 use shoal_overlay_net::apply::{DataPlane, DataPlaneOptions, InterfaceSpec, View};
+use shoal_overlay_net::plan::AttachedInterface;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{Read, Write};
@@ -114,6 +115,15 @@ impl Host {
         self.space.run(move |runtime| runtime.block_on(plane.apply(&view)).unwrap())
     }
 
+    /// Does what a restarted daemon does: adopts the containers, and applies the view without knowing the kernel's state.
+    pub(crate) fn restart(&mut self, containers: &[&Container], view: &View) {
+        let attached = containers.iter().map(|one| (one.id, one.attached.clone())).collect();
+        self.plane = open_plane(&self.space, self.number());
+        let plane = self.plane.clone();
+        self.space.run(move |runtime| runtime.block_on(plane.adopt(attached)).unwrap());
+        self.apply(view);
+    }
+
     pub(crate) fn drops(&self, reason: &str) -> u64 {
         let plane = self.plane.clone();
         let drops = self.space.run(move |runtime| runtime.block_on(plane.drops()).unwrap());
@@ -141,6 +151,7 @@ impl Host {
                 }
             })
             .collect();
+        let attached = specs.iter().map(InterfaceSpec::attached).collect();
         let (plane, netns) = (self.plane.clone(), space.netns.clone());
         let silent = self.space.run(move |runtime| {
             runtime.block_on(async {
@@ -151,7 +162,7 @@ impl Host {
             })
         });
         assert_eq!(silent, 0, "interfaces that drop what they are given at first");
-        Container { id, space, endpoints: endpoints.to_vec() }
+        Container { id, space, endpoints: endpoints.to_vec(), attached }
     }
 
     pub(crate) fn detach(&self, container: &Container) {
@@ -164,9 +175,15 @@ pub(crate) struct Container {
     pub(crate) id: ContainerId,
     pub(crate) space: Space,
     pub(crate) endpoints: Vec<Endpoint>,
+    attached: Vec<AttachedInterface>,
 }
 
 impl Container {
+    /// One without interfaces, to serve in any namespace.
+    pub(crate) fn bare(id: ContainerId, space: Space) -> Self {
+        Self { id, space, endpoints: Vec::new(), attached: Vec::new() }
+    }
+
     pub(crate) fn ip(&self) -> IpAddr {
         IpAddr::V4(self.endpoints[0].ipv4)
     }
@@ -317,14 +334,16 @@ pub(crate) fn two_hosts() -> (Wire, [Host; 2]) {
 fn host(wire: &Wire, number: u8) -> Host {
     let space = Space::new();
     wire.plug(&space, number);
-    let node = node(number);
-    let id = node.id;
-    let tag = InstanceTag::derive(&format!("host-{number}"));
-    let plane = space.run(move |runtime| {
+    let plane = open_plane(&space, number);
+    Host { space, plane, node: node(number) }
+}
+
+fn open_plane(space: &Space, number: u8) -> DataPlane {
+    space.run(move |runtime| {
         let _entered = runtime.enter();
         DataPlane::open(DataPlaneOptions {
-            instance: tag,
-            node_id: id,
+            instance: InstanceTag::derive(&format!("host-{number}")),
+            node_id: node(number).id,
             seat: Default::default(),
             group: 0xe000_00e0,
             alias: String::new(),
@@ -332,8 +351,7 @@ fn host(wire: &Wire, number: u8) -> Host {
             mesh_mtu: 1420,
         })
         .unwrap()
-    });
-    Host { space, plane, node }
+    })
 }
 
 /// Three hosts: as [`two_hosts`], but a router stands between their meshes, which passes on what the tunnel sends. The

@@ -1,0 +1,15 @@
+//! The addresses of this machine.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::IpAddr;
+
+/// The addresses of all interfaces in the calling thread's network namespace.
+pub(crate) fn host_addresses() -> io::Result<BTreeSet<IpAddr>> {
+    let addresses = nix::ifaddrs::getifaddrs()?.filter_map(|interface| {
+        let address = interface.address?;
+        let v4 = address.as_sockaddr_in().map(|v4| IpAddr::V4(v4.ip()));
+        v4.or_else(|| address.as_sockaddr_in6().map(|v6| IpAddr::V6(v6.ip())))
+    });
+    Ok(addresses.collect())
+}
