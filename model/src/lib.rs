@@ -59,3 +59,7 @@ pub use spec::{ContainerSpec, ServiceMode, ServiceSpec, TaskSpec};
 pub use task::{Task, TaskState, TaskStatus};
 pub use time::Timestamp;
 pub use volume::Volume;
+
+/// The value of `Version` and `ServerVersion`: the release of Docker whose behaviour clients may expect. Tools compare
+/// these numbers, and some refuse a text with a second version in it.
+pub const SERVER_VERSION: &str = "29.0.0+shoal";

@@ -146,7 +146,7 @@ async fn plain(stream: RpcStream) -> DuplexStream {
     let (read, write) = stream.into_bytes().await.unwrap();
     let (ours, mut theirs) = tokio::io::duplex(1 << 16);
     let carrier = Box::new(tokio::io::join(read, write));
-    shoal_spawn::spawn(async move { shoal_api::relay(&mut theirs, carrier).await });
+    shoal_spawn::spawn(async move { shoal_transport::tunnel::relay(&mut theirs, carrier).await });
     ours
 }
 

@@ -48,22 +48,17 @@ const ARROWS: &[(&str, &[&str])] = &[
             "shoal-model",
         ],
     ),
+    // Neither the engine nor the manager, or each change in them would compile the client again.
     (
-        "shoal-cli",
-        &[
-            "shoal-daemon",
-            "shoal-playground",
-            "shoal-engine",
-            "shoal-runtime",
-            "shoal-overlay-net",
-            "shoal-model",
-        ],
+        "shoal-client",
+        &["shoal-playground", "shoal-image", "shoal-overlay-net", "shoal-transport", "shoal-model"],
     ),
+    ("shoal-cli", &["shoal-client", "shoal-daemon", "shoal-runtime"]),
 ];
 /// Crates that may use all others.
 const ANYTHING: &[&str] = &["shoal-tests", "shoal-chaos", "shoal-playground"];
 /// Nothing but the command line and the tests uses the playground.
-const PLAYGROUND_USERS: &[&str] = &["shoal-cli", "shoal-tests", "shoal-chaos"];
+const PLAYGROUND_USERS: &[&str] = &["shoal-client", "shoal-tests", "shoal-chaos"];
 /// Crates without a clock, randomness, threads or I/O.
 const PURE: &[(&str, &[&str])] = &[
     ("shoal-model", &[ATOMIC_FILE, SPAWN, "tokio", "rand", "nix", "libc"]),

@@ -7,16 +7,21 @@
 //!
 //! [`rpc::Connector`] and [`rpc::RpcHandler`] are the seam "network" of the simulation: [`stream::RpcStream`] works
 //! over any pair of byte streams, [`endpoint::Endpoint`] is the implementation over QUIC.
+//!
+//! [`tunnel`], [`grpc`] and [`buildkit`] run inside other connections. They are here because the client speaks them too.
 #![forbid(unsafe_code)]
 
+pub mod buildkit;
 pub mod ca;
 pub mod endpoint;
 pub mod external;
 pub mod files;
+pub mod grpc;
 pub mod identity;
 pub mod import;
 pub mod join;
 mod pool;
+pub mod protobuf;
 pub mod renewal;
 mod root_key;
 pub mod rpc;
@@ -25,6 +30,7 @@ mod strangers;
 pub mod stream;
 mod tls;
 pub mod token;
+pub mod tunnel;
 mod x509;
 
 pub use endpoint::{Endpoint, EndpointOptions};

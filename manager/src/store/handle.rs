@@ -3,7 +3,6 @@
 use super::change::Change;
 use super::spec_versions::SpecVersions;
 use super::state::State;
-use arc_swap::ArcSwap;
 use shoal_model::Opaque;
 use shoal_model::command::{Command, ObjectKey, Outcome};
 use shoal_model::{Timestamp, Version};
@@ -41,7 +40,7 @@ pub struct Store {
 
 #[derive(Debug)]
 struct Shared {
-    newest: ArcSwap<State>,
+    newest: Mutex<Arc<State>>,
     /// Held while an entry is applied: there is one writer at a time.
     writer: Mutex<()>,
     /// Never older than `newest`.
@@ -60,7 +59,7 @@ impl Store {
     pub fn new() -> Self {
         Self {
             shared: Opaque::new(Shared {
-                newest: ArcSwap::from_pointee(State::new()),
+                newest: Mutex::new(Arc::new(State::new())),
                 writer: Mutex::new(()),
                 specs: Mutex::default(),
                 watchers: broadcast::channel(WATCH_BATCHES_MAX).0,
@@ -70,7 +69,7 @@ impl Store {
 
     /// The newest applied state.
     pub fn view(&self) -> Arc<State> {
-        self.shared.newest.load_full()
+        Arc::clone(&self.newest())
     }
 
     /// Whether a node or service that has the version `stored` had the same spec at the version that a user has `read`.
@@ -98,7 +97,7 @@ impl Store {
         let writer = self.lock();
         Batch {
             store: self,
-            state: State::clone(&self.shared.newest.load()),
+            state: State::clone(&self.view()),
             changed: Vec::new(),
             _writer: writer,
         }
@@ -108,8 +107,18 @@ impl Store {
     pub fn install(&self, state: State) {
         let _writer = self.lock();
         *self.specs() = SpecVersions::default();
-        self.shared.newest.store(Arc::new(state));
+        self.replace(state);
         self.publish(WatchItem::Resync);
+    }
+
+    fn replace(&self, state: State) {
+        let old = std::mem::replace(&mut *self.newest(), Arc::new(state));
+        // After the lock is released: freeing a whole state takes long.
+        drop(old);
+    }
+
+    fn newest(&self) -> MutexGuard<'_, Arc<State>> {
+        self.shared.newest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn publish(&self, item: WatchItem) {
@@ -159,7 +168,7 @@ impl Batch<'_> {
         let mut specs = self.store.specs();
         self.changed.iter().flat_map(|batch| &batch.changes).for_each(|change| specs.note(change));
         drop(specs);
-        self.store.shared.newest.store(Arc::new(self.state));
+        self.store.replace(self.state);
         for batch in self.changed {
             self.store.publish(WatchItem::Changes(Arc::new(batch)));
         }

@@ -1,13 +1,13 @@
 //! The node's side of `svc exec`, `svc cp` and `svc port-forward`: lets a manager into one task, and nowhere else.
 
 use crate::error::{ApiError, ApiResult, chain};
-use crate::tunnel::relay;
 use futures_util::future::BoxFuture;
 use http::StatusCode;
 use shoal_engine::EngineHandle;
 use shoal_model::reach::{ReachRequest, TASK_ID_LABEL, Target};
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::{ContainerId, TaskId};
+use shoal_transport::tunnel::relay;
 use shoal_transport::{RpcStream, StreamError};
 use std::sync::Arc;
 use std::time::Duration;

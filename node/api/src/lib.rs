@@ -36,13 +36,10 @@ mod settings;
 mod state;
 mod stream;
 mod time;
-mod tunnel;
 mod upload;
 mod version;
 mod websocket;
 
-pub use buildkit::offer::SessionOffer;
-pub use buildkit::session::UPLOAD_URL;
 pub use door::{TaskDoor, Visits};
 pub use error::ApiError;
 pub use handover::OpenStreams;
@@ -54,7 +51,4 @@ pub use ops::{
 };
 pub use server::{ApiOptions, ApiServer};
 pub use settings::DaemonSettings;
-pub use shoal_build::LAYOUT_SCHEME;
-pub use tunnel::relay;
-pub use version::SERVER_VERSION;
 pub use version::{API_VERSION, API_VERSION_MIN};

@@ -11,10 +11,6 @@ pub const API_VERSION: &str = "1.57";
 /// Oldest version of Docker's API that is spoken.
 pub const API_VERSION_MIN: &str = "1.24";
 
-/// The value of `Version` and `ServerVersion`: the release of Docker whose behaviour clients may expect. Tools compare
-/// these numbers, and some refuse a text with a second version in it.
-pub const SERVER_VERSION: &str = "29.0.0+shoal";
-
 const MINOR_MAX: u32 = 57;
 const MINOR_MIN: u32 = 24;
 

@@ -6,14 +6,13 @@ use crate::options::BuildOptions;
 use crate::stage::STEPS_FIELD;
 use futures_util::future::BoxFuture;
 use serde_json::Value;
+use shoal_engine::image::LAYOUT_SCHEME;
 use shoal_engine::image::{Digest, Image, ImageLease, ImageStore, Layer, Reference, RemoteImage};
 use shoal_model::Timestamp;
 use shoal_model::error::chain;
 use shoal_model::spec::Platform;
 
 pub(crate) const HOLDER: &str = "a build";
-/// `ID@DIGEST` follows: an image in one of the client's OCI layouts.
-pub const LAYOUT_SCHEME: &str = "oci-layout://";
 
 /// The result of a step.
 pub struct CachedStep {

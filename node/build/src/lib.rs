@@ -36,7 +36,7 @@ pub use context::{Context, ContextSource};
 pub use error::BuildError;
 pub use files::Files;
 pub use finish::Built;
-pub use import::{CachedStep, LAYOUT_SCHEME, StepSource};
+pub use import::{CachedStep, StepSource};
 pub use options::{
     Attest, BuildOptions, CacheExport, CachePlace, KeepContainers, NamedContext, Progress,
     StepEvent,

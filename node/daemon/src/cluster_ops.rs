@@ -34,13 +34,13 @@ pub(crate) struct Daemon {
     pub(crate) engine: EngineHandle,
     pub(crate) spread: Spread,
     pub(crate) door: TaskDoor,
-    pub(crate) settings: arc_swap::ArcSwap<DaemonSettings>,
+    pub(crate) settings: tokio::sync::watch::Sender<std::sync::Arc<DaemonSettings>>,
 }
 
 #[async_trait]
 impl ClusterOps for Daemon {
     fn settings(&self) -> std::sync::Arc<DaemonSettings> {
-        self.settings.load_full()
+        self.settings.borrow().clone()
     }
 
     fn local(&self) -> LocalNode {

@@ -28,4 +28,3 @@ pub use lifecycle::{Lifecycle, join_token};
 pub use machine::{KnownManagers, Machine, MeshPlace, Overlay, PortError, PortOptions, Ports};
 pub use options::{NodeOptions, Program};
 pub use process::{main, netd_main, streams_main};
-pub use shoal_api::{LAYOUT_SCHEME, SERVER_VERSION, SessionOffer, UPLOAD_URL, relay};

@@ -11,7 +11,6 @@ use crate::logging::{self, Levels};
 use crate::options::{DaemonOptions, NodeOptions};
 use crate::roots;
 use crate::service::{self, PidFile};
-use arc_swap::ArcSwap;
 use shoal_agent::images::Spread;
 use shoal_api::{ApiOptions, ApiServer, DaemonSettings, MetricsServer, TaskDoor, Visits};
 use shoal_engine::{ContainerDefaults, EngineHandle, EngineOptions, Event, EventType};
@@ -130,7 +129,7 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, Visits), Failure
         overlay,
     };
     let lifecycle = Lifecycle::open(node_options(options)?, Arc::new(machine));
-    let settings = ArcSwap::new(shown(options, roots::engine_id(data_root)));
+    let settings = tokio::sync::watch::Sender::new(shown(options, roots::engine_id(data_root)));
     Ok((Arc::new(Daemon { lifecycle, engine, spread, door, settings }), visits))
 }
 
@@ -238,8 +237,8 @@ async fn reload(
     daemon.engine.set_container_defaults(defaults).map_err(|err| chain(&err))?;
     levels.reload(filter).map_err(|err| err.to_string())?;
     first.options.engine.registries.send_replace(options.registries.clone());
-    let id = daemon.settings.load().id.clone();
-    daemon.settings.store(shown(options, id.clone()));
+    let id = daemon.settings.borrow().id.clone();
+    daemon.settings.send_replace(shown(options, id.clone()));
     config.report();
     for setting in config.awaiting_restart(first) {
         tracing::warn!(setting, "a changed setting takes effect at the next start");

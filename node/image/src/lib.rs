@@ -75,3 +75,6 @@ pub use tree::unpack::{
     LAYER_BYTES_MAX, LAYER_ENTRIES_MAX, LAYER_FILE_BYTES_MAX, UnpackError, UnpackLimits,
 };
 pub use variants::{Variant, Variants};
+
+/// The start of an image name in a build. `ID@DIGEST` follows: an image in one of the client's OCI layouts.
+pub const LAYOUT_SCHEME: &str = "oci-layout://";

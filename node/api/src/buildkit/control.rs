@@ -1,13 +1,13 @@
 //! The service `Control`: jobs, their progress and their history.
 
 use super::export::{Export, export};
-use super::grpc::{CHUNK_BYTES, Call, Result, Status, bridge, header};
 use super::job::{Job, Order, Solved, Typed};
-use super::proto::{Attributes, Encoded, Message, message};
 use super::{frontend, gateway, llb, solve};
 use crate::state::Api;
 use futures_util::StreamExt as _;
 use shoal_model::spec::Platform;
+use shoal_transport::grpc::{CHUNK_BYTES, Call, Result, Status, bridge, header};
+use shoal_transport::protobuf::{Attributes, Encoded, Message, message};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

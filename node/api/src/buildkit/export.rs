@@ -1,17 +1,18 @@
 //! Where the result of a build goes: among the node's images, to a registry, or to the client.
 
 use super::filesync::{self, Trees};
-use super::grpc::{Result, Status};
 use super::job::{Job, Order, Typed};
 use super::progress::Vertex;
-use super::proto::Attributes;
 use super::session::Session;
+use crate::error::ApiError;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use shoal_build::{Built, Client as _};
 use shoal_engine::EngineHandle;
 use shoal_engine::image::tree::tar_stream;
 use shoal_engine::image::{Codec, Digest, Form, Image, ProgressSink, Push, Reference};
+use shoal_transport::grpc::{Result, Status};
+use shoal_transport::protobuf::Attributes;
 use std::sync::Arc;
 
 /// One `--output`.
@@ -59,7 +60,10 @@ impl Export {
             match (key.as_str(), value.as_str()) {
                 ("name", names) => {
                     let names = names.split(',').filter(|name| !name.is_empty());
-                    export.names = names.map(shoal_engine::new_tag).collect::<Result<_, _>>()?;
+                    export.names = names
+                        .map(shoal_engine::new_tag)
+                        .collect::<Result<_, _>>()
+                        .map_err(ApiError::from)?;
                 }
                 ("push", "true" | "1" | "") if kind == Kind::Image => export.push = true,
                 ("compression", "gzip") if kind == Kind::Image => {}
@@ -205,7 +209,10 @@ impl Exporting<'_> {
         }
         for image in self.platforms {
             let name = if splits { image.platform().to_string() } else { String::new() };
-            trees.push((name.replace('/', "_"), self.engine.mount_image(image, None).await?));
+            trees.push((
+                name.replace('/', "_"),
+                self.engine.mount_image(image, None).await.map_err(ApiError::from)?,
+            ));
         }
         trees.sort_by(|one, other| one.0.cmp(&other.0));
         Ok(trees)
@@ -240,7 +247,7 @@ impl Exporting<'_> {
             tokio::select! {
                 biased;
                 Some(event) = events.recv() => self.vertex.transfer(&event),
-                pushed = &mut pushing => break pushed?.digest,
+                pushed = &mut pushing => break pushed.map_err(ApiError::from)?.digest,
             }
         };
         self.vertex.report(&format!("pushing manifest for {name}@{digest}"), [0, 0], true);

@@ -1,10 +1,10 @@
 //! BuildKit's way to move a directory: the sender lists its files, and the receiver asks for contents by their positions in
 //! that list. Everything here blocks. Received data only goes to a [`Sink`], never to a path.
 
-use super::grpc::{CHUNK_BYTES, Incoming, Outgoing, Result, Status};
-use super::proto::{Encoded, Message, message};
 use bytes::{Buf as _, Bytes};
 use shoal_engine::image::tree::{Entry, Kind, Packer, PathBudget, Root, Sink, join, path_of};
+use shoal_transport::grpc::{CHUNK_BYTES, Incoming, Outgoing, Result, Status};
+use shoal_transport::protobuf::{Encoded, Message, message};
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, BufRead, BufReader, Read};
 use tokio::runtime::Handle;
@@ -251,7 +251,7 @@ pub(crate) fn stat(entry: &Entry) -> Encoded {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::buildkit::grpc::{Call, Channel, Handler, serve};
+    use shoal_transport::grpc::{Call, Channel, Handler, serve};
     use std::sync::Arc;
 
     /// Receives from a sender that lists files of these sizes, and then sends these pieces without being asked.

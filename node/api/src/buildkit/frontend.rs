@@ -1,14 +1,15 @@
 //! Reads the options of the frontend `dockerfile.v0`. Most become parameters of `POST /build`, so both APIs check them
 //! in the same way.
 
-use super::grpc::{Result, Status};
 use super::job::Order;
 use super::llb::{self, Definition};
-use super::proto::Attributes;
 use crate::convert::build_in;
 use crate::request::Params;
 use serde_json::{Value, json};
-use shoal_build::{BuildOptions, CacheExport, ContextSource, LAYOUT_SCHEME, NamedContext};
+use shoal_build::{BuildOptions, CacheExport, ContextSource, NamedContext};
+use shoal_engine::image::LAYOUT_SCHEME;
+use shoal_transport::grpc::{Result, Status};
+use shoal_transport::protobuf::Attributes;
 use std::collections::BTreeMap;
 
 /// Options that are parameters under another name.

@@ -2,15 +2,15 @@
 
 use super::filesync;
 use super::frontend::{self, Inputs};
-use super::grpc::{Call, Result, Status, code, header};
 use super::job::{Job, Solved};
 use super::llb::{self, Definition};
-use super::proto::{Encoded, Message, message};
 use super::solve;
 use crate::error::ApiError;
 use crate::state::Api;
 use shoal_build::NamedContext;
 use shoal_engine::image::tree::{Entry, Node, Root};
+use shoal_transport::grpc::{Call, Result, Status, code, header};
+use shoal_transport::protobuf::{Encoded, Message, message};
 use std::io::{self, Read as _, Seek as _};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -138,7 +138,9 @@ async fn with_file(
 ) -> Result<Encoded> {
     let solved = result(api, &request.text(1))?;
     let root: Arc<Root> = match &*solved {
-        Solved::Image(built) => api.engine.mount_image(&built.image, None).await?.into(),
+        Solved::Image(built) => {
+            api.engine.mount_image(&built.image, None).await.map_err(ApiError::from)?.into()
+        }
         Solved::Files(files) => Arc::clone(&files.root),
     };
     let done = shoal_spawn::spawn_blocking(move || {

@@ -1,13 +1,13 @@
 //! One build as BuildKit's clients see it: the request, its progress so far, and its results.
 
-use super::grpc::{Result, Status};
-use super::proto::{Attributes, Encoded, Message, message};
-use super::table::random_id;
 use crate::time::now;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use shoal_build::{Built, Files};
 use shoal_engine::image::RegistryAuth;
 use shoal_model::Timestamp;
+use shoal_transport::buildkit::random_id;
+use shoal_transport::grpc::{Result, Status};
+use shoal_transport::protobuf::{Attributes, Encoded, Message, message};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use tokio::sync::{SetOnce, watch};

@@ -1,8 +1,8 @@
 //! The few LLB definitions that buildx sends: a result of ours, a repository, a download, or a folder of a repository.
 
-use super::grpc::{Result, Status};
-use super::proto::{Encoded, Message, message};
 use shoal_engine::image::sha256;
+use shoal_transport::grpc::{Result, Status};
+use shoal_transport::protobuf::{Encoded, Message, message};
 
 const OWN_SCHEME: &str = "shoal://";
 

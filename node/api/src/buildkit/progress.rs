@@ -1,8 +1,6 @@
 //! The builder's progress and errors in BuildKit's terms. A step is a vertex.
 
-use super::grpc::{Result, Status, code};
 use super::job::Job;
-use super::proto::{Encoded, Message, message};
 use crate::error::chain;
 use crate::time::now;
 use base64::Engine as _;
@@ -13,6 +11,8 @@ use shoal_engine::StdStream;
 use shoal_engine::image::dockerfile::{Dockerfile, Finding, Instruction, Keyword};
 use shoal_engine::image::{self, LayerState, sha256};
 use shoal_model::Timestamp;
+use shoal_transport::grpc::{Result, Status, code};
+use shoal_transport::protobuf::{Encoded, Message, message};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,11 +1,9 @@
 //! The calls that a build makes to its client.
 
 use super::filesync::{self, Packets, Trees};
-use super::grpc::{Channel, Incoming, Outgoing, Result, Status, bridge, code};
 use super::job::Job;
 use super::layout;
 use super::progress::Vertex;
-use super::proto::{Encoded, message};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
@@ -13,6 +11,11 @@ use shoal_build::{Archive, Client, Input};
 use shoal_engine::image::tree::tar_stream;
 use shoal_engine::image::{Blob, Digest, Image, ImageStore, RegistryAuth};
 use shoal_model::spec::Platform;
+use shoal_transport::buildkit::{
+    AGENT_HEADER, CHECK_AGENT, EXPORTER_HEADER, FORWARD_AGENT, PULL_UPLOAD, SEND_FILES, UPLOAD_URL,
+};
+use shoal_transport::grpc::{Channel, Incoming, Outgoing, Result, Status, bridge, code};
+use shoal_transport::protobuf::{Encoded, message};
 use std::io;
 use std::sync::Arc;
 use tokio::net::UnixStream;
@@ -20,19 +23,11 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_util::io::StreamReader;
 
-pub(crate) const CHECK_AGENT: &str = "/moby.sshforward.v1.SSH/CheckAgent";
-pub(crate) const FORWARD_AGENT: &str = "/moby.sshforward.v1.SSH/ForwardAgent";
-pub(crate) const PULL_UPLOAD: &str = "/moby.upload.v1.Upload/Pull";
-pub(crate) const SEND_FILES: &str = "/moby.filesync.v1.FileSend/DiffCopy";
 const SYNC_FILES: &str = "/moby.filesync.v1.FileSync/DiffCopy";
 const CREDENTIALS: &str = "/moby.filesync.v1.Auth/Credentials";
 const GET_SECRET: &str = "/moby.buildkit.secrets.v1.Secrets/GetSecret";
 const CHECK_POLICY: &str =
     "/moby.buildkit.v1.sourcepolicy.policysession.PolicyVerifier/CheckPolicy";
-pub(crate) const AGENT_HEADER: &str = "buildkit.ssh.id";
-pub(crate) const EXPORTER_HEADER: &str = "buildkit-attachable-exporter-id";
-/// A URL that starts like this stands for an archive of the client.
-pub const UPLOAD_URL: &str = "http://buildkit-session/";
 /// BuildKit's own limit.
 const SECRET_BYTES_MAX: usize = 500 << 10;
 

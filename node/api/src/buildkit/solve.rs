@@ -1,7 +1,6 @@
 //! Runs the builder for a job.
 
 use super::export::Export;
-use super::grpc::{Channel, Result};
 use super::job::Job;
 use super::progress::{Display, ranges};
 use super::session::Session;
@@ -11,6 +10,7 @@ use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 use shoal_build::{Build, BuildError, BuildOptions, Built, Context, ContextSource};
 use shoal_engine::image::dockerfile::Finding;
+use shoal_transport::grpc::{Channel, Result};
 use std::sync::Arc;
 use tokio::sync::mpsc;
 

@@ -1,6 +1,6 @@
 //! Things that one request makes and another one uses. The second request may arrive first.
 
-use super::grpc::{Result, Status, code};
+use shoal_transport::grpc::{Result, Status, code};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,10 +10,6 @@ const ENTRIES_MAX: usize = 1024;
 const ID_BYTES_MAX: usize = 256;
 /// How much later than its user an entry may come.
 pub(crate) const ARRIVAL_MAX: Duration = Duration::from_secs(20);
-
-pub(crate) fn random_id() -> String {
-    format!("{:032x}", rand::random::<u128>())
-}
 
 /// Entries by the ids that clients chose.
 pub(crate) struct Table<T> {

@@ -1,10 +1,10 @@
 //! The state of the BuildKit API. None of it outlives the daemon.
 
-use super::grpc::{Channel, Connection, Result, Status};
 use super::job::Job;
-use super::proto::Attributes;
 use super::table::Table;
 use shoal_build::Archive;
+use shoal_transport::grpc::{Channel, Connection, Result, Status};
+use shoal_transport::protobuf::Attributes;
 use std::sync::Arc;
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;

@@ -2,10 +2,11 @@
 
 use crate::ops::LocalNode;
 use crate::time::rfc3339;
-use crate::version::{ApiVersion, SERVER_VERSION};
+use crate::version::ApiVersion;
 use serde_json::{Value, json};
 use shoal_engine::info::VolumeInfo;
 use shoal_engine::{EngineInfo, Event};
+use shoal_model::SERVER_VERSION;
 use shoal_model::Timestamp;
 
 pub(super) const NETWORK_DRIVERS: [&str; 6] =

@@ -1,13 +1,11 @@
 //! The classic build API, and the build cache. Programs parse these lines, so they keep Docker's wording.
 
 use crate::buildkit::export::export;
-use crate::buildkit::grpc::Status;
 use crate::buildkit::job::{Job, Order};
 use crate::buildkit::progress::raw_json;
-use crate::buildkit::proto::Encoded;
 use crate::buildkit::session::Session;
 use crate::buildkit::solve;
-use crate::buildkit::table::{ARRIVAL_MAX, random_id};
+use crate::buildkit::table::ARRIVAL_MAX;
 use crate::convert::image_in::{body_reader, switch};
 use crate::convert::{build_in, image_out};
 use crate::error::{ApiError, ApiResult, chain};
@@ -34,6 +32,9 @@ use shoal_build::{
 use shoal_engine::image::{Digest, Reference};
 use shoal_engine::{EventType, StdStream};
 use shoal_spawn::JoinHandle;
+use shoal_transport::buildkit::random_id;
+use shoal_transport::grpc::Status;
+use shoal_transport::protobuf::Encoded;
 use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::sync::mpsc;

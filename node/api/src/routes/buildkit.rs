@@ -3,8 +3,6 @@
 use super::build::{cache_type, prune_cache, selection};
 use crate::buildkit::control::{self, SESSION_HEADER};
 use crate::buildkit::gateway;
-use crate::buildkit::grpc::{self, Call, Connection, Status};
-use crate::buildkit::proto::{Encoded, Message, message};
 use crate::error::{ApiError, ApiResult};
 use crate::request::Params;
 use crate::routing::post;
@@ -17,6 +15,8 @@ use http::{StatusCode, header};
 use hyper_util::rt::TokioIo;
 use serde_json::{Map, Value};
 use shoal_build::CacheUsage;
+use shoal_transport::grpc::{self, Call, Connection, Status};
+use shoal_transport::protobuf::{Encoded, Message, message};
 use std::sync::Arc;
 
 pub(super) fn routes() -> Router<Api> {

@@ -10,7 +10,6 @@
 //! A failed `init` or `join` returns to the state that it began in.
 
 use crate::machine::{KnownManagers, Overlay, Ports};
-use arc_swap::ArcSwap;
 use shoal_agent::AgentHandle;
 use shoal_agent::agent::SessionState;
 use shoal_api::{LocalNode, LocalState};
@@ -21,6 +20,7 @@ use shoal_model::session::ManagerPeer;
 use shoal_model::{ClusterId, NodeId, NodeRole};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -70,7 +70,7 @@ pub(crate) struct Member {
 
 /// Clones share one state.
 #[derive(Clone, Default)]
-pub(super) struct SharedState(Opaque<ArcSwap<State>>);
+pub(super) struct SharedState(Opaque<watch::Sender<Arc<State>>>);
 
 impl State {
     pub(super) fn member(&self) -> Option<&Arc<Member>> {
@@ -150,26 +150,24 @@ impl Member {
 
 impl SharedState {
     pub(super) fn get(&self) -> Arc<State> {
-        self.0.load_full()
+        Arc::clone(&self.0.borrow())
     }
 
     pub(super) fn set(&self, state: State) {
-        self.0.store(Arc::new(state));
+        self.0.send_replace(Arc::new(state));
     }
 
     /// Changes the role of a starting or active node.
     pub(super) fn set_role(&self, role: Role) {
-        self.0.rcu(|state| {
-            let mut state = State::clone(state);
-            if let State::Starting(_, old) | State::Active(_, old) = &mut state {
-                *old = role.clone();
+        self.0.send_modify(|state| {
+            if let State::Starting(_, old) | State::Active(_, old) = Arc::make_mut(state) {
+                *old = role;
             }
-            state
         });
     }
 
     pub(super) fn manager(&self) -> Option<ManagerHandle> {
-        match self.0.load().role() {
+        match self.get().role() {
             Role::Manager(manager) => Some(manager.clone()),
             Role::Worker | Role::FailedManager(_) => None,
         }

@@ -127,7 +127,7 @@ pub(crate) enum Command {
         shell: clap_complete::Shell,
     },
     /// Run the daemon
-    Daemon(Box<daemon::DaemonArgs>),
+    Daemon(daemon::DaemonArgs),
     /// Try out a multi-host cluster on this machine
     #[command(subcommand)]
     Playground(playground::PlaygroundCommand),

@@ -84,7 +84,7 @@ async fn forward(client: Client, task: String, port: u16, mut stream: TcpStream)
         let failed = || CliError::io(format!("forward a connection to {task}:{port}"));
         stream.set_nodelay(true).map_err(failed())?;
         let carrier = client.tunnel(&task, Some(port)).await?;
-        shoal_daemon::relay(&mut stream, Box::new(carrier)).await.map_err(failed())
+        shoal_transport::tunnel::relay(&mut stream, Box::new(carrier)).await.map_err(failed())
     };
     if let Err(error) = relayed.await {
         error.report();

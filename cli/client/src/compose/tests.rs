@@ -100,7 +100,7 @@ fn small_files_cannot_fill_the_memory_or_the_stack() {
 
 #[test]
 fn the_examples_convert_and_mean_the_same_after_config() {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/stacks");
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples/stacks");
     let files = std::fs::read_dir(dir).unwrap().map(|it| it.unwrap().path().join("compose.yaml"));
     let files: Vec<_> = files.filter(|file| file.exists()).collect();
     assert_eq!(files.len(), 10);

@@ -100,7 +100,7 @@ impl CliError {
 
 /// Prints the command-line error, or the requested help. Exit codes as docker's: 125 for a flag or its value, 1 for the
 /// wrong words or too few of them.
-pub(crate) fn usage(error: &clap::Error) -> ExitCode {
+pub fn usage(error: &clap::Error) -> ExitCode {
     use clap::error::{ContextKind, ContextValue, ErrorKind};
     // If standard error is closed, there is nowhere to report that.
     drop(error.print());

@@ -1,6 +1,6 @@
 //! The command line's own user-facing text, kept as files in `golden/` so that changes show in the diff.
 //!
-//! `SHOAL_UPDATE_GOLDEN=1 cargo test --package shoal-cli golden` regenerates them.
+//! `SHOAL_UPDATE_GOLDEN=1 cargo test --package shoal-client golden` regenerates them.
 
 use crate::args::Cli;
 use clap::CommandFactory as _;

@@ -1,8 +1,8 @@
-//! `shoal daemon`, `dockerd`, and the processes that they start. The daemon's flags come from its table of settings.
+//! The command line of `shoal daemon` and `dockerd`. The flags come from the daemon's table of settings.
 
 use clap::builder::BoolishValueParser;
 use clap::parser::ValueSource;
-use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
+use clap::{Arg, ArgAction, ArgMatches, Command};
 use shoal_daemon::{Invocation, Program, Setting, Shape};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 pub(crate) fn run_if_invoked() -> Option<std::process::ExitCode> {
     Some(match invoked(std::env::args_os().collect())? {
         Ok(invocation) => shoal_daemon::main(&invocation),
-        Err(error) => crate::error::usage(&error),
+        Err(error) => shoal_client::usage(&error),
     })
 }
 
@@ -35,35 +35,11 @@ fn invoked(args: Vec<OsString>) -> Option<Result<Invocation, clap::Error>> {
     Some(matches.map(|matches| invocation(&matches, program)))
 }
 
-// Puts the daemon's flags into the client's help and completions.
-#[derive(Debug)]
-pub(crate) struct DaemonArgs(pub(crate) Invocation);
-
-impl Args for DaemonArgs {
-    fn augment_args(command: Command) -> Command {
-        with_flags(command, Program::Shoal)
-    }
-
-    fn augment_args_for_update(command: Command) -> Command {
-        Self::augment_args(command)
-    }
-}
-
-impl FromArgMatches for DaemonArgs {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        Ok(Self(invocation(matches, Program::Shoal)))
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        Self::from_arg_matches(matches).map(|args| *self = args)
-    }
-}
-
 fn flags() -> impl Iterator<Item = &'static Setting> {
     shoal_daemon::settings().filter(|setting| !setting.flag.is_empty())
 }
 
-fn with_flags(command: Command, program: Program) -> Command {
+pub(crate) fn with_flags(command: Command, program: Program) -> Command {
     let long = |name: &'static str| Arg::new(name).long(name);
     let file = format!("Configuration file [default: {}]", program.config_file());
     let flag = |setting: &Setting| {
@@ -85,7 +61,7 @@ fn with_flags(command: Command, program: Program) -> Command {
         .args(flags().map(flag))
 }
 
-fn invocation(matches: &ArgMatches, program: Program) -> Invocation {
+pub(crate) fn invocation(matches: &ArgMatches, program: Program) -> Invocation {
     let typed = flags().filter(|s| matches.value_source(s.flag) == Some(ValueSource::CommandLine));
     let values = |setting: &Setting| match setting.shape {
         Shape::Switch => vec![matches.get_flag(setting.flag).to_string()],
@@ -100,21 +76,4 @@ fn invocation(matches: &ArgMatches, program: Program) -> Invocation {
         validate: matches.get_flag("validate"),
         flags: typed.map(|setting| (setting.flag, values(setting))).collect(),
     }
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct ShimArgs {
-    /// The container's bundle
-    #[arg(long)]
-    pub(crate) bundle: PathBuf,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct NetdArgs {
-    /// Directory of the control socket
-    #[arg(long)]
-    pub(crate) run_root: PathBuf,
-    /// Log level: error, warn, info, debug, trace; also per module, as in `info,shoal_agent=debug`
-    #[arg(long, default_value = "info")]
-    pub(crate) log: String,
 }

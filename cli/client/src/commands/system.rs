@@ -89,7 +89,7 @@ fn show(value: &Value, format: Option<&str>, text: impl FnOnce() -> String) -> R
 
 pub(crate) async fn version(client: &Client, args: FormatArgs) -> Result<()> {
     let own = json!({
-        "Version": shoal_daemon::SERVER_VERSION,
+        "Version": shoal_model::SERVER_VERSION,
         "ShoalVersion": env!("CARGO_PKG_VERSION"),
         "ApiVersion": client.api_version,
         "Context": client.context,

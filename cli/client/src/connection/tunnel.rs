@@ -13,7 +13,7 @@ pub(crate) fn through(carrier: Box<dyn Stream>) -> Box<dyn Stream> {
     let (ours, mut theirs) = tokio::io::duplex(BUFFER_BYTES);
     let (failure, mut failed) = oneshot::channel();
     shoal_spawn::spawn(async move {
-        let relayed = shoal_daemon::relay(&mut theirs, Box::new(carrier)).await;
+        let relayed = shoal_transport::tunnel::relay(&mut theirs, Box::new(carrier)).await;
         // A program may end without reading all of its input. Its output is whole then.
         if relayed.is_err_and(|err| err.kind() != io::ErrorKind::BrokenPipe) {
             // Send before `theirs` is dropped, which ends the reading. The receiver may be gone.

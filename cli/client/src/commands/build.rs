@@ -19,7 +19,7 @@ use flate2::write::GzEncoder;
 use futures_util::{FutureExt as _, StreamExt as _};
 use hyper::body::Bytes;
 use serde_json::{Value, json};
-use shoal_engine::image::tree::{Entry, IgnoreRules, Kind, Packer, Root, is_archive, read_archive};
+use shoal_image::tree::{Entry, IgnoreRules, Kind, Packer, Root, is_archive, read_archive};
 use std::io::{self, IsTerminal as _, Read as _, Write as _};
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
@@ -120,7 +120,7 @@ fn attestations(args: &BuildArgs) -> Vec<String> {
     let mut all = Vec::new();
     for (kind, text) in [("provenance", &args.provenance), ("sbom", &args.sbom)] {
         let Some(text) = text.as_deref().filter(|text| !text.is_empty()) else { continue };
-        all.push(match shoal_engine::parse_bool(text) {
+        all.push(match crate::spec::parse::boolean(text) {
             Some(on) => format!("type={kind},disabled={}", !on),
             None => format!("type={kind},{text}"),
         });

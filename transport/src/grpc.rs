@@ -1,7 +1,6 @@
 //! gRPC over HTTP/2, as a server and as a client. Messages are bounded, and a sender waits for its receiver.
 
-use super::proto::{Encoded, Malformed, Message, message};
-use crate::error::ApiError;
+use crate::protobuf::{Encoded, Malformed, Message, message};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use bytes::{Buf as _, Bytes, BytesMut};
@@ -9,7 +8,7 @@ use futures_util::future::BoxFuture;
 use h2::client::{ResponseFuture, SendRequest};
 use h2::server::SendResponse;
 use h2::{RecvStream, SendStream};
-use http::{HeaderMap, HeaderValue, StatusCode};
+use http::{HeaderMap, HeaderValue};
 use std::future::poll_fn;
 use std::io;
 use std::sync::Arc;
@@ -26,54 +25,68 @@ const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 /// h2 charges each unread small frame up to 256 bytes. A client asks for every file of an export in one such frame.
 const SMALL_FRAMES_BUDGET: usize = 256 << 20;
 const PREFIX_BYTES: usize = 5;
-pub(crate) const CHUNK_BYTES: usize = 32 << 10;
+/// The most bytes of a stream in one message.
+pub const CHUNK_BYTES: usize = 32 << 10;
 
-/// The codes that this daemon gives or looks at.
-pub(crate) mod code {
-    pub(crate) const CANCELLED: u64 = 1;
-    pub(crate) const UNKNOWN: u64 = 2;
-    pub(crate) const INVALID_ARGUMENT: u64 = 3;
-    pub(crate) const NOT_FOUND: u64 = 5;
-    pub(crate) const ALREADY_EXISTS: u64 = 6;
-    pub(crate) const RESOURCE_EXHAUSTED: u64 = 8;
-    pub(crate) const UNIMPLEMENTED: u64 = 12;
+/// The status codes that Shoal sends or looks at.
+pub mod code {
+    /// The caller gave up.
+    pub const CANCELLED: u64 = 1;
+    /// No other code fits.
+    pub const UNKNOWN: u64 = 2;
+    /// The request is wrong, whatever the state.
+    pub const INVALID_ARGUMENT: u64 = 3;
+    /// The request names something that does not exist.
+    pub const NOT_FOUND: u64 = 5;
+    /// The request would create something that exists.
+    pub const ALREADY_EXISTS: u64 = 6;
+    /// A limit was reached.
+    pub const RESOURCE_EXHAUSTED: u64 = 8;
+    /// The server lacks the method or the option.
+    pub const UNIMPLEMENTED: u64 = 12;
 }
 
 /// How a call failed.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{message}")]
-pub(crate) struct Status {
-    pub(crate) code: u64,
-    pub(crate) message: String,
+pub struct Status {
+    pub code: u64,
+    pub message: String,
     /// Each is a `google.protobuf.Any`.
-    pub(crate) details: Vec<Bytes>,
+    pub details: Vec<Bytes>,
 }
 
-pub(crate) type Result<T, E = Status> = std::result::Result<T, E>;
+/// The outcome of a call.
+pub type Result<T, E = Status> = std::result::Result<T, E>;
 
 impl Status {
-    pub(crate) fn new(code: u64, message: impl Into<String>) -> Self {
+    /// A failure without details; `code` is one of [`mod@code`].
+    pub fn new(code: u64, message: impl Into<String>) -> Self {
         Self { code, message: message.into(), details: Vec::new() }
     }
 
-    pub(crate) fn invalid(message: impl Into<String>) -> Self {
+    /// The request is wrong.
+    pub fn invalid(message: impl Into<String>) -> Self {
         Self::new(code::INVALID_ARGUMENT, message)
     }
 
-    pub(crate) fn unsupported(message: impl Into<String>) -> Self {
+    /// The request is valid, but this server lacks the feature.
+    pub fn unsupported(message: impl Into<String>) -> Self {
         Self::new(code::UNIMPLEMENTED, message)
     }
 
-    pub(crate) fn cancelled() -> Self {
+    /// In the words of Go, which clients look for.
+    pub fn cancelled() -> Self {
         Self::new(code::CANCELLED, "context canceled")
     }
 
     /// As a `google.rpc.Status`.
-    pub(crate) fn encode(&self) -> Encoded {
+    pub fn encode(&self) -> Encoded {
         message().number(1, self.code).put(2, &self.message).each(3, &self.details)
     }
 
-    pub(crate) fn decode(status: &Message) -> Self {
+    /// From a `google.rpc.Status`. It is a failure even if its code says otherwise.
+    pub fn decode(status: &Message) -> Self {
         let details = status.all(3).cloned().collect();
         Self { code: status.number(1).max(1), message: status.text(2), details }
     }
@@ -131,38 +144,8 @@ impl From<Status> for io::Error {
     }
 }
 
-impl From<ApiError> for Status {
-    fn from(err: ApiError) -> Self {
-        let code = match err.status() {
-            StatusCode::BAD_REQUEST => code::INVALID_ARGUMENT,
-            StatusCode::NOT_FOUND => code::NOT_FOUND,
-            StatusCode::NOT_IMPLEMENTED => code::UNIMPLEMENTED,
-            _ => code::UNKNOWN,
-        };
-        Self::new(code, err.message())
-    }
-}
-
-impl From<Status> for ApiError {
-    fn from(status: Status) -> Self {
-        match status.code {
-            code::INVALID_ARGUMENT => Self::bad_request(status.message),
-            code::NOT_FOUND => Self::not_found(status.message),
-            code::UNIMPLEMENTED => Self::not_implemented(status.message),
-            code::CANCELLED | code::RESOURCE_EXHAUSTED => Self::unavailable(status.message),
-            _ => Self::internal(status.message),
-        }
-    }
-}
-
-impl From<shoal_engine::EngineError> for Status {
-    fn from(err: shoal_engine::EngineError) -> Self {
-        ApiError::from(err).into()
-    }
-}
-
 /// Empty if it is absent.
-pub(crate) fn header<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
+pub fn header<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
 
@@ -172,10 +155,11 @@ pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
 
 /// The sending half of a call.
-pub(crate) struct Outgoing(mpsc::Sender<Encoded>);
+pub struct Outgoing(mpsc::Sender<Encoded>);
 
 impl Outgoing {
-    pub(crate) async fn send(&self, message: Encoded) -> Result<()> {
+    /// Waits while the receiver is behind. Fails once the call is over.
+    pub async fn send(&self, message: Encoded) -> Result<()> {
         self.0.send(message).await.map_err(|_| Status::cancelled())
     }
 }
@@ -201,7 +185,7 @@ async fn pump(stream: &mut SendStream<Bytes>, mut messages: mpsc::Receiver<Encod
 }
 
 /// The receiving half of a call.
-pub(crate) struct Incoming {
+pub struct Incoming {
     /// Until the head of a response has arrived.
     response: Option<ResponseFuture>,
     body: Option<RecvStream>,
@@ -211,7 +195,7 @@ pub(crate) struct Incoming {
 
 impl Incoming {
     /// `None`: the other side has finished, without an error.
-    pub(crate) async fn next(&mut self) -> Result<Option<Message>> {
+    pub async fn next(&mut self) -> Result<Option<Message>> {
         if let Some(response) = &mut self.response {
             let response = response.await;
             self.response = None;
@@ -238,12 +222,12 @@ impl Incoming {
     }
 
     /// A message that must come.
-    pub(crate) async fn one(&mut self) -> Result<Message> {
+    pub async fn one(&mut self) -> Result<Message> {
         self.next().await?.ok_or_else(|| Status::invalid("the call ended before its message"))
     }
 
     /// Waits for the outcome of the call.
-    pub(crate) async fn end(&mut self) -> Result<()> {
+    pub async fn end(&mut self) -> Result<()> {
         while self.next().await?.is_some() {}
         Ok(())
     }
@@ -272,7 +256,7 @@ fn take_message(buffer: &mut BytesMut) -> Result<Option<Message>> {
 }
 
 /// Joins a connection to a call whose messages are `BytesMessage`s, until the other side of the call has finished.
-pub(crate) async fn bridge(
+pub async fn bridge(
     connection: Box<dyn Connection>,
     output: Outgoing,
     mut input: Incoming,
@@ -300,24 +284,21 @@ pub(crate) async fn bridge(
 }
 
 /// A call that a server has received.
-pub(crate) struct Call {
+pub struct Call {
     /// `/package.Service/Method`.
-    pub(crate) path: String,
-    pub(crate) headers: HeaderMap,
-    pub(crate) input: Incoming,
-    pub(crate) output: Outgoing,
+    pub path: String,
+    pub headers: HeaderMap,
+    pub input: Incoming,
+    pub output: Outgoing,
     /// The caller has given up, or the server stops. A handler is never dropped, so that it can clean up.
-    pub(crate) cancel: CancellationToken,
+    pub cancel: CancellationToken,
 }
 
-pub(crate) type Handler = Arc<dyn Fn(Call) -> BoxFuture<'static, Result<()>> + Send + Sync>;
+/// Answers one call.
+pub type Handler = Arc<dyn Fn(Call) -> BoxFuture<'static, Result<()>> + Send + Sync>;
 
 /// Answers calls until the connection ends or `stop` is cancelled.
-pub(crate) async fn serve(
-    connection: Box<dyn Connection>,
-    handler: Handler,
-    stop: CancellationToken,
-) {
+pub async fn serve(connection: Box<dyn Connection>, handler: Handler, stop: CancellationToken) {
     let calls = stop.child_token();
     let serving = async {
         let mut server = h2::server::Builder::new()
@@ -368,11 +349,11 @@ async fn answer(
 
 /// Makes calls on one connection.
 #[derive(Clone)]
-pub(crate) struct Channel(SendRequest<Bytes>);
+pub struct Channel(SendRequest<Bytes>);
 
 impl Channel {
     /// The future carries the calls, and ends with the connection.
-    pub(crate) async fn open(
+    pub async fn open(
         connection: Box<dyn Connection>,
     ) -> Result<(Self, impl Future<Output = Result<(), h2::Error>>)> {
         let (calls, carrying) = h2::client::Builder::new()
@@ -386,7 +367,7 @@ impl Channel {
     }
 
     /// Dropping the first half ends the request. Dropping both gives up the call.
-    pub(crate) async fn call(
+    pub async fn call(
         &self,
         path: &str,
         headers: &[(&str, String)],
@@ -410,7 +391,7 @@ impl Channel {
     }
 
     /// One message each way.
-    pub(crate) async fn ask(&self, path: &str, request: Encoded) -> Result<Message> {
+    pub async fn ask(&self, path: &str, request: Encoded) -> Result<Message> {
         let (output, mut input) = self.call(path, &[]).await?;
         // A refusal may come first, and says more.
         drop(output.send(request).await);

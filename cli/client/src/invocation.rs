@@ -6,7 +6,7 @@ use crate::error::{self, CliError, Result};
 use crate::json::{items, text};
 use crate::spec::parse::boolean;
 use clap::error::{ContextKind, ErrorKind};
-use clap::{Arg, Args, CommandFactory, FromArgMatches, Parser};
+use clap::{Arg, Args, FromArgMatches};
 use std::ffi::{OsStr, OsString};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
@@ -19,10 +19,13 @@ const SYSTEM_PLUGIN_DIRS: [&str; 4] = [
     "/usr/libexec/docker/cli-plugins",
 ];
 
+/// Builds the description of all commands.
+type Grammar<'a> = &'a dyn Fn() -> clap::Command;
+
 /// The command to run, or the exit code after help or an error was printed. A plugin replaces this process.
-pub(crate) fn parse() -> std::result::Result<Cli, ExitCode> {
+pub(crate) fn parse(grammar: Grammar<'_>) -> std::result::Result<Cli, ExitCode> {
     let mut words: Vec<OsString> = std::env::args_os().collect();
-    parse_words(&mut words).map_err(|refusal| match become_plugin(&words, &refusal) {
+    parse_words(grammar, &mut words).map_err(|refusal| match become_plugin(&words, &refusal) {
         // Tools read this line to choose their flags.
         Ok(())
             if refusal.kind() == ErrorKind::DisplayVersion
@@ -30,7 +33,7 @@ pub(crate) fn parse() -> std::result::Result<Cli, ExitCode> {
         {
             println!(
                 "Docker version {}, build {}",
-                shoal_daemon::SERVER_VERSION,
+                shoal_model::SERVER_VERSION,
                 env!("CARGO_PKG_VERSION")
             );
             ExitCode::SUCCESS
@@ -41,18 +44,25 @@ pub(crate) fn parse() -> std::result::Result<Cli, ExitCode> {
 }
 
 /// Only a word that the parser refuses is rewritten, so a container's own arguments stay as they are.
-fn parse_words(words: &mut Vec<OsString>) -> std::result::Result<Cli, clap::Error> {
+fn parse_words(
+    grammar: Grammar<'_>,
+    words: &mut Vec<OsString>,
+) -> std::result::Result<Cli, clap::Error> {
     let mut rounds = 0..words.len();
     loop {
-        match Cli::try_parse_from(&*words) {
-            Err(refusal) if rounds.next().and_then(|_| rewrite(words, &refusal)).is_some() => {}
-            outcome => return outcome,
+        match grammar().try_get_matches_from(&*words) {
+            Err(refusal)
+                if rounds.next().and_then(|_| rewrite(grammar, words, &refusal)).is_some() => {}
+            outcome => {
+                return Cli::from_arg_matches_mut(&mut outcome?)
+                    .map_err(|err| err.format(&mut grammar()));
+            }
         }
     }
 }
 
 /// Rewrites `--rm=true` and `-t=false`, and moves a `--host` from behind the command to the front.
-fn rewrite(words: &mut Vec<OsString>, refusal: &clap::Error) -> Option<()> {
+fn rewrite(grammar: Grammar<'_>, words: &mut Vec<OsString>, refusal: &clap::Error) -> Option<()> {
     let refused = refusal.get(ContextKind::InvalidArg)?.to_string();
     let mut texts = words.iter().map(|word| word.to_str().unwrap_or_default());
     let short = match (refusal.kind(), refused.as_str()) {
@@ -75,7 +85,7 @@ fn rewrite(words: &mut Vec<OsString>, refusal: &clap::Error) -> Option<()> {
         }
         _ => return None,
     };
-    let mut root = Cli::command();
+    let mut root = grammar();
     root.build();
     let (mut command, mut first) = (&root, 1);
     let (mut found, mut is_value, mut values) = (None, false, Vec::new());
@@ -178,10 +188,11 @@ fn unknown_command(words: &[OsString], refusal: &clap::Error) -> Option<(GlobalF
 #[cfg(test)]
 mod tests {
     use super::*;
+    use clap::CommandFactory as _;
 
     fn check(line: &str, expected: &str) {
         let mut words: Vec<OsString> = line.split(' ').map(OsString::from).collect();
-        parse_words(&mut words).unwrap();
+        parse_words(&Cli::command, &mut words).unwrap();
         assert_eq!(words.join(" ".as_ref()), expected);
     }
 

@@ -1,20 +1,19 @@
 //! The client's end of a session, for `shoal build`. It serves only what its user has named.
 
-use super::grpc::{self, Call, Result, Status, bridge, code, header};
-use super::layout::{self, LAYOUT_HEADER, READ_BLOB, WRITE_BLOB};
-use super::proto::message;
-use super::session::{
-    AGENT_HEADER, CHECK_AGENT, EXPORTER_HEADER, FORWARD_AGENT, PULL_UPLOAD, SEND_FILES,
-};
-use super::table::random_id;
-use bytes::Bytes;
-use futures_util::future::BoxFuture;
+mod layout;
+
 use futures_util::stream::{BoxStream, TryStreamExt as _};
+use hyper::body::Bytes;
+use shoal_transport::buildkit::{
+    AGENT_HEADER, CHECK_AGENT, EXPORTER_HEADER, FORWARD_AGENT, LAYOUT_HEADER, PULL_UPLOAD,
+    READ_BLOB, SEND_FILES, WRITE_BLOB,
+};
+use shoal_transport::grpc::{self, Call, Result, Status, bridge, code, header};
+use shoal_transport::protobuf::message;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -23,38 +22,26 @@ type Chunks = BoxStream<'static, io::Result<Bytes>>;
 
 /// The resources that a client offers to one build.
 #[derive(Default)]
-pub struct SessionOffer {
+pub(crate) struct SessionOffer {
     /// The sockets of ssh agents, by id.
-    pub agents: BTreeMap<String, PathBuf>,
-    /// Archives by what follows [`UPLOAD_URL`](crate::UPLOAD_URL) in their URLs. Each can be fetched once.
-    pub uploads: BTreeMap<String, Chunks>,
+    pub(crate) agents: BTreeMap<String, PathBuf>,
+    /// Archives by what follows `UPLOAD_URL` in their URLs. Each can be fetched once.
+    pub(crate) uploads: BTreeMap<String, Chunks>,
     /// Each takes the file of the output with that number.
-    pub outputs: BTreeMap<String, mpsc::Sender<io::Result<Bytes>>>,
+    pub(crate) outputs: BTreeMap<String, mpsc::Sender<io::Result<Bytes>>>,
     /// OCI layouts that the build may read, by id.
-    pub readable: BTreeMap<String, PathBuf>,
+    pub(crate) readable: BTreeMap<String, PathBuf>,
     /// OCI layouts that it may write a cache into.
-    pub writable: BTreeMap<String, PathBuf>,
+    pub(crate) writable: BTreeMap<String, PathBuf>,
 }
 
 impl SessionOffer {
-    /// An id for a session that nobody can guess.
-    pub fn new_id() -> String {
-        random_id()
-    }
-
     /// Serves on the upgraded connection of `POST /session` until it ends.
-    pub fn serve(
-        self,
-        connection: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-    ) -> BoxFuture<'static, ()> {
-        self.serve_boxed(Box::new(connection))
-    }
-
-    fn serve_boxed(self, connection: Box<dyn grpc::Connection>) -> BoxFuture<'static, ()> {
+    pub(crate) async fn serve(self, connection: Box<dyn grpc::Connection>) {
         let offer = Arc::new(Mutex::new(self));
         let handler: grpc::Handler =
             Arc::new(move |call| Box::pin(answer(Arc::clone(&offer), call)));
-        Box::pin(grpc::serve(connection, handler, CancellationToken::new()))
+        grpc::serve(connection, handler, CancellationToken::new()).await;
     }
 }
 

@@ -5,16 +5,18 @@ use crate::archive::{self, extract::Extraction, pack::directory};
 use crate::args::build::BuildArgs;
 use crate::client::{Chunks, Client};
 use crate::error::{CliError, Result};
+use crate::session::SessionOffer;
 use crate::spec::parse;
 use futures_util::future::{self, BoxFuture};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use hyper::body::Bytes;
 use serde_json::{Value, json};
-use shoal_daemon::{LAYOUT_SCHEME, SessionOffer, UPLOAD_URL};
-use shoal_engine::image::DOCUMENT_BYTES_MAX;
-use shoal_engine::image::tree::Root;
+use shoal_image::DOCUMENT_BYTES_MAX;
+use shoal_image::LAYOUT_SCHEME;
+use shoal_image::tree::Root;
 use shoal_spawn::AbortOnDropHandle;
+use shoal_transport::buildkit::{UPLOAD_URL, random_id};
 use std::io;
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
@@ -77,10 +79,11 @@ impl Session {
         if offer.agents.is_empty() && directories == 0 && outputs.is_empty() {
             return Ok(Self { query, cache_to, serving: None, outputs, keepers });
         }
-        let id = SessionOffer::new_id();
+        let id = random_id();
         let connection = client.post(&["session"]).session(&id).await?;
         query["session"] = id.into();
-        let serving = Some(AbortOnDropHandle::new(shoal_spawn::spawn(offer.serve(connection))));
+        let serving =
+            Some(AbortOnDropHandle::new(shoal_spawn::spawn(offer.serve(Box::new(connection)))));
         Ok(Self { query, cache_to, serving, outputs, keepers })
     }
 

@@ -6,7 +6,7 @@
 //! `END` is `TAKEN` too, and only then has a direction arrived whole.
 //! This format is frozen, like all others between nodes.
 
-use crate::buildkit::grpc::Connection;
+use crate::grpc::Connection;
 use futures_util::future::BoxFuture;
 use std::io;
 use std::pin::pin;
@@ -20,7 +20,7 @@ const HEAD_BYTES: usize = 4;
 const FRAME_BYTES_MAX: usize = 32 << 10;
 const WINDOW_FRAMES: usize = 16;
 /// How long one end of a tunnel that is over waits for the rest.
-pub(crate) const LINGER_MAX: Duration = Duration::from_secs(10);
+pub const LINGER_MAX: Duration = Duration::from_secs(10);
 
 type Carrier = Box<dyn Connection>;
 type Plain<'a> = &'a mut dyn Connection;

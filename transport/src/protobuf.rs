@@ -14,22 +14,23 @@ const BYTES: u64 = 2;
 const FIXED_32: u64 = 5;
 
 /// A `map<string, string>`.
-pub(crate) type Attributes = BTreeMap<String, String>;
+pub type Attributes = BTreeMap<String, String>;
 
 /// The bytes are not a valid message.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a protobuf message is malformed, or has more than {FIELDS_MAX} fields")]
-pub(crate) struct Malformed;
+pub struct Malformed;
 
 /// A message that was received. An absent field is zero or empty.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Message {
+pub struct Message {
     numbers: Vec<(u64, u64)>,
     strings: Vec<(u64, Bytes)>,
 }
 
 impl Message {
-    pub(crate) fn parse(mut input: Bytes) -> Result<Self, Malformed> {
+    /// Splits one level into its fields.
+    pub fn parse(mut input: Bytes) -> Result<Self, Malformed> {
         let mut message = Self::default();
         for _ in 0..=FIELDS_MAX {
             if input.is_empty() {
@@ -54,44 +55,53 @@ impl Message {
         Err(Malformed)
     }
 
-    pub(crate) fn number(&self, field: u64) -> u64 {
+    /// The last value of a varint field.
+    pub fn number(&self, field: u64) -> u64 {
         self.numbers.iter().rfind(|(own, _)| *own == field).map_or(0, |(_, value)| *value)
     }
 
-    pub(crate) fn flag(&self, field: u64) -> bool {
+    /// A `bool` field.
+    pub fn flag(&self, field: u64) -> bool {
         self.number(field) != 0
     }
 
     /// The values of a repeated field.
-    pub(crate) fn all(&self, field: u64) -> impl DoubleEndedIterator<Item = &Bytes> {
+    pub fn all(&self, field: u64) -> impl DoubleEndedIterator<Item = &Bytes> {
         self.strings.iter().filter(move |(own, _)| *own == field).map(|(_, value)| value)
     }
 
-    pub(crate) fn has(&self, field: u64) -> bool {
+    /// Whether a field of bytes, a string or a message is present, even if empty.
+    pub fn has(&self, field: u64) -> bool {
         self.all(field).next().is_some()
     }
 
-    pub(crate) fn bytes(&self, field: u64) -> Bytes {
+    /// The last value of a field of bytes.
+    pub fn bytes(&self, field: u64) -> Bytes {
         self.all(field).next_back().cloned().unwrap_or_default()
     }
 
-    pub(crate) fn text(&self, field: u64) -> String {
+    /// A `string` field. Invalid UTF-8 is replaced.
+    pub fn text(&self, field: u64) -> String {
         String::from_utf8_lossy(&self.bytes(field)).into_owned()
     }
 
-    pub(crate) fn texts(&self, field: u64) -> Vec<String> {
+    /// A repeated `string` field.
+    pub fn texts(&self, field: u64) -> Vec<String> {
         self.all(field).map(|bytes| String::from_utf8_lossy(bytes).into_owned()).collect()
     }
 
-    pub(crate) fn message(&self, field: u64) -> Result<Self, Malformed> {
+    /// Parses a nested message.
+    pub fn message(&self, field: u64) -> Result<Self, Malformed> {
         Self::parse(self.bytes(field))
     }
 
-    pub(crate) fn messages(&self, field: u64) -> Result<Vec<Self>, Malformed> {
+    /// Parses a repeated nested message.
+    pub fn messages(&self, field: u64) -> Result<Vec<Self>, Malformed> {
         self.all(field).cloned().map(Self::parse).collect()
     }
 
-    pub(crate) fn map(&self, field: u64) -> Result<Attributes, Malformed> {
+    /// A `map<string, string>` field.
+    pub fn map(&self, field: u64) -> Result<Attributes, Malformed> {
         Ok(self.messages(field)?.iter().map(|pair| (pair.text(1), pair.text(2))).collect())
     }
 }
@@ -110,15 +120,16 @@ fn varint(input: &mut Bytes) -> Result<u64, Malformed> {
 
 /// A message to send.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Encoded(pub(crate) Vec<u8>);
+pub struct Encoded(pub Vec<u8>);
 
 /// An empty message, to add fields to.
-pub(crate) fn message() -> Encoded {
+pub fn message() -> Encoded {
     Encoded::default()
 }
 
 impl Encoded {
-    pub(crate) fn number(mut self, field: u64, value: u64) -> Self {
+    /// Adds a varint, unless it is zero.
+    pub fn number(mut self, field: u64, value: u64) -> Self {
         if value != 0 {
             self.varint(field << 3 | NUMBER);
             self.varint(value);
@@ -126,21 +137,24 @@ impl Encoded {
         self
     }
 
-    pub(crate) fn flag(self, field: u64, value: bool) -> Self {
+    /// Adds a `bool`, unless it is false.
+    pub fn flag(self, field: u64, value: bool) -> Self {
         self.number(field, value.into())
     }
 
     /// Adds bytes, a string or a message.
-    pub(crate) fn put(mut self, field: u64, value: impl AsRef<[u8]>) -> Self {
+    pub fn put(mut self, field: u64, value: impl AsRef<[u8]>) -> Self {
         self.append(field, value.as_ref());
         self
     }
 
-    pub(crate) fn each(self, field: u64, values: impl IntoIterator<Item: AsRef<[u8]>>) -> Self {
+    /// Adds a repeated field.
+    pub fn each(self, field: u64, values: impl IntoIterator<Item: AsRef<[u8]>>) -> Self {
         values.into_iter().fold(self, |all, value| all.put(field, value))
     }
 
-    pub(crate) fn map(
+    /// Adds a map of strings or bytes.
+    pub fn map(
         self,
         field: u64,
         pairs: impl IntoIterator<Item = (impl AsRef<[u8]>, impl AsRef<[u8]>)>,
@@ -148,7 +162,8 @@ impl Encoded {
         self.each(field, pairs.into_iter().map(|(key, value)| message().put(1, key).put(2, value)))
     }
 
-    pub(crate) fn time(self, field: u64, time: Option<Timestamp>) -> Self {
+    /// Adds a `google.protobuf.Timestamp`, if there is one.
+    pub fn time(self, field: u64, time: Option<Timestamp>) -> Self {
         let parts = time.map(|Timestamp(nanos)| {
             let [seconds, rest] =
                 [nanos.div_euclid(1_000_000_000), nanos.rem_euclid(1_000_000_000)];

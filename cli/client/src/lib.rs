@@ -1,0 +1,100 @@
+//! The command line of `shoal`, and the client commands.
+//!
+//! The client is thin: it parses, makes a request, renders the answer. It decides nothing about the cluster.
+//! It depends on neither the engine nor the manager, so a change in them does not compile it again.
+
+mod archive;
+mod args;
+mod client;
+mod commands;
+mod compose;
+mod connection;
+mod error;
+#[cfg(test)]
+mod golden;
+mod invocation;
+mod json;
+mod local_time;
+mod render;
+mod session;
+mod spec;
+mod terminal;
+
+pub use error::usage;
+
+use args::daemon::{NetdArgs, ShimArgs};
+use args::playground::PlaygroundCommand;
+use args::{Cli, Command};
+use clap::CommandFactory;
+use shoal_playground::{EnterArgs, HostInitArgs};
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+/// A command line that the binary runs itself.
+#[derive(Debug)]
+pub enum Server {
+    /// `shoal daemon`, with its flags.
+    Daemon(clap::ArgMatches),
+    /// The supervisor of one container.
+    Shim { bundle: PathBuf },
+    /// The data plane of one daemon.
+    Netd { run_root: PathBuf, log: String },
+    /// The keeper of a stopped daemon's streams.
+    Streams { socket: PathBuf },
+}
+
+/// Parses this process's command line and runs it. `daemon_flags` completes the command `daemon`, and `serve` is
+/// called before any thread exists.
+// Not inlined, so that its stack is not part of every shim.
+#[inline(never)]
+pub fn main(
+    daemon_flags: fn(clap::Command) -> clap::Command,
+    serve: fn(Server) -> ExitCode,
+) -> ExitCode {
+    let grammar = || Cli::command().mut_subcommand("daemon", |daemon| daemon.defer(daemon_flags));
+    let cli = match invocation::parse(&grammar) {
+        Ok(cli) => cli,
+        Err(code) => return code,
+    };
+    // These run before any thread exists: they change namespaces and fork.
+    match cli.command {
+        Command::Daemon(args) => serve(Server::Daemon(args.0)),
+        Command::Shim(ShimArgs { bundle }) => serve(Server::Shim { bundle }),
+        Command::Netd(NetdArgs { run_root, log }) => serve(Server::Netd { run_root, log }),
+        Command::Streams { socket } => serve(Server::Streams { socket }),
+        Command::Playground(PlaygroundCommand::HostInit { netns, hostname, tethered }) => {
+            shoal_playground::host_init_main(&HostInitArgs { netns, hostname, tethered })
+        }
+        Command::Playground(PlaygroundCommand::Enter { init_pid, detach, command }) => {
+            shoal_playground::enter_main(&EnterArgs { init_pid, detach, command })
+        }
+        Command::Completion { shell } => {
+            let (name, mut script) = (connection::config::program_name(), Vec::new());
+            clap_complete::generate(shell, &mut grammar(), name, &mut script);
+            let printed = commands::print(&String::from_utf8_lossy(&script));
+            printed.map_or_else(|err| err.exit_code(), |()| ExitCode::SUCCESS)
+        }
+        _ => client_main(cli),
+    }
+}
+
+/// One thread is enough to wait for one answer, and starts quicker than many.
+fn client_main(cli: Cli) -> ExitCode {
+    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => runtime,
+        Err(err) => {
+            eprintln!("shoal: failed to start: {err}");
+            return ExitCode::FAILURE;
+        }
+    };
+    let outcome = match cli.command {
+        Command::Playground(PlaygroundCommand::Web { port }) => {
+            let served = runtime.block_on(commands::playground::web(port));
+            served.map_err(error::CliError::io(format!("serve on port {port}")))
+        }
+        _ => runtime.block_on(commands::dispatch(cli)),
+    };
+    // An abandoned read of standard input must not keep the process alive.
+    runtime.shutdown_background();
+    outcome.map_or_else(|error| error.report(), |()| ExitCode::SUCCESS)
+}
