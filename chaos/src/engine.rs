@@ -114,12 +114,12 @@ impl FakeEngine {
     pub fn enforce_deadlines(&self, now_ns: u64) -> Vec<TaskId> {
         let overdue =
             |one: &Container| one.is_running() && one.deadline.is_some_and(|at| at <= now_ns);
-        self.end_all(overdue, 137, "fenced")
+        self.interrupt(overdue, "fenced")
     }
 
     /// The machine lost its power.
     pub fn crash(&self) {
-        self.end_all(Container::is_running, 137, "lost its machine");
+        self.interrupt(Container::is_running, "lost its machine");
     }
 
     /// The program of the `choice`th running container fails.
@@ -130,33 +130,28 @@ impl FakeEngine {
             all.filter(|(_, one)| one.is_running()).map(|(id, _)| *id).collect()
         };
         if let Some(chosen) = running.get(choice % running.len().max(1)) {
-            self.end(*chosen, 1, "failed");
+            self.end(*chosen, exit(1), "failed");
         }
     }
 
-    fn end_all(
-        &self,
-        which: impl Fn(&Container) -> bool,
-        exit_code: i32,
-        why: &str,
-    ) -> Vec<TaskId> {
+    fn interrupt(&self, which: impl Fn(&Container) -> bool, why: &str) -> Vec<TaskId> {
         let chosen: Vec<(ContainerId, TaskId)> = {
             let state = self.state.borrow();
             let all = state.containers.iter();
             all.filter(|(_, one)| which(one)).map(|(id, one)| (*id, one.task_id)).collect()
         };
         for (id, _) in &chosen {
-            self.end(*id, exit_code, why);
+            self.end(*id, Exit { interrupted: true, ..exit(137) }, why);
         }
         chosen.into_iter().map(|(_, task_id)| task_id).collect()
     }
 
-    fn end(&self, id: ContainerId, exit_code: i32, why: &str) {
+    fn end(&self, id: ContainerId, exit: Exit, why: &str) {
         self.state.send_if_modified(|state| {
             let Some(one) = state.containers.get_mut(&id).filter(|one| one.is_running()) else {
                 return false;
             };
-            one.phase = ContainerPhase::Exited(exit(exit_code));
+            one.phase = ContainerPhase::Exited(exit);
             state.changes += 1;
             let task = one.task_id;
             self.trace.note(format_args!("node{} container of {task} {why}", self.node));
@@ -179,7 +174,13 @@ fn missing(id: ContainerId) -> RuntimeError {
 }
 
 fn exit(exit_code: i32) -> Exit {
-    Exit { exit_code, oom_killed: false, at: Timestamp::default(), reason: String::new() }
+    Exit {
+        exit_code,
+        oom_killed: false,
+        interrupted: false,
+        at: Timestamp::default(),
+        reason: String::new(),
+    }
 }
 
 fn boottime_ns() -> u64 {
@@ -288,13 +289,13 @@ impl TaskRuntime for FakeEngine {
                 false
             });
             self.spend(STOP_MS).await;
-            self.end(id, 143, "stopped");
+            self.end(id, exit(143), "stopped");
         }
         Ok(())
     }
 
     async fn remove(&self, id: ContainerId) -> Result<(), RuntimeError> {
-        self.end(id, 137, "killed by its removal");
+        self.end(id, exit(137), "killed by its removal");
         self.state.send_modify(|state| {
             state.containers.remove(&id);
         });

@@ -444,6 +444,7 @@ fn exit(info: &ContainerInfo) -> Exit {
     Exit {
         exit_code: info.state.exit_code,
         oom_killed: info.state.oom_killed,
+        interrupted: info.state.interrupted,
         at: info.state.finished_at.unwrap_or(info.created),
         reason: info.state.error.clone(),
     }
@@ -453,6 +454,7 @@ fn removed() -> ContainerChange {
     ContainerChange::Exited(Exit {
         exit_code: REMOVED_EXIT_CODE,
         oom_killed: false,
+        interrupted: false,
         at: Timestamp::default(),
         reason: "the container was removed".to_owned(),
     })

@@ -63,6 +63,8 @@ pub struct Exit {
     pub exit_code: i32,
     /// The kernel killed it for memory.
     pub oom_killed: bool,
+    /// Its lease ran out, or its shim or machine was lost.
+    pub interrupted: bool,
     pub at: Timestamp,
     /// Why it could not be started or was killed; empty if nothing is known.
     pub reason: String,

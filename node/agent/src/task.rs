@@ -553,7 +553,8 @@ impl Driver {
             ran_for: since.map_or(GOOD_RUN, |since| since.elapsed()),
             at: exit.at,
             monitored: self.is_monitored(task),
-            fenced: !self.has_lease(task),
+            // A new agent has no lease yet, so that alone says nothing about why the container ended.
+            fenced: exit.interrupted && !self.has_lease(task),
         };
         let verdict = self.history.judge(&task.spec.restart, &end);
         let wait = match verdict {
@@ -690,7 +691,7 @@ impl Driver {
         let since = Some(Instant::now());
         self.held = Some(Held { id, state: HeldState::Running { running, since } });
         let at = self.shared.clock.now();
-        let exit = Exit { exit_code, oom_killed: false, at, reason };
+        let exit = Exit { exit_code, oom_killed: false, interrupted: false, at, reason };
         self.ended(task, exit);
     }
 }

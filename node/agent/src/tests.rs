@@ -17,7 +17,7 @@ use shoal_model::rpc::Method;
 use shoal_model::session::{
     AssignmentChange, AssignmentsKind, AssignmentsMessage, ManagerMessage, ManagerPeer, NodeMessage,
 };
-use shoal_model::spec::OnPartition;
+use shoal_model::spec::{OnPartition, RestartCondition};
 use shoal_model::{
     ContainerId, NodeId, SessionId, Task, TaskId, TaskState, TaskStatus, Timestamp, testing,
 };
@@ -87,10 +87,14 @@ impl FakeRuntime {
     }
 
     fn crash(&self, task_id: TaskId, exit_code: i32) {
+        self.end(task_id, &exit(exit_code));
+    }
+
+    fn end(&self, task_id: TaskId, exit: &Exit) {
         self.containers.send_modify(|all| {
             for container in all.values_mut().filter(|one| one.task_id == task_id) {
                 if let ContainerPhase::Running(_) = container.phase {
-                    container.phase = ContainerPhase::Exited(exit(exit_code));
+                    container.phase = ContainerPhase::Exited(exit.clone());
                 }
             }
         });
@@ -116,7 +120,13 @@ impl FakeRuntime {
 }
 
 fn exit(exit_code: i32) -> Exit {
-    Exit { exit_code, oom_killed: false, at: Timestamp::default(), reason: String::new() }
+    Exit {
+        exit_code,
+        oom_killed: false,
+        interrupted: false,
+        at: Timestamp::default(),
+        reason: String::new(),
+    }
 }
 
 #[async_trait]
@@ -604,6 +614,35 @@ async fn a_stop_task_waits_for_a_lease_and_its_deadline_is_renewed() {
     };
     let first = deadline().expect("a deadline from the start");
     manager.until("renewed", |_| deadline() > Some(first)).await;
+}
+
+/// The container of a fenced task that is not to be restarted ends while the daemon is down.
+async fn ending_between_agents(exit: Exit) -> (Fixture, Manager) {
+    let mut job = Task { on_partition: OnPartition::Stop, ..task() };
+    Arc::make_mut(&mut job.spec).restart.condition = RestartCondition::None;
+    let mut fixture = Fixture::new().await;
+    fixture.session(vec![job.clone()]).await.until_state(ID, TaskState::Running).await;
+    fixture.agent.shutdown().await;
+    fixture.runtime.end(ID, &exit);
+    let mut fixture = start(fixture.runtime, fixture.disk).await;
+    let manager = fixture.session(vec![job]).await;
+    (fixture, manager)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_task_that_ends_during_a_restart_does_not_run_again() {
+    for (code, state) in [(0, TaskState::Complete), (255, TaskState::Failed)] {
+        let (fixture, mut manager) = ending_between_agents(exit(code)).await;
+        manager.until_state(ID, state).await;
+        assert_eq!(fixture.runtime.running(), 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_task_that_is_fenced_during_a_restart_runs_again() {
+    let (fixture, mut manager) =
+        ending_between_agents(Exit { interrupted: true, ..exit(137) }).await;
+    manager.until("it runs again", |_| fixture.runtime.running() == 1).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -59,7 +59,8 @@ fn stop() {
         runtime.stop(id).await.unwrap();
         let took = started.elapsed();
         assert!(took >= Duration::from_secs(1), "the grace was cut: {took:?}");
-        assert_eq!(exited(&runtime, id, Health::Unchecked).await.exit_code, 137);
+        let exit = exited(&runtime, id, Health::Unchecked).await;
+        assert_eq!((exit.exit_code, exit.interrupted), (137, false));
         runtime.stop(id).await.unwrap();
         runtime.remove(id).await.unwrap();
         runtime.remove(id).await.unwrap();
@@ -118,7 +119,7 @@ fn fencing() {
         runtime.renew(id, last).await.unwrap();
         let exit = exited(&runtime, id, Health::Unchecked).await;
         assert!(boottime_ns() >= last, "killed before its renewed lease ended");
-        assert_eq!(exit.exit_code, 137);
+        assert_eq!((exit.exit_code, exit.interrupted), (137, true));
         assert!(exit.reason.contains("lease"), "{exit:?}");
         // Renewing an exited container is not an error.
         runtime.renew(id, last + lease).await.unwrap();

@@ -381,6 +381,7 @@ pub(super) fn container() -> ContainerInfo {
             error: String::new(),
             uncontrollable: false,
             oom_killed: false,
+            interrupted: false,
             started_at: Some(Timestamp(2_000_000_000)),
             finished_at: None,
             health: None,

@@ -253,6 +253,7 @@ impl ContainerActor {
                 uncontrollable: trouble.is_some(),
                 error: trouble.unwrap_or_else(|| state.error.clone()),
                 oom_killed: state.oom_killed,
+                interrupted: state.interrupted,
                 started_at: state.started_at,
                 finished_at: state.finished_at,
                 health: self.health.clone(),
@@ -310,6 +311,7 @@ impl ContainerActor {
                     code: exit.code,
                     oom_killed: exit.oom_killed,
                     fenced: exit.fenced,
+                    lost: false,
                     at: exit.at,
                 },
                 Ok(Err(err)) => actor.lost(&err),
@@ -324,7 +326,13 @@ impl ContainerActor {
 
     fn lost(&self, err: &ShimError) -> Ended {
         tracing::error!(container_id = %self.record.id, err = chain(err), "a container's shim is gone");
-        Ended { code: EXIT_LOST, oom_killed: false, fenced: false, at: crate::clock::now() }
+        Ended {
+            code: EXIT_LOST,
+            oom_killed: false,
+            fenced: false,
+            lost: true,
+            at: crate::clock::now(),
+        }
     }
 
     fn start_prober(&mut self, ctx: &mut Context<Self>) {
@@ -364,6 +372,7 @@ impl ContainerActor {
         self.state.phase = Phase::Exited;
         self.state.exit_code = ended.code;
         self.state.oom_killed = ended.oom_killed;
+        self.state.interrupted = ended.fenced || ended.lost;
         self.state.finished_at = Some(ended.at);
         if ended.fenced {
             "killed because its lease was not renewed".clone_into(&mut self.state.error);
@@ -584,6 +593,7 @@ fn placeholder() -> ContainerInfo {
             error: String::new(),
             uncontrollable: false,
             oom_killed: false,
+            interrupted: false,
             started_at: None,
             finished_at: None,
             health: None,

@@ -135,6 +135,7 @@ async fn steps(input: &StartInput, made: &mut Made) -> Result<Started> {
     state.lease = made.lease.clone();
     state.error = String::new();
     state.oom_killed = false;
+    state.interrupted = false;
     state.exit_code = 0;
     write_state(input, &state).await?;
     connect::announce(env, record.id, &nothing, &state.lease).await;
@@ -376,6 +377,8 @@ pub(crate) struct Ended {
     pub(crate) code: i32,
     pub(crate) oom_killed: bool,
     pub(crate) fenced: bool,
+    /// Its shim is gone, so the code is made up.
+    pub(crate) lost: bool,
     pub(crate) at: Timestamp,
 }
 
