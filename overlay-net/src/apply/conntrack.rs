@@ -2,7 +2,7 @@
 
 use crate::host_addresses::host_addresses;
 use crate::nft::{Attrs, attributes, request};
-use crate::plan::Forget;
+use crate::plan::{Forget, Fronts};
 use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
@@ -63,19 +63,21 @@ fn address(bytes: &[u8]) -> Option<IpAddr> {
 /// `host` has the addresses of this machine.
 fn to_forget(what: &Forget, host: &BTreeSet<IpAddr>, original: &Tuple, reply: &Tuple) -> bool {
     let balanced = original.destination != reply.source;
+    // A flow that only passes through may have a published port's number too. Its replies need the entry.
+    let is_to_host = original.destination.is_loopback() || host.contains(&original.destination);
+    let is_to_new_front = what.new_vips.contains(&original.destination)
+        || (is_to_host && what.new_udp_ports.contains(&original.destination_port));
     match original.protocol {
         TCP => balanced && what.gone.contains(&reply.source),
         UDP if balanced => {
-            what.gone.contains(&reply.source) || what.resting.contains(&reply.source)
+            let is_stray =
+                |fronts: &Fronts| is_to_new_front && fronts.is_out_of_rotation(reply.source);
+            what.gone.contains(&reply.source)
+                || what.resting.contains(&reply.source)
+                || what.first.as_ref().is_some_and(is_stray)
         }
-        // Packets that went nowhere because there was no such port yet. A flow that only passes through may have the
-        // same port number, and its replies can't find their way back without the entry.
-        UDP => {
-            let is_to_host =
-                original.destination.is_loopback() || host.contains(&original.destination);
-            what.new_vips.contains(&original.destination)
-                || (is_to_host && what.new_udp_ports.contains(&original.destination_port))
-        }
+        // Packets that went nowhere because there was no such front yet.
+        UDP => is_to_new_front,
         _ => false,
     }
 }

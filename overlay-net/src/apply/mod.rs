@@ -187,12 +187,13 @@ impl DataPlane {
                 forget.spare(&left.subnets);
             }
         }
-        in_force.fronts = Some(plan.fronts);
         if !forget.is_empty() {
             report.connections_forgotten = blocking(move || conntrack::forget(&forget))
                 .await?
                 .map_err(ApplyError::Connections)?;
         }
+        // Only now, so that the next call repeats a flush that has failed.
+        in_force.fronts = Some(plan.fronts);
         Ok(report)
     }
 
@@ -220,10 +221,21 @@ impl DataPlane {
             }
         }
         in_force.filter = None;
-        let whole = plan.filter.replace(FAMILY_INET, &self.names.table);
-        self.commit(whole).await?;
+        self.rewrite_filter(&plan.filter).await?;
         in_force.filter = Some(plan.filter.clone());
         Ok(true)
+    }
+
+    /// Writes the whole table. Sticky clients keep their backends, and their time starts again.
+    async fn rewrite_filter(&self, filter: &Model) -> Result<(), ApplyError> {
+        let (filter, table) = (filter.clone(), self.names.table.clone());
+        let rewrite = move || {
+            let write = |model: &Model| nft::commit(&table, model.replace(FAMILY_INET, &table));
+            let learnt = nft::listing::with_learnt(filter.clone(), FAMILY_INET, &table);
+            // Another version's maps may not fit.
+            learnt.and_then(|learnt| write(&learnt)).or_else(|_| write(&filter))
+        };
+        blocking(rewrite).await?.map_err(ApplyError::Filter)
     }
 
     async fn commit(&self, batch: Batch) -> Result<(), ApplyError> {

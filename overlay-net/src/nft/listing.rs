@@ -1,9 +1,9 @@
 //! Reads chains, rules and elements from the kernel, and compares a table with its model.
 
 use super::batch::{Attrs, Value};
-use super::model::Model;
+use super::model::{Model, Range};
 use super::socket::{NftError, attributes, request, table_exists};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 const GET_CHAIN: u16 = 10 << 8 | 4;
 const GET_RULE: u16 = 10 << 8 | 7;
@@ -76,10 +76,8 @@ pub(crate) fn differences(model: &Model, family: u8, table: &str) -> Result<Vec<
         }
     }
     for (name, set) in &model.sets {
-        let messages = dump(GET_ELEMENTS, family, &Attrs::default().text(1, table).text(2, name))?;
-        let listed = messages.iter().flat_map(|message| attributes(field(message, &[3])));
-        let listed: BTreeSet<_> =
-            listed.map(|(_, one)| (field(one, &[1, 1]), field(one, &[2, 1]))).collect();
+        let listed = elements(family, table, name)?;
+        let listed = listed.iter().map(|(key, data)| (&key[..], &data[..]));
         let wanted = set.elements.iter().map(|(range, value)| match value {
             Some(Value::Data(data)) => (&range.key[..], &data[..]),
             Some(Value::Goto(_)) | None => (&range.key[..], &[][..]),
@@ -89,6 +87,27 @@ pub(crate) fn differences(model: &Model, family: u8, table: &str) -> Result<Vec<
         }
     }
     Ok(found)
+}
+
+/// `model`, with what the kernel's maps of the same names have learnt. A table written from it forgets nothing.
+pub(crate) fn with_learnt(mut model: Model, family: u8, table: &str) -> Result<Model, NftError> {
+    for (name, set) in &mut model.sets {
+        if set.definition.learns_for_ms.is_some() {
+            for (key, data) in elements(family, table, name)? {
+                set.elements.insert(Range::one(key), Some(Value::Data(data)));
+            }
+        }
+    }
+    Ok(model)
+}
+
+/// The keys of a set, with their data. A set that does not exist has none.
+fn elements(family: u8, table: &str, set: &str) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, NftError> {
+    let messages = dump(GET_ELEMENTS, family, &Attrs::default().text(1, table).text(2, set))?;
+    let listed = messages.iter().flat_map(|message| attributes(field(message, &[3])));
+    Ok(listed
+        .map(|(_, one)| (field(one, &[1, 1]).to_vec(), field(one, &[2, 1]).to_vec()))
+        .collect())
 }
 
 fn dump(kind: u16, family: u8, attrs: &Attrs) -> Result<Vec<Vec<u8>>, NftError> {

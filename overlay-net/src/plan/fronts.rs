@@ -1,6 +1,7 @@
 //! Where connections lead, and which tracked ones are wrong after a change.
 
 use super::input::PlanInput;
+use ipnet::IpNet;
 use shoal_model::network::Subnets;
 use shoal_model::spec::{Protocol, PublishMode};
 use std::collections::BTreeSet;
@@ -16,6 +17,8 @@ pub struct Fronts {
     pub vips: BTreeSet<IpAddr>,
     /// Published UDP ports.
     pub udp_ports: BTreeSet<u16>,
+    /// The subnets of all networks.
+    pub subnets: BTreeSet<IpNet>,
 }
 
 /// Tracked connections that lead to the wrong place.
@@ -29,6 +32,8 @@ pub struct Forget {
     pub new_vips: BTreeSet<IpAddr>,
     /// UDP ports of this host that were not published before. After a restart, these are all published ones.
     pub new_udp_ports: BTreeSet<u16>,
+    /// Set when the fronts before are not known. Flows to these ones then go if their backend is not in rotation.
+    pub first: Option<Fronts>,
 }
 
 impl Forget {
@@ -56,6 +61,10 @@ impl Fronts {
                 fronts.endpoints.insert(IpAddr::V4(endpoint.ipv4));
                 fronts.endpoints.extend(endpoint.ipv6.map(IpAddr::V6));
             }
+        }
+        for network in input.state.networks.values() {
+            fronts.subnets.insert(network.subnets.ipv4.into());
+            fronts.subnets.extend(network.subnets.ipv6.map(IpNet::V6));
         }
         let members = super::balance::members(input.state);
         for service in input.state.services.values() {
@@ -92,6 +101,13 @@ impl Fronts {
             resting: without(&old.rotation, &self.rotation),
             new_vips: without(&self.vips, &old.vips),
             new_udp_ports: self.udp_ports.difference(&old.udp_ports).copied().collect(),
+            first: (before.is_none() && !(self.vips.is_empty() && self.udp_ports.is_empty()))
+                .then(|| self.clone()),
         }
+    }
+
+    /// Whether `backend` is in one of the networks, but takes no new connections.
+    pub(crate) fn is_out_of_rotation(&self, backend: IpAddr) -> bool {
+        !self.rotation.contains(&backend) && self.subnets.iter().any(|net| net.contains(&backend))
     }
 }

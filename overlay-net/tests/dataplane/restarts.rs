@@ -1,8 +1,9 @@
-//! Traffic while the packet filter is rewritten.
+//! Traffic across a restart of the daemon, which rewrites the packet filter and does not know the state before.
 
-use crate::scene::{PATIENCE, Space, inside, port, service, view};
+use crate::scene::{PATIENCE, Space, ask, inside, port, service, view};
 use crate::{Web, vip};
-use shoal_model::netstate::NetRecord;
+use shoal_model::TaskId;
+use shoal_model::netstate::{EndpointId, NetRecord};
 use shoal_model::spec::Protocol;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
@@ -12,12 +13,17 @@ use std::thread::JoinHandle;
 /// Restarts of each host.
 const RESTARTS: u32 = 20;
 
+fn connected(to: SocketAddr) -> UdpSocket {
+    let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
+    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.connect(to).unwrap();
+    socket
+}
+
 /// Sends the next datagram as soon as the last one is answered, until `done`. Returns the first failure.
 fn flood(from: &Space, to: SocketAddr, done: Arc<AtomicBool>) -> JoinHandle<Result<(), String>> {
     inside(from.enter(), move || {
-        let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
-        socket.connect(to).unwrap();
+        let socket = connected(to);
         for number in (0..).take_while(|_| !done.load(Ordering::Relaxed)) {
             let answer = socket.send(b"?").and_then(|_| socket.recv(&mut [0; 100]));
             answer.map_err(|err| format!("datagram {number} to {to}: {err}"))?;
@@ -45,4 +51,44 @@ fn no_datagram_is_lost_while_daemons_restart() {
     }
     done.store(true, Ordering::Relaxed);
     assert_eq!(floods.map(|flood| flood.join().unwrap()), [Ok(()), Ok(())]);
+}
+
+#[test]
+fn sticky_clients_keep_their_backend_across_a_restart() {
+    let mut web = Web::new();
+    web.state.services.values_mut().next().unwrap().sticky_s = Some(60);
+    let client = web.client(1, 1);
+    // The client's address selects one of the two, so in one round only the memory keeps it with the other.
+    for (kept, other) in [(1, 2), (2, 1)] {
+        let backends = || vip().map(|vip| ask(&client.space, vip, 8080).unwrap().0);
+        web.set_rotation(other, false);
+        let before = backends();
+        assert_eq!(before[0], format!("web-{kept}"));
+        web.set_rotation(other, true);
+        web.hosts[0].restart(&[&web.backends[0], &client], &view(&web.state));
+        assert_eq!(backends(), before);
+    }
+}
+
+#[test]
+fn datagrams_leave_a_backend_that_went_while_the_daemon_was_down() {
+    let mut web = Web::new();
+    web.set_rotation(2, false);
+    let (outsider, client) = (web.outsider(), web.client(1, 1));
+    let door = (web.hosts[0].wire(), 80).into();
+    let sockets = [(&outsider, door), (&client.space, (vip()[0], 8080).into())]
+        .map(|(from, to)| inside(from.enter(), move || connected(to)).join().unwrap());
+    let backends = || {
+        sockets.each_ref().map(|socket| {
+            let mut name = [0; 5];
+            socket.send(b"?").and_then(|_| socket.recv(&mut name)).unwrap();
+            name
+        })
+    };
+    assert_eq!(backends(), [*b"web-1"; 2]);
+    let task = |number| EndpointId::Task(TaskId::from_bits(number));
+    web.state.endpoints.remove(&task(1));
+    web.state.endpoints.get_mut(&task(2)).unwrap().in_rotation = true;
+    web.hosts[0].restart(&[&web.backends[0], &client], &view(&web.state));
+    assert_eq!(backends(), [*b"web-2"; 2]);
 }
