@@ -2,6 +2,7 @@
 
 use crate::api::{Api, Sleepers, until};
 use crate::hosts::{Hosts, IMAGE};
+use crate::pairs::compare;
 use crate::series::Series;
 use anyhow::{Context as _, Result};
 use futures_util::StreamExt;
@@ -51,6 +52,16 @@ async fn series(hosts: &mut Hosts, times: Option<usize>) -> Result<()> {
         println!("leader, {fault:?}, to next acknowledged write: {took}");
     }
     Ok(())
+}
+
+/// Kills workers and leaders of two clusters in turn.
+pub(crate) async fn in_turn(both: [&mut Hosts; 2], pairs: usize) -> Result<()> {
+    let worker = async |side: usize, _| Ok([lose_worker(both[side], Fault::Kill).await?]);
+    compare(["worker killed, to its tasks running elsewhere".to_owned()], pairs, worker).await?;
+    compare(["leader killed, to the next write".to_owned()], 2 * pairs, async |side, number| {
+        Ok([lose_leader(both[side], Fault::Kill, &format!("write-{number}")).await?])
+    })
+    .await
 }
 
 async fn strike(hosts: &Hosts, name: &str, fault: Fault) -> Result<()> {

@@ -168,6 +168,7 @@ impl TaskRuntime for NoContainers {
         Ok(ContainerChange::Exited(Exit {
             exit_code: 137,
             oom_killed: false,
+            interrupted: false,
             at: Timestamp::default(),
             reason: String::new(),
         }))

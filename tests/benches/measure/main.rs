@@ -43,6 +43,7 @@ mod images;
 mod memory;
 mod netstate;
 mod overlay;
+mod pairs;
 mod run;
 mod series;
 mod spread;
@@ -70,7 +71,7 @@ async fn main() -> Result<()> {
     let part = parts.first().copied();
     println!("load before: {}", std::fs::read_to_string("/proc/loadavg")?.trim());
     match name.as_str() {
-        "beside" => beside::measure(part, times).await?,
+        "beside" => beside::measure(&parts, times).await?,
         "cluster" => cluster::measure(part, times).await?,
         "failover" => failover::measure(times).await?,
         "busy" => busy::measure(times).await?,

@@ -41,11 +41,7 @@ pub(crate) async fn measure(part: Option<&str>, times: Option<usize>) -> Result<
 
 async fn parts(hosts: &mut Hosts, part: Option<&str>, times: Option<usize>) -> Result<()> {
     hosts.join().await?;
-    let api = hosts.api("manager1")?;
-    api.create_network(NETWORK).await?;
-    let names = hosts.cluster.state.hosts.iter();
-    let nodes: Result<Vec<_>> = names.map(|host| hosts.api(&host.name)).collect();
-    idle_everywhere(&nodes?, IDLE, IMAGE, NETWORK, "vip").await?;
+    prepare(hosts).await?;
     for name in PARTS {
         if part.is_some_and(|part| part != name) {
             continue;
@@ -58,6 +54,24 @@ async fn parts(hosts: &mut Hosts, part: Option<&str>, times: Option<usize>) -> R
         }
     }
     Ok(())
+}
+
+/// Compares two clusters that take turns.
+pub(crate) async fn in_turn([ours, theirs]: [&mut Hosts; 2], pairs: usize) -> Result<()> {
+    prepare(ours).await?;
+    prepare(theirs).await?;
+    traffic::in_turn([ours, theirs], pairs).await?;
+    requests::in_turn([ours, theirs], pairs).await?;
+    tables::in_turn([ours, theirs], pairs).await?;
+    rolling::in_turn([ours, theirs], pairs / 2).await
+}
+
+async fn prepare(hosts: &Hosts) -> Result<()> {
+    let api = hosts.api("manager1")?;
+    api.create_network(NETWORK).await?;
+    let names = hosts.cluster.state.hosts.iter();
+    let nodes: Result<Vec<_>> = names.map(|host| hosts.api(&host.name)).collect();
+    idle_everywhere(&nodes?, IDLE, IMAGE, NETWORK, "vip").await
 }
 
 /// A service with one task in `network` on every node, which does nothing. The first node takes the request.

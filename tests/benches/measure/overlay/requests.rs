@@ -4,9 +4,11 @@ use super::place::{Place, Spot};
 use super::{IDLE, NETWORK, client_place, rival, virtual_address};
 use crate::api::{Api, until};
 use crate::hosts::{Hosts, IMAGE};
+use crate::pairs::compare;
 use anyhow::{Context as _, Result};
 use serde_json::{Value, json};
 use std::net::Ipv4Addr;
+use std::time::Duration;
 use tempfile::TempDir;
 use tokio::process::Child;
 
@@ -19,6 +21,8 @@ const MESH_PORT: u16 = 8081;
 const HOST_PORT: u16 = 8082;
 const CONNECTIONS: &str = "32";
 const SECONDS: &str = "5s";
+const HABITS: [(&str, &[&str]); 2] =
+    [("keep-alive", &[]), ("a connection per request", &["-H", "connection: close"])];
 
 /// nginx in some network.
 struct Server {
@@ -79,6 +83,46 @@ pub(super) async fn measure(hosts: &mut Hosts, times: Option<usize>) -> Result<(
         }
     }
     api.remove_service(SERVICE).await
+}
+
+/// Compares requests to a virtual address, and through the published port of another node.
+pub(super) async fn in_turn(both: [&mut Hosts; 2], pairs: usize) -> Result<()> {
+    let mut sides = Vec::new();
+    for hosts in both {
+        let outside = client_place(hosts).await?;
+        let (api, worker) = (hosts.api("manager1")?, hosts.api("worker2")?);
+        let ports = json!([{ "Protocol": "tcp", "TargetPort": PORT, "PublishedPort": MESH_PORT }]);
+        let site = declare(&api, &worker, IMAGE, NETWORK, "worker2", &ports, "vip").await?;
+        let server = Server::start(&site.place).await?;
+        let inside = Place::of_service(&hosts.api("worker1")?, IDLE, NETWORK).await?.place;
+        let vip = virtual_address(&api.get(&format!("/services/{SERVICE}"), &json!({})).await?)?;
+        let (near, far) = (hosts.host("worker2")?, hosts.host("worker1")?);
+        let ways = [
+            (inside, format!("http://{vip}:{PORT}/")),
+            (outside, format!("http://{}:{MESH_PORT}/", far.address)),
+        ];
+        let trackers = [near, far].into_iter().filter_map(|host| host.init_pid);
+        sides.push((ways, Trackers(trackers.map(Place::of_process).collect()), api, server));
+    }
+    for (way, name) in ["virtual address", "published port"].into_iter().enumerate() {
+        for (kind, options) in HABITS {
+            compare([format!("10,000 requests, {name}, {kind}")], pairs, async |side, _| {
+                let (ways, trackers, ..) = &sides[side];
+                let (from, url) = &ways[way];
+                wait_for_answer(from, url).await?;
+                trackers.clear().await?;
+                let rate: f64 =
+                    after(&wrk(from, url, options, "1s").await?, "Requests/sec:").parse()?;
+                Ok([Duration::try_from_secs_f64(1e4 / rate)?])
+            })
+            .await?;
+        }
+    }
+    for (_, trackers, api, _) in &sides {
+        trackers.clear().await?;
+        api.remove_service(SERVICE).await?;
+    }
+    Ok(())
 }
 
 /// Makes the service with its only task on the node `on`, which `worker` is the engine of.
@@ -150,22 +194,11 @@ impl Trackers {
     /// Connections that stay open, and a connection per request.
     async fn wrk(&self, name: &str, from: &Place, to: Ipv4Addr, port: u16) -> Result<()> {
         let url = format!("http://{to}:{port}/");
-        until(&format!("{url} answers"), async || {
-            let words = ["curl", "-sf", "-m", "2", "-o", "/dev/null", &url];
-            Ok(from.run(&words).await.ok())
-        })
-        .await?;
-        for (kind, options) in
-            [("keep-alive", &[][..]), ("a connection per request", &["-H", "connection: close"])]
-        {
+        wait_for_answer(from, &url).await?;
+        for (kind, options) in HABITS {
             self.clear().await?;
-            let argv = ["wrk", "-t", "1", "-c", CONNECTIONS, "-d", SECONDS, "--latency"];
-            let argv = [&argv[..], options, &[&url]].concat();
-            let said = from.run(&argv).await?;
-            let after = |word: &str| {
-                let line = said.lines().find_map(|line| line.trim().strip_prefix(word));
-                line.map_or("?", str::trim)
-            };
+            let said = wrk(from, &url, options, SECONDS).await?;
+            let after = |word| after(&said, word);
             let (rate, p50, p99) = (after("Requests/sec:"), after("50%"), after("99%"));
             let errors = after("Socket errors:");
             println!(
@@ -174,4 +207,19 @@ impl Trackers {
         }
         Ok(())
     }
+}
+
+async fn wait_for_answer(from: &Place, url: &str) -> Result<()> {
+    let words = ["curl", "-sf", "-m", "2", "-o", "/dev/null", url];
+    until(&format!("{url} answers"), async || Ok(from.run(&words).await.ok().map(drop))).await
+}
+
+async fn wrk(from: &Place, url: &str, options: &[&str], time: &str) -> Result<String> {
+    let argv = ["wrk", "-t", "1", "-c", CONNECTIONS, "-d", time, "--latency"];
+    from.run(&[&argv[..], options, &[url]].concat()).await
+}
+
+/// A figure in the output of `wrk`.
+fn after<'a>(said: &'a str, word: &str) -> &'a str {
+    said.lines().find_map(|line| line.trim().strip_prefix(word)).map_or("?", str::trim)
 }

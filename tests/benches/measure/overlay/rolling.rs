@@ -6,6 +6,7 @@ use super::visitors::{Door, Habit, SLOW, Tally, Visitors};
 use super::{IDLE, NETWORK, client_place, virtual_address};
 use crate::api::{Api, list, until};
 use crate::hosts::Hosts;
+use crate::pairs::compare;
 use crate::series::Series;
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
@@ -14,6 +15,7 @@ use std::time::{Duration, Instant};
 
 const SERVICE: &str = "polite";
 const IMAGE: &str = "polite:latest";
+const ORDERS: [&str; 2] = ["stop-first", "start-first"];
 const REPLICAS: usize = 10;
 /// Tasks that are replaced at a time.
 const PARALLELISM: usize = 2;
@@ -37,11 +39,35 @@ pub(super) async fn measure(hosts: &mut Hosts, times: Option<usize>) -> Result<(
     hosts.import_self(IMAGE).await?;
     let outside = client_place(hosts).await?;
     let api = hosts.api("manager1")?;
-    for order in ["stop-first", "start-first"] {
+    for order in ORDERS {
         api.declare(&spec(order)).await?;
         let outcome = series(hosts, &outside, &api, order, times.unwrap_or(TIMES)).await;
         api.remove_service(SERVICE).await?;
         outcome?;
+    }
+    Ok(())
+}
+
+/// Compares the duration of updates.
+pub(super) async fn in_turn(mut both: [&mut Hosts; 2], pairs: usize) -> Result<()> {
+    for hosts in &both {
+        hosts.import_self(IMAGE).await?;
+    }
+    for order in ORDERS {
+        let mut sides = Vec::new();
+        for hosts in &mut both {
+            let (outside, api) = (client_place(hosts).await?, hosts.api("manager1")?);
+            api.declare(&spec(order)).await?;
+            sides.push((served_crowds(hosts, &outside, &api).await?, api));
+        }
+        compare([format!("update under load, {order}")], pairs, async |side, number| {
+            let (crowds, api) = &mut sides[side];
+            Ok([update(api, crowds, number + 1).await?])
+        })
+        .await?;
+        for (_, api) in sides {
+            api.remove_service(SERVICE).await?;
+        }
     }
     Ok(())
 }
@@ -79,30 +105,10 @@ async fn series(
     order: &str,
     times: usize,
 ) -> Result<()> {
-    wait_for_round(api, 0).await?;
-    let mut crowds = crowds(hosts, outside, api).await?;
-    for crowd in &crowds {
-        crowd.wait_served().await?;
-    }
+    let mut crowds = served_crowds(hosts, outside, api).await?;
     let mut took = Series::default();
     for round in 1..=times {
-        let visitors: Vec<_> = crowds.iter().map(Crowd::start).collect();
-        tokio::time::sleep(MARGIN).await;
-        let begin = Instant::now();
-        api.redeclare(SERVICE, |spec| {
-            spec["TaskTemplate"]["ContainerSpec"]["Env"] = json!([format!("ROUND={round}")]);
-        })
-        .await?;
-        wait_for_round(api, round).await?;
-        took.push(begin.elapsed());
-        tokio::time::sleep(MARGIN).await;
-        for (crowd, visitors) in crowds.iter_mut().zip(visitors) {
-            let tally = visitors.finish()?;
-            for (when, what) in &tally.told {
-                println!("  round {round}, {}, {}, {when:.2?}: {what}", crowd.name, crowd.habit);
-            }
-            crowd.sum.add(tally);
-        }
+        took.push(update(api, &mut crowds, round).await?);
     }
     println!("{order}, {REPLICAS} tasks, {PARALLELISM} at a time, {times} updates: {took}");
     for crowd in &crowds {
@@ -119,6 +125,37 @@ async fn series(
         );
     }
     Ok(())
+}
+
+/// One update under load. Returns its duration, and prints each failed request.
+async fn update(api: &Api, crowds: &mut [Crowd], round: usize) -> Result<Duration> {
+    let visitors: Vec<_> = crowds.iter().map(Crowd::start).collect();
+    tokio::time::sleep(MARGIN).await;
+    let begin = Instant::now();
+    api.redeclare(SERVICE, |spec| {
+        spec["TaskTemplate"]["ContainerSpec"]["Env"] = json!([format!("ROUND={round}")]);
+    })
+    .await?;
+    wait_for_round(api, round).await?;
+    let took = begin.elapsed();
+    tokio::time::sleep(MARGIN).await;
+    for (crowd, visitors) in crowds.iter_mut().zip(visitors) {
+        let tally = visitors.finish()?;
+        for (when, what) in &tally.told {
+            println!("  round {round}, {}, {}, {when:.2?}: {what}", crowd.name, crowd.habit);
+        }
+        crowd.sum.add(tally);
+    }
+    Ok(took)
+}
+
+async fn served_crowds(hosts: &Hosts, outside: &Place, api: &Api) -> Result<Vec<Crowd>> {
+    wait_for_round(api, 0).await?;
+    let crowds = crowds(hosts, outside, api).await?;
+    for crowd in &crowds {
+        crowd.wait_served().await?;
+    }
+    Ok(crowds)
 }
 
 async fn crowds(hosts: &Hosts, outside: &Place, api: &Api) -> Result<Vec<Crowd>> {

@@ -1,6 +1,7 @@
 //! TCP and UDP streams, and round trips, between two places.
 
 use super::place::Place;
+use crate::pairs::compare;
 use anyhow::{Context as _, Result, anyhow};
 use serde_json::Value;
 use std::net::{Ipv4Addr, UdpSocket};
@@ -60,6 +61,21 @@ impl Way {
         let (p50, p99) = self.round_trips().await?;
         println!("{:<34} round trip p50 {p50:.1?}, p99 {p99:.1?}", self.name);
         Ok(())
+    }
+
+    /// Compares two ways by the time that a gigabit takes, in streams of a second.
+    pub(super) async fn in_turn(both: [Self; 2], pairs: usize) -> Result<()> {
+        for (kind, options) in KINDS {
+            compare([format!("1 Gbit, {kind}")], pairs, async |side, _| {
+                let outcome = both[side].stream(options, 1).await?;
+                Ok([Duration::try_from_secs_f64(1e9 / outcome.bits_per_second)?])
+            })
+            .await?;
+        }
+        compare(["1,000 median round trips".to_owned()], pairs, async |side, _| {
+            Ok([both[side].round_trips().await?.0 * 1_000])
+        })
+        .await
     }
 
     async fn stream(&self, options: &[&str], seconds: u32) -> Result<Outcome> {

@@ -4,6 +4,7 @@ use super::place::Place;
 use super::{IDLE, NETWORK};
 use crate::api::{Api, Sleepers, until};
 use crate::hosts::{Hosts, IMAGE};
+use crate::pairs::compare;
 use crate::series::Series;
 use anyhow::{Context as _, Result, anyhow, ensure};
 use hyper::Method;
@@ -28,24 +29,42 @@ pub(super) async fn measure(hosts: &Hosts, times: Option<usize>) -> Result<()> {
     attachment(&hosts.api("worker1")?).await
 }
 
-/// From the request for one more task to its name on every node.
-async fn growth(hosts: &Hosts, times: usize) -> Result<()> {
-    let api = hosts.api("manager1")?;
-    let service = Sleepers { network: Some((NETWORK, "vip")), ..Sleepers::new(SERVICE, IMAGE, 1) };
-    api.create_service(&service).await?;
-    let mut places = Vec::new();
-    for host in &hosts.cluster.state.hosts {
-        if host.name != "client" {
-            let api = hosts.api(&host.name)?;
-            places.push(Place::of_service(&api, IDLE, NETWORK).await?.place);
-        }
-    }
-    until("the first task runs", async || {
-        Ok((api.running(SERVICE).await?.len() == 1).then_some(()))
+/// Compares the time until the last node knows a new task.
+pub(super) async fn in_turn([one, other]: [&Hosts; 2], pairs: usize) -> Result<()> {
+    let both = [Growing::start(one).await?, Growing::start(other).await?];
+    let label = "`svc scale`, to the new task's name on all nodes".to_owned();
+    compare([label], pairs.min(TIMES), async |side, number| {
+        Ok([both[side].grow(number + 2).await?[2]])
     })
     .await?;
-    let (mut first, mut last, mut runs) = (Series::default(), Series::default(), Series::default());
-    for count in 2..times + 2 {
+    for side in both {
+        side.api.remove_service(SERVICE).await?;
+    }
+    Ok(())
+}
+
+/// A service, and a container on every node that asks for its tasks.
+struct Growing {
+    api: Api,
+    places: Vec<Place>,
+}
+
+impl Growing {
+    async fn start(hosts: &Hosts) -> Result<Self> {
+        let api = hosts.api("manager1")?;
+        let service =
+            Sleepers { network: Some((NETWORK, "vip")), ..Sleepers::new(SERVICE, IMAGE, 1) };
+        api.run_service(&service).await?;
+        let mut places = Vec::new();
+        for host in hosts.cluster.state.hosts.iter().filter(|host| host.name != "client") {
+            places.push(Place::of_service(&hosts.api(&host.name)?, IDLE, NETWORK).await?.place);
+        }
+        Ok(Self { api, places })
+    }
+
+    /// Adds task number `count`. Returns the times until it is shown as running, and known on the first and last node.
+    async fn grow(&self, count: usize) -> Result<[Duration; 3]> {
+        let Self { api, places } = self;
         let watchers: Vec<_> =
             places.iter().map(|place| place.thread(async move || known(count).await)).collect();
         let begin = Instant::now();
@@ -57,21 +76,30 @@ async fn growth(hosts: &Hosts, times: usize) -> Result<()> {
             Ok((api.running(SERVICE).await?.len() == count).then_some(()))
         })
         .await?;
-        runs.push(begin.elapsed());
+        let runs = begin.elapsed();
         let ended = shoal_spawn::spawn_blocking(|| {
             let ended = watchers
                 .into_iter()
                 .map(|watcher| watcher.join().map_err(|_| anyhow!("a thread died"))?);
             ended.collect::<Result<Vec<Instant>>>()
         });
-        let mut times = ended.await??;
-        times.sort_unstable();
-        if let ([earliest, ..], [.., latest]) = (times.as_slice(), times.as_slice()) {
-            first.push(earliest.duration_since(begin));
-            last.push(latest.duration_since(begin));
+        let times = ended.await??;
+        let (first, last) = times.iter().min().zip(times.iter().max()).context("no node")?;
+        Ok([runs, first.duration_since(begin), last.duration_since(begin)])
+    }
+}
+
+/// From the request for one more task to its name on every node.
+async fn growth(hosts: &Hosts, times: usize) -> Result<()> {
+    let growing = Growing::start(hosts).await?;
+    let mut all = [const { Series::new() }; 3];
+    for count in 2..times + 2 {
+        for (series, took) in all.iter_mut().zip(growing.grow(count).await?) {
+            series.push(took);
         }
     }
-    println!("from `svc scale` to the new task shown as running, asked every 20 ms: {runs}");
+    let (Growing { api, places }, [runs, first, last]) = (growing, all);
+    println!("from `svc scale` to the new task shown as running: {runs}");
     println!(
         "from `svc scale` to the new task's name on the first of {} nodes: {first}",
         places.len()

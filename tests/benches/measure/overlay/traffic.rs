@@ -38,6 +38,10 @@ pub(super) async fn measure(hosts: &Hosts, times: Option<usize>) -> Result<()> {
     Ok(())
 }
 
+pub(super) async fn in_turn([one, other]: [&Hosts; 2], pairs: usize) -> Result<()> {
+    Way::in_turn([ours(one, "").await?, ours(other, "").await?], pairs).await
+}
+
 /// The encryption throughput of one core.
 fn cipher(bytes: usize) -> Result<()> {
     let key = UnboundKey::new(&CHACHA20_POLY1305, &[7; 32]);
