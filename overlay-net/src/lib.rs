@@ -10,6 +10,7 @@ pub mod check;
 pub mod dns;
 mod host_addresses;
 pub mod local;
+mod memory;
 pub mod mesh;
 pub mod metrics;
 pub mod netd;
@@ -23,6 +24,7 @@ pub use check::{NodeNetCheck, PeerCheck, PeerPath};
 pub use dns::DnsOptions;
 pub use local::netns;
 pub use local::{InstanceTag, LocalNet, LocalNetError, Transport};
+pub use memory::Memory;
 pub use metrics::OverlayMetrics;
 pub use nft::NftError;
 pub use overlay::{

@@ -72,7 +72,8 @@ impl OverlayHandle {
     }
 
     /// The node has a lease with the managers, or lost it: then services that are to stop on a partition get no new
-    /// connections to tasks of other nodes. A node counts as leased until a call reports otherwise.
+    /// connections to tasks of other nodes. Until the first call the previous daemon's value holds; without one, the
+    /// node counts as leased.
     pub async fn lease(&self, live: bool) {
         self.0.lease(live);
     }

@@ -90,7 +90,7 @@ pub(crate) async fn follow_lease(
             None => FIRST_LEASE_WAIT.saturating_sub(started.elapsed()),
         };
         let live = !left.is_zero();
-        // Before the first lease nothing is known: the previous daemon's value stays.
+        // Before the first lease nothing is known: the overlay keeps the value that the previous daemon left.
         if told != Some(live) && (deadline.is_some() || !live) {
             sink.lease(live).await;
             told = Some(live);

@@ -2,6 +2,7 @@
 
 use super::types::{MeshPeer, MeshPlan};
 use crate::check::PeerPath;
+use crate::memory::{Detour, Relayed};
 use crate::netd::{DevicePeer, DevicePeerStatus, DeviceStatus, PeerUpdate};
 use shoal_model::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,6 +35,30 @@ struct Search {
     relay: Option<NodeId>,
 }
 
+impl Search {
+    /// Goes on where the previous daemon was, as far as the plan still allows it.
+    fn resume(&mut self, detour: Detour, plan: &MeshPlan, now: Instant) {
+        let at = self.candidates.iter().position(|at| Some(*at) == detour.endpoint);
+        self.at = at.unwrap_or(0);
+        let Some(Relayed { relay, rx_bytes, tx_bytes }) = detour.relayed else { return };
+        if plan.peers.get(&relay).is_some_and(|peer| peer.relay) {
+            let long_ago = now.checked_sub(RELAY_PATIENCE).unwrap_or(now);
+            self.silent_since = Some(long_ago);
+            // Without the counters, old bytes of a session that has not expired yet would pass for an answer.
+            self.heard = Heard { at: long_ago, rx_bytes, tx_bytes };
+            self.relay = Some(relay);
+        }
+    }
+
+    fn detour(&self) -> Detour {
+        let Heard { rx_bytes, tx_bytes, .. } = self.heard;
+        Detour {
+            endpoint: self.candidates.get(self.at).copied().filter(|_| self.at > 0),
+            relayed: self.relay.map(|relay| Relayed { relay, rx_bytes, tx_bytes }),
+        }
+    }
+}
+
 /// The last sign of a peer by its own way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Heard {
@@ -60,12 +85,25 @@ impl Heard {
 }
 
 /// The paths to all peers.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Paths {
     searches: BTreeMap<NodeId, Search>,
+    /// Those of the previous daemon, until the first plan.
+    recalled: BTreeMap<NodeId, Detour>,
 }
 
 impl Paths {
+    /// Paths that begin with the previous daemon's [`Self::detours`].
+    pub(super) fn resume(recalled: BTreeMap<NodeId, Detour>) -> Self {
+        Self { searches: BTreeMap::new(), recalled }
+    }
+
+    /// The ways to peers that are not reached at their first address.
+    pub(super) fn detours(&self) -> BTreeMap<NodeId, Detour> {
+        let all = self.searches.iter().map(|(node, search)| (*node, search.detour()));
+        all.filter(|(_, detour)| *detour != Detour::default()).collect()
+    }
+
     /// Adopts a plan's peers, keeping the state of those that remain.
     pub(super) fn follow(&mut self, plan: &MeshPlan, now: Instant) {
         self.searches.retain(|node, _| plan.peers.contains_key(node));
@@ -82,6 +120,11 @@ impl Paths {
                 search.candidates.clone_from(&peer.endpoints);
                 search.at = 0;
                 search.since = now;
+            }
+        }
+        for (node, detour) in std::mem::take(&mut self.recalled) {
+            if let Some(search) = self.searches.get_mut(&node) {
+                search.resume(detour, plan, now);
             }
         }
     }
@@ -172,4 +215,63 @@ pub(super) fn difference(
         .collect();
     let remove = told.keys().filter(|node| !wanted.contains_key(node)).copied().collect();
     PeerUpdate { complete: false, set, remove }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_model::network::MeshAddress;
+    use std::net::{Ipv4Addr, Ipv6Addr};
+
+    const RELAY: NodeId = NodeId::from_bits(1);
+    const FAR: NodeId = NodeId::from_bits(2);
+
+    fn plan() -> MeshPlan {
+        let peer = |relay| MeshPeer {
+            public_key: [0; 32],
+            next_key: None,
+            endpoints: Vec::new(),
+            mesh: MeshAddress { ipv4: Ipv4Addr::LOCALHOST, ipv6: Ipv6Addr::LOCALHOST },
+            allowed: BTreeSet::new(),
+            relay,
+        };
+        MeshPlan { peers: [(RELAY, peer(true)), (FAR, peer(false))].into(), ..MeshPlan::default() }
+    }
+
+    /// Both peers have a session. The counters are those of the far one.
+    fn status(rx_bytes: u64, tx_bytes: u64) -> DeviceStatus {
+        let idle = DevicePeerStatus { handshake_age_ms: Some(0), ..DevicePeerStatus::default() };
+        let far = DevicePeerStatus { rx_bytes, tx_bytes, ..idle.clone() };
+        DeviceStatus { peers: [(RELAY, idle), (FAR, far)].into(), drops: BTreeMap::new() }
+    }
+
+    /// The direct way broke during a session, the relay took over, and the daemon restarted with `next`.
+    fn restarted(next: &MeshPlan) -> (Paths, Instant) {
+        let (mut paths, start) = (Paths::resume(BTreeMap::new()), Instant::now());
+        let now = start + RELAY_PATIENCE;
+        paths.follow(&plan(), start);
+        paths.observe(&plan(), &status(500, 500), start);
+        paths.observe(&plan(), &status(500, 5_000), now);
+        let mut paths = Paths::resume(paths.detours());
+        paths.follow(next, now);
+        (paths, now)
+    }
+
+    #[test]
+    fn a_recalled_relay_stays_until_the_peer_is_heard_directly() {
+        let (mut paths, now) = restarted(&plan());
+        assert_eq!(paths.path(FAR), PeerPath::Relay(RELAY));
+        paths.observe(&plan(), &status(500, 5_000), now);
+        assert_eq!(paths.path(FAR), PeerPath::Relay(RELAY));
+        paths.observe(&plan(), &status(532, 5_000), now);
+        assert_eq!(paths.path(FAR), PeerPath::Direct);
+        assert!(paths.detours().is_empty());
+    }
+
+    #[test]
+    fn a_recalled_relay_that_has_left_is_not_used() {
+        let mut next = plan();
+        next.peers.remove(&RELAY);
+        assert_eq!(restarted(&next).0.path(FAR), PeerPath::None);
+    }
 }

@@ -2,6 +2,7 @@
 
 use crate::check::PeerPath;
 use crate::local::InstanceTag;
+use crate::memory::Memory;
 use crate::netd::Netd;
 use crate::overlay::WireGuardChoice;
 use ipnet::IpNet;
@@ -33,6 +34,8 @@ pub struct MeshOptions {
     pub mtu: u32,
     /// The process that holds the userspace device.
     pub netd: Netd,
+    /// Where the ways to peers are kept for the next daemon.
+    pub memory: Memory,
 }
 
 /// Name of an instance's WireGuard device.

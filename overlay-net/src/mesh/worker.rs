@@ -67,13 +67,14 @@ impl Worker {
             backend: backend.kind(),
         });
         let (made, made_anew) = watch::channel(1);
+        let paths = Paths::resume(options.memory.recall().await.detours);
         let mut worker = Self {
             options,
             keys,
             backend,
             port,
             plan: None,
-            paths: Paths::default(),
+            paths,
             told: None,
             announced_in: None,
             confirmed: Version::default(),
@@ -156,6 +157,8 @@ impl Worker {
             self.backend.set_peers(update).await?;
         }
         self.told = Some(wanted);
+        let detours = self.paths.detours();
+        self.options.memory.keep(|learnt| learnt.detours = detours).await;
         Ok(())
     }
 

@@ -134,6 +134,9 @@ impl Occupant {
         if let Err(err) = self.tell_netd(&own.exe, requests).await {
             tracing::warn!(err = %chain(&err), "its netd may still hold ports");
         }
+        if let Some(run_root) = &self.run_root {
+            crate::memory::remove(run_root).await;
+        }
         let plane = DataPlane::open(DataPlaneOptions {
             instance: self.tag.clone(),
             ..plane_options(own, self.seat)

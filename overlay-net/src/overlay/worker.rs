@@ -13,6 +13,7 @@ use crate::apply::{DataPlane, InterfaceSpec, View};
 use crate::check::{NodeNetCheck, PeerCheck, PeerPath};
 use crate::dns::{self, DnsContainer, Names};
 use crate::local::{LocalNetError, Turn, connect};
+use crate::memory::{Learnt, Memory};
 use crate::mesh::{MESH_MTU, Mesh, MeshOptions, MeshPeer, MeshPlan, OwnKeys};
 use crate::metrics::{OverlayMetrics, Traffic};
 use crate::netd::{Netd, NetdError, NetdOptions, NetdReply, NetdRequest};
@@ -74,6 +75,7 @@ pub(super) struct Worker {
     wanted: watch::Sender<Wanted>,
     done: watch::Receiver<Done>,
     names: Names,
+    memory: Memory,
     prober: Mutex<Option<(Ipv4Addr, Prober)>>,
 }
 
@@ -97,6 +99,8 @@ impl Worker {
         });
         let netd = netd.await.map_err(OverlayError::Netd)?;
         let forget_spare_port = seats::starts_afresh(&netlink, &options, seat).await;
+        let memory = Memory::open(&options.run_root, options.cluster_id, options.node_id).await;
+        let recalled = memory.recall().await;
         let mesh = Mesh::start(MeshOptions {
             instance: options.instance.clone(),
             certs_dir: options.data_root.join("certs"),
@@ -106,6 +110,7 @@ impl Worker {
             forget_spare_port,
             mtu: MESH_MTU,
             netd: netd.clone(),
+            memory: memory.clone(),
         });
         let mesh = mesh.await.map_err(OverlayError::Mesh)?;
         let plane = DataPlane::open(seats::plane_options(&options, seat));
@@ -113,7 +118,8 @@ impl Worker {
         plane.claim().await.map_err(OverlayError::Kernel)?;
         drop(turn);
         let (report, done) = watch::channel(Done::default());
-        let (wanted, changes) = watch::channel(Wanted { number: 0, state: None, leased: true });
+        let leased = !recalled.lease_lost;
+        let (wanted, changes) = watch::channel(Wanted { number: 0, state: None, leased });
         let worker = Arc::new(Self {
             options,
             names: Names::new(netd.clone()),
@@ -123,6 +129,7 @@ impl Worker {
             netlink,
             wanted,
             done,
+            memory,
             prober: Mutex::default(),
         });
         let rounds = Rounds {
@@ -131,6 +138,7 @@ impl Worker {
             generation: worker.netd.generation(),
             suspects: None,
             narrow: None,
+            recalled,
             ways: Ways::default(),
             told: false,
             claimed: None,
@@ -393,6 +401,7 @@ impl Worker {
     pub(super) async fn leave(&self) -> Result<(), OverlayError> {
         self.want(|wanted| wanted.state = None);
         *lock(&self.prober) = None;
+        self.memory.forget().await;
         let removed = self.plane.remove_everything().await;
         let left = self.mesh.leave().await;
         let stopped = self.netd.stop().await;
@@ -401,8 +410,13 @@ impl Worker {
         stopped.map_err(OverlayError::Netd)
     }
 
-    /// The prober of the node's own address in the mesh.
-    fn prober(&self, address: Option<Ipv4Addr>) -> Option<Prober> {
+    /// The prober of the node's own address in the mesh. A new one starts with `peers` and `recalled`.
+    fn prober(
+        &self,
+        address: Option<Ipv4Addr>,
+        peers: &BTreeMap<NodeId, Ipv4Addr>,
+        recalled: &Learnt,
+    ) -> Option<Prober> {
         let mut prober = lock(&self.prober);
         let Some(address) = address else {
             *prober = None;
@@ -411,11 +425,12 @@ impl Worker {
         match &*prober {
             Some((of, running)) if *of == address => Some(running.clone()),
             _ => {
-                let started = Prober::start(ProberOptions {
+                let options = ProberOptions {
                     address,
                     device: self.mesh.device().to_owned(),
                     detector: DetectorOptions::default(),
-                });
+                };
+                let started = Prober::resume(options, peers, &recalled.suspects, &recalled.narrow);
                 *prober = Some((address, started.clone()));
                 Some(started)
             }
@@ -520,6 +535,14 @@ async fn changed<T>(told: &mut Option<watch::Receiver<T>>) {
     std::future::pending().await
 }
 
+/// The prober's report; without a prober, `recalled`.
+fn latest<T: Clone>(told: &mut Option<watch::Receiver<Arc<T>>>, recalled: &T) -> Arc<T> {
+    match told {
+        Some(told) => told.borrow_and_update().clone(),
+        None => Arc::new(recalled.clone()),
+    }
+}
+
 /// The loop.
 struct Rounds {
     /// It ends with the last handle.
@@ -529,6 +552,8 @@ struct Rounds {
     generation: watch::Receiver<u64>,
     suspects: Option<watch::Receiver<Suspects>>,
     narrow: Option<watch::Receiver<Narrow>>,
+    /// The previous daemon's findings, until the prober takes them over.
+    recalled: Learnt,
     ways: Ways,
     /// The running netd knows where to answer probes.
     told: bool,
@@ -554,23 +579,28 @@ impl Rounds {
                 failed = false;
                 continue;
             };
-            let suspects =
-                self.suspects.as_mut().map(|suspects| suspects.borrow_and_update().clone());
-            let narrow = self.narrow.as_mut().map(|narrow| narrow.borrow_and_update().clone());
+            let suspects = latest(&mut self.suspects, &self.recalled.suspects);
+            let probed = latest(&mut self.narrow, &self.recalled.narrow);
             let others = state.nodes.values();
             let others = others.filter(|node| node.id != worker.options.node_id);
-            let narrow = self.ways.narrow(others, &narrow.unwrap_or_default());
+            let narrow = self.ways.narrow(others, &probed);
             let found = self.find_siblings(&worker, &state).await;
             let claimed = found.and(self.claim(&worker, &state, anew).await);
             let view = View {
                 siblings: Arc::new(self.siblings.keys().copied().collect()),
                 taken_ports: Arc::clone(&self.taken_ports),
                 state: Arc::clone(&state),
-                suspects: suspects.unwrap_or_default(),
+                suspects,
                 narrow: Arc::clone(&narrow),
                 leased: wanted.leased,
             };
             let (in_force, result) = self.round(&worker, &view, anew).await;
+            let kept = worker.memory.keep(|learnt| {
+                learnt.lease_lost = !view.leased;
+                learnt.suspects.clone_from(&view.suspects);
+                learnt.narrow.clone_from(&probed);
+            });
+            kept.await;
             let failure = result.and(claimed).err().map(|err| chain(&err));
             if let Some(reason) = &failure {
                 tracing::warn!(version = %state.version, err = %reason, "the networks do not match the desired state");
@@ -706,18 +736,16 @@ impl Rounds {
         let own = view.state.nodes.get(&worker.options.node_id);
         let address = own.map(|node| node.mesh.ipv4);
         let before = lock(&worker.prober).as_ref().map(|(address, _)| *address);
-        let prober = worker.prober(address);
+        let others = view.state.nodes.values();
+        let others = others
+            .filter(|node| node.id != worker.options.node_id && !view.siblings.contains(&node.id));
+        let peers = others.map(|node| (node.id, node.mesh.ipv4)).collect();
+        let prober = worker.prober(address, &peers, &std::mem::take(&mut self.recalled));
         if before != address || self.suspects.is_none() {
             self.suspects = prober.as_ref().map(Prober::suspects);
             self.narrow = prober.as_ref().map(Prober::narrow);
         }
         if let Some(prober) = prober {
-            let others = view.state.nodes.values();
-            let others = others.filter(|node| {
-                node.id != worker.options.node_id && !view.siblings.contains(&node.id)
-            });
-            let peers: BTreeMap<NodeId, Ipv4Addr> =
-                others.map(|node| (node.id, node.mesh.ipv4)).collect();
             prober.set_peers(&peers);
         }
         if anew || before != address {

@@ -147,6 +147,20 @@ impl Detector {
         }
     }
 
+    /// Takes over an earlier detector's findings about the present peers. They may be old, so the first answer ends such
+    /// a suspicion.
+    pub fn resume(&mut self, suspects: &BTreeSet<NodeId>, narrow: &BTreeMap<NodeId, u32>) {
+        for (id, peer) in &mut self.peers {
+            if suspects.contains(id) {
+                peer.suspect = true;
+                peer.answers = ANSWERS_TO_TRUST - 1;
+            }
+            if let Some(size) = narrow.get(id) {
+                peer.sizes.resume(*size);
+            }
+        }
+    }
+
     /// The probes that are due.
     pub fn tick(&mut self, now: Duration) -> Vec<Ping> {
         self.forgive_own_pause(now);

@@ -64,13 +64,26 @@ impl Shared {
 impl Prober {
     /// Starts, without peers. Must be called within a tokio runtime.
     pub fn start(options: ProberOptions) -> Self {
+        Self::resume(options, &BTreeMap::new(), &BTreeSet::new(), &BTreeMap::new())
+    }
+
+    /// Starts with `peers`, and with what an earlier prober found out about them.
+    pub fn resume(
+        options: ProberOptions,
+        peers: &BTreeMap<NodeId, Ipv4Addr>,
+        suspects: &BTreeSet<NodeId>,
+        narrow: &BTreeMap<NodeId, u32>,
+    ) -> Self {
+        let mut detector = Detector::new(options.detector);
+        detector.set_peers(Duration::ZERO, peers);
+        detector.resume(suspects, narrow);
+        let (publish, suspects) = watch::channel(Arc::new(detector.suspects()));
+        let (publish_narrow, narrow) = watch::channel(Arc::new(detector.narrow()));
         let shared = Arc::new(Shared {
-            detector: Mutex::new(Detector::new(options.detector)),
+            detector: Mutex::new(detector),
             changed: Notify::new(),
             started: Instant::now(),
         });
-        let (publish, suspects) = watch::channel(Suspects::default());
-        let (publish_narrow, narrow) = watch::channel(Narrow::default());
         let rounds = Rounds {
             options,
             shared: Arc::clone(&shared),

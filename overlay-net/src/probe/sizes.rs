@@ -35,6 +35,11 @@ impl SizeSearch {
         Self { at: 0, unanswered: 0, next_at: now, larger_at: now + LARGER_AFTER, open: None }
     }
 
+    /// Goes on from a size that an earlier search found.
+    pub(super) fn resume(&mut self, size: u32) {
+        self.at = SIZES.iter().position(|known| *known == size).unwrap_or(0);
+    }
+
     /// The size in use.
     pub(super) fn size(&self) -> u32 {
         SIZES[self.at]

@@ -224,3 +224,26 @@ fn the_rate_is_bounded_and_the_next_turn_is_known() {
     }
     assert!((9_000..=11_000).contains(&sent), "{sent} probes in 10 s");
 }
+
+#[test]
+fn a_recalled_suspect_stays_one_until_its_first_answer() {
+    let mut story = Story::of(5);
+    story.detector.resume(&[node(2), node(3), node(9)].into(), &BTreeMap::new());
+    story.answers.remove(&3);
+    assert_eq!(story.suspects(), [2, 3]);
+    story.time_to(&[3], 200);
+    assert_eq!(story.detector.peers()[&node(2)].answered, 1);
+    story.run(10_000);
+    assert_eq!(story.suspects(), [3]);
+}
+
+#[test]
+fn a_recalled_path_mtu_holds_until_a_larger_one_is_tried() {
+    let mut story = Story::of(2);
+    let narrow = BTreeMap::from([(node(1), 1_380)]);
+    story.detector.resume(&BTreeSet::new(), &narrow);
+    story.run(59_000);
+    assert_eq!(story.detector.narrow(), narrow);
+    story.run(66_000);
+    assert_eq!(story.detector.narrow(), BTreeMap::new());
+}

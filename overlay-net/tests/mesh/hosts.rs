@@ -3,10 +3,10 @@
 use ipnet::IpNet;
 use nix::sched::{CloneFlags, setns};
 use shoal_model::network::MeshAddress;
-use shoal_model::{NodeId, Version};
+use shoal_model::{ClusterId, NodeId, Version};
 use shoal_overlay_net::mesh::{MESH_MTU, Mesh, MeshOptions, MeshPeer, MeshPlan, OwnKeys};
 use shoal_overlay_net::netd::{Netd, NetdOptions};
-use shoal_overlay_net::{InstanceTag, WireGuardChoice};
+use shoal_overlay_net::{InstanceTag, Memory, WireGuardChoice};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::future::Future;
@@ -19,12 +19,14 @@ use tokio::runtime::Runtime;
 /// Longest time that anything may take that is waited for.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
 
+pub(crate) const CLUSTER: ClusterId = ClusterId::from_bits(1);
+
 pub(crate) fn on_kernel() -> bool {
     std::env::var("SHOAL_TEST_WIREGUARD").is_ok_and(|choice| choice == "kernel")
 }
 
 /// The device that these tests are about.
-fn chosen() -> WireGuardChoice {
+pub(crate) fn chosen() -> WireGuardChoice {
     if on_kernel() { WireGuardChoice::Kernel } else { WireGuardChoice::Userspace }
 }
 
@@ -353,6 +355,7 @@ fn start(
             port: 0,
             mtu: MESH_MTU,
             netd: netd.clone(),
+            memory: Memory::open(&dir, CLUSTER, NodeId::from_bits(number.into())).await,
         })
         .await?;
         Ok((netd, mesh))

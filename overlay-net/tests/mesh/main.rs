@@ -10,6 +10,7 @@ mod flows;
 mod hosts;
 mod keys;
 mod life;
+mod overlay;
 mod paths;
 mod traffic;
 
@@ -28,7 +29,8 @@ fn main() -> ExitCode {
         bench::run();
         return ExitCode::SUCCESS;
     }
-    let lists: [&[Test]; 4] = [traffic::TESTS, life::TESTS, keys::TESTS, paths::TESTS];
+    let lists: [&[Test]; 5] =
+        [traffic::TESTS, life::TESTS, keys::TESTS, paths::TESTS, overlay::TESTS];
     let tests: Vec<Test> = lists.into_iter().flatten().copied().collect();
     if args.iter().any(|arg| arg == "--list") {
         for (name, _) in tests {

@@ -3,6 +3,7 @@
 use super::Test;
 use super::hosts::{PATIENCE, Scene, eventually, ip};
 use shoal_overlay_net::PeerPath;
+use shoal_overlay_net::mesh::MeshPeerStatus;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -18,16 +19,25 @@ const NOBODY: &str = "192.0.2.250:4500";
 fn second_address() {
     let mut scene = Scene::new(2);
     scene.version += 1;
-    for host in 0..2 {
+    let plans = [0, 1].map(|host| {
         let mut plan = scene.plan(host);
         for peer in plan.peers.values_mut() {
             let nobody: SocketAddr = NOBODY.parse().unwrap();
             peer.endpoints.insert(0, nobody);
         }
-        scene.tell(host, plan);
-    }
+        scene.tell(host, plan.clone());
+        plan
+    });
     let found = scene.reach(0, 1);
     assert!(found < Duration::from_secs(9), "found after {found:?}");
+    // The next daemon stays at the second address. Either host may be the one that went on to it.
+    for (host, plan) in plans.into_iter().enumerate() {
+        // Returns once the old daemon has finished its current step.
+        status(&scene, host, 1 - host);
+        scene.hosts[host].restart_daemon();
+        scene.tell(host, plan);
+        assert_eq!(status(&scene, host, 1 - host).endpoint, Some(scene.hosts[1 - host].outside()));
+    }
 }
 
 fn moves() {
@@ -57,27 +67,34 @@ fn relay() {
     ip(&format!("netns exec {middle} sysctl -qw net.ipv4.ip_forward=1"));
     scene.version += 1;
     let relay = scene.hosts[1].node;
-    for host in 0..3 {
+    let plans = [0, 1, 2].map(|host| {
         let mut plan = scene.plan(host);
         for (node, peer) in &mut plan.peers {
             peer.relay = *node == relay;
         }
-        scene.tell(host, plan);
-    }
+        scene.tell(host, plan.clone());
+        plan
+    });
     let target = scene.hosts[2].mesh_ipv4();
     eventually("the way over the relay", 2 * PATIENCE, || scene.pings(0, target.into()));
-    let path = || {
-        let mesh = scene.hosts[0].mesh.clone();
-        let peers = scene.hosts[0].run(async move { mesh.peers().await }).unwrap();
-        let third = scene.hosts[2].node;
-        peers.iter().find(|peer| peer.node_id == third).unwrap().path
-    };
-    assert_eq!(path(), PeerPath::Relay(relay));
+    assert_eq!(status(&scene, 0, 2).path, PeerPath::Relay(relay));
+    // The next daemon stays with the relay.
+    scene.hosts[0].restart_daemon();
+    scene.tell(0, plans[0].clone());
+    assert_eq!(status(&scene, 0, 2).path, PeerPath::Relay(relay));
+    assert!(scene.pings(0, target.into()));
     // The direct way opens, and is taken again.
     for (here, there) in [(0, 3), (2, 1)] {
         let namespace = scene.hosts[here].namespace.clone();
         ip(&format!("-n {namespace} route del blackhole 192.0.2.{there}/32"));
     }
-    eventually("the direct way", PATIENCE, || path() == PeerPath::Direct);
+    eventually("the direct way", PATIENCE, || status(&scene, 0, 2).path == PeerPath::Direct);
     scene.reach(0, 2);
+}
+
+/// How one host sees another.
+fn status(scene: &Scene, host: usize, of: usize) -> MeshPeerStatus {
+    let mesh = scene.hosts[host].mesh.clone();
+    let peers = scene.hosts[host].run(async move { mesh.peers().await }).unwrap();
+    peers.into_iter().find(|peer| peer.node_id == scene.hosts[of].node).unwrap()
 }

@@ -1,0 +1,162 @@
+//! What a daemon has learnt about its peers and its lease, kept in the run root for the next daemon.
+//!
+//! The kernel and netd still act on it after a restart, so a daemon that started from nothing would undo it. The file is
+//! only a hint: all of it is found out again, and no failure here stops the overlay.
+
+use serde::{Deserialize, Serialize};
+use shoal_atomic_file::Durability;
+use shoal_model::{ClusterId, NodeId, codec};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::{fs, io};
+use tokio::sync::Mutex;
+
+/// Name of the file.
+const FILE: &str = "overlay.learnt";
+
+/// The file of one node. Clones share it.
+#[derive(Debug, Clone)]
+pub struct Memory(Arc<Mutex<Kept>>);
+
+#[derive(Debug)]
+struct Kept {
+    /// `None` once the overlay is removed.
+    path: Option<PathBuf>,
+    owner: (ClusterId, NodeId),
+    learnt: Learnt,
+    /// The last write failed.
+    behind: bool,
+}
+
+/// The content of the file. Later forms are appended.
+#[derive(Serialize, Deserialize)]
+enum MemoryFile {
+    V1 { owner: (ClusterId, NodeId), learnt: Learnt },
+}
+
+/// The default is what a node assumes when it knows nothing.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) struct Learnt {
+    pub(crate) lease_lost: bool,
+    pub(crate) suspects: BTreeSet<NodeId>,
+    /// Path MTUs in bytes that probes have found to be smaller than the mesh's.
+    pub(crate) narrow: BTreeMap<NodeId, u32>,
+    pub(crate) detours: BTreeMap<NodeId, Detour>,
+}
+
+/// The way to a peer that is not reached at its first address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) struct Detour {
+    /// The later address that the device was given.
+    pub(crate) endpoint: Option<SocketAddr>,
+    pub(crate) relayed: Option<Relayed>,
+}
+
+/// A peer's relay, and the device's counters when the peer was last heard directly.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Relayed {
+    pub(crate) relay: NodeId,
+    pub(crate) rx_bytes: u64,
+    pub(crate) tx_bytes: u64,
+}
+
+impl Memory {
+    /// Reads the file. One that is missing, damaged, or of another cluster or node counts as empty.
+    pub async fn open(run_root: &Path, cluster_id: ClusterId, node_id: NodeId) -> Self {
+        let (path, owner) = (run_root.join(FILE), (cluster_id, node_id));
+        let from = path.clone();
+        let bytes = blocking(move || fs::read(from)).await.unwrap_or_default();
+        let learnt = match codec::decode(&bytes) {
+            Ok(MemoryFile::V1 { owner: found, learnt }) if found == owner => learnt,
+            _ => Learnt::default(),
+        };
+        Self(Arc::new(Mutex::new(Kept { path: Some(path), owner, learnt, behind: false })))
+    }
+
+    pub(crate) async fn recall(&self) -> Learnt {
+        self.0.lock().await.learnt.clone()
+    }
+
+    /// Writes the file if `change` makes a difference, or if the last write failed.
+    pub(crate) async fn keep(&self, change: impl FnOnce(&mut Learnt)) {
+        let mut kept = self.0.lock().await;
+        let mut learnt = kept.learnt.clone();
+        change(&mut learnt);
+        let due = kept.behind || learnt != kept.learnt;
+        let Some(path) = kept.path.clone().filter(|_| due) else { return };
+        kept.learnt = learnt.clone();
+        let file = MemoryFile::V1 { owner: kept.owner, learnt };
+        let written = blocking(move || {
+            let bytes = codec::encode(&file).map_err(io::Error::other)?;
+            shoal_atomic_file::replace(&path, &bytes, 0o600, Durability::Volatile)
+        });
+        let written = written.await;
+        if let (Err(err), false) = (&written, kept.behind) {
+            tracing::warn!(%err, "failed to write `{FILE}`: a restart may disturb traffic");
+        }
+        kept.behind = written.is_err();
+    }
+
+    /// Removes the file. Nothing is written afterwards.
+    pub(crate) async fn forget(&self) {
+        let path = self.0.lock().await.path.take();
+        if let Some(run_root) = path.as_deref().and_then(Path::parent) {
+            remove(run_root).await;
+        }
+    }
+}
+
+/// Removes the file of a daemon that no longer writes it.
+pub(crate) async fn remove(run_root: &Path) {
+    let path = run_root.join(FILE);
+    if let Err(err) = blocking(move || fs::remove_file(path)).await
+        && err.kind() != io::ErrorKind::NotFound
+    {
+        tracing::warn!(%err, "failed to remove `{FILE}`");
+    }
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    shoal_spawn::spawn_blocking(work).await.map_err(io::Error::other)?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn open(dir: &Path, cluster: u128, node: u128) -> Memory {
+        Memory::open(dir, ClusterId::from_bits(cluster), NodeId::from_bits(node)).await
+    }
+
+    #[tokio::test]
+    async fn only_a_whole_file_of_the_same_node_and_cluster_counts() {
+        let dir = tempfile::tempdir().unwrap();
+        let (dir, path) = (dir.path(), dir.path().join(FILE));
+        open(dir, 1, 1).await.keep(|learnt| learnt.lease_lost = true).await;
+        for (cluster, node, counts) in [(1, 1, true), (2, 1, false), (1, 2, false)] {
+            assert_eq!(open(dir, cluster, node).await.recall().await.lease_lost, counts);
+        }
+        let bytes = fs::read(&path).unwrap();
+        for length in 0..bytes.len() {
+            fs::write(&path, &bytes[..length]).unwrap();
+            assert_eq!(open(dir, 1, 1).await.recall().await, Learnt::default());
+        }
+    }
+
+    #[tokio::test]
+    async fn the_file_is_written_on_a_change_and_not_after_its_removal() {
+        let dir = tempfile::tempdir().unwrap();
+        let (memory, path) = (open(dir.path(), 1, 1).await, dir.path().join(FILE));
+        memory.keep(|learnt| learnt.lease_lost = false).await;
+        assert!(!path.exists());
+        memory.keep(|learnt| learnt.lease_lost = true).await;
+        assert!(path.exists());
+        memory.forget().await;
+        memory.keep(|learnt| learnt.lease_lost = false).await;
+        assert!(!path.exists());
+    }
+}

@@ -1,0 +1,187 @@
+//! Whole overlays on the hosts: what the next daemon knows of the previous one's findings.
+
+use super::Test;
+use super::hosts::{CLUSTER, Host, PATIENCE, Scene, chosen, eventually, ip, ip_says};
+use shoal_model::netstate::{
+    EndpointId, NetEndpoint, NetLease, NetNetwork, NetNode, NetRecord, NetService, NetState,
+};
+use shoal_model::network::{Endpoint, NetworkAttachment, ServiceVip, Subnets};
+use shoal_model::spec::{EndpointMode, OnPartition};
+use shoal_model::{NetworkId, ServiceId, TaskId, Version};
+use shoal_overlay_net::{InstanceTag, OverlayHandle, OverlayOptions, PeerCheck};
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+pub(crate) const TESTS: &[Test] = &[
+    ("a_suspect_stays_out_of_rotation_across_a_restart", suspect),
+    ("a_small_path_mtu_survives_a_restart", narrow),
+    ("a_restart_neither_gives_nor_takes_a_lease", lease),
+];
+
+const NETWORK: NetworkId = NetworkId::from_bits(1);
+const SERVICE: ServiceId = ServiceId::from_bits(1);
+
+fn suspect() {
+    let mut pair = Pair::new();
+    eventually("an answer", PATIENCE, || pair.peer().probes_answered > 0);
+    ip(&format!("-n {} link set h2 nomaster", pair.scene.switch));
+    eventually("a suspicion", PATIENCE, || !pair.uses_remote_task());
+    pair.restart();
+    assert!(!pair.uses_remote_task() && pair.peer().suspect);
+    ip(&format!("-n {} link set h2 master br0", pair.scene.switch));
+    eventually("trust", PATIENCE, || pair.uses_remote_task());
+}
+
+fn narrow() {
+    let mut pair = Pair::new();
+    ip(&format!("-n {} link set h2 mtu 1460", pair.scene.switch));
+    let routes = format!("-n {} route", pair.scene.hosts[0].namespace);
+    eventually("a smaller MTU", PATIENCE, || ip_says(&routes).contains("1380"));
+    pair.restart();
+    assert!(ip_says(&routes).contains("1380"), "{}", ip_says(&routes));
+    pair.apply(0);
+    assert_eq!(pair.peer().mtu, 1_380);
+}
+
+fn lease() {
+    let mut pair = Pair::new();
+    for live in [false, true, false] {
+        let overlay = pair.overlays[0].clone();
+        pair.scene.hosts[0].run(async move { overlay.lease(live).await });
+        pair.restart();
+        assert_eq!(pair.uses_remote_task(), live);
+    }
+    // It goes with the overlay.
+    let overlay = pair.overlays[0].clone();
+    pair.scene.hosts[0].run(async move { overlay.leave().await }).unwrap();
+    pair.replace_daemon();
+    assert!(pair.uses_remote_task());
+}
+
+/// Two hosts, and a service with a task on each that stops in a partition.
+struct Pair {
+    overlays: Vec<OverlayHandle>,
+    state: Arc<NetState>,
+    scene: Scene,
+}
+
+impl Pair {
+    fn new() -> Self {
+        let scene = Scene::new(2);
+        let overlays = scene.hosts.iter().map(start).collect();
+        let pair = Self { overlays, state: Arc::new(state(&scene)), scene };
+        pair.apply(0);
+        pair.apply(1);
+        pair
+    }
+
+    fn apply(&self, host: usize) {
+        let (overlay, state) = (self.overlays[host].clone(), Arc::clone(&self.state));
+        self.scene.hosts[host].run(async move { overlay.apply(state).await }).unwrap();
+    }
+
+    /// Lets the first host's daemon finish its round, and replaces it.
+    fn restart(&mut self) {
+        self.apply(0);
+        self.replace_daemon();
+    }
+
+    fn replace_daemon(&mut self) {
+        self.scene.hosts[0].restart_daemon();
+        self.overlays[0] = start(&self.scene.hosts[0]);
+        self.apply(0);
+    }
+
+    /// The second host as the first sees it.
+    fn peer(&self) -> PeerCheck {
+        let overlay = self.overlays[0].clone();
+        self.scene.hosts[0].run(async move { overlay.check().await }).peers.remove(0)
+    }
+
+    /// Whether the first host's packet filter sends connections to the task of the second.
+    fn uses_remote_task(&self) -> bool {
+        let rules =
+            ip_says(&format!("netns exec {} nft list ruleset", self.scene.hosts[0].namespace));
+        assert!(rules.contains(&task_address(1).to_string()), "{rules}");
+        rules.contains(&task_address(2).to_string())
+    }
+}
+
+/// Starts an overlay, which takes over the host's key and device.
+fn start(host: &Host) -> OverlayHandle {
+    let started = OverlayHandle::start(OverlayOptions {
+        instance: InstanceTag::derive(&format!("host {}", host.number)),
+        node_id: host.node,
+        cluster_id: CLUSTER,
+        data_root: host.dir.path().to_owned(),
+        run_root: host.dir.path().to_owned(),
+        exe: std::env::current_exe().unwrap(),
+        wireguard: chosen(),
+        wireguard_port: 0,
+        spare_ports: 0,
+        advertise: host.outside().ip(),
+        daemon_ports: BTreeSet::new(),
+    });
+    host.run(started).unwrap()
+}
+
+fn task_address(host: u8) -> Ipv4Addr {
+    Ipv4Addr::new(10, 0, 1, host * 16 + 1)
+}
+
+fn state(scene: &Scene) -> NetState {
+    let mut state = NetState { version: Version(1), ..NetState::default() };
+    let subnet = "10.0.1.0/24".parse().unwrap();
+    let gateway = Ipv4Addr::new(10, 0, 1, 1);
+    state.put(NetRecord::Network(NetNetwork {
+        id: NETWORK,
+        name: "net".to_owned(),
+        subnets: Subnets { ipv4: subnet, gateway, range: subnet, ipv6: None, gateway_ipv6: None },
+        internal: false,
+        ingress: false,
+        mtu: None,
+    }));
+    let ipv4 = Ipv4Addr::new(10, 0, 1, 200);
+    state.put(NetRecord::Service(NetService {
+        id: SERVICE,
+        name: "web".to_owned(),
+        mode: EndpointMode::Vip,
+        sticky_s: None,
+        networks: vec![NetworkAttachment { network_id: NETWORK, aliases: Vec::new() }],
+        vips: vec![ServiceVip { network_id: NETWORK, ipv4, ipv6: None }],
+        ports: Vec::new(),
+        on_partition: OnPartition::Stop,
+    }));
+    for record in scene.hosts.iter().flat_map(records_of) {
+        state.put(record);
+    }
+    state
+}
+
+fn records_of(host: &Host) -> [NetRecord; 3] {
+    let (peer, node_id, ipv4) = (host.as_peer(), host.node, task_address(host.number));
+    let block = ipnet::Ipv4Net::new(ipv4, 28).unwrap().trunc();
+    [
+        NetRecord::Node(NetNode {
+            id: node_id,
+            name: format!("host-{}", host.number),
+            public_key: peer.public_key,
+            next_key: None,
+            addrs: peer.endpoints,
+            machine_addrs: [host.outside().ip()].into(),
+            mesh: peer.mesh,
+            relay: false,
+            daemon_ports: BTreeSet::new(),
+        }),
+        NetRecord::Lease(NetLease { network_id: NETWORK, node_id, blocks: [block].into() }),
+        NetRecord::Endpoint(NetEndpoint {
+            id: EndpointId::Task(TaskId::from_bits(host.number.into())),
+            node_id,
+            service: Some((SERVICE, host.number.into())),
+            name: format!("web.{}", host.number),
+            endpoints: vec![Endpoint { network_id: NETWORK, ipv4, ipv6: None, aliases: vec![] }],
+            in_rotation: true,
+        }),
+    ]
+}
