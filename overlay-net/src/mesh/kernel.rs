@@ -246,10 +246,17 @@ fn changes_of_unknown(
     let gone = found.keys().filter(|key| !after.contains_key(*key));
     let mut changes: Vec<_> = gone.map(|key| (*key, Change::Remove)).collect();
     for (key, peer) in after {
+        let found = found.get(&key);
         // Where a peer answered from is better than where it is looked for first.
-        let answered = found.get(&key).is_some_and(|found| found.handshake.is_some());
-        let endpoint = !answered;
-        changes.push((key, Change::Set { peer, endpoint }));
+        let endpoint =
+            found.is_none_or(|found| found.handshake.is_none() && found.endpoint != peer.endpoint);
+        // The kernel drops a peer's packets while it replaces its addresses, even by the same ones.
+        let same = found.is_some_and(|found| {
+            found.allowed == peer.allowed && found.keepalive_s == peer.keepalive_s
+        });
+        if endpoint || !same {
+            changes.push((key, Change::Set { peer, endpoint }));
+        }
     }
     changes
 }

@@ -125,7 +125,8 @@ pub(super) struct ReadDevice {
 #[derive(Debug, Default)]
 pub(super) struct ReadPeer {
     pub(super) endpoint: Option<SocketAddr>,
-    keepalive_s: u16,
+    pub(super) keepalive_s: u16,
+    pub(super) allowed: BTreeSet<IpNet>,
     pub(super) handshake: Option<SystemTime>,
     pub(super) rx_bytes: u64,
     pub(super) tx_bytes: u64,
@@ -142,9 +143,10 @@ pub(super) fn read_device(name: &str) -> io::Result<ReadDevice> {
             DeviceAttribute::PrivateKey(key) => device.private_key = Some(Redacted(key)),
             DeviceAttribute::ListenPort(port) => device.port = port,
             DeviceAttribute::Peers(entries) => {
-                // A peer with very many addresses comes in several parts; only the first has more than its key.
-                for (key, peer) in entries.into_iter().filter_map(read_peer) {
-                    device.peers.entry(key).or_insert(peer);
+                // A peer with very many addresses comes in several parts; the later ones have only key and addresses.
+                for (key, mut peer) in entries.into_iter().filter_map(read_peer) {
+                    let allowed = std::mem::take(&mut peer.allowed);
+                    device.peers.entry(key).or_insert(peer).allowed.extend(allowed);
                 }
             }
             _ => {}
@@ -160,6 +162,9 @@ fn read_peer(entry: WireguardPeer) -> Option<([u8; 32], ReadPeer)> {
             PeerAttribute::PublicKey(found) => key = Some(found),
             PeerAttribute::Endpoint(endpoint) => peer.endpoint = Some(endpoint),
             PeerAttribute::PersistentKeepalive(seconds) => peer.keepalive_s = seconds,
+            PeerAttribute::AllowedIps(allowed) => {
+                peer.allowed.extend(allowed.iter().filter_map(read_allowed_ip));
+            }
             // Zero means that there has been none.
             PeerAttribute::LastHandshake(at) if at.seconds > 0 => {
                 let since_epoch = Duration::new(at.seconds as u64, at.nano_seconds as u32);
@@ -171,6 +176,18 @@ fn read_peer(entry: WireguardPeer) -> Option<([u8; 32], ReadPeer)> {
         }
     }
     Some((key?, peer))
+}
+
+fn read_allowed_ip(allowed: &WireguardAllowedIp) -> Option<IpNet> {
+    let (mut address, mut prefix_len) = (None, None);
+    for attribute in &allowed.0 {
+        match attribute {
+            WireguardAllowedIpAttr::IpAddr(found) => address = Some(*found),
+            WireguardAllowedIpAttr::Cidr(found) => prefix_len = Some(*found),
+            _ => {}
+        }
+    }
+    IpNet::new(address?, prefix_len?).ok()
 }
 
 #[cfg(test)]

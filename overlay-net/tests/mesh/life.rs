@@ -3,15 +3,18 @@
 use super::Test;
 use super::flows::between_two;
 use super::hosts::{PATIENCE, Scene, eventually, in_namespace, ip_says};
+use ipnet::IpNet;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use shoal_overlay_net::WireGuardChoice;
-use std::net::UdpSocket;
+use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::process::Command;
+use std::sync::mpsc::{self, TryRecvError};
 use std::time::Duration;
 
 pub(crate) const TESTS: &[Test] = &[
     ("a_daemon_that_starts_again_finds_its_netd", daemon_restart),
+    ("a_restart_takes_no_address_from_a_peer", addresses_stay),
     ("a_killed_netd_is_back_within_a_second", netd_killed),
     ("netd_ends_with_its_run_root", run_root_gone),
     ("a_node_that_leaves_has_no_device", leave),
@@ -33,6 +36,36 @@ fn daemon_restart() {
     let gap = flow.longest_gap();
     assert!(gap < Duration::from_millis(500), "the flow paused for {gap:?}");
     flow.finish();
+}
+
+fn addresses_stay() {
+    let mut scene = Scene::new(2);
+    scene.introduce();
+    scene.reach(0, 1);
+    // So many that they are written and read in several parts, with the IPv6 address in the last one.
+    let more = (0..4_000).map(|number| IpAddr::V4(Ipv4Addr::from_bits(0x0ac8_0000 + number)));
+    let mut plan = scene.plan(0);
+    plan.peers.values_mut().next().unwrap().allowed.extend(more.map(IpNet::from));
+    scene.tell(0, plan.clone());
+    let (restarting, done) = mpsc::channel::<()>();
+    let target = scene.hosts[1].mesh_ipv6();
+    let sink = in_namespace(&scene.hosts[1].namespace, move || UdpSocket::bind((target, 0)));
+    let sink = sink.join().unwrap().unwrap();
+    let to = sink.local_addr().unwrap();
+    let sender = in_namespace(&scene.hosts[0].namespace, move || {
+        let socket = UdpSocket::bind("[::]:0").unwrap();
+        sink.set_read_timeout(Some(PATIENCE)).unwrap();
+        while done.try_recv() == Err(TryRecvError::Empty) {
+            socket.send_to(b"?", to).unwrap();
+            sink.recv(&mut [0; 1]).expect("a datagram was lost");
+        }
+    });
+    for _ in 0..3 {
+        scene.hosts[0].restart_daemon();
+        scene.tell(0, plan.clone());
+    }
+    drop(restarting);
+    sender.join().unwrap();
 }
 
 fn netd_killed() {
