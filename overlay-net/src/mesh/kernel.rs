@@ -5,12 +5,16 @@ use super::wireguard::{
 };
 use crate::netd::{DevicePeer, DevicePeerStatus, DeviceSpec, DeviceStatus, PeerUpdate};
 use futures_util::TryStreamExt;
+use ipnet::IpNet;
 use rtnetlink::packet_route::link::LinkAttribute;
 use rtnetlink::{LinkMessageBuilder, LinkUnspec, LinkWireguard};
 use shoal_model::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::SystemTime;
+
+/// The key of a peer that exists only to be removed. Nobody has its private key.
+const BIN_KEY: [u8; 32] = [0x53; 32];
 
 /// Why the kernel did not do it.
 #[derive(Debug, thiserror::Error)]
@@ -226,8 +230,8 @@ fn changes_of_known(
     before: &BTreeMap<[u8; 32], KeyPeer>,
     after: BTreeMap<[u8; 32], KeyPeer>,
 ) -> Vec<([u8; 32], Change)> {
-    let gone = before.keys().filter(|key| !after.contains_key(*key));
-    let mut changes: Vec<_> = gone.map(|key| (*key, Change::Remove)).collect();
+    let last = removals(before.iter().map(|(key, peer)| (key, &peer.allowed)), &after);
+    let mut changes = Vec::new();
     for (key, peer) in after {
         let known = before.get(&key);
         if known != Some(&peer) {
@@ -235,6 +239,7 @@ fn changes_of_known(
             changes.push((key, Change::Set { peer, endpoint }));
         }
     }
+    changes.extend(last);
     changes
 }
 
@@ -243,20 +248,43 @@ fn changes_of_unknown(
     found: &BTreeMap<[u8; 32], ReadPeer>,
     after: BTreeMap<[u8; 32], KeyPeer>,
 ) -> Vec<([u8; 32], Change)> {
-    let gone = found.keys().filter(|key| !after.contains_key(*key));
-    let mut changes: Vec<_> = gone.map(|key| (*key, Change::Remove)).collect();
+    let last = removals(found.iter().map(|(key, peer)| (key, &peer.allowed)), &after);
+    let mut changes = Vec::new();
     for (key, peer) in after {
         let found = found.get(&key);
         // Where a peer answered from is better than where it is looked for first.
         let endpoint =
             found.is_none_or(|found| found.handshake.is_none() && found.endpoint != peer.endpoint);
-        // The kernel drops a peer's packets while it replaces its addresses, even by the same ones.
         let same = found.is_some_and(|found| {
             found.allowed == peer.allowed && found.keepalive_s == peer.keepalive_s
         });
         if endpoint || !same {
             changes.push((key, Change::Set { peer, endpoint }));
         }
+    }
+    changes.extend(last);
+    changes
+}
+
+/// Removes the peers and addresses that `after` lacks. These changes come last, so an address that moves to another peer
+/// always has one.
+fn removals<'a>(
+    before: impl Iterator<Item = (&'a [u8; 32], &'a BTreeSet<IpNet>)>,
+    after: &BTreeMap<[u8; 32], KeyPeer>,
+) -> Vec<([u8; 32], Change)> {
+    let wanted: BTreeSet<_> = after.values().flat_map(|peer| &peer.allowed).collect();
+    let (mut changes, mut bin) = (Vec::new(), KeyPeer::default());
+    for (key, allowed) in before {
+        if after.contains_key(key) {
+            bin.allowed.extend(allowed.iter().filter(|network| !wanted.contains(network)));
+        } else {
+            changes.push((*key, Change::Remove));
+        }
+    }
+    // Before Linux 6.16 a single address can only be removed by moving it to a peer that is then removed.
+    if !bin.allowed.is_empty() {
+        changes.push((BIN_KEY, Change::Set { peer: bin, endpoint: false }));
+        changes.push((BIN_KEY, Change::Remove));
     }
     changes
 }

@@ -30,6 +30,8 @@ pub(super) struct KeyPeer {
 /// One update's change to a peer.
 pub(super) enum Change {
     Remove,
+    /// Takes its addresses from other peers, and keeps those that it has. The kernel could also replace them all, but
+    /// it drops the peer's packets meanwhile.
     Set {
         peer: KeyPeer,
         /// The endpoint is new to the kernel; otherwise the kernel's own is more current.
@@ -92,10 +94,7 @@ fn entries_of(key: [u8; 32], change: &Change) -> Vec<WireguardPeer> {
     let allowed: Vec<_> = peer.allowed.iter().map(allowed_ip).collect();
     let mut parts =
         allowed.chunks(ALLOWED_PER_ENTRY_MAX).map(|part| PeerAttribute::AllowedIps(part.to_vec()));
-    let mut first = vec![
-        PeerAttribute::Flags(WireguardPeerFlags::ReplaceAllowedIps),
-        PeerAttribute::PersistentKeepalive(peer.keepalive_s),
-    ];
+    let mut first = vec![PeerAttribute::PersistentKeepalive(peer.keepalive_s)];
     first.extend(peer.endpoint.filter(|_| *endpoint).map(PeerAttribute::Endpoint));
     first.extend(parts.next());
     std::iter::once(entry(key, first)).chain(parts.map(|part| entry(key, vec![part]))).collect()

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 pub(crate) const TESTS: &[Test] = &[
     ("a_daemon_that_starts_again_finds_its_netd", daemon_restart),
-    ("a_restart_takes_no_address_from_a_peer", addresses_stay),
+    ("a_peer_keeps_its_addresses_through_restarts_and_changes", addresses_stay),
     ("a_killed_netd_is_back_within_a_second", netd_killed),
     ("netd_ends_with_its_run_root", run_root_gone),
     ("a_node_that_leaves_has_no_device", leave),
@@ -62,6 +62,8 @@ fn addresses_stay() {
     });
     for _ in 0..3 {
         scene.hosts[0].restart_daemon();
+        scene.tell(0, plan.clone());
+        scene.tell(0, scene.plan(0));
         scene.tell(0, plan.clone());
     }
     drop(restarting);

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 pub(crate) const TESTS: &[Test] = &[
     ("tcp_and_udp_of_all_sizes_get_through_in_both_families", sizes),
     ("a_removed_peer_is_cut_off_at_once", removed),
+    ("a_peer_loses_only_the_address_that_is_taken_from_it", withdrawn),
     ("replayed_and_foreign_packets_are_dropped_and_counted", hostile),
     ("the_device_has_the_mtu_that_it_was_given", mtu),
 ];
@@ -83,6 +84,24 @@ fn removed() {
     // And back again.
     scene.introduce();
     scene.reach(0, 1);
+}
+
+fn withdrawn() {
+    let mut scene = Scene::new(2);
+    scene.introduce();
+    let addresses = [scene.hosts[1].mesh_ipv4().into(), scene.hosts[1].mesh_ipv6().into()];
+    for restart in [false, true] {
+        scene.tell(0, scene.plan(0));
+        scene.reach(0, 1);
+        assert!(scene.pings(0, addresses[1]));
+        let mut plan = scene.plan(0);
+        plan.peers.values_mut().next().unwrap().allowed.retain(|net| net.addr().is_ipv4());
+        if restart {
+            scene.hosts[0].restart_daemon();
+        }
+        scene.tell(0, plan);
+        assert_eq!(addresses.map(|address| scene.pings(0, address)), [true, false]);
+    }
 }
 
 fn hostile() {
