@@ -63,7 +63,7 @@ pub struct Exit {
     pub exit_code: i32,
     /// The kernel killed it for memory.
     pub oom_killed: bool,
-    /// Its lease ran out, or its shim or machine was lost.
+    /// It did not end by itself: its lease ran out, the daemon ended it, or its shim or machine is gone.
     pub interrupted: bool,
     pub at: Timestamp,
     /// Why it could not be started or was killed; empty if nothing is known.

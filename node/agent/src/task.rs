@@ -691,7 +691,8 @@ impl Driver {
         let since = Some(Instant::now());
         self.held = Some(Held { id, state: HeldState::Running { running, since } });
         let at = self.shared.clock.now();
-        let exit = Exit { exit_code, oom_killed: false, interrupted: false, at, reason };
+        // The lease may have run out during the start.
+        let exit = Exit { exit_code, oom_killed: false, interrupted: true, at, reason };
         self.ended(task, exit);
     }
 }

@@ -3,7 +3,7 @@
 //! Signals go straight to the shims. This does not count as a stop by the user, so restart policies bring the
 //! containers back.
 
-use crate::container::lifecycle::{GetShim, stop_signal};
+use crate::container::lifecycle::{Halt, stop_signal};
 use crate::error::{Result, chain};
 use crate::handle::EngineHandle;
 use crate::info::ContainerStatus;
@@ -43,7 +43,7 @@ impl EngineHandle {
 
     async fn halt(&self, entry: &Entry, patience: Duration) {
         // The answer comes after a start that is under way.
-        let Ok(Ok(shim)) = entry.address.send(GetShim("stop")).await else {
+        let Ok(Ok(shim)) = entry.address.send(Halt).await else {
             return;
         };
         let info = entry.info();

@@ -117,7 +117,8 @@ pub struct ContainerState {
     pub uncontrollable: bool,
     /// The kernel killed it for memory in its last run.
     pub oom_killed: bool,
-    /// Its last run did not end by itself or on request: its lease ran out, or its shim or machine was lost.
+    /// Its last run did not end by itself or on request: its lease ran out, the daemon ended it, or its shim or
+    /// machine is gone.
     pub interrupted: bool,
     /// Start of the last run.
     pub started_at: Option<Timestamp>,

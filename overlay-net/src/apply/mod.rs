@@ -187,13 +187,13 @@ impl DataPlane {
                 forget.spare(&left.subnets);
             }
         }
+        // A flush that fails is not repeated: by then its addresses may belong to new tasks.
+        in_force.fronts = Some(plan.fronts);
         if !forget.is_empty() {
             report.connections_forgotten = blocking(move || conntrack::forget(&forget))
                 .await?
                 .map_err(ApplyError::Connections)?;
         }
-        // Only now, so that the next call repeats a flush that has failed.
-        in_force.fronts = Some(plan.fronts);
         Ok(report)
     }
 

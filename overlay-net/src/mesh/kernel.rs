@@ -115,6 +115,7 @@ impl KernelDevice {
             wanted.remove(node);
         }
         wanted.extend(update.set);
+        let before = by_key(&self.told, &self.moved);
         // A next key that became the key in use needs no mark any more.
         let told = &self.told;
         self.moved.retain(|node| {
@@ -127,7 +128,6 @@ impl KernelDevice {
             self.moved.extend(moved_to_next_key(&wanted, &found));
             changes_of_unknown(&found, by_key(&wanted, &self.moved))
         } else {
-            let before = by_key(&self.told, &self.moved);
             changes_of_known(&before, by_key(&wanted, &self.moved))
         };
         self.write(changes).await?;

@@ -17,7 +17,7 @@ pub struct Fronts {
     pub vips: BTreeSet<IpAddr>,
     /// Published UDP ports.
     pub udp_ports: BTreeSet<u16>,
-    /// The subnets of all networks.
+    /// The subnets and leased blocks of all networks.
     pub subnets: BTreeSet<IpNet>,
 }
 
@@ -66,6 +66,9 @@ impl Fronts {
             fronts.subnets.insert(network.subnets.ipv4.into());
             fronts.subnets.extend(network.subnets.ipv6.map(IpNet::V6));
         }
+        // A node that only forwards published ports knows the blocks, but not their networks.
+        let blocks = input.state.leases.values().flat_map(|lease| &lease.blocks);
+        fronts.subnets.extend(blocks.copied().map(IpNet::V4));
         let members = super::balance::members(input.state);
         for service in input.state.services.values() {
             let all = members.get(&service.id).into_iter().flatten().copied();

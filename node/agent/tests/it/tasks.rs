@@ -214,7 +214,7 @@ fn exits() {
         let (_site, engine, runtime) = Site::new(6).await;
         let plain = launch(&runtime, &task(&["sh", "-c", "exit 3"], |_| {}), None).await;
         let exit = exited(&runtime, plain, Health::Unchecked).await;
-        assert_eq!((exit.exit_code, exit.oom_killed), (3, false));
+        assert_eq!((exit.exit_code, exit.oom_killed, exit.interrupted), (3, false, false));
         runtime.remove(plain).await.unwrap();
         let greedy = task(&["tail", "/dev/zero"], |spec| {
             spec.resources.limits.memory_bytes = 16 << 20;
@@ -233,6 +233,12 @@ fn exits() {
             other => panic!("{other:?}"),
         }
         runtime.remove(id).await.unwrap();
+        let impatient =
+            task(&["sleep", "1000"], |spec| spec.container.stop_grace_period_ns = Some(0));
+        let halted = launch(&runtime, &impatient, None).await;
+        engine.stop_all(Duration::ZERO).await.unwrap();
+        assert!(exited(&runtime, halted, Health::Unchecked).await.interrupted);
+        runtime.remove(halted).await.unwrap();
         engine.shutdown().await;
     });
 }

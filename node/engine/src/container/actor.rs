@@ -58,6 +58,8 @@ pub(crate) struct Run {
     pub(crate) number: u64,
     /// An earlier engine began it.
     adopted: bool,
+    /// The daemon ends it, because live restore is off.
+    pub(super) halted: bool,
     prober: Option<tokio::task::AbortHandle>,
     /// Kept from the first probe on, so that the container can't stop its probes by spoiling its `/etc/passwd`.
     pub(super) probe_site: Option<health::ProbeSite>,
@@ -107,8 +109,14 @@ impl ContainerActor {
     ) -> (Self, watch::Receiver<Snapshot>, watch::Receiver<bool>) {
         let ContainerParts { env, dir, record, state, shim, lease } = parts;
         let health = health::command(&record.config).map(|_| health::fresh());
-        let run =
-            shim.map(|shim| Run { shim, number: 1, adopted: true, prober: None, probe_site: None });
+        let run = shim.map(|shim| Run {
+            shim,
+            number: 1,
+            adopted: true,
+            halted: false,
+            prober: None,
+            probe_site: None,
+        });
         let execs = Execs::load(&dir);
         let mut actor = Self {
             env,
@@ -289,6 +297,7 @@ impl ContainerActor {
             shim: started.shim,
             number: self.runs,
             adopted: false,
+            halted: false,
             prober: None,
             probe_site: None,
         });
@@ -372,7 +381,7 @@ impl ContainerActor {
         self.state.phase = Phase::Exited;
         self.state.exit_code = ended.code;
         self.state.oom_killed = ended.oom_killed;
-        self.state.interrupted = ended.fenced || ended.lost;
+        self.state.interrupted = ended.fenced || ended.lost || run.halted;
         self.state.finished_at = Some(ended.at);
         if ended.fenced {
             "killed because its lease was not renewed".clone_into(&mut self.state.error);

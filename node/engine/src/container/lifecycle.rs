@@ -451,6 +451,21 @@ impl Handler<GetShim> for ContainerActor {
     }
 }
 
+/// The shim of a running container that the daemon is about to end.
+pub(crate) struct Halt;
+message!(Halt => Result<ShimHandle>);
+
+impl Handler<Halt> for ContainerActor {
+    type Result = Result<ShimHandle>;
+
+    fn handle(&mut self, _: Halt, _: &mut Self::Context) -> Self::Result {
+        if let Some(run) = &mut self.run {
+            run.halted = true;
+        }
+        self.shim("stop")
+    }
+}
+
 /// Registers a wait with the shim. Atomic, so that the shim is not deleted in the meantime.
 pub(crate) struct WatchEnd;
 message!(WatchEnd => Option<EndWatch>);

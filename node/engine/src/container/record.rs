@@ -77,6 +77,7 @@ pub(crate) struct StateRecord {
     pub(crate) exit_code: i32,
     pub(crate) error: String,
     pub(crate) oom_killed: bool,
+    #[serde(default = "assume_interrupted")]
     pub(crate) interrupted: bool,
     pub(crate) started_at: Option<Timestamp>,
     pub(crate) finished_at: Option<Timestamp>,
@@ -87,6 +88,11 @@ pub(crate) struct StateRecord {
     #[serde(skip)]
     pub(crate) decides_boot: bool,
     pub(crate) lease: Lease,
+}
+
+/// For the records of older versions, whose agents assumed the same.
+const fn assume_interrupted() -> bool {
+    true
 }
 
 impl StateRecord {

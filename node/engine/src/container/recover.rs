@@ -380,7 +380,8 @@ fn ended(state: &mut StateRecord, exit: Option<Exit>) {
     state.phase = Phase::Exited;
     state.exit_code = exit.map_or(EXIT_LOST, |exit| exit.code);
     state.oom_killed = exit.is_some_and(|exit| exit.oom_killed);
-    state.interrupted = exit.is_none_or(|exit| exit.fenced);
+    // A shim waits for the daemon, so this one went with its machine or was killed. A shutdown can leave any code.
+    state.interrupted = true;
     state.finished_at = Some(exit.map_or_else(crate::clock::now, |exit| exit.at));
 }
 

@@ -47,7 +47,9 @@ fn measure_in(clone: &Path, commit: &str) -> Result<f64> {
 
 fn build_and_run(clone: &Path, label: &str) -> Result<f64> {
     let (start, cpu_before) = (Instant::now(), children_cpu_seconds()?);
-    run(cargo(&["run", "--quiet", "--target-dir", "target", "--", "--version"]).current_dir(clone))?;
+    let mut build = cargo(&["run", "--quiet", "--target-dir", "target", "--", "--version"]);
+    // Each commit gets only what its own `.cargo/config.toml` sets.
+    run(build.current_dir(clone).env_remove("CFLAGS").env_remove("MALLOC_CONF"))?;
     let cpu = children_cpu_seconds()? - cpu_before;
     println!("{label}: {:.1} s, CPU time {cpu:.1} s", start.elapsed().as_secs_f64());
     Ok(cpu)
