@@ -115,7 +115,7 @@ impl Hosts {
             if docker.exists() {
                 let socket = format!("unix://{}", docker.display());
                 host.run(["docker", "-H", &socket].into_iter().chain(import)).await?;
-            } else {
+            } else if host.daemon_pid.is_some() {
                 host.shoal(import).await?;
             }
         }
