@@ -50,7 +50,7 @@ async fn choose(State(api): State<Api>, Path(name): Path<String>) -> ApiResult {
     Ok(Json(chosen).into_response())
 }
 
-/// The connection becomes a [tunnel](crate::tunnel) to `port` of the task, or else to its part of its node's API.
+/// The connection becomes a [tunnel](shoal_transport::tunnel) to `port` of the task, or else to its part of its node's API.
 async fn tunnel(
     State(api): State<Api>,
     Path(name): Path<String>,
