@@ -82,7 +82,7 @@ pub enum NetKey {
     Endpoint(EndpointId),
 }
 
-/// A record.
+/// The unit in which the leader sends changes of the network state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NetRecord {
     Node(NetNode),
@@ -151,7 +151,7 @@ pub struct NetNode {
     pub daemon_ports: BTreeSet<u16>,
 }
 
-/// A network.
+/// What a node needs to know about a multi-host network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetNetwork {
     pub id: NetworkId,
@@ -173,7 +173,7 @@ pub struct NetLease {
     pub blocks: BTreeSet<Ipv4Net>,
 }
 
-/// A service.
+/// What a node needs to balance a service's connections.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetService {
     pub id: ServiceId,

@@ -122,7 +122,7 @@ impl Schedule {
     pub fn check_times(&self) -> Result<(), String> {
         match Times::parse(&self.times)? {
             Times::Calendar(calendar) if calendar.next_after(0, &Zone::named("")).is_none() => {
-                Err("no year has such a day".to_owned())
+                Err("this date never occurs".to_owned())
             }
             Times::Calendar(_) | Times::Every(_) | Times::Never => Ok(()),
         }

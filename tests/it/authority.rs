@@ -67,7 +67,7 @@ fn root_a_locked_manager_keeps_its_tasks_and_needs_its_key() {
             version=$(docker info --format '{{.Swarm.Cluster.Version.Index}}')
             api -H Content-Type:application/json "http://x/swarm/update?version=$version" \
                 -d '{"EncryptionConfig":{"AutoLockManagers":true},"Raft":{"ElectionTick":10,"HeartbeatTick":1,"KeepOldSnapshots":0}}'
-            docker info 2>&1 | grep 'not in force'"#,
+            docker info 2>&1 | grep 'takes effect only after'"#,
         )
         .await;
         wait_sealed(test, "manager1", None).await;

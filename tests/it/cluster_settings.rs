@@ -24,7 +24,7 @@ fn root_an_external_authority_signs_for_a_root_whose_key_the_managers_lack() {
                 {"node": {"expiry": "24h", "usages": ["signing", "server auth", "client auth"]}}}}' >config.json
             ca=protocol=cfssl,url=https://localhost:8888/api/v1/cfssl/sign
             refused 'an external CA must sign' shoal swarm ca --rotate --ca-cert root.pem
-            refused 'failed to talk to it' shoal swarm ca --rotate --ca-cert root.pem --external-ca $ca
+            refused 'the request failed' shoal swarm ca --rotate --ca-cert root.pem --external-ca $ca
             cfssl serve -ca root.pem -ca-key root.key -config config.json -tls-cert signer.pem -tls-key signer.key \
                 -mutual-tls-ca callers.pem 2>cfssl.log &
             signer=$!

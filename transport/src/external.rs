@@ -37,7 +37,7 @@ pub enum ExternalError {
     Request,
     #[error("failed to set up TLS")]
     Tls(#[source] rustls::Error),
-    #[error("failed to talk to it")]
+    #[error("the request failed")]
     Io(#[from] io::Error),
     #[error("it did not answer within {} s", DEADLINE.as_secs())]
     TimedOut,

@@ -63,7 +63,7 @@ fn explain_update(
     };
     if status.state.is_paused() {
         let fix = match status.held {
-            true => format!("go on with `shoal svc rollout resume {name}`"),
+            true => format!("continue with `shoal svc rollout resume {name}`"),
             false => format!("correct the service or retry with `shoal svc update {name}`"),
         };
         return Some(format!("{}\n  way out: {fix}{undo}", status.message));

@@ -184,7 +184,7 @@ fn judge(state: &State, declared: &Service, at_end: &Service, plan: &mut Service
         Some(update) if update.state != UpdateState::Completed && !is_rollback(declared) => {
             Some(update.message.clone())
         }
-        _ if waiting > 0 => Some(format!("no node is found for {waiting} of its tasks")),
+        _ if waiting > 0 => Some(format!("no node can run {waiting} of its tasks")),
         _ if is_nowhere => Some("no node is eligible".to_owned()),
         _ => None,
     };

@@ -52,7 +52,7 @@ impl Handler for RemoveSecret {
         if !users.is_empty() {
             let (kind, name) = (secret.spec.kind, &secret.spec.name);
             return Err(Failure::precondition(format!(
-                "{kind} '{name}' is in use by the following service{}: {}; take it away with `--{kind}-rm` first",
+                "{kind} '{name}' is in use by the following service{}: {}; remove it with `--{kind}-rm` first",
                 if users.len() == 1 { "" } else { "s" },
                 users.join(", ")
             )));

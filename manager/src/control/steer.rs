@@ -81,7 +81,7 @@ fn abort(stored: &Service, call: Call<'_>) -> Decision {
     let name = &stored.spec.name;
     let version = stored.history.last_completed().ok_or_else(|| {
         Failure::precondition(format!(
-            "service `{name}` remembers no completed version: use `shoal svc rollback {name}`"
+            "service `{name}` has no completed version in its history: use `shoal svc rollback {name}`"
         ))
     })?;
     restore(stored, version, call)

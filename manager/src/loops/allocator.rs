@@ -25,7 +25,7 @@ const CONFIRMATION_PERIOD: Duration = Duration::from_millis(250);
 /// The newest version of the networks that is in force on every node.
 type Confirmed = Box<dyn Fn() -> Version + Send>;
 
-/// The loop.
+/// The leader's loop that allocates addresses and reclaims unused ones.
 pub struct AllocatorLoop {
     confirmed: Confirmed,
     /// The network of published ports may be missing.

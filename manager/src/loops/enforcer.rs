@@ -11,7 +11,7 @@ use shoal_model::{Availability, Node, NodeId, Task, TaskState};
 use shoal_scheduler::{constraint, platform_matches};
 use std::collections::BTreeSet;
 
-/// The loop.
+/// The leader's loop that ends tasks on nodes that may no longer run them.
 #[derive(Debug, Default)]
 pub struct Enforcer {
     dirty: BTreeSet<NodeId>,

@@ -24,7 +24,7 @@ const ATTEMPTS_KEPT_MAX: u64 = 100;
 /// an interrupted update, and the first failures.
 const UPDATE_EVIDENCE_MAX: usize = 2 + ATTEMPTS_PER_PLACE;
 
-/// The loop.
+/// The leader's loop that deletes old tasks and removed services.
 #[derive(Debug, Default)]
 pub struct Reaper {
     services: BTreeSet<ServiceId>,

@@ -44,7 +44,6 @@ pub(crate) fn log_id_from_wire(id: Option<WireLogId>) -> Option<LogId> {
     id.map(LogId::from)
 }
 
-/// A vote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct WireVote {
     term: u64,
@@ -126,7 +125,6 @@ pub(crate) enum WirePayload {
     },
 }
 
-/// An entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct WireEntry {
     id: WireLogId,
@@ -160,7 +158,6 @@ impl From<&Entry> for WireEntry {
 }
 
 impl WireEntry {
-    /// The entry.
     pub(crate) fn into_entry(self) -> Result<Entry, InvalidMembership> {
         let entry = self;
         let payload = match entry.payload {
@@ -270,7 +267,6 @@ pub(crate) struct VoteRequest {
     pub(crate) transfer: bool,
 }
 
-/// The answer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct VoteReply {
     pub(crate) vote: WireVote,

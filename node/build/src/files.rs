@@ -117,7 +117,9 @@ impl<'a> Fetcher<'a> {
         excluded: &[String],
     ) -> Result<Files> {
         let client = self.client().ok_or_else(|| {
-            invalid(format!("the directory `{name}` is at the client, which has opened no session"))
+            invalid(format!(
+                "the directory `{name}` is on the client, but the client has no open session"
+            ))
         })?;
         permit(self.client(), Input::Directory(name)).await?;
         self.archive(client.directory(name, paths, excluded)).await

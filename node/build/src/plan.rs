@@ -145,7 +145,8 @@ impl Plan {
                 > shoal_engine::image::DOCUMENT_BYTES_MAX
             {
                 return Err(InstructionError(
-                    "the build arguments are larger than an image's settings may be".to_owned(),
+                    "the build arguments exceed the size limit of an image's configuration"
+                        .to_owned(),
                 ));
             }
         }

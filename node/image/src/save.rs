@@ -204,7 +204,7 @@ fn repack(content: &Arc<Content>, plain: &Digest, codec: Codec, sent: &Digest) -
     match compress(content, plain, codec, &|| true).map_err(io::Error::other)? {
         Some(staged) if staged.digest == *sent => File::open(staged.path()),
         _ => Err(io::Error::other(format!(
-            "layer `{plain}` no longer compresses as it did in its push: save the image by its tag or id"
+            "layer `{plain}` can't be compressed to the digest that was pushed: save the image by its tag or id"
         ))),
     }
 }

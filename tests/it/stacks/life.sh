@@ -61,7 +61,7 @@ soon is 'built one' within shop_web sh -c 'cat /word /run/secrets/key'
 is 'shop_db shop_migrate shop_web' shoal stack services --format '{{.Name}}' shop
 
 echo x | shoal secret create other_key -
-fails 'compose.yaml:20: `other_key` exists, but is not of stack `other`' shoal stack deploy -c compose.yaml other
+fails 'compose.yaml:20: `other_key` exists, but does not belong to stack `other`' shoal stack deploy -c compose.yaml other
 echo 'networks: {default: {internal: true}}' >extra.yaml
 fails '`internal` of network `shop_default` can' deploy -c extra.yaml
 

@@ -79,7 +79,7 @@ impl Extraction {
             Ok(rest) if !rest.iter().any(|name| name == "..") => {
                 Ok(self.to.iter().chain(rest).collect())
             }
-            _ => Err(io::Error::other(format!("{path:?} is outside of what was asked for"))),
+            _ => Err(io::Error::other(format!("{path:?} is outside the requested path"))),
         }
     }
 

@@ -73,7 +73,7 @@ pub(crate) struct BuildArgs {
     /// Export the steps for --cache-from: NAME, type=registry,ref=NAME or type=local,dest=DIRECTORY; also mode=max, ignore-error=true
     #[arg(long)]
     pub(crate) cache_to: Vec<String>,
-    /// Let RUN steps ask for more rights
+    /// Allow extra privileges for RUN steps
     #[arg(long, value_delimiter = ',', value_parser = ["security.insecure", "network.host"])]
     pub(crate) allow: Vec<String>,
     /// Check the Dockerfile for mistakes, and build nothing
@@ -85,7 +85,7 @@ pub(crate) struct BuildArgs {
     /// Push the image under each of its names
     #[arg(long, requires = "tag")]
     pub(crate) push: bool,
-    /// Store the image on the node, as always
+    /// Store the image on the node (the default)
     #[arg(long)]
     pub(crate) load: bool,
     /// Attest how the image was built: true, false, mode=min or mode=max

@@ -94,7 +94,7 @@ pub(crate) enum ContainerAction {
     Attach(container::AttachArgs),
     /// Freeze all processes of containers
     Pause(container::Names),
-    /// Let paused containers go on
+    /// Resume paused containers
     Unpause(container::Names),
     /// Change the limits or the restart policy of containers
     Update(Box<container::UpdateArgs>),
@@ -148,7 +148,7 @@ pub(crate) enum ImageCommand {
     Inspect(image::InspectArgs),
     /// Remove unused images
     Prune {
-        /// Remove those that have tags too
+        /// Also remove unused images that have tags
         #[arg(short, long)]
         all: bool,
         #[command(flatten)]

@@ -51,7 +51,7 @@ pub(crate) struct PushArgs {
     /// Send it to every node of the cluster instead of a registry
     #[arg(long, conflicts_with_all = ["all_tags", "compression"])]
     pub(crate) cluster: bool,
-    /// For layers that are not compressed yet (default: gzip)
+    /// Compression for uncompressed layers (default: gzip)
     #[arg(long, value_parser = ["gzip", "zstd"])]
     pub(crate) compression: Option<String>,
 }
@@ -234,7 +234,7 @@ pub(crate) struct CommitArgs {
     /// Set the message in the image's history
     #[arg(short, long)]
     pub(crate) message: Option<String>,
-    /// Do not pause the container meanwhile
+    /// Do not pause the container during the commit
     #[arg(long)]
     pub(crate) no_pause: bool,
     /// The older form of --no-pause

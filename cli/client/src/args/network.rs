@@ -97,7 +97,7 @@ pub(crate) struct CreateArgs {
     /// Allocate addresses from a sub-range of a subnet (e.g. 10.5.0.128/25)
     #[arg(long = "ip-range", value_delimiter = ',', value_name = "RANGE")]
     pub(crate) ip_ranges: Vec<String>,
-    /// Keep an address from containers: NAME=ADDRESS
+    /// Reserve an address, so that no container gets it: NAME=ADDRESS
     #[arg(long)]
     pub(crate) aux_address: Vec<String>,
     /// Address management driver

@@ -90,7 +90,7 @@ pub(crate) enum RolloutCommand {
         /// Name or ID
         service: String,
     },
-    /// Go on with a paused update
+    /// Resume a paused update
     Resume(WaitArgs),
     /// Return to the last version that reached every task
     Abort(WaitArgs),
@@ -203,7 +203,7 @@ pub(crate) struct SpecFlags {
     /// Swap on top of the memory limit; -1: unlimited
     #[arg(long, allow_hyphen_values = true)]
     pub(crate) memory_swap: Option<String>,
-    /// Readiness to swap, from 0 to 100; -1: the node's
+    /// Memory swappiness (0 to 100; -1 for the node's default)
     #[arg(long, allow_hyphen_values = true)]
     pub(crate) memory_swappiness: Option<i64>,
     /// Maximum number of processes per task (0 for unlimited)
@@ -251,7 +251,7 @@ pub(crate) struct SpecFlags {
     /// Fail an update that makes no progress for this long (0 to disable)
     #[arg(long, value_name = "DURATION")]
     pub(crate) update_deadline: Option<String>,
-    /// Tasks rolled back at a time; 0: all. Without any --rollback-* flag, rollbacks go by --update-*
+    /// Tasks rolled back at a time (0 for all). Without any --rollback-* flag, --update-* applies
     #[arg(long)]
     pub(crate) rollback_parallelism: Option<i64>,
     /// Delay between the batches of a rollback
@@ -674,7 +674,7 @@ pub(crate) struct ProbeFlags {
     /// Failures in a row that restart the container (default 3)
     #[arg(long, value_name = "COUNT")]
     pub(crate) liveness_retries: Option<String>,
-    /// Time for the first success, in which failures do not count (default 60s)
+    /// How long failures are ignored before the first success (default 60s)
     #[arg(long, value_name = "DURATION")]
     pub(crate) liveness_start_period: Option<String>,
 }

@@ -53,7 +53,7 @@ pub(crate) struct FileFlags {
     /// Read variables from this file instead of the .env beside the first Compose file
     #[arg(long, value_name = "FILE")]
     pub(crate) env_file: Vec<PathBuf>,
-    /// Also take the services of this profile, or of all with * (default: $COMPOSE_PROFILES)
+    /// Enable a profile, or all profiles with * (default: $COMPOSE_PROFILES)
     #[arg(long)]
     pub(crate) profile: Vec<String>,
 }
@@ -83,7 +83,7 @@ pub(crate) struct DeployArgs {
     /// Send registry credentials to the nodes
     #[arg(long)]
     pub(crate) with_registry_auth: bool,
-    /// Build also the images that exist already
+    /// Rebuild images even if they already exist
     #[arg(long)]
     pub(crate) build: bool,
     /// Build no image

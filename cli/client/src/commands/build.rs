@@ -247,7 +247,7 @@ fn from_input(args: &BuildArgs) -> Result<Packed> {
     }
     if args.file.is_some() {
         return Err(CliError::refused(
-            "standard input is not a tar archive, so --file has no context to be in",
+            "--file needs a build context, but standard input is not a tar archive",
         ));
     }
     start.extend(read_input(u64::MAX)?);

@@ -103,7 +103,7 @@ impl Context<'_> {
         if let Some(entrypoint) =
             node.get("entrypoint").filter(|_| items(&container["Command"]).is_empty())
         {
-            return Err(entrypoint.error("an empty one needs a `command`"));
+            return Err(entrypoint.error("an empty entrypoint needs a `command`"));
         }
         container["Image"] = json!(image);
         container["Labels"] = self.stack.labelled(container["Labels"].take());
@@ -234,7 +234,7 @@ fn pull(node: &Node, has_build: bool) -> Result<Pull> {
         "always" => Ok(Pull::Always),
         "missing" | "if_not_present" => Ok(Pull::Missing),
         "build" if has_build => Ok(Pull::Build),
-        _ => Err(read::expected(node, "always or missing, or build beside the key `build`")),
+        _ => Err(read::expected(node, "always, missing, or build (which needs a `build` section)")),
     }
 }
 
@@ -256,7 +256,7 @@ fn in_order(mut left: Vec<Service>) -> Result<Vec<Service>> {
             let names: Vec<_> = left.iter().map(|service| service.name.as_str()).collect();
             let (place, names) = (&first.place, names.join(", "));
             return Err(CliError::Refused(format!(
-                "{place}: `depends_on`: a circle holds up {names}"
+                "{place}: `depends_on`: a dependency cycle blocks {names}"
             )));
         }
         let ready: Vec<_>;

@@ -24,7 +24,7 @@ pub(super) fn deployment(service: &mut Fields<'_>) -> Result<Value> {
     for (key, name) in [("update_config", "UpdateConfig"), ("rollback_config", "RollbackConfig")] {
         spec[name] = match deploy.take(key) {
             Some(node) if is_job => {
-                return Err(node.error("a job has none: a change runs it again"));
+                return Err(node.error("not supported for jobs: changing a job runs it again"));
             }
             Some(node) => update_config(node)?,
             None => continue,
@@ -208,7 +208,7 @@ fn swap(node: &Node, memory: Option<i64>) -> Result<i64> {
     }
     let swap = read::bytes(node)?.as_i64().zip(memory).map(|(both, memory)| both - memory);
     swap.filter(|swap| *swap >= 0)
-        .ok_or_else(|| node.error("it needs a memory limit that is not larger"))
+        .ok_or_else(|| node.error("needs a memory limit, and must be at least that limit"))
 }
 
 impl Hardware {

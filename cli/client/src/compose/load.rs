@@ -215,7 +215,9 @@ impl Loader<'_, '_> {
         let link = format!("`{name}` in {}", document.source.name);
         if chain.contains(&link) || chain.len() >= CHAIN_MAX {
             let chain = chain.join(" → ");
-            return Err(extends.error(format!("a circle, or too long a chain: {chain} → {link}")));
+            return Err(
+                extends.error(format!("the chain is circular or too long: {chain} → {link}"))
+            );
         }
         chain.push(link);
         let mut fields = Fields::of(&extends)?;

@@ -56,7 +56,9 @@ pub(super) fn integer(node: &Node) -> Result<Value> {
 }
 
 pub(super) fn count(node: &Node) -> Result<Value> {
-    parsed(node, "a whole number from 0", |text| text.parse().ok().filter(|count| *count >= 0))
+    parsed(node, "a whole number of 0 or more", |text| {
+        text.parse().ok().filter(|count| *count >= 0)
+    })
 }
 
 pub(super) fn ratio(node: &Node) -> Result<Value> {

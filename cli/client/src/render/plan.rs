@@ -80,7 +80,7 @@ fn notes(plan: &Value) -> impl Iterator<Item = String> {
         next_run.map(|at| format!("next run: {}", local_time::absolute(at))),
         plan["Obstacle"].as_str().map(|why| format!("does not fit: {why}")),
         (plan["Unfinished"] == true)
-            .then(|| "the plan ends here: the update has too many steps to foresee".to_owned()),
+            .then(|| "the plan ends here: the update has too many steps to simulate".to_owned()),
     ]
     .into_iter()
     .flatten()

@@ -116,7 +116,7 @@ async fn receive(call: &mut Call, mut next: Message, digest: &Digest, to: &Path)
         next = call.input.one().await?;
     }
     if hasher.finish() != *digest {
-        return Err(Status::invalid(format!("blob {digest} has arrived with another digest")));
+        return Err(Status::invalid(format!("blob {digest} does not match its digest")));
     }
     file.flush().await?;
     file.sync_all().await?;

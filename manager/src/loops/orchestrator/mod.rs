@@ -27,7 +27,7 @@ use std::time::Duration;
 /// A wall clock that gains more than this between two passes has jumped.
 const CLOCK_GAIN_MAX: Duration = Duration::from_secs(1);
 
-/// The loop.
+/// The leader's loop that creates and replaces the tasks of services.
 #[derive(Debug, Default)]
 pub struct Orchestrator {
     dirty: BTreeSet<ServiceId>,

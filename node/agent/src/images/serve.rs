@@ -191,5 +191,8 @@ async fn send(
 
 /// The same words for both cases, so that a node can't find out which images others have.
 fn refusal() -> RpcError {
-    RpcError::new(ErrorCode::NotFound, "the node does not have the image, or the caller may not")
+    RpcError::new(
+        ErrorCode::NotFound,
+        "the node does not have the image, or the caller may not fetch it",
+    )
 }

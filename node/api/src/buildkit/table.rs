@@ -27,8 +27,9 @@ impl<T> Table<T> {
         let (noun, mut outcome) = (self.noun, Ok(()));
         self.entries.send_modify(|entries| {
             if id.is_empty() || id.len() > ID_BYTES_MAX || entries.contains_key(id) {
-                outcome =
-                    Err(Status::invalid(format!("the {noun} `{id:.64}` needs a new, short id")));
+                outcome = Err(Status::invalid(format!(
+                    "the {noun} id `{id:.64}` is empty, too long or already in use"
+                )));
             } else if entries.len() >= ENTRIES_MAX {
                 let text = format!("the daemon is at its limit of {ENTRIES_MAX} {noun}s");
                 outcome = Err(Status::new(code::RESOURCE_EXHAUSTED, text));

@@ -30,7 +30,7 @@ fn take(body: &Fields, labels: &mut Labels, kind: ProbeKind) -> ApiResult<Option
         let (setting, value, expected) = match &name[start.len()..] {
             "interval" => (&mut probe.interval_ms, ms, span),
             "timeout" => (&mut probe.timeout_ms, ms, span),
-            "retries" => (&mut probe.retries, text.parse().ok(), "a number from 1 on"),
+            "retries" => (&mut probe.retries, text.parse().ok(), "a number of 1 or more"),
             "start-period" if kind == ProbeKind::Liveness => (&mut probe.start_period_ms, ms, span),
             _ => {
                 return Err(error(

@@ -139,7 +139,7 @@ fn add_nodes(info: &mut serde_json::Value, views: &[NodeView], cluster: &shoal_m
     info["Swarm"]["Managers"] = json!(nodes.iter().filter(|node| node.manager.is_some()).count());
     info["Swarm"]["FeatureLevel"] = json!(level);
     let unread_key = cluster.next_unlock_key.as_ref().map(|_| {
-        "the new unlock key is not in force until it has been read: run `shoal swarm unlock-key`".to_owned()
+        "the new unlock key takes effect only after it has been read: run `shoal swarm unlock-key`".to_owned()
     });
     let trust = Some(cluster.trust());
     let late =

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 pub(super) const TABLE: &[Setting] = &[
     one("data-root").does("Directory of persistent state", |o, v| set(&mut o.engine.data_root, v)),
-    one("exec-root").does("Directory of state that a reboot may take", run_root),
+    one("exec-root").does("Directory for state that need not survive a reboot", run_root),
     one("run-root").does("The same as --exec-root", run_root),
     one("pidfile").short('p').does("File for the process id", |o, v| some(&mut o.pidfile, v)),
     many("host", "hosts")
@@ -25,10 +25,10 @@ pub(super) const TABLE: &[Setting] = &[
     }),
     one("group").short('G').does("Group that may use unix sockets", |o, v| some(&mut o.group, v)),
     switch("tlsverify")
-        .does("Demand client certificates on TCP", |o, v| some(&mut o.tls_verify, v)),
+        .does("Require client certificates on TCP", |o, v| some(&mut o.tls_verify, v)),
     switch("tls").does("The same as --tlsverify", |o, v| set(&mut o.tls, v)),
     one("tlscacert")
-        .does("Authority of client certificates", |o, v| set(&mut o.tls_files.authority, v)),
+        .does("CA certificate for verifying clients", |o, v| set(&mut o.tls_files.authority, v)),
     one("tlscert").does("The server's certificate", |o, v| set(&mut o.tls_files.certificate, v)),
     one("tlskey").does("The server's key", |o, v| set(&mut o.tls_files.key, v)),
     one("metrics-addr").does("Serve Prometheus metrics over plain HTTP at IP:PORT", metrics_addr),
@@ -95,11 +95,11 @@ pub(super) const TABLE: &[Setting] = &[
         upload_rate,
     ),
     one("image-keep-hours").does(
-        "Hours until an image from the cluster goes that no service needs [default: 24]",
+        "Hours to keep a cluster image that no service needs [default: 24]",
         |o, v| parse::<u32>(v).map(|hours| o.spread.keep = Duration::from_hours(hours.into())),
     ),
     one("image-disk-marks").does(
-        "LOW,HIGH: above HIGH percent of the disk, such images go early until LOW [default: 75,85]",
+        "LOW,HIGH: above HIGH percent disk usage, remove cluster images until usage is LOW [default: 75,85]",
         disk_marks,
     ),
     one("listen").does("UDP address of the cluster's control port", |o, v| set(&mut o.listen, v)),

@@ -71,7 +71,7 @@ pub(super) const TABLE: &[Setting] = &[
             set(&mut o.engine.network.userland_proxy, v)
         }),
     switch("manage-firewall")
-        .does("Add an accept to other chains that drop forwarded packets", |o, v| {
+        .does("Add accept rules to other firewall chains that drop forwarded packets", |o, v| {
             set(&mut o.engine.network.manage_firewall, v)
         }),
 ];
@@ -97,7 +97,7 @@ fn pool(options: &mut DaemonOptions, text: &str) -> Outcome {
     let (base, size) = base.zip(size).ok_or("expected both `base` and `size`")?;
     let pool = AddressPool { base, size };
     if size > pool.base.max_prefix_len() {
-        return Err("`size` is longer than an address".into());
+        return Err("`size` exceeds the length of an address (32 or 128 bits)".into());
     }
     options.engine.network.address_pools.push(pool);
     Ok(())

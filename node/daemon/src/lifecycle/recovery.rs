@@ -48,7 +48,7 @@ pub(super) async fn restore_in_place(
     let _turn = role_turn(node).await;
     if !matches!(*node.state.get(), State::Active(_, Role::FailedManager(_))) {
         return Err(refused(
-            "a backup is restored on a node that is in no cluster, or on a manager that can't \
+            "a backup can only be restored on a node outside a cluster, or on a manager that can't \
              start: leave the cluster first with `shoal leave --force`",
         ));
     }
@@ -128,7 +128,7 @@ fn check_options(node: &Context, member: &Member, options: &InitOptions) -> Resu
         .map_err(LifecycleError::Address)?;
     if wanted != member.advertise {
         return invalid(format!(
-            "`AdvertiseAddr`: {wanted}: the other nodes look for this manager at {}: give that, or none",
+            "`AdvertiseAddr`: {wanted}: the other nodes expect this manager at {}: use that address, or leave it out",
             member.advertise
         ));
     }

@@ -67,7 +67,7 @@ impl QuicPorts {
                 Some(port) => at(port)?,
                 None if neighbours::is_free_within(next, CLOSING_MAX) => at(next.port())?,
                 None => {
-                    tracing::warn!(%next, "the bulk port is in use; taking any: `--bulk-port` sets one");
+                    tracing::warn!(%next, "the bulk port is in use; using a free port (set one with `--bulk-port`)");
                     at(0)?
                 }
             }

@@ -259,7 +259,7 @@ impl Network {
                     (value.parse::<Ipv6Addr>().is_ok(), "an IPv6 address".into())
                 }
                 (Driver::Bridge, MODE_IPV4 | MODE_IPV6) if value == "isolated" => {
-                    (self.internal, "an internal network with it".into())
+                    (self.internal, "another mode, or `--internal`".into())
                 }
                 (Driver::Bridge, MODE_IPV4 | MODE_IPV6) => {
                     one_of(&["nat", "nat-unprotected", "routed", "isolated"])

@@ -217,7 +217,7 @@ impl Wiring<'_> {
     /// Logs the failure of a step that others must follow.
     pub(crate) fn complain(&self, step: Result<()>) {
         if let Err(err) = step {
-            tracing::warn!(container_id = %self.id, err = chain(&err), "a container's networks are not quite as they should be");
+            tracing::warn!(container_id = %self.id, err = chain(&err), "a container's networks do not match its configuration");
         }
     }
 

@@ -34,7 +34,7 @@ usage: cargo xtask COMMAND
                    time the first build and rebuilds of these commits and of HEAD
   ci               check, then test: what continuous integration runs
   guest [CASE…] [-- TEST…]
-                   tests on Debian's kernel in a machine of QEMU's: control groups of the second generation, and
+                   tests on Debian's kernel in a QEMU virtual machine: cgroup v2, and
                    WireGuard in the kernel (downloads the kernel; `--list` shows the cases)
 ";
 

@@ -59,7 +59,7 @@ pub(super) fn own<'a>(
 ) -> Result<Option<&'a Value>> {
     match all.iter().find(|object| name_of(object) == name) {
         Some(other) if stack_of(other) != stack => Err(CliError::Refused(format!(
-            "{place}: `{name}` exists, but is not of stack `{stack}`: remove it, or choose another name; \
+            "{place}: `{name}` exists, but does not belong to stack `{stack}`: remove it, or choose another name; \
              a network, secret or config can also be `external`"
         ))),
         found => Ok(found),

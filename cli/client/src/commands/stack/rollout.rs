@@ -130,7 +130,7 @@ impl<'a> Rollout<'a> {
         let waiting = self.entries.iter().filter(|entry| entry.stage == Stage::Waiting);
         let names: Vec<_> = waiting.map(|entry| entry.service.name.as_str()).collect();
         if !names.is_empty() {
-            eprintln!("\nNot deployed yet: {}. Deploy again to go on.", names.join(", "));
+            eprintln!("\nNot deployed yet: {}. Deploy again to continue.", names.join(", "));
             return Err(CliError::Exit(INTERRUPTED));
         }
         let stack = &self.args.stack;
