@@ -122,12 +122,12 @@ impl Subject {
     async fn remove(&self, name: &str) -> Result<()> {
         self.nodes[0].remove_service(name).await?;
         until("no container is left", async || {
+            // Every node is asked each time. Otherwise the time would depend on which of them has the container.
+            let mut left = 0;
             for node in &self.nodes {
-                if node.containers().await? > 0 {
-                    return Ok(None);
-                }
+                left += node.containers().await?;
             }
-            Ok(Some(()))
+            Ok((left == 0).then_some(()))
         })
         .await
     }
