@@ -13,6 +13,7 @@ const GET: u16 = SUBSYSTEM | 1;
 const DELETE: u16 = SUBSYSTEM | 2;
 const TUPLE_ORIGINAL: u16 = 1;
 const TUPLE_REPLY: u16 = 2;
+const MARK: u16 = 8;
 const ZONE: u16 = 18;
 const NLA_F_NESTED: u16 = 0x8000;
 
@@ -61,7 +62,12 @@ fn address(bytes: &[u8]) -> Option<IpAddr> {
 }
 
 /// `host` has the addresses of this machine.
-fn to_forget(what: &Forget, host: &BTreeSet<IpAddr>, original: &Tuple, reply: &Tuple) -> bool {
+fn to_forget(
+    what: &Forget,
+    host: &BTreeSet<IpAddr>,
+    [original, reply]: [Tuple; 2],
+    mark: u32,
+) -> bool {
     let balanced = original.destination != reply.source;
     // A flow that only passes through may have a published port's number too. Its replies need the entry.
     let is_to_host = original.destination.is_loopback() || host.contains(&original.destination);
@@ -70,8 +76,9 @@ fn to_forget(what: &Forget, host: &BTreeSet<IpAddr>, original: &Tuple, reply: &T
     match original.protocol {
         TCP => balanced && what.gone.contains(&reply.source),
         UDP if balanced => {
-            let is_stray =
-                |fronts: &Fronts| is_to_new_front && fronts.is_out_of_rotation(reply.source);
+            let is_stray = |fronts: &Fronts| {
+                is_to_new_front && fronts.is_stray(original.destination, mark, reply.source)
+            };
             what.gone.contains(&reply.source)
                 || what.resting.contains(&reply.source)
                 || what.first.as_ref().is_some_and(is_stray)
@@ -106,7 +113,9 @@ fn stale(what: &Forget) -> io::Result<Vec<Stale>> {
         let (Some(first), Some(second)) = (Tuple::parse(original), Tuple::parse(reply)) else {
             continue;
         };
-        if !to_forget(what, &host, &first, &second) {
+        let mark =
+            part(MARK).and_then(|(_, mark)| mark.try_into().ok()).map_or(0, u32::from_be_bytes);
+        if !to_forget(what, &host, [first, second], mark) {
             continue;
         }
         // By the backend's direction: since the walk, the client may have begun another connection from the same

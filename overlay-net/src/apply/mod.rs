@@ -233,7 +233,14 @@ impl DataPlane {
             let write = |model: &Model| nft::commit(&table, model.replace(FAMILY_INET, &table));
             let learnt = nft::listing::with_learnt(filter.clone(), FAMILY_INET, &table);
             // Another version's maps may not fit.
-            learnt.and_then(|learnt| write(&learnt)).or_else(|_| write(&filter))
+            learnt.and_then(|learnt| write(&learnt)).or_else(|err| {
+                write(&filter)?;
+                tracing::warn!(
+                    err = &err as &dyn std::error::Error,
+                    "sticky clients could not be kept; they may get other backends"
+                );
+                Ok(())
+            })
         };
         blocking(rewrite).await?.map_err(ApplyError::Filter)
     }

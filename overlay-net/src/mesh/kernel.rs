@@ -115,6 +115,20 @@ impl KernelDevice {
             wanted.remove(node);
         }
         wanted.extend(update.set);
+        // The device may be an earlier daemon's. Its state for wanted peers, especially their sessions, is kept.
+        let found = if update.complete { Some(self.read().await?.peers) } else { None };
+        let changes = self.changes_to(&wanted, found.as_ref());
+        self.write(changes).await?;
+        self.told = wanted;
+        Ok(())
+    }
+
+    /// Also updates `moved`. Without `found`, the device has the peers that it was told.
+    fn changes_to(
+        &mut self,
+        wanted: &BTreeMap<NodeId, DevicePeer>,
+        found: Option<&BTreeMap<[u8; 32], ReadPeer>>,
+    ) -> Vec<([u8; 32], Change)> {
         let before = by_key(&self.told, &self.moved);
         // A next key that became the key in use needs no mark any more.
         let told = &self.told;
@@ -122,17 +136,12 @@ impl KernelDevice {
             let keys = |peer: &DevicePeer| (peer.public_key, peer.next_key);
             wanted.get(node).map(keys) == told.get(node).map(keys)
         });
-        let changes = if update.complete {
-            // The device may be an earlier daemon's. Its state for wanted peers, especially their sessions, is kept.
-            let found = self.read().await?.peers;
-            self.moved.extend(moved_to_next_key(&wanted, &found));
-            changes_of_unknown(&found, by_key(&wanted, &self.moved))
+        if let Some(found) = found {
+            self.moved.extend(moved_to_next_key(wanted, found));
+            changes_of_unknown(found, by_key(wanted, &self.moved))
         } else {
-            changes_of_known(&before, by_key(&wanted, &self.moved))
-        };
-        self.write(changes).await?;
-        self.told = wanted;
-        Ok(())
+            changes_of_known(&before, by_key(wanted, &self.moved))
+        }
     }
 
     async fn write(&self, changes: Vec<([u8; 32], Change)>) -> Result<(), KernelError> {
@@ -339,5 +348,29 @@ async fn wireguard_call<T: Send + 'static>(
     match shoal_spawn::spawn_blocking(move || work(&name)).await {
         Ok(result) => result.map_err(KernelError::Refused),
         Err(_) => Err(KernelError::Stopped),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_block_is_withdrawn_in_the_update_that_ends_a_key_change() {
+        let node = NodeId::from_bits(1);
+        let block: IpNet = "10.0.1.16/28".parse().unwrap();
+        let peers = |public_key, next_key, allowed| {
+            let peer =
+                DevicePeer { public_key, next_key, endpoint: None, allowed, keepalive_s: None };
+            BTreeMap::from([(node, peer)])
+        };
+        let told = peers([1; 32], Some([2; 32]), BTreeSet::from([block]));
+        let mut device = KernelDevice { name: String::new(), told, moved: BTreeSet::from([node]) };
+        let changes = device.changes_to(&peers([2; 32], None, BTreeSet::new()), None);
+        let binned = changes.into_iter().find_map(|(key, change)| match change {
+            Change::Set { peer, .. } if key == BIN_KEY => Some(peer.allowed),
+            Change::Set { .. } | Change::Remove => None,
+        });
+        assert_eq!(binned, Some(BTreeSet::from([block])));
     }
 }

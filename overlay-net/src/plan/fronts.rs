@@ -1,7 +1,7 @@
 //! Where connections lead, and which tracked ones are wrong after a change.
 
 use super::input::PlanInput;
-use ipnet::IpNet;
+use super::marks::{OUTGOING, PUBLISHED_MASK};
 use shoal_model::network::Subnets;
 use shoal_model::spec::{Protocol, PublishMode};
 use std::collections::BTreeSet;
@@ -17,8 +17,8 @@ pub struct Fronts {
     pub vips: BTreeSet<IpAddr>,
     /// Published UDP ports.
     pub udp_ports: BTreeSet<u16>,
-    /// The subnets and leased blocks of all networks.
-    pub subnets: BTreeSet<IpNet>,
+    /// The connection mark of this seat's published ports.
+    published_mark: u32,
 }
 
 /// Tracked connections that lead to the wrong place.
@@ -55,20 +55,13 @@ impl Forget {
 
 impl Fronts {
     pub(super) fn of(input: &PlanInput<'_>) -> Self {
-        let mut fronts = Self::default();
+        let mut fronts = Self { published_mark: input.seat.mark(OUTGOING), ..Self::default() };
         for member in input.state.endpoints.values() {
             for endpoint in &member.endpoints {
                 fronts.endpoints.insert(IpAddr::V4(endpoint.ipv4));
                 fronts.endpoints.extend(endpoint.ipv6.map(IpAddr::V6));
             }
         }
-        for network in input.state.networks.values() {
-            fronts.subnets.insert(network.subnets.ipv4.into());
-            fronts.subnets.extend(network.subnets.ipv6.map(IpNet::V6));
-        }
-        // A node that only forwards published ports knows the blocks, but not their networks.
-        let blocks = input.state.leases.values().flat_map(|lease| &lease.blocks);
-        fronts.subnets.extend(blocks.copied().map(IpNet::V4));
         let members = super::balance::members(input.state);
         for service in input.state.services.values() {
             let all = members.get(&service.id).into_iter().flatten().copied();
@@ -109,8 +102,11 @@ impl Fronts {
         }
     }
 
-    /// Whether `backend` is in one of the networks, but takes no new connections.
-    pub(crate) fn is_out_of_rotation(&self, backend: IpAddr) -> bool {
-        !self.rotation.contains(&backend) && self.subnets.iter().any(|net| net.contains(&backend))
+    /// Whether a connection with this destination and mark was balanced here, to a backend that is now out of rotation.
+    /// The backend's address can't tell: a node that only forwards a port does not know the networks behind it.
+    pub(crate) fn is_stray(&self, destination: IpAddr, mark: u32, backend: IpAddr) -> bool {
+        let is_ours =
+            self.vips.contains(&destination) || mark & PUBLISHED_MASK == self.published_mark;
+        is_ours && !self.rotation.contains(&backend)
     }
 }

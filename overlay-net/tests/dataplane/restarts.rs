@@ -92,3 +92,20 @@ fn datagrams_leave_a_backend_that_went_while_the_daemon_was_down() {
     web.hosts[0].restart(&[&web.backends[0], &client], &view(&web.state));
     assert_eq!(backends(), [*b"web-2"; 2]);
 }
+
+#[test]
+fn datagrams_leave_a_backend_whose_network_the_restarted_node_does_not_know() {
+    let mut web = Web::new();
+    web.set_rotation(1, false);
+    let (outsider, door) = (web.outsider(), (web.hosts[0].wire(), 80).into());
+    let socket = inside(outsider.enter(), move || connected(door)).join().unwrap();
+    socket.send(b"?").and_then(|_| socket.recv(&mut [0; 100])).unwrap();
+    // What a node that only forwards the port is sent while the service has no task.
+    web.state.endpoints.clear();
+    web.state.leases.clear();
+    web.state.networks.clear();
+    web.state.services.values_mut().for_each(|service| service.vips.clear());
+    web.hosts[0].restart(&[], &view(&web.state));
+    let answer = socket.send(b"?").and_then(|_| socket.recv(&mut [0; 100]));
+    assert_eq!(answer.map_err(|err| err.kind()), Err(std::io::ErrorKind::ConnectionRefused));
+}
