@@ -215,9 +215,7 @@ impl Loader<'_, '_> {
         let link = format!("`{name}` in {}", document.source.name);
         if chain.contains(&link) || chain.len() >= CHAIN_MAX {
             let chain = chain.join(" → ");
-            return Err(
-                extends.error(format!("the chain is circular or too long: {chain} → {link}"))
-            );
+            return Err(extends.error(format!("a cycle, or too long a chain: {chain} → {link}")));
         }
         chain.push(link);
         let mut fields = Fields::of(&extends)?;
