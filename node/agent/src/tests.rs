@@ -69,6 +69,7 @@ struct FakeRuntime {
     containers: watch::Sender<BTreeMap<ContainerId, Container>>,
     missing_volume: Mutex<bool>,
     stop_takes: Mutex<Duration>,
+    start_fails_after: Mutex<Option<Duration>>,
     /// Containers have a health check that fails in the end.
     sick: Mutex<bool>,
     fails_probes: Mutex<bool>,
@@ -81,6 +82,7 @@ impl FakeRuntime {
             containers: watch::Sender::new(BTreeMap::new()),
             missing_volume: Mutex::new(false),
             stop_takes: Mutex::default(),
+            start_fails_after: Mutex::default(),
             sick: Mutex::default(),
             fails_probes: Mutex::default(),
         }
@@ -170,6 +172,14 @@ impl TaskRuntime for FakeRuntime {
     }
 
     async fn start(&self, id: ContainerId) -> Result<Running, RuntimeError> {
+        let fails_after = *self.start_fails_after.lock().unwrap();
+        if let Some(takes) = fails_after {
+            tokio::time::sleep(takes).await;
+            self.containers.send_modify(|all| {
+                all.get_mut(&id).unwrap().phase = ContainerPhase::Exited(exit(128));
+            });
+            return Err(RuntimeError::Start { exit_code: 128, reason: "killed".to_owned() });
+        }
         let running = Running {
             pid: 7,
             ports: Vec::new(),
@@ -643,6 +653,25 @@ async fn a_stop_task_that_is_fenced_during_a_restart_runs_again() {
     let (fixture, mut manager) =
         ending_between_agents(Exit { interrupted: true, ..exit(137) }).await;
     manager.until("it runs again", |_| fixture.runtime.running() == 1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_task_that_loses_its_lease_during_a_start_does_not_fail() {
+    let mut fenced = Task { on_partition: OnPartition::Stop, ..task() };
+    Arc::make_mut(&mut fenced.spec).restart.max_attempts = Some(1);
+    let mut fixture = Fixture::new().await;
+    let mut manager = fixture.session(vec![fenced]).await;
+    manager.until_state(ID, TaskState::Running).await;
+    // Longer than the lease, which the manager no longer renews.
+    *fixture.runtime.start_fails_after.lock().unwrap() = Some(Duration::from_secs(3));
+    fixture.runtime.crash(ID, 1);
+    let failed = ContainerPhase::Exited(exit(128));
+    let mut containers = fixture.runtime.containers.subscribe();
+    let ended = containers.wait_for(|all| all.values().any(|one| one.phase == failed));
+    assert!(tokio::time::timeout(Duration::from_secs(60), ended).await.is_ok(), "no second start");
+    let (_, status) = fixture.agent.statuses().remove(0);
+    assert_eq!(status.state, TaskState::Running, "{status:?}");
+    assert!(status.err.contains("lost contact"), "{status:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -16,10 +16,12 @@ pub(crate) const TESTS: &[Test] = &[
     ("what_can_not_run_here_is_rejected_with_the_reason", rejected),
     ("ports_are_told_as_chosen", ports),
     ("exits_are_told_with_their_reasons", exits),
+    ("the_next_engine_knows_that_a_task_was_halted", halted_earlier),
 ];
 
 /// Longest wait for anything: 15 s.
 const PATIENCE: Duration = Duration::from_secs(15);
+const POLL: Duration = Duration::from_millis(10);
 
 async fn launch(runtime: &EngineRuntime, task: &Task, deadline: Option<u64>) -> ContainerId {
     runtime.prepare(task, None).await.unwrap();
@@ -239,6 +241,49 @@ fn exits() {
         engine.stop_all(Duration::ZERO).await.unwrap();
         assert!(exited(&runtime, halted, Health::Unchecked).await.interrupted);
         runtime.remove(halted).await.unwrap();
+        engine.shutdown().await;
+    });
+}
+
+fn halted_earlier() {
+    block_on(async {
+        let (site, engine, runtime) = Site::new(7).await;
+        // As the first process, `sleep` ignores SIGTERM.
+        let deaf = task(&["sleep", "1000"], |spec| {
+            spec.container.stop_grace_period_ns = Some(1_000_000_000_000);
+        });
+        let id = launch(&runtime, &deaf, None).await;
+        let state = site.options().data_root.join(format!("containers/{id}/state.json"));
+        let recorded = async {
+            while !std::fs::read_to_string(&state).unwrap().contains("halted_at") {
+                tokio::time::sleep(POLL).await;
+            }
+        };
+        tokio::select! {
+            _ = engine.stop_all(Duration::ZERO) => panic!("the task did not outlive the engine"),
+            recorded = tokio::time::timeout(PATIENCE, recorded) => recorded.expect("a record of the halt"),
+        }
+        engine.shutdown().await;
+        drop((engine, runtime));
+        // The first engine's locks go with its last task.
+        let reopened = async {
+            loop {
+                match shoal_engine::EngineHandle::start(site.options().clone()).await {
+                    Err(err) if err.to_string().contains("in use") => {
+                        tokio::time::sleep(POLL).await
+                    }
+                    other => break other.unwrap(),
+                }
+            }
+        };
+        let engine = tokio::time::timeout(PATIENCE, reopened).await.expect("a second engine");
+        let runtime = EngineRuntime::new(engine.clone(), &site.options().run_root);
+        let pid = engine.inspect(&id.to_string()).await.unwrap().state.pid;
+        assert_ne!(pid, 0);
+        let pid = nix::unistd::Pid::from_raw(pid.try_into().unwrap());
+        nix::sys::signal::kill(pid, nix::sys::signal::SIGKILL).unwrap();
+        assert!(exited(&runtime, id, Health::Unchecked).await.interrupted);
+        runtime.remove(id).await.unwrap();
         engine.shutdown().await;
     });
 }

@@ -58,8 +58,6 @@ pub(crate) struct Run {
     pub(crate) number: u64,
     /// An earlier engine began it.
     adopted: bool,
-    /// The daemon ends it, because live restore is off.
-    pub(super) halted: bool,
     prober: Option<tokio::task::AbortHandle>,
     /// Kept from the first probe on, so that the container can't stop its probes by spoiling its `/etc/passwd`.
     pub(super) probe_site: Option<health::ProbeSite>,
@@ -109,14 +107,8 @@ impl ContainerActor {
     ) -> (Self, watch::Receiver<Snapshot>, watch::Receiver<bool>) {
         let ContainerParts { env, dir, record, state, shim, lease } = parts;
         let health = health::command(&record.config).map(|_| health::fresh());
-        let run = shim.map(|shim| Run {
-            shim,
-            number: 1,
-            adopted: true,
-            halted: false,
-            prober: None,
-            probe_site: None,
-        });
+        let run =
+            shim.map(|shim| Run { shim, number: 1, adopted: true, prober: None, probe_site: None });
         let execs = Execs::load(&dir);
         let mut actor = Self {
             env,
@@ -297,7 +289,6 @@ impl ContainerActor {
             shim: started.shim,
             number: self.runs,
             adopted: false,
-            halted: false,
             prober: None,
             probe_site: None,
         });
@@ -381,7 +372,7 @@ impl ContainerActor {
         self.state.phase = Phase::Exited;
         self.state.exit_code = ended.code;
         self.state.oom_killed = ended.oom_killed;
-        self.state.interrupted = ended.fenced || ended.lost || run.halted;
+        self.state.interrupted = ended.fenced || ended.lost || self.state.was_halted(ended.at);
         self.state.finished_at = Some(ended.at);
         if ended.fenced {
             "killed because its lease was not renewed".clone_into(&mut self.state.error);
@@ -396,14 +387,15 @@ impl ContainerActor {
         let auto_remove = self.record.config.host.auto_remove && !stays;
         let (events, record) = (self.end_events(&ended), Arc::clone(&self.record));
         let work = shoal_spawn::spawn_on(&self.env.runtime, async move {
+            // The shim takes the exit code with it. After a crash during the teardown, a fenced job would run again.
+            if record.config.fencing.is_some() {
+                let state = StateRecord { lease: lease.clone(), ..state.clone() };
+                record_exit(id, dir.clone(), state, Durability::Cached).await;
+            }
             start::teardown(&env, &record, run.shim, &lease).await;
             if !auto_remove {
                 let durability = if again { Durability::Cached } else { Durability::Synced };
-                let written =
-                    blocking("state record", move || dir.write_state(&state, durability)).await;
-                if let Err(err) = written {
-                    tracing::error!(container_id = %id, err = chain(&err), "failed to record a container's exit");
-                }
+                record_exit(id, dir, state, durability).await;
             }
         });
         ctx.wait(work.into_actor(self).map(move |_, actor, ctx| {
@@ -521,6 +513,17 @@ impl ContainerActor {
         };
         let work = shoal_spawn::spawn_on(&self.env.runtime, start::start(input));
         async move { work.await.map_err(|_| EngineError::WorkLost { what: "container start" })? }
+    }
+}
+
+async fn record_exit(
+    id: shoal_model::ContainerId,
+    dir: ContainerDir,
+    state: StateRecord,
+    durability: Durability,
+) {
+    if let Err(err) = blocking("state record", move || dir.write_state(&state, durability)).await {
+        tracing::error!(container_id = %id, err = chain(&err), "failed to record a container's exit");
     }
 }
 

@@ -456,13 +456,24 @@ pub(crate) struct Halt;
 message!(Halt => Result<ShimHandle>);
 
 impl Handler<Halt> for ContainerActor {
-    type Result = Result<ShimHandle>;
+    type Result = Atomic<Result<ShimHandle>>;
 
     fn handle(&mut self, _: Halt, _: &mut Self::Context) -> Self::Result {
-        if let Some(run) = &mut self.run {
-            run.halted = true;
-        }
-        self.shim("stop")
+        let (shim, id) = (self.shim("stop"), self.record.id);
+        // Before the signal: it may be the next engine that sees the end.
+        let saving = (shim.is_ok() && self.state.halted_at.is_none()).then(|| {
+            self.state.halted_at = Some(crate::clock::now());
+            self.save(Durability::Cached)
+        });
+        let work = async move {
+            if let Some(saving) = saving
+                && let Err(err) = saving.await
+            {
+                tracing::warn!(container_id = %id, err = chain(&err), "failed to record that the daemon stops a container");
+            }
+            shim
+        };
+        AtomicResponse::new(Box::pin(work.into_actor(self)))
     }
 }
 

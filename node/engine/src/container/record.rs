@@ -79,6 +79,9 @@ pub(crate) struct StateRecord {
     pub(crate) oom_killed: bool,
     #[serde(default = "assume_interrupted")]
     pub(crate) interrupted: bool,
+    /// When a daemon without live restore first tried to end this run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) halted_at: Option<Timestamp>,
     pub(crate) started_at: Option<Timestamp>,
     pub(crate) finished_at: Option<Timestamp>,
     pub(crate) restart_count: u32,
@@ -96,6 +99,11 @@ const fn assume_interrupted() -> bool {
 }
 
 impl StateRecord {
+    /// Whether a daemon ended the run. A new daemon may halt one that is already over.
+    pub(crate) fn was_halted(&self, ended_at: Timestamp) -> bool {
+        self.halted_at.is_some_and(|halted_at| halted_at <= ended_at)
+    }
+
     pub(crate) fn status(&self) -> ContainerStatus {
         match self.phase {
             // Until its first instruction a container keeps its previous state.
@@ -187,5 +195,28 @@ impl ContainerDir {
     pub(crate) fn write_state(&self, state: &StateRecord, durability: Durability) -> Result<()> {
         let durability = if state.decides_boot { Durability::Synced } else { durability };
         disk::write_record(&self.state_path(), state, durability)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_that_ended_before_the_halt_was_not_halted() {
+        let state = StateRecord { halted_at: Some(Timestamp(5)), ..StateRecord::default() };
+        assert_eq!([4, 6].map(|ended_at| state.was_halted(Timestamp(ended_at))), [false, true]);
+    }
+
+    #[test]
+    fn only_a_state_that_does_not_say_is_assumed_to_be_interrupted() {
+        let temporary = tempfile::tempdir().unwrap();
+        let dir = ContainerDir::at(temporary.path().to_owned());
+        let read = || disk::read_record::<StateRecord>(&dir.state_path()).unwrap().unwrap();
+        let old = r#"{"version":1,"record":{"phase":"Exited","exit_code":137}}"#;
+        std::fs::write(dir.state_path(), old).unwrap();
+        assert!(read().interrupted);
+        dir.write_state(&StateRecord::default(), Durability::Cached).unwrap();
+        assert!(!read().interrupted);
     }
 }

@@ -391,3 +391,20 @@ fn hide(env: &Env, record: &ContainerRecord, dir: &ContainerDir) -> Result<()> {
     std::fs::rename(dir.path(), env.containers_dir.join(name))
         .map_err(EngineError::disk("remove", dir.path()))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_model::Timestamp;
+
+    #[test]
+    fn a_run_whose_shim_is_gone_was_interrupted_whatever_its_code() {
+        let exit =
+            |code| Exit { code, signal: None, oom_killed: false, fenced: false, at: Timestamp(5) };
+        for (found, code) in [(Some(exit(0)), 0), (Some(exit(143)), 143), (None, EXIT_LOST)] {
+            let mut state = StateRecord { phase: Phase::Running, ..StateRecord::default() };
+            ended(&mut state, found);
+            assert_eq!((state.exit_code, state.interrupted), (code, true));
+        }
+    }
+}

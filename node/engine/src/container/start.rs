@@ -136,6 +136,7 @@ async fn steps(input: &StartInput, made: &mut Made) -> Result<Started> {
     state.error = String::new();
     state.oom_killed = false;
     state.interrupted = false;
+    state.halted_at = None;
     state.exit_code = 0;
     write_state(input, &state).await?;
     connect::announce(env, record.id, &nothing, &state.lease).await;
