@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 
 /// Pairs of each single command. Longer work gets a share of them.
 const PAIRS: usize = 200;
-const PARTS: [&str; 4] = ["containers", "services", "failover", "overlay"];
+const PARTS: [&str; 7] =
+    ["containers", "services", "failover", "traffic", "requests", "tables", "rolling"];
 
 /// `words` are the other program, and the parts to measure; all by default.
 pub(crate) async fn measure(words: &[&str], pairs: Option<usize>) -> Result<()> {
@@ -36,13 +37,20 @@ async fn series([ours, theirs]: [&mut Hosts; 2], parts: &[&str], pairs: usize) -
     ours.join().await?;
     theirs.join().await?;
     println!("medians of this build and the other; median ratio of the pairs (95 % interval)");
-    // The overlay comes last, because it leaves services behind.
+    // The overlay's parts come last, because they leave services behind.
+    let mut has_overlay = false;
     for part in PARTS.into_iter().filter(|part| parts.is_empty() || parts.contains(part)) {
         match part {
             "containers" => containers([ours, theirs], pairs).await?,
             "services" => services([ours, theirs], pairs).await?,
             "failover" => failover::in_turn([ours, theirs], pairs / 20).await?,
-            _ => overlay::in_turn([ours, theirs], pairs / 10).await?,
+            _ => {
+                if !std::mem::replace(&mut has_overlay, true) {
+                    overlay::prepare(ours).await?;
+                    overlay::prepare(theirs).await?;
+                }
+                overlay::in_turn(part, [ours, theirs], pairs / 10).await?;
+            }
         }
     }
     Ok(())

@@ -56,17 +56,22 @@ async fn parts(hosts: &mut Hosts, part: Option<&str>, times: Option<usize>) -> R
     Ok(())
 }
 
-/// Compares two clusters that take turns.
-pub(crate) async fn in_turn([ours, theirs]: [&mut Hosts; 2], pairs: usize) -> Result<()> {
-    prepare(ours).await?;
-    prepare(theirs).await?;
-    traffic::in_turn([ours, theirs], pairs).await?;
-    requests::in_turn([ours, theirs], pairs).await?;
-    tables::in_turn([ours, theirs], pairs).await?;
-    rolling::in_turn([ours, theirs], pairs / 2).await
+/// Compares one part on two prepared clusters that take turns.
+pub(crate) async fn in_turn(
+    part: &str,
+    [ours, theirs]: [&mut Hosts; 2],
+    pairs: usize,
+) -> Result<()> {
+    match part {
+        "traffic" => traffic::in_turn([ours, theirs], pairs).await,
+        "rolling" => rolling::in_turn([ours, theirs], pairs).await,
+        "requests" => requests::in_turn([ours, theirs], pairs).await,
+        _ => tables::in_turn([ours, theirs], pairs).await,
+    }
 }
 
-async fn prepare(hosts: &Hosts) -> Result<()> {
+/// Creates the network and the idle tasks that every part needs.
+pub(crate) async fn prepare(hosts: &Hosts) -> Result<()> {
     let api = hosts.api("manager1")?;
     api.create_network(NETWORK).await?;
     let names = hosts.cluster.state.hosts.iter();

@@ -65,7 +65,14 @@ pub(super) async fn in_turn(mut both: [&mut Hosts; 2], pairs: usize) -> Result<(
             Ok([update(api, crowds, number + 1).await?])
         })
         .await?;
-        for (_, api) in sides {
+        for ((crowds, api), side) in sides.into_iter().zip(["this build", "the other"]) {
+            let sum =
+                |count: fn(&Tally) -> u64| crowds.iter().map(|it| count(&it.sum)).sum::<u64>();
+            let (failed, slow) = (sum(|tally| tally.failed), sum(|tally| tally.slow));
+            println!(
+                "  {side}: {failed} of {} requests failed, {slow} were slow",
+                sum(|tally| tally.requests)
+            );
             api.remove_service(SERVICE).await?;
         }
     }

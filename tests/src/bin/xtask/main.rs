@@ -29,7 +29,7 @@ usage: cargo xtask COMMAND
   bench NAME [ARG…] run a benchmark with the `dist` profile: scheduler, raft, runtime, image; with the whole product, as root:
                    cluster [network], failover, busy, run, dockerfile, images, agents, overlay [traffic|rolling|requests|tables],
                    netstate [SERVICES], spread [shoal|swarm] [MB], updates [shoal|swarm] [REPLICAS], stack,
-                   beside PATH [containers|services|failover|overlay] [PAIRS] (in turn with another build of shoal)
+                   beside PATH [containers|services|failover|OVERLAY PART]… [PAIRS] (in turn with another build of shoal)
   bench build [COMMIT…]
                    time the first build and rebuilds of these commits and of HEAD
   ci               check, then test: what continuous integration runs
