@@ -2,9 +2,9 @@
 
 use super::conn::Conn;
 use super::{ShimError, unexpected};
-use crate::Bundle;
 use crate::proto::{ExecDescription, ExecRequest, Request, Response};
 use crate::stream_fd::StreamFd;
+use crate::{Bundle, Failure, Stage};
 use oci_spec::runtime::Process;
 use serde::{Deserialize, Serialize};
 use std::os::fd::OwnedFd;
@@ -75,7 +75,16 @@ pub(super) async fn start(
     });
     conn.send(&request).await.map_err(|e| bundle.gone_or("ask", e))?;
     let answer = conn.recv::<Response>().await.map_err(|e| bundle.gone_or("hear from", e))?;
+    let killed =
+        || ShimError::Setup(Failure::new(Stage::Exec, "the process was killed before it started"));
     match answer {
+        // The container can kill the process at any moment, and does so when it ends. That is not the shim's fault.
+        Some((Response::ExecExited { .. }, _)) => Err(killed()),
+        Some((Response::ExecStarted { .. }, fds))
+            if spec.process.terminal() == Some(true) && fds.is_empty() =>
+        {
+            Err(killed())
+        }
         Some((Response::ExecStarted { pid }, fds)) => Ok(ExecHandle {
             pid,
             stdio: Some(stdio(&bundle, &spec, fds)?),

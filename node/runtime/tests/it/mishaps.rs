@@ -277,3 +277,21 @@ async fn a_test_that_fails_leaves_nothing() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn an_exec_that_is_killed_while_it_starts_does_not_discredit_the_shim() {
+    let fixture = Fixture::sh("while :; do kill -9 -1 2>/dev/null; done");
+    let handle = fixture.spawn().await;
+    handle.start().await.unwrap();
+    for round in 0..400 {
+        let mut process = spec::process(vec!["true".into()]);
+        process.set_terminal(Some(round % 2 == 0));
+        match handle.exec(ExecSpec { process, stdin: false, stdout: true, stderr: false }).await {
+            Ok(mut exec) => drop(within(exec.wait()).await.unwrap()),
+            Err(err) => assert!(matches!(err, ShimError::Setup(_)), "{err}"),
+        }
+    }
+    assert_eq!(*handle.trouble().borrow(), None);
+    handle.delete(true).await.unwrap();
+    fixture.assert_clean();
+}
