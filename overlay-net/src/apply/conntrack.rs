@@ -96,12 +96,22 @@ struct Stale {
     attrs: Attrs,
 }
 
-/// Forgets the connections that `what` selects, and returns their number. Blocks for a walk over all connections.
-pub(crate) fn forget(what: &Forget) -> io::Result<usize> {
-    remove(stale(what)?)
+/// The outcome of a walk over all connections.
+#[derive(Debug)]
+pub(crate) struct Walk {
+    pub(crate) forgotten: usize,
+    /// It saw a UDP flow whose destination was rewritten.
+    pub(crate) has_udp_flows: bool,
 }
 
-fn stale(what: &Forget) -> io::Result<Vec<Stale>> {
+/// Forgets the connections that `what` selects. Blocks.
+pub(crate) fn forget(what: &Forget) -> io::Result<Walk> {
+    let mut has_udp_flows = false;
+    let forgotten = remove(stale(what, &mut has_udp_flows)?)?;
+    Ok(Walk { forgotten, has_udp_flows })
+}
+
+fn stale(what: &Forget, has_udp_flows: &mut bool) -> io::Result<Vec<Stale>> {
     let host = if what.new_udp_ports.is_empty() { BTreeSet::new() } else { host_addresses()? };
     let mut found = Vec::new();
     for connection in request(GET, 0, &Attrs::default(), true)? {
@@ -113,6 +123,7 @@ fn stale(what: &Forget) -> io::Result<Vec<Stale>> {
         let (Some(first), Some(second)) = (Tuple::parse(original), Tuple::parse(reply)) else {
             continue;
         };
+        *has_udp_flows |= first.protocol == UDP && first.destination != second.source;
         let mark =
             part(MARK).and_then(|(_, mark)| mark.try_into().ok()).map_or(0, u32::from_be_bytes);
         if !to_forget(what, &host, [first, second], mark) {
@@ -175,7 +186,7 @@ mod tests {
             let what =
                 Forget { gone: BTreeSet::from(["10.1.0.5".parse().unwrap()]), ..Forget::default() };
             begin("10.1.0.5");
-            let walked = stale(&what).unwrap();
+            let walked = stale(&what, &mut false).unwrap();
             assert_eq!(walked.len(), 1);
             conntrack("-D -p tcp");
             begin("10.1.0.6");
@@ -183,7 +194,7 @@ mod tests {
             assert!(conntrack("-L").contains("10.1.0.6"));
             conntrack("-D -p tcp");
             begin("10.1.0.5");
-            assert_eq!(forget(&what).unwrap(), 1);
+            assert_eq!(forget(&what).unwrap().forgotten, 1);
             assert_eq!(conntrack("-L"), "");
         };
         std::thread::spawn(work).join().unwrap();
@@ -200,7 +211,7 @@ mod tests {
                 conntrack(&format!("-I -p udp -s 10.1.0.2 -d {to} --sport 4000 --dport 53 -t 60"));
             }
             let what = Forget { new_udp_ports: BTreeSet::from([53]), ..Forget::default() };
-            assert_eq!(forget(&what).unwrap(), 2);
+            assert_eq!(forget(&what).unwrap().forgotten, 2);
             let left = conntrack("-L");
             assert!(left.contains("10.1.0.5") && left.contains("198.51.100.8"), "{left}");
         };
@@ -215,7 +226,7 @@ mod tests {
                 Forget { gone: BTreeSet::from(["10.1.0.5".parse().unwrap()]), ..Forget::default() };
             begin_with("--orig-zone 7", "10.1.0.5");
             begin_with("--orig-zone 8", "10.1.0.6");
-            assert_eq!(forget(&what).unwrap(), 1);
+            assert_eq!(forget(&what).unwrap().forgotten, 1);
             let left = conntrack("-L");
             assert!(left.contains("10.1.0.6") && !left.contains("10.1.0.5"), "{left}");
         };

@@ -102,6 +102,8 @@ struct InForce {
     filter: Option<Model>,
     /// Where connections lead; `None` before the first plan.
     fronts: Option<plan::Fronts>,
+    /// The counter of UDP flows before the last walk over the connections, if that walk found no such flow.
+    idle_udp_count: Option<u64>,
 }
 
 impl DataPlane {
@@ -189,12 +191,36 @@ impl DataPlane {
         }
         // A flush that fails is not repeated: by then its addresses may belong to new tasks.
         in_force.fronts = Some(plan.fronts);
-        if !forget.is_empty() {
-            report.connections_forgotten = blocking(move || conntrack::forget(&forget))
-                .await?
-                .map_err(ApplyError::Connections)?;
-        }
+        report.connections_forgotten = self.forget(&mut in_force, forget).await?;
         Ok(report)
+    }
+
+    /// A walk over all connections is costly on a busy node. A resting backend needs one only if there are UDP flows.
+    async fn forget(
+        &self,
+        in_force: &mut InForce,
+        mut what: plan::Forget,
+    ) -> Result<usize, ApplyError> {
+        if what.is_empty() {
+            return Ok(0);
+        }
+        let count = self.counters().await.ok().and_then(|all| Some(all.get(plan::UDP_FLOWS)?.0));
+        if count.is_some() && count == in_force.idle_udp_count {
+            what.resting.clear();
+        }
+        if what.is_empty() {
+            return Ok(0);
+        }
+        in_force.idle_udp_count = None;
+        let walk = blocking(move || conntrack::forget(&what)).await?;
+        let walk = walk.map_err(ApplyError::Connections)?;
+        in_force.idle_udp_count = count.filter(|_| !walk.has_udp_flows);
+        Ok(walk.forgotten)
+    }
+
+    async fn counters(&self) -> Result<BTreeMap<String, (u64, u64)>, ApplyError> {
+        let table = self.names.table.clone();
+        blocking(move || nft::counters(FAMILY_INET, &table)).await?.map_err(ApplyError::Filter)
     }
 
     async fn apply_filter(&self, in_force: &mut InForce, plan: &Plan) -> Result<bool, ApplyError> {
@@ -221,6 +247,8 @@ impl DataPlane {
             }
         }
         in_force.filter = None;
+        // The counters start again.
+        in_force.idle_udp_count = None;
         self.rewrite_filter(&plan.filter).await?;
         in_force.filter = Some(plan.filter.clone());
         Ok(true)
@@ -411,10 +439,8 @@ impl DataPlane {
     /// # Errors
     /// When the counters can't be read.
     pub async fn drops(&self) -> Result<BTreeMap<String, Traffic>, ApplyError> {
-        let table = self.names.table.clone();
-        let counters = blocking(move || nft::counters(FAMILY_INET, &table))
-            .await?
-            .map_err(ApplyError::Filter)?;
+        let mut counters = self.counters().await?;
+        counters.remove(plan::UDP_FLOWS);
         Ok(counters
             .into_iter()
             .map(|(name, (packets, bytes))| (name, Traffic { packets, bytes }))

@@ -6,7 +6,7 @@
 
 use super::input::PlanInput;
 use super::marks::{self, OUTGOING, PUBLISHED};
-use crate::nft::keys::{Chains, Sets, key_of_port};
+use crate::nft::keys::{Chains, Sets, UDP, key_of_port, octets};
 use crate::nft::{
     Element, Expr, Family, Meta, Nat, REG0, REG4, REG8, Rule, SetDefinition, SetValue, Side, Value,
     Verdict,
@@ -269,6 +269,9 @@ struct PublishedAs {
     marks: BTreeMap<IpAddr, u32>,
 }
 
+/// Counts the UDP flows that were balanced. It is the only counter that is not about drops.
+pub(crate) const UDP_FLOWS: &str = "udp_flows";
+
 /// Behind all that a rule of a chain needs of registers.
 const REG_MARK: u32 = 17;
 
@@ -289,13 +292,14 @@ const fn number_of(address: IpAddr) -> u32 {
 
 impl Backends {
     fn add_chain(&self, name: &str, mut rules: Vec<Rule>, sets: &mut Sets, chains: &mut Chains) {
+        rules.push(Rule::default().protocol(UDP).count(UDP_FLOWS));
         for family in Family::BOTH {
             let of_family = self.addresses.iter().copied();
             let backends: Vec<IpAddr> =
                 of_family.filter(|address| Family::of(*address) == family).collect();
-            if backends.is_empty() {
+            let Some(first) = backends.first() else {
                 continue;
-            }
+            };
             match self.sticky_s {
                 Some(seconds) if seconds > 0 => {
                     let memory = format!("stick{}-{name}", family.suffix());
@@ -308,8 +312,11 @@ impl Backends {
                     sets.define(&memory, definition);
                     rules.extend(self.sticky(family, &backends, &memory));
                 }
-                _ => rules.push(self.at_random(family, &backends)),
+                _ if backends.len() > 1 => rules.push(self.at_random(family, &backends)),
+                _ => {}
             }
+            // The kernel empties the maps of a replaced rule while packets are still in it. Those must not be refused.
+            rules.push(self.to_one(*first));
         }
         rules.push(Rule::default().protocol(6).count("refused").resets());
         rules.push(Rule::default().count("refused").refuses());
@@ -376,26 +383,39 @@ impl Backends {
         let to = |value, values: Vec<Element>, register| {
             Expr::lookup_in(SetDefinition::of(key).to(value), values, REG0, Some(register))
         };
-        let addresses = backends
-            .iter()
-            .map(|(number, address)| element(*number, Some(crate::nft::keys::octets(*address))));
+        let addresses =
+            backends.iter().map(|(number, address)| element(*number, Some(octets(*address))));
+        let rule = rule.with(to(family.value(), addresses.collect(), REG4));
+        self.send_on(rule, family, |marks| {
+            let marks = backends.iter().filter_map(|(number, address)| {
+                Some(element(*number, Some(marks.get(address)?.to_ne_bytes().to_vec())))
+            });
+            to(SetValue::Data(TYPE_MARK.0, TYPE_MARK.1), marks.collect(), REG_MARK)
+        })
+    }
+
+    /// Needs no map.
+    fn to_one(&self, backend: IpAddr) -> Rule {
+        let family = Family::of(backend);
+        let rule = Rule::default().family(family).with(Expr::load(REG4, &octets(backend)));
+        self.send_on(rule, family, |marks| Expr::load(REG_MARK, &marks[&backend].to_ne_bytes()))
+    }
+
+    /// Ends a rule that has loaded the backend's address.
+    fn send_on(
+        &self,
+        rule: Rule,
+        family: Family,
+        load_mark: impl FnOnce(&BTreeMap<IpAddr, u32>) -> Expr,
+    ) -> Rule {
         let Some(published) = &self.port else {
             let rule = match self.sticky_s {
-                Some(_) => rule
-                    .with(to(family.value(), addresses.collect(), REG4))
-                    .with(Expr::load(REG_MARK, &[0; 4]))
-                    .with(Expr::set_mark(REG_MARK)),
-                None => rule.with(to(family.value(), addresses.collect(), REG4)),
+                Some(_) => rule.with(Expr::load(REG_MARK, &[0; 4])).with(Expr::set_mark(REG_MARK)),
+                None => rule,
             };
             return rule.with(Expr::nat(Nat::Destination, family, REG4, None));
         };
-        let marks = backends.iter().filter_map(|(number, address)| {
-            let mark = published.marks.get(address)?;
-            Some(element(*number, Some(mark.to_ne_bytes().to_vec())))
-        });
-        let marks = marks.collect();
-        rule.with(to(family.value(), addresses.collect(), REG4))
-            .with(to(SetValue::Data(TYPE_MARK.0, TYPE_MARK.1), marks, REG_MARK))
+        rule.with(load_mark(&published.marks))
             .with(Expr::set_connection_mark(REG_MARK))
             .with(Expr::set_mark(REG_MARK))
             .with(Expr::load(REG8, &published.port.to_be_bytes()))

@@ -61,7 +61,8 @@ pub(super) fn filter(input: &PlanInput<'_>, names: &LinkNames) -> Model {
         }
     }
     balance::add_services(input, &mut sets, &mut chains);
-    Model { counters: STATIC_COUNTERS.map(str::to_owned).into(), sets: sets.0, chains: chains.0 }
+    let counters = STATIC_COUNTERS.into_iter().chain([balance::UDP_FLOWS]);
+    Model { counters: counters.map(str::to_owned).collect(), sets: sets.0, chains: chains.0 }
 }
 
 fn define_sets(sets: &mut Sets) {

@@ -21,6 +21,7 @@ pub use links::{
 pub use peers::PeerPlan;
 pub use seat::{SEATS_MAX, Seat, link_group};
 
+pub(crate) use balance::UDP_FLOWS;
 pub(crate) use filter::endpoint_elements;
 pub(crate) use links::{OUTGOING_MARKS, PROTOCOL, container_mac, endpoint_links, tunnel_mac};
 pub(crate) use marks::TUNNEL_VNI;

@@ -18,6 +18,7 @@ use shoal_model::{NodeId, TaskId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Both hosts with a container each in network 1, which serve `svc-1` at 8080, published at 80.
 struct Web {
@@ -504,4 +505,31 @@ fn a_thousand_services_of_ten_tasks_change_one_by_one() {
     println!("attach, with a new namespace: {:?}", started.elapsed());
     hosts[0].detach(&one);
     assert!(started.elapsed() < std::time::Duration::from_secs(60));
+}
+
+#[test]
+fn no_connection_is_refused_while_the_backends_change() {
+    let mut web = Web::new();
+    let (outsider, client) = (web.outsider(), web.client(1, 1));
+    let done = Arc::new(AtomicBool::new(false));
+    let ways = [(&outsider, (web.hosts[0].wire().into(), 80)), (&client.space, (vip()[0], 8080))];
+    let floods = ways.map(|(from, to)| {
+        let done = Arc::clone(&done);
+        inside(from.enter(), move || {
+            // The host drops each datagram after it has chosen a backend, so each one is a new connection.
+            let socket = std::net::UdpSocket::bind("0.0.0.0:0").unwrap();
+            socket.set_ttl(1).unwrap();
+            while !done.load(Ordering::Relaxed) {
+                socket.send_to(b"?", to).unwrap();
+            }
+        })
+    });
+    for round in 0..200 {
+        let second = EndpointId::Task(TaskId::from_bits(2));
+        web.state.endpoints.get_mut(&second).unwrap().in_rotation = round % 2 == 1;
+        web.hosts[0].apply(&view(&web.state));
+    }
+    done.store(true, Ordering::Relaxed);
+    floods.into_iter().for_each(|flood| flood.join().unwrap());
+    assert_eq!(web.hosts[0].drops("refused"), 0);
 }
