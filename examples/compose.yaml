@@ -4,7 +4,7 @@ services:
     image: example/busybox
     command: serve
     ports:
-      - "8090:8080"
+      - "8070:8080"
     healthcheck:
       test: wget -q -O /dev/null http://127.0.0.1:8080/
       interval: 1s

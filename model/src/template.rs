@@ -259,7 +259,7 @@ fn check_volume(mount: &Mount) -> Result<(), String> {
     let settings = options.iter().map(|it| (it, true)).chain(labels.iter().map(|it| (it, false)));
     for ((key, text), is_option) in settings {
         let key = key.escape_debug();
-        let invalid = |_| format!("`{key}` of a volume contains an invalid placeholder");
+        let invalid = |_| format!("`{key}` of a volume is not a valid template");
         let (needed, asks_for_node) = grain(text).map_err(invalid)?;
         of_node |= asks_for_node;
         if is_option && needed > named && !name.is_empty() {

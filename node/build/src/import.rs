@@ -65,7 +65,7 @@ pub(crate) async fn open_remote(
         let auth = options.auth(reference.registry()).await;
         return store.remote_image(&reference, platform, auth).await.map_err(|err| chain(&err));
     };
-    let client = options.client.clone().ok_or("the client has opened no session")?;
+    let client = options.client.clone().ok_or("the client has no open session")?;
     let (layout, top) = place.rsplit_once('@').unwrap_or_default();
     let (layout, top) = (layout.to_owned(), top.parse::<Digest>().map_err(|err| chain(&err))?);
     let blobs = Box::new(move |digest: &Digest| client.blob(&layout, digest));

@@ -106,14 +106,14 @@ pub(crate) struct Walk {
 
 /// Forgets the connections that `what` selects. Blocks.
 pub(crate) fn forget(what: &Forget) -> io::Result<Walk> {
-    let mut has_udp_flows = false;
-    let forgotten = remove(stale(what, &mut has_udp_flows)?)?;
-    Ok(Walk { forgotten, has_udp_flows })
+    let (stale, has_udp_flows) = stale(what)?;
+    Ok(Walk { forgotten: remove(stale)?, has_udp_flows })
 }
 
-fn stale(what: &Forget, has_udp_flows: &mut bool) -> io::Result<Vec<Stale>> {
+/// Also returns [`Walk::has_udp_flows`].
+fn stale(what: &Forget) -> io::Result<(Vec<Stale>, bool)> {
     let host = if what.new_udp_ports.is_empty() { BTreeSet::new() } else { host_addresses()? };
-    let mut found = Vec::new();
+    let (mut found, mut has_udp_flows) = (Vec::new(), false);
     for connection in request(GET, 0, &Attrs::default(), true)? {
         let part = |kind| attributes(&connection).find(|(k, _)| *k == kind);
         let (Some((_, original)), Some((_, reply))) = (part(TUPLE_ORIGINAL), part(TUPLE_REPLY))
@@ -123,7 +123,7 @@ fn stale(what: &Forget, has_udp_flows: &mut bool) -> io::Result<Vec<Stale>> {
         let (Some(first), Some(second)) = (Tuple::parse(original), Tuple::parse(reply)) else {
             continue;
         };
-        *has_udp_flows |= first.protocol == UDP && first.destination != second.source;
+        has_udp_flows |= first.protocol == UDP && first.destination != second.source;
         let mark =
             part(MARK).and_then(|(_, mark)| mark.try_into().ok()).map_or(0, u32::from_be_bytes);
         if !to_forget(what, &host, [first, second], mark) {
@@ -138,7 +138,7 @@ fn stale(what: &Forget, has_udp_flows: &mut bool) -> io::Result<Vec<Stale>> {
         let family = if first.source.is_ipv4() { libc::AF_INET } else { libc::AF_INET6 };
         found.push(Stale { family, attrs });
     }
-    Ok(found)
+    Ok((found, has_udp_flows))
 }
 
 fn remove(stale: Vec<Stale>) -> io::Result<usize> {
@@ -186,7 +186,7 @@ mod tests {
             let what =
                 Forget { gone: BTreeSet::from(["10.1.0.5".parse().unwrap()]), ..Forget::default() };
             begin("10.1.0.5");
-            let walked = stale(&what, &mut false).unwrap();
+            let (walked, _) = stale(&what).unwrap();
             assert_eq!(walked.len(), 1);
             conntrack("-D -p tcp");
             begin("10.1.0.6");

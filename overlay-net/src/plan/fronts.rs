@@ -2,6 +2,7 @@
 
 use super::input::PlanInput;
 use super::marks::{OUTGOING, PUBLISHED_MASK};
+use super::seat::{SEATS_MAX, Seat};
 use shoal_model::network::Subnets;
 use shoal_model::spec::{Protocol, PublishMode};
 use std::collections::BTreeSet;
@@ -17,8 +18,6 @@ pub struct Fronts {
     pub vips: BTreeSet<IpAddr>,
     /// Published UDP ports.
     pub udp_ports: BTreeSet<u16>,
-    /// The connection mark of this seat's published ports.
-    published_mark: u32,
 }
 
 /// Tracked connections that lead to the wrong place.
@@ -55,7 +54,7 @@ impl Forget {
 
 impl Fronts {
     pub(super) fn of(input: &PlanInput<'_>) -> Self {
-        let mut fronts = Self { published_mark: input.seat.mark(OUTGOING), ..Self::default() };
+        let mut fronts = Self::default();
         for member in input.state.endpoints.values() {
             for endpoint in &member.endpoints {
                 fronts.endpoints.insert(IpAddr::V4(endpoint.ipv4));
@@ -105,8 +104,10 @@ impl Fronts {
     /// Whether a connection with this destination and mark was balanced here, to a backend that is now out of rotation.
     /// The backend's address can't tell: a node that only forwards a port does not know the networks behind it.
     pub(crate) fn is_stray(&self, destination: IpAddr, mark: u32, backend: IpAddr) -> bool {
-        let is_ours =
-            self.vips.contains(&destination) || mark & PUBLISHED_MASK == self.published_mark;
+        // By any seat: this one may have taken over the port.
+        let is_published =
+            (0..SEATS_MAX).any(|seat| mark & PUBLISHED_MASK == Seat(seat).mark(OUTGOING));
+        let is_ours = is_published || self.vips.contains(&destination);
         is_ours && !self.rotation.contains(&backend)
     }
 }

@@ -529,7 +529,14 @@ fn no_connection_is_refused_while_the_backends_change() {
         web.state.endpoints.get_mut(&second).unwrap().in_rotation = round % 2 == 1;
         web.hosts[0].apply(&view(&web.state));
     }
+    let refused = web.hosts[0].drops("refused");
+    // Without backends they are refused, so they did reach the service.
+    web.state.endpoints.clear();
+    web.hosts[0].apply(&view(&web.state));
+    let start = std::time::Instant::now();
+    while web.hosts[0].drops("refused") == refused && start.elapsed() < PATIENCE {}
     done.store(true, Ordering::Relaxed);
     floods.into_iter().for_each(|flood| flood.join().unwrap());
-    assert_eq!(web.hosts[0].drops("refused"), 0);
+    assert_eq!(refused, 0);
+    assert_ne!(web.hosts[0].drops("refused"), 0);
 }

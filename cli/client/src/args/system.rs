@@ -52,7 +52,7 @@ pub(crate) enum SystemCommand {
     },
     /// Remove stopped containers, and unused networks and images
     Prune {
-        /// Remove unused images that have tags too
+        /// Also remove unused images that have tags
         #[arg(short, long)]
         all: bool,
         /// Remove unused anonymous volumes too

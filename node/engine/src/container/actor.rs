@@ -372,7 +372,8 @@ impl ContainerActor {
         self.state.phase = Phase::Exited;
         self.state.exit_code = ended.code;
         self.state.oom_killed = ended.oom_killed;
-        self.state.interrupted = ended.fenced || ended.lost || self.state.was_halted(ended.at);
+        self.state.interrupted =
+            ended.fenced || ended.lost || self.state.was_halted(run.adopted, ended.at);
         self.state.finished_at = Some(ended.at);
         if ended.fenced {
             "killed because its lease was not renewed".clone_into(&mut self.state.error);
@@ -389,8 +390,7 @@ impl ContainerActor {
         let work = shoal_spawn::spawn_on(&self.env.runtime, async move {
             // The shim takes the exit code with it. After a crash during the teardown, a fenced job would run again.
             if record.config.fencing.is_some() {
-                let state = StateRecord { lease: lease.clone(), ..state.clone() };
-                record_exit(id, dir.clone(), state, Durability::Cached).await;
+                record_exit(id, dir.clone(), state.clone(), Durability::Cached).await;
             }
             start::teardown(&env, &record, run.shim, &lease).await;
             if !auto_remove {

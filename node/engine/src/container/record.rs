@@ -99,9 +99,9 @@ const fn assume_interrupted() -> bool {
 }
 
 impl StateRecord {
-    /// Whether a daemon ended the run. A new daemon may halt one that is already over.
-    pub(crate) fn was_halted(&self, ended_at: Timestamp) -> bool {
-        self.halted_at.is_some_and(|halted_at| halted_at <= ended_at)
+    /// Whether a daemon ended the run. An adopted one may have been over before, which only the wall clock can tell.
+    pub(crate) fn was_halted(&self, is_adopted: bool, ended_at: Timestamp) -> bool {
+        self.halted_at.is_some_and(|halted_at| !is_adopted || halted_at <= ended_at)
     }
 
     pub(crate) fn status(&self) -> ContainerStatus {
@@ -203,9 +203,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_run_that_ended_before_the_halt_was_not_halted() {
+    fn an_adopted_run_that_ended_before_the_halt_was_not_halted() {
         let state = StateRecord { halted_at: Some(Timestamp(5)), ..StateRecord::default() };
-        assert_eq!([4, 6].map(|ended_at| state.was_halted(Timestamp(ended_at))), [false, true]);
+        assert_eq!(
+            [4, 6].map(|ended_at| state.was_halted(true, Timestamp(ended_at))),
+            [false, true]
+        );
+        assert!(state.was_halted(false, Timestamp(4)), "the clock went back");
     }
 
     #[test]
