@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 use tokio::net::UnixStream;
 
 const VERSION: &str = "/v1.41";
-/// How often a condition is looked at again, for Shoal and rival.
-const POLL_PERIOD: Duration = Duration::from_millis(20);
+/// The pause between two looks at a condition is a tenth of the time so far, up to this. A fixed one would hide short times.
+const POLL_PERIOD_MAX: Duration = Duration::from_millis(20);
 /// Longest wait for a condition.
 const WAIT_MAX: Duration = Duration::from_secs(180);
 
@@ -271,6 +271,6 @@ pub(crate) async fn until<T>(
             let cause = last.map_or(String::new(), |error| format!("{error:#}"));
             bail!("not within {WAIT_MAX:?}: {what} {cause}");
         }
-        tokio::time::sleep(POLL_PERIOD).await;
+        tokio::time::sleep((start.elapsed() / 10).min(POLL_PERIOD_MAX)).await;
     }
 }
