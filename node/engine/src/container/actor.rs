@@ -388,14 +388,23 @@ impl ContainerActor {
         let auto_remove = self.record.config.host.auto_remove && !stays;
         let (events, record) = (self.end_events(&ended), Arc::clone(&self.record));
         let work = shoal_spawn::spawn_on(&self.env.runtime, async move {
-            // The shim takes the exit code with it. After a crash during the teardown, a fenced job would run again.
-            if record.config.fencing.is_some() {
-                record_exit(id, dir.clone(), state.clone(), Durability::Cached).await;
-            }
-            start::teardown(&env, &record, run.shim, &lease).await;
-            if !auto_remove {
-                let durability = if again { Durability::Cached } else { Durability::Synced };
-                record_exit(id, dir, state, durability).await;
+            let durability = if again { Durability::Cached } else { Durability::Synced };
+            let recording = async {
+                if !auto_remove {
+                    record_exit(id, dir, state, durability).await;
+                }
+            };
+            let teardown = start::teardown(&env, &record, run.shim, &lease);
+            if lease.asked {
+                // After a crash, addresses go back to the managers only if the record says that the container runs.
+                teardown.await;
+                recording.await;
+            } else if record.config.fencing.is_some() {
+                // The shim takes the exit code with it. After a crash in between, a finished job would run again.
+                recording.await;
+                teardown.await;
+            } else {
+                tokio::join!(recording, teardown);
             }
         });
         ctx.wait(work.into_actor(self).map(move |_, actor, ctx| {
