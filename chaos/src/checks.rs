@@ -3,8 +3,10 @@
 use crate::world::{CANDIDATES, NODES, World};
 use shoal_manager::netfeed;
 use shoal_manager::store::{State, check_invariants};
+use shoal_model::spec::OnPartition;
 use shoal_model::{
-    ClusterSpec, NodeRole, NodeState, ServiceId, ServiceMode, Task, TaskId, TaskState, Timestamp,
+    Availability, ClusterSpec, NodeRole, NodeState, ServiceId, ServiceMode, Task, TaskId,
+    TaskState, Timestamp,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,6 +30,8 @@ pub struct Watch {
     unwanted: BTreeMap<TaskId, Duration>,
     /// Those of them whose node was down then: they are notified as soon as it is back.
     lost: BTreeSet<TaskId>,
+    /// The version at which each task was first seen. Clocks jump, so the tasks' own times don't tell their order.
+    born: BTreeMap<TaskId, u64>,
     /// The number of the run that each time of a scheduled job has got.
     runs: BTreeMap<(ServiceId, Timestamp), u64>,
 }
@@ -46,7 +50,40 @@ impl Watch {
         for (number, machine) in world.machines() {
             for task in machine.engine.take_stops() {
                 self.drained_before_it_stops(world, number, task, now);
+                self.ended_for_a_reason(world, number, task);
             }
+        }
+    }
+
+    /// Healthy work is never ended: an agent stops a running task only if it is fenced, was replaced on another node, or
+    /// was ended by a user. Tasks that a fault hits end without the agent, and don't come here.
+    fn ended_for_a_reason(&self, world: &World, node: u64, id: TaskId) {
+        // The newest state that any manager ever had: the one that made the decision may be dead by now.
+        let Some((_, state)) = self.states.last_key_value() else {
+            return;
+        };
+        // A record is deleted only after its node has reported the end or has left.
+        let Some(task) = state.task(id) else {
+            return;
+        };
+        let service = state.service(task.service_id);
+        let home = task.node_id.and_then(|id| state.node(id));
+        let by_a_user = task.desired == TaskState::Remove
+            || service.is_none_or(|it| it.pending_delete || it.spec_version > task.spec_version)
+            || home.is_none_or(|home| home.spec.availability == Availability::Drain)
+            || world.must_leave(node);
+        let replaced = state.tasks_by_service(task.service_id).any(|other| {
+            let has_other_node = other.node_id.is_some_and(|id| Some(id) != task.node_id);
+            // Older tasks of the slot count only while they are wanted, as after a start-first update.
+            let counts = self.born.get(&other.id) >= self.born.get(&id)
+                || other.desired <= TaskState::Running;
+            task.slot != 0 && other.slot == task.slot && has_other_node && counts
+        });
+        let is_unwanted = task.desired > TaskState::Running;
+        let has_reason = replaced || task.on_partition == OnPartition::Stop;
+        if !(by_a_user || is_unwanted && has_reason) {
+            let name = task.name();
+            world.trace().violation(format!("healthy `{name}` ({id}) on node{node} is ended"));
         }
     }
 
@@ -73,7 +110,10 @@ impl Watch {
             return;
         }
         for (number, machine) in world.machines() {
-            if machine.overlay.sends_to(task) {
+            let grant = world.agent(number).and_then(|agent| agent.lease());
+            let is_leased =
+                grant.is_some_and(|it| now < Duration::from_nanos(it.asked_at_ns) + lease);
+            if is_leased && machine.overlay.sends_to(task) {
                 let name = stored.name();
                 let since = self.unwanted.get(&task);
                 world.trace().violation(format!(
@@ -138,6 +178,9 @@ impl Watch {
             trace.violation(format!("version {version}: {violation}"));
         }
         self.times_run_once(world, &state);
+        for task in state.tasks() {
+            self.born.entry(task.id).or_insert(version);
+        }
         self.states.insert(version, state);
         while self.states.len() > STATES_KEPT_MAX {
             self.states.pop_first();
@@ -162,7 +205,7 @@ fn fenced_slots_run_once(world: &World) {
     }
 }
 
-/// A deadline only kills a container whose node has no lease, even during a slow stop.
+/// Fencing only stops a container whose node has no lease, even during a slow stop.
 pub fn killed_without_a_lease(world: &World, number: u64, killed: &[TaskId], now_ns: u64) {
     if killed.is_empty() {
         return;
@@ -170,14 +213,14 @@ pub fn killed_without_a_lease(world: &World, number: u64, killed: &[TaskId], now
     let Some(agent) = world.agent(number) else {
         return;
     };
-    if agent.lease_deadline().is_none_or(|at| at <= now_ns) {
+    if agent.lease().is_none_or(|grant| grant.expires_at_ns <= now_ns) {
         return;
     }
     // A container that no assignment names is only waiting to be removed.
     let known = agent.statuses().into_iter().map(|(id, _)| id);
     for task in known.filter(|id| killed.contains(id)) {
         world.trace().violation(format!(
-            "a container of {task} was killed at its deadline although node{number} has a lease"
+            "a container of {task} was fenced although node{number} has a lease"
         ));
     }
 }

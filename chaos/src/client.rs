@@ -15,6 +15,7 @@ use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_model::schedule::{Overlap, Schedule};
 use shoal_model::spec::{
     EndpointMode, Job, Mount, MountKind, OnPartition, PortConfig, Protocol, PublishMode,
+    UpdateOrder,
 };
 use shoal_model::zone::Zone;
 use shoal_model::{NetworkId, Service, ServiceId, ServiceMode, ServiceSpec};
@@ -222,6 +223,13 @@ impl Client {
             ..ServiceSpec::default()
         };
         spec.task.container.image = "busybox".to_owned();
+        if number % 4 == 1 || number.is_multiple_of(8) {
+            spec.update.order = UpdateOrder::StartFirst;
+        }
+        if number % 5 == 1 && spec.mode != ServiceMode::Global {
+            // With only one possible node, a replacement has nowhere to go.
+            spec.task.placement.constraints.push(format!("node.hostname=={}", host(LEAVER - 1)));
+        }
         // An update of a global service waits this long on every node.
         spec.update.monitor_ns = 500_000_000;
         if number % 8 == 2 {

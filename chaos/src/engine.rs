@@ -10,7 +10,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use shoal_agent::runtime::{ContainerChange, ContainerPhase, Exit, Found, Health, Running};
 use shoal_agent::{RuntimeError, TaskRuntime};
 use shoal_model::spec::OnPartition;
-use shoal_model::{ContainerId, ServiceId, Task, TaskId, Timestamp};
+use shoal_model::{ContainerId, ServiceId, Task, TaskId, Timestamp, fence};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -35,8 +35,24 @@ pub struct Container {
     /// Must not run without a lease.
     pub fenced: bool,
     pub phase: ContainerPhase,
-    deadline: Option<u64>,
+    deadline: Option<Deadline>,
     created: Timestamp,
+}
+
+/// The fencing times of a container, in nanoseconds, as its shim keeps them.
+#[derive(Debug, Clone, Copy)]
+struct Deadline {
+    /// `None` once the stop signal was sent. The program ignores it, which is the worst case for a second copy.
+    signal_at: Option<u64>,
+    kill_at: u64,
+}
+
+impl Deadline {
+    fn new(kill_at: u64) -> Self {
+        let grace = fence::grace(Duration::from_nanos(kill_at.saturating_sub(boottime_ns())));
+        let signal_at = kill_at - u64::try_from(grace.as_nanos()).unwrap_or(0);
+        Self { signal_at: Some(signal_at), kill_at }
+    }
 }
 
 impl Container {
@@ -51,7 +67,7 @@ struct State {
     containers: BTreeMap<ContainerId, Container>,
     volumes: BTreeSet<String>,
     made: u64,
-    /// Tasks whose running container got a stop request since [`FakeEngine::take_stops`].
+    /// Tasks whose running container was stopped or removed since [`FakeEngine::take_stops`].
     stops: Vec<TaskId>,
     /// Counts starts and ends.
     changes: u64,
@@ -110,16 +126,28 @@ impl FakeEngine {
         stops
     }
 
-    /// Kills the containers that are past their deadline, and returns their owners.
+    /// Signals and kills the containers whose time has come. Returns the owners of those that got their signal.
     pub fn enforce_deadlines(&self, now_ns: u64) -> Vec<TaskId> {
-        let overdue =
-            |one: &Container| one.is_running() && one.deadline.is_some_and(|at| at <= now_ns);
-        self.interrupt(overdue, "fenced")
+        let mut signalled = Vec::new();
+        self.state.send_if_modified(|state| {
+            for one in state.containers.values_mut().filter(|one| one.is_running()) {
+                let signal = one.deadline.as_mut().map(|deadline| &mut deadline.signal_at);
+                if signal.and_then(|at| at.take_if(|at| *at <= now_ns)).is_some() {
+                    signalled.push(one.task_id);
+                }
+            }
+            false
+        });
+        let overdue = |one: &Container| {
+            one.is_running() && one.deadline.is_some_and(|at| at.kill_at <= now_ns)
+        };
+        self.interrupt(overdue, &Exit { fenced: true, ..exit(137) }, "fenced");
+        signalled
     }
 
     /// The machine lost its power.
     pub fn crash(&self) {
-        self.interrupt(Container::is_running, "lost its machine");
+        self.interrupt(Container::is_running, &exit(137), "lost its machine");
     }
 
     /// The program of the `choice`th running container fails.
@@ -134,16 +162,26 @@ impl FakeEngine {
         }
     }
 
-    fn interrupt(&self, which: impl Fn(&Container) -> bool, why: &str) -> Vec<TaskId> {
-        let chosen: Vec<(ContainerId, TaskId)> = {
+    fn interrupt(&self, which: impl Fn(&Container) -> bool, exit: &Exit, why: &str) {
+        let chosen: Vec<ContainerId> = {
             let state = self.state.borrow();
-            let all = state.containers.iter();
-            all.filter(|(_, one)| which(one)).map(|(id, one)| (*id, one.task_id)).collect()
+            state.containers.iter().filter(|(_, one)| which(one)).map(|(id, _)| *id).collect()
         };
-        for (id, _) in &chosen {
-            self.end(*id, Exit { interrupted: true, ..exit(137) }, why);
+        for id in chosen {
+            self.end(id, Exit { interrupted: true, ..exit.clone() }, why);
         }
-        chosen.into_iter().map(|(_, task_id)| task_id).collect()
+    }
+
+    /// Records that the agent ends a container. False: it is not running.
+    fn note_stop(&self, id: ContainerId) -> bool {
+        let Ok(Some(task_id)) = self.get(id, |one| one.is_running().then_some(one.task_id)) else {
+            return false;
+        };
+        self.state.send_if_modified(|state| {
+            state.stops.push(task_id);
+            false
+        });
+        true
     }
 
     fn end(&self, id: ContainerId, exit: Exit, why: &str) {
@@ -178,6 +216,7 @@ fn exit(exit_code: i32) -> Exit {
         exit_code,
         oom_killed: false,
         interrupted: false,
+        fenced: false,
         at: Timestamp::default(),
         reason: String::new(),
     }
@@ -236,7 +275,7 @@ impl TaskRuntime for FakeEngine {
                 slot: task.slot,
                 fenced,
                 phase: ContainerPhase::Created,
-                deadline,
+                deadline: deadline.map(Deadline::new),
                 // Only the order counts.
                 created: Timestamp(i64::try_from(state.made).unwrap_or(i64::MAX)),
             };
@@ -254,8 +293,8 @@ impl TaskRuntime for FakeEngine {
                 return;
             };
             // The shim looks at the deadline before it lets the program go.
-            if one.deadline.is_some_and(|at| at <= boottime_ns()) {
-                one.phase = ContainerPhase::Exited(exit(137));
+            if one.deadline.is_some_and(|at| at.kill_at <= boottime_ns()) {
+                one.phase = ContainerPhase::Exited(Exit { fenced: true, ..exit(137) });
                 return;
             }
             one.phase = ContainerPhase::Running(running.clone());
@@ -282,12 +321,7 @@ impl TaskRuntime for FakeEngine {
     }
 
     async fn stop(&self, id: ContainerId) -> Result<(), RuntimeError> {
-        if self.get(id, Container::is_running).unwrap_or(false) {
-            let task_id = self.get(id, |one| one.task_id)?;
-            self.state.send_if_modified(|state| {
-                state.stops.push(task_id);
-                false
-            });
+        if self.note_stop(id) {
             self.spend(STOP_MS).await;
             self.end(id, exit(143), "stopped");
         }
@@ -295,6 +329,7 @@ impl TaskRuntime for FakeEngine {
     }
 
     async fn remove(&self, id: ContainerId) -> Result<(), RuntimeError> {
+        self.note_stop(id);
         self.end(id, exit(137), "killed by its removal");
         self.state.send_modify(|state| {
             state.containers.remove(&id);
@@ -305,8 +340,10 @@ impl TaskRuntime for FakeEngine {
     async fn renew(&self, id: ContainerId, deadline: u64) -> Result<(), RuntimeError> {
         self.get(id, |_| ())?;
         self.state.send_if_modified(|state| {
-            if let Some(one) = state.containers.get_mut(&id) {
-                one.deadline = Some(deadline);
+            if let Some(one) = state.containers.get_mut(&id)
+                && one.deadline.is_none_or(|old| old.signal_at.is_some())
+            {
+                one.deadline = Some(Deadline::new(deadline));
             }
             // Nothing waits for a deadline.
             false

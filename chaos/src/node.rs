@@ -100,6 +100,8 @@ fn founding() -> InitOptions {
     let spec = ClusterSpec {
         snapshot_interval_entries: SNAPSHOT_INTERVAL_ENTRIES,
         node_cert_expiry_s: CERTIFICATE_LIFE.as_secs(),
+        // Few faults last for the default timeout, so fencing would hardly be tested.
+        fence_timeout_ms: Some(5_000),
         ..ClusterSpec::default()
     };
     InitOptions { spec, ..InitOptions::default() }

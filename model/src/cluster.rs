@@ -1,7 +1,7 @@
 //! The cluster object: settings, certificate authority, join tokens.
 
 use crate::codec::Setting;
-use crate::{ClusterId, Labels, Meta, Timestamp};
+use crate::{ClusterId, Labels, Meta, Timestamp, fence, level};
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -20,7 +20,8 @@ pub struct ClusterSpec {
     pub snapshot_interval_entries: u64,
     /// How often a node sends a heartbeat, in milliseconds.
     pub heartbeat_period_ms: u64,
-    /// A node that could not renew for this long lets its `stop` tasks be killed, in milliseconds.
+    /// For this long after its last heartbeat a node counts as following the network state, so a task that is to stop
+    /// waits for the node to take it out of rotation. In milliseconds.
     pub lease_ms: u64,
     /// Silence after which a node is down and its tasks are replaced, in milliseconds.
     pub down_limit_ms: u64,
@@ -58,6 +59,26 @@ pub struct ClusterSpec {
     /// Snapshots that each manager keeps beside its newest one.
     #[serde(default, with = "Setting::<3, 123>")]
     pub old_snapshots_kept: u64,
+    /// The user's choice for [`Self::fence_timeout`], in milliseconds; at least twice the lease.
+    #[serde(default, with = "Setting::<3, 200>")]
+    pub fence_timeout_ms: Option<u64>,
+}
+
+impl ClusterSpec {
+    /// How long after its node's last answered heartbeat a task with `--on-partition stop` is killed.
+    pub fn fence_timeout(&self) -> Duration {
+        let default = fence::TIMEOUT_DEFAULT.max(Duration::from_millis(self.lease_ms) * 2);
+        self.fence_timeout_ms.map_or(default, Duration::from_millis)
+    }
+
+    /// The fence timeout that nodes are given while the cluster is at `feature_level`. An older manager may become the
+    /// leader at any time, and it replaces a fenced task as soon as the lease is over.
+    pub fn granted_fence_timeout(&self, feature_level: u32) -> Duration {
+        if feature_level < level::FENCE_TIMEOUT {
+            return Duration::from_millis(self.lease_ms);
+        }
+        self.fence_timeout()
+    }
 }
 
 /// A service that signs certificates, in CFSSL's protocol.
@@ -96,7 +117,7 @@ impl RaftTicks {
     }
 }
 
-/// A `stop` task may overrun its lease by this, in milliseconds, before its replacement starts.
+/// The down limit exceeds the lease by at least this much, in milliseconds.
 pub const LEASE_MARGIN_MS: u64 = 1_000;
 
 /// The [`ClusterSpec::data_path_port`] that a new cluster gets, as in Docker.
@@ -139,6 +160,7 @@ impl Default for ClusterSpec {
             external_cas: Vec::new(),
             raft_ticks: RaftTicks::default(),
             old_snapshots_kept: 0,
+            fence_timeout_ms: None,
         }
     }
 }
@@ -227,8 +249,8 @@ pub struct Cluster {
     pub manager_secret: JoinSecret,
     /// Raft ids given out so far; the next manager gets the next one.
     pub last_raft_id: u64,
-    /// The lease before it was shortened.
-    pub former_lease: Option<FormerLease>,
+    /// The fence timeout before it was shortened.
+    pub former_fence: Option<FormerFence>,
     /// The key that managers seal their own keys with.
     #[serde(default, with = "Setting::<3, 62>")]
     pub unlock_key: Option<UnlockKey>,
@@ -242,12 +264,11 @@ pub struct Cluster {
     pub version_before_key: Option<crate::Version>,
 }
 
-/// A lease that nodes may still go by which have not heard of a shorter one.
+/// A longer fence timeout that nodes still go by if they were cut off before it was shortened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FormerLease {
-    /// As [`ClusterSpec::lease_ms`].
-    pub lease_ms: u64,
-    /// By then the last one has ended.
+pub struct FormerFence {
+    pub timeout_ms: u64,
+    /// By then the last task with that timeout has been killed.
     pub until: Timestamp,
 }
 
@@ -270,19 +291,21 @@ impl Cluster {
 
     /// Changes the settings.
     pub fn set_spec(&mut self, spec: ClusterSpec, now: Timestamp) {
-        if spec.lease_ms < self.spec.lease_ms {
-            let lease_ms = self.lease_ms(now);
-            self.former_lease = Some(FormerLease {
-                lease_ms,
-                until: now.plus(Duration::from_millis(lease_ms + LEASE_MARGIN_MS)),
+        // Below `level::FENCE_TIMEOUT` the lease is the fence timeout.
+        if spec.fence_timeout() < self.spec.fence_timeout() || spec.lease_ms < self.spec.lease_ms {
+            let timeout = self.longest_fence_timeout(now);
+            self.former_fence = Some(FormerFence {
+                timeout_ms: u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX),
+                until: now.plus(timeout + fence::MARGIN),
             });
         }
         self.spec = spec;
     }
 
-    /// The longest lease that a node may have, in milliseconds.
-    pub fn lease_ms(&self, now: Timestamp) -> u64 {
-        let former = self.former_lease.filter(|former| now < former.until);
-        former.map_or(self.spec.lease_ms, |former| self.spec.lease_ms.max(former.lease_ms))
+    /// The longest fence timeout that any node may be going by at `now`.
+    pub fn longest_fence_timeout(&self, now: Timestamp) -> Duration {
+        let former = self.former_fence.filter(|former| now < former.until);
+        let former = former.map(|former| Duration::from_millis(former.timeout_ms));
+        self.spec.fence_timeout().max(former.unwrap_or_default())
     }
 }

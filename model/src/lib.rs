@@ -13,6 +13,7 @@ pub mod control;
 pub mod device;
 pub mod digest;
 pub mod error;
+pub mod fence;
 pub mod history;
 pub mod id;
 pub mod images;

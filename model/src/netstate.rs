@@ -205,6 +205,10 @@ pub struct NetEndpoint {
     pub endpoints: Vec<Endpoint>,
     /// It takes new connections: it runs, is healthy, and is to stay.
     pub in_rotation: bool,
+    /// It would be in rotation, but the managers don't hear its node. Other nodes may still reach it, so it takes
+    /// connections if nothing else of its service does.
+    #[serde(default, with = "Added::<3, 201>")]
+    pub last_resort: bool,
 }
 
 /// A node's complete view of the networks.

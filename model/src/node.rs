@@ -204,6 +204,11 @@ impl Node {
         }
     }
 
+    /// It has been silent for the down limit, or has signed off. Its tasks may still be running.
+    pub const fn is_down(&self) -> bool {
+        matches!(self.status.state, NodeState::Down | NodeState::Disconnected)
+    }
+
     /// Takes new tasks: heard of, active.
     pub fn takes_tasks(&self) -> bool {
         self.status.state == NodeState::Ready && self.spec.availability == Availability::Active

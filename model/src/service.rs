@@ -5,7 +5,7 @@ use crate::history::{self, History, Rollout, SpecVersion};
 use crate::network::ServiceVip;
 use crate::probe::ProbeKind;
 use crate::schedule::{RunState, Runs};
-use crate::spec::{PortConfig, UpdateConfig, UpdateOrder};
+use crate::spec::{OnPartition, PortConfig, UpdateConfig, UpdateOrder};
 use crate::{Meta, ServiceId, ServiceSpec, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -148,8 +148,14 @@ impl Service {
         needed.saturating_add(SPARE_NS).min(GROWN_MAX_NS).max(window)
     }
 
-    /// A new task starts beside the old one. A named volume rules that out.
+    /// A new task starts beside the old one. A named volume rules that out, and so does `--on-partition stop`, which
+    /// promises that a slot never runs twice.
     pub fn starts_first(&self) -> bool {
+        self.starts_first_unless_fenced() && self.spec.effective_on_partition() == OnPartition::Keep
+    }
+
+    /// [`Self::starts_first`] as managers below [`crate::level::FENCE_TIMEOUT`] decide it.
+    pub fn starts_first_unless_fenced(&self) -> bool {
         self.rollout().order == UpdateOrder::StartFirst
             && self.spec.task.named_volumes().next().is_none()
     }

@@ -75,8 +75,8 @@ pub enum ManagerMessage {
         session_id: SessionId,
         /// Milliseconds between heartbeats.
         heartbeat_period_ms: u64,
-        /// Milliseconds that an answered heartbeat is good for.
-        lease_ms: u64,
+        /// Milliseconds from an answered heartbeat to the kill of [fenced](crate::fence) tasks.
+        fence_timeout_ms: u64,
     },
     /// The managers to try when this one is gone.
     Managers(Vec<ManagerPeer>),

@@ -32,8 +32,7 @@ pub struct ServiceSpec {
     /// How a rollback is rolled out.
     pub rollback: UpdateConfig,
     pub endpoint: EndpointSpec,
-    /// How a node treats the tasks when it loses the managers. `None`: `stop` for tasks with a cluster volume, else
-    /// `keep`.
+    /// How a node treats the tasks when it loses the managers. See [`Self::effective_on_partition`].
     pub on_partition: Option<OnPartition>,
     /// Silence of a node after which this service's tasks are replaced, in milliseconds; `None`: the cluster's.
     pub down_limit_ms: Option<u64>,
@@ -88,7 +87,7 @@ impl Default for ServiceMode {
 /// The policy for tasks on a node that is cut off from the managers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum OnPartition {
-    /// Killed when the lease ends, so that a slot never runs twice.
+    /// [Fenced](crate::fence), so that a slot never runs twice.
     Stop,
     /// Run on; a replacement may run beside it until the partition heals.
     Keep,
@@ -563,13 +562,10 @@ impl ServiceSpec {
         }
     }
 
-    /// The effective partition policy: `stop` when a task has a named volume, unless the user set one.
+    /// The partition policy in force. The default is `keep`, also with a named volume: the volume binds its slot to one
+    /// node, so no second copy can start elsewhere, and stopping the task would protect nothing.
     pub fn effective_on_partition(&self) -> OnPartition {
-        self.on_partition.unwrap_or(if self.task.named_volumes().next().is_some() {
-            OnPartition::Stop
-        } else {
-            OnPartition::Keep
-        })
+        self.on_partition.unwrap_or(OnPartition::Keep)
     }
 
     /// The host ports that each task occupies on its node.

@@ -26,7 +26,7 @@ pub fn cluster(spec: ClusterSpec) -> Cluster {
         worker_secret: secret(),
         manager_secret: secret(),
         last_raft_id: 0,
-        former_lease: None,
+        former_fence: None,
         unlock_key: None,
         next_unlock_key: None,
         version_before_key: None,

@@ -123,12 +123,12 @@ async fn containers_on(test: &TestCluster, host: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn root_tasks_with_volumes_outlive_the_hosts_of_leaders() {
+fn root_fenced_tasks_outlive_the_hosts_of_leaders() {
     with_cluster(3, 2, async |test| {
-        // With a volume a task stops when its node loses the managers.
+        test.fence_quickly().await;
         let line = format!(
             "svc create --name db --mode global --constraint node.role==worker \
-             --mount type=volume,source=data,target=/data {SLEEP}"
+             --on-partition stop {SLEEP}"
         );
         test.shoal("manager1", &line).await;
         test.wait_running("manager1", "db", 2).await;
@@ -229,16 +229,17 @@ fn sleepers(test: &TestCluster, host: &str) -> usize {
 
 fn a_slot_never_runs_twice(end_daemon: Option<Signal>) {
     with_cluster(1, 2, async |test| {
-        let line = format!(
-            "svc create --name web --replicas 2 --on-partition stop --constraint node.role==worker {SLEEP}"
-        );
-        test.shoal("manager1", &line).await;
+        test.fence_quickly().await;
+        // As process 1 the program ignores its stop signal, so it runs until the kill.
+        let line = "svc create --name web --replicas 2 --on-partition stop \
+                    --constraint node.role==worker busybox sleep 100000";
+        test.shoal("manager1", line).await;
         assert_eq!((sleepers(test, "worker1"), sleepers(test, "worker2")), (1, 1));
         if let Some(signal) = end_daemon {
             test.cluster().host("worker1").unwrap().signal_daemon(signal).unwrap();
         }
         test.cluster().switch.set_cable("worker1", false).await.unwrap();
-        within(REPLACED_MAX, "both slots run on worker2", async || {
+        eventually("both slots run on worker2", async || {
             let (old, new) = (sleepers(test, "worker1"), sleepers(test, "worker2"));
             assert!(old + new <= 2, "a slot runs twice: {old} + {new}");
             if new == 2 { Ok(()) } else { Err(format!("{old} + {new}")) }

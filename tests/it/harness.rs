@@ -234,6 +234,26 @@ impl TestCluster {
     /// For tests that restart a daemon and expect its tasks to stay. Unoptimised daemons on busy cores may need more than
     /// the default lease and down limit.
     pub(crate) async fn allow_slow_restarts(&self) {
+        self.set_labels(json!({ "shoal.lease": "20s", "shoal.down-limit": "21s" })).await;
+    }
+
+    /// For tests that wait for fencing: the stop signal comes after 4 s without contact, and the kill after 6 s.
+    pub(crate) async fn fence_quickly(&self) {
+        self.set_labels(json!({ "shoal.fence-timeout": "6s" })).await;
+    }
+
+    /// Waits until `node ls` on `manager1` shows that status for a node.
+    pub(crate) async fn wait_status(&self, node: &str, status: &str) {
+        eventually(&format!("{node} is {status}"), async || {
+            let shown =
+                self.try_shoal("manager1", "node ls --format {{.Hostname}}={{.Status}}").await;
+            let shown = shown.map_err(|error| error.to_string())?;
+            shown.contains(&format!("{node}={status}")).then_some(()).ok_or(shown)
+        })
+        .await;
+    }
+
+    async fn set_labels(&self, labels: Value) {
         let socket = self.cluster().host("manager1").unwrap().socket();
         let curl = async |args: &[&str]| {
             let mut curl = tokio::process::Command::new("curl");
@@ -242,9 +262,9 @@ impl TestCluster {
             let text = String::from_utf8_lossy(&output.stdout).into_owned();
             if output.status.success() { Ok(text) } else { Err(text) }
         };
-        eventually("the cluster has a long lease", async || {
+        eventually("the cluster has its new settings", async || {
             let mut swarm: Value = curl(&["http://shoal/swarm"]).await?.parse().unwrap();
-            swarm["Spec"]["Labels"] = json!({ "shoal.lease": "20s", "shoal.down-limit": "21s" });
+            swarm["Spec"]["Labels"] = labels.clone();
             let url = format!("http://shoal/swarm/update?version={}", swarm["Version"]["Index"]);
             curl(&["--json", &swarm["Spec"].to_string(), &url]).await
         })

@@ -45,6 +45,7 @@ mod netcheck;
 mod networks;
 mod other_versions;
 mod outage_log;
+mod outages;
 mod parameters;
 mod placement;
 mod probes;

@@ -113,6 +113,7 @@ fn root_a_newer_manager_joins_and_older_nodes_are_refused_after_the_rise() {
 #[test]
 fn root_a_fenced_task_outlives_a_slow_restart_and_is_fenced_again_afterwards() {
     crate::harness::with_cluster(1, 2, async |test| {
+        test.fence_quickly().await;
         for name in ["worker1", "worker2"] {
             let line = format!(
                 "svc create -d --name {name} --on-partition stop --constraint node.hostname=={name} busybox sleep 9999"
@@ -122,8 +123,8 @@ fn root_a_fenced_task_outlives_a_slow_restart_and_is_fenced_again_afterwards() {
         }
         let before = processes(test, "worker1").await;
         test.cluster_mut().host_mut("worker1").unwrap().stop_daemon().await.unwrap();
-        // The other worker is the clock: once it is down, an ordinary lease is over.
-        crash_until_down(test, "worker2").await;
+        // The other worker is the clock: once its task is gone, an ordinary lease is over.
+        crash_until_fenced(test, "worker2").await;
         test.cluster_mut().restart_daemon("worker1").await.unwrap();
         let log = test.cluster().host("manager1").unwrap().log_path();
         eventually("the hold ends", async || {
@@ -133,23 +134,20 @@ fn root_a_fenced_task_outlives_a_slow_restart_and_is_fenced_again_afterwards() {
         .await;
         assert_eq!(processes(test, "worker1").await, before);
 
-        let id = test.shoal("worker1", "ps -q").await;
-        let pid = test.shoal("worker1", &format!("inspect --format {{{{.State.Pid}}}} {id}")).await;
-        let runs = async |test: &TestCluster| {
-            let host = test.cluster().host("worker1").unwrap();
-            host.run(["test", "-e", &format!("/proc/{}", pid.trim())]).await.is_ok()
-        };
-        assert!(runs(test).await);
-        crash_until_down(test, "worker1").await;
-        assert!(!runs(test).await, "the task outlived its lease");
+        crash_until_fenced(test, "worker1").await;
     });
 }
 
-async fn crash_until_down(test: &mut TestCluster, name: &str) {
-    test.cluster_mut().host_mut(name).unwrap().kill_daemon().await.unwrap();
-    eventually(&format!("{name} is down"), async || {
-        let shown = test.shoal("manager1", "node ls --format {{.Hostname}}={{.Status}}").await;
-        shown.contains(&format!("{name}=Down")).then_some(()).ok_or(shown)
+/// Kills the daemon of a host, and waits until the shim has ended the only container there.
+async fn crash_until_fenced(test: &mut TestCluster, name: &str) {
+    let id = test.shoal(name, "ps -q").await;
+    let pid = test.shoal(name, &format!("inspect --format {{{{.State.Pid}}}} {id}")).await;
+    let is_gone = ["test", "!", "-e", &format!("/proc/{}", pid.trim())];
+    let host = test.cluster_mut().host_mut(name).unwrap();
+    assert!(host.run(is_gone).await.is_err(), "the task on {name} does not run");
+    host.kill_daemon().await.unwrap();
+    eventually(&format!("the task on {name} is fenced"), async || {
+        host.run(is_gone).await.map_err(|error| error.to_string())
     })
     .await;
 }
@@ -176,8 +174,8 @@ impl<'a> Run<'a> {
         }
         let udp = format!("{PORT}:{PORT}/udp");
         let stage = Stage::set(test, 5, "manager2", &["--publish", &udp]).await;
-        // With a volume its tasks are fenced, so every version has to renew the lease of every shim.
-        let line = "svc create -d --name count --replicas 5 --replicas-max-per-node 1 \
+        // Its tasks are fenced, so every version has to renew the lease of every shim.
+        let line = "svc create -d --name count --replicas 5 --replicas-max-per-node 1 --on-partition stop \
                     --container-label count --mount source=data,target=/data --health-cmd true \
                     --health-interval 1s busybox sh -c";
         let words = line.split_whitespace().chain([COUNT, "/never"]);

@@ -38,9 +38,12 @@ fn root_slot_waits_for_the_node_of_its_volume_and_can_be_rebound() {
             if told { Ok(()) } else { Err(text) }
         })
         .await;
-        assert!(test.running("manager1", "db").await.is_empty());
+        assert_eq!(test.shoal("manager1", "svc ls --format {{.Replicas}}").await, "0/1\n");
 
-        test.shoal("manager1", "svc rebind-volume --slot 1 --volume data db").await;
+        let rebind = "svc rebind-volume --slot 1 --volume data db";
+        let refusal = test.refused("manager1", rebind).await;
+        assert!(refusal.contains(&home) && refusal.contains("--node-is-off"), "{refusal}");
+        test.shoal("manager1", &format!("{rebind} --node-is-off")).await;
         let rows = test.wait_running("manager1", "db", 1).await;
         assert_ne!(rows[0].1, home);
     });
@@ -98,12 +101,13 @@ fn root_slot_returns_to_its_volume_with_the_machine() {
 }
 
 #[test]
-fn root_task_with_a_volume_has_its_whole_grace_to_stop() {
+fn root_fenced_task_has_its_whole_grace_to_stop() {
     with_cluster(1, 1, async |test| {
-        // Longer than the lease that such a task runs by.
-        let script = "cat /data/end; trap 'sleep 4; echo saved > /data/end; exit 0' TERM; \
+        test.fence_quickly().await;
+        // Longer than the fence timeout.
+        let script = "cat /data/end; trap 'sleep 7; echo saved > /data/end; exit 0' TERM; \
                       while true; do sleep 0.1; done";
-        let create = "svc create --name db --stop-grace-period 20s --mount type=volume,source=data,target=/data busybox";
+        let create = "svc create --name db --on-partition stop --stop-grace-period 20s --mount type=volume,source=data,target=/data busybox";
         let words = create.split_whitespace().chain(["sh", "-c", script]);
         let host = test.cluster().host("manager1").unwrap();
         host.shoal(words).await.unwrap();

@@ -12,7 +12,8 @@ use shoal_model::control::request::{GetNode, ListNodes, RemoveNode, UpdateNode};
 use shoal_model::control::{LeaveRequest, NodeView};
 use shoal_model::rpc::RpcError;
 use shoal_model::{
-    Availability, Node, NodeId, NodeRole, NodeState, NodeStatus, TaskState, TaskStatus, Timestamp,
+    Availability, Node, NodeId, NodeRole, NodeState, NodeStatus, Task, TaskState, TaskStatus,
+    Timestamp,
 };
 use shoal_transport::{RpcStream, StreamError};
 use std::time::Duration;
@@ -199,20 +200,22 @@ fn wanted_managers(state: &State) -> usize {
 /// Gives up every task of a node whose fate will not be known: it is replaced, and its resources are freed.
 fn orphan_tasks(state: &State, node_id: NodeId, now: Timestamp, reason: &str) -> Vec<StoreAction> {
     let live = state.tasks_by_node(node_id).filter(|task| !task.status.state.is_terminal());
-    live.flat_map(|task| {
-        let status = TaskStatus {
-            state: TaskState::Orphaned,
-            at: now,
-            message: reason.to_owned(),
-            ready: false,
-            ..task.status.clone()
-        };
-        [
-            StoreAction::SetTaskStatus { task_id: task.id, status: Box::new(status) },
-            StoreAction::SetDesired { task_id: task.id, desired: TaskState::Shutdown },
-        ]
-    })
-    .collect()
+    live.flat_map(|task| orphan(task, now, reason)).collect()
+}
+
+/// Gives up a task without its node's report.
+pub(super) fn orphan(task: &Task, now: Timestamp, reason: &str) -> [StoreAction; 2] {
+    let status = TaskStatus {
+        state: TaskState::Orphaned,
+        at: now,
+        message: reason.to_owned(),
+        ready: false,
+        ..task.status.clone()
+    };
+    [
+        StoreAction::SetTaskStatus { task_id: task.id, status: Box::new(status) },
+        StoreAction::SetDesired { task_id: task.id, desired: TaskState::Shutdown },
+    ]
 }
 
 fn view(state: &State, node: &Node, members: &[Member]) -> NodeView {

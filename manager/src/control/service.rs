@@ -413,7 +413,7 @@ fn mark_rollback(service: &mut Service) {
         .map(|status| UpdateStatus::rolling_back(status.started_at, asked));
 }
 
-/// A replacement never starts before the lease of a lost node has ended, and one second more.
+/// The lowest down limit that the cluster itself could have.
 fn down_limit_min(state: &State) -> u64 {
     state.cluster().map_or(0, |cluster| cluster.spec.lease_ms.saturating_add(LEASE_MARGIN_MS))
 }

@@ -2,11 +2,11 @@
 
 use super::error::Failure;
 use super::handler::{Call, Handler};
-use crate::store::{State, holds_node};
+use super::node::orphan;
+use crate::store::holds_node;
 use shoal_model::command::{ObjectKey, StoreAction};
 use shoal_model::control::request::{ListVolumes, RebindVolume, RemoveVolume};
-use shoal_model::volume::SlotKey;
-use shoal_model::{NodeId, NodeState, TaskState, Volume, VolumeId};
+use shoal_model::{NodeState, Task, TaskState, Volume};
 
 impl Handler for ListVolumes {
     async fn handle(self, call: Call<'_>) -> Result<Vec<Volume>, Failure> {
@@ -43,7 +43,7 @@ impl Handler for RemoveVolume {
 
 impl Handler for RebindVolume {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
-        let Self { slot, name } = self;
+        let Self { slot, name, node_is_off } = self;
         let Call { context, state, repeated, .. } = call;
         let service = state
             .service(slot.service_id)
@@ -58,16 +58,35 @@ impl Handler for RebindVolume {
                  node"
             )));
         };
-        if uses_it_now(state, slot, volume.id, volume.node_id) {
+        let users: Vec<_> = state.tasks_by_slot(slot).filter(|it| uses(it, volume)).collect();
+        let node = state.node_name(volume.node_id);
+        let home = state.node(volume.node_id).map(|home| home.status.state);
+        let mut actions = Vec::new();
+        let mut given_up = Vec::new();
+        if home == Some(NodeState::Ready) {
+            if users.iter().any(|task| task.desired <= TaskState::Running) {
+                return Err(Failure::precondition(format!(
+                    "slot `{place}` is using volume `{name}` on node `{node}`: drain that node or \
+                     update the service's constraints first, so that its task can move"
+                )));
+            }
+        } else if node_is_off {
+            given_up = users;
+            let (now, reason) = (context.clock.now(), "its node was declared to be switched off");
+            actions.extend(given_up.iter().flat_map(|task| orphan(task, now, reason)));
+        } else if !users.is_empty() {
             return Err(Failure::precondition(format!(
-                "slot `{place}` is using volume `{name}` on node `{}`: drain that node or update \
-                 the service's constraints first, so that its task can move",
-                volume.node_id
+                "node `{node}` does not answer, but `{place}` may still be running there and \
+                 writing to volume `{name}`: make sure that the machine is switched off, then \
+                 repeat this command with `--node-is-off`"
             )));
         }
-        let mut actions = vec![StoreAction::UnbindVolume { volume_id: volume.id, slot }];
-        // A slot goes where data of that name waits for it: where this one is, the slot would return.
-        if volume.bound_slots.len() == 1 && state.volume_user(volume).is_none() {
+        actions.push(StoreAction::UnbindVolume { volume_id: volume.id, slot });
+        // A slot is placed where an unclaimed volume of its name is, so it would return if the record stayed.
+        let is_given_up = |task: &Task| given_up.iter().any(|it| it.id == task.id);
+        let mut on_node = state.tasks_by_node(volume.node_id);
+        let is_used = on_node.any(|task| uses(task, volume) && !is_given_up(task));
+        if volume.bound_slots.len() == 1 && !is_used {
             let key = ObjectKey::Volume(volume.id);
             actions.push(StoreAction::Remove { key, version: None });
         }
@@ -76,13 +95,7 @@ impl Handler for RebindVolume {
     }
 }
 
-/// A task of the slot that is wanted runs with the volume, on a node that answers.
-fn uses_it_now(state: &State, slot: SlotKey, volume: VolumeId, home: NodeId) -> bool {
-    let home_answers = state.node(home).is_some_and(|node| node.status.state == NodeState::Ready);
-    home_answers
-        && state.tasks_by_slot(slot).any(|task| {
-            holds_node(task)
-                && task.desired <= TaskState::Running
-                && task.volumes.iter().any(|used| used.volume_id == volume)
-        })
+/// Whether the task has the volume and is not known to have ended.
+fn uses(task: &Task, volume: &Volume) -> bool {
+    holds_node(task) && task.volumes.iter().any(|used| used.volume_id == volume.id)
 }

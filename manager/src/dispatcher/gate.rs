@@ -2,19 +2,20 @@
 //! does.
 //!
 //! A task leaves rotation with the entry that marks it for stopping. Its own node is notified when every node with a
-//! live lease has applied that version of the networks, or when the leases of those that have not are over: a node
-//! without a lease refuses by itself what it can't confirm. A client that has just looked a name up still has to connect,
+//! live lease has applied that version of the networks, or when the leases of those that have not are over: a node that
+//! is cut off can't be waited for. A client that has just looked a name up still has to connect,
 //! so a task that is found by name alone waits a little longer.
 //!
 //! The set of held tasks is derived from the store, so a new leader holds the same tasks and restarts the wait.
 
+use super::leases::lease;
 use super::quorum::CONFIRMED_FOR;
 use super::{Term, lock};
 use crate::netfeed::{is_lost, is_reachable};
 use crate::store::{Change, Entity, State};
 use shoal_model::command::ObjectKey;
 use shoal_model::spec::EndpointMode;
-use shoal_model::{ClusterSpec, NodeId, Task, TaskId, TaskState, Version, level};
+use shoal_model::{NodeId, Task, TaskId, TaskState, Version, level};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -87,13 +88,6 @@ fn rest(state: &State, task: &Task) -> Duration {
     } else {
         LOOKUP_GRACE
     }
-}
-
-fn lease(state: &State) -> Duration {
-    let lease_ms = state
-        .cluster()
-        .map_or_else(|| ClusterSpec::default().lease_ms, |cluster| cluster.spec.lease_ms);
-    Duration::from_millis(lease_ms)
 }
 
 /// The result of checking the gate.

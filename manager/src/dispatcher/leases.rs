@@ -2,7 +2,6 @@
 
 use super::quorum::CONFIRMED_FOR;
 use super::{Live, lock};
-use crate::consensus::WallClock;
 use crate::netfeed::Leases;
 use crate::store::State;
 use shoal_model::{ClusterSpec, Node, NodeId, NodeState};
@@ -14,12 +13,11 @@ use tokio::time::Instant;
 /// The dispatcher's record of contact with nodes.
 pub(super) struct LeaseBook {
     live: Arc<Mutex<Live>>,
-    clock: Arc<dyn WallClock>,
 }
 
 impl LeaseBook {
-    pub(super) fn new(live: Arc<Mutex<Live>>, clock: Arc<dyn WallClock>) -> Self {
-        Self { live, clock }
+    pub(super) fn new(live: Arc<Mutex<Live>>) -> Self {
+        Self { live }
     }
 }
 
@@ -28,11 +26,7 @@ impl Leases for LeaseBook {
     /// so it treats every node as alive for as long as its predecessor's leases may last, except those already given
     /// up.
     fn live(&self, state: &State) -> BTreeSet<NodeId> {
-        let lease_ms = state.cluster().map_or_else(
-            || ClusterSpec::default().lease_ms,
-            |cluster| cluster.lease_ms(self.clock.now()),
-        );
-        let lease = Duration::from_millis(lease_ms);
+        let lease = lease(state);
         let now = Instant::now();
         let live = lock(&self.live);
         let is_live = |node: &&Arc<Node>| {
@@ -46,6 +40,14 @@ impl Leases for LeaseBook {
         };
         state.nodes().filter(is_live).map(|node| node.id).collect()
     }
+}
+
+/// For how long after its last heartbeat a node is waited for.
+pub(super) fn lease(state: &State) -> Duration {
+    let lease_ms = state
+        .cluster()
+        .map_or_else(|| ClusterSpec::default().lease_ms, |cluster| cluster.spec.lease_ms);
+    Duration::from_millis(lease_ms)
 }
 
 fn may_have_lease(node: &Node) -> bool {

@@ -7,6 +7,7 @@
 //! * [`assignments`]: which tasks a node must know, pure.
 //! * `gate`: the tasks whose stop request is held back.
 //! * [`liveness`]: how long each node has been silent, pure.
+//! * `mass_silence`: whether so many nodes are silent that none is declared down, pure.
 //! * `outbox`: a session's unsent changes, coalesced per task.
 //! * `router`: follows the store and fills the outboxes of the nodes concerned.
 //! * `writer`: puts everything that sessions report into as few entries as possible.
@@ -18,6 +19,7 @@ mod files;
 mod gate;
 mod leases;
 pub mod liveness;
+mod mass_silence;
 mod outbox;
 mod quorum;
 mod router;
@@ -130,7 +132,7 @@ impl Dispatcher {
             sessions: BTreeMap::new(),
             liveness: Liveness::new(started),
         }));
-        let leases = Arc::new(LeaseBook::new(Arc::clone(&live), Arc::clone(&context.clock)));
+        let leases = Arc::new(LeaseBook::new(Arc::clone(&live)));
         // Both follow the store from before they look at it, so that they miss nothing.
         let (watcher, feed_watcher) = (context.store.watch(), context.store.watch());
         let feeds = context.netfeeds.begin(context.store.clone(), leases, cancel.clone());

@@ -2,7 +2,7 @@
 //!
 //! A leader that was cut off from the others does not know at once that there is a new one. If it went on answering
 //! heartbeats, the nodes on its side would keep `stop` tasks running that the new leader replaces. The new leader
-//! starts after the last confirmation and waits for the down limit; leases that the old one renewed until
+//! starts after the last confirmation and waits for the fence timeout and its margin; leases that the old one renewed until
 //! [`CONFIRMED_FOR`] after it have ended by then.
 
 use super::{Term, lock};
@@ -14,8 +14,7 @@ use tracing::debug;
 /// Time between two confirmations.
 const CONFIRM_PERIOD: Duration = Duration::from_millis(150);
 
-/// Heartbeats are answered for this long after a confirmation: less than the difference between the smallest down limit
-/// and the lease, which is a second.
+/// Heartbeats are answered for this long after a confirmation: less than [`shoal_model::fence::MARGIN`].
 pub(super) const CONFIRMED_FOR: Duration = Duration::from_millis(700);
 
 /// When this manager was last known to lead.

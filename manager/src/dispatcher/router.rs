@@ -110,7 +110,7 @@ fn timing_changed(change: &Change) -> bool {
     let timing = |entity: &Option<Entity>| match entity {
         Some(Entity::Cluster(cluster)) => {
             let ClusterSpec { heartbeat_period_ms, lease_ms, .. } = cluster.spec;
-            Some((heartbeat_period_ms, lease_ms))
+            Some((heartbeat_period_ms, lease_ms, cluster.spec.fence_timeout()))
         }
         _ => None,
     };

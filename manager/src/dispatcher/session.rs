@@ -65,6 +65,10 @@ struct Active {
     partly_stored: Option<Box<NodeDescription>>,
     /// From the node's last description.
     trust: Option<Trust>,
+    /// The fence timeout that the node was told in the welcome.
+    fence_timeout: Duration,
+    /// The store showed the node as down at its last heartbeat, or else at its hello.
+    was_down: bool,
 }
 
 /// Whether the session goes on.
@@ -104,6 +108,8 @@ pub(super) async fn run(term: Arc<Term>, peer: Peer, mut stream: RpcStream) {
         changes_sent_at: None,
         partly_stored: None,
         trust: description.trust.clone(),
+        fence_timeout: fence_timeout(&state),
+        was_down: is_down(&state, node_id),
         term: Arc::clone(&term),
     };
     active.register(&state, description, volumes);
@@ -123,6 +129,15 @@ async fn is_member(term: &Term, node_id: NodeId) -> bool {
     let context = &term.context;
     let knows = || context.store.view().node(node_id).is_some();
     knows() || context.consensus.read_barrier().await.is_err() || knows()
+}
+
+fn is_down(state: &State, node_id: NodeId) -> bool {
+    state.node(node_id).is_some_and(|node| node.is_down())
+}
+
+fn fence_timeout(state: &State) -> Duration {
+    let granted = |spec: &ClusterSpec| spec.granted_fence_timeout(state.feature_level());
+    state.cluster().map_or_else(|| granted(&ClusterSpec::default()), |it| granted(&it.spec))
 }
 
 /// The user has removed a volume on its node: the next task of its slots may have a fresh one, anywhere.
@@ -197,7 +212,7 @@ impl Active {
         self.send(&ManagerMessage::Welcome {
             session_id: self.id,
             heartbeat_period_ms: spec.heartbeat_period_ms,
-            lease_ms: spec.lease_ms,
+            fence_timeout_ms: u64::try_from(self.fence_timeout.as_millis()).unwrap_or(u64::MAX),
         })
         .await?;
         let managers = manager_peers(&state);
@@ -302,18 +317,7 @@ impl Active {
             NodeMessage::Hello { .. } => {
                 return Err(SessionError::Protocol("a second hello in one session"));
             }
-            NodeMessage::Heartbeat { sequence } => {
-                // Without a quorum there is no lease to renew; the node repeats its question.
-                if self.term.quorum.is_confirmed() {
-                    let ack = ManagerMessage::HeartbeatAck { sequence };
-                    self.send(&ack).await?;
-                }
-                let store = &self.term.context.store;
-                let has_risen = |_: &mut _| store.view().feature_level() >= level::FEATURE_LEVEL;
-                if let Some(description) = self.partly_stored.take_if(has_risen) {
-                    self.register(&store.view(), description, NodeVolumes::default());
-                }
-            }
+            NodeMessage::Heartbeat { sequence } => self.heartbeat(sequence).await?,
             NodeMessage::Statuses { batch, statuses } => self.statuses(batch, statuses)?,
             NodeMessage::Describe { description, volumes } => {
                 let state = self.term.context.store.view();
@@ -331,6 +335,31 @@ impl Active {
             }
         }
         Ok(Flow::Continue)
+    }
+
+    /// Renews the node's lease, if that is safe. The node repeats a heartbeat that gets no answer.
+    async fn heartbeat(&mut self, sequence: u64) -> Result<(), SessionError> {
+        let state = self.term.context.store.view();
+        if fence_timeout(&state) != self.fence_timeout {
+            // The timeout also changes with the feature level. The next session tells the node.
+            self.outbox.close("the fence timeout has changed".to_owned());
+            return Ok(());
+        }
+        // While the store shows the node as down, the orchestrator may replace its fenced tasks at any moment. The node
+        // must learn of every such decision before a lease lets it start them again.
+        let is_down = is_down(&state, self.node_id);
+        if std::mem::replace(&mut self.was_down, is_down) && !is_down {
+            let messages = assignments::complete(&state, self.node_id, self.sequence, &|_| false);
+            self.send_assignments(messages).await?;
+        }
+        if !is_down && self.term.quorum.is_confirmed() {
+            self.send(&ManagerMessage::HeartbeatAck { sequence }).await?;
+        }
+        let has_risen = |_: &mut _| state.feature_level() >= level::FEATURE_LEVEL;
+        if let Some(description) = self.partly_stored.take_if(has_risen) {
+            self.register(&state, description, NodeVolumes::default());
+        }
+        Ok(())
     }
 
     /// Writes what is new about the node: most sessions of a known node write nothing.

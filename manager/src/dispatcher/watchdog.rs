@@ -1,14 +1,15 @@
 //! Marks nodes DOWN when they have been silent for the down limit, UNKNOWN when a new leader has not heard from them
-//! yet, and READY again when they are heard from while stored in another state.
+//! yet or when most nodes are silent, and READY again when they are heard from while stored in another state.
 
 use super::liveness::{Liveness, TICK_PERIOD};
+use super::mass_silence::{Census, MassSilence, PATIENCE};
 use super::writer::Report;
 use super::{Term, lock};
 use crate::store::State;
 use shoal_model::command::StoreAction;
 use shoal_model::session::HELD_LEASE;
 use shoal_model::{ClusterSpec, Node, NodeId, NodeState, NodeStatus, Timestamp};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::warn;
@@ -24,7 +25,8 @@ pub(super) async fn run(term: &Term) {
     let mut ticks = tokio::time::interval(TICK_PERIOD);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // Verdicts that were reported but are not in the view yet.
-    let mut reported = BTreeSet::new();
+    let mut reported = BTreeMap::new();
+    let mut mass_silence = MassSilence::default();
     loop {
         ticks.tick().await;
         let now = Instant::now();
@@ -32,7 +34,9 @@ pub(super) async fn run(term: &Term) {
         let state = term.context.store.view();
         let mut live = lock(&term.live);
         live.liveness.look(now);
-        let actions = verdicts(&state, &live.liveness, now, wall, &mut reported);
+        let look = Look::new(&state, &live.liveness, now, wall);
+        let outage = mass_silence.observe(look.census(), now);
+        let actions = look.verdicts(outage, &mut reported);
         if !actions.is_empty() {
             // Queued under the lock: a hello that comes later is written later.
             let report = Report { actions, ack: None };
@@ -43,73 +47,114 @@ pub(super) async fn run(term: &Term) {
     }
 }
 
-/// The verdicts to write about silent nodes. `reported` remembers verdicts until the store shows them.
-fn verdicts(
-    state: &State,
-    liveness: &Liveness,
+/// What the watchdog concludes about a node whose stored status is out of date.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Verdict {
+    Ready,
+    /// This leader has not heard the node yet.
+    Unheard,
+    /// The node would be down, but most nodes are silent.
+    Spared,
+    Down,
+}
+
+/// One look at all nodes.
+struct Look<'a> {
+    state: &'a State,
+    liveness: &'a Liveness,
     now: Instant,
     wall: Timestamp,
-    reported: &mut BTreeSet<(NodeId, NodeState)>,
-) -> Vec<StoreAction> {
-    let limit = state
-        .cluster()
-        .map_or_else(|| ClusterSpec::default().down_limit_ms, |cluster| cluster.spec.down_limit_ms);
-    let limit = Duration::from_millis(limit);
-    let mut actions = Vec::new();
-    let mut current = BTreeSet::new();
-    for node in state.nodes() {
-        let silence = liveness.silence(node.id, now);
-        let heard = liveness.was_heard(node.id);
-        let Some(verdict) = verdict(node, silence, heard, limit, wall) else {
-            continue;
+    down_limit: Duration,
+}
+
+impl<'a> Look<'a> {
+    fn new(state: &'a State, liveness: &'a Liveness, now: Instant, wall: Timestamp) -> Self {
+        let default = || ClusterSpec::default().down_limit_ms;
+        let limit_ms = state.cluster().map_or_else(default, |cluster| cluster.spec.down_limit_ms);
+        Self { state, liveness, now, wall, down_limit: Duration::from_millis(limit_ms) }
+    }
+
+    fn silence(&self, node: &Node) -> Duration {
+        self.liveness.silence(node.id, self.now)
+    }
+
+    /// Whether the node should be sending heartbeats, so that its silence means a fault.
+    fn is_expected(&self, node: &Node) -> bool {
+        // A hold may have extended the lease, and a lease must not depend on wall clocks.
+        let is_held = node.hold_until.is_some_and(|until| {
+            until > self.wall || self.silence(node) < HELD_LEASE + self.down_limit
+        });
+        // A node that was added but never came has nothing to lose.
+        let never_came = node.description.is_none() && !self.liveness.was_heard(node.id);
+        !node.is_down() && !is_held && !never_came
+    }
+
+    /// Nodes that are cut off together have sent their last heartbeats at different moments. Counting from half the down
+    /// limit includes all of them before the first would be declared down.
+    fn census(&self) -> Census {
+        let expected = self.state.nodes().filter(|node| self.is_expected(node));
+        expected.fold(Census::default(), |count, node| Census {
+            nodes: count.nodes + 1,
+            silent: count.silent + usize::from(self.silence(node) * 2 >= self.down_limit),
+        })
+    }
+
+    /// The statuses to write. `reported` remembers verdicts until the store shows them.
+    fn verdicts(
+        &self,
+        outage: Option<Census>,
+        reported: &mut BTreeMap<NodeId, Verdict>,
+    ) -> Vec<StoreAction> {
+        let mut actions = Vec::new();
+        let mut current = BTreeMap::new();
+        for node in self.state.nodes() {
+            let Some(verdict) = self.verdict(node, outage.is_some()) else {
+                continue;
+            };
+            current.insert(node.id, verdict);
+            if reported.get(&node.id) != Some(&verdict) {
+                let status = self.status(node, verdict, outage.unwrap_or_default());
+                let node_id = node.id;
+                actions.push(StoreAction::SetNodeStatus { node_id, status, description: None });
+            }
+        }
+        *reported = current;
+        actions
+    }
+
+    fn verdict(&self, node: &Node, most_are_silent: bool) -> Option<Verdict> {
+        let (silence, heard) = (self.silence(node), self.liveness.was_heard(node.id));
+        if silence >= self.down_limit && self.is_expected(node) {
+            return Some(if most_are_silent { Verdict::Spared } else { Verdict::Down });
+        }
+        if node.status.state == NodeState::Ready {
+            return (!heard && silence >= UNKNOWN_AFTER).then_some(Verdict::Unheard);
+        }
+        // Another verdict may have been on its way into the store when the node came back.
+        (heard && silence < HEARD_AGAIN_MAX).then_some(Verdict::Ready)
+    }
+
+    fn status(&self, node: &Node, verdict: Verdict, outage: Census) -> NodeStatus {
+        let (silence, Census { nodes, silent }) = (self.silence(node), outage);
+        let (state, message) = match verdict {
+            Verdict::Ready => (NodeState::Ready, String::new()),
+            Verdict::Unheard => {
+                (NodeState::Unknown, "no heartbeat since the leader changed".to_owned())
+            }
+            Verdict::Spared => {
+                warn!(node_id = %node.id, silent, nodes, "most nodes are silent; not replacing the tasks of this one yet");
+                let message = format!(
+                    "{silent} of {nodes} nodes fell silent at once, so the fault is probably in \
+                     the managers' own network; no task is replaced for up to {} s",
+                    PATIENCE.as_secs()
+                );
+                (NodeState::Unknown, message)
+            }
+            Verdict::Down => {
+                warn!(node_id = %node.id, silence_ms = silence.as_millis(), "node is down");
+                (NodeState::Down, format!("no heartbeat for {:.1} s", silence.as_secs_f64()))
+            }
         };
-        current.insert((node.id, verdict));
-        if !reported.contains(&(node.id, verdict)) {
-            actions.push(action(node, verdict, silence));
-        }
-    }
-    *reported = current;
-    actions
-}
-
-fn verdict(
-    node: &Node,
-    silence: Duration,
-    heard: bool,
-    limit: Duration,
-    wall: Timestamp,
-) -> Option<NodeState> {
-    // A hold may have extended the lease, and a lease must not depend on wall clocks.
-    let held = node.hold_until.is_some_and(|until| until > wall || silence < HELD_LEASE + limit);
-    match node.status.state {
-        NodeState::Ready | NodeState::Unknown if silence >= limit && !held => {
-            // A node that was added but never came has nothing to lose, and is not reported as lost.
-            let never_came = node.description.is_none() && !heard;
-            (!never_came).then_some(NodeState::Down)
-        }
-        NodeState::Ready if !heard && silence >= UNKNOWN_AFTER => Some(NodeState::Unknown),
-        // A verdict that was on its way into the store when the node came back.
-        NodeState::Unknown | NodeState::Down | NodeState::Disconnected
-            if heard && silence < HEARD_AGAIN_MAX =>
-        {
-            Some(NodeState::Ready)
-        }
-        NodeState::Ready | NodeState::Unknown | NodeState::Down | NodeState::Disconnected => None,
-    }
-}
-
-fn action(node: &Node, verdict: NodeState, silence: Duration) -> StoreAction {
-    let message = match verdict {
-        NodeState::Down => {
-            warn!(node_id = %node.id, silence_ms = silence.as_millis(), "node is down");
-            format!("no heartbeat for {:.1} s", silence.as_secs_f64())
-        }
-        NodeState::Unknown => "no heartbeat since the leader changed".to_owned(),
-        NodeState::Ready | NodeState::Disconnected => String::new(),
-    };
-    StoreAction::SetNodeStatus {
-        node_id: node.id,
-        status: NodeStatus { state: verdict, message, addr: node.status.addr.clone() },
-        description: None,
+        NodeStatus { state, message, addr: node.status.addr.clone() }
     }
 }

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Silence of a node after which the fate of its tasks is given up.
+/// Silence of a node after which the fate of its unwanted tasks is given up.
 pub const ORPHAN_AFTER: Duration = Duration::from_secs(24 * 3600);
 
 /// Maximum number of ended tasks per slot that are kept for counting restarts, whatever `max_attempts` says.
@@ -97,6 +97,8 @@ pub fn plan_node(state: &State, node_id: NodeId, now: Timestamp) -> Pass {
     pass.actions = state
         .tasks_by_node(node_id)
         .filter(|task| holds_node(task))
+        // A task that is still wanted has no replacement. It may be serving, and would be stopped on its node's return.
+        .filter(|task| task.desired > TaskState::Running || state.node(node_id).is_none())
         .map(|task| StoreAction::SetTaskStatus {
             task_id: task.id,
             status: Box::new(TaskStatus {
@@ -140,13 +142,15 @@ impl Reconciler for Reaper {
         self.everything = true;
     }
 
-    fn note(&mut self, change: &Change, _: &State) {
+    fn note(&mut self, change: &Change, state: &State) {
         match change.newest() {
             Some(Entity::Service(service)) => {
                 self.services.insert(service.id);
             }
             Some(Entity::Task(task)) => {
                 self.services.insert(task.service_id);
+                let is_down = |id: &NodeId| state.node(*id).is_some_and(|node| node.is_down());
+                self.nodes.extend(task.node_id.filter(is_down));
             }
             Some(Entity::Node(node)) => {
                 self.nodes.insert(node.id);

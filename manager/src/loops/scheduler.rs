@@ -6,7 +6,9 @@ use crate::consensus::IdSource;
 use crate::store::{Change, Entity, State, holds_node, predecessor};
 use shoal_model::command::StoreAction;
 use shoal_model::network::Endpoint;
+use shoal_model::spec::OnPartition;
 use shoal_model::task::{Refusal, RefusalKind};
+use shoal_model::volume::SlotKey;
 use shoal_model::{NodeId, Task, TaskId, TaskState, TaskStatus, Timestamp, VolumeId};
 use shoal_scheduler::{Cluster, Plan, TaskRequest, schedule};
 use std::collections::BTreeSet;
@@ -45,17 +47,22 @@ pub struct Placed {
 pub fn plan(state: &State, cluster: &mut Cluster, now: Timestamp, ids: &dyn IdSource) -> Placed {
     let mut placed = Placed::default();
     let pass = &mut placed.pass;
-    let mut waiting = Vec::new();
+    let (mut waiting, mut held_back) = (Vec::new(), Vec::new());
     for task in state.tasks_unassigned() {
         match task.not_before.filter(|&at| at > now) {
             Some(at) => pass.wake_after(at.since(now)),
-            None => waiting.push(&**task),
+            None if is_needless_standby(state, task) => {}
+            None => match second_writer(state, task) {
+                Some(refusal) => held_back.push((task.id, vec![refusal])),
+                None => waiting.push(&**task),
+            },
         }
     }
-    if waiting.is_empty() {
+    if waiting.is_empty() && held_back.is_empty() {
         return placed;
     }
-    let decided = decide(state, cluster, waiting, now);
+    let mut decided = decide(state, cluster, waiting, now);
+    decided.unplaced.extend(held_back);
     let mut addresses = Addresses::new(state);
     let mut assigned = Vec::with_capacity(decided.placements.len());
     let mut unplaced = decided.unplaced;
@@ -86,12 +93,58 @@ pub fn plan(state: &State, cluster: &mut Cluster, now: Timestamp, ids: &dyn IdSo
     placed
 }
 
+fn is_on_down_node(state: &State, task: &Task) -> bool {
+    holds_node(task) && task.node_id.and_then(|id| state.node(id)).is_some_and(|it| it.is_down())
+}
+
+/// The task was made to replace one whose node is back now, so the orchestrator is about to end it.
+fn is_needless_standby(state: &State, task: &Task) -> bool {
+    task.desired == TaskState::Ready
+        && state.tasks_beside(task).any(|other| {
+            holds_node(other)
+                && other.desired == TaskState::Running
+                && other.spec_version == task.spec_version
+                && !is_on_down_node(state, other)
+        })
+}
+
+/// Refuses a task that could start with other data while its slot may still be writing to a volume on a silent node.
+/// That happens when an update changes the mounts. Otherwise the volume itself keeps the task waiting.
+fn second_writer(state: &State, task: &Task) -> Option<Refusal> {
+    let may_write = |old: &&Task| {
+        old.on_partition == OnPartition::Keep
+            && !old.volumes.is_empty()
+            && is_on_down_node(state, old)
+    };
+    let old = state.tasks_beside(task).find(may_write).filter(|_| task.slot != 0)?;
+    let slot = SlotKey { service_id: task.service_id, slot: task.slot };
+    if task.spec.named_volumes().any(|name| state.home_of(slot, name) == old.node_id) {
+        return None;
+    }
+    let (node, volume) = (state.node_name(old.node_id?), &old.volumes.first()?.name);
+    Some(Refusal {
+        filter: RefusalKind::Volume,
+        reason: format!(
+            "`{}` may still be running with volume `{volume}` on node `{node}`, which is down",
+            old.name()
+        ),
+        fix: format!(
+            "bring node `{node}` back, or switch it off and run `shoal svc rebind-volume --slot {} \
+             --volume {volume} --node-is-off {}`",
+            task.slot, task.service_name
+        ),
+        nodes: 0,
+    })
+}
+
 /// Places the successors of stopped tasks first, so that no other task takes the room that was freed for them.
 fn decide(state: &State, cluster: &mut Cluster, waiting: Vec<&Task>, now: Timestamp) -> Plan {
     let (mut successors, mut beside, mut others) = (Vec::new(), Vec::new(), Vec::new());
+    let mut stranded = Vec::new();
     for task in waiting {
         let request = TaskRequest::from(task);
-        match predecessor(state, task) {
+        stranded.extend(state.tasks_beside(task).filter(|old| is_on_down_node(state, old)));
+        match predecessor(state, task).filter(|old| !is_on_down_node(state, old)) {
             Some(old) => beside.push((request, old)),
             None if follows_stopped_task(state, task) => successors.push(request),
             None => others.push(request),
@@ -103,6 +156,10 @@ fn decide(state: &State, cluster: &mut Cluster, waiting: Vec<&Task>, now: Timest
         plan.placements.extend(part.placements);
         plan.unplaced.extend(part.unplaced);
     };
+    // Tasks on nodes that are down must not count for the spread of their own replacements.
+    for old in &stranded {
+        cluster.upsert_task(&Task { desired: TaskState::Shutdown, ..Task::clone(old) });
+    }
     place(cluster, &successors);
     // An old task counts as leaving for its own successor only.
     for (request, old) in beside {
@@ -111,6 +168,7 @@ fn decide(state: &State, cluster: &mut Cluster, waiting: Vec<&Task>, now: Timest
         cluster.upsert_task(old);
     }
     place(cluster, &others);
+    stranded.into_iter().for_each(|old| cluster.upsert_task(old));
     plan
 }
 

@@ -106,7 +106,7 @@ pub fn found(
         worker_secret: new_secret(ids),
         manager_secret: new_secret(ids),
         last_raft_id: FIRST_RAFT_ID.0,
-        former_lease: None,
+        former_fence: None,
         unlock_key: None,
         next_unlock_key: request.spec.autolock.then(|| ids.unlock_key()),
         version_before_key: None,

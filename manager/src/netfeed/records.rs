@@ -12,10 +12,13 @@ use std::net::SocketAddr;
 
 /// Whether `task` takes new connections: it runs, is healthy, and is to stay, on a node that was not lost.
 pub fn in_rotation(state: &State, task: &Task) -> bool {
+    served_when_last_heard(task) && task.node_id.is_some_and(|node_id| !is_lost(state, node_id))
+}
+
+fn served_when_last_heard(task: &Task) -> bool {
     task.desired == TaskState::Running
         && task.status.state == TaskState::Running
         && task.status.ready
-        && task.node_id.is_some_and(|node_id| !is_lost(state, node_id))
 }
 
 /// Whether other nodes send connections to `task`: it has addresses in networks, or ports on every node.
@@ -127,6 +130,7 @@ fn task(state: &State, task: &Task) -> Option<NetEndpoint> {
         name: task.name(),
         endpoints: task.endpoints.clone(),
         in_rotation: in_rotation(state, task),
+        last_resort: served_when_last_heard(task) && is_lost(state, node_id),
     })
 }
 
@@ -138,5 +142,6 @@ fn attachment(state: &State, attachment: &Attachment) -> NetEndpoint {
         name: attachment.name.clone(),
         endpoints: attachment.endpoints.clone(),
         in_rotation: !is_lost(state, attachment.node_id),
+        last_resort: state.node(attachment.node_id).is_some() && is_lost(state, attachment.node_id),
     }
 }

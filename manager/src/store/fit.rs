@@ -3,7 +3,7 @@
 
 use super::state::State;
 use super::tasks::{holds_node, host_ports, slot_of};
-use shoal_model::level::{ALL_PLACEMENT_RULES, FEATURE_LEVEL};
+use shoal_model::level::{ALL_PLACEMENT_RULES, FEATURE_LEVEL, FENCE_TIMEOUT};
 use shoal_model::resources::{GenericResource, generic_need};
 use shoal_model::spec::PublishMode;
 use shoal_model::{Node, NodeId, Task, TaskState};
@@ -12,7 +12,13 @@ use std::collections::BTreeSet;
 
 /// The task that will stop before `task` starts. It does not count against the limit per node for `task`.
 pub(crate) fn predecessor<'a>(state: &'a State, task: &'a Task) -> Option<&'a Task> {
-    if task.desired != TaskState::Ready || state.service(task.service_id)?.starts_first() {
+    let service = state.service(task.service_id)?;
+    let starts_first = if state.feature_level() < FENCE_TIMEOUT {
+        service.starts_first_unless_fenced()
+    } else {
+        service.starts_first()
+    };
+    if task.desired != TaskState::Ready || starts_first {
         return None;
     }
     state.tasks_beside(task).find(|old| stays(old))

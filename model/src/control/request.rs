@@ -141,6 +141,9 @@ requests! {
     RebindVolume {
         slot: SlotKey,
         name: String,
+        /// The operator's word that the volume's node is switched off, which is needed while that node is silent.
+        #[serde(default, with = "crate::codec::Added::<3, 202>")]
+        node_is_off: bool,
     } -> ();
     /// All networks across hosts.
     ListNetworks -> Vec<NetworkView>;

@@ -4,7 +4,7 @@ pub use crate::presence::SessionState;
 
 use crate::clock::AgentClock;
 use crate::disk::{AgentDisk, AgentRecord, DiskError};
-use crate::lease::Lease;
+use crate::lease::{Grant, Lease};
 use crate::netfeed::{self, FeedLoop};
 use crate::network::AgentNetwork;
 use crate::presence::Announcement;
@@ -251,9 +251,9 @@ impl AgentHandle {
         }
     }
 
-    /// Until when tasks that must stop on a partition may run, in nanoseconds of CLOCK_BOOTTIME.
-    pub fn lease_deadline(&self) -> Option<u64> {
-        self.tasks.shared().lease.deadline()
+    /// Until when tasks that must stop on a partition may run.
+    pub fn lease(&self) -> Option<Grant> {
+        self.tasks.shared().lease.grant()
     }
 
     /// Ends the agent. The containers live on, and the next agent finds them.

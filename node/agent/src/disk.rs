@@ -1,16 +1,18 @@
 //! State that the agent keeps across restarts: its assignments with their statuses, and the managers that it knows.
 //!
-//! References only: a secret's payload never comes here. The whole record is small and written in one piece; writes
+//! A secret's payload never comes here. The whole record is small and written in one piece; writes
 //! that come while one is under way are one.
 
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use shoal_atomic_file::Durability;
-use shoal_model::codec::{self, CodecError};
+use shoal_model::codec::{self, Added, CodecError};
+use shoal_model::secret::{SecretKind, TaskFiles};
 use shoal_model::session::ManagerPeer;
-use shoal_model::{Task, TaskStatus};
+use shoal_model::{Task, TaskState, TaskStatus};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// One assignment and its status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,6 +22,18 @@ pub struct TaskRecord {
     pub status: TaskStatus,
     /// The managers have dropped the record; the task's local leftovers must be removed.
     pub forgotten: bool,
+    /// The task's configs, if [`keeps_configs`] holds.
+    #[serde(default, with = "Added::<3, 203>")]
+    pub configs: Option<Arc<TaskFiles>>,
+}
+
+/// Whether the files of `task` go to the disk, so that it can start after a reboot while no manager answers. Only a task
+/// that a volume binds to this node needs that. A config's template can quote a secret, so one secret rules out all.
+pub(crate) fn keeps_configs(task: &Task) -> bool {
+    let mut files = task.spec.container.secrets.iter();
+    !task.volumes.is_empty()
+        && task.desired <= TaskState::Running
+        && files.all(|file| file.kind == SecretKind::Config)
 }
 
 /// Everything that is kept.

@@ -135,6 +135,26 @@ impl EngineRuntime {
         }
     }
 
+    /// The engine would create a missing volume, and the task would then run without its data.
+    async fn check_volumes(&self, task: &Task) -> Result<(), RuntimeError> {
+        for volume in task.volumes.iter().filter(|volume| volume.must_exist) {
+            match self.engine.volume_inspect(&volume.name).await {
+                Ok(_) => {}
+                Err(err) if err.kind() == ErrorKind::NotFound => {
+                    let name = &volume.name;
+                    let reason = format!(
+                        "volume `{name}` has data on record but is missing on this node; it is \
+                         not recreated automatically: restore its directory, or rebind the slot \
+                         to a fresh volume"
+                    );
+                    return Err(RuntimeError::Rejected { reason });
+                }
+                Err(err) => return Err(error(err)),
+            }
+        }
+        Ok(())
+    }
+
     async fn inspect(&self, id: ContainerId) -> Result<Option<ContainerInfo>, RuntimeError> {
         match self.engine.inspect(&id.to_string()).await {
             Ok(info) => Ok(Some(info)),
@@ -151,21 +171,7 @@ impl TaskRuntime for EngineRuntime {
         task: &Task,
         auth: Option<&Redacted<String>>,
     ) -> Result<(), RuntimeError> {
-        for volume in task.volumes.iter().filter(|volume| volume.must_exist) {
-            match self.engine.volume_inspect(&volume.name).await {
-                Ok(_) => {}
-                Err(err) if err.kind() == ErrorKind::NotFound => {
-                    let name = &volume.name;
-                    let reason = format!(
-                        "volume `{name}` has data on record but is missing on this node; it is \
-                         not recreated automatically: restore its directory, or rebind the slot \
-                         to a fresh volume"
-                    );
-                    return Err(RuntimeError::Rejected { reason });
-                }
-                Err(err) => return Err(error(err)),
-            }
-        }
+        self.check_volumes(task).await?;
         let spec = &task.spec.container;
         let images: Vec<&String> = spec.images().collect();
         for image in images {
@@ -182,6 +188,7 @@ impl TaskRuntime for EngineRuntime {
         attempt: u32,
         deadline: Option<u64>,
     ) -> Result<ContainerId, RuntimeError> {
+        self.check_volumes(task).await?;
         let mut attempt = u64::from(attempt);
         // The count can be behind after a crash of the daemon, so an ended container may hold the name.
         let name = loop {
@@ -445,6 +452,7 @@ fn exit(info: &ContainerInfo) -> Exit {
         exit_code: info.state.exit_code,
         oom_killed: info.state.oom_killed,
         interrupted: info.state.interrupted,
+        fenced: info.state.fenced,
         at: info.state.finished_at.unwrap_or(info.created),
         reason: info.state.error.clone(),
     }
@@ -455,6 +463,7 @@ fn removed() -> ContainerChange {
         exit_code: REMOVED_EXIT_CODE,
         oom_killed: false,
         interrupted: false,
+        fenced: false,
         at: Timestamp::default(),
         reason: "the container was removed".to_owned(),
     })

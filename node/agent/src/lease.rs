@@ -1,20 +1,31 @@
-//! Until when tasks that must stop on a partition may run.
+//! The fencing lease: until when tasks with `--on-partition stop` may run.
 //!
-//! A lease starts when the heartbeat's question was sent, not when its answer came: that is the latest moment at which
-//! the manager can have heard this node for sure. It is counted in CLOCK_BOOTTIME, which goes on while the machine
-//! sleeps, and the shim of each such container kills it at the deadline, also when this process is dead or frozen.
+//! A lease starts when the heartbeat was sent, not when its answer came, because the manager can't have heard the node
+//! any earlier. It is counted in CLOCK_BOOTTIME, which goes on while the machine sleeps. The shim of each such container
+//! enforces the deadline, also when this process is dead or frozen.
 
 use crate::runtime::TaskRuntime;
-use shoal_model::ContainerId;
+use shoal_model::{ContainerId, fence};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tracing::warn;
 
-/// The newest deadline. Clones share it.
+/// One grant of the lease. All times are nanoseconds of CLOCK_BOOTTIME.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Grant {
+    /// When the node asked for it.
+    pub asked_at_ns: u64,
+    /// From then on fenced containers get their stop signal, and none is started.
+    pub expires_at_ns: u64,
+    /// When they are killed.
+    pub kill_at_ns: u64,
+}
+
+/// The newest grant. Clones share it.
 #[derive(Debug, Clone)]
-pub struct Lease(Arc<watch::Sender<Option<u64>>>);
+pub struct Lease(Arc<watch::Sender<Option<Grant>>>);
 
 impl Default for Lease {
     fn default() -> Self {
@@ -24,31 +35,42 @@ impl Default for Lease {
 
 impl Lease {
     /// A heartbeat that was sent at `asked_at_ns` has been answered.
-    pub fn renew(&self, asked_at_ns: u64, lease: Duration) {
-        let lease_ns = u64::try_from(lease.as_nanos()).unwrap_or(u64::MAX);
-        let deadline = asked_at_ns.saturating_add(lease_ns);
+    pub fn renew(&self, asked_at_ns: u64, fence_timeout: Duration) {
+        let after = |time: Duration| {
+            asked_at_ns.saturating_add(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX))
+        };
+        let grant = Grant {
+            asked_at_ns,
+            expires_at_ns: after(fence::signal_after(fence_timeout)),
+            kill_at_ns: after(fence_timeout),
+        };
         // Answers may overtake each other; a deadline never moves back.
         self.0.send_if_modified(|held| {
-            let later = held.is_none_or(|held| deadline > held);
+            let later = held.is_none_or(|held| grant.kill_at_ns > held.kill_at_ns);
             if later {
-                *held = Some(deadline);
+                *held = Some(grant);
             }
             later
         });
     }
 
-    /// The deadline, if there was a lease since the start.
-    pub fn deadline(&self) -> Option<u64> {
+    /// The newest grant, if there was one since the start.
+    pub fn grant(&self) -> Option<Grant> {
         *self.0.borrow()
+    }
+
+    /// The deadline that fenced containers are given.
+    pub fn deadline(&self) -> Option<u64> {
+        self.grant().map(|grant| grant.kill_at_ns)
     }
 
     /// Whether it holds at `now_ns`.
     pub fn is_alive(&self, now_ns: u64) -> bool {
-        self.deadline().is_some_and(|deadline| now_ns < deadline)
+        self.grant().is_some_and(|grant| now_ns < grant.expires_at_ns)
     }
 
     /// Follows renewals.
-    pub fn subscribe(&self) -> watch::Receiver<Option<u64>> {
+    pub fn subscribe(&self) -> watch::Receiver<Option<Grant>> {
         self.0.subscribe()
     }
 
@@ -56,7 +78,7 @@ impl Lease {
     pub(crate) async fn extend(&self, runtime: &dyn TaskRuntime, id: ContainerId) -> Infallible {
         let mut deadlines = self.subscribe();
         loop {
-            let deadline = *deadlines.borrow_and_update();
+            let deadline = deadlines.borrow_and_update().map(|grant| grant.kill_at_ns);
             if let Some(deadline) = deadline
                 && let Err(err) = runtime.renew(id, deadline).await
             {
@@ -83,5 +105,14 @@ mod tests {
         assert_eq!(lease.deadline(), Some(1_500));
         assert!(lease.is_alive(1_499));
         assert!(!lease.is_alive(1_500));
+    }
+
+    #[test]
+    fn a_lease_expires_with_the_stop_signal() {
+        const SECOND_NS: u64 = 1_000_000_000;
+        let lease = Lease::default();
+        lease.renew(0, fence::TIMEOUT_DEFAULT);
+        assert!(lease.is_alive(10 * SECOND_NS - 1) && !lease.is_alive(10 * SECOND_NS));
+        assert_eq!(lease.deadline(), Some(15 * SECOND_NS));
     }
 }

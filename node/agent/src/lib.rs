@@ -44,5 +44,6 @@ pub use agent::{Agent, AgentHandle, AgentOptions};
 pub use clock::AgentClock;
 pub use disk::{AgentDisk, FileDisk};
 pub use engine::EngineRuntime;
+pub use lease::Grant;
 pub use network::{AgentNetwork, NetworkSink, SinkError};
 pub use runtime::{RuntimeError, TaskRuntime};

@@ -41,7 +41,7 @@ const RETRY_MAX: Duration = Duration::from_secs(5);
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// For this long after its start, an agent without a lease is assumed to be still finding its managers.
-const FIRST_LEASE_WAIT: Duration = Duration::from_secs(2);
+const FIRST_LEASE_WAIT: Duration = Duration::from_secs(10);
 
 /// Why a feed ended or did not begin.
 #[derive(Debug, thiserror::Error)]
@@ -84,7 +84,7 @@ pub(crate) async fn follow_lease(
     let started = Instant::now();
     let mut told = None;
     loop {
-        let deadline = *deadlines.borrow_and_update();
+        let deadline = deadlines.borrow_and_update().map(|grant| grant.expires_at_ns);
         let left = match deadline {
             Some(at) => Duration::from_nanos(at.saturating_sub(clock.boottime_ns())),
             None => FIRST_LEASE_WAIT.saturating_sub(started.elapsed()),

@@ -42,14 +42,14 @@ pub struct End {
     pub at: Timestamp,
     /// The monitor window of an update is open.
     pub monitored: bool,
-    /// Killed because this node lost its lease, which is not the container's fault.
-    pub fenced: bool,
+    /// Fencing or a reboot ended it, so it starts again and that counts as no attempt.
+    pub excused: bool,
 }
 
 impl History {
     /// Decides, without remembering.
     pub fn judge(&self, policy: &RestartPolicy, end: &End) -> Verdict {
-        if end.fenced {
+        if end.excused {
             return Verdict::Restart(Duration::ZERO);
         }
         let ended = Verdict::End(if end.success { TaskState::Complete } else { TaskState::Failed });
@@ -98,7 +98,7 @@ impl History {
 
     /// Remembers a restart after `end`.
     pub fn restarted(&mut self, end: &End) {
-        if end.fenced {
+        if end.excused {
             return;
         }
         self.bad_runs = if end.ran_for >= GOOD_RUN { 1 } else { self.bad_runs.saturating_add(1) };
@@ -129,7 +129,7 @@ mod tests {
             ran_for: Duration::from_secs(1),
             at: Timestamp(at_s * SECOND),
             monitored: false,
-            fenced: false,
+            excused: false,
         }
     }
 
@@ -205,7 +205,7 @@ mod tests {
     #[test]
     fn a_fenced_container_costs_no_attempt() {
         let policy = RestartPolicy { max_attempts: Some(0), ..RestartPolicy::default() };
-        let fenced = End { fenced: true, ..end(false, 1) };
+        let fenced = End { excused: true, ..end(false, 1) };
         let mut history = History::default();
         history.restarted(&fenced);
         assert_eq!(history, History::default());

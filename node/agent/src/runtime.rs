@@ -65,6 +65,8 @@ pub struct Exit {
     pub oom_killed: bool,
     /// It did not end by itself: its lease ran out, the daemon ended it, or its shim or machine is gone.
     pub interrupted: bool,
+    /// It was interrupted because its lease ran out. The node may have a new lease by now.
+    pub fenced: bool,
     pub at: Timestamp,
     /// Why it could not be started or was killed; empty if nothing is known.
     pub reason: String,
@@ -120,7 +122,7 @@ pub trait TaskRuntime: Send + Sync + 'static {
     ) -> Result<(), RuntimeError>;
 
     /// Makes the container. `attempt` counts the task's containers from 0; `deadline` is until when it may run
-    /// (nanoseconds of CLOCK_BOOTTIME).
+    /// (nanoseconds of CLOCK_BOOTTIME). Like [`Self::prepare`], it rejects a task whose required volume is missing.
     async fn create(
         &self,
         task: &Task,

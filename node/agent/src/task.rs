@@ -1,7 +1,7 @@
 //! One task: a loop that looks where the task stands, takes the next step, and looks again.
 
 use crate::clock::AgentClock;
-use crate::lease::Lease;
+use crate::lease::{Grant, Lease};
 use crate::probes::Probes;
 use crate::repair::{End, GOOD_RUN, History, Verdict};
 use crate::reports::Reports;
@@ -11,7 +11,7 @@ use crate::runtime::{
 use crate::step::{self, Action, Phase, Situation, Wanted};
 use shoal_model::cluster::Redacted;
 use shoal_model::secret::TaskFiles;
-use shoal_model::spec::OnPartition;
+use shoal_model::spec::{OnPartition, RestartCondition};
 use shoal_model::task::{ContainerStatus, EXITS_KEPT_MAX, ExitRecord};
 use shoal_model::{ContainerId, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp};
 use std::sync::Arc;
@@ -35,6 +35,12 @@ const LISTEN_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Begins the error of a task that its readiness probe keeps out of rotation.
 const NOT_READY: &str = "not ready: ";
+
+/// The reason of an exit that fencing caused.
+const FENCED: &str = "stopped because this node lost contact with the managers";
+
+/// The reason of an exit that happened because the machine or its daemon shut down.
+const REBOOTED: &str = "interrupted by a restart of its node";
 
 /// The latest assignment from the managers.
 #[derive(Debug, Clone)]
@@ -119,7 +125,7 @@ pub(crate) struct Driver {
     shared: Arc<Shared>,
     id: TaskId,
     assignment: watch::Receiver<Assignment>,
-    renewals: watch::Receiver<Option<u64>>,
+    renewals: watch::Receiver<Option<Grant>>,
     status: TaskStatus,
     /// When it was first in rotation.
     served_since: Option<Instant>,
@@ -188,7 +194,10 @@ impl Driver {
                 };
                 self.held = Some(Held { id, state });
                 let task = Arc::clone(&self.assignment.borrow().task);
-                self.ended(&task, exit);
+                // A reboot is not the program's fault, and the exit code that it caused says nothing.
+                let rebooted =
+                    exit.interrupted && task.spec.restart.condition != RestartCondition::None;
+                self.judge_exit(&task, exit, rebooted);
             }
         }
     }
@@ -384,7 +393,11 @@ impl Driver {
         let deadline = (task.on_partition == OnPartition::Stop)
             .then(|| self.shared.lease.deadline())
             .flatten();
-        let id = self.shared.runtime.create(task, self.made, deadline).await?;
+        let mut task = task.clone();
+        // Once the task has run, its volumes hold data. One may be missing after a reboot, if its disk is not mounted.
+        let has_run = self.status.state == TaskState::Running;
+        task.volumes.iter_mut().for_each(|volume| volume.must_exist |= has_run);
+        let id = self.shared.runtime.create(&task, self.made, deadline).await?;
         self.made = self.made.saturating_add(1);
         let state = HeldState::Created;
         self.held = Some(Held { id, state });
@@ -540,7 +553,11 @@ impl Driver {
     }
 
     /// The container ended without being asked to by the managers.
-    fn ended(&mut self, task: &Task, mut exit: Exit) {
+    fn ended(&mut self, task: &Task, exit: Exit) {
+        self.judge_exit(task, exit, false);
+    }
+
+    fn judge_exit(&mut self, task: &Task, mut exit: Exit, rebooted: bool) {
         let Some(Held { id, state: HeldState::Running { since, .. } }) = &self.held else {
             return;
         };
@@ -548,20 +565,26 @@ impl Driver {
         if exit.at == Timestamp::default() {
             exit.at = now;
         }
+        // A new agent has no lease yet, so that alone says nothing about why the container ended.
+        let lost_lease = exit.interrupted && !self.has_lease(task);
+        let excuse = match (exit.fenced, rebooted, lost_lease) {
+            (true, _, _) | (false, false, true) => Some(FENCED),
+            (false, true, _) => Some(REBOOTED),
+            (false, false, false) => None,
+        };
         let end = End {
             success: exit.exit_code == 0 && exit.reason.is_empty(),
             ran_for: since.map_or(GOOD_RUN, |since| since.elapsed()),
             at: exit.at,
             monitored: self.is_monitored(task),
-            // A new agent has no lease yet, so that alone says nothing about why the container ended.
-            fenced: exit.interrupted && !self.has_lease(task),
+            excused: excuse.is_some(),
         };
         let verdict = self.history.judge(&task.spec.restart, &end);
         let wait = match verdict {
             Verdict::Restart(wait) => wait,
             Verdict::End(_) => Duration::ZERO,
         };
-        let reason = describe(&exit, end.fenced);
+        let reason = excuse.map_or_else(|| describe(&exit), str::to_owned);
         let id = *id;
         self.note_exit(id, &exit, &reason);
         if !end.success {
@@ -624,7 +647,7 @@ impl Driver {
         self.status.container =
             Some(ContainerStatus { container_id: id, pid: 0, exit_code: exit.exit_code });
         let end =
-            End { success: true, ran_for: GOOD_RUN, at: exit.at, monitored: false, fenced: false };
+            End { success: true, ran_for: GOOD_RUN, at: exit.at, monitored: false, excused: false };
         let verdict = self.history.judge(&task.spec.restart, &end);
         let restart_at = Instant::now();
         let state = HeldState::Exited { end, verdict, restart_at };
@@ -692,15 +715,14 @@ impl Driver {
         self.held = Some(Held { id, state: HeldState::Running { running, since } });
         let at = self.shared.clock.now();
         // The lease may have run out during the start.
-        let exit = Exit { exit_code, oom_killed: false, interrupted: true, at, reason };
+        let exit =
+            Exit { exit_code, oom_killed: false, interrupted: true, fenced: false, at, reason };
         self.ended(task, exit);
     }
 }
 
-fn describe(exit: &Exit, fenced: bool) -> String {
-    if fenced {
-        "stopped because this node lost contact with the managers".to_owned()
-    } else if !exit.reason.is_empty() {
+fn describe(exit: &Exit) -> String {
+    if !exit.reason.is_empty() {
         exit.reason.clone()
     } else if exit.oom_killed {
         format!("out of memory: exit code {}", exit.exit_code)

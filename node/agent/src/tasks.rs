@@ -1,6 +1,6 @@
 //! All tasks of this node: takes assignments, keeps one loop per task, tracks the record on disk.
 
-use crate::disk::{AgentDisk, AgentRecord, TaskRecord};
+use crate::disk::{AgentDisk, AgentRecord, TaskRecord, keeps_configs};
 use crate::runtime::{ContainerPhase, Found, RuntimeError};
 use crate::task::{Assignment, Driver, Shared, first_status};
 use futures_util::FutureExt as _;
@@ -101,7 +101,7 @@ impl Tasks {
                 task: Arc::new(kept.task),
                 forgotten: kept.forgotten,
                 registry_auth: None,
-                files: None,
+                files: kept.configs,
             };
             self.spawn(&mut state, assignment, Some(kept.status), found);
         }
@@ -371,6 +371,7 @@ impl Tasks {
                     status: reports.get(*id).unwrap_or_else(|| assignment.task.status.clone()),
                     task: Task::clone(&assignment.task),
                     forgotten: assignment.forgotten,
+                    configs: assignment.files.filter(|_| keeps_configs(&assignment.task)),
                 }
             })
             .collect();

@@ -126,6 +126,7 @@ fn exit(exit_code: i32) -> Exit {
         exit_code,
         oom_killed: false,
         interrupted: false,
+        fenced: false,
         at: Timestamp::default(),
         reason: String::new(),
     }
@@ -364,7 +365,7 @@ impl Fixture {
         let welcome = ManagerMessage::Welcome {
             session_id: SessionId::from_bits(1),
             heartbeat_period_ms: 500,
-            lease_ms: 2_000,
+            fence_timeout_ms: 2_000,
         };
         stream.send(&welcome).await.unwrap();
         let mut manager = Manager { stream, statuses: BTreeMap::new(), sequence: 0, answers: true };

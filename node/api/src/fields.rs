@@ -42,6 +42,11 @@ impl Warnings {
         Some(self.take()).filter(|warnings| !warnings.is_empty())
     }
 
+    /// Adds warnings that concern the request as a whole.
+    pub(crate) fn extend(&self, warnings: Vec<String>) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).extend(warnings);
+    }
+
     /// The warnings so far, for the answer.
     pub(crate) fn take(&self) -> Vec<String> {
         std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))

@@ -381,7 +381,14 @@ impl HostConfig {
     }
 }
 
-/// Until when a container may run without a renewal. The shim kills it at the deadline, daemon or no daemon.
+impl ContainerConfig {
+    /// The signal that asks the program to stop.
+    pub(crate) fn stop_signal_number(&self) -> i32 {
+        crate::signal::parse(&self.stop_signal).unwrap_or(libc::SIGTERM)
+    }
+}
+
+/// Until when a container may run without a renewal. The shim [stops it](shoal_model::fence) even if no daemon runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Fencing {
     /// Nanoseconds of CLOCK_BOOTTIME.

@@ -3,7 +3,7 @@
 //! Signals go straight to the shims. This does not count as a stop by the user, so restart policies bring the
 //! containers back.
 
-use crate::container::lifecycle::{Halt, stop_signal};
+use crate::container::lifecycle::Halt;
 use crate::error::{Result, chain};
 use crate::handle::EngineHandle;
 use crate::info::ContainerStatus;
@@ -56,7 +56,7 @@ impl EngineHandle {
         };
         let rest = patience.saturating_sub(grace).max(KILL_WAIT_MIN);
         let mut snapshots = entry.snapshots.clone();
-        for (signal, wait) in [(stop_signal(&info.config), grace), (libc::SIGKILL, rest)] {
+        for (signal, wait) in [(info.config.stop_signal_number(), grace), (libc::SIGKILL, rest)] {
             let mut sent = shim.kill(signal, false).await;
             if info.state.status == ContainerStatus::Paused {
                 sent = sent.and(shim.resume().await);

@@ -126,7 +126,7 @@ impl EngineHandle {
         let info = entry.info();
         let number = match by {
             Some(text) if !text.is_empty() => signal::parse(text)?,
-            _ => lifecycle::stop_signal(&info.config),
+            _ => info.config.stop_signal_number(),
         };
         // A negative grace of the container's means for ever.
         let grace = match (grace, info.config.stop_timeout_s) {

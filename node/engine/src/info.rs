@@ -120,6 +120,8 @@ pub struct ContainerState {
     /// Its last run did not end by itself or on request: its lease ran out, the daemon ended it, or its shim or
     /// machine is gone.
     pub interrupted: bool,
+    /// Its last run was interrupted because its fencing deadline was not renewed.
+    pub fenced: bool,
     /// Start of the last run.
     pub started_at: Option<Timestamp>,
     /// End of the last run.

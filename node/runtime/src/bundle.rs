@@ -33,8 +33,11 @@ pub struct ShimSpec {
     pub stdio: StdioSpec,
     /// Where output goes besides attached clients.
     pub log: LogConfig,
-    /// `CLOCK_BOOTTIME` nanoseconds at which the container is killed without grace, unless renewed before.
+    /// `CLOCK_BOOTTIME` nanoseconds at which the container is killed, unless renewed before.
     pub fencing_deadline_ns: Option<u64>,
+    /// The signal that asks the program to stop, [shortly](shoal_model::fence::grace) before that deadline.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fencing_signal: Option<i32>,
     /// Run a small reaper as process 1, and the program as its child (`docker run --init`).
     pub init: bool,
     /// Run in the user namespace that owns the network namespace. It must have these ids.
@@ -56,6 +59,7 @@ impl ShimSpec {
             stdio: StdioSpec::default(),
             log: LogConfig::None,
             fencing_deadline_ns: None,
+            fencing_signal: None,
             init: false,
             remap: None,
             volatile: false,
@@ -121,7 +125,7 @@ pub struct Exit {
     pub signal: Option<i32>,
     /// The kernel's out-of-memory killer chose a process of the container.
     pub oom_killed: bool,
-    /// The fencing deadline passed and the shim killed the container.
+    /// The fencing deadline was not renewed, so the shim stopped the container.
     pub fenced: bool,
     /// When, by the host's wall clock.
     pub at: Timestamp,

@@ -79,6 +79,7 @@ fn state(text: &str) -> NetState {
                     name,
                     endpoints: vec![end(&state, network_id, ipv4, &[])],
                     in_rotation: rest != ["out"],
+                    last_resort: false,
                 };
                 state.endpoints.insert(endpoint.id, endpoint);
             }
@@ -90,6 +91,7 @@ fn state(text: &str) -> NetState {
                     name: (*name).to_owned(),
                     endpoints: vec![end(&state, network_id(network), ipv4, aliases)],
                     in_rotation: true,
+                    last_resort: false,
                 };
                 state.endpoints.insert(endpoint.id, endpoint);
             }

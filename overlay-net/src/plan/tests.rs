@@ -88,6 +88,7 @@ fn task(number: u8, service: u8, node: u8, in_rotation: bool) -> NetRecord {
         name: format!("svc{service}.{number}"),
         endpoints: vec![endpoint(1, number)],
         in_rotation,
+        last_resort: false,
     })
 }
 

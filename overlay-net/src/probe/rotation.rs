@@ -12,14 +12,15 @@ pub struct Outlook<'a> {
     pub node_id: NodeId,
     /// Nodes that do not answer it.
     pub suspects: &'a BTreeSet<NodeId>,
-    /// It has a live lease with the managers, so its state is in force.
+    /// Its fencing lease holds. Without one, fenced tasks elsewhere may have been replaced.
     pub leased: bool,
 }
 
 impl Outlook<'_> {
     /// Those of a service's `members` that take new connections: the managers' list, minus tasks elsewhere that can't
     /// be confirmed for want of a lease (only services whose tasks stop in a partition: others may go on), minus the
-    /// tasks of suspects, but at most half of those that are left, rounded down.
+    /// tasks of suspects, but at most half of those that are left, rounded down. If the managers' list is empty, the
+    /// members on nodes that the managers don't hear take its place: trying them is better than refusing everybody.
     ///
     /// The order of `members` decides which suspects stay when not all may go; callers pass them in the order of
     /// their ids, so that every part of a node decides alike.
@@ -32,7 +33,9 @@ impl Outlook<'_> {
             self.leased || on_partition == OnPartition::Keep || member.node_id == self.node_id
         };
         let mut rotation: Vec<_> =
-            members.into_iter().filter(|member| member.in_rotation && confirmed(member)).collect();
+            members.into_iter().filter(|it| it.in_rotation || it.last_resort).collect();
+        let has_listed = rotation.iter().any(|member| member.in_rotation);
+        rotation.retain(|member| member.in_rotation == has_listed && confirmed(member));
         let mut may_go = rotation.len() / 2;
         rotation.retain(|member| {
             let goes = may_go > 0

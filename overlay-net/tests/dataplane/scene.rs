@@ -479,6 +479,7 @@ pub(crate) fn task(id: u8, of: &NetService, host: u8, endpoints: &[Endpoint]) ->
         name: format!("{}.{id}", of.name),
         endpoints: endpoints.to_vec(),
         in_rotation: true,
+        last_resort: false,
     }
 }
 

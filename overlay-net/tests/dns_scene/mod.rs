@@ -295,6 +295,7 @@ pub(crate) fn state(vip: Ipv4Addr) -> NetState {
                 aliases: Vec::new(),
             }],
             in_rotation: true,
+            last_resort: false,
         };
         state.endpoints.insert(endpoint.id, endpoint);
     }

@@ -182,6 +182,7 @@ fn records_of(host: &Host) -> [NetRecord; 3] {
             name: format!("web.{}", host.number),
             endpoints: vec![Endpoint { network_id: NETWORK, ipv4, ipv6: None, aliases: vec![] }],
             in_rotation: true,
+            last_resort: false,
         }),
     ]
 }

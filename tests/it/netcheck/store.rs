@@ -62,6 +62,8 @@ pub(super) struct End {
     pub(super) container: Option<String>,
     pub(super) addresses: BTreeMap<String, BTreeSet<IpAddr>>,
     pub(super) rotation: bool,
+    /// It would be in rotation, but its node is down.
+    last_resort: bool,
 }
 
 /// Everything about networks.
@@ -128,7 +130,9 @@ impl Store {
 
     /// The tasks of a service that take new connections.
     pub(super) fn rotation(&self, service: &str) -> impl Iterator<Item = &End> {
-        self.ends.iter().filter(move |end| end.rotation && end.service.as_deref() == Some(service))
+        let ends = self.ends.iter().filter(move |end| end.service.as_deref() == Some(service));
+        let has_listed = ends.clone().any(|end| end.rotation);
+        ends.filter(move |end| if has_listed { end.rotation } else { end.last_resort })
     }
 
     /// The other nodes that a node knows: in its networks, behind published ports, and everybody if it is itself.
@@ -238,6 +242,8 @@ fn task(value: &Value, networks: &[Network], nodes: &[Node]) -> Option<End> {
     let state = text(&value["Status"]["State"]);
     let node = text(&value["NodeID"]);
     let down = nodes.iter().find(|one| one.id == node).is_none_or(|node| node.down);
+    let serves =
+        state == "running" && value["DesiredState"] == "running" && value["Shoal"]["Ready"] == true;
     let mut addresses = BTreeMap::new();
     for attachment in list(&value["NetworksAttachments"]) {
         let id = text(&attachment["Network"]["ID"]);
@@ -256,10 +262,8 @@ fn task(value: &Value, networks: &[Network], nodes: &[Node]) -> Option<End> {
         service: Some(text(&value["ServiceID"])),
         container: Some(text(&value["Status"]["ContainerStatus"]["ContainerID"])),
         addresses,
-        rotation: state == "running"
-            && value["DesiredState"] == "running"
-            && value["Shoal"]["Ready"] == true
-            && !down,
+        rotation: serves && !down,
+        last_resort: serves && down,
         node,
     })
 }
@@ -284,6 +288,7 @@ async fn attached(host: &Host, network: &Network, nodes: &[Node]) -> Result<Vec<
             container: None,
             addresses: BTreeMap::from([(network.id.clone(), network.addresses(ipv4))]),
             rotation: !node.down,
+            last_resort: node.down,
         });
     }
     Ok(ends)

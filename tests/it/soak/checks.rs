@@ -1,6 +1,6 @@
 //! Compares the store, the engines, the kernel, the volumes and the logs.
 
-use super::faults::{Role, processes};
+use super::processes::{Role, processes};
 use super::writers::Writers;
 use super::{LEDGERS, hosts, logs, managers, shared_dir};
 use crate::crashes::{Kernel, names};
@@ -184,11 +184,11 @@ fn ledger_dirs(test: &TestCluster, service: &str) -> Vec<PathBuf> {
     dirs.filter(|dir| dir.is_dir()).collect()
 }
 
-async fn list(host: &Host, path: &str) -> Result<Vec<Value>, String> {
+pub(super) async fn list(host: &Host, path: &str) -> Result<Vec<Value>, String> {
     serde_json::from_value(get(host, path).await?).map_err(|error| format!("{path}: {error}"))
 }
 
-fn text(value: &Value) -> String {
+pub(super) fn text(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
 }
 

@@ -1,18 +1,27 @@
-//! The faults, and the processes that they hit.
+//! The faults. The random draws never depend on the cluster's state.
 
-use super::{Journal, SERVICES, hosts};
+use super::checks::{list, patiently};
+use super::disks::Disks;
+use super::harm::{RELEASE_LABEL, Witness};
+use super::processes::{ALL_ROLES, Role, processes, signal};
+use super::{Journal, MOVABLE, SERVICES, hosts, managers};
 use crate::harness::TestCluster;
-use nix::errno::Errno;
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use rand::RngExt;
 use rand::rngs::StdRng;
-use shoal_playground::Host;
+use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 /// How long a change of a service may take before the round goes on without its answer.
 const CHANGE_MAX: Duration = Duration::from_secs(3);
+
+/// All managers go away in one round of this many. The first such round comes early, so that every run has one.
+const ROUNDS_PER_ABSENCE: usize = 24;
+const ABSENCE: Duration = Duration::from_secs(60);
+
+const BUSY_THREADS: usize = 8;
 
 #[derive(Debug, Clone, Copy)]
 enum Fault {
@@ -24,7 +33,7 @@ enum Fault {
     KillAll(Role),
 }
 
-/// Shims are never frozen: a machine that does not run at all can't fence (docs/failure-semantics.md).
+/// Faults that may overlap. None of them freezes a shim, since a machine that does not run at all can't fence.
 const FAULTS: [Fault; 10] = [
     Fault::PowerOff,
     Fault::Cut,
@@ -38,59 +47,154 @@ const FAULTS: [Fault; 10] = [
     Fault::KillAll(Role::Program),
 ];
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Role {
-    Daemon,
-    Netd,
-    Shim,
-    Program,
+/// Injects faults round by round.
+pub(super) struct Faults<'a> {
+    pub(super) random: StdRng,
+    pub(super) journal: &'a Journal,
+    pub(super) disks: &'a Disks,
+    pub(super) witness: Witness,
+    pub(super) rounds: usize,
 }
 
-/// Injects a few overlapping faults and heals them. Returns their number. The draws never depend on the cluster's state.
-pub(super) async fn round(test: &mut TestCluster, random: &mut StdRng, journal: &Journal) -> usize {
-    let change = match random.random_range(0..10) {
-        n if n < SERVICES.len() => Some(format!("svc update -d --force {}", SERVICES[n])),
-        9 => Some(format!("svc update -d --replicas {} web", random.random_range(1..6))),
-        _ => None,
-    };
-    if let Some(line) = change {
+impl Faults<'_> {
+    /// Perhaps changes a service, injects one kind of trouble, and heals it.
+    pub(super) async fn round(&mut self, test: &mut TestCluster) {
+        self.rounds += 1;
+        self.witness.look(test);
+        self.change_a_service(test).await;
+        let kind = self.random.random_range(0..10);
+        let busy = (kind == 0 || self.random.random_ratio(1, 5)).then(|| {
+            self.journal.note(&format!("{BUSY_THREADS} busy threads"));
+            busy_threads()
+        });
+        match kind {
+            _ if self.rounds % ROUNDS_PER_ABSENCE == 3 => self.managers_away(test).await,
+            0 => self.wait(10_000..20_000).await,
+            1 | 2 => self.pause_a_host(test).await,
+            3 | 4 => self.freeze_disks(test).await,
+            _ => self.overlapping(test).await,
+        }
+        drop(busy);
+        self.witness.look(test);
+        self.journal.note("heal");
+        heal(test).await;
+        self.wait(0..3_000).await;
+    }
+
+    async fn wait(&mut self, milliseconds: Range<u64>) {
+        sleep(Duration::from_millis(self.random.random_range(milliseconds))).await;
+    }
+
+    async fn change_a_service(&mut self, test: &TestCluster) {
+        let line = match self.random.random_range(0..14) {
+            n if n < SERVICES.len() => {
+                let label = format!("--container-label-add {RELEASE_LABEL}={}", self.rounds);
+                format!("svc update -d --force {label} {}", SERVICES[n])
+            }
+            13 => {
+                self.witness.scaled = true;
+                format!("svc update -d --replicas {} {MOVABLE}", self.random.random_range(1..6))
+            }
+            _ => return,
+        };
         let answer = timeout(CHANGE_MAX, test.try_shoal("manager1", &line)).await;
-        journal.note(&format!("{line} (acknowledged: {})", matches!(answer, Ok(Ok(_)))));
+        self.journal.note(&format!("{line} (acknowledged: {})", matches!(answer, Ok(Ok(_)))));
     }
-    let count = random.random_range(1..=4);
-    let mut victim = 0;
-    for number in 0..count {
-        if number == 0 || random.random() {
-            victim = random.random_range(0..hosts(test).len());
+
+    async fn overlapping(&mut self, test: &mut TestCluster) {
+        let mut victim = 0;
+        for number in 0..self.random.random_range(1..=4) {
+            if number == 0 || self.random.random() {
+                victim = self.random.random_range(0..hosts(test).len());
+            }
+            let fault = FAULTS[self.random.random_range(0..FAULTS.len())];
+            self.wait(0..800).await;
+            self.inject(test, &hosts(test)[victim].name.clone(), fault).await;
         }
-        let name = hosts(test)[victim].name.clone();
-        let fault = FAULTS[random.random_range(0..FAULTS.len())];
-        sleep(Duration::from_millis(random.random_range(0..800))).await;
-        journal.note(&format!("{name}: {fault:?}"));
-        inject(test, &name, fault, random.random_range(0..1_000)).await;
+        // Most faults end around the down limit. Some outlast the fence timeout.
+        let length = if self.random.random_ratio(1, 4) { 8_000..20_000 } else { 0..5_000 };
+        self.wait(length).await;
     }
-    // From well within the lease to well beyond the down limit.
-    sleep(Duration::from_millis(random.random_range(0..5_000))).await;
-    journal.note("heal");
-    heal(test).await;
-    sleep(Duration::from_millis(random.random_range(0..3_000))).await;
-    count
+
+    async fn managers_away(&mut self, test: &mut TestCluster) {
+        // Without their daemons the managers' containers run on, so the rule about healthy tasks covers those too.
+        let fault = if self.random.random() { Fault::PowerOff } else { Fault::KillDaemon };
+        for name in managers(test).map(|host| host.name.clone()).collect::<Vec<_>>() {
+            self.inject(test, &name, fault).await;
+        }
+        sleep(ABSENCE).await;
+    }
+
+    /// As a hypervisor does during a snapshot or a migration.
+    async fn pause_a_host(&mut self, test: &TestCluster) {
+        all_are_heard(test).await;
+        let host = &hosts(test)[self.random.random_range(0..hosts(test).len())];
+        self.journal.note(&format!("{}: paused", host.name));
+        signal(&processes(host, ALL_ROLES), Signal::SIGSTOP);
+        self.wait(1_000..8_000).await;
+    }
+
+    async fn freeze_disks(&mut self, test: &TestCluster) {
+        all_are_heard(test).await;
+        let count = hosts(test).len();
+        let first = self.random.random_range(0..count);
+        let chosen = (first..first + self.random.random_range(1..=count)).map(|n| n % count);
+        for host in chosen.clone() {
+            self.journal.note(&format!("{}: its disk is frozen", hosts(test)[host].name));
+            self.disks.set_frozen(host, true);
+        }
+        self.wait(2_000..10_000).await;
+        chosen.for_each(|host| self.disks.set_frozen(host, false));
+    }
+
+    async fn inject(&mut self, test: &mut TestCluster, name: &str, fault: Fault) {
+        self.journal.note(&format!("{name}: {fault:?}"));
+        self.witness.look(test);
+        let pick = self.random.random_range(0..1_000);
+        let cluster = test.cluster_mut();
+        let host = cluster.host_mut(name).unwrap();
+        let victims = match fault {
+            Fault::PowerOff => processes(host, &[Role::Shim, Role::Program]),
+            Fault::KillAll(role) => processes(host, &[role]),
+            Fault::KillOne(role) => {
+                Vec::from_iter(processes(host, &[role]).into_iter().cycle().nth(pick))
+            }
+            Fault::Cut | Fault::Freeze(_) | Fault::KillDaemon => Vec::new(),
+        };
+        self.witness.hit(&victims);
+        match fault {
+            Fault::PowerOff => host.kill().await.unwrap(),
+            Fault::Cut => cluster.switch.set_cable(name, false).await.unwrap(),
+            Fault::Freeze(roles) => signal(&processes(host, roles), Signal::SIGSTOP),
+            Fault::KillDaemon => host.kill_daemon().await.unwrap(),
+            Fault::KillAll(_) | Fault::KillOne(_) => signal(&victims, Signal::SIGKILL),
+        }
+    }
 }
 
-async fn inject(test: &mut TestCluster, name: &str, fault: Fault, pick: usize) {
-    let cluster = test.cluster_mut();
-    let host = cluster.host_mut(name).unwrap();
-    match fault {
-        Fault::PowerOff => host.kill().await.unwrap(),
-        Fault::Cut => cluster.switch.set_cable(name, false).await.unwrap(),
-        Fault::Freeze(roles) => signal(&processes(host, roles), Signal::SIGSTOP),
-        Fault::KillDaemon => host.kill_daemon().await.unwrap(),
-        Fault::KillAll(role) => signal(&processes(host, &[role]), Signal::SIGKILL),
-        Fault::KillOne(role) => {
-            let one = processes(host, &[role]).into_iter().cycle().nth(pick);
-            signal(one.as_slice(), Signal::SIGKILL);
-        }
+/// A shim can't fence while it is paused or waits for its disk. Such a fault therefore begins only when every node has
+/// its whole fence timeout ahead of it.
+async fn all_are_heard(test: &TestCluster) {
+    patiently("all nodes are ready", async || {
+        let nodes = list(&hosts(test)[0], "/nodes").await?;
+        let is_ready = nodes.iter().all(|node| node["Status"]["State"] == "ready");
+        is_ready.then_some(()).ok_or_else(|| format!("{nodes:?}"))
+    })
+    .await;
+}
+
+/// The threads spin until the result is dropped.
+fn busy_threads() -> Arc<()> {
+    let running = Arc::new(());
+    for _ in 0..BUSY_THREADS {
+        let running = Arc::downgrade(&running);
+        std::thread::spawn(move || {
+            while running.strong_count() > 0 {
+                std::hint::spin_loop();
+            }
+        });
     }
+    running
 }
 
 async fn heal(test: &mut TestCluster) {
@@ -98,10 +202,7 @@ async fn heal(test: &mut TestCluster) {
         let host = &hosts(test)[index];
         let name = host.name.clone();
         // A child of the daemon may have become a shim just as it was frozen.
-        signal(
-            &processes(host, &[Role::Daemon, Role::Netd, Role::Shim, Role::Program]),
-            Signal::SIGCONT,
-        );
+        signal(&processes(host, ALL_ROLES), Signal::SIGCONT);
         test.cluster().switch.set_cable(&name, true).await.unwrap();
         if host.init_pid.is_none() {
             test.cluster_mut().reboot(&name).await.unwrap();
@@ -109,33 +210,4 @@ async fn heal(test: &mut TestCluster) {
             test.cluster_mut().restart_daemon(&name).await.unwrap();
         }
     }
-}
-
-fn signal(pids: &[Pid], signal: Signal) {
-    for &pid in pids {
-        let sent = kill(pid, signal);
-        assert!(matches!(sent, Ok(()) | Err(Errno::ESRCH)), "{signal} to {pid}: {sent:?}");
-    }
-}
-
-/// Only processes of this host: they name its directory, or are in its control groups.
-pub(super) fn processes(host: &Host, roles: &[Role]) -> Vec<Pid> {
-    let dir = format!("{}/", host.dir.display());
-    let cgroup = format!("{}/", host.cgroup_parent);
-    let role_of = |pid: i32| {
-        let read = |file| std::fs::read_to_string(format!("/proc/{pid}/{file}")).ok();
-        let line = read("cmdline")?;
-        let role = match line.split('\0').nth(1)? {
-            "daemon" => Role::Daemon,
-            "netd" => Role::Netd,
-            "shim" => Role::Shim,
-            _ => return read("cgroup")?.contains(&cgroup).then_some(Role::Program),
-        };
-        line.contains(&dir).then_some(role)
-    };
-    let entries = std::fs::read_dir("/proc").unwrap().flatten();
-    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    pids.filter(|&pid| role_of(pid).is_some_and(|role| roles.contains(&role)))
-        .map(Pid::from_raw)
-        .collect()
 }

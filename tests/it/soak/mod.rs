@@ -4,12 +4,18 @@
 //! machine only adds lost leases and elections to the faults.
 
 mod checks;
+mod disks;
 mod faults;
+mod harm;
+mod processes;
 mod writers;
 
 use crate::flow;
 use crate::harness::{TestCluster, eventually, with_cluster};
+use disks::Disks;
+use faults::Faults;
 use futures_util::FutureExt;
+use harm::Witness;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use shoal_model::Timestamp;
@@ -27,7 +33,10 @@ const ROUNDS_PER_CHECK: usize = 4;
 /// Services that keep a ledger, with their published ports. `db` has a volume per slot. `solo` moves between hosts and
 /// writes to a directory that all of them share, so only fencing keeps it from running twice.
 const LEDGERS: [(&str, u16); 2] = [("db", 7_001), ("solo", 7_002)];
-const SERVICES: [&str; 4] = ["db", "solo", "web", "all"];
+const SERVICES: [&str; 5] = ["db", "solo", "web", "all", "pinned"];
+const FENCED: &str = "solo";
+/// The only unfenced service whose tasks can be replaced on another host.
+const MOVABLE: &str = "web";
 
 #[test]
 #[ignore = "takes a quarter of an hour: cargo xtask soak"]
@@ -38,7 +47,10 @@ fn root_random_faults_lose_no_write_and_leave_nothing_behind() {
     let journal = Journal::new(seed);
     journal.note(&format!("cargo xtask soak {minutes} {seed}"));
     with_cluster(3, 1, async |test| {
-        let run = soak(test, Duration::from_secs(minutes * 60), seed, &journal);
+        let disks = Disks::install(test).await;
+        let (random, witness) = (StdRng::seed_from_u64(seed), Witness::default());
+        let faults = Faults { random, journal: &journal, disks: &disks, witness, rounds: 0 };
+        let run = soak(test, Duration::from_secs(minutes * 60), faults);
         if let Err(panic) = AssertUnwindSafe(run).catch_unwind().await {
             journal.keep_evidence(test).await;
             let why = panic.downcast_ref::<String>().map_or("", String::as_str);
@@ -49,24 +61,25 @@ fn root_random_faults_lose_no_write_and_leave_nothing_behind() {
     std::fs::remove_dir_all(&journal.dir).unwrap();
 }
 
-async fn soak(test: &mut TestCluster, length: Duration, seed: u64, journal: &Journal) {
+async fn soak(test: &mut TestCluster, length: Duration, mut faults: Faults<'_>) {
     deploy(test).await;
     checks::at_rest(test).await;
-    let mut random = StdRng::seed_from_u64(seed);
     let mut writers = Writers::default();
-    let mut faults = 0;
     let start = Instant::now();
     while start.elapsed() < length {
         let running = writers.start(test);
         for _ in 0..ROUNDS_PER_CHECK {
-            faults += faults::round(test, &mut random, journal).await;
+            faults.round(test).await;
         }
         writers = running.finish().await;
         checks::at_rest(test).await;
         writers.write_through_every_host(test).await;
         checks::writes(test, &writers).await;
         checks::daemon_logs(test);
-        journal.note(&format!("all hosts agree after {faults} faults; {writers}"));
+        let (unharmed, rounds) = (faults.witness.judge(test).await, faults.rounds);
+        let verdict =
+            format!("all hosts agree after {rounds} rounds; {unharmed} containers ran on");
+        faults.journal.note(&format!("{verdict}; {writers}"));
     }
     for service in SERVICES {
         insist(test, &format!("svc rm {service}")).await;
@@ -79,16 +92,18 @@ async fn deploy(test: &TestCluster) {
     flow::import(test).await;
     let shared = shared_dir(test);
     std::fs::create_dir(&shared).unwrap();
+    insist(test, "swarm update --task-history-limit -1").await;
     insist(test, "network create -d overlay backend").await;
     let ledger = format!("{} /flow ledger {}", flow::IMAGE, flow::PORT);
     let [db, solo] = LEDGERS.map(|(name, port)| format!("{name} -p {port}:{}", flow::PORT));
     let volume = "--mount type=volume,source=db-{{.Task.Slot}},target=/data";
     let bind = format!("--mount type=bind,source={},target=/data", shared.display());
     for service in [
-        format!("{db} --replicas 3 {volume} {ledger} /data"),
+        format!("{db} --replicas 4 {volume} {ledger} /data"),
         format!("{solo} --on-partition stop {bind} {ledger} /data"),
         format!("web --replicas 3 --replicas-max-per-node 2 --update-order start-first {ledger} /"),
         "all --mode global --health-cmd true --health-interval 3s busybox sleep 100000".to_owned(),
+        "pinned --constraint node.role==worker busybox sleep 100000".to_owned(),
     ] {
         let common = "--no-resolve-image --network backend --stop-grace-period 500ms";
         insist(test, &format!("svc create -d {common} --name {service}")).await;

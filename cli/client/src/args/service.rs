@@ -80,6 +80,9 @@ pub(crate) enum ServiceCommand {
         /// Name of the volume
         #[arg(long)]
         volume: String,
+        /// Confirm that the volume's node, which does not answer, is switched off
+        #[arg(long)]
+        node_is_off: bool,
     },
 }
 
@@ -127,7 +130,7 @@ pub(crate) enum EndpointMode {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum OnPartition {
-    /// Kill the tasks of a partitioned node when its lease expires
+    /// Stop the tasks after 10s, so that a slot never runs twice
     Stop,
     /// Keep the tasks running
     Keep,
@@ -282,7 +285,7 @@ pub(crate) struct SpecFlags {
     /// Tune the host's OOM preferences (-1000 to 1000)
     #[arg(long, allow_hyphen_values = true)]
     pub(crate) oom_score_adj: Option<i64>,
-    /// Action to take on tasks when their node loses contact with the managers
+    /// Action to take on tasks when their node loses contact with the managers (default: keep)
     #[arg(long)]
     pub(crate) on_partition: Option<OnPartition>,
     /// Time a node can be unreachable before its tasks are replaced (default: the cluster's

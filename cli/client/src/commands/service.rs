@@ -77,10 +77,10 @@ pub(crate) async fn dispatch(client: &Client, command: ServiceCommand) -> Result
             }
             print(&converge::explanation_text(&explanation))
         }
-        ServiceCommand::RebindVolume { service, slot, volume } => {
+        ServiceCommand::RebindVolume { service, slot, volume, node_is_off } => {
             let (service_part, volume_part) = (escaped(&service), escaped(&volume));
-            let path =
-                format!("/services/{service_part}/rebind-volume?slot={slot}&name={volume_part}");
+            let query = format!("slot={slot}&name={volume_part}&node-is-off={node_is_off}");
+            let path = format!("/services/{service_part}/rebind-volume?{query}");
             client.own(Method::POST, &path).json::<serde_json::Value>().await?;
             print(&format!("{service}.{slot} gets a fresh volume {volume}\n"))
         }

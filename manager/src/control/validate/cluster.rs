@@ -2,10 +2,11 @@
 
 use super::{Invalid, ensure, labels, list_bound};
 use crate::allocator::subnets::IPV4_PREFIX_LEN;
-use shoal_model::ClusterSpec;
 use shoal_model::cluster::{LEASE_MARGIN_MS, TASK_HISTORY_ALL};
+use shoal_model::{ClusterSpec, fence};
 use shoal_transport::external::{ExternalError, OPTIONS, Url};
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 /// Heartbeat periods, in milliseconds.
 const HEARTBEAT_PERIOD_MS: RangeInclusive<u64> = 50..=60_000;
@@ -56,20 +57,26 @@ pub fn cluster(spec: &ClusterSpec) -> Result<(), Invalid> {
     ensure(spec.lease_ms >= lease_min, "Dispatcher.Lease", || {
         format!("{} ms: must be at least two heartbeat periods ({lease_min} ms)", spec.lease_ms)
     })?;
-    // The `stop` tasks of a node that is declared down are dead by then.
     let down_min = spec.lease_ms.saturating_add(LEASE_MARGIN_MS);
     within("Dispatcher.DownLimit", spec.down_limit_ms, &(down_min..=DOWN_LIMIT_MS_MAX))?;
+    if let Some(timeout_ms) = spec.fence_timeout_ms {
+        within("Dispatcher.FenceTimeout", timeout_ms, &(spec.lease_ms * 2..=DOWN_LIMIT_MS_MAX))?;
+    }
     within("KeyRotation", spec.key_rotation_s, &KEY_ROTATION_S)?;
     within("Raft.KeepOldSnapshots", spec.old_snapshots_kept, &(0..=OLD_SNAPSHOTS_MAX))?;
     if let Some((field, rule)) = spec.raft_ticks.objection() {
         return Err(Invalid::new(field, rule.to_owned()));
     }
-    // No lease is renewed during an election. Short leases from before the ticks could be set stay valid.
+    // No heartbeat is answered during an election, and fenced tasks must outlive one.
     let election = spec.raft_ticks.election;
     let is_raised = election > shoal_model::cluster::RaftTicks::default().election;
     let gap_ms = u64::from(election) * ELECTION_MS_PER_TICK + spec.heartbeat_period_ms;
-    ensure(!is_raised || gap_ms < spec.lease_ms, "Raft.ElectionTick", || {
-        format!("{election}: needs a lease of more than {gap_ms} ms: raise `shoal.lease`")
+    let fits = Duration::from_millis(gap_ms) < fence::signal_after(spec.fence_timeout());
+    ensure(!is_raised || fits, "Raft.ElectionTick", || {
+        format!(
+            "{election}: an election may take {gap_ms} ms, and tasks with `--on-partition stop` \
+             would be stopped meanwhile: raise `shoal.fence-timeout`"
+        )
     })?;
     external_cas(spec)?;
     pools(spec)

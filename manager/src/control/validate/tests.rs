@@ -197,14 +197,14 @@ fn names_follow_dockers_rules() {
 }
 
 #[test]
-fn a_raised_election_must_fit_into_the_lease() {
-    for (election, lease_ms, fits) in
-        [(10, 1_000, true), (24, 2_000, true), (25, 2_000, false), (25, 2_001, true)]
+fn a_raised_election_must_not_stop_fenced_tasks() {
+    for (election, fence_timeout_ms, fits) in
+        [(10, Some(4_000), true), (158, None, true), (159, None, false), (159, Some(16_000), true)]
     {
-        let mut spec = ClusterSpec { lease_ms, down_limit_ms: 10_000, ..ClusterSpec::default() };
+        let mut spec = ClusterSpec { fence_timeout_ms, ..ClusterSpec::default() };
         spec.raft_ticks.election = election;
         match cluster(&spec) {
-            Ok(()) => assert!(fits, "{election} {lease_ms}"),
+            Ok(()) => assert!(fits, "{election} {fence_timeout_ms:?}"),
             Err(err) => assert!(!fits && err.field == "Raft.ElectionTick", "{err}"),
         }
     }
@@ -217,6 +217,8 @@ fn a_node_is_never_declared_down_before_its_lease_has_ended() {
     assert_eq!(cluster(&hasty).unwrap_err().field, "Dispatcher.DownLimit");
     let short = ClusterSpec { lease_ms: 999, ..ClusterSpec::default() };
     assert_eq!(cluster(&short).unwrap_err().field, "Dispatcher.Lease");
+    let fenced_early = ClusterSpec { fence_timeout_ms: Some(3_999), ..ClusterSpec::default() };
+    assert_eq!(cluster(&fenced_early).unwrap_err().field, "Dispatcher.FenceTimeout");
 }
 
 #[test]

@@ -90,7 +90,7 @@ fn awaits_earlier_run(scene: &Scene<'_>, pass: &mut Pass) -> bool {
 
 fn is_heard_of(scene: &Scene<'_>, task: &Task, pass: &mut Pass) -> bool {
     let hearing = scene.silence.of(task);
-    if let Hearing::Awaited(wait) | Hearing::Fenced(wait) = hearing {
+    if let Hearing::Awaited(wait) = hearing {
         pass.wake_after(wait);
     }
     hearing != Hearing::Lost

@@ -19,7 +19,7 @@ use super::runner::{Moment, Pass, Reconciler};
 use crate::consensus::IdSource;
 use crate::store::{Change, Entity, State};
 pub(crate) use progress::{ATTEMPTS_PER_PLACE, Obstacle, obstacle};
-use scene::{Scene, Silence, is_lost};
+use scene::{Scene, Silence};
 use shoal_model::{Node, NodeId, Service, ServiceId, ServiceMode};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -120,7 +120,7 @@ impl Orchestrator {
 
     fn watch_silence(&mut self, state: &State, now: Duration) -> BTreeMap<NodeId, Duration> {
         let down: BTreeSet<NodeId> =
-            state.nodes().filter(|node| is_lost(node)).map(|node| node.id).collect();
+            state.nodes().filter(|node| node.is_down()).map(|node| node.id).collect();
         self.down_since.retain(|id, _| down.contains(id));
         for id in down {
             self.down_since.entry(id).or_insert(now);

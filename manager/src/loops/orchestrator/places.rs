@@ -1,11 +1,13 @@
 //! The places of a service and what becomes of the tasks in them.
 
+use super::new_task::Maker;
 use super::restart::{self, Verdict};
-use super::scene::{Hearing, Scene, is_lost, is_wanted};
+use super::scene::{Hearing, Scene, is_wanted};
 use crate::loops::runner::Pass;
 use crate::node_volumes::container_of;
 use crate::store::{State, holds_node};
 use shoal_model::command::StoreAction;
+use shoal_model::spec::OnPartition;
 use shoal_model::{
     NodeId, Service, ServiceMode, Task, TaskId, TaskSpec, TaskState, Timestamp, template,
 };
@@ -117,7 +119,7 @@ pub(crate) fn probation_left(
     task: &Task,
     now: Timestamp,
 ) -> Option<Duration> {
-    let serves = is_serving(task) && !is_lost(state.node(task.node_id?)?);
+    let serves = is_serving(task) && !state.node(task.node_id?)?.is_down();
     serves.then(|| service.rollout().probation().saturating_sub(now.since(task.meta.updated_at)))
 }
 
@@ -141,33 +143,50 @@ impl<'a> PlaceTasks<'a> {
 
     /// Ends the tasks that must end here, and returns the resulting state of the place.
     pub(crate) fn settle(&self, scene: &Scene<'_>, pass: &mut Pass) -> Occupancy {
-        let mut ended = Vec::new();
-        self.drop_doubles(scene, pass, &mut ended);
-        let mut stays = false;
+        let (stranded, others): (Vec<_>, Vec<_>) =
+            self.live().partition(|task| self.is_stranded(scene, task));
+        let ended = drop_doubles(scene, &others, pass);
+        let kept: Vec<_> = others.into_iter().filter(|task| !ended.contains(&task.id)).collect();
+        let mut stays = !stranded.is_empty();
         let mut not_before = None;
-        for task in self.wanted().filter(|task| !ended.contains(&task.id)) {
-            if task.status.state.is_terminal() {
-                let replaced = self.live().any(|other| !ended.contains(&other.id));
-                match restart::judge(scene, &self.tasks, task) {
-                    Verdict::Stay if !replaced => stays = true,
-                    Verdict::Stay => pass.actions.push(end(task, TaskState::Shutdown)),
-                    Verdict::Replace(at) => {
-                        pass.actions.push(end(task, TaskState::Shutdown));
-                        not_before = not_before.max(at);
-                    }
+        for task in self.wanted().filter(|task| task.status.state.is_terminal()) {
+            // The task may have finished while its node was down. Its standby must not do the same work again.
+            let is_standby = |other: &Task| {
+                other.desired == TaskState::Ready && is_current(scene.state, scene.service, task)
+            };
+            let replaced = kept.iter().chain(&stranded).any(|other| !is_standby(other));
+            match restart::judge(scene, &self.tasks, task) {
+                Verdict::Stay if replaced => pass.actions.push(end(task, TaskState::Shutdown)),
+                Verdict::Stay => {
+                    pass.actions
+                        .extend(kept.iter().map(|standby| end(standby, TaskState::Shutdown)));
+                    stays = true;
                 }
-                continue;
+                Verdict::Replace(at) => {
+                    pass.actions.push(end(task, TaskState::Shutdown));
+                    not_before = not_before.max(at);
+                }
             }
+        }
+        let mut fences = false;
+        for task in &kept {
             match self.hearing(scene, task) {
                 Hearing::Present => stays = true,
                 Hearing::Awaited(wait) => {
                     pass.wake_after(wait);
                     stays = true;
                 }
-                Hearing::Fenced(_) | Hearing::Lost => {
+                Hearing::Lost => {
                     pass.actions.push(end(task, TaskState::Shutdown));
+                    fences |= task.on_partition == OnPartition::Stop;
                 }
             }
+        }
+        hand_over(scene, &stranded, &kept, pass);
+        if fences && !stays {
+            // The node may be back at any moment. The next task is made only once the store shows both that this one is
+            // unwanted and that its node is still down, so that the node can't get a lease to start it again.
+            return Occupancy::Leaving;
         }
         if stays {
             self.start_prepared(scene, pass);
@@ -194,6 +213,14 @@ impl<'a> PlaceTasks<'a> {
         }
     }
 
+    /// Whether the task is due to be replaced, but may well be running on its silent node.
+    fn is_stranded(&self, scene: &Scene<'_>, task: &Task) -> bool {
+        task.desired == TaskState::Running
+            && task.on_partition == OnPartition::Keep
+            && task.node_id.is_some_and(|id| scene.state.node(id).is_some())
+            && self.hearing(scene, task) == Hearing::Lost
+    }
+
     /// Tasks of a global service wait for their node: there is nowhere else to go.
     fn hearing(&self, scene: &Scene<'_>, task: &Task) -> Hearing {
         match scene.service.spec.mode {
@@ -209,7 +236,7 @@ impl<'a> PlaceTasks<'a> {
             match scene.silence.of(task) {
                 Hearing::Lost => {}
                 Hearing::Present => blocked |= !is_wanted(task),
-                Hearing::Awaited(wait) | Hearing::Fenced(wait) => {
+                Hearing::Awaited(wait) => {
                     pass.wake_after(wait);
                     blocked = true;
                 }
@@ -217,29 +244,49 @@ impl<'a> PlaceTasks<'a> {
         }
         blocked
     }
+}
 
-    /// Keeps one live task, and during an update also the old one until the new one has proved itself.
-    fn drop_doubles(&self, scene: &Scene<'_>, pass: &mut Pass, ended: &mut Vec<TaskId>) {
-        let Some(best) = self.best() else {
-            return;
-        };
-        let generation =
-            |task: &Task| (is_current(scene.state, scene.service, task), task.spec_version);
-        let newest_generation = self.live().map(|task| generation(task)).max();
-        let is_new = |task: &Task| Some(generation(task)) == newest_generation;
-        let newest = self.live().filter(|task| is_new(task)).max_by_key(|task| standing(task));
-        let left = newest
-            .and_then(|task| probation_left(scene.state, scene.service, task, scene.now.wall));
-        let keeps_both = left != Some(Duration::ZERO);
-        // The oldest, because a later one is from an interrupted update and has not proved itself either.
-        let old = self.live().find(|task| !is_new(task) && is_serving(task)).unwrap_or(best);
-        for task in self.live() {
-            let is_newest = newest.is_some_and(|newest| newest.id == task.id);
-            let is_old_one = keeps_both && task.id == old.id && !is_new(task);
-            if !is_newest && !is_old_one {
-                pass.actions.push(end(task, TaskState::Shutdown));
-                ended.push(task.id);
-            }
+/// Replaces `stranded` tasks, but ends them only once another task of the place has a node. If their node returns before
+/// that, they have never stopped. `others` are the other live tasks.
+fn hand_over(scene: &Scene<'_>, stranded: &[&Arc<Task>], others: &[&Arc<Task>], pass: &mut Pass) {
+    let Some(first) = stranded.first() else {
+        return;
+    };
+    let is_placed = |task: &Task| holds_node(task) && scene.silence.of(task) == Hearing::Present;
+    if others.iter().any(|task| is_placed(task)) {
+        pass.actions.extend(stranded.iter().map(|task| end(task, TaskState::Shutdown)));
+    } else if others.is_empty() {
+        // A standby only gets ready. If the node returns and is given the standby too, the two never run together.
+        pass.actions.push(Maker::new(scene).prepare(Place::Slot(first.slot), None));
+    }
+}
+
+/// Keeps one of the `live` tasks, and during an update also the old one until the new one has proved itself. Returns
+/// the tasks that it ends.
+fn drop_doubles(scene: &Scene<'_>, live: &[&Arc<Task>], pass: &mut Pass) -> Vec<TaskId> {
+    let live = || live.iter().copied();
+    let Some(best) = live().max_by_key(|task| standing(task)) else {
+        return Vec::new();
+    };
+    let generation = |task: &Task| {
+        if is_current(scene.state, scene.service, task) { u64::MAX } else { task.spec_version }
+    };
+    let newest_generation = live().map(|task| generation(task)).max();
+    let is_new = |task: &Task| Some(generation(task)) == newest_generation;
+    let newest = live().filter(|task| is_new(task)).max_by_key(|task| standing(task));
+    let left =
+        newest.and_then(|task| probation_left(scene.state, scene.service, task, scene.now.wall));
+    let keeps_both = left != Some(Duration::ZERO);
+    // The oldest, because a later one is from an interrupted update and has not proved itself either.
+    let old = live().find(|task| !is_new(task) && is_serving(task)).unwrap_or(best);
+    let mut ended = Vec::new();
+    for task in live() {
+        let is_newest = newest.is_some_and(|newest| newest.id == task.id);
+        let is_old_one = keeps_both && task.id == old.id && !is_new(task);
+        if !is_newest && !is_old_one {
+            pass.actions.push(end(task, TaskState::Shutdown));
+            ended.push(task.id);
         }
     }
+    ended
 }

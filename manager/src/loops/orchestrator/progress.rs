@@ -2,9 +2,9 @@
 
 use super::places::{Place, PlaceTasks, is_current, is_live, is_serving, places, probation_left};
 use super::restart::ended_badly;
-use super::scene::{is_lost, is_wanted};
+use super::scene::is_wanted;
 use crate::store::{State, check_fit, holds_node};
-use shoal_model::spec::{FailureAction, NodeNetwork};
+use shoal_model::spec::{FailureAction, NodeNetwork, OnPartition};
 use shoal_model::task::RefusalKind;
 use shoal_model::volume::SlotKey;
 use shoal_model::{Service, Task, TaskState, Timestamp};
@@ -141,14 +141,24 @@ impl<'a> Progress<'a> {
         self.serves(task).then(|| window.saturating_sub(self.now.since(task.meta.updated_at)))
     }
 
-    /// A volume has one user at a time, and a job that runs to completion never takes over from a running task.
+    /// A volume has one user at a time, a fenced task never runs beside another, and a job that runs to completion never
+    /// takes over from a running task.
     /// In the host's network the old task would answer the probes of the new one.
     pub(super) fn starts_first(&self, step: &Step<'_>) -> bool {
         let completed = |task: &Task| task.status.state == TaskState::Complete && self.is_own(task);
         self.service.starts_first()
             && self.service.spec.task.node_network != Some(NodeNetwork::Host)
-            && step.old.iter().all(|task| task.volumes.is_empty())
+            && step
+                .old
+                .iter()
+                .all(|it| it.volumes.is_empty() && it.on_partition == OnPartition::Keep)
             && !step.tasks.tasks.iter().any(|task| completed(task))
+    }
+
+    /// The new task of the place has no node, and is there to replace a task whose node is down.
+    pub(super) fn is_standby(&self, step: &Step<'_>) -> bool {
+        step.new.is_some_and(|new| new.node_id.is_none())
+            && step.tasks.live().any(|task| holds_node(task) && self.awaits_lost_node(task))
     }
 
     /// Tasks of the place that take up room on a reachable node.
@@ -183,7 +193,7 @@ impl<'a> Progress<'a> {
         if !is_live(new) {
             return if has_failed(new) { Stage::Failed } else { Stage::Done };
         }
-        if self.awaits_lost_node(new) {
+        if self.awaits_lost_node(new) || self.is_standby(step) {
             return Stage::Absent;
         }
         let is_refused = !new.status.refusals.is_empty();
@@ -257,7 +267,7 @@ impl<'a> Progress<'a> {
     }
 
     fn awaits_lost_node(&self, task: &Task) -> bool {
-        let lost = |id| self.state.node(id).is_none_or(|node| is_lost(node));
+        let lost = |id| self.state.node(id).is_none_or(|node| node.is_down());
         let slot = SlotKey { service_id: task.service_id, slot: task.slot };
         let mut volumes = task.spec.named_volumes();
         match task.node_id {

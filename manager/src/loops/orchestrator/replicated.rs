@@ -1,9 +1,10 @@
 //! Replicated services: as many taken slots as replicas.
 
 use super::new_task::Maker;
-use super::places::{Occupancy, Place, PlaceTasks, end, is_serving, places};
+use super::places::{Occupancy, Place, PlaceTasks, end, places};
 use super::scene::Scene;
 use crate::loops::runner::Pass;
+use crate::netfeed::in_rotation;
 use shoal_model::{NodeId, Task, TaskState, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,7 +34,7 @@ pub(super) fn plan(scene: &Scene<'_>, replicas: u64) -> Pass {
     }
     let count = taken.len() as u64;
     if count > replicas {
-        shrink(&taken, count - replicas, &mut pass);
+        shrink(scene, &taken, count - replicas, &mut pass);
     } else {
         let room = scene.service.spec.job.map_or(u64::MAX, |job| {
             let active = taken.values().filter(|place| place.best().is_some()).count();
@@ -46,14 +47,19 @@ pub(super) fn plan(scene: &Scene<'_>, replicas: u64) -> Pass {
 
 /// Takes `surplus` slots away: first those that are not serving, then from the nodes with most of them, then the
 /// highest.
-fn shrink(taken: &BTreeMap<u64, &PlaceTasks<'_>>, surplus: u64, pass: &mut Pass) {
+fn shrink(
+    scene: &Scene<'_>,
+    taken: &BTreeMap<u64, &PlaceTasks<'_>>,
+    surplus: u64,
+    pass: &mut Pass,
+) {
     let mut per_node: BTreeMap<Option<NodeId>, u64> = BTreeMap::new();
     let mut candidates: Vec<(bool, u64, u64)> = Vec::with_capacity(taken.len());
     for (&slot, place) in taken {
         let best = place.best();
         let node = per_node.entry(best.and_then(|task| task.node_id)).or_default();
         *node += 1;
-        candidates.push((best.is_some_and(|task| is_serving(task)), *node, slot));
+        candidates.push((best.is_some_and(|task| in_rotation(scene.state, task)), *node, slot));
     }
     candidates.sort_by_key(|&(serving, nth, slot)| (serving, std::cmp::Reverse((nth, slot))));
     let surplus = usize::try_from(surplus).unwrap_or(usize::MAX);

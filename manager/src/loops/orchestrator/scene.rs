@@ -3,9 +3,8 @@
 use crate::consensus::IdSource;
 use crate::loops::runner::Moment;
 use crate::store::State;
-use shoal_model::cluster::LEASE_MARGIN_MS;
 use shoal_model::spec::OnPartition;
-use shoal_model::{Node, NodeId, NodeState, Service, Task, TaskState, Timestamp};
+use shoal_model::{ClusterSpec, NodeId, NodeState, Service, Task, TaskState, Timestamp, fence};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -37,10 +36,9 @@ pub(crate) struct Silence<'a> {
 pub(crate) enum Hearing {
     /// It is heard of, or may be again soon: its word counts.
     Present,
-    /// It is down, but the service gives it more time.
+    /// It is down, but for this long the task is not replaced: the service gives the node more time, or the task is
+    /// fenced and may still be running.
     Awaited(Duration),
-    /// It is given up, but the task may still run for this long.
-    Fenced(Duration),
     /// It is given up, and a replacement may start.
     Lost,
 }
@@ -52,21 +50,21 @@ impl<'a> Silence<'a> {
         now: Timestamp,
         down_for: &'a BTreeMap<NodeId, Duration>,
     ) -> Self {
-        let defaults = shoal_model::ClusterSpec::default();
-        let (down_limit_ms, lease_ms) =
-            state.cluster().map_or((defaults.down_limit_ms, defaults.lease_ms), |cluster| {
-                (cluster.spec.down_limit_ms, cluster.lease_ms(now))
+        let defaults = ClusterSpec::default();
+        let (down_limit_ms, fence_timeout) =
+            state.cluster().map_or((defaults.down_limit_ms, defaults.fence_timeout()), |cluster| {
+                (cluster.spec.down_limit_ms, cluster.longest_fence_timeout(now))
             });
         let down_limit = Duration::from_millis(down_limit_ms);
         let own_limit = service.spec.down_limit_ms.map_or(down_limit, Duration::from_millis);
-        let lease = Duration::from_millis(lease_ms + LEASE_MARGIN_MS);
+        let fence = fence_timeout + fence::MARGIN;
         Self {
             state,
             down_for,
             grace: own_limit.saturating_sub(down_limit),
             // The node was last heard at least the down limit before it was declared down.
-            fence: lease.saturating_sub(down_limit),
-            goodbye_fence: lease,
+            fence: fence.saturating_sub(down_limit),
+            goodbye_fence: fence,
         }
     }
 
@@ -77,29 +75,20 @@ impl<'a> Silence<'a> {
         let Some(node) = self.state.node(node_id) else {
             return Hearing::Lost;
         };
-        if !is_lost(node) {
+        if !node.is_down() {
             return Hearing::Present;
         }
         let down_for = self.down_for.get(&node_id).copied().unwrap_or_default();
-        let goodbye = node.status.state == NodeState::Disconnected;
-        let grace = if goodbye { Duration::ZERO } else { self.grace };
-        if down_for < grace {
-            return Hearing::Awaited(grace - down_for);
-        }
-        let fence = match (task.on_partition, goodbye) {
-            (OnPartition::Keep, _) => Duration::ZERO,
-            (OnPartition::Stop, false) => self.fence,
+        let wait = match (task.on_partition, node.status.state == NodeState::Disconnected) {
+            (OnPartition::Keep, false) => self.grace,
+            (OnPartition::Keep, true) => Duration::ZERO,
+            (OnPartition::Stop, false) => self.fence.max(self.grace),
             (OnPartition::Stop, true) => self.goodbye_fence,
         };
-        if down_for < fence { Hearing::Fenced(fence - down_for) } else { Hearing::Lost }
+        if down_for < wait { Hearing::Awaited(wait - down_for) } else { Hearing::Lost }
     }
 }
 
 pub(crate) const fn is_wanted(task: &Task) -> bool {
     matches!(task.desired, TaskState::Ready | TaskState::Running)
-}
-
-/// The node is down or has said good-bye.
-pub(crate) fn is_lost(node: &Node) -> bool {
-    matches!(node.status.state, NodeState::Down | NodeState::Disconnected)
 }

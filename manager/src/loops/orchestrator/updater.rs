@@ -47,7 +47,8 @@ pub(super) fn plan(scene: &Scene<'_>, pass: &mut Pass) {
         Some(status) if status.state.is_moving() => advance(scene, &progress, status, pass),
         Some(status) if status.state.is_paused() => {
             let beside_old = progress.steps.iter().filter(|step| !step.old.is_empty());
-            let successors = beside_old.filter_map(|step| step.new);
+            let successors =
+                beside_old.filter(|step| !progress.is_standby(step)).filter_map(|step| step.new);
             let waiting = successors.filter(|task| task.desired == TaskState::Ready);
             pass.actions.extend(waiting.map(|task| end(task, TaskState::Shutdown)));
         }

@@ -4,6 +4,7 @@ mod convergence;
 mod cron;
 mod jobs;
 mod networks;
+mod outages;
 mod running;
 mod scripts;
 mod updates;

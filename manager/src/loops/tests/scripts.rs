@@ -20,7 +20,7 @@ use std::time::Duration;
 ///
 /// `node NAME [key=value]`, `drain|active|pause|kill|cut|heal|stuck|unstuck|bye|forget NODE`, `label NODE KEY VALUE`,
 /// `service NAME REPLICAS|global [options]`, `scale NAME N`, `update NAME [options]`, `delete NAME`, `sick NAME STATE`,
-/// `well NAME`, `fail|reject|complete NAME.SLOT`, `rebind NAME SLOT`, `wait SECONDS`, `lease SECONDS`, `history TASKS`,
+/// `well NAME`, `fail|reject|complete NAME.SLOT`, `rebind NAME SLOT`, `wait SECONDS`, `fence SECONDS`, `history TASKS`,
 /// `leader` (loops start over), `mesh NODE` (it has a WireGuard key), `network NAME SUBNET`,
 /// `attach CONTAINER NODE NETWORK`, `detach CONTAINER`, `unconfirmed|confirmed` (what every node has applied), `leases NETWORK LEASES`, `addresses NETWORK N`,
 /// `= TASKS`, `refused NAME.SLOT TEXT`, `status NAME TEXT`, `state NAME STATE` (of its update), `runs NAME STATES`, `containers N`.
@@ -81,7 +81,7 @@ pub(super) fn step(world: &mut World, line: &str) {
         ["wait", seconds] => {
             world.wait(Duration::from_millis((seconds.parse::<f64>().unwrap() * 1e3) as u64));
         }
-        ["lease", seconds] => world.set_lease(seconds.parse().unwrap()),
+        ["fence", seconds] => world.set_fence_timeout(seconds.parse().unwrap()),
         ["history", tasks] => world.set_history(tasks.parse().unwrap()),
         ["leader"] => world.restart_loops(),
         ["=", ..] => assert_eq!(world.show(), line[1..].trim(), "{line}"),

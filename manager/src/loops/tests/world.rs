@@ -63,7 +63,7 @@ pub(super) struct World {
     /// The version of the networks that is in force everywhere.
     pub(super) confirmed: Arc<AtomicU64>,
     pub(super) hosts: BTreeMap<NodeId, Host>,
-    /// The leases of hosts that are not heard.
+    /// The fence timeouts of hosts that are not heard.
     leases: BTreeMap<NodeId, Duration>,
     /// Containers that really run, with their hosts.
     containers: BTreeMap<TaskId, NodeId>,
@@ -296,8 +296,7 @@ impl World {
 
     pub(super) fn power(&mut self, node_id: NodeId, host: Host) {
         self.hosts.insert(node_id, host);
-        let lease = Duration::from_millis(self.settings().lease_ms);
-        self.leases.insert(node_id, lease);
+        self.leases.insert(node_id, self.settings().fence_timeout());
         if matches!(host, Host::Dead(_)) {
             self.containers.retain(|_, on| *on != node_id);
         }
@@ -310,14 +309,10 @@ impl World {
         &self.state.cluster().unwrap().spec
     }
 
-    /// Nodes that are heard go by another lease from now on, and the down limit fits it.
-    pub(super) fn set_lease(&mut self, seconds: u64) {
+    /// Nodes that are heard go by another fence timeout from now on.
+    pub(super) fn set_fence_timeout(&mut self, seconds: u64) {
         let mut cluster = Cluster::clone(self.state.cluster().unwrap());
-        let spec = ClusterSpec {
-            lease_ms: seconds * 1_000,
-            down_limit_ms: (seconds + 1) * 1_000,
-            ..cluster.spec.clone()
-        };
+        let spec = ClusterSpec { fence_timeout_ms: Some(seconds * 1_000), ..cluster.spec.clone() };
         cluster.set_spec(spec, self.wall());
         self.apply(vec![StoreAction::Update(Object::Cluster(Box::new(cluster)))]);
     }
@@ -360,6 +355,10 @@ impl World {
                 |it: &&Arc<Task>| (it.service_id, it.node_id) == (task.service_id, task.node_id);
             let count = self.running().filter(here).count() as u64;
             assert!(count <= task.spec.placement.max_replicas_per_node, "{}", self.show());
+        }
+        let mut writers = BTreeSet::new();
+        for task in self.running().filter(|task| task.slot != 0 && !task.volumes.is_empty()) {
+            assert!(writers.insert((task.service_id, task.slot)), "two writers: {}", self.show());
         }
         for (slot, tasks) in running {
             assert!(tasks.len() < 2, "slot {slot:?} runs twice: {tasks:?}: {}", self.show());
@@ -511,8 +510,10 @@ impl World {
     pub(super) fn unbind(&mut self, name: &str, slot: u64) {
         let slot = shoal_model::volume::SlotKey { service_id: self.service(name).id, slot };
         let bound = self.state.volumes_bound_to(slot);
+        let unbind = bound.map(|volume| StoreAction::UnbindVolume { volume_id: volume.id, slot });
+        let users = self.state.tasks_by_slot(slot).filter(|task| holds_node(task));
         let actions =
-            bound.map(|volume| StoreAction::UnbindVolume { volume_id: volume.id, slot }).collect();
+            users.map(|task| self.report(task, TaskState::Orphaned)).chain(unbind).collect();
         self.apply(actions);
     }
 

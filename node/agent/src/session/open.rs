@@ -44,7 +44,7 @@ pub(super) struct Open {
     pub(super) receiver: RpcReceiver,
     pub(super) heartbeat_period: Duration,
     pub(super) heartbeat_at: Instant,
-    pub(super) lease: Duration,
+    pub(super) fence_timeout: Duration,
     asked: Vec<Asked>,
     sequence: u64,
     /// A heartbeat of this session was answered.
@@ -76,7 +76,7 @@ impl Open {
             receiver,
             heartbeat_period: Duration::ZERO,
             heartbeat_at: Instant::now(),
-            lease: Duration::ZERO,
+            fence_timeout: Duration::ZERO,
             asked: Vec::new(),
             sequence: 0,
             confirmed: false,
@@ -115,7 +115,7 @@ impl Open {
 
     pub(super) fn answered(&mut self, sequence: u64, lease: &Lease) {
         if let Some(asked) = self.asked.iter().find(|asked| asked.sequence == sequence) {
-            lease.renew(asked.boottime_ns, self.lease);
+            lease.renew(asked.boottime_ns, self.fence_timeout);
             self.confirmed = true;
         }
         self.asked.retain(|asked| asked.sequence > sequence);

@@ -30,7 +30,7 @@ const WELCOME_TIMEOUT: Duration = Duration::from_secs(2);
 const NEXT_AFTER: Duration = Duration::from_millis(100);
 
 /// Shortest time from asking the first manager to asking it again; half as much again each time, up to
-/// [`ROUND_MAX`]. The lease outlasts a dead leader by a second or two, so the first rounds are short.
+/// [`ROUND_MAX`]. A new leader declares a node down after three seconds, so the first rounds are short.
 const ROUND_MIN: Duration = Duration::from_millis(100);
 
 /// Longest such time.
@@ -144,9 +144,13 @@ impl Search {
     async fn welcome(&self, open: &mut Open) -> Result<(), SessionError> {
         loop {
             match open.receiver.recv().await?.ok_or(SessionError::Ended)? {
-                ManagerMessage::Welcome { session_id: _, heartbeat_period_ms, lease_ms } => {
+                ManagerMessage::Welcome {
+                    session_id: _,
+                    heartbeat_period_ms,
+                    fence_timeout_ms,
+                } => {
                     open.heartbeat_period = Duration::from_millis(heartbeat_period_ms.max(1));
-                    open.lease = Duration::from_millis(lease_ms);
+                    open.fence_timeout = Duration::from_millis(fence_timeout_ms);
                     return Ok(());
                 }
                 ManagerMessage::Managers(managers) => self.tasks.know_managers(managers),

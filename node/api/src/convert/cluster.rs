@@ -15,6 +15,7 @@ use shoal_transport::import::{self, ImportError};
 
 /// Label of the cluster with how long an answered heartbeat is good for.
 const LABEL_LEASE: &str = "shoal.lease";
+const LABEL_FENCE_TIMEOUT: &str = "shoal.fence-timeout";
 /// Label of the cluster with where the nodes' addresses in the mesh are taken from.
 const LABEL_MESH_POOL: &str = "shoal.mesh-pool";
 /// Label of the cluster with the time after which a node changes its WireGuard key: `168h`.
@@ -39,6 +40,9 @@ pub(crate) fn cluster_spec(
     }
     if let Some(ms) = take_ms(&body, &mut labels, LABEL_DOWN_LIMIT)? {
         spec.down_limit_ms = ms;
+    }
+    if let Some(ms) = take_ms(&body, &mut labels, LABEL_FENCE_TIMEOUT)? {
+        spec.fence_timeout_ms = Some(ms);
     }
     if let Some(text) = labels.remove(LABEL_MESH_POOL) {
         spec.mesh_pool = pool(&body, &format!("Labels.{LABEL_MESH_POOL}"), &text)?;
@@ -173,6 +177,9 @@ fn spec(spec: &ClusterSpec) -> Value {
     }
     if spec.down_limit_ms != default.down_limit_ms {
         labels.insert(LABEL_DOWN_LIMIT.to_owned(), format!("{}ms", spec.down_limit_ms));
+    }
+    if let Some(ms) = spec.fence_timeout_ms {
+        labels.insert(LABEL_FENCE_TIMEOUT.to_owned(), format!("{ms}ms"));
     }
     if spec.mesh_pool != default.mesh_pool {
         labels.insert(LABEL_MESH_POOL.to_owned(), spec.mesh_pool.to_string());

@@ -210,6 +210,7 @@ fn view() -> NetworkView {
         name: name.into(),
         endpoints: vec![place(last)],
         in_rotation: true,
+        last_resort: false,
     };
     NetworkView {
         network: network(),

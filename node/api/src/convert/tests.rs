@@ -382,6 +382,7 @@ pub(super) fn container() -> ContainerInfo {
             uncontrollable: false,
             oom_killed: false,
             interrupted: false,
+            fenced: false,
             started_at: Some(Timestamp(2_000_000_000)),
             finished_at: None,
             health: None,

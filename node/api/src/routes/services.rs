@@ -19,8 +19,9 @@ use shoal_model::cluster::Redacted;
 use shoal_model::control::ServiceView;
 use shoal_model::control::request::{CreateService, RemoveService, UpdateService};
 use shoal_model::network::NetworkSpec;
+use shoal_model::spec::{OnPartition, UpdateOrder};
 use shoal_model::zone::Zone;
-use shoal_model::{NetworkId, ServiceId, ServiceSpec};
+use shoal_model::{NetworkId, ServiceId, ServiceMode, ServiceSpec, fence};
 
 /// Maximum bytes of the credentials of a service.
 const REGISTRY_AUTH_BYTES_MAX: usize = 16 << 10;
@@ -58,6 +59,36 @@ fn matches(view: &ServiceView, filters: &Filters) -> bool {
         && labels_match(&service.spec.labels, filters.get("label"))
 }
 
+/// What `--on-partition stop` costs. It is said once: when `spec` has it and the spec `before` did not.
+async fn fencing_warnings(
+    api: &Api,
+    spec: &ServiceSpec,
+    before: Option<&ServiceSpec>,
+) -> ApiResult<Vec<String>> {
+    let is_fenced = |spec: &ServiceSpec| spec.effective_on_partition() == OnPartition::Stop;
+    let conflicts =
+        |spec: &ServiceSpec| is_fenced(spec) && spec.update.order == UpdateOrder::StartFirst;
+    let (name, mut warnings) = (&spec.name, Vec::new());
+    if is_fenced(spec) && !before.is_some_and(is_fenced) {
+        let after = fence::signal_after(cluster::cluster(api).await?.spec.fence_timeout());
+        let is_bound =
+            spec.mode == ServiceMode::Global || spec.task.named_volumes().next().is_some();
+        let needless =
+            if is_bound { "; they can't move to another node, so `keep` is safe" } else { "" };
+        warnings.push(format!(
+            "`{name}` has `--on-partition stop`: its tasks are stopped after {after:?} without \
+             contact to the managers, and all of them stop if the managers lose their quorum{needless}"
+        ));
+    }
+    if conflicts(spec) && !before.is_some_and(conflicts) {
+        warnings.push(format!(
+            "`{name}` is updated stop-first although it asks for start-first: `--on-partition \
+             stop` never runs a slot twice"
+        ));
+    }
+    Ok(warnings)
+}
+
 async fn create(State(api): State<Api>, headers: HeaderMap, JsonBody(body): JsonBody) -> ApiResult {
     let registry_auth = registry_auth(&headers)?;
     cluster::require_manager(&api)?;
@@ -68,6 +99,7 @@ async fn create(State(api): State<Api>, headers: HeaderMap, JsonBody(body): Json
     if spec.name.is_empty() {
         spec.name = generated_name(id);
     }
+    warnings.extend(fencing_warnings(&api, &spec, None).await?);
     let id = ask(&api, CreateService { id, spec }).await?;
     let answer = json!({ "ID": id.to_string(), "Warnings": warnings.take_or_null() });
     Ok((StatusCode::CREATED, Json(answer)).into_response())
@@ -173,6 +205,9 @@ async fn update(
         false => Some(&stored.spec),
     };
     spec.registry_auth = registry_auth.or_else(|| kept.and_then(|kept| kept.registry_auth.clone()));
+    if !rollback {
+        warnings.extend(fencing_warnings(&api, &spec, Some(&stored.spec)).await?);
+    }
     let request = UpdateService { id, version, spec, rollback };
     ask(&api, request).await?;
     Ok(Json(json!({ "Warnings": warnings.take_or_null() })).into_response())

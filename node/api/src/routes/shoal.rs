@@ -84,7 +84,8 @@ async fn rebind_volume(
         return Err(ApiError::bad_request("`slot` is required: the number of the slot"));
     };
     let service_id = cluster::service(&api, &id).await?.service.id;
-    let request = RebindVolume { slot: SlotKey { service_id, slot }, name: name.to_owned() };
+    let (slot, node_is_off) = (SlotKey { service_id, slot }, params.flag("node-is-off"));
+    let request = RebindVolume { slot, name: name.to_owned(), node_is_off };
     ask(&api, request).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }

@@ -18,11 +18,11 @@ use serde_json::json;
 use shoal_engine::EventFilter;
 use shoal_engine::event::EVENT_FILTER_KEYS;
 use shoal_engine::image::RegistryAuth;
-use shoal_model::SERVER_VERSION;
 use shoal_model::control::NodeView;
 use shoal_model::level::{self, FEATURE_LEVEL};
 use shoal_model::platform::oci_architecture;
 use shoal_model::reference::registry_of_server;
+use shoal_model::{Node, NodeState, SERVER_VERSION};
 use std::time::Duration;
 
 pub(super) fn routes() -> Router<Api> {
@@ -147,7 +147,13 @@ fn add_nodes(info: &mut serde_json::Value, views: &[NodeView], cluster: &shoal_m
     let rotation = late.filter(|_| cluster.root_rotation.is_some());
     let rotation =
         rotation.map(|names| format!("the rotation of the root certificate waits for {names}"));
-    for warning in [level::warning(&nodes, level), unread_key, rotation].into_iter().flatten() {
+    let is_unheard =
+        |node: &Node| node.status.state == NodeState::Unknown && !node.status.message.is_empty();
+    let unheard = level::names(&nodes, is_unheard).zip(nodes.iter().find(|node| is_unheard(node)));
+    let unheard =
+        unheard.map(|(names, node)| format!("no contact with {names}: {}", node.status.message));
+    let all = [level::warning(&nodes, level), unread_key, rotation, unheard];
+    for warning in all.into_iter().flatten() {
         let mut warnings = info["Warnings"].as_array().cloned().unwrap_or_default();
         warnings.push(json!(format!("WARNING: {warning}")));
         info["Warnings"] = json!(warnings);

@@ -254,6 +254,7 @@ impl ContainerActor {
                 error: trouble.unwrap_or_else(|| state.error.clone()),
                 oom_killed: state.oom_killed,
                 interrupted: state.interrupted,
+                fenced: state.fenced,
                 started_at: state.started_at,
                 finished_at: state.finished_at,
                 health: self.health.clone(),
@@ -375,8 +376,9 @@ impl ContainerActor {
         self.state.interrupted =
             ended.fenced || ended.lost || self.state.was_halted(run.adopted, ended.at);
         self.state.finished_at = Some(ended.at);
+        self.state.fenced = ended.fenced;
         if ended.fenced {
-            "killed because its lease was not renewed".clone_into(&mut self.state.error);
+            "stopped because its lease was not renewed".clone_into(&mut self.state.error);
         }
         let again = !self.stopping
             && !self.removing
@@ -387,6 +389,7 @@ impl ContainerActor {
         let stays = std::mem::take(&mut self.restarting) || again;
         let auto_remove = self.record.config.host.auto_remove && !stays;
         let (events, record) = (self.end_events(&ended), Arc::clone(&self.record));
+        let has_finished = !self.stopping && (ended.code == 0 || record.config.fencing.is_some());
         let work = shoal_spawn::spawn_on(&self.env.runtime, async move {
             let durability = if again { Durability::Cached } else { Durability::Synced };
             let recording = async {
@@ -399,7 +402,7 @@ impl ContainerActor {
                 // After a crash, addresses go back to the managers only if the record says that the container runs.
                 teardown.await;
                 recording.await;
-            } else if record.config.fencing.is_some() {
+            } else if has_finished {
                 // The shim takes the exit code with it. After a crash in between, a finished job would run again.
                 recording.await;
                 teardown.await;
@@ -615,6 +618,7 @@ fn placeholder() -> ContainerInfo {
             uncontrollable: false,
             oom_killed: false,
             interrupted: false,
+            fenced: false,
             started_at: None,
             finished_at: None,
             health: None,

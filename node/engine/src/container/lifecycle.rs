@@ -5,7 +5,7 @@ use super::record::{Phase, StateRecord};
 use super::start::runtime_error;
 use super::streams;
 use crate::actors::message;
-use crate::config::{ContainerConfig, Fencing, RestartPolicy};
+use crate::config::{Fencing, RestartPolicy};
 use crate::disk::{self, Durability, blocking};
 use crate::error::{EngineError, Result, chain};
 use crate::info::ContainerStatus;
@@ -170,7 +170,7 @@ impl Handler<Signal> for ContainerActor {
         }
         let stops = purpose != Purpose::Kill
             || number == libc::SIGKILL
-            || number == stop_signal(&self.record.config);
+            || number == self.record.config.stop_signal_number();
         if stops {
             self.stopping = true;
             self.state.stopped_by_user = true;
@@ -217,10 +217,6 @@ impl Handler<Signal> for ContainerActor {
 }
 
 /// The signal that asks a container to stop.
-pub(crate) fn stop_signal(config: &ContainerConfig) -> i32 {
-    crate::signal::parse(&config.stop_signal).unwrap_or(libc::SIGTERM)
-}
-
 /// Freezes or thaws.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Freeze {

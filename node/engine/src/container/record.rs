@@ -79,6 +79,8 @@ pub(crate) struct StateRecord {
     pub(crate) oom_killed: bool,
     #[serde(default = "assume_interrupted")]
     pub(crate) interrupted: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) fenced: bool,
     /// When a daemon without live restore first tried to end this run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) halted_at: Option<Timestamp>,

@@ -136,6 +136,7 @@ async fn steps(input: &StartInput, made: &mut Made) -> Result<Started> {
     state.error = String::new();
     state.oom_killed = false;
     state.interrupted = false;
+    state.fenced = false;
     state.halted_at = None;
     state.exit_code = 0;
     write_state(input, &state).await?;
@@ -351,6 +352,7 @@ async fn write_bundle(
     shim.stdio =
         StdioSpec { open_stdin: record.config.open_stdin, stdin_once: record.config.stdin_once };
     shim.fencing_deadline_ns = record.config.fencing.map(|fencing| fencing.deadline_boottime_ns);
+    shim.fencing_signal = record.config.fencing.map(|_| record.config.stop_signal_number());
     shim.init = env.policy().wants_init(&record.config.host);
     shim.volatile = record.config.host.auto_remove;
     shim.remap.clone_from(&record.config.host.id_map);

@@ -4,7 +4,10 @@ use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
+use nix::time::{ClockId, clock_gettime};
+use shoal_model::fence;
 use std::os::fd::{AsRawFd as _, BorrowedFd, FromRawFd as _, OwnedFd};
+use std::time::Duration;
 
 /// The owner of a descriptor that is ready.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,20 +68,44 @@ pub(super) fn signals() -> Result<SignalFd, Errno> {
 #[derive(Debug)]
 pub(super) struct Deadline {
     timer: OwnedFd,
+    stop_signal: Option<i32>,
+    /// The deadline itself, while the timer waits for the earlier moment of the stop signal.
+    kill_at_ns: Option<u64>,
 }
 
 impl Deadline {
-    pub(super) fn new() -> Result<Self, Errno> {
+    pub(super) fn new(stop_signal: Option<i32>) -> Result<Self, Errno> {
         let flags = libc::TFD_CLOEXEC | libc::TFD_NONBLOCK;
         // SAFETY: the call takes integers and touches no memory.
         let raw = Errno::result(unsafe { libc::timerfd_create(libc::CLOCK_BOOTTIME, flags) })?;
         // SAFETY: the kernel has just made this descriptor for us.
         let timer = unsafe { OwnedFd::from_raw_fd(raw) };
-        Ok(Self { timer })
+        Ok(Self { timer, stop_signal, kill_at_ns: None })
     }
 
     /// Sets the deadline, or takes it away. One that has passed fires at once.
-    pub(super) fn set(&self, boottime_ns: Option<u64>) -> Result<(), Errno> {
+    pub(super) fn set(&mut self, boottime_ns: Option<u64>) -> Result<(), Errno> {
+        self.kill_at_ns = boottime_ns.filter(|_| self.stop_signal.is_some());
+        let Some(kill_at) = self.kill_at_ns.map(Duration::from_nanos) else {
+            return self.arm(boottime_ns);
+        };
+        let left = kill_at.saturating_sub(clock_gettime(ClockId::CLOCK_BOOTTIME)?.into());
+        self.arm(u64::try_from((kill_at - fence::grace(left)).as_nanos()).ok())
+    }
+
+    /// Call this when the timer has fired. Returns the stop signal if that is due, and `None` if the kill is.
+    pub(super) fn advance(&mut self) -> Option<i32> {
+        let kill_at_ns = self.kill_at_ns.take();
+        // Setting the timer also makes it unreadable again. If that fails, the kill must not depend on it.
+        self.arm(kill_at_ns).ok().and(kill_at_ns).and(self.stop_signal)
+    }
+
+    /// Whether the timer has fired since it was last set.
+    pub(super) fn has_fired(&self) -> bool {
+        nix::unistd::read(&self.timer, &mut [0; 8]).is_ok()
+    }
+
+    fn arm(&self, boottime_ns: Option<u64>) -> Result<(), Errno> {
         // Zero would disarm the timer; one nanosecond after boot has passed just as well.
         let ns = boottime_ns.map_or(0, |ns| ns.max(1));
         let value = libc::itimerspec {

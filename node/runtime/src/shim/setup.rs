@@ -173,7 +173,8 @@ fn make(bundle: &Bundle, plan: Plan, state: &mut StateRecord) -> Result<Shim, Fa
     let linux = spec.linux().as_ref();
     let linux = linux.ok_or_else(|| Failure::new(Stage::Validate, "linux is missing"))?;
     let signals = signals().map_err(|e| stdio_failed("watch signals", &e.into()))?;
-    let deadline = Deadline::new().map_err(|e| stdio_failed("create the timer", &e.into()))?;
+    let mut deadline = Deadline::new(shim.fencing_signal)
+        .map_err(|e| stdio_failed("create the timer", &e.into()))?;
     let log = LogWriter::open(&shim.log).map_err(|e| stdio_failed("open the log", &e))?;
     let listener = listen(bundle).map_err(|e| stdio_failed("open the control socket", &e))?;
     let null = Null::mount().map_err(|e| stdio_failed("open `/dev/null`", &e))?;

@@ -407,14 +407,25 @@ impl Shim {
         self.streams.end_input();
     }
 
-    /// The deadline has passed: the container must not run on, whatever the daemon does.
+    /// The deadline was not renewed: the container gets its stop signal, and then the kill, whatever the daemon does.
+    /// A renewal after the signal comes too late, because a program that has begun to stop may never serve again.
     fn fence(&mut self) {
-        if self.exit.is_none() {
-            self.fenced = true;
-            self.kill_everything();
+        // A renewal may have been handled earlier in this round of the loop.
+        if !self.deadline.has_fired() {
+            return;
         }
-        // Disarmed, or the timer stays readable. It can't fail: the descriptor is ours.
-        self.deadline.set(None).ok();
+        let stop_signal = self.deadline.advance();
+        if self.exit.is_some() {
+            return;
+        }
+        self.fenced = true;
+        match stop_signal {
+            // The kill follows even if this fails.
+            Some(signal) => {
+                container::pidfd_send_signal(self.init_pidfd.as_fd(), signal).ok();
+            }
+            None => self.kill_everything(),
+        }
     }
 
     /// SIGKILL for the first process (its pid namespace dies with it), and thawed, or v1 would keep it.

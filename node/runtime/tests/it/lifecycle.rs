@@ -167,6 +167,23 @@ async fn the_fencing_deadline_kills_without_anybody() {
 }
 
 #[tokio::test]
+async fn the_stop_signal_comes_before_the_fencing_deadline() {
+    for (trap, code) in [("exit 3", 3), ("echo", 137)] {
+        let mut fixture =
+            Fixture::sh(&format!("trap '{trap}' USR1; while true; do sleep 0.05; done"));
+        fixture.shim.fencing_signal = Some(libc::SIGUSR1);
+        fixture.shim.fencing_deadline_ns = Some(boottime_ns() + 60_000_000_000);
+        let handle = fixture.spawn().await;
+        handle.start().await.unwrap();
+        handle.renew_deadline(Some(boottime_ns() + 4_000_000_000)).await.unwrap();
+        let exit = within(handle.wait()).await.unwrap();
+        assert_eq!((exit.code, exit.fenced), (code, true));
+        handle.delete(false).await.unwrap();
+        fixture.assert_clean();
+    }
+}
+
+#[tokio::test]
 async fn a_dead_shim_takes_its_container_along_and_is_seen_as_lost() {
     let fixture = Fixture::sh("sleep 1000");
     let handle = fixture.spawn().await;

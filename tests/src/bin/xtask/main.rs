@@ -66,6 +66,7 @@ const PACKAGES: &[(&str, &str)] = &[
     ("e2fsprogs", "mkfs.ext4"),
     ("nginx", "nginx"),
     ("redis-server", "redis-server"),
+    ("postgresql", "pg_ctlcluster"),
     ("socat", "socat"),
     ("procps", "sysctl"),
     ("tzdata", "/usr/share/zoneinfo/Asia/Kolkata"),
@@ -75,7 +76,6 @@ const GUEST_PACKAGES: &[(&str, &str)] =
     &[("qemu-system-x86", "qemu-system-x86_64"), ("kmod", "depmod")];
 /// What only the long tests need.
 const LONG_PACKAGES: &[(&str, &str)] = &[
-    ("postgresql", "pg_ctlcluster"),
     ("docker-compose", "docker-compose"),
     ("php-cli", "php"),
     ("php-pgsql", "/usr/share/doc/php-pgsql"),

@@ -1,0 +1,152 @@
+//! Nodes that fall silent while their tasks run on.
+
+use super::scripts::{check, step};
+use super::world::World;
+use shoal_model::TaskId;
+use std::time::Duration;
+
+fn play(world: &mut World, script: &str) {
+    for line in script.lines().map(str::trim) {
+        step(world, line);
+        world.settle();
+    }
+}
+
+fn running(world: &World) -> Vec<TaskId> {
+    world.running().map(|task| task.id).collect()
+}
+
+/// After `outage` the very same tasks run as after `setup`, and the store has no trace of any other.
+fn check_unharmed(setup: &str, outage: &str) {
+    let mut world = World::new();
+    play(&mut world, setup);
+    let before = (running(&world), world.show(), world.state.tasks_len());
+    play(&mut world, outage);
+    assert_eq!((running(&world), world.show(), world.state.tasks_len()), before, "{setup}");
+}
+
+#[test]
+fn a_task_with_nowhere_else_to_go_outlives_the_silence_of_its_node() {
+    for service in ["1 volume=data", "1 constraint=node.labels.fast==yes", "2 port=80", "global"] {
+        let setup = format!("node a fast=yes\nnode b\nservice db {service}");
+        check_unharmed(&setup, "cut a\nwait 30\nleader\nwait 30\nheal a\nwait 5");
+    }
+}
+
+#[test]
+fn a_fenced_task_outlives_a_silence_that_is_shorter_than_its_timeout() {
+    check_unharmed("node a\nnode b\nservice db 1 stop", "cut a\nwait 9\nheal a\nwait 20");
+}
+
+#[test]
+fn a_task_that_a_rollback_has_kept_outlives_the_silence_of_its_node() {
+    let setup = "node a\nservice db 1 volume=data\nupdate db monitor=1\nwait 5";
+    check_unharmed(setup, "cut a\nwait 5\nheal a\nwait 5");
+}
+
+#[test]
+fn a_task_without_a_replacement_is_not_given_up_after_a_day() {
+    let mut world = World::new();
+    play(&mut world, "node a\nnode b\nservice db 1 volume=data\nservice all global");
+    let before = running(&world);
+    play(&mut world, "cut a\nwait 5");
+    world.skip(Duration::from_secs(7 * 24 * 3_600));
+    play(&mut world, "heal a");
+    assert_eq!(running(&world), before);
+}
+
+#[test]
+fn a_stranded_task_ends_as_soon_as_its_replacement_has_a_node() {
+    check(
+        "node a
+         service web 1
+         cut a
+         wait 5
+         = web.1@- web.1@a
+         node b
+         = web.1@b
+         containers 2
+         heal a
+         containers 1",
+    );
+}
+
+#[test]
+fn scaling_down_keeps_the_replica_that_is_known_to_serve() {
+    check(
+        "node a
+         node b
+         service db 2 volume=data
+         cut a
+         wait 5
+         scale db 1
+         = db.2@b",
+    );
+}
+
+#[test]
+fn a_job_that_finishes_on_a_silent_node_does_not_run_again() {
+    check(
+        "node a
+         service once 1 job=1
+         cut a
+         wait 5
+         = once.1@- once.1@a
+         complete once.1
+         heal a
+         = once.1@a:complete
+         containers 0",
+    );
+}
+
+#[test]
+fn a_paused_update_leaves_the_standby_of_a_stranded_task_alone() {
+    check(
+        "node a
+         node b
+         service db 2 volume=data
+         sick db rejected
+         update db
+         state db paused
+         well db
+         cut b
+         wait 5
+         = db.1@a db.2@-/2 db.2@b
+         heal b
+         = db.1@a db.2@b",
+    );
+}
+
+#[test]
+fn other_mounts_start_no_second_copy_beside_a_silent_writer() {
+    let mut world = World::new();
+    play(&mut world, "node a\nnode b\nservice db 1 volume=data\ncut a\nwait 5");
+    world.change_service("db", |service| {
+        service.spec.task.container.mounts.clear();
+        service.spec_version += 1;
+    });
+    play(
+        &mut world,
+        "wait 60
+         containers 1
+         refused db.1 may still be running with volume `data` on node `a`
+         refused db.1 --node-is-off
+         kill a
+         rebind db 1
+         = db.1@b/2",
+    );
+}
+
+/// The world checks after every entry that no fenced slot runs twice.
+#[test]
+fn a_fenced_service_is_updated_stop_first_whatever_it_asks_for() {
+    check(
+        "node a
+         node b
+         service db 2 stop start-first per-node=1
+         update db
+         wait 5
+         state db completed
+         containers 2",
+    );
+}
