@@ -128,8 +128,11 @@ pub struct LogsRequest {
     pub since: Option<Timestamp>,
     /// Not after this time.
     pub until: Option<Timestamp>,
-    /// Only the last N lines of each task.
+    /// Only the last N lines of each container.
     pub tail: Option<u64>,
+    /// Only this container of the tasks. Not for `follow`.
+    #[serde(default, with = "crate::codec::Added::<3, 266>")]
+    pub container_id: Option<crate::ContainerId>,
 }
 
 /// A line of a log.

@@ -71,6 +71,9 @@ pub struct UpdateStatus {
     /// The user has paused it. A change that replaces no task does not resume it.
     #[serde(default, with = "Added::<3, 82>")]
     pub held: bool,
+    /// The default deadline has paused it while a task with data is still starting. It goes on when that start ends.
+    #[serde(default, with = "Added::<3, 263>")]
+    pub awaits_start: bool,
 }
 
 impl UpdateStatus {
@@ -82,6 +85,7 @@ impl UpdateStatus {
             completed_at: None,
             message: "update in progress".to_owned(),
             held: false,
+            awaits_start: false,
         }
     }
 
@@ -93,6 +97,7 @@ impl UpdateStatus {
             completed_at: None,
             message,
             held: false,
+            awaits_start: false,
         }
     }
 }

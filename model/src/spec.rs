@@ -49,7 +49,7 @@ pub struct ServiceSpec {
     /// The job runs at these times, and not when it is created or changed.
     #[serde(default, with = "Setting::<3, 80>")]
     pub schedule: Option<Schedule>,
-    /// An update that makes no progress for this long has failed.
+    /// An update that makes no progress for this long has failed. `None`: the default; zero: no deadline.
     #[serde(default, with = "Setting::<3, 81>")]
     pub update_deadline_ms: Option<u64>,
     /// Objects of Docker's spec that the user did not send, such as `Placement`. Inspections leave them out too.
@@ -535,6 +535,15 @@ impl TaskSpec {
     pub fn has_health_check(&self) -> bool {
         let kind = self.container.healthcheck.as_ref().and_then(|check| check.test.first());
         self.readiness.is_some() || kind.is_some_and(|kind| kind != "NONE")
+    }
+
+    /// It can change files that outlive it: those of a named volume or of the host.
+    pub fn writes_data(&self) -> bool {
+        self.container.mounts.iter().any(|mount| match &mount.kind {
+            MountKind::Volume { name, .. } => !name.is_empty() && !mount.read_only,
+            MountKind::Bind { .. } => !mount.read_only,
+            MountKind::Tmpfs { .. } => false,
+        })
     }
 
     /// The probes that it has.

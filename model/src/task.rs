@@ -121,6 +121,36 @@ pub struct ExitRecord {
     pub exit_code: i32,
     /// Why, when more is known than the code: `out of memory`, `unhealthy`, a start error.
     pub reason: String,
+    #[serde(default, with = "Added::<3, 260>")]
+    pub cause: ExitCause,
+}
+
+/// What ended a container of a task.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum ExitCause {
+    /// Below feature level 3 only the exit code and the reason are known.
+    #[default]
+    Unknown,
+    /// The program exited, or died of a signal.
+    Program,
+    /// The kernel killed it for lack of memory.
+    OutOfMemory,
+    /// Its node found it unhealthy or could not start it. [`ExitRecord::reason`] says which.
+    Faulty,
+    /// It was fenced, or its daemon or machine went down. The program is not to blame.
+    Interrupted,
+}
+
+impl ExitRecord {
+    /// The program finished by itself with exit code 0.
+    pub const fn is_success(&self) -> bool {
+        self.exit_code == 0 && matches!(self.cause, ExitCause::Unknown | ExitCause::Program)
+    }
+
+    /// The container failed, and not because of its node or the cluster.
+    pub const fn is_crash(&self) -> bool {
+        !self.is_success() && !matches!(self.cause, ExitCause::Interrupted)
+    }
 }
 
 /// The container of a task as its node reports it.
@@ -220,6 +250,10 @@ pub struct TaskStatus {
     pub ports: Vec<PortConfig>,
     /// Why it has no node; empty once it has one.
     pub refusals: Vec<Refusal>,
+    /// Bytes of images that its node has received while the task was being prepared. Only its growth matters: it tells
+    /// a slow pull from one that is stuck.
+    #[serde(default, with = "Added::<3, 261>")]
+    pub pulled_bytes: u64,
     #[cfg(feature = "next-version")]
     #[serde(default, with = "crate::codec::Added::<{ crate::level::FEATURE_LEVEL }, 3>")]
     pub note: String,
@@ -230,6 +264,13 @@ impl TaskStatus {
     pub const UNREADY: &str = "not ready";
     /// The message of such a task when it is back. Frozen too.
     pub const READY_AGAIN: &str = "ready again";
+    /// The message of a task that can't start before a manager has sent its files. Frozen too.
+    pub const AWAITING_FILES: &str = "waiting for its secrets and configs";
+
+    /// It has neither crashed nor left the rotation so far. If it is not ready, it is still starting.
+    pub fn is_untroubled(&self) -> bool {
+        !self.has_flapped() && !self.exits.iter().any(ExitRecord::is_crash)
+    }
 
     /// Its container has left the rotation before. So its monitor window is over, however new this status is.
     pub fn has_flapped(&self) -> bool {
@@ -237,7 +278,7 @@ impl TaskStatus {
     }
 }
 
-/// Maximum number of exits that a status carries.
+/// Maximum number of exits that a status carries. The node keeps as many ended containers of a task, for their logs.
 pub const EXITS_KEPT_MAX: usize = 5;
 
 /// A volume that a task gets, with its home.
@@ -288,6 +329,9 @@ pub struct Task {
     /// Kind and name of its named generic resources, filled in with the node.
     #[serde(default, with = "Added::<3, 47>")]
     pub named_resources: Vec<(String, String)>,
+    /// When it last came closer to serving for the first time, by the managers' clock. Set by the store.
+    #[serde(default, with = "Added::<3, 262>")]
+    pub advanced_at: Option<Timestamp>,
     #[cfg(feature = "next-version")]
     #[serde(default, with = "crate::codec::Added::<{ crate::level::FEATURE_LEVEL }, 2>")]
     pub owner: String,

@@ -100,6 +100,7 @@ pub fn task_of(id: TaskId, service: &Service) -> Task {
         not_before: None,
         of_job: service.spec.job.is_some(),
         named_resources: Vec::new(),
+        advanced_at: None,
         #[cfg(feature = "next-version")]
         owner: String::new(),
     }

@@ -68,6 +68,7 @@ mod stacks;
 mod stories;
 mod stubborn;
 mod terminals;
+mod trouble;
 mod tunnels;
 mod update_faults;
 mod updates;

@@ -314,6 +314,17 @@ fn root_new_leader_learns_who_has_what_in_the_middle_of_a_transfer() {
 }
 
 #[test]
+fn root_slow_pull_that_makes_progress_outlasts_the_update_deadline() {
+    with_nodes(1, 1, &["--image-upload-rate", "1MiB"], async |test| {
+        create_on(test, "worker1", "web", "busybox sleep 9999").await;
+        build(test, "manager1", "web", "one", 9 * MIB).await;
+        let update = "svc update --update-deadline 5s --update-monitor 100ms --image web web";
+        test.shoal("manager1", update).await;
+        runs(test, "worker1", "web", "one").await;
+    });
+}
+
+#[test]
 fn root_disk_that_fills_during_a_transfer_is_named_and_the_task_starts_once_there_is_room() {
     with_nodes(1, 1, SLOW, async |test| {
         on_small_disk(test, "worker1", 96 << 20).await;

@@ -1,5 +1,6 @@
 //! `svc explain`: why tasks are not where the user wants them, and what would help.
 
+use super::crashes::{Account, Crashes};
 use super::error::Failure;
 use super::handler::{Call, Handler};
 use super::service::serves;
@@ -9,8 +10,10 @@ use crate::store::State;
 use shoal_model::control::request::ExplainService;
 use shoal_model::control::{Explanation, TaskExplanation};
 use shoal_model::spec::RestartCondition;
-use shoal_model::task::RefusalKind;
-use shoal_model::{NodeState, Service, ServiceMode, Task, TaskId, TaskState, Timestamp};
+use shoal_model::task::{ExitRecord, RefusalKind};
+use shoal_model::{
+    NodeState, Service, ServiceMode, Task, TaskId, TaskState, TaskStatus, Timestamp,
+};
 use shoal_scheduler::TaskRequest;
 use std::collections::BTreeMap;
 
@@ -27,8 +30,11 @@ impl Handler for ExplainService {
 }
 
 fn explain(state: &State, service: &Service, now: Timestamp) -> Explanation {
-    let misplaced: Vec<_> =
-        newest_of_slots(state, service).into_iter().filter(|task| !is_fine(state, task)).collect();
+    let crashes = Crashes::of(state, service, now);
+    let (mut crashed, mut misplaced): (Vec<_>, Vec<_>) =
+        newest_of_slots(state, service).into_iter().partition(|task| is_fine(state, task));
+    crashed.retain(|task| serves(state, task) && crashes.account(task).is_some());
+    misplaced.append(&mut crashed);
     let placement = misplaced
         .iter()
         .any(|task| task.status.state < TaskState::Assigned)
@@ -36,13 +42,13 @@ fn explain(state: &State, service: &Service, now: Timestamp) -> Explanation {
     let mut tasks: Vec<_> = misplaced
         .iter()
         .take(TASKS_EXPLAINED_MAX)
-        .map(|task| explain_task(state, task, placement.as_ref()))
+        .map(|task| explain_task(state, task, placement.as_ref(), &crashes))
         .collect();
     if !service.pending_delete && !service.is_idle() {
         tasks.extend(explain_absence(state, service));
     }
-    let mut summary = summary(state, service, misplaced.len());
-    if let Some(update) = explain_update(state, service, placement.as_ref(), now) {
+    let mut summary = summary(state, service, misplaced.len(), now);
+    if let Some(update) = explain_update(state, service, placement.as_ref(), &crashes, now) {
         summary = format!("{summary}\n{update}");
     }
     Explanation { summary, tasks }
@@ -53,6 +59,7 @@ fn explain_update(
     state: &State,
     service: &Service,
     placement: Option<&shoal_scheduler::Cluster>,
+    crashes: &Crashes<'_>,
     now: Timestamp,
 ) -> Option<String> {
     let status = service.update_status.as_ref().filter(|_| !service.pending_delete)?;
@@ -64,6 +71,7 @@ fn explain_update(
     if status.state.is_paused() {
         let fix = match status.held {
             true => format!("continue with `shoal svc rollout resume {name}`"),
+            false if status.awaits_start => format!("wait, and watch `shoal svc logs -f {name}`"),
             false => format!("correct the service or retry with `shoal svc update {name}`"),
         };
         return Some(format!("{}\n  way out: {fix}{undo}", status.message));
@@ -74,7 +82,7 @@ fn explain_update(
     Some(match obstacle(state, service, now) {
         Some(Obstacle::Stuck(task)) => {
             let TaskExplanation { name: task, reason, mut fix, .. } =
-                explain_task(state, task, placement);
+                explain_task(state, task, placement, crashes);
             if fix.is_empty() {
                 fix = format!("see `shoal svc logs {name}` and correct the service");
             }
@@ -92,7 +100,7 @@ fn explain_update(
     })
 }
 
-fn summary(state: &State, service: &Service, misplaced: usize) -> String {
+fn summary(state: &State, service: &Service, misplaced: usize, now: Timestamp) -> String {
     let name = &service.spec.name;
     let running = state
         .tasks_by_service(service.id)
@@ -101,7 +109,7 @@ fn summary(state: &State, service: &Service, misplaced: usize) -> String {
     let wanted = match service.spec.mode {
         _ if service.is_idle() => format!("between two runs, see `shoal svc runs {name}`"),
         _ if service.spec.job.is_some() => {
-            let completed = super::service::view(state, service).completed_tasks;
+            let completed = super::service::view(state, service, now).completed_tasks;
             format!("{running} tasks running, {completed} completed")
         }
         ServiceMode::Replicated { replicas } => format!("{running} of {replicas} tasks running"),
@@ -168,6 +176,7 @@ fn explain_absence(state: &State, service: &Service) -> Option<TaskExplanation> 
         reason: format!("no eligible node: {}", refusal.reason),
         fix: refusal.fix.clone(),
         nodes,
+        recovered: false,
     })
 }
 
@@ -175,46 +184,65 @@ fn explain_task(
     state: &State,
     task: &Task,
     placement: Option<&shoal_scheduler::Cluster>,
+    crashes: &Crashes<'_>,
 ) -> TaskExplanation {
+    let status = &task.status;
+    let (word, reason) = activity(task);
     let mut explanation = TaskExplanation {
         task_id: task.id,
         name: task.name(),
-        state: format!("{}, wanted: {}", task.status.state, task.desired),
-        reason: reason(task),
+        state: word.to_owned(),
+        reason,
         fix: String::new(),
         nodes: Vec::new(),
+        recovered: false,
     };
-    if task.status.state < TaskState::Assigned {
+    let name = &task.service_name;
+    if status.state < TaskState::Assigned {
         if let Some(placement) = placement {
             explanation.nodes = shoal_scheduler::explain(placement, &TaskRequest::from(task));
         }
         explain_waiting(state, task, &mut explanation);
-    } else if task.status.state.is_terminal() && task.desired <= TaskState::Running {
-        explain_end(task, &mut explanation);
+    } else if status.state.is_terminal() && task.desired <= TaskState::Running {
+        explain_end(task, crashes.account(task), &mut explanation);
     } else if let Some(text) = unreachable_node(state, task) {
         explanation.reason = text;
         explanation.fix = "bring the node back; the task is replaced elsewhere once the down limit has passed, unless \
                            its volume keeps it there"
             .to_owned();
-    } else if !task.status.err.is_empty() {
+    } else if task.desired > TaskState::Running {
+        // An orderly stop needs no advice, whatever happened before.
+    } else if status.state < TaskState::Running && !status.err.is_empty() {
         // A task that never ran has no log to look into.
-        explanation.fix = match task.status.state {
-            TaskState::Assigned
-            | TaskState::Accepted
-            | TaskState::Preparing
-            | TaskState::Rejected => {
-                "fix the service with `shoal svc update`, or provide what is missing on the \
-                 node; the task is retried automatically"
-            }
-            _ => "see `shoal svc logs` and fix the service with `shoal svc update`",
-        }
-        .to_owned();
+        explanation.reason.clone_from(&status.err);
+        explanation.fix =
+            "fix the service with `shoal svc update`, or provide what is missing on the \
+                           node; the task is retried automatically"
+                .to_owned();
+    } else if let Some(account) = crashes.account(task) {
+        explain_crashes(task, account, &mut explanation);
+    } else if status.has_flapped() || status.exits.last().is_some_and(ExitRecord::is_success) {
+        explanation.fix = format!("see `shoal svc logs {name}`");
     }
     explanation
 }
 
+/// Adds the crashes of a task that is still wanted to what it does now.
+fn explain_crashes(task: &Task, account: Account, explanation: &mut TaskExplanation) {
+    let Account { reason, fix, is_loop, last_at } = account;
+    explanation.recovered = task.status.ready && !is_loop;
+    explanation.fix = fix;
+    explanation.reason = if explanation.recovered {
+        format!("{reason} ({}); it runs again", last_at.format("%Y-%m-%d %H:%M:%S UTC"))
+    } else if is_loop || is_between_containers(task) {
+        reason
+    } else {
+        format!("{reason}; now {}", explanation.reason)
+    };
+}
+
 /// A task that has ended and gets no successor.
-fn explain_end(task: &Task, explanation: &mut TaskExplanation) {
+fn explain_end(task: &Task, account: Option<Account>, explanation: &mut TaskExplanation) {
     let policy = &task.spec.restart;
     let setting = match (policy.condition, policy.attempts_max()) {
         (RestartCondition::None, _) => "--restart-condition none".to_owned(),
@@ -230,28 +258,58 @@ fn explain_end(task: &Task, explanation: &mut TaskExplanation) {
     };
     explanation.reason = format!("{how}, and its restart policy (`{setting}`) does not restart it");
     explanation.fix = format!("`shoal svc update --force {}` runs it again", task.service_name);
+    if let Some(account) = account.filter(|_| task.status.state == TaskState::Failed) {
+        explanation.fix = format!("{}; {}", account.fix, explanation.fix);
+    }
 }
 
-fn reason(task: &Task) -> String {
+/// What the task does now: in a word, and in a sentence.
+fn activity(task: &Task) -> (&'static str, String) {
     let status = &task.status;
-    if task.desired > TaskState::Running {
-        return "it is being stopped".to_owned();
-    }
-    if !status.err.is_empty() {
-        return status.err.clone();
-    }
-    if let Some(exit) = status.exits.last() {
-        let reason =
-            if exit.reason.is_empty() { String::new() } else { format!(": {}", exit.reason) };
-        return format!(
-            "its container exited with code {}{reason} ({} restarts)",
-            exit.exit_code, status.restarts
-        );
-    }
-    if status.state == TaskState::Running && !status.ready && task.spec.has_health_check() {
-        return "it is running but not ready yet: its health check has not passed".to_owned();
-    }
-    status.message.clone()
+    let with_error = |text: &str| match status.err.as_str() {
+        "" => text.to_owned(),
+        err => format!("{text} ({err})"),
+    };
+    let (word, text) = match status.state {
+        state if state.is_terminal() && status.err.is_empty() => {
+            (state.as_str(), "no error was reported")
+        }
+        state if state.is_terminal() => (state.as_str(), status.err.as_str()),
+        _ if task.desired > TaskState::Running => ("stopping", "it is being stopped"),
+        TaskState::New | TaskState::Pending => ("pending", "it is waiting for a node"),
+        _ if status.message == TaskStatus::AWAITING_FILES => {
+            ("starting", "it is waiting for its secrets and configs")
+        }
+        TaskState::Assigned | TaskState::Accepted => {
+            ("preparing", "it is being handed to its node")
+        }
+        TaskState::Preparing => ("preparing", "its node is getting the image"),
+        TaskState::Ready if task.desired == TaskState::Ready => (
+            "waiting",
+            "its node has the image, and it starts when it can take over from the old task",
+        ),
+        TaskState::Running if status.ready => ("running", "it is running"),
+        TaskState::Running if is_between_containers(task) => {
+            return (
+                "restarting",
+                with_error("its container has exited and will be started again"),
+            );
+        }
+        TaskState::Running if status.has_flapped() => {
+            return ("running", with_error("it was ready, but gets no connections now"));
+        }
+        TaskState::Running if status.err.is_empty() => {
+            ("starting", "it is running but not ready yet: its health check has not passed")
+        }
+        TaskState::Running => return ("starting", with_error("it is still starting")),
+        _ => ("starting", "its container is being started"),
+    };
+    (word, text.to_owned())
+}
+
+/// Its container has ended, and its node has not started the next one yet.
+fn is_between_containers(task: &Task) -> bool {
+    task.status.container.as_ref().is_some_and(|container| container.pid == 0)
 }
 
 /// A task without a node: no node takes it, or it has only just been made.

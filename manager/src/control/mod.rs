@@ -6,6 +6,7 @@
 
 mod answer;
 mod cluster;
+mod crashes;
 mod error;
 mod execute;
 mod explain;

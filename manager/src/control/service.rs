@@ -1,5 +1,6 @@
 //! Services: create, update, roll back, remove, list.
 
+use super::crashes::Crashes;
 use super::error::{Failure, level_refusal};
 use super::handler::{Call, Handler};
 use super::validate;
@@ -24,9 +25,9 @@ use std::sync::Arc;
 
 impl Handler for ListServices {
     async fn handle(self, call: Call<'_>) -> Result<Vec<ServiceView>, Failure> {
-        let Call { state, .. } = call;
+        let (state, now) = (call.state, call.context.clock.now());
         let views = state.services().filter(|service| !service.pending_delete).map(|service| {
-            let mut view = view(state, service);
+            let mut view = view(state, service, now);
             (view.service.history, view.service.runs) = Default::default();
             view
         });
@@ -39,7 +40,7 @@ impl Handler for GetService {
         let Self(id) = self;
         let Call { state, .. } = call;
         let service = live_service(state, id)?;
-        Ok(view(state, service))
+        Ok(view(state, service, call.context.clock.now()))
     }
 }
 
@@ -427,7 +428,9 @@ pub(super) fn serves(state: &State, task: &Task) -> bool {
         && node.is_none_or(|node| node.status.state != NodeState::Down)
 }
 
-pub(super) fn view(state: &State, service: &Service) -> ServiceView {
+pub(super) fn view(state: &State, service: &Service, now: Timestamp) -> ServiceView {
+    let crashes = Crashes::of(state, service, now);
+    let mut crash_looping_tasks = 0;
     let mut running_tasks = 0;
     let mut wanted_tasks = 0;
     let mut completed_tasks = 0;
@@ -436,6 +439,7 @@ pub(super) fn view(state: &State, service: &Service) -> ServiceView {
             // A job of a global service that ended well is not missing.
             wanted_tasks += u64::from(task.status.state <= TaskState::Running);
             running_tasks += u64::from(serves(state, task));
+            crash_looping_tasks += u64::from(crashes.is_looping(task));
             let of_run = task.of_job && task.spec_version == service.spec_version;
             completed_tasks += u64::from(of_run && task.status.state == TaskState::Complete);
         }
@@ -444,6 +448,7 @@ pub(super) fn view(state: &State, service: &Service) -> ServiceView {
         service: service.clone(),
         running_tasks,
         completed_tasks,
+        crash_looping_tasks,
         desired_tasks: match service.spec.mode {
             _ if service.is_idle() => 0,
             ServiceMode::Replicated { replicas } => service.spec.job.map_or(replicas, |job| {

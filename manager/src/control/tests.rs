@@ -297,6 +297,7 @@ async fn an_update_of_an_old_version_is_out_of_sequence() {
             completed_at: None,
             message: message.into(),
             held: false,
+            awaits_start: false,
         });
         let actions = vec![StoreAction::Update(Object::Service(Box::new(service)))];
         world.consensus.propose(actions)

@@ -39,7 +39,7 @@ impl Forecast {
             serving_min: BTreeMap::new(),
             now: Moment { wall, elapsed: Duration::ZERO },
             ids,
-            orchestrator: Orchestrator::default(),
+            orchestrator: Orchestrator::without_deadlines(),
             scheduler,
             reaper: Reaper::default(),
             unseen: BTreeSet::new(),

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use tracing::{debug, warn};
 
 /// A full pass is made at least this often, in case a change was misjudged as irrelevant.
-const FULL_PASS_PERIOD: Duration = Duration::from_secs(30);
+pub(crate) const FULL_PASS_PERIOD: Duration = Duration::from_secs(30);
 
 /// Wait after a proposal that could not be made (no leader, no quorum) before the next try.
 const RETRY_PERIOD: Duration = Duration::from_millis(100);

@@ -52,6 +52,14 @@ pub(super) fn accepts_report(stored: &TaskStatus, report: &TaskStatus) -> bool {
     report.state >= stored.state && report != stored
 }
 
+/// Whether a report brings the task closer to serving for the first time. Crashing and flapping never do.
+pub(super) fn advances(stored: &TaskStatus, report: &TaskStatus) -> bool {
+    let is_pulling =
+        report.state == TaskState::Preparing && report.pulled_bytes > stored.pulled_bytes;
+    let is_further = report.state > stored.state || (report.ready && !stored.ready);
+    (is_pulling || is_further) && !report.state.is_terminal() && report.is_untroubled()
+}
+
 pub(super) const fn slot_of(task: &Task) -> SlotKey {
     SlotKey { service_id: task.service_id, slot: task.slot }
 }

@@ -57,6 +57,9 @@ pub struct ServiceView {
     /// Tasks of a job's last run that have completed.
     #[serde(default, with = "Added::<3, 28>")]
     pub completed_tasks: u64,
+    /// Tasks that keep crashing. Between two crashes they also count as running.
+    #[serde(default, with = "Added::<3, 264>")]
+    pub crash_looping_tasks: u64,
 }
 
 /// The reasons for a service's current state.
@@ -64,7 +67,7 @@ pub struct ServiceView {
 pub struct Explanation {
     /// One line about the service, followed by the state of an unfinished update.
     pub summary: String,
-    /// Task by task; only those that are not where they should be.
+    /// Task by task; only those that are not where they should be, or have crashed lately.
     pub tasks: Vec<TaskExplanation>,
 }
 
@@ -74,7 +77,7 @@ pub struct TaskExplanation {
     pub task_id: TaskId,
     /// `web.3`.
     pub name: String,
-    /// State and desired state in words.
+    /// Its state in a word, such as `pending` or `restarting`.
     pub state: String,
     /// The cause of the wait or failure.
     pub reason: String,
@@ -82,6 +85,9 @@ pub struct TaskExplanation {
     pub fix: String,
     /// Node by node, for a task without a node.
     pub nodes: Vec<NodeRefusal>,
+    /// It serves again, and is listed only for its earlier crashes.
+    #[serde(default, with = "Added::<3, 265>")]
+    pub recovered: bool,
 }
 
 /// Why one node can't take a task.

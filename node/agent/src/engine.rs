@@ -9,7 +9,7 @@ use crate::runtime::{
 };
 use async_trait::async_trait;
 use futures_util::StreamExt;
-use shoal_engine::image::RegistryAuth;
+use shoal_engine::image::{Progress, RegistryAuth};
 use shoal_engine::info::HealthStatus;
 use shoal_engine::{
     ContainerConfig, ContainerInfo, ContainerPort, ContainerStatus, EngineError, EngineHandle,
@@ -26,12 +26,14 @@ use shoal_model::spec::{ContainerSpec, Platform, PortConfig, Protocol, PublishMo
 use shoal_model::{ContainerId, Task, TaskId, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
 pub use shoal_model::reach::TASK_ID_LABEL;
 
-/// Maximum number of queued progress events of a pull; they are not read here.
+/// Maximum number of queued progress events of a pull.
 const PROGRESS_EVENTS_MAX: usize = 64;
 
 const NANOSECONDS_PER_SECOND: u64 = 1_000_000_000;
@@ -46,6 +48,8 @@ pub struct EngineRuntime {
     files_root: PathBuf,
     spread: Option<Spread>,
     networks: LocalNetworks,
+    /// Bytes that pulls without [`Spread`] have received or unpacked.
+    pulled_bytes: Arc<AtomicU64>,
 }
 
 impl EngineRuntime {
@@ -56,6 +60,7 @@ impl EngineRuntime {
             files_root: run_root.join("secrets"),
             spread: None,
             networks: LocalNetworks::default(),
+            pulled_bytes: Arc::default(),
         }
     }
 
@@ -126,7 +131,15 @@ impl EngineRuntime {
         let (progress, mut events) = mpsc::channel(PROGRESS_EVENTS_MAX);
         let pull = self.engine.image_pull(image, Platform::of_this_binary(), auth, progress);
         let drain = async {
-            while events.recv().await.is_some() {}
+            let mut by_layer = BTreeMap::new();
+            while let Some(event) = events.recv().await {
+                if let Progress::Layer { id, state } = event
+                    && let Some((bytes, _)) = state.counts()
+                {
+                    let before = by_layer.insert(id, bytes).unwrap_or(0);
+                    self.pulled_bytes.fetch_add(bytes.saturating_sub(before), Ordering::Relaxed);
+                }
+            }
             std::future::pending::<()>().await;
         };
         tokio::select! {
@@ -174,6 +187,11 @@ impl TaskRuntime for EngineRuntime {
             self.provide_image(image, auth).await?;
         }
         Ok(())
+    }
+
+    fn pulled_bytes(&self) -> u64 {
+        let spread = self.spread.as_ref().map_or(0, Spread::received_bytes);
+        self.pulled_bytes.load(Ordering::Relaxed).saturating_add(spread)
     }
 
     async fn create(

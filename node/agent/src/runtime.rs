@@ -119,6 +119,12 @@ pub trait TaskRuntime: Send + Sync + 'static {
         auth: Option<&Redacted<String>>,
     ) -> Result<(), RuntimeError>;
 
+    /// Bytes of images that this node has received so far. All pulls count, since one may wait for another's layers
+    /// or for its turn.
+    fn pulled_bytes(&self) -> u64 {
+        0
+    }
+
     /// Makes the container. `attempt` counts the task's containers from 0; `deadline` is until when it may run
     /// (nanoseconds of CLOCK_BOOTTIME).
     async fn create(

@@ -38,7 +38,7 @@ pub struct Situation {
     /// The state that the managers want.
     pub wanted: Wanted,
     pub phase: Phase,
-    /// The container from before the last restart is still kept.
+    /// Containers from before a restart are still kept.
     pub has_previous: bool,
     /// A `stop` task may run: the lease is alive. True for all others.
     pub has_lease: bool,

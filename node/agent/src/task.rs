@@ -12,8 +12,9 @@ use crate::step::{self, Action, Phase, Situation, Wanted};
 use shoal_model::cluster::Redacted;
 use shoal_model::secret::TaskFiles;
 use shoal_model::spec::OnPartition;
-use shoal_model::task::{ContainerStatus, EXITS_KEPT_MAX, ExitRecord};
+use shoal_model::task::{ContainerStatus, EXITS_KEPT_MAX, ExitCause, ExitRecord};
 use shoal_model::{ContainerId, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore, watch};
@@ -32,6 +33,10 @@ const ATTEMPTS_TO_START_MAX: u32 = 5;
 /// How long an update keeps a task without a probe or health check out of rotation while it listens on no port.
 /// A program that never listens costs each batch this time.
 const LISTEN_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// Bounds of the time between two reports of a pull's progress. Each is a write to the store, so a long pull reports less often.
+const PULL_REPORT_PERIOD_MIN: Duration = Duration::from_secs(1);
+const PULL_REPORT_PERIOD_MAX: Duration = Duration::from_secs(10);
 
 /// Begins the error of a task that its readiness probe keeps out of rotation.
 const NOT_READY: &str = "not ready: ";
@@ -128,8 +133,8 @@ pub(crate) struct Driver {
     held: Option<Held>,
     /// The probes of the running container.
     probes: Option<Probes>,
-    /// The container before, kept for its log.
-    previous: Option<ContainerId>,
+    /// The containers before it, oldest first, kept for their logs. At most [`EXITS_KEPT_MAX`].
+    previous: VecDeque<ContainerId>,
     /// Containers made so far.
     made: u32,
     history: History,
@@ -149,8 +154,8 @@ impl Driver {
         // The first container is not a restart.
         let made = status.restarts.saturating_add(u32::from(!found.is_empty()));
         let newest = found.pop();
-        let previous = found.pop().map(|found| found.container_id);
-        let stale = found.into_iter().map(|found| found.container_id).collect();
+        let mut previous: VecDeque<_> = found.iter().map(|found| found.container_id).collect();
+        let stale = previous.drain(..found.len().saturating_sub(EXITS_KEPT_MAX)).collect();
         let mut driver = Self {
             history: History::resumed(status.restarts, status.at),
             renewals: shared.lease.subscribe(),
@@ -233,7 +238,7 @@ impl Driver {
                     HeldState::Exited { verdict, .. } => Phase::Exited(*verdict),
                 },
             },
-            has_previous: self.previous.is_some(),
+            has_previous: !self.previous.is_empty(),
             has_lease: self.has_lease(&assignment.task),
         }
     }
@@ -247,7 +252,7 @@ impl Driver {
     async fn act(&mut self, action: Action, assignment: &Assignment) -> Result<bool, RuntimeError> {
         let task = &assignment.task;
         if !task.spec.container.secrets.is_empty() && !self.put_files(action, assignment).await? {
-            self.report(self.status.state, "waiting for its secrets and configs", None);
+            self.report(self.status.state, TaskStatus::AWAITING_FILES, None);
             return Ok(self.assignment.changed().await.is_ok());
         }
         match action {
@@ -358,8 +363,16 @@ impl Driver {
         let auth = self.assignment.borrow().registry_auth.clone();
         let prepared = runtime.prepare(&task, auth.as_ref());
         tokio::pin!(prepared);
+        let (began, mut pulled_bytes) = (Instant::now(), runtime.pulled_bytes());
         loop {
+            let period =
+                (began.elapsed() / 4).clamp(PULL_REPORT_PERIOD_MIN, PULL_REPORT_PERIOD_MAX);
             tokio::select! {
+                () = tokio::time::sleep(period) => {
+                    let before = std::mem::replace(&mut pulled_bytes, runtime.pulled_bytes());
+                    self.status.pulled_bytes += pulled_bytes.saturating_sub(before);
+                    self.publish();
+                }
                 result = &mut prepared => {
                     result?;
                     self.report(TaskState::Ready, "prepared", None);
@@ -561,12 +574,8 @@ impl Driver {
             Verdict::Restart(wait) => wait,
             Verdict::End(_) => Duration::ZERO,
         };
-        let reason = describe(&exit, end.fenced);
         let id = *id;
-        self.note_exit(id, &exit, &reason);
-        if !end.success {
-            self.status.err = reason;
-        }
+        self.note_exit(task, id, &exit, &end);
         self.held = Some(Held {
             id,
             state: HeldState::Exited { end, verdict, restart_at: Instant::now() + wait },
@@ -575,12 +584,21 @@ impl Driver {
         self.publish();
     }
 
-    fn note_exit(&mut self, id: ContainerId, exit: &Exit, reason: &str) {
+    fn note_exit(&mut self, task: &Task, id: ContainerId, exit: &Exit, end: &End) {
         self.probes = None;
         self.forget_unreadiness();
         self.status.ready = false;
         self.status.container =
             Some(ContainerStatus { container_id: id, pid: 0, exit_code: exit.exit_code });
+        // A new daemon also finds exits that are on record already, and those that the managers have asked for.
+        let is_known = self.status.exits.last().is_some_and(|last| last.container_id == Some(id));
+        if is_known || self.status.state.is_terminal() || task.desired > TaskState::Running {
+            return;
+        }
+        let reason = describe(exit, end.fenced);
+        if !end.success {
+            self.status.err.clone_from(&reason);
+        }
         if self.status.exits.len() >= EXITS_KEPT_MAX {
             self.status.exits.remove(0);
         }
@@ -588,7 +606,8 @@ impl Driver {
             container_id: Some(id),
             at: exit.at,
             exit_code: exit.exit_code,
-            reason: reason.to_owned(),
+            reason,
+            cause: cause(exit, end),
         });
     }
 
@@ -601,10 +620,8 @@ impl Driver {
             self.report(self.status.state, "waiting to restart", None);
             return Ok(self.pause(restart_at).await);
         }
-        if let Some(previous) = self.previous {
-            self.shared.runtime.remove(previous).await?;
-        }
-        self.previous = Some(id);
+        self.trim_previous(EXITS_KEPT_MAX - 1).await?;
+        self.previous.push_back(id);
         self.held = None;
         self.history.restarted(&end);
         self.status.restarts = self.status.restarts.saturating_add(1);
@@ -638,9 +655,14 @@ impl Driver {
             runtime.remove(held.id).await?;
             self.held = None;
         }
-        if let Some(previous) = self.previous {
-            runtime.remove(previous).await?;
-            self.previous = None;
+        self.trim_previous(0).await
+    }
+
+    /// Removes the oldest of the earlier containers until `kept` are left.
+    async fn trim_previous(&mut self, kept: usize) -> Result<(), RuntimeError> {
+        while let Some(&oldest) = self.previous.front().filter(|_| self.previous.len() > kept) {
+            self.shared.runtime.remove(oldest).await?;
+            self.previous.pop_front();
         }
         Ok(())
     }
@@ -694,6 +716,20 @@ impl Driver {
         // The lease may have run out during the start.
         let exit = Exit { exit_code, oom_killed: false, interrupted: true, at, reason };
         self.ended(task, exit);
+    }
+}
+
+fn cause(exit: &Exit, end: &End) -> ExitCause {
+    if end.fenced {
+        ExitCause::Interrupted
+    } else if exit.oom_killed && !end.success {
+        ExitCause::OutOfMemory
+    } else if !exit.reason.is_empty() {
+        ExitCause::Faulty
+    } else if exit.interrupted {
+        ExitCause::Interrupted
+    } else {
+        ExitCause::Program
     }
 }
 

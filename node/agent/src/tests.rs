@@ -585,6 +585,28 @@ async fn a_restarted_agent_keeps_its_tasks_and_removes_strangers_after_a_complet
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_restarted_agent_keeps_five_crashed_containers_and_records_no_exit_twice() {
+    let mut slow = task();
+    Arc::make_mut(&mut slow.spec).restart.delay_ns = Some(5_000_000_000);
+    let mut fixture = Fixture::new().await;
+    let mut manager = fixture.session(vec![slow.clone()]).await;
+    for restarts in 0..7 {
+        let runs = |status: &TaskStatus| status.ready && status.restarts == restarts;
+        manager.until("it runs", |all| all.get(&ID).is_some_and(runs)).await;
+        fixture.runtime.crash(ID, 1);
+    }
+    manager.until("it waits", |all| !all[&ID].ready).await;
+    let exits = manager.statuses[&ID].exits.clone();
+    fixture.agent.shutdown().await;
+
+    let mut fixture = start(fixture.runtime, fixture.disk).await;
+    let mut manager = fixture.session(vec![slow]).await;
+    manager.until("it runs", |all| all.get(&ID).is_some_and(|status| status.ready)).await;
+    assert_eq!(manager.statuses[&ID].exits, exits);
+    assert_eq!((fixture.runtime.running(), fixture.runtime.len()), (1, 6));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_damaged_record_keeps_containers_until_the_complete_set_claims_them() {
     let mut fixture = Fixture::new().await;
     let mut manager = fixture.session(vec![task()]).await;

@@ -3,6 +3,7 @@
 use crate::error::{ApiError, ApiResult};
 use crate::ops::LocalState;
 use crate::state::Api;
+use crate::task_list::{self, Row};
 use futures_util::TryStreamExt;
 use shoal_model::control::request::{
     GetCluster, GetNetwork, GetNode, GetService, GetTask, ListNetworks, ListNodes, ListSecrets,
@@ -164,6 +165,17 @@ pub(crate) async fn task(api: &Api, text: &str) -> ApiResult<Task> {
     }
     let tasks = tasks(api, None, None).await?;
     find("task", text, tasks, |task| task.id, Task::name)
+}
+
+/// A row of the task list by id or unique prefix of an id: a task, or one of its replaced containers.
+pub(crate) async fn task_row(api: &Api, text: &str) -> ApiResult<Row> {
+    match task(api, text).await {
+        Err(err) if err.status() == http::StatusCode::NOT_FOUND => {
+            let rows = tasks(api, None, None).await?.into_iter().flat_map(task_list::rows);
+            find("task", text, rows.collect(), |row| row.task.id, |row| row.task.name())
+        }
+        found => Ok(Row { task: found?, origin: None }),
+    }
 }
 
 /// A volume of the cluster by id, unique prefix of an id, or a name that only one node has.

@@ -35,6 +35,7 @@ mod server;
 mod settings;
 mod state;
 mod stream;
+mod task_list;
 mod time;
 mod upload;
 mod version;

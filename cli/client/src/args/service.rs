@@ -248,7 +248,7 @@ pub(crate) struct SpecFlags {
     /// Update order: stop-first or start-first
     #[arg(long, value_parser = ["stop-first", "start-first"], hide_possible_values = true)]
     pub(crate) update_order: Option<String>,
-    /// Fail an update that makes no progress for this long (0 to disable)
+    /// Fail an update that makes no progress for this long (default 10m, 0 to disable)
     #[arg(long, value_name = "DURATION")]
     pub(crate) update_deadline: Option<String>,
     /// Tasks rolled back at a time (0 for all). Without any --rollback-* flag, --update-* applies

@@ -1,6 +1,7 @@
 //! Waits for a service to match its spec, with a live display, and explains why if it can't.
 
 use crate::client::{Chunks, Client, escaped};
+use crate::commands::reasons::Reasons;
 use crate::commands::tasks::{self, TaskWithHistory};
 use crate::error::{CliError, Result};
 use bollard_stubs::models::{
@@ -8,7 +9,6 @@ use bollard_stubs::models::{
 };
 use futures_util::StreamExt;
 use hyper::Method;
-use serde::Deserialize;
 use std::collections::{BTreeMap, HashMap};
 use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
@@ -17,93 +17,10 @@ use std::time::{Duration, Instant};
 pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(500);
 /// Changes within this time lead to one look.
 const BURST: Duration = Duration::from_millis(50);
-/// Without any progress for this long, the reasons are shown while waiting goes on.
-pub(super) const SHOW_REASONS_AFTER: Duration = Duration::from_secs(3);
 /// How long to keep retrying managers that can't answer.
 pub(super) const NO_ANSWER_MAX: Duration = Duration::from_secs(30);
 /// All tasks must run for this long without an end or a restart: a program that can't run ends at once.
 pub(super) const STABLE_FOR: Duration = Duration::from_secs(1);
-
-/// An answer of `…/explain`.
-#[derive(Debug, Default, Deserialize, serde::Serialize)]
-pub(crate) struct Explanation {
-    pub(crate) summary: String,
-    pub(crate) tasks: Vec<TaskExplanation>,
-}
-
-#[derive(Debug, Default, Deserialize, serde::Serialize)]
-pub(crate) struct TaskExplanation {
-    pub(crate) task_id: String,
-    pub(crate) name: String,
-    pub(crate) state: String,
-    pub(crate) reason: String,
-    pub(crate) fix: String,
-    #[serde(default)]
-    pub(crate) nodes: Vec<NodeRefusal>,
-}
-
-#[derive(Debug, Default, PartialEq, Deserialize, serde::Serialize)]
-pub(crate) struct NodeRefusal {
-    pub(crate) node_id: String,
-    pub(crate) node_name: String,
-    pub(crate) refusals: Vec<Refusal>,
-}
-
-#[derive(Debug, Default, PartialEq, Deserialize, serde::Serialize)]
-pub(crate) struct Refusal {
-    pub(crate) filter: String,
-    pub(crate) reason: String,
-    pub(crate) fix: String,
-    #[serde(default)]
-    pub(crate) nodes: u32,
-}
-
-pub(crate) async fn explain(client: &Client, service: &str) -> Result<Explanation> {
-    client.own(Method::GET, &format!("/services/{}/explain", escaped(service))).json().await
-}
-
-/// Names of tasks with one reason that are shown.
-const NAMES_MAX: usize = 3;
-
-/// The explanation as text: tasks with the same reason are one paragraph.
-pub(crate) fn explanation_text(explanation: &Explanation) -> String {
-    let mut text = format!("{}\n", explanation.summary);
-    let mut groups: Vec<(&TaskExplanation, Vec<&str>)> = Vec::new();
-    for task in &explanation.tasks {
-        match groups.iter_mut().find(|(first, _)| first.is_like(task)) {
-            Some((_, names)) => names.push(&task.name),
-            None => groups.push((task, vec![&task.name])),
-        }
-    }
-    for (task, names) in groups {
-        let shown = names[..names.len().min(NAMES_MAX)].join(", ");
-        let more = match names.len().saturating_sub(NAMES_MAX) {
-            0 => String::new(),
-            more => format!(" and {more} more"),
-        };
-        text.push_str(&format!("\n{shown}{more} ({}): {}\n", task.state, task.reason));
-        if !task.fix.is_empty() {
-            text.push_str(&format!("  to fix: {}\n", task.fix));
-        }
-        for node in &task.nodes {
-            for refusal in &node.refusals {
-                text.push_str(&format!("  {}: {}", node.node_name, refusal.reason));
-                if !refusal.fix.is_empty() {
-                    text.push_str(&format!(" ({})", refusal.fix));
-                }
-                text.push('\n');
-            }
-        }
-    }
-    text
-}
-
-impl TaskExplanation {
-    fn is_like(&self, other: &Self) -> bool {
-        let words = |task: &Self| [task.state.clone(), task.reason.clone(), task.fix.clone()];
-        words(self) == words(other) && self.nodes == other.nodes
-    }
-}
 
 /// The observed state of a service.
 #[derive(Debug, Default, PartialEq, Eq, Clone)]
@@ -120,6 +37,11 @@ pub(super) struct Progress {
 }
 
 impl Progress {
+    /// It has neither arrived nor failed.
+    pub(super) const fn is_waiting(&self) -> bool {
+        !self.done && self.failed.is_none()
+    }
+
     /// `2 running, 1 starting`
     pub(super) fn states(&self) -> String {
         let mut states: BTreeMap<&str, usize> = BTreeMap::new();
@@ -160,38 +82,35 @@ async fn wait_on(client: &Client, service: &str, goal: Goal, quiet: bool) -> Res
     let mut changes = Changes::open(client, service).await;
     let mut last: Option<Progress> = None;
     let mut changed = Instant::now();
-    let (mut most, mut advanced) = (0, Instant::now());
-    let mut told = false;
+    let (mut reasons, mut answered) = (Reasons::new(), Instant::now());
     loop {
-        let progress = match look(client, service, goal).await {
-            Ok(progress) => progress,
+        let (object, tasks) = match look(client, service).await {
+            Ok(found) => found,
             // The managers may be without a leader for a while; the service goes on.
-            Err(CliError::Daemon { status: 503, .. }) if advanced.elapsed() < NO_ANSWER_MAX => {
+            Err(CliError::Daemon { status: 503, .. }) if answered.elapsed() < NO_ANSWER_MAX => {
                 changes.next(LOOK_AGAIN).await;
                 continue;
             }
             Err(error) => return Err(error),
         };
+        answered = Instant::now();
+        let progress = progress_of(object.clone(), &tasks, goal);
         if last.as_ref() != Some(&progress) {
             changed = Instant::now();
         }
-        if progress.running > most {
-            (most, advanced, told) = (progress.running, Instant::now(), false);
+        if !quiet {
+            display.reasons(&reasons.news(client, &object, &tasks, progress.is_waiting()).await);
         }
         display.show(&progress)?;
         if let Some(reason) = &progress.failed {
             return Err(CliError::NotConverged(format!("service {service}: {reason}")));
         }
-        let unstable = STABLE_FOR.saturating_sub(changed.elapsed());
+        let unstable = STABLE_FOR.saturating_sub(answered.saturating_duration_since(changed));
         if progress.done && unstable.is_zero() {
             if let Some(reason) = progress.job_failure {
                 return Err(CliError::NotConverged(format!("job {service}: {reason}")));
             }
             return display.finish();
-        }
-        if !told && advanced.elapsed() > SHOW_REASONS_AFTER && !quiet {
-            display.reasons(&explanation_text(&explain(client, service).await?));
-            told = true;
         }
         let pause = if progress.done { unstable } else { LOOK_AGAIN };
         last = Some(progress);
@@ -211,12 +130,12 @@ fn update_of(update: ServiceUpdateStatus, goal: Goal) -> (bool, Option<String>) 
     }
 }
 
-async fn look(client: &Client, service: &str, goal: Goal) -> Result<Progress> {
+async fn look(client: &Client, service: &str) -> Result<(Service, Vec<TaskWithHistory>)> {
     let object = client.get(&["services", service]).json::<Service>().await?;
     let id = object.id.clone().unwrap_or_default();
     let filter = HashMap::from([("service".to_owned(), vec![id])]);
     let tasks = tasks::fetch(client, &filter).await?;
-    Ok(progress_of(object, &tasks, goal))
+    Ok((object, tasks))
 }
 
 /// How far a service with these tasks has come.
@@ -334,9 +253,10 @@ impl Display {
     }
 
     fn reasons(&mut self, text: &str) {
-        let text = text.trim_end();
-        eprintln!("{}{text}", if self.live { "\r\x1b[K" } else { "" });
-        self.shown.clear();
+        if !text.is_empty() {
+            eprint!("{}{text}", if self.live { "\r\x1b[K" } else { "" });
+            self.shown.clear();
+        }
     }
 
     fn finish(&mut self) -> Result<()> {
@@ -354,30 +274,5 @@ impl Display {
         err.write_all(text.as_bytes())
             .and_then(|()| err.flush())
             .map_err(CliError::io("write to standard error"))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn tasks_with_one_reason_are_one_paragraph() {
-        let task = |number: u32, reason: &str| TaskExplanation {
-            name: format!("web.{number}"),
-            state: "pending".to_owned(),
-            reason: reason.to_owned(),
-            ..TaskExplanation::default()
-        };
-        let mut tasks: Vec<_> = (1..=5).map(|number| task(number, "full")).collect();
-        tasks.push(task(6, "slow"));
-        let summary = "service `web`: 0 of 6 tasks running".to_owned();
-        let text = explanation_text(&Explanation { summary, tasks });
-        assert_eq!(
-            text,
-            "service `web`: 0 of 6 tasks running\n\n\
-             web.1, web.2, web.3 and 2 more (pending): full\n\n\
-             web.6 (pending): slow\n"
-        );
     }
 }

@@ -49,18 +49,23 @@ const ORIGIN_DETAILS: [&str; 3] =
 
 /// A piece of a container's output.
 pub(crate) struct Output {
-    bytes: Bytes,
+    pub(super) bytes: Bytes,
     stderr: bool,
 }
 
-/// Copies a container's output to our own streams. The output of a terminal has no frames.
-pub(crate) async fn print_all(chunks: Chunks, tty: bool) -> Result<()> {
-    let mut pieces = match tty {
+/// A container's output, piece by piece. The output of a terminal has no frames.
+pub(super) fn pieces(chunks: Chunks, tty: bool) -> BoxStream<'static, Result<Output>> {
+    match tty {
         true => chunks
             .map(|chunk| Ok(Output { bytes: chunk.map_err(protocol)?, stderr: false }))
             .boxed(),
         false => demultiplexed(chunks),
-    };
+    }
+}
+
+/// Copies a container's output to our own streams.
+pub(crate) async fn print_all(chunks: Chunks, tty: bool) -> Result<()> {
+    let mut pieces = pieces(chunks, tty);
     while let Some(piece) = pieces.next().await.transpose()? {
         write_out(&piece.bytes, piece.stderr)?;
     }

@@ -9,8 +9,8 @@ use crate::commands::change::{Attempt, until_current, version_of};
 use crate::commands::converge::Goal;
 use crate::commands::pin::Pin;
 use crate::commands::{
-    converge, describe_each, filters, for_each, logs, plan, print, registry, rollout, secret,
-    short_id, style, tasks, until_interrupted,
+    converge, describe_each, explain, filters, for_each, logs, plan, print, registry, rollout,
+    secret, short_id, style, tasks, until_interrupted,
 };
 use crate::error::{CliError, Result};
 use crate::render::list::{self, Column, Row};
@@ -23,6 +23,7 @@ use bollard_stubs::models::{
 use bollard_stubs::query_parameters::{InspectNetworkOptions, ListServicesOptions};
 use futures_util::StreamExt;
 use hyper::Method;
+use serde::Deserialize;
 use serde_json::{Value, json};
 use shoal_model::secret::SecretKind;
 use std::collections::BTreeMap;
@@ -70,12 +71,12 @@ pub(crate) async fn dispatch(client: &Client, command: ServiceCommand) -> Result
             until_interrupted(super::reach::port_forward(client, args)).await
         }
         ServiceCommand::Explain { service, json } => {
-            let explanation = converge::explain(client, &service).await?;
+            let explanation = explain::explain(client, &service).await?;
             if json {
                 let text = serde_json::to_string_pretty(&explanation);
                 return print(&(text.map_err(|err| CliError::Protocol(err.to_string()))? + "\n"));
             }
-            print(&converge::explanation_text(&explanation))
+            print(&explain::explanation_text(&explanation))
         }
         ServiceCommand::RebindVolume { service, slot, volume } => {
             let (service_part, volume_part) = (escaped(&service), escaped(&volume));
@@ -136,10 +137,25 @@ async fn create(client: &Client, args: CreateArgs) -> Result<()> {
     converge::wait(client, &id, Goal::NewSpec, args.flags.quiet).await
 }
 
+/// A service in a list, with the details that Docker's API has no field for.
+#[derive(Deserialize)]
+struct Listed {
+    #[serde(flatten)]
+    service: Service,
+    #[serde(rename = "Shoal", default)]
+    own: OwnPart,
+}
+
+#[derive(Default, Deserialize)]
+struct OwnPart {
+    #[serde(rename = "CrashLoopingTasks", default)]
+    crash_looping_tasks: u64,
+}
+
 pub(super) async fn ls(client: &Client, args: ListArgs) -> Result<()> {
     let options = ListServicesOptions { filters: filters(&args.filters)?, status: Some(true) };
-    let mut services = client.get(&["services"]).query(&options).json::<Vec<Service>>().await?;
-    services.sort_by_key(|service| service.spec.as_ref().and_then(|spec| spec.name.clone()));
+    let mut services = client.get(&["services"]).query(&options).json::<Vec<Listed>>().await?;
+    services.sort_by_key(|listed| listed.service.spec.as_ref().and_then(|spec| spec.name.clone()));
     let rows: Vec<Row> = services
         .iter()
         .filter_map(|service| row(service, args.no_trunc).as_object().cloned())
@@ -162,7 +178,7 @@ async fn ps(client: &Client, mut args: PsArgs) -> Result<()> {
     found
 }
 
-fn row(service: &Service, no_trunc: bool) -> serde_json::Value {
+fn row(Listed { service, own }: &Listed, no_trunc: bool) -> serde_json::Value {
     let id = service.id.clone().unwrap_or_default();
     let spec = service.spec.clone().unwrap_or_default();
     let (mode, total) = spec::mode::of(&spec);
@@ -178,6 +194,9 @@ fn row(service: &Service, no_trunc: bool) -> serde_json::Value {
     }
     if max > 0 {
         replicas.push_str(&format!(" (max {max} per node)"));
+    }
+    if own.crash_looping_tasks > 0 {
+        replicas.push_str(&format!(" ({} in a crash loop)", own.crash_looping_tasks));
     }
     let image = task.container_spec.and_then(|container| container.image).unwrap_or_default();
     // The endpoint's ports have the numbers that were assigned.

@@ -7,7 +7,7 @@ use crate::commands::{filters, print, short_id};
 use crate::error::{CliError, Result};
 use crate::render::human::{self, capitalised};
 use crate::render::list::{self, Column, Row};
-use bollard_stubs::models::{Node, Task, TaskState};
+use bollard_stubs::models::{Node, Task};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use shoal_model::Timestamp;
@@ -64,15 +64,7 @@ pub(crate) async fn print_tasks(
 ) -> Result<()> {
     let mut wanted = filters(&list.filters)?.unwrap_or_default();
     wanted.entry(key.to_owned()).or_default().extend(names.iter().cloned());
-    // A restart counts as history, like a replaced task.
-    let wants_history = !list.quiet
-        && wanted
-            .get("desired-state")
-            .is_none_or(|states| states.iter().any(|state| state == "shutdown"));
     let mut tasks = fetch(client, &wanted).await?;
-    if !wants_history {
-        tasks.iter_mut().for_each(|task| task.own.exits.clear());
-    }
     let nodes = if resolve { node_names(client).await? } else { BTreeMap::new() };
     if !resolve {
         tasks.iter_mut().for_each(|found| name_by_id(&mut found.task));
@@ -116,8 +108,6 @@ struct OwnPart {
 #[serde(rename_all = "PascalCase")]
 struct Exit {
     at: String,
-    exit_code: i64,
-    reason: String,
 }
 
 /// How rows are written.
@@ -143,58 +133,15 @@ fn rows(
     });
     let mut previous = String::new();
     let mut rows = Vec::new();
-    for TaskWithHistory { task, own } in &tasks {
+    for TaskWithHistory { task, .. } in &tasks {
         let name = base_name(task);
         let old = if style.table { format!(" \\_ {name}") } else { name.clone() };
         let shown = if name == previous { &old } else { &name };
         rows.push(row(task, shown.clone(), nodes, style));
-        let restarted = own.exits.len() - usize::from(has_ended(task) && !own.exits.is_empty());
-        for exit in own.exits[..restarted].iter().rev() {
-            rows.push(exit_row(task, exit, old.clone(), nodes, style));
-        }
         previous = name;
     }
     let objects = rows.iter().filter_map(Value::as_object);
     objects.cloned().collect()
-}
-
-/// Its last container's end is its own.
-fn has_ended(task: &Task) -> bool {
-    let state = task.status.as_ref().and_then(|status| status.state);
-    state.is_some_and(|state| {
-        matches!(
-            state,
-            TaskState::COMPLETE
-                | TaskState::SHUTDOWN
-                | TaskState::FAILED
-                | TaskState::REJECTED
-                | TaskState::REMOVE
-                | TaskState::ORPHANED
-        )
-    })
-}
-
-/// A container of the task that ended and was replaced by its node.
-fn exit_row(
-    task: &Task,
-    exit: &Exit,
-    name: String,
-    nodes: &BTreeMap<String, String>,
-    style: &RowStyle,
-) -> Value {
-    let mut shown = row(task, name, nodes, style);
-    let state = if exit.exit_code == 0 { "Complete" } else { "Failed" };
-    let code = exit.exit_code;
-    let error = match (exit.reason.as_str(), code) {
-        ("", 0) => String::new(),
-        ("", code) => format!("task: non-zero exit ({code})"),
-        (reason, _) => reason.to_owned(),
-    };
-    shown["DesiredState"] = json!("Shutdown");
-    shown["CurrentState"] = json!(ago(state, &exit.at, style.now));
-    shown["Error"] = json!(quoted(&error, style.no_trunc));
-    shown["Ports"] = json!("");
-    shown
 }
 
 fn quoted(error: &str, no_trunc: bool) -> String {

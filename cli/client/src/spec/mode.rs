@@ -97,9 +97,7 @@ pub(super) fn apply_flags(spec: &mut ServiceSpec, flags: &SpecFlags) -> Result<(
     ] {
         labels.extend(text.clone().map(|text| (label.to_owned(), text)));
     }
-    if span("--update-deadline", &flags.update_deadline)? == Some(0) {
-        labels.remove(LABEL_UPDATE_DEADLINE);
-    }
+    span("--update-deadline", &flags.update_deadline)?;
     let update = json!({
         "Parallelism": flags.update_parallelism,
         "Delay": span("--update-delay", &flags.update_delay)?,

@@ -5,6 +5,7 @@
 //! must be (`replicated`, `global`), and which are out of date (`updater`).
 
 mod cron;
+mod deadline;
 mod global;
 mod job;
 mod new_task;
@@ -15,7 +16,7 @@ mod restart;
 mod scene;
 mod updater;
 
-use super::runner::{Moment, Pass, Reconciler};
+use super::runner::{FULL_PASS_PERIOD, Moment, Pass, Reconciler};
 use crate::consensus::IdSource;
 use crate::store::{Change, Entity, State};
 pub(crate) use progress::{ATTEMPTS_PER_PLACE, Obstacle, obstacle};
@@ -27,6 +28,9 @@ use std::time::Duration;
 /// A wall clock that gains more than this between two passes has jumped.
 const CLOCK_GAIN_MAX: Duration = Duration::from_secs(1);
 
+/// A longer time between two passes means that the leader's process stood still.
+const PASS_GAP_MAX: Duration = FULL_PASS_PERIOD.saturating_add(Duration::from_secs(5));
+
 /// The leader's loop that creates and replaces the tasks of services.
 #[derive(Debug, Default)]
 pub struct Orchestrator {
@@ -36,8 +40,9 @@ pub struct Orchestrator {
     /// When services must be looked at again.
     alarms: BTreeMap<ServiceId, Duration>,
     last_pass: Option<Moment>,
-    /// When the wall clock was last seen to jump forward, by the loop's own clock.
+    /// When the loop began, last stalled, or saw the wall clock jump forward, by its own clock.
     jumped_at: Duration,
+    ignores_deadlines: bool,
 }
 
 /// Decides about one service. `down_for` gives how long each node that is down has been known to be.
@@ -45,7 +50,7 @@ pub fn plan_service(
     state: &State,
     service: &Service,
     now: Moment,
-    steady_for: Duration,
+    steady_for: Option<Duration>,
     down_for: &BTreeMap<NodeId, Duration>,
     ids: &dyn IdSource,
 ) -> Pass {
@@ -81,6 +86,11 @@ pub fn plan_service(
 }
 
 impl Orchestrator {
+    /// For a forecast, which is to show where an update gets stuck, and not what its deadline does afterwards.
+    pub(crate) fn without_deadlines() -> Self {
+        Self { ignores_deadlines: true, ..Self::default() }
+    }
+
     fn node_changed(&mut self, before: Option<&Node>, after: Option<&Node>, state: &State) {
         let seen = |node: &Node| {
             (
@@ -108,11 +118,13 @@ impl Orchestrator {
         self.dirty.extend(global.map(|service| service.id));
     }
 
-    /// For how long the wall clock has not jumped forward.
+    /// For how long the loop has not stalled and the wall clock has not jumped forward.
     fn watch_clock(&mut self, now: Moment) -> Duration {
-        if let Some(last) = self.last_pass.replace(now)
-            && now.wall.since(last.wall) > now.elapsed.saturating_sub(last.elapsed) + CLOCK_GAIN_MAX
-        {
+        let is_steady = self.last_pass.replace(now).is_some_and(|last| {
+            let gap = now.elapsed.saturating_sub(last.elapsed);
+            gap <= PASS_GAP_MAX && now.wall.since(last.wall) <= gap + CLOCK_GAIN_MAX
+        });
+        if !is_steady {
             self.jumped_at = now.elapsed;
         }
         now.elapsed.saturating_sub(self.jumped_at)
@@ -156,7 +168,7 @@ impl Reconciler for Orchestrator {
 
     fn plan(&mut self, state: &State, now: Moment, ids: &dyn IdSource) -> Pass {
         let down_for = self.watch_silence(state, now.elapsed);
-        let steady_for = self.watch_clock(now);
+        let steady_for = (!self.ignores_deadlines).then(|| self.watch_clock(now));
         let mut dirty = std::mem::take(&mut self.dirty);
         let due = |at: &Duration| *at <= now.elapsed;
         dirty.extend(self.alarms.iter().filter(|(_, at)| due(at)).map(|(id, _)| *id));
@@ -185,11 +197,17 @@ mod tests {
     use shoal_model::Timestamp;
 
     #[test]
-    fn only_a_jump_forward_takes_time_from_an_updates_deadline() {
+    fn a_jump_forward_or_a_stall_restarts_an_updates_deadline() {
         let mut orchestrator = Orchestrator::default();
-        for (wall_s, elapsed_s, steady_s) in
-            [(100, 5, 5), (110, 15, 15), (900, 16, 0), (903, 19, 3), (50, 20, 4)]
-        {
+        for (wall_s, elapsed_s, steady_s) in [
+            (100, 5, 0),
+            (110, 15, 10),
+            (900, 16, 0),
+            (903, 19, 3),
+            (50, 20, 4),
+            (80, 50, 34),
+            (3_680, 3_650, 0),
+        ] {
             let now = Moment {
                 wall: Timestamp::from_seconds(wall_s),
                 elapsed: Duration::from_secs(elapsed_s),

@@ -73,6 +73,7 @@ impl<'a> Maker<'a> {
             not_before,
             of_job: service.spec.job.is_some(),
             named_resources: Vec::new(),
+            advanced_at: None,
             #[cfg(feature = "next-version")]
             owner: service.spec.owner.clone(),
         };

@@ -14,8 +14,8 @@ pub(crate) struct Scene<'a> {
     pub(crate) state: &'a State,
     pub(crate) service: &'a Service,
     pub(crate) now: Moment,
-    /// For how long this leader has seen no jump of the wall clock, by the loop's own clock.
-    pub(crate) steady_for: Duration,
+    /// For how long this leader has run without a stall or a jump of the wall clock. `None`: updates have no deadlines.
+    pub(crate) steady_for: Option<Duration>,
     pub(crate) ids: &'a dyn IdSource,
     pub(crate) silence: Silence<'a>,
 }

@@ -4,9 +4,10 @@
 //! and start-first starts the new one. In either order the old task stops first if the successor needs its room. The
 //! place counts against the parallelism until the new task has passed its health check or its probation.
 
+use super::deadline;
 use super::new_task::Maker;
-use super::places::{end, is_current, is_live, is_serving, probation_left};
-use super::progress::{Obstacle, Progress, Stage, Step, obstacle};
+use super::places::{end, is_current, is_live, probation_left};
+use super::progress::{Progress, Stage, Step};
 use super::restart::{Verdict, judge};
 use super::scene::{Scene, is_wanted};
 use crate::allocator::{self, AllocationError};
@@ -45,6 +46,13 @@ pub(super) fn plan(scene: &Scene<'_>, pass: &mut Pass) {
     .for_each(|left| pass.wake_after(left));
     match status {
         Some(status) if status.state.is_moving() => advance(scene, &progress, status, pass),
+        Some(status)
+            if status.awaits_start
+                && !status.held
+                && deadline::spared(scene, &progress).is_none() =>
+        {
+            pass.actions.push(with_status(service, after_slow_start(status)));
+        }
         Some(status) if status.state.is_paused() => {
             let beside_old = progress.steps.iter().filter(|step| !step.old.is_empty());
             let successors = beside_old.filter_map(|step| step.new);
@@ -73,9 +81,9 @@ fn advance(scene: &Scene<'_>, progress: &Progress<'_>, status: &UpdateStatus, pa
         finish(scene, progress, status, pass);
         return;
     }
-    match deadline_left(scene, progress, status) {
+    match deadline::left(scene, progress, status) {
         Some(Duration::ZERO) => {
-            pass.actions.extend(fail(scene, status, &why_late(scene)));
+            pass.actions.extend(miss_deadline(scene, progress, status));
             return;
         }
         Some(left) => pass.wake_after(left),
@@ -167,35 +175,29 @@ fn delay_left(scene: &Scene<'_>, progress: &Progress<'_>) -> Option<Duration> {
     (passed < delay).then(|| delay - passed)
 }
 
-/// The rest of `--update-deadline`. Progress is the end of an old task, or a place's first failure: neither can repeat.
-fn deadline_left(
+/// Fails an update whose deadline has passed, or pauses it for as long as a task with data is still starting.
+fn miss_deadline(
     scene: &Scene<'_>,
     progress: &Progress<'_>,
     status: &UpdateStatus,
-) -> Option<Duration> {
-    let service = scene.service;
-    let mut allowed = Duration::from_millis(service.spec.update_deadline_ms?);
-    let has_result =
-        |step: &Step<'_>| step.new.is_some_and(is_serving) || !step.failures.is_empty();
-    if progress.steps.iter().any(has_result) {
-        allowed += Duration::from_nanos(service.window_ns() + service.rollout().delay_ns);
-    }
-    let tasks = scene.state.tasks_by_service(service.id).map(|task| &**task);
-    let retired = tasks.filter(|task| !is_wanted(task) && task.spec_version < service.spec_version);
-    let failed = progress.steps.iter().filter_map(|step| step.failures.first().copied());
-    let last = retired.chain(failed).map(|it| it.meta.updated_at).fold(status.started_at, Ord::max);
-    // Time without a leader is not the update's fault, nor is a jump of the clock.
-    Some(allowed.saturating_sub(scene.now.wall.since(last).min(scene.steady_for)))
+) -> Vec<StoreAction> {
+    let why = deadline::why_late(scene, progress);
+    let Some(task) = deadline::spared(scene, progress) else {
+        return fail(scene, status, &why);
+    };
+    let why = format!(
+        "{why}; `{}` may be recovering its data, so it is not stopped, and the update goes on once it is ready",
+        task.name()
+    );
+    vec![paused(scene.service, &UpdateStatus { awaits_start: true, ..status.clone() }, &why)]
 }
 
-fn why_late(scene: &Scene<'_>) -> String {
-    let deadline = Duration::from_millis(scene.service.spec.update_deadline_ms.unwrap_or(0));
-    let cause = match obstacle(scene.state, scene.service, scene.now.wall) {
-        Some(Obstacle::Stuck(task)) => format!(": `{}` is stuck: {}", task.name(), task.status.err),
-        Some(Obstacle::Starting(task)) => format!(": `{}` is not serving", task.name()),
-        Some(Obstacle::OnProbation(_)) | None => String::new(),
-    };
-    format!("no progress within the deadline of {deadline:?}{cause}")
+/// Ends the pause for a slow start. The update keeps its starting time, so that a failure of that task counts.
+fn after_slow_start(status: &UpdateStatus) -> UpdateStatus {
+    match status.state.is_rollback() {
+        true => UpdateStatus::rolling_back(status.started_at, "rollback resumed".to_owned()),
+        false => UpdateStatus::updating(status.started_at),
+    }
 }
 
 /// Every place has had its turn, except perhaps that of the last good task, which a failing version does not get.

@@ -2,6 +2,7 @@
 
 mod convergence;
 mod cron;
+mod deadlines;
 mod jobs;
 mod networks;
 mod running;

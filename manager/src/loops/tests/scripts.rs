@@ -1,6 +1,7 @@
 //! Behaviour of the loops as scripts: one step a line, `= …` compares the wanted tasks.
 
 use super::world::{Host, World};
+use shoal_model::command::StoreAction;
 use shoal_model::network::NetworkAttachment;
 use shoal_model::schedule::{Overlap, Schedule};
 use shoal_model::service::UpdateStatus;
@@ -20,7 +21,7 @@ use std::time::Duration;
 ///
 /// `node NAME [key=value]`, `drain|active|pause|kill|cut|heal|stuck|unstuck|bye|forget NODE`, `label NODE KEY VALUE`,
 /// `service NAME REPLICAS|global [options]`, `scale NAME N`, `update NAME [options]`, `delete NAME`, `sick NAME STATE`,
-/// `well NAME`, `fail|reject|complete NAME.SLOT`, `rebind NAME SLOT`, `wait SECONDS`, `lease SECONDS`, `history TASKS`,
+/// `well NAME`, `fail|reject|complete NAME.SLOT`, `rebind NAME SLOT`, `wait SECONDS`, `lease SECONDS`, `history TASKS`, `level N`,
 /// `leader` (loops start over), `mesh NODE` (it has a WireGuard key), `network NAME SUBNET`,
 /// `attach CONTAINER NODE NETWORK`, `detach CONTAINER`, `unconfirmed|confirmed` (what every node has applied), `leases NETWORK LEASES`, `addresses NETWORK N`,
 /// `= TASKS`, `refused NAME.SLOT TEXT`, `status NAME TEXT`, `state NAME STATE` (of its update), `runs NAME STATES`, `containers N`.
@@ -83,6 +84,9 @@ pub(super) fn step(world: &mut World, line: &str) {
         }
         ["lease", seconds] => world.set_lease(seconds.parse().unwrap()),
         ["history", tasks] => world.set_history(tasks.parse().unwrap()),
+        ["level", level] => {
+            world.apply(vec![StoreAction::RaiseFeatureLevel(level.parse().unwrap())])
+        }
         ["leader"] => world.restart_loops(),
         ["=", ..] => assert_eq!(world.show(), line[1..].trim(), "{line}"),
         ["containers", count] => assert_eq!(world.containers().to_string(), *count, "{line}"),
@@ -240,6 +244,14 @@ fn set(spec: &mut ServiceSpec, options: &[&str]) {
 fn set_times(spec: &mut ServiceSpec, name: &str, seconds: &str) {
     match name {
         "deadline" => spec.update_deadline_ms = Some(seconds.parse::<u64>().unwrap() * 1_000),
+        "start-period" => {
+            let check = spec.task.container.healthcheck.as_mut().unwrap();
+            check.start_period_ns = seconds.parse::<u64>().unwrap() * 1_000_000_000;
+        }
+        "grace" => {
+            let grace_ns = seconds.parse::<u64>().unwrap() * 1_000_000_000;
+            spec.task.container.stop_grace_period_ns = Some(grace_ns);
+        }
         "every" => {
             let times = format!("@every {seconds}s");
             spec.schedule = Some(Schedule { times, zone: Zone::named(""), overlap: Overlap::Skip });

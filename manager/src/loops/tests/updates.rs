@@ -276,33 +276,6 @@ fn a_rollback_goes_by_its_own_settings_if_it_has_any() {
 }
 
 #[test]
-fn an_update_without_progress_fails_at_its_deadline() {
-    check(
-        "node a
-         service web 2 checked deadline=10
-         starting web
-         update web
-         wait 9
-         state web updating
-         wait 2
-         status web update paused: no progress within the deadline of 10s: `web.1` is not serving",
-    );
-}
-
-#[test]
-fn delays_and_monitor_windows_do_not_count_against_the_deadline() {
-    for order in ["", "start-first"] {
-        check(&format!(
-            "node a
-             service web 3 deadline=1 monitor=5 update-delay=8 {order}
-             update web
-             wait 60
-             state web completed"
-        ));
-    }
-}
-
-#[test]
 fn a_task_that_names_its_node_stays_through_a_version_with_the_same_spec() {
     let mut world = World::new();
     step(&mut world, "node a");

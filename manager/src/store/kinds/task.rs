@@ -6,11 +6,12 @@ use crate::store::rules::{Rules, invalid};
 use crate::store::state::State;
 use crate::store::table::Indexed;
 use crate::store::tasks::{
-    accepts_report, forwards_desired, holds_node, host_ports, is_desired_state, is_removable,
-    is_unassigned,
+    accepts_report, advances, forwards_desired, holds_node, host_ports, is_desired_state,
+    is_removable, is_unassigned,
 };
 use crate::store::transaction::Transaction;
 use shoal_model::command::{ObjectKey, Rejection};
+use shoal_model::level::DEFAULT_DEADLINE;
 use shoal_model::netstate::EndpointId;
 use shoal_model::task::EXITS_KEPT_MAX;
 use shoal_model::{Task, TaskId, TaskSpec, TaskState, TaskStatus};
@@ -123,6 +124,9 @@ impl Transaction<'_> {
             return;
         }
         let mut task = Task::clone(stored);
+        if self.state.feature_level() >= DEFAULT_DEADLINE && advances(&stored.status, report) {
+            task.advanced_at = Some(self.time);
+        }
         task.status = report.clone();
         bounds::cut_text(&mut task.status.message);
         bounds::cut_text(&mut task.status.err);

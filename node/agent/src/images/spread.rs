@@ -19,6 +19,7 @@ use shoal_model::reference::Reference;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_transport::{RpcStream, StreamError};
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -41,6 +42,7 @@ struct Inner {
     link: Mutex<Option<(Link, JoinSet<()>)>>,
     /// One transfer at a time for each image. Callers that waited with the same order get the last failure.
     turns: Mutex<BTreeMap<Digest, Weak<Turn>>>,
+    received_bytes: Arc<AtomicU64>,
 }
 
 /// The digest of an image, and for each node the bytes that it lacked.
@@ -63,6 +65,7 @@ impl Spread {
             engine,
             link: Mutex::default(),
             turns: Mutex::default(),
+            received_bytes: Arc::default(),
         }))
     }
 
@@ -119,6 +122,11 @@ impl Spread {
         self.0.keeper.touch(manifest);
     }
 
+    /// Bytes of layers that all transfers have brought so far.
+    pub(crate) fn received_bytes(&self) -> u64 {
+        self.0.received_bytes.load(Ordering::Relaxed)
+    }
+
     /// Gets the image of a task. False: a plain pull has to do it.
     pub(crate) async fn obtain(
         &self,
@@ -172,7 +180,8 @@ impl Spread {
             return Ok(0);
         }
         let transfer = shoal_spawn::spawn_on(&link.transfers.clone(), async move {
-            let ended = Transfer::new(inner.engine.clone(), link, order.clone());
+            let received_bytes = Arc::clone(&inner.received_bytes);
+            let ended = Transfer::new(inner.engine.clone(), link, order.clone(), received_bytes);
             let ended = ended.run(&inner.counter).await;
             *last = ended.clone().err().map(|failure| (order, failure));
             if ended.is_ok() {

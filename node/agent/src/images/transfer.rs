@@ -19,6 +19,7 @@ use shoal_model::images::{Guide, ImageRequest, Piece, RegistryUse, STARVED_AFTER
 use shoal_model::reference::Reference;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -72,6 +73,8 @@ pub(super) struct Transfer {
     link: Link,
     order: Order,
     state: Mutex<State>,
+    /// The node's total over all transfers.
+    received_bytes: Arc<AtomicU64>,
 }
 
 struct State {
@@ -90,7 +93,12 @@ struct State {
 }
 
 impl Transfer {
-    pub(super) fn new(engine: EngineHandle, link: Link, order: Order) -> Arc<Self> {
+    pub(super) fn new(
+        engine: EngineHandle,
+        link: Link,
+        order: Order,
+        received_bytes: Arc<AtomicU64>,
+    ) -> Arc<Self> {
         let state = State {
             guide: None,
             home_made: false,
@@ -103,7 +111,7 @@ impl Transfer {
             from_peers: 0,
             from_registry: 0,
         };
-        Arc::new(Self { engine, link, order, state: Mutex::new(state) })
+        Arc::new(Self { engine, link, order, state: Mutex::new(state), received_bytes })
     }
 
     /// Returns the bytes of layers that came.
@@ -447,7 +455,9 @@ impl Gathering<'_> {
     fn count(&self, piece: Piece, counter: fn(&mut State) -> &mut u64) {
         let blob = self.errand.parts.get(usize::from(piece.blob)).map_or(0, |part| part.bytes);
         let mut state = locked(&self.transfer.state);
-        *counter(&mut state) += piece_bytes(blob, piece.index) as u64;
+        let bytes = piece_bytes(blob, piece.index) as u64;
+        *counter(&mut state) += bytes;
+        self.transfer.received_bytes.fetch_add(bytes, Ordering::Relaxed);
         state.fed = Instant::now();
         if state.from_peers + state.from_registry >= state.progress.1 + PROGRESS_BYTES_MIN {
             state.restart_clocks();

@@ -323,7 +323,13 @@ fn a_service_shows_its_virtual_addresses_and_the_ports_that_were_chosen() {
         ports: vec![port(30_000)],
         ..testing::service(ServiceId::from_bits(6), spec)
     };
-    let view = ServiceView { service, running_tasks: 0, completed_tasks: 0, desired_tasks: 0 };
+    let view = ServiceView {
+        service,
+        running_tasks: 0,
+        completed_tasks: 0,
+        crash_looping_tasks: 0,
+        desired_tasks: 0,
+    };
     let written = service_out::service(&view, service_out::ServiceDetail::default());
     let endpoint = &written["Endpoint"];
     assert_eq!(endpoint["Ports"][0]["PublishedPort"], 30_000);

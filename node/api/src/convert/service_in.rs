@@ -80,7 +80,7 @@ pub(crate) fn service_spec(mut body: Fields) -> ApiResult<ReadSpec> {
     let mut labels = body.labels("Labels")?;
     let on_partition = take_on_partition(&body, &mut labels)?;
     let down_limit_ms = take_ms(&body, &mut labels, LABEL_DOWN_LIMIT)?;
-    let update_deadline_ms = take_ms(&body, &mut labels, LABEL_UPDATE_DEADLINE)?;
+    let update_deadline_ms = take_update_deadline(&body, &mut labels)?;
     let schedule = super::schedule::take_labels(&body, &mut labels)?;
     let template = body.object_or_empty("TaskTemplate")?;
     let left_out = [("EndpointSpec", &body), ("Placement", &template), ("Resources", &template)];
@@ -212,6 +212,18 @@ pub(crate) fn take_ms(body: &Fields, labels: &mut Labels, name: &str) -> ApiResu
             let reason = format!("`{text}` is not a duration such as 3s or 500ms");
             body.error(&format!("Labels.{name}"), reason)
         })
+}
+
+/// Reads the label of the update deadline. Unlike other durations it may be zero, which means no deadline.
+fn take_update_deadline(body: &Fields, labels: &mut Labels) -> ApiResult<Option<u64>> {
+    let is_zero = |text: &String| {
+        text == "0" || shoal_model::time::parse_go_duration(text).is_some_and(|span| span.is_zero())
+    };
+    if labels.get(LABEL_UPDATE_DEADLINE).is_some_and(is_zero) {
+        labels.remove(LABEL_UPDATE_DEADLINE);
+        return Ok(Some(0));
+    }
+    take_ms(body, labels, LABEL_UPDATE_DEADLINE)
 }
 
 fn mode(mut fields: Fields) -> ApiResult<(ServiceMode, Option<Job>)> {

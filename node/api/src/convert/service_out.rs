@@ -85,6 +85,9 @@ pub(crate) fn service(view: &ServiceView, detail: ServiceDetail) -> Value {
             "DesiredTasks": view.desired_tasks,
             "CompletedTasks": view.completed_tasks,
         });
+        if view.crash_looping_tasks > 0 {
+            out["Shoal"]["CrashLoopingTasks"] = json!(view.crash_looping_tasks);
+        }
     }
     out
 }

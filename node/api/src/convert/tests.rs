@@ -19,7 +19,7 @@ use shoal_model::service::{UpdateState, UpdateStatus};
 use shoal_model::spec::{
     Healthcheck, Mount, MountKind, OnPartition, PortConfig, PublishMode, UpdateOrder,
 };
-use shoal_model::task::{ContainerStatus as TaskContainer, ExitRecord};
+use shoal_model::task::{ContainerStatus as TaskContainer, ExitCause, ExitRecord};
 use shoal_model::{
     Availability, Cluster, ClusterSpec, ContainerId, Meta, NetworkId, Node, NodeRole, Service,
     ServiceMode, ServiceSpec, Task, TaskState, TaskStatus, Timestamp, Version, testing,
@@ -450,11 +450,13 @@ fn services_are_written_in_dockers_types() {
                 completed_at: Some(Timestamp(6)),
                 message: "m".into(),
                 held: false,
+                awaits_start: false,
             }),
             ..testing::service(shoal_model::ServiceId::from_bits(1), spec)
         },
         running_tasks: 2,
         completed_tasks: 0,
+        crash_looping_tasks: 0,
         desired_tasks: 3,
     };
     let detail = service_out::ServiceDetail { status: true, defaults: true };
@@ -493,6 +495,7 @@ fn tasks_are_written_in_dockers_types() {
                 at: Timestamp(8),
                 exit_code: 1,
                 reason: "out of memory".into(),
+                cause: ExitCause::OutOfMemory,
             }],
             restarts: 1,
             ready: true,

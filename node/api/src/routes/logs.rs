@@ -8,6 +8,7 @@ use crate::request::Params;
 use crate::routing::get;
 use crate::state::Api;
 use crate::stream::{output_type, streaming};
+use crate::task_list::{Origin, Row};
 use axum::Router;
 use axum::extract::{Path, State};
 use bytes::Bytes;
@@ -26,7 +27,7 @@ pub(super) fn routes() -> Router<Api> {
 }
 
 async fn task_logs(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
-    let task = cluster::task(&api, &id).await?;
+    let Row { task, origin } = cluster::task_row(&api, &id).await?;
     if task.node_id.is_none() {
         let name = task.name();
         return Err(ApiError::bad_request(format!(
@@ -34,21 +35,23 @@ async fn task_logs(State(api): State<Api>, Path(id): Path<String>, params: Param
         )));
     }
     let (subject, tty) = (Subject::Task(task.id), task.spec.container.tty);
-    logs(&api, subject, tty, vec![task], &params).await
+    logs(&api, subject, tty, vec![task], origin, &params).await
 }
 
 async fn service_logs(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
     let service = cluster::service(&api, &id).await?.service;
     let tasks = cluster::tasks(&api, Some(service.id), None).await?;
     let tty = service.spec.task.container.tty || tasks.iter().any(|task| task.spec.container.tty);
-    logs(&api, Subject::Service(service.id), tty, tasks, &params).await
+    logs(&api, Subject::Service(service.id), tty, tasks, None, &params).await
 }
 
+/// With `origin`, the only task is the row of a replaced container.
 async fn logs(
     api: &Api,
     subject: Subject,
     tty: bool,
     tasks: Vec<Task>,
+    origin: Option<Origin>,
     params: &Params,
 ) -> ApiResult {
     let options = super::container_io::log_options(params)?;
@@ -56,12 +59,13 @@ async fn logs(
         LineFormat { tty, timestamps: params.flag("timestamps"), details: params.flag("details") };
     let request = LogsRequest {
         task_ids: Vec::new(),
-        follow: options.follow,
+        follow: options.follow && origin.is_none(),
         stdout: options.stdout,
         stderr: options.stderr,
         since: options.since,
         until: options.until,
         tail: options.tail.map(|lines| lines as u64),
+        container_id: origin.map(|origin| origin.container_id),
     };
     if request.follow && request.until.is_some() {
         let reason = "it can't be combined with follow: leave out one of them";
@@ -80,7 +84,7 @@ async fn logs(
     }
     let asked = by_node.into_iter().map(|(node_id, tasks)| {
         let addr = nodes.get(&node_id).copied();
-        node_logs(api, node_id, addr, tasks, request.clone(), format)
+        node_logs(api, node_id, addr, tasks, origin, request.clone(), format)
     });
     let streams = future::join_all(asked).await;
     Ok(streaming(api, output_type(format.tty), stream::select_all(streams)))
@@ -92,12 +96,17 @@ async fn node_logs(
     node_id: NodeId,
     addr: Option<SocketAddr>,
     tasks: Vec<Task>,
+    origin: Option<Origin>,
     mut request: LogsRequest,
     format: LineFormat,
 ) -> BoxStream<'static, Bytes> {
-    request.task_ids = tasks.iter().map(|task| task.id).collect();
-    let services: BTreeMap<TaskId, ServiceId> =
-        tasks.iter().map(|task| (task.id, task.service_id)).collect();
+    // For the id that the node knows, the ids that the client knows.
+    let shown: BTreeMap<TaskId, (ServiceId, TaskId)> = tasks
+        .iter()
+        .map(|task| (origin.map_or(task.id, |it| it.task_id), (task.service_id, task.id)))
+        .collect();
+    request.task_ids = shown.keys().copied().collect();
+    let first = request.task_ids.first().copied().unwrap_or_default();
     // Nothing is followed, so nothing comes later.
     let (_, further) = mpsc::channel(1);
     let lines = match addr {
@@ -105,10 +114,10 @@ async fn node_logs(
         None => Err(cluster::no_answer("its address is not known")),
     };
     let about = move |task_id: TaskId| {
-        let service = services.get(&task_id).copied().unwrap_or_default();
-        attributes(node_id, service, task_id)
+        let (service_id, task_id) =
+            shown.get(&task_id).copied().unwrap_or((ServiceId::MIN, task_id));
+        attributes(node_id, service_id, task_id)
     };
-    let first = tasks.first().map(|task| task.id).unwrap_or_default();
     match lines {
         Ok(lines) => lines
             .map(move |line| match line {

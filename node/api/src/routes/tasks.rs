@@ -7,6 +7,7 @@ use crate::json::Json;
 use crate::request::{Filters, Params, labels_match, passes};
 use crate::routing::get;
 use crate::state::Api;
+use crate::task_list::{self, Row};
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
@@ -71,16 +72,27 @@ async fn list(State(api): State<Api>, params: Params) -> ApiResult {
     };
     let tasks = cluster::tasks(&api, only(&services), None).await?;
     let networks = networks_of(&api, &tasks).await?;
+    // Only the progress display of Docker's client sends this filter. It counts the slots and nodes of all rows.
+    let has_history = !filters.contains_key("_up-to-date");
     let tasks: Vec<Value> = tasks
-        .iter()
+        .into_iter()
         .filter(|task| services.as_ref().is_none_or(|ids| ids.contains(&task.service_id)))
         .filter(|task| {
             nodes.as_ref().is_none_or(|ids| task.node_id.is_some_and(|id| ids.contains(&id)))
         })
-        .filter(|task| matches(task, &filters))
-        .map(|task| task_out::task(task, &networks))
+        .flat_map(task_list::rows)
+        .filter(|row| (has_history || row.origin.is_none()) && matches(&row.task, &filters))
+        .map(|row| written(&row, &networks))
         .collect();
     Ok(Json(tasks).into_response())
+}
+
+fn written(row: &Row, networks: &BTreeMap<NetworkId, Network>) -> Value {
+    let mut out = task_out::task(&row.task, networks);
+    if let Some(origin) = row.origin {
+        out["Shoal"]["TaskID"] = origin.task_id.to_string().into();
+    }
+    out
 }
 
 /// The networks of the cluster, if one of the tasks is in any.
@@ -129,7 +141,7 @@ fn matches(task: &Task, filters: &Filters) -> bool {
 }
 
 async fn inspect(State(api): State<Api>, Path(id): Path<String>) -> ApiResult {
-    let task = cluster::task(&api, &id).await?;
-    let networks = networks_of(&api, std::slice::from_ref(&task)).await?;
-    Ok(Json(task_out::task(&task, &networks)).into_response())
+    let row = cluster::task_row(&api, &id).await?;
+    let networks = networks_of(&api, std::slice::from_ref(&row.task)).await?;
+    Ok(Json(written(&row, &networks)).into_response())
 }

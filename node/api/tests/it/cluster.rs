@@ -156,6 +156,7 @@ impl State {
             service: service.clone(),
             running_tasks: 0,
             completed_tasks: 0,
+            crash_looping_tasks: 0,
             desired_tasks: 1,
         };
         let none = || error(ErrorCode::NotFound, "no such object");

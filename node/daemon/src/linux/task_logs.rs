@@ -4,8 +4,8 @@ use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream, SelectAll};
 use shoal_agent::engine::TASK_ID_LABEL;
 use shoal_engine::{
-    ContainerInfo, ContainerStatus, EngineError, EngineHandle, Event, EventFilter, ListFilter,
-    LogEntry, LogOptions, StdStream,
+    ContainerInfo, ContainerStatus, EngineError, EngineHandle, ErrorKind, Event, EventFilter,
+    ListFilter, LogEntry, LogOptions, StdStream,
 };
 use shoal_model::TaskId;
 use shoal_model::control::{LogLine, LogsRequest};
@@ -20,7 +20,7 @@ const LINE_BYTES_MAX: usize = 1 << 20;
 /// Lines of one log.
 pub(crate) type Lines = BoxStream<'static, Result<LogLine, RpcError>>;
 
-/// The lines of the tasks' containers, each log in its own order. A task may have had several containers.
+/// The lines of the tasks' containers. Those of one task come in order, container after container.
 ///
 /// With `follow` the stream also includes later containers of these tasks, and the tasks received on `further`. Once
 /// that channel is closed, the stream ends when the running containers do.
@@ -39,14 +39,17 @@ pub(crate) async fn read(
     }
     let mut logs: Vec<Lines> = Vec::new();
     for task_id in &request.task_ids {
-        for container in containers(engine, *task_id).await? {
-            logs.push(one(engine, &container.id.to_string(), *task_id, &request).await?);
-        }
+        let all = containers(engine, *task_id).await?.into_iter();
+        let asked = all.filter(|it| request.container_id.is_none_or(|id| id == it.id));
+        logs.push(
+            in_turn(engine, asked.map(|it| it.id.to_string()).collect(), *task_id, &request)
+                .await?,
+        );
     }
     Ok(stream::select_all(logs).boxed())
 }
 
-/// The containers of a task, also those that have ended.
+/// The containers of a task, also those that have ended, oldest first.
 async fn containers(
     engine: &EngineHandle,
     task_id: TaskId,
@@ -57,7 +60,28 @@ async fn containers(
         filters: BTreeMap::from([("label".to_owned(), label)]),
         ..ListFilter::default()
     };
-    engine.list(filter).await.map_err(failed)
+    let mut all = engine.list(filter).await.map_err(failed)?;
+    all.sort_by_key(|container| container.created);
+    Ok(all)
+}
+
+/// The logs of a task's containers, one after the other. Only the last container can still be running.
+async fn in_turn(
+    engine: &EngineHandle,
+    containers: Vec<String>,
+    task_id: TaskId,
+    request: &LogsRequest,
+) -> Result<Lines, RpcError> {
+    let mut logs = Vec::new();
+    for container in containers {
+        match one(engine, &container, task_id, request).await {
+            Ok(lines) => logs.push(lines),
+            // In a crash loop, the oldest container may be removed at any time.
+            Err(err) if err.kind() == ErrorKind::NotFound => {}
+            Err(err) => return Err(failed(err)),
+        }
+    }
+    Ok(stream::iter(logs).flatten().boxed())
 }
 
 /// Reads the logs of tasks as their containers come and go.
@@ -138,21 +162,19 @@ impl Follower {
     /// Begins reading a task's started containers. One that is only created has no log yet, and emits an event when it
     /// starts.
     async fn look_at(&mut self, task_id: TaskId) -> Result<(), RpcError> {
-        for container in containers(&self.engine, task_id).await? {
-            if container.state.status != ContainerStatus::Created {
-                self.begin(container.id.to_string(), task_id).await?;
-            }
-        }
-        Ok(())
+        let all = containers(&self.engine, task_id).await?.into_iter();
+        let started = all.filter(|container| container.state.status != ContainerStatus::Created);
+        self.begin(started.map(|container| container.id.to_string()).collect(), task_id).await
     }
 
-    async fn begin(&mut self, container: String, task_id: TaskId) -> Result<(), RpcError> {
-        if self.begun.contains(&container) {
-            return Ok(());
-        }
-        let lines = one(&self.engine, &container, task_id, &self.request).await?;
-        self.lines.push(lines);
-        self.begun.insert(container);
+    async fn begin(
+        &mut self,
+        mut containers: Vec<String>,
+        task_id: TaskId,
+    ) -> Result<(), RpcError> {
+        containers.retain(|container| !self.begun.contains(container));
+        self.lines.push(in_turn(&self.engine, containers.clone(), task_id, &self.request).await?);
+        self.begun.extend(containers);
         Ok(())
     }
 
@@ -162,7 +184,7 @@ impl Follower {
                 let task_id = event.attributes.get(TASK_ID_LABEL);
                 match task_id.and_then(|text| text.parse().ok()) {
                     Some(task_id) if self.tasks.contains(&task_id) => {
-                        self.begin(event.actor_id, task_id).await
+                        self.begin(vec![event.actor_id], task_id).await
                     }
                     _ => Ok(()),
                 }
@@ -209,7 +231,7 @@ async fn one(
     container: &str,
     task_id: TaskId,
     request: &LogsRequest,
-) -> Result<Lines, RpcError> {
+) -> Result<Lines, EngineError> {
     let options = LogOptions {
         follow: request.follow,
         stdout: request.stdout,
@@ -218,7 +240,7 @@ async fn one(
         until: request.until,
         tail: request.tail.map(|lines| usize::try_from(lines).unwrap_or(usize::MAX)),
     };
-    let lines = engine.logs(container, options).await.map_err(failed)?;
+    let lines = engine.logs(container, options).await?;
     Ok(whole_lines(lines, task_id))
 }
 

@@ -5,11 +5,10 @@ use super::objects::{self, id_of};
 use super::renewal::{is_updating, owes_restart, progress_of, succeed};
 use super::support::{Support, failed};
 use crate::args::stack::DeployArgs;
-use crate::client::Client;
+use crate::client::{Client, protocol};
 use crate::commands::change::{Attempt, until_current};
-use crate::commands::converge::{
-    self, Changes, LOOK_AGAIN, NO_ANSWER_MAX, Progress, SHOW_REASONS_AFTER, STABLE_FOR,
-};
+use crate::commands::converge::{Changes, LOOK_AGAIN, NO_ANSWER_MAX, Progress, STABLE_FOR};
+use crate::commands::reasons::Reasons;
 use crate::commands::tasks::{self, TaskWithHistory};
 use crate::commands::{CALLS_AT_ONCE_MAX, print, registry};
 use crate::compose::{Condition, Service};
@@ -49,9 +48,7 @@ struct Entry<'a> {
     has_started: bool,
     /// When `progress` last changed.
     changed: Instant,
-    /// The most tasks that were running, and since when.
-    best: (u64, Instant),
-    is_explained: bool,
+    reasons: Reasons,
 }
 
 #[derive(PartialEq)]
@@ -88,8 +85,7 @@ impl<'a> Rollout<'a> {
             progress: None,
             has_started: false,
             changed: Instant::now(),
-            best: (0, Instant::now()),
-            is_explained: false,
+            reasons: Reasons::new(),
         });
         let (detach, board) = (objects::detaches(args.detach), Board::new(args.quiet));
         Self { client, args, detach, support, entries: entries.collect(), board }
@@ -162,7 +158,6 @@ impl<'a> Rollout<'a> {
                 looked => looked?,
             }
             answered = Instant::now();
-            self.explain().await;
         }
     }
 
@@ -217,7 +212,7 @@ impl<'a> Rollout<'a> {
                     items(&sent.warnings).iter().for_each(|warning| eprintln!("{}", text(warning)));
                     (entry.id, entry.is_renewed, entry.stage) =
                         (sent.id, sent.is_renewed, Stage::Sent);
-                    entry.best.1 = Instant::now();
+                    entry.reasons = Reasons::new();
                 }
                 Err(error) => blocked.push((index, error.text().unwrap_or_default())),
             }
@@ -287,37 +282,28 @@ impl<'a> Rollout<'a> {
                 .push(found);
         }
         let tells = !self.board.is_live && !self.args.quiet;
+        let looked_at = Instant::now();
         for entry in self.entries.iter_mut().filter(|entry| entry.stage == Stage::Sent) {
-            match services.iter().find(|service| id_of(service) == entry.id) {
-                Some(service) => {
-                    entry.observe(service, &by_service.remove(&entry.id).unwrap_or_default())?
+            let Some(service) = services.iter().find(|service| id_of(service) == entry.id) else {
+                entry.stage = Stage::Failed("it was removed meanwhile".to_owned());
+                continue;
+            };
+            let tasks = by_service.remove(&entry.id).unwrap_or_default();
+            entry.observe(service, &tasks, looked_at)?;
+            if !self.args.quiet {
+                let service = serde_json::from_value(service.clone()).map_err(protocol)?;
+                let is_waiting = entry.progress.as_ref().is_some_and(Progress::is_waiting);
+                let news = entry.reasons.news(self.client, &service, &tasks, is_waiting).await;
+                if !news.is_empty() {
+                    self.board.clear();
+                    eprint!("{news}");
                 }
-                None => entry.stage = Stage::Failed("it was removed meanwhile".to_owned()),
             }
             if tells && entry.stage == Stage::Converged {
                 eprintln!("verify: Service {} converged", entry.service.name);
             }
         }
         Ok(())
-    }
-
-    /// Says why a service makes no progress, once for each standstill.
-    async fn explain(&mut self) {
-        for entry in
-            self.entries.iter_mut().filter(|it| it.stage == Stage::Sent && !self.args.quiet)
-        {
-            if !entry.is_explained
-                && !entry.is_done()
-                && entry.best.1.elapsed() > SHOW_REASONS_AFTER
-            {
-                entry.is_explained = true;
-                let found = converge::explain(self.client, &entry.id).await.ok();
-                if let Some(explanation) = found.filter(|it| !it.tasks.is_empty()) {
-                    self.board.clear();
-                    eprint!("{}", converge::explanation_text(&explanation));
-                }
-            }
-        }
     }
 
     /// Services that are still on their way come first: the terminal may have no room for all.
@@ -352,7 +338,12 @@ impl Entry<'_> {
         self.progress.as_ref().is_some_and(|progress| progress.done)
     }
 
-    fn observe(&mut self, service: &Value, tasks: &[TaskWithHistory]) -> Result<()> {
+    fn observe(
+        &mut self,
+        service: &Value,
+        tasks: &[TaskWithHistory],
+        looked_at: Instant,
+    ) -> Result<()> {
         let progress = progress_of(service, tasks)?;
         let has_container = |found: &&TaskWithHistory| {
             found.task.desired_state == Some(TaskState::RUNNING)
@@ -366,12 +357,9 @@ impl Entry<'_> {
         self.has_started =
             !is_updating(service) && progress.desired > 0 && started >= progress.desired;
         if self.progress.as_ref() != Some(&progress) {
-            self.changed = Instant::now();
+            self.changed = looked_at;
         }
-        if progress.running > self.best.0 {
-            (self.best, self.is_explained) = ((progress.running, Instant::now()), false);
-        }
-        let is_over = progress.done && self.changed.elapsed() >= STABLE_FOR;
+        let is_over = progress.done && looked_at - self.changed >= STABLE_FOR;
         match progress.failed.as_ref().or(progress.job_failure.as_ref().filter(|_| is_over)) {
             Some(why) => self.stage = Stage::Failed(why.clone()),
             None if is_over => self.stage = Stage::Converged,

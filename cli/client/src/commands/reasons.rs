@@ -1,0 +1,181 @@
+//! What a waiting command says about one service: why it is still waiting, and the last words of tasks that fail.
+
+use crate::client::Client;
+use crate::commands::explain::{self, Explanation, Paragraph, harmless};
+use crate::commands::logs;
+use crate::commands::tasks::TaskWithHistory;
+use crate::error::Result;
+use crate::render::human;
+use bollard_stubs::models::{Service, ServiceUpdateStatusStateEnum, Task, TaskState};
+use futures_util::StreamExt;
+use shoal_model::Timestamp;
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+/// A service that converges sooner is never explained.
+const FIRST_QUESTION_AFTER: Duration = Duration::from_secs(2);
+/// Time between two questions for the reasons. A reason is shown once two answers in a row have it.
+const QUESTION_PERIOD: Duration = Duration::from_secs(1);
+/// How much of a failed task's log is shown.
+const LOG_LINES_MAX: usize = 10;
+const LOG_LINE_CHARS_MAX: usize = 500;
+/// Limits of reading that log, whose node may be unreachable or hostile.
+const LOG_WAIT_MAX: Duration = Duration::from_secs(3);
+const LOG_BYTES_MAX: usize = 4 << 20;
+
+/// Remembers what was said about a service, so that only news is printed.
+pub(super) struct Reasons {
+    ask_at: Instant,
+    /// The texts in the last answer.
+    heard: BTreeSet<String>,
+    /// The texts that were printed and still apply.
+    shown: BTreeSet<String>,
+    /// Failed tasks that were dealt with, or are older than the command. `None` before the first look.
+    failed: Option<BTreeSet<String>>,
+    /// The error and log that were printed last.
+    last_failure: String,
+}
+
+impl Reasons {
+    /// To be called when the change has been sent.
+    pub(super) fn new() -> Self {
+        Self {
+            ask_at: Instant::now() + FIRST_QUESTION_AFTER,
+            heard: BTreeSet::new(),
+            shown: BTreeSet::new(),
+            failed: None,
+            last_failure: String::new(),
+        }
+    }
+
+    /// The lines to print after a look at the service and its tasks; empty if nothing is new. A question that fails
+    /// is asked again later.
+    pub(super) async fn news(
+        &mut self,
+        client: &Client,
+        service: &Service,
+        tasks: &[TaskWithHistory],
+        is_waiting: bool,
+    ) -> String {
+        let mut news = String::new();
+        if let Some(task) = self.new_failure(service, tasks) {
+            let failure = describe_failure(client, task).await;
+            if failure != self.last_failure {
+                news = format!("{} {failure}", task.name.as_deref().unwrap_or_default());
+                self.last_failure = failure;
+            }
+        }
+        if is_waiting && Instant::now() >= self.ask_at {
+            let id = service.id.as_deref().unwrap_or_default();
+            if let Ok(explanation) = explain::explain(client, id).await {
+                news.push_str(&self.changes(explanation));
+            }
+            self.ask_at = Instant::now() + QUESTION_PERIOD;
+        }
+        news
+    }
+
+    /// The latest of the tasks that have failed since the last look.
+    fn new_failure<'a>(
+        &mut self,
+        service: &Service,
+        tasks: &'a [TaskWithHistory],
+    ) -> Option<&'a Task> {
+        let has_failed = |task: &&Task| {
+            task.status.as_ref().is_some_and(|status| status.state == Some(TaskState::FAILED))
+        };
+        let failed = tasks.iter().map(|found| &found.task).filter(has_failed);
+        let id = |task: &Task| task.id.clone().unwrap_or_default();
+        let ended_at = |task: &Task| task.updated_at.as_deref().and_then(human::parse);
+        let known = self.failed.replace(failed.clone().map(id).collect());
+        let is_new = |task: &&Task| match &known {
+            Some(known) => !known.contains(&id(task)),
+            None => ended_at(task) >= changed_at(service),
+        };
+        failed.filter(is_new).max_by_key(|task| ended_at(task))
+    }
+
+    /// The parts of an explanation that have lasted since the last one, and were not printed yet.
+    fn changes(&mut self, Explanation { summary, mut tasks }: Explanation) -> String {
+        tasks.retain(|task| !task.recovered);
+        let mut parts = explain::paragraphs(&tasks);
+        parts.insert(0, Paragraph { names: String::new(), text: harmless(&summary) + "\n" });
+        let present: BTreeSet<_> = parts.iter().map(|part| part.text.clone()).collect();
+        // A reason that was missing from a single answer is not printed again.
+        self.shown.retain(|text| present.contains(text) || self.heard.contains(text));
+        parts
+            .retain(|part| self.heard.contains(&part.text) && self.shown.insert(part.text.clone()));
+        self.heard = present;
+        parts.iter().map(|it| format!("{} {}", it.names, it.text).trim_start().to_owned()).collect()
+    }
+}
+
+/// When the change that is waited for was made. An unfinished update may have written the service again since.
+fn changed_at(service: &Service) -> Option<Timestamp> {
+    use ServiceUpdateStatusStateEnum::{PAUSED, ROLLBACK_PAUSED, ROLLBACK_STARTED, UPDATING};
+    let update = service.update_status.as_ref().filter(|update| {
+        matches!(update.state, Some(UPDATING | PAUSED | ROLLBACK_STARTED | ROLLBACK_PAUSED))
+    });
+    human::parse(update.and_then(|it| it.started_at.as_ref()).or(service.updated_at.as_ref())?)
+}
+
+async fn describe_failure(client: &Client, task: &Task) -> String {
+    let error = task.status.as_ref().and_then(|status| status.err.as_deref());
+    let mut log = Vec::new();
+    // The error is worth showing with any part of the log, or none.
+    drop(tokio::time::timeout(LOG_WAIT_MAX, read_log(client, task, &mut log)).await);
+    failure_text(error.unwrap_or_default(), &String::from_utf8_lossy(&log))
+}
+
+async fn read_log(client: &Client, task: &Task, log: &mut Vec<u8>) -> Result<()> {
+    let tail = LOG_LINES_MAX.to_string();
+    let query = [("stdout", "true"), ("stderr", "true"), ("tail", &tail)];
+    let id = task.id.as_deref().unwrap_or_default();
+    let chunks = client.get(&["tasks", id, "logs"]).query(&query).chunks().await?;
+    let container = task.spec.as_ref().and_then(|spec| spec.container_spec.as_ref());
+    let mut pieces = logs::pieces(chunks, container.is_some_and(|it| it.tty == Some(true)));
+    while log.len() < LOG_BYTES_MAX
+        && let Some(piece) = pieces.next().await
+    {
+        log.extend_from_slice(&piece?.bytes);
+    }
+    Ok(())
+}
+
+fn failure_text(error: &str, log: &str) -> String {
+    let lines = log.lines().skip(log.lines().count().saturating_sub(LOG_LINES_MAX));
+    let quoted: String =
+        lines.map(|line| format!("  | {}\n", human::ellipsis(line, LOG_LINE_CHARS_MAX))).collect();
+    let heading = if quoted.is_empty() { "" } else { "; the last lines of its log:" };
+    harmless(&format!("failed: {error}{heading}\n{quoted}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::commands::explain::TaskExplanation;
+
+    #[test]
+    fn a_reason_is_printed_when_it_lasts_and_again_when_it_returns() {
+        let mut reasons = Reasons::new();
+        let printed = "aabacccaaRR".chars().map(|reason| {
+            let task = TaskExplanation {
+                name: "web.1".to_owned(),
+                reason: reason.to_string(),
+                recovered: reason == 'R',
+                ..TaskExplanation::default()
+            };
+            let text = reasons.changes(Explanation { summary: String::new(), tasks: vec![task] });
+            text.trim_end().chars().last().unwrap_or('.')
+        });
+        assert_eq!(printed.collect::<String>(), ".a...c..a..");
+    }
+
+    #[test]
+    fn a_log_is_cut_short_and_cannot_control_the_terminal() {
+        let log = format!("first\n{}{}\n\x1b[2Jlast", "line\n".repeat(8), "x".repeat(9_999));
+        let text = failure_text("why", &log);
+        assert!(text.starts_with("failed: why; the last lines of its log:\n  | line\n"), "{text}");
+        assert!(text.ends_with("  |  [2Jlast\n") && text.len() < 1_000, "{text}");
+    }
+}

@@ -1,0 +1,88 @@
+//! When an update has made no progress for too long. See docs/updates.md.
+
+use super::places::{is_live, is_serving};
+use super::progress::{Obstacle, Progress, Stage, Step, obstacle};
+use super::scene::{Scene, is_wanted};
+use shoal_model::level::DEFAULT_DEADLINE;
+use shoal_model::service::UpdateStatus;
+use shoal_model::{Task, TaskState};
+use std::time::Duration;
+
+/// The deadline of a service that sets none.
+const DEFAULT: Duration = Duration::from_secs(600);
+
+/// The time that is left without further progress. `None`: the update has no deadline.
+pub(super) fn left(
+    scene: &Scene<'_>,
+    progress: &Progress<'_>,
+    status: &UpdateStatus,
+) -> Option<Duration> {
+    let service = scene.service;
+    let mut allowed = limit(scene, progress)?;
+    let has_result =
+        |step: &Step<'_>| step.new.is_some_and(is_serving) || !step.failures.is_empty();
+    if progress.steps.iter().any(has_result) {
+        allowed += Duration::from_nanos(service.window_ns() + service.rollout().delay_ns);
+    }
+    // Progress is the end of an old task, a place's first failure, or a step of a new task. None of them can repeat
+    // for ever, since a place that keeps failing is left out.
+    let tasks = scene.state.tasks_by_service(service.id).map(|task| &**task);
+    let retired = tasks.filter(|task| !is_wanted(task) && task.spec_version < service.spec_version);
+    let failed = progress.steps.iter().filter_map(|step| step.failures.first().copied());
+    let hopeful = progress.steps.iter().filter(|step| step.stage != Stage::Failed);
+    let advanced = hopeful.filter_map(|step| step.new?.advanced_at);
+    let ended = retired.chain(failed).map(|task| task.meta.updated_at);
+    let last = ended.chain(advanced).fold(status.started_at, Ord::max);
+    // Time without a leader is not the update's fault, nor is a jump of the clock.
+    Some(allowed.saturating_sub(scene.now.wall.since(last).min(scene.steady_for?)))
+}
+
+/// The user's deadline, or else the default plus the time that the specs grant to a stop and to a start.
+fn limit(scene: &Scene<'_>, progress: &Progress<'_>) -> Option<Duration> {
+    let spec = &scene.service.spec;
+    if let Some(ms) = spec.update_deadline_ms {
+        return (ms > 0).then(|| Duration::from_millis(ms));
+    }
+    let placed = progress.steps.iter().flat_map(|step| progress.placed(step));
+    let stopping = placed.filter(|task| !is_wanted(task));
+    let stop_ns = stopping.filter_map(|task| task.spec.container.stop_grace_period_ns).max();
+    let health_ns = spec.task.container.healthcheck.as_ref().map(|check| check.start_period_ns);
+    let liveness_ms = spec.task.liveness.as_ref().map(|probe| probe.start_period_ms);
+    let start = health_ns.map(Duration::from_nanos).max(liveness_ms.map(Duration::from_millis));
+    let granted = Duration::from_nanos(stop_ns.unwrap_or(0)) + start.unwrap_or_default();
+    (scene.state.feature_level() >= DEFAULT_DEADLINE).then(|| DEFAULT + granted)
+}
+
+/// A new task that the default deadline must not stop. It may be a database that replays its log or migrates its files,
+/// which looks the same from outside as a version that never becomes ready.
+pub(super) fn spared<'a>(scene: &Scene<'_>, progress: &Progress<'a>) -> Option<&'a Task> {
+    let is_starting = |task: &Task| {
+        let status = &task.status;
+        is_live(task)
+            && status.state >= TaskState::Starting
+            && !status.ready
+            && status.is_untroubled()
+    };
+    let unfailed = progress.at(&[Stage::Moving]).filter(|step| step.failures.is_empty());
+    let mut new = unfailed.filter_map(|step| step.new);
+    new.find(|task| is_starting(task) && task.spec.writes_data())
+        .filter(|_| scene.service.spec.update_deadline_ms.is_none())
+}
+
+/// The reason for the status of an update whose deadline has passed.
+pub(super) fn why_late(scene: &Scene<'_>, progress: &Progress<'_>) -> String {
+    let deadline = limit(scene, progress).unwrap_or_default();
+    let with_error = |task: &Task, what: &str| {
+        let refusal = task.status.refusals.first().map(|refusal| &refusal.reason);
+        match refusal.unwrap_or(&task.status.err).as_str() {
+            "" => format!(": `{}` {what}", task.name()),
+            err => format!(": `{}` {what}: {err}", task.name()),
+        }
+    };
+    let cause = match obstacle(scene.state, scene.service, scene.now.wall) {
+        Some(Obstacle::Stuck(task)) => with_error(task, "is stuck"),
+        Some(Obstacle::Starting(task)) => with_error(task, "is not serving"),
+        Some(Obstacle::OnProbation(_)) | None => String::new(),
+    };
+    format!("no progress within the deadline of {deadline:?}{cause}")
+}
