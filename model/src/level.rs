@@ -38,6 +38,9 @@ pub const LATE_VALUES: u32 = 3;
 /// From this level on, fencing has a timeout of its own, and a fenced task is never updated start-first.
 pub const FENCE_TIMEOUT: u32 = 3;
 
+/// Nodes report the progress of pulls and the store notes when a task advances, so updates have a default deadline.
+pub const DEFAULT_DEADLINE: u32 = 3;
+
 /// The level does not rise while any node has this label, whatever its value.
 pub const HOLD_LABEL: &str = "shoal.hold-feature-level";
 

@@ -70,7 +70,7 @@ pub struct NodeVolumes {
 /// From the leader to the agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ManagerMessage {
-    /// The session is open.
+    /// The session is open. It is sent again when the fence timeout changes.
     Welcome {
         session_id: SessionId,
         /// Milliseconds between heartbeats.

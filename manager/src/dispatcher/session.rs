@@ -65,7 +65,7 @@ struct Active {
     partly_stored: Option<Box<NodeDescription>>,
     /// From the node's last description.
     trust: Option<Trust>,
-    /// The fence timeout that the node was told in the welcome.
+    /// The fence timeout that the node was last told.
     fence_timeout: Duration,
     /// The store showed the node as down at its last heartbeat, or else at its hello.
     was_down: bool,
@@ -108,7 +108,7 @@ pub(super) async fn run(term: Arc<Term>, peer: Peer, mut stream: RpcStream) {
         changes_sent_at: None,
         partly_stored: None,
         trust: description.trust.clone(),
-        fence_timeout: fence_timeout(&state),
+        fence_timeout: Duration::ZERO,
         was_down: is_down(&state, node_id),
         term: Arc::clone(&term),
     };
@@ -207,14 +207,7 @@ impl Active {
     /// Opens with the session's terms and all that the node must know.
     async fn welcome(&mut self) -> Result<(), SessionError> {
         let state = self.term.context.store.view();
-        let spec =
-            state.cluster().map_or_else(ClusterSpec::default, |cluster| cluster.spec.clone());
-        self.send(&ManagerMessage::Welcome {
-            session_id: self.id,
-            heartbeat_period_ms: spec.heartbeat_period_ms,
-            fence_timeout_ms: u64::try_from(self.fence_timeout.as_millis()).unwrap_or(u64::MAX),
-        })
-        .await?;
+        self.send_terms(&state).await?;
         let managers = manager_peers(&state);
         self.send(&ManagerMessage::Managers(managers)).await?;
         self.send_role(&state).await?;
@@ -222,6 +215,20 @@ impl Active {
             self.send_complete(&state).await?;
         }
         Ok(())
+    }
+
+    /// Tells the node its heartbeat period and its fence timeout.
+    async fn send_terms(&mut self, state: &State) -> Result<(), SessionError> {
+        let default = || ClusterSpec::default().heartbeat_period_ms;
+        self.fence_timeout = fence_timeout(state);
+        self.send(&ManagerMessage::Welcome {
+            session_id: self.id,
+            heartbeat_period_ms: state
+                .cluster()
+                .map_or_else(default, |it| it.spec.heartbeat_period_ms),
+            fence_timeout_ms: u64::try_from(self.fence_timeout.as_millis()).unwrap_or(u64::MAX),
+        })
+        .await
     }
 
     /// Sends what the outbox holds. Contents come from the newest view, so that nothing older ever follows something
@@ -341,9 +348,7 @@ impl Active {
     async fn heartbeat(&mut self, sequence: u64) -> Result<(), SessionError> {
         let state = self.term.context.store.view();
         if fence_timeout(&state) != self.fence_timeout {
-            // The timeout also changes with the feature level. The next session tells the node.
-            self.outbox.close("the fence timeout has changed".to_owned());
-            return Ok(());
+            self.send_terms(&state).await?;
         }
         // While the store shows the node as down, the orchestrator may replace its fenced tasks at any moment. The node
         // must learn of every such decision before a lease lets it start them again.

@@ -44,7 +44,7 @@ pub(super) async fn at_rest(test: &TestCluster) {
             assert!(overlaps.is_empty(), "two writers in `{}`: {overlaps}", dir.display());
         }
         let first = &hosts(test)[0];
-        let tasks = list(first, "/tasks").await?;
+        let tasks = real_tasks(first).await?;
         services(test, &tasks).await?;
         for node in list(first, "/nodes").await? {
             let host = test.cluster().host(&text(&node["Description"]["Hostname"])).unwrap();
@@ -54,7 +54,7 @@ pub(super) async fn at_rest(test: &TestCluster) {
         }
         same("network differences", netcheck::violations(test).await?, Vec::new())?;
         for manager in managers(test) {
-            let agrees = list(manager, "/tasks").await? == tasks;
+            let agrees = real_tasks(manager).await? == tasks;
             same(&format!("{} has the same tasks", manager.name), agrees, true)?;
         }
         Ok(())
@@ -182,6 +182,13 @@ fn ledger_dirs(test: &TestCluster, service: &str) -> Vec<PathBuf> {
     let dirs = roots
         .flat_map(|root| names(&root).into_iter().map(move |name| root.join(name).join("_data")));
     dirs.filter(|dir| dir.is_dir()).collect()
+}
+
+/// The tasks, without the rows that stand for their crashed containers.
+pub(super) async fn real_tasks(host: &Host) -> Result<Vec<Value>, String> {
+    let mut rows = list(host, "/tasks").await?;
+    rows.retain(|row| row["Shoal"]["TaskID"].is_null());
+    Ok(rows)
 }
 
 pub(super) async fn list(host: &Host, path: &str) -> Result<Vec<Value>, String> {

@@ -3,7 +3,7 @@
 //! A container may end only if a fault hit it, if it is fenced, if its task was replaced on another node, or if a user
 //! ended it. Containers are found through their processes, because a daemon may be dead or frozen.
 
-use super::checks::{list, patiently, text};
+use super::checks::{list, patiently, real_tasks, text};
 use super::processes::{Role, container_of, processes};
 use super::{FENCED, MOVABLE, hosts};
 use crate::harness::TestCluster;
@@ -37,8 +37,9 @@ impl Witness {
 
     /// Fails if a container has ended without a reason. The cluster must be at rest. Returns how many lived on.
     pub(super) async fn judge(&mut self, test: &TestCluster) -> usize {
-        let ask = async |path| patiently(path, async || list(&hosts(test)[0], path).await).await;
-        let (services, tasks) = (ask("/services").await, ask("/tasks").await);
+        let first = &hosts(test)[0];
+        let services = patiently("services", async || list(first, "/services").await).await;
+        let tasks = patiently("tasks", async || real_tasks(first).await).await;
         let alive = running(test);
         let ended = self.seen.iter().filter(|(id, _)| !alive.contains_key(*id));
         let harmed: Vec<_> = ended

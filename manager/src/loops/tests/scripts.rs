@@ -1,6 +1,7 @@
 //! Behaviour of the loops as scripts: one step a line, `= …` compares the wanted tasks.
 
 use super::world::{Host, World};
+use shoal_model::command::StoreAction;
 use shoal_model::network::NetworkAttachment;
 use shoal_model::schedule::{Overlap, Schedule};
 use shoal_model::service::UpdateStatus;
@@ -20,7 +21,7 @@ use std::time::Duration;
 ///
 /// `node NAME [key=value]`, `drain|active|pause|kill|cut|heal|stuck|unstuck|bye|forget NODE`, `label NODE KEY VALUE`,
 /// `service NAME REPLICAS|global [options]`, `scale NAME N`, `update NAME [options]`, `delete NAME`, `sick NAME STATE`,
-/// `well NAME`, `fail|reject|complete NAME.SLOT`, `rebind NAME SLOT`, `wait SECONDS`, `fence SECONDS`, `history TASKS`,
+/// `well NAME`, `fail|reject|complete NAME.SLOT`, `rebind NAME SLOT`, `wait SECONDS`, `fence SECONDS`, `history TASKS`, `level N`,
 /// `leader` (loops start over), `mesh NODE` (it has a WireGuard key), `network NAME SUBNET`,
 /// `attach CONTAINER NODE NETWORK`, `detach CONTAINER`, `unconfirmed|confirmed` (what every node has applied), `leases NETWORK LEASES`, `addresses NETWORK N`,
 /// `= TASKS`, `refused NAME.SLOT TEXT`, `status NAME TEXT`, `state NAME STATE` (of its update), `runs NAME STATES`, `containers N`.
@@ -83,6 +84,9 @@ pub(super) fn step(world: &mut World, line: &str) {
         }
         ["fence", seconds] => world.set_fence_timeout(seconds.parse().unwrap()),
         ["history", tasks] => world.set_history(tasks.parse().unwrap()),
+        ["level", level] => {
+            world.apply(vec![StoreAction::RaiseFeatureLevel(level.parse().unwrap())])
+        }
         ["leader"] => world.restart_loops(),
         ["=", ..] => assert_eq!(world.show(), line[1..].trim(), "{line}"),
         ["containers", count] => assert_eq!(world.containers().to_string(), *count, "{line}"),
@@ -240,6 +244,14 @@ fn set(spec: &mut ServiceSpec, options: &[&str]) {
 fn set_times(spec: &mut ServiceSpec, name: &str, seconds: &str) {
     match name {
         "deadline" => spec.update_deadline_ms = Some(seconds.parse::<u64>().unwrap() * 1_000),
+        "start-period" => {
+            let check = spec.task.container.healthcheck.as_mut().unwrap();
+            check.start_period_ns = seconds.parse::<u64>().unwrap() * 1_000_000_000;
+        }
+        "grace" => {
+            let grace_ns = seconds.parse::<u64>().unwrap() * 1_000_000_000;
+            spec.task.container.stop_grace_period_ns = Some(grace_ns);
+        }
         "every" => {
             let times = format!("@every {seconds}s");
             spec.schedule = Some(Schedule { times, zone: Zone::named(""), overlap: Overlap::Skip });
@@ -324,30 +336,44 @@ fn a_node_that_says_goodbye_is_replaced_but_stop_tasks_wait_for_the_lease() {
          = db.1@a db.2@b web.1@a web.2@b
          cut b
          bye b
-         = db.1@a web.1@a web.2@a
-         wait 2.75
-         = db.1@a web.1@a web.2@a
+         = db.1@a db.2@b web.1@a web.2@a
+         wait 15.75
+         = db.1@a db.2@b web.1@a web.2@a
          wait 0.25
          = db.1@a db.2@a web.1@a web.2@a",
     );
 }
 
 #[test]
-fn a_lease_that_is_shortened_still_holds_where_nobody_has_heard_of_it() {
+fn a_fence_timeout_that_is_shortened_still_holds_where_nobody_has_heard_of_it() {
     check(
         "node a
          node b
-         lease 10
+         fence 10
          service db 2 stop
          = db.1@a db.2@b
          cut b
          wait 5
-         lease 2
+         fence 4
          leader
          wait 8
-         = db.1@a
+         = db.1@a db.2@b
          wait 1
          = db.1@a db.2@a",
+    );
+}
+
+#[test]
+fn a_fenced_task_is_replaced_after_sixteen_seconds() {
+    check(
+        "node a
+         node b
+         service db 1 stop
+         cut a
+         wait 15.75
+         = db.1@a
+         wait 0.5
+         = db.1@b",
     );
 }
 
@@ -483,7 +509,7 @@ fn a_slot_waits_for_its_volume_until_it_is_told_otherwise() {
          = db.1@a db.2@b
          kill b
          wait 10
-         = db.1@a db.2@-
+         = db.1@a db.2@- db.2@b
          refused db.2 volume `data` of slot `db.2` is on node `b`
          refused db.2 shoal svc rebind-volume --slot 2 --volume data db
          heal b
@@ -630,7 +656,7 @@ fn an_update_does_not_wait_for_nodes_that_are_down() {
          kill a
          wait 5
          update all
-         = all.0@b/2 all.0@c/2 db.1@- db.2@b db.3@c
+         = all.0@b/2 all.0@c/2 db.1@- db.1@a db.2@b db.3@c
          state all completed
          update db
          = all.0@b/2 all.0@c/2 db.1@-/2 db.2@b/2 db.3@c/2

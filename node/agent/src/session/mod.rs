@@ -191,7 +191,9 @@ impl SessionLoop {
 
     async fn take(&self, open: &mut Open, message: ManagerMessage) -> Result<(), SessionError> {
         match message {
-            ManagerMessage::Welcome { .. } => {}
+            ManagerMessage::Welcome { fence_timeout_ms, .. } => {
+                open.fence_timeout = Duration::from_millis(fence_timeout_ms);
+            }
             ManagerMessage::Managers(managers) => {
                 self.tasks.know_managers(leader_first(open.addr, managers));
             }
