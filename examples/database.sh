@@ -1,12 +1,11 @@
 #!/bin/sh
 # One replica with its data in a volume. The volume is created on the first task's node; from then on the task runs
-# only there. A node cut off from the managers kills it (`--on-partition stop`, the default for tasks with a volume).
+# only there, and runs on when the managers are away.
 set -eu
 shoal svc create \
     --name database \
     --mount type=volume,source=database,target=/data \
     --publish mode=host,target=7000,published=7000 \
-    --on-partition stop \
     --reserve-memory 64m \
     --stop-grace-period 30s \
     --init \
