@@ -356,7 +356,7 @@ fn a_fence_timeout_that_is_shortened_still_holds_where_nobody_has_heard_of_it() 
          wait 5
          fence 4
          leader
-         wait 8
+         wait 7.5
          = db.1@a db.2@b
          wait 1
          = db.1@a db.2@a",

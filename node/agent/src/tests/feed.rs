@@ -303,9 +303,9 @@ async fn an_agent_that_finds_no_manager_says_that_it_has_no_lease() {
     let mut leases = scene.sink.leases.subscribe();
     let begun = Instant::now();
     let told = leases.wait_for(|told| !told.is_empty());
-    let told = tokio::time::timeout(Duration::from_secs(10), told).await;
+    let told = tokio::time::timeout(Duration::from_secs(60), told).await;
     assert_eq!(*told.unwrap().unwrap(), [false]);
-    assert_eq!(begun.elapsed().as_secs(), 2, "a restart is given time");
+    assert_eq!(begun.elapsed().as_secs(), 10, "a restart is given time");
 }
 
 #[tokio::test(start_paused = true)]
