@@ -125,6 +125,7 @@ impl Client {
             spec.task.force_update += 1;
         }
         let request = UpdateService {
+            newest_secrets: false,
             id,
             version: service.meta.version,
             spec: Box::new(spec.clone()),

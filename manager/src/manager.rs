@@ -251,7 +251,7 @@ impl ManagerHandle {
         connector: Arc<dyn Connector>,
         (node_id, advertise): (NodeId, SocketAddr),
     ) -> Self {
-        let control = ControlApi::new(context.clone(), Arc::clone(&connector));
+        let control = ControlApi::new(context.clone(), Arc::clone(&connector), node_id);
         let dispatcher = Dispatcher::new(context.clone());
         Self {
             parts: Opaque::new(Parts {

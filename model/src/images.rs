@@ -6,8 +6,9 @@ use crate::codec::Added;
 use crate::digest::Digest;
 use crate::reference::Reference;
 use crate::spec::Platform;
-use crate::{NodeId, Timestamp};
+use crate::{NodeId, ServiceId, Timestamp};
 use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::SocketAddr;
 
@@ -45,6 +46,10 @@ pub enum ImageRequest {
     Release(Digest),
     /// The other nodes that this one shares build steps with. The answer is a `Vec<Source>`.
     Builders,
+    /// What the services need of these images of the node, and of its volumes. The answer is [`Needs`].
+    Needs(Vec<Holding>),
+    /// A manager asks whether the images of a service would survive the loss of a node. The answer is a [`SecondCopy`].
+    SecondCopy(ServiceId),
 }
 
 /// An image on a node.
@@ -176,6 +181,39 @@ pub struct Orders {
     pub idle: Vec<(Digest, Need)>,
     /// Images of services that only one node has. This node is to get a copy.
     pub spares: Vec<Reference>,
+    /// `None`: the leader is too old to tell.
+    #[serde(default, with = "Added::<3, 246>")]
+    pub needs: Option<Needs>,
+}
+
+/// What services need on one node, whether or not a container uses it now. Local commands don't clean it up.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Needs {
+    /// Images that a service runs or can roll back to, as its spec names them, each with the name of one such service.
+    pub images: BTreeMap<Reference, String>,
+    /// The names of volumes.
+    pub volumes: BTreeSet<String>,
+}
+
+/// Whether a service's images that no registry has are on at least two nodes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SecondCopy {
+    /// They are, or a second copy would not help.
+    Done,
+    /// The leader has not heard from all nodes yet.
+    Unknown,
+    /// Only the node named `holder` has `image`.
+    Missing { image: Reference, holder: String, progress: CopyProgress },
+}
+
+/// How far the second copy of an image has come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CopyProgress {
+    /// No other manager of the image's architecture is up.
+    Impossible,
+    /// A manager is told to get it, but has not begun. It never does if its disk is too full.
+    Ordered,
+    Transferring,
 }
 
 /// The services' need for an image, in ascending order.

@@ -35,6 +35,9 @@ pub const WHOLE_HISTORY: u32 = 3;
 /// From this level on, services take `host-gateway`, and placeholders in the options and labels of volumes.
 pub const LATE_VALUES: u32 = 3;
 
+/// From this level on, a volume remembers the slots that have used it.
+pub const VOLUME_USERS: u32 = 3;
+
 /// The level does not rise while any node has this label, whatever its value.
 pub const HOLD_LABEL: &str = "shoal.hold-feature-level";
 

@@ -105,7 +105,7 @@ pub struct TaskSpec {
     pub placement: Placement,
     /// Log driver and options; `None`: the node's default (`json-file`).
     pub log_driver: Option<LogDriver>,
-    /// Raised by `--force`: a new number replaces every task.
+    /// Raised by `--force`: a new number replaces every task, which for a job means a new run.
     pub force_update: u64,
     /// Networks across hosts that its container is in; empty: the node's default bridge.
     pub networks: Vec<NetworkAttachment>,

@@ -1,14 +1,29 @@
 //! Volumes: where data lives.
 
+use crate::codec::{Added, Setting};
 use crate::{Labels, Meta, NodeId, ServiceId, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+
+/// Maximum length of [`Volume::used_by`].
+pub const USED_BY_MAX: usize = 64;
+
+/// Values of the option `type` with which a volume's data is not on its node's disk.
+const TYPES_WITHOUT_LOCAL_DATA: [&str; 7] =
+    ["nfs", "nfs4", "cifs", "smb3", "ceph", "glusterfs", "tmpfs"];
 
 /// The numbered place of a replica of a service; for a global service the slot is 0 and the node decides.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SlotKey {
     pub service_id: ServiceId,
     /// Slot number from 1.
+    pub slot: u64,
+}
+
+/// A slot as the user knows it, such as `db.1`. It stays the same when the service is removed and created again.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SlotName {
+    pub service: String,
     pub slot: u64,
 }
 
@@ -31,4 +46,65 @@ pub struct Volume {
     /// The node has reported that the directory exists. From then on a task that finds it missing is rejected: it
     /// never gets a silently empty one.
     pub materialized: bool,
+    /// The slots that have used it, including those of removed services; the oldest first.
+    #[serde(default, with = "Added::<3, 240>")]
+    pub used_by: Vec<SlotName>,
+    /// Services whose slots no longer wait for it, because the user has asked for a fresh volume.
+    #[serde(default, with = "Setting::<3, 241>")]
+    pub declined_by: BTreeSet<ServiceId>,
+}
+
+/// Why a slot that is not bound yet belongs to an existing volume, the strongest reason first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Claim {
+    /// A slot of the same name has used it.
+    SameSlot,
+    /// A slot of another service is bound to it.
+    InUse,
+    /// A slot of a removed service has used it.
+    LeftBehind,
+    /// No slot is known to have used it, as with the volumes of a global service.
+    SameName,
+}
+
+impl Volume {
+    /// Whether a slot of this service is bound to it.
+    pub fn is_bound_to(&self, service_id: ServiceId) -> bool {
+        let slot = |slot| SlotKey { service_id, slot };
+        self.bound_slots.range(slot(u64::MIN)..=slot(u64::MAX)).next().is_some()
+    }
+
+    fn claim_of(&self, slot: SlotKey, service: &str) -> Option<Claim> {
+        let kind = self.options.get("type").map_or("", String::as_str);
+        if TYPES_WITHOUT_LOCAL_DATA.contains(&kind) {
+            None
+        } else if self.used_by.iter().any(|it| it.slot == slot.slot && it.service == service) {
+            Some(Claim::SameSlot)
+        } else if self.is_bound_to(slot.service_id) || self.declined_by.contains(&slot.service_id) {
+            None
+        } else if !self.bound_slots.is_empty() {
+            Some(Claim::InUse)
+        } else if !self.used_by.is_empty() {
+            Some(Claim::LeftBehind)
+        } else {
+            Some(Claim::SameName)
+        }
+    }
+}
+
+/// The volumes of which a slot must use one, with the reason. `None`: the slot may get a new, empty volume.
+///
+/// `volumes` are all volumes of one name in the cluster, and `service` is the name of the slot's service. The slot must
+/// not be bound to any of them. See docs/task-model.md, "Volumes".
+pub fn claimed<'a>(
+    volumes: impl Iterator<Item = &'a Volume> + Clone,
+    slot: SlotKey,
+    service: &str,
+) -> Option<(Claim, Vec<&'a Volume>)> {
+    let best = volumes.clone().filter_map(|it| it.claim_of(slot, service)).min()?;
+    // A global service has a volume on every node. Waiting for each of them would keep a service from growing.
+    if best == Claim::SameName && volumes.clone().any(|it| it.is_bound_to(slot.service_id)) {
+        return None;
+    }
+    Some((best, volumes.filter(|it| it.claim_of(slot, service) == Some(best)).collect()))
 }

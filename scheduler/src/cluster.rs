@@ -5,12 +5,11 @@ use crate::node::uncommitted;
 use crate::node::{NodeEntry, PortHolder, Seat};
 use crate::request::{TaskRequest, host_ports};
 use crate::task_map::TaskMap;
+use crate::volumes::Volumes;
 use shoal_model::resources::generic_needs;
 use shoal_model::spec::{Placement, Protocol};
-use shoal_model::volume::SlotKey;
 use shoal_model::{
     Node, NodeId, Resources, ServiceId, Task, TaskId, TaskSpec, TaskState, Timestamp, Volume,
-    VolumeId,
 };
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -42,13 +41,6 @@ struct ServiceEntry {
     wanted: BTreeMap<u32, u32>,
 }
 
-#[derive(Debug, Clone)]
-struct VolumeEntry {
-    name: String,
-    node_id: NodeId,
-    slots: BTreeSet<SlotKey>,
-}
-
 /// A view of the cluster, fed with the objects of the store one by one.
 ///
 /// Feeding the same objects in another order gives the same view. [`crate::schedule()`] also writes its placements into
@@ -68,10 +60,7 @@ pub struct Cluster {
     services: HashMap<ServiceId, Box<ServiceEntry>>,
     /// How many tasks there are in `services`.
     placed_tasks: usize,
-    volumes: BTreeMap<VolumeId, VolumeEntry>,
-    homes: BTreeMap<SlotKey, BTreeMap<String, NodeId>>,
-    /// Volumes that no slot is bound to, by name: data that waits for its service to come back.
-    unclaimed: BTreeSet<(String, NodeId)>,
+    pub(crate) volumes: Volumes,
     failures: BTreeMap<(ServiceId, NodeId), Vec<Timestamp>>,
     eligibility: EligibilityCache,
 }
@@ -177,37 +166,12 @@ impl Cluster {
 
     /// A volume appeared or changed.
     pub fn upsert_volume(&mut self, volume: &Volume) {
-        self.remove_volume(volume.id);
-        for slot in &volume.bound_slots {
-            self.homes.entry(*slot).or_default().insert(volume.name.clone(), volume.node_id);
-        }
-        if volume.bound_slots.is_empty() {
-            self.unclaimed.insert((volume.name.clone(), volume.node_id));
-        }
-        let entry = VolumeEntry {
-            name: volume.name.clone(),
-            node_id: volume.node_id,
-            slots: volume.bound_slots.clone(),
-        };
-        self.volumes.insert(volume.id, entry);
+        self.volumes.upsert(volume.clone());
     }
 
     /// A volume was forgotten.
-    pub fn remove_volume(&mut self, id: VolumeId) {
-        let Some(entry) = self.volumes.remove(&id) else {
-            return;
-        };
-        for slot in &entry.slots {
-            if let Some(homes) = self.homes.get_mut(slot)
-                && homes.get(&entry.name) == Some(&entry.node_id)
-            {
-                homes.remove(&entry.name);
-                if homes.is_empty() {
-                    self.homes.remove(slot);
-                }
-            }
-        }
-        self.unclaimed.remove(&(entry.name, entry.node_id));
+    pub fn remove_volume(&mut self, volume: &Volume) {
+        self.volumes.remove(&volume.name, volume.node_id);
     }
 
     /// A service is gone: its failures are forgotten.
@@ -332,33 +296,6 @@ impl Cluster {
         self.eligibility.bits(placement, nodes)
     }
 
-    /// The mounted volumes that the request's slot is bound to, with their homes.
-    pub(crate) fn homes_of(&self, request: &TaskRequest) -> impl Iterator<Item = (&str, NodeId)> {
-        let homes = self.homes.get(&request.slot_key());
-        request
-            .spec
-            .named_volumes()
-            .filter_map(move |name| homes?.get_key_value(name))
-            .map(|(name, node_id)| (name.as_str(), *node_id))
-    }
-
-    /// Nodes that hold a volume which the request mounts and no slot has claimed.
-    pub(crate) fn unclaimed_nodes(&self, request: &TaskRequest) -> BTreeSet<NodeId> {
-        if request.slot == 0 {
-            return BTreeSet::new();
-        }
-        request
-            .spec
-            .named_volumes()
-            .flat_map(|name| {
-                let lowest = (name.to_owned(), NodeId::MIN);
-                let highest = (name.to_owned(), NodeId::MAX);
-                self.unclaimed.range(lowest..=highest)
-            })
-            .map(|&(_, node_id)| node_id)
-            .collect()
-    }
-
     /// Nodes on which the service failed too often lately.
     pub(crate) fn failing_nodes(&self, service_id: ServiceId, now: Timestamp) -> BTreeSet<NodeId> {
         self.failure_range(service_id)
@@ -373,12 +310,7 @@ impl Cluster {
     /// Gives the request a node.
     pub(crate) fn place(&mut self, request: &TaskRequest, node: u32) {
         let node_id = self.node(node).id;
-        if request.slot != 0 {
-            for name in request.spec.named_volumes() {
-                self.unclaimed.remove(&(name.to_owned(), node_id));
-                self.homes.entry(request.slot_key()).or_default().insert(name.to_owned(), node_id);
-            }
-        }
+        self.volumes.bind(request, node_id);
         let entry = TaskEntry {
             node,
             reserved: request.spec.resources.reservations,

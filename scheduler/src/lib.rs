@@ -16,6 +16,7 @@ mod request;
 mod schedule;
 mod spread;
 mod task_map;
+mod volumes;
 
 pub use cluster::{Cluster, FAILURE_WINDOW, FAILURES_MAX};
 pub use filter::platform_matches;

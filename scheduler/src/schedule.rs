@@ -96,43 +96,50 @@ fn place_group(
     now: Timestamp,
     placements: &mut Vec<(TaskId, NodeId)>,
 ) {
+    // Slots go to their own data first, so that no other slot takes it.
+    let (mut own, mut others) = (Vec::new(), Vec::new());
+    for &request in group {
+        let has_own = cluster.volumes.homes(request).iter().any(|home| home.is_own);
+        if has_own { own.push(request) } else { others.push(request) }
+    }
     let mut free: Vec<&TaskRequest> = Vec::with_capacity(group.len());
-    for request in group {
+    for request in own.into_iter().chain(others) {
         match pinned_to(cluster, request) {
-            Some(node_id) => place_pinned(cluster, request, node_id, placements),
+            Some(nodes) => place_pinned(cluster, request, &nodes, placements),
             None => free.push(request),
         }
     }
     let Some(&first) = free.first() else {
         return;
     };
-    let data = cluster.unclaimed_nodes(first);
     let scope = Scope {
         eligible: cluster.eligible(&first.spec.placement),
         failing: cluster.failing_nodes(first.service_id, now),
-        prefers_data: !data.is_empty(),
-        data,
     };
     let walked = walk(cluster, &free, &scope, placements);
-    rank(cluster, &free[walked..], scope, placements);
+    rank(cluster, &free[walked..], &scope, placements);
 }
 
-/// The only node on which the request may run: its orchestrator pinned it, or its data is there.
-fn pinned_to(cluster: &Cluster, request: &TaskRequest) -> Option<NodeId> {
-    let home = || cluster.homes_of(request).next().map(|(_, node_id)| node_id);
-    request.node_id.or_else(home)
+/// The only nodes on which the request may run: its orchestrator pinned it, or its data is there.
+fn pinned_to(cluster: &Cluster, request: &TaskRequest) -> Option<Vec<NodeId>> {
+    let homes = || cluster.volumes.homes(request).into_iter().map(|home| home.nodes);
+    request.node_id.map(|node_id| vec![node_id]).or_else(|| homes().min_by_key(Vec::len))
 }
 
+/// Places the request on the least loaded of `nodes` that can take it.
 fn place_pinned(
     cluster: &mut Cluster,
     request: &TaskRequest,
-    node_id: NodeId,
+    nodes: &[NodeId],
     placements: &mut Vec<(TaskId, NodeId)>,
 ) {
     let filters = Filters::new(cluster, request);
-    if let Some((index, _)) = cluster.node_by_id(node_id)
-        && filters.admits(cluster.seat(request.service_id, index))
-    {
+    let able = nodes.iter().filter_map(|&node_id| {
+        let (index, node) = cluster.node_by_id(node_id)?;
+        let seat = cluster.seat(request.service_id, index);
+        filters.admits(seat).then_some((seat.service_tasks, node.wanted_tasks, node_id, index))
+    });
+    if let Some((.., node_id, index)) = able.min() {
         cluster.place(request, index);
         placements.push((request.task_id, node_id));
     }
@@ -144,9 +151,9 @@ fn refuse_group(cluster: &Cluster, group: &[&TaskRequest]) -> Vec<(TaskId, Vec<R
     group
         .iter()
         .map(|request| {
-            let refusals = match pinned_to(cluster, request) {
-                Some(node_id) => refuse_pinned(cluster, request, node_id),
-                None => shared
+            let refusals = match pinned_to(cluster, request).as_deref() {
+                Some([node_id, ..]) => refuse_pinned(cluster, request, *node_id),
+                Some([]) | None => shared
                     .get_or_insert_with(|| {
                         Filters::new(cluster, request).aggregate(cluster.seats(request.service_id))
                     })
@@ -163,9 +170,8 @@ fn refuse_pinned(cluster: &Cluster, request: &TaskRequest, node_id: NodeId) -> V
     let mut refusals = filters.refusals_of(seat_of(cluster, node_id, request, &unknown));
     if request.node_id.is_none() {
         // The user must look at the node that has the data, so its refusals come first.
-        let others = filters.aggregate(cluster.seats(request.service_id));
         refusals.retain(|refusal| refusal.filter != RefusalKind::Volume);
-        refusals.extend(others.into_iter().filter(|r| r.filter == RefusalKind::Volume));
+        refusals.extend(filters.volume_refusal(cluster.seats(request.service_id)));
     }
     refusals
 }
@@ -174,10 +180,6 @@ fn refuse_pinned(cluster: &Cluster, request: &TaskRequest, node_id: NodeId) -> V
 struct Scope {
     eligible: NodeBits,
     failing: BTreeSet<NodeId>,
-    /// Nodes with a volume of the wanted name that no slot has claimed.
-    data: BTreeSet<NodeId>,
-    /// There were such nodes at the start.
-    prefers_data: bool,
 }
 
 /// Places tasks of a small group without a look at every node. Returns how many it placed.
@@ -194,7 +196,7 @@ fn walk(
         return 0;
     };
     let small = group.len() * NODES_PER_WALKED_TASK <= cluster.ready_nodes();
-    if !small || !first.spec.placement.spread.is_empty() || scope.prefers_data {
+    if !small || !first.spec.placement.spread.is_empty() {
         return 0;
     }
     let filters = Filters::new(cluster, first);
@@ -218,21 +220,20 @@ fn walk(
 fn rank(
     cluster: &mut Cluster,
     group: &[&TaskRequest],
-    mut scope: Scope,
+    scope: &Scope,
     placements: &mut Vec<(TaskId, NodeId)>,
 ) {
     let Some(&first) = group.first() else {
         return;
     };
     let filters = Filters::new(cluster, first);
-    let mut ranking = ranked(cluster, first, &filters, &scope);
+    let mut ranking = ranked(cluster, first, &filters, scope);
     for request in group {
         let Some(best) = ranking.next() else {
             return;
         };
         placements.push((request.task_id, best.node_id));
         cluster.place(request, best.index);
-        scope.data.remove(&best.node_id);
         let seat = cluster.seat(first.service_id, best.index);
         let fits = filters.room(seat);
         ranking.took(fits.then(|| scope.rank(seat, best.index)));
@@ -276,7 +277,6 @@ impl Scope {
     fn rank(&self, seat: Seat<'_>, index: u32) -> Rank {
         Rank {
             failing: self.failing.contains(&seat.node.id),
-            without_data: self.prefers_data && !self.data.contains(&seat.node.id),
             service_tasks: seat.service_tasks,
             tasks: seat.node.wanted_tasks,
             node_id: seat.node.id,

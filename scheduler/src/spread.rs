@@ -14,8 +14,6 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 pub(crate) struct Rank {
     /// It failed the service too often lately.
     pub(crate) failing: bool,
-    /// It does not hold the data that the service would mount.
-    pub(crate) without_data: bool,
     pub(crate) service_tasks: u32,
     pub(crate) tasks: u32,
     pub(crate) node_id: NodeId,
@@ -137,7 +135,6 @@ mod tests {
     fn ranks_order_by_failing_then_service_then_load_then_id() {
         let rank = |failing, service_tasks, tasks, id| Rank {
             failing,
-            without_data: false,
             service_tasks,
             tasks,
             node_id: NodeId::from_bits(id),

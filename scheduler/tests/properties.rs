@@ -387,6 +387,8 @@ fn volume(id: u128, name: &str, node: u128, slots: &[(u128, u64)]) -> Volume {
             .map(|&(service, slot)| SlotKey { service_id: ServiceId::from_bits(service), slot })
             .collect(),
         materialized: true,
+        used_by: Vec::new(),
+        declined_by: Default::default(),
     }
 }
 
@@ -411,8 +413,7 @@ fn a_slot_runs_only_where_its_volume_is() {
     );
     assert!(refused.contains("`shoal svc rebind-volume --slot 2 --volume data s1`"), "{refused}");
     // Freed from its volume, the slot may go on.
-    cluster.upsert_volume(&volume(8, "data", 1, &[(1, 2)]));
-    cluster.upsert_volume(&volume(8, "data", 1, &[]));
+    cluster.remove_volume(&volume(8, "data", 1, &[(1, 2)]));
     assert_eq!(place(&mut cluster, &task(3, 1, 2, &spec)), Ok(2));
 }
 

@@ -184,6 +184,42 @@ fn root_killed_daemon_finds_its_containers_again() {
 }
 
 #[test]
+fn root_lost_quorum_is_explained_on_the_former_leader_and_on_a_follower() {
+    with_cluster(3, 0, async |test| {
+        let (leader, follower) = (test.leader("manager1").await, test.follower().await);
+        for host in [&leader, &follower] {
+            test.cluster().switch.set_cable(host, false).await.unwrap();
+        }
+        let check = async |host: &str, line: &str| {
+            let said = test.refused(host, line).await;
+            for part in ["quorum is lost", "Tasks keep running", "shoal init --force-new-cluster"] {
+                assert!(said.contains(part), "`{line}` on {host}: {said}");
+            }
+            for name in ["manager1", "manager2", "manager3"] {
+                assert_eq!(said.contains(&format!("`{name}` (")), name != host, "{host}: {said}");
+            }
+        };
+        let write = "network create -d overlay shop";
+        tokio::join!(
+            check(&leader, "svc ls"),
+            check(&leader, write),
+            check(&follower, "svc ls"),
+            check(&follower, write),
+        );
+    });
+}
+
+#[test]
+fn root_hints_name_the_program_that_asked() {
+    with_cluster(1, 0, async |test| {
+        let said = test.refused("manager1", "init").await;
+        assert!(said.contains("\"shoal swarm leave\""), "{said}");
+        let (.., said) = test.try_docker("manager1", &["swarm", "init"]).await;
+        assert!(said.contains("\"docker swarm leave\""), "{said}");
+    });
+}
+
+#[test]
 fn root_minority_refuses_writes_and_rejoins() {
     with_cluster(3, 0, async |test| {
         let leader = test.leader("manager1").await;

@@ -122,6 +122,55 @@ fn root_image_built_on_a_worker_runs_everywhere_without_a_registry_or_a_warning(
 }
 
 #[test]
+fn root_prune_leaves_what_services_need_also_without_managers_and_after_a_restart() {
+    with_nodes(1, 1, &[], async |test| {
+        test.allow_slow_restarts().await;
+        let mount = "--mount type=volume,source=data,target=/data --update-monitor 100ms";
+        build(test, "worker1", "web:1", "one", 1).await;
+        create_on(test, "worker1", "web", &format!("{mount} web:1")).await;
+        runs(test, "worker1", "web", "one").await;
+        build(test, "worker1", "web:2", "two", 1).await;
+        test.shoal("manager1", "svc update --image web:2 web").await;
+        build(test, "worker1", "unused", "three", 1).await;
+        for host in ["manager1", "worker1"] {
+            test.shoal(host, "system prune -af").await;
+        }
+        has_copy(test, "worker1", "unused", 0).await;
+        let said = test.refused("worker1", "rmi web:1").await;
+        assert!(said.contains("must be forced") && said.contains("service `web`"), "{said}");
+        test.shoal("manager1", "svc rollback web").await;
+        runs(test, "worker1", "web", "one").await;
+
+        // Now no container protects the volume or the second image.
+        test.shoal("manager1", "svc update -d --mount-rm /data web").await;
+        test.shoal("manager1", "svc update --image web:2 web").await;
+        test.shoal("worker1", "volume create unused").await;
+        let options = shoal_playground::DaemonOptions { args: Vec::new() };
+        test.cluster_mut().host_mut("manager1").unwrap().kill_daemon().await.unwrap();
+        let worker = test.cluster_mut().host_mut("worker1").unwrap();
+        worker.kill_daemon().await.unwrap();
+        worker.start_daemon(&options).await.unwrap();
+        test.docker("worker1", &["system", "prune", "-af"]).await;
+        test.shoal("worker1", "volume prune -af").await;
+        assert_eq!(test.shoal("worker1", "volume ls -q").await, "data\n");
+        assert_eq!(test.shoal("worker1", "images -q web").await.lines().count(), 2);
+    });
+}
+
+#[test]
+fn root_service_has_converged_only_when_its_image_is_on_two_nodes() {
+    with_nodes(1, 1, SLOW, async |test| {
+        build(test, "worker1", "web", "one", 12 * MIB).await;
+        test.shoal("manager1", "svc create --name web --constraint node.role==worker web").await;
+        assert_eq!(test.shoal("manager1", "images -q web").await.lines().count(), 1);
+        // The image is free as soon as its service is gone.
+        test.shoal("manager1", "svc rm web").await;
+        test.shoal("manager1", "image prune -af").await;
+        assert_eq!(test.shoal("manager1", "images -q web").await, "");
+    });
+}
+
+#[test]
 fn root_name_of_a_worker_yields_to_managers_and_registries_and_a_dispute_is_refused() {
     with_nodes(1, 2, &[], async |test| {
         build(test, "worker1", "web", "one", 1).await;
@@ -406,7 +455,7 @@ fn root_copies_go_when_no_service_needs_them_but_never_the_last_or_the_users_own
             runs(test, "manager1", name, name).await;
         }
         test.shoal("manager1", "svc scale -d present=0").await;
-        test.shoal("worker1", "rmi last").await;
+        test.shoal("worker1", "rmi -f last").await;
         test.shoal("manager1", "svc rm last").await;
         eventually("the container of `last` is gone", async || {
             let shown = test.shoal("manager1", "ps -aq --filter name=last.").await;

@@ -194,6 +194,43 @@ END
 }
 
 #[test]
+fn root_a_deployment_runs_a_job_only_if_its_plan_says_so() {
+    let script = r#"
+        mkdir out
+        cat >compose.yaml <<'END'
+x-job: &job
+  image: busybox
+  command: sh -c 'cat /run/secrets/key /page >>/out/$$NAME'
+  secrets: [key]
+  configs: [page]
+  volumes: ["./out:/out"]
+services:
+  web: {image: busybox, command: sleep 1000, stop_signal: SIGKILL, secrets: [key], deploy: {update_config: {monitor: 100ms}}}
+  once: {<<: *job, environment: {NAME: once}, deploy: {mode: replicated-job}}
+  bills:
+    <<: *job
+    environment: {NAME: bills}
+    depends_on: {web: {condition: service_started, restart: true}}
+    deploy: {mode: replicated-job, labels: {shoal.schedule: "@yearly"}}
+secrets: {key: {environment: V}}
+configs: {page: {environment: V}}
+END
+        deploy() { echo V=$1 >.env; shift; shoal stack deploy -c compose.yaml "$@" shop; }
+        has 'the job runs now' deploy 1 --plan
+        deploy 1
+        has 'replace   shop_web.1' deploy 2 --plan
+        has 'service shop_once: no change' deploy 2 --plan
+        has 'service shop_bills: no change' deploy 2 --plan
+        deploy 2
+        is 2 within shop_web cat /run/secrets/key
+        is 11 cat out/once
+        has 'the job runs now' shoal svc update --plan --force shop_bills
+        shoal svc run-now shop_bills
+        is 22 cat out/bills"#;
+    with_cluster(1, 0, async |test| play(test, script).await);
+}
+
+#[test]
 fn root_docker_and_shoal_take_over_each_others_stacks() {
     with_cluster(1, 0, async |test| {
         for (name, text) in

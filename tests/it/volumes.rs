@@ -47,6 +47,33 @@ fn root_slot_waits_for_the_node_of_its_volume_and_can_be_rebound() {
 }
 
 #[test]
+fn root_stack_that_is_deployed_again_waits_for_its_data() {
+    with_cluster(1, 1, async |test| {
+        let script = r#"
+            echo 'services: {db: {image: busybox, command: sleep 1000, stop_signal: SIGKILL, volumes: ["data:/data"]}}
+volumes: {data: {}}' >shop.yaml
+            shoal stack deploy -c shop.yaml shop
+            shoal svc exec shop_db sh -c 'echo kept >/data/file'
+            node() { shoal svc ps -f desired-state=running --format '{{.Node}}' shop_db; }
+            home=$(node)
+            waits() { shoal svc explain shop_db | grep -q "to fix: make node .$home.*rebind-volume --slot 1"; }
+            again() {
+                shoal stack rm shop
+                shoal node update --availability drain $home
+                docker stack deploy --resolve-image never -c shop.yaml shop
+                soon waits
+            }
+            again
+            shoal node update --availability active $home
+            soon shoal svc exec shop_db grep kept /data/file
+            again
+            shoal svc rebind-volume --slot 1 --volume shop_data shop_db
+            soon shoal svc exec shop_db test ! -e /data/file"#;
+        test.shoal_script(script).await;
+    });
+}
+
+#[test]
 fn root_removed_volume_is_made_anew_when_the_service_needs_it() {
     with_cluster(1, 2, async |test| {
         let home = create(test).await;

@@ -1,5 +1,6 @@
 //! Errors of client commands, and their exit codes.
 
+use crate::program::with_own_hints;
 use shoal_model::error::chain;
 use std::process::ExitCode;
 
@@ -94,7 +95,7 @@ impl CliError {
         if let Self::Exit(_) = self {
             return None;
         }
-        Some(chain(self))
+        Some(with_own_hints(&chain(self)))
     }
 }
 

@@ -29,7 +29,7 @@ pub(crate) fn parse(grammar: Grammar<'_>) -> std::result::Result<Cli, ExitCode> 
         // Tools read this line to choose their flags.
         Ok(())
             if refusal.kind() == ErrorKind::DisplayVersion
-                && config::program_name() == "docker" =>
+                && crate::program::program_name() == "docker" =>
         {
             println!(
                 "Docker version {}, build {}",

@@ -15,6 +15,7 @@ mod golden;
 mod invocation;
 mod json;
 mod local_time;
+mod program;
 mod render;
 mod session;
 mod spec;
@@ -69,7 +70,7 @@ pub fn main(
             shoal_playground::enter_main(&EnterArgs { init_pid, detach, command })
         }
         Command::Completion { shell } => {
-            let (name, mut script) = (connection::config::program_name(), Vec::new());
+            let (name, mut script) = (program::program_name(), Vec::new());
             clap_complete::generate(shell, &mut grammar(), name, &mut script);
             let printed = commands::print(&String::from_utf8_lossy(&script));
             printed.map_or_else(|err| err.exit_code(), |()| ExitCode::SUCCESS)

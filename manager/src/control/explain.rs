@@ -262,8 +262,13 @@ fn explain_waiting(state: &State, task: &Task, explanation: &mut TaskExplanation
     // the service than node readiness.
     refusals.reverse();
     refusals.sort_by_key(|refusal| std::cmp::Reverse(refusal.nodes));
-    let no_address = task.status.refusals.iter().find(|it| it.filter == RefusalKind::Address);
-    if let Some(refusal) = no_address.filter(|_| fitting) {
+    // The way out of a wait for data is never to add a node, so the volume's remedy comes before all others.
+    refusals.sort_by_key(|refusal| refusal.filter != RefusalKind::Volume);
+    // These hold on every node, so the filters don't show them.
+    let everywhere = task.status.refusals.iter().find(|it| {
+        it.filter == RefusalKind::Address || (it.filter == RefusalKind::Volume && it.nodes == 0)
+    });
+    if let Some(refusal) = everywhere.filter(|_| fitting) {
         // A node fits, and the network has no address for the task there or anywhere else.
         explanation.reason.clone_from(&refusal.reason);
         explanation.fix.clone_from(&refusal.fix);

@@ -2,6 +2,7 @@
 
 use super::answer::Answer;
 use super::error::{Effect, Failure, level_refusal, rpc_error};
+use super::quorum;
 use crate::consensus::Leadership;
 use crate::context::Context;
 use crate::store::{State, role_now};
@@ -32,6 +33,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 pub struct ControlApi {
     pub(super) context: Context,
     connector: Arc<dyn Connector>,
+    /// The node that this manager runs on.
+    node_id: NodeId,
 }
 
 impl std::fmt::Debug for ControlApi {
@@ -42,8 +45,8 @@ impl std::fmt::Debug for ControlApi {
 
 impl ControlApi {
     /// Reaches the leader through `connector` when this manager does not lead.
-    pub fn new(context: Context, connector: Arc<dyn Connector>) -> Self {
-        Self { context, connector }
+    pub fn new(context: Context, connector: Arc<dyn Connector>, node_id: NodeId) -> Self {
+        Self { context, connector, node_id }
     }
 
     /// Answers a request of the node `caller`. A change of leaders is waited out.
@@ -98,15 +101,32 @@ impl ControlApi {
                 Err(failure) => failure,
             };
             match failure.effect {
-                Effect::None => return Err(failure.error),
+                Effect::None => return Err(self.diagnosed(failure.error, repeated).await),
                 Effect::NoneYet => {}
                 Effect::Unknown => repeated = true,
             }
             if Instant::now() >= deadline {
-                return Err(final_error(failure.error));
+                return Err(self.diagnosed(final_error(failure.error), repeated).await);
             }
             wait_for_change(&mut leadership, deadline).await;
         }
+    }
+
+    /// Replaces the symptom of a lost quorum, such as a timeout, by its cause. `was_sent`: a leader may have got the
+    /// request.
+    async fn diagnosed(&self, error: RpcError, was_sent: bool) -> RpcError {
+        if !matches!(error.code, ErrorCode::Unavailable | ErrorCode::OutcomeUnknown) {
+            return error;
+        }
+        let (members, state) = (self.context.consensus.members(), self.context.store.view());
+        let members = quorum::probe(&*self.connector, members, self.node_id).await;
+        let Some(mut message) = quorum::outage(&members, |id| state.node_name(id)) else {
+            return error;
+        };
+        if was_sent {
+            message.push_str(". If this was a change, it may still take effect when they are back");
+        }
+        RpcError::new(error.code, message)
     }
 
     /// Answers a request forwarded by another manager. A non-leader replies that it does not lead, and the sender keeps

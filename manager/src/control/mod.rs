@@ -25,7 +25,7 @@ mod task;
 #[cfg(test)]
 mod tests;
 pub mod validate;
-mod volume;
+pub(crate) mod volume;
 
 pub use answer::Answer;
 pub(crate) use error::{Effect, Failure, rpc_error};

@@ -50,6 +50,7 @@ fn plan(request: PlanChanges, call: Call<'_>) -> Result<Vec<ServicePlan>, Failur
             before: call.state.service(id).map(|service| service.spec.clone()),
             after: after.map(|service| service.spec.clone()),
             next_run: after.and_then(|it| it.runs.next_due(it.spec.schedule.as_ref()?)),
+            starts_run: after.is_some_and(|after| starts_run(call.state.service(id), after)),
             serving_min,
             unfinished,
             ..ServicePlan::default()
@@ -99,7 +100,7 @@ fn make_changes(request: PlanChanges, call: Call<'_>, copy: &mut Forecast) -> Re
                     spec,
                     data,
                     new_revision: true,
-                    spared: Vec::new(),
+                    spared: request.spared.clone(),
                 };
                 secret::update(&update, Call { state, ..call })
             }
@@ -109,7 +110,8 @@ fn make_changes(request: PlanChanges, call: Call<'_>, copy: &mut Forecast) -> Re
         let made = make(&|state| match state.service_by_name(&spec.name) {
             None => service::creation(state, *id, spec, now),
             Some(stored) => {
-                let mut spec = service::pinned(state, spec, Some(&stored.spec));
+                let newest_secrets = request.newest_secrets.contains(&stored.id);
+                let mut spec = service::successor(state, spec, &stored.spec, newest_secrets);
                 spec.registry_auth.clone_from(&stored.spec.registry_auth);
                 service::update(state, stored, spec, false, now)
             }
@@ -119,6 +121,15 @@ fn make_changes(request: PlanChanges, call: Call<'_>, copy: &mut Forecast) -> Re
         })?;
     }
     Ok(())
+}
+
+fn starts_run(before: Option<&Arc<Service>>, after: &Service) -> bool {
+    match (&after.spec.schedule, before) {
+        (Some(_), before) => before.is_some_and(|before| before.runs.log != after.runs.log),
+        (None, before) => {
+            after.spec.job.is_some() && before.is_none_or(|it| it.spec_version < after.spec_version)
+        }
+    }
 }
 
 fn refusal(rejection: Rejection) -> Failure {

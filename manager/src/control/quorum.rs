@@ -1,7 +1,57 @@
-//! The quorum doctor: would the managers that remain still agree?
+//! Explains a quorum that is lost, or that a change of members would lose.
 
 use crate::consensus::Member;
+use futures_util::future::join_all;
 use shoal_model::NodeId;
+use shoal_model::control::{WatchEvent, WatchRequest};
+use shoal_model::rpc::{Method, RpcError};
+use shoal_transport::{Connector, Expect};
+use std::time::Duration;
+
+/// How long a manager has to answer a probe.
+const PROBE_WAIT_MAX: Duration = Duration::from_millis(1_500);
+
+/// The voters among `members`, with [`Member::reachable`] as seen from the node `own` now. Raft can't tell: without
+/// a leader, no member keeps track of the others.
+pub(super) async fn probe(
+    connector: &dyn Connector,
+    members: Vec<Member>,
+    own: NodeId,
+) -> Vec<Member> {
+    let probes = members.into_iter().filter(|member| member.voter).map(|member| async move {
+        // Every running manager answers a watch at once, with or without a leader.
+        let answer = async {
+            let expect = Expect::Node(member.node_id);
+            let mut stream =
+                connector.open(member.addr, expect, Method::ControlWatch).await.ok()?;
+            stream.send(&WatchRequest { service_id: None }).await.ok()?;
+            stream.recv::<Result<WatchEvent, RpcError>>().await.ok()??.ok()
+        };
+        let reachable = member.node_id == own
+            || matches!(tokio::time::timeout(PROBE_WAIT_MAX, answer).await, Ok(Some(_)));
+        Member { reachable, ..member }
+    });
+    join_all(probes).await
+}
+
+/// Tells the user that too few of the `voters` are reachable, and what follows from it. `None`: a majority is.
+pub(super) fn outage(voters: &[Member], name: impl Fn(NodeId) -> String) -> Option<String> {
+    let silent = voters.iter().filter(|member| !member.reachable);
+    let missing: Vec<_> =
+        silent.map(|it| format!("`{}` ({})", name(it.node_id), it.addr)).collect();
+    let (all, needed) = (voters.len(), voters.len() / 2 + 1);
+    let reachable = all - missing.len();
+    (reachable < needed && !missing.is_empty()).then(|| {
+        format!(
+            "the quorum is lost, so the cluster has no leader: this node reaches {reachable} of \
+             {all} managers, and {needed} are needed. Missing: {}. Tasks keep running, except those \
+             with `--on-partition stop`, but nothing can be listed, changed or moved. Start or \
+             unlock the missing managers, or repair the network. Only if they are gone for good, \
+             run `shoal init --force-new-cluster` on one manager that is left",
+            missing.join(", ")
+        )
+    })
+}
 
 /// Why taking `node` out of Raft would lose quorum; `None`: it may go.
 ///
@@ -65,6 +115,15 @@ mod tests {
     fn check(text: &str, node: u128, refused: bool) {
         let loss = loss(&members(text), NodeId::from_bits(node), |id| id.to_string());
         assert_eq!(loss.is_some(), refused, "{text} without {node}: {loss:?}");
+    }
+
+    #[test]
+    fn an_outage_is_reported_only_without_a_majority() {
+        for (text, is_lost) in
+            [("u", false), ("ud", true), ("uud", false), ("udd", true), ("uuddd", true)]
+        {
+            assert_eq!(outage(&members(text), |id| id.to_string()).is_some(), is_lost, "{text}");
+        }
     }
 
     #[test]

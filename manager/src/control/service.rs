@@ -59,15 +59,16 @@ impl Handler for CreateService {
 impl Handler for UpdateService {
     /// Changes the spec. A repeated request does not apply the change twice.
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
-        let Self { id, version, spec, rollback } = self;
+        let Self { id, version, spec, rollback, newest_secrets } = self;
         let Call { context, state, repeated, .. } = call;
         context
             .propose_decided(state, |state| {
                 let stored = live_service(state, id)?;
                 let is_current =
                     context.store.same_spec(ObjectKey::Service(id), version, stored.meta.version);
+                let wanted = successor(state, &spec, &stored.spec, newest_secrets);
                 let has_effect = match rollback {
-                    false => pinned(state, &spec, Some(&stored.spec)) == stored.spec,
+                    false => wanted == stored.spec,
                     true => {
                         !is_current
                             && stored
@@ -82,11 +83,7 @@ impl Handler for UpdateService {
                 if !is_current {
                     return Err(Failure::out_of_date("service", &stored.spec.name));
                 }
-                let spec = if rollback {
-                    previous_spec(stored)?
-                } else {
-                    pinned(state, &spec, Some(&stored.spec))
-                };
+                let spec = if rollback { previous_spec(stored)? } else { wanted };
                 Ok((update(state, stored, spec, rollback, context.clock.now())?, ()))
             })
             .await
@@ -213,6 +210,20 @@ pub(super) fn creation(
     let mut actions = allocator::service::fill(state, &mut service)?;
     actions.push(StoreAction::Create(Object::Service(Box::new(service))));
     Ok(actions)
+}
+
+/// The spec that an update from `before` stores: [`pinned`], but with the newest secrets if the caller asks for them.
+pub(super) fn successor(
+    state: &State,
+    spec: &ServiceSpec,
+    before: &ServiceSpec,
+    newest_secrets: bool,
+) -> ServiceSpec {
+    let mut spec = pinned(state, spec, Some(before));
+    for used in spec.task.container.secrets.iter_mut().filter(|_| newest_secrets) {
+        used.revision = state.secret(used.id).map_or(used.revision, |it| it.newest.number);
+    }
+    spec
 }
 
 /// The spec with a revision for each secret. Those of `before` stay, so that scaling does not undo a rollback.

@@ -51,7 +51,7 @@ impl World {
         let consensus = Arc::new(LocalConsensus::new(store.clone(), clock.clone()));
         let ids = Arc::new(CountingIds::default());
         let context = Context::new(store.clone(), consensus.clone(), clock, ids);
-        let api = ControlApi::new(context, Arc::new(NoNetwork));
+        let api = ControlApi::new(context, Arc::new(NoNetwork), NodeId::from_bits(1));
         Self { api, consensus, store }
     }
 
@@ -78,7 +78,13 @@ impl World {
 
     async fn update(&self, spec: ServiceSpec, rollback: bool) -> Result<(), RpcError> {
         let version = self.service().await.service.meta.version;
-        let request = UpdateService { id: ID, version, spec: Box::new(spec), rollback };
+        let request = UpdateService {
+            id: ID,
+            version,
+            spec: Box::new(spec),
+            rollback,
+            newest_secrets: false,
+        };
         self.ask(request).await
     }
 
@@ -284,7 +290,13 @@ async fn an_update_of_an_old_version_is_out_of_sequence() {
     let request = |label: &str| {
         let mut spec = spec("web");
         spec.labels.insert("l".to_owned(), label.to_owned());
-        UpdateService { id: ID, version, spec: Box::new(spec), rollback: false }
+        UpdateService {
+            id: ID,
+            version,
+            spec: Box::new(spec),
+            rollback: false,
+            newest_secrets: false,
+        }
     };
     // Changes of status leave a version good, and never make it good again.
     let report = |message: &str| {

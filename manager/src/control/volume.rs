@@ -3,10 +3,10 @@
 use super::error::Failure;
 use super::handler::{Call, Handler};
 use crate::store::{State, holds_node};
-use shoal_model::command::{ObjectKey, StoreAction};
+use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::control::request::{ListVolumes, RebindVolume, RemoveVolume};
-use shoal_model::volume::SlotKey;
-use shoal_model::{NodeId, NodeState, TaskState, Volume, VolumeId};
+use shoal_model::volume::{SlotKey, claimed};
+use shoal_model::{NodeId, NodeState, Service, TaskState, Volume, VolumeId, level};
 
 impl Handler for ListVolumes {
     async fn handle(self, call: Call<'_>) -> Result<Vec<Volume>, Failure> {
@@ -49,31 +49,71 @@ impl Handler for RebindVolume {
             .service(slot.service_id)
             .ok_or_else(|| Failure::not_found("service", slot.service_id))?;
         let place = format!("{}.{}", service.spec.name, slot.slot);
-        let Some(volume) = state.volumes_bound_to(slot).find(|bound| bound.name == name) else {
-            if repeated {
-                return Ok(());
-            }
+        let volumes = awaited_volumes(state, service, slot, &name);
+        if volumes.is_empty() && !repeated {
             return Err(Failure::precondition(format!(
                 "slot `{place}` is not bound to a volume `{name}`: it can run on any eligible \
                  node"
             )));
-        };
-        if uses_it_now(state, slot, volume.id, volume.node_id) {
-            return Err(Failure::precondition(format!(
-                "slot `{place}` is using volume `{name}` on node `{}`: drain that node or update \
-                 the service's constraints first, so that its task can move",
-                volume.node_id
-            )));
         }
-        let mut actions = vec![StoreAction::UnbindVolume { volume_id: volume.id, slot }];
-        // A slot goes where data of that name waits for it: where this one is, the slot would return.
-        if volume.bound_slots.len() == 1 && state.volume_user(volume).is_none() {
-            let key = ObjectKey::Volume(volume.id);
-            actions.push(StoreAction::Remove { key, version: None });
+        for volume in &volumes {
+            if uses_it_now(state, slot, volume.id, volume.node_id) {
+                return Err(Failure::precondition(format!(
+                    "slot `{place}` is using volume `{name}` on node `{}`: drain that node or update \
+                     the service's constraints first, so that its task can move",
+                    state.node_name(volume.node_id)
+                )));
+            }
         }
-        context.propose(actions).await?;
-        Ok(())
+        let actions = volumes.iter().map(|volume| give_up(state, service, slot, volume));
+        context.propose_chunks(actions.collect()).await
     }
+}
+
+/// The volume of that name that the slot is bound to, or else those of which it must use one.
+pub(crate) fn awaited_volumes<'a>(
+    state: &'a State,
+    service: &Service,
+    slot: SlotKey,
+    name: &str,
+) -> Vec<&'a Volume> {
+    if let Some(bound) = state.volumes_bound_to(slot).find(|bound| bound.name == name) {
+        return vec![bound];
+    }
+    let named: Vec<&Volume> =
+        state.volumes().filter(|it| it.name == name).map(|it| &**it).collect();
+    let waits = state.tasks_by_slot(slot).any(|task| {
+        task.status.state < TaskState::Assigned && task.spec.named_volumes().any(|it| it == name)
+    });
+    let found = claimed(named.into_iter(), slot, &service.spec.name).filter(|_| waits);
+    found.map(|(_, volumes)| volumes).unwrap_or_default()
+}
+
+/// The action after which the slot no longer goes to this volume.
+pub(crate) fn give_up(
+    state: &State,
+    service: &Service,
+    slot: SlotKey,
+    volume: &Volume,
+) -> StoreAction {
+    let mut rest = volume.clone();
+    let was_bound = rest.bound_slots.remove(&slot);
+    rest.used_by.retain(|it| (&it.service, it.slot) != (&service.spec.name, slot.slot));
+    let is_own = was_bound || rest.used_by != volume.used_by || volume.used_by.is_empty();
+    let is_shared = !rest.bound_slots.is_empty()
+        || rest.used_by.iter().any(|it| it.service == service.spec.name)
+        || state.volume_user(volume).is_some();
+    // Data that its owner has given up is out of date, so no other service should be sent to it.
+    if is_own && !is_shared {
+        let (key, version) = (ObjectKey::Volume(volume.id), Some(volume.meta.version));
+        return StoreAction::Remove { key, version };
+    }
+    if was_bound && state.feature_level() < level::VOLUME_USERS {
+        return StoreAction::UnbindVolume { volume_id: volume.id, slot };
+    }
+    rest.declined_by.retain(|id| state.service(*id).is_some());
+    rest.declined_by.insert(service.id);
+    StoreAction::Update(Object::Volume(Box::new(rest)))
 }
 
 /// A task of the slot that is wanted runs with the volume, on a node that answers.

@@ -5,6 +5,7 @@
 
 mod catalogue;
 mod names;
+mod needs;
 mod orders;
 mod swarms;
 #[cfg(test)]
@@ -14,10 +15,12 @@ use crate::consensus::Leadership;
 use crate::context::Context;
 use crate::store::State;
 use catalogue::Catalogue;
-use shoal_model::images::{Guide, Holding, ImageRequest, Naming, Orders, Want};
+use shoal_model::images::{
+    Guide, HOLDINGS_MAX, Holding, ImageRequest, Naming, Needs, Orders, SecondCopy, Want,
+};
 use shoal_model::reference::Reference;
 use shoal_model::rpc::{ErrorCode, RpcError};
-use shoal_model::{NodeId, NodeState, level};
+use shoal_model::{NodeId, NodeState, ServiceId, level};
 use shoal_transport::{RpcStream, StreamError};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -29,6 +32,8 @@ const SETTLING_MS: u64 = 3_000;
 /// Time between two orders. Managers keep the spare copies, so they hear sooner.
 const MANAGER_ORDERS_PERIOD: Duration = Duration::from_secs(1);
 const WORKER_ORDERS_PERIOD: Duration = Duration::from_secs(5);
+/// A node that sends a list gets its next order this long after the last one, or at once.
+const ORDERS_PAUSE_MIN: Duration = Duration::from_millis(200);
 /// The longest list of images fits. Decoded names take many times the room of their bytes.
 const FRAME_BYTES_MAX: usize = 5 << 20;
 /// Tags or dropped nodes of one request that are looked at.
@@ -81,6 +86,8 @@ impl Tracker {
                     .with(|term, state, _| Ok(swarms::builders(state, &term.catalogue, caller)));
                 stream.reply(&builders).await
             }
+            Some(ImageRequest::Needs(held)) => stream.reply(&self.needs(caller, &held).await).await,
+            Some(ImageRequest::SecondCopy(id)) => stream.reply(&self.second_copy(caller, id)).await,
             Some(ImageRequest::Release(image)) => {
                 let released = self.with(|term, state, now_ms| {
                     require_sharing(state)?;
@@ -132,6 +139,27 @@ impl Tracker {
         }
     }
 
+    /// The node removes what is not in the answer, so a leader that has been replaced must not give one.
+    async fn needs(&self, caller: NodeId, held: &[Holding]) -> Result<Needs, RpcError> {
+        let confirmed = self.context.consensus.read_barrier().await;
+        confirmed.map_err(|err| RpcError::new(ErrorCode::NotLeader, err.to_string()))?;
+        let state = self.context.store.view();
+        require(state.node(caller).is_some())?;
+        Ok(needs::needs(&state, caller, held.iter().take(HOLDINGS_MAX)))
+    }
+
+    fn second_copy(&self, caller: NodeId, id: ServiceId) -> Result<SecondCopy, RpcError> {
+        self.with(|term, state, now_ms| {
+            require(catalogue::is_manager(state, caller))?;
+            term.swarms.expire(now_ms);
+            Ok(match state.service(id).filter(|_| require_sharing(state).is_ok()) {
+                None => SecondCopy::Done,
+                Some(_) if !term.is_settled(state, now_ms) => SecondCopy::Unknown,
+                Some(service) => orders::second_copy(state, &term.catalogue, &term.swarms, service),
+            })
+        })
+    }
+
     fn guide(&self, caller: NodeId, want: &Want) -> Result<Guide, RpcError> {
         self.with(|term, state, now_ms| {
             require_sharing(state)?;
@@ -154,20 +182,20 @@ impl Tracker {
         let put = |list| self.with(|term, _, _| term.catalogue.put(caller, ticket, list));
         let start = leadership.borrow_and_update().clone();
         let mut outcome = put(first);
-        let mut next = Instant::now();
+        let (mut next, mut earliest) = (Instant::now(), Instant::now());
         let ended = loop {
             if let Err(error) = outcome {
                 break stream.reply::<Orders>(&Err(error)).await;
             }
             tokio::select! {
                 list = stream.recv::<Vec<Holding>>() => match list {
-                    Ok(Some(list)) => outcome = put(list),
+                    Ok(Some(list)) => (outcome, next) = (put(list), earliest),
                     end => break end.map(drop),
                 },
                 () = tokio::time::sleep_until(next) => {
                     let manages = catalogue::is_manager(&self.context.store.view(), caller);
                     let period = if manages { MANAGER_ORDERS_PERIOD } else { WORKER_ORDERS_PERIOD };
-                    next = Instant::now() + period;
+                    (next, earliest) = (Instant::now() + period, Instant::now() + ORDERS_PAUSE_MIN);
                     let orders = self.with(|term, state, now_ms| term.orders(state, caller, now_ms));
                     match tokio::time::timeout(WORKER_ORDERS_PERIOD, stream.send(&orders)).await {
                         Ok(Ok(())) if orders.is_ok() => {}
@@ -198,10 +226,12 @@ impl Term {
     fn orders(&mut self, state: &State, node: NodeId, now_ms: u64) -> Result<Orders, RpcError> {
         require(state.node(node).is_some())?;
         self.swarms.expire(now_ms);
-        if !self.is_settled(state, now_ms) || require_sharing(state).is_err() {
-            return Ok(Orders::default());
-        }
-        Ok(orders::orders(state, &self.catalogue, &self.swarms, node))
+        let orders = match self.is_settled(state, now_ms) && require_sharing(state).is_ok() {
+            true => orders::orders(state, &self.catalogue, &self.swarms, node),
+            false => Orders::default(),
+        };
+        let held = self.catalogue.list(node).iter().map(|held| &**held);
+        Ok(Orders { needs: Some(needs::needs(state, node, held)), ..orders })
     }
 }
 

@@ -3,10 +3,10 @@
 use super::catalogue::{Catalogue, architecture, is_manager, task_images};
 use super::swarms::Swarms;
 use crate::store::State;
-use shoal_model::NodeId;
 use shoal_model::digest::Digest;
-use shoal_model::images::{Holding, Need, Orders};
+use shoal_model::images::{CopyProgress, Holding, Need, Orders, SecondCopy};
 use shoal_model::reference::Reference;
+use shoal_model::{NodeId, NodeState, Service};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Copies that are kept of the image of a service, so that the loss of a node loses no image.
@@ -36,28 +36,71 @@ pub(super) fn orders(
     }
     let machine = architecture(state, node);
     for (digest, (need, name)) in needs.into_iter().filter(|_| manages) {
-        let holders = catalogue.holders(&digest);
-        let holders = holders.filter(|(_, held)| held.pin.platform.architecture == machine);
-        let holders: Vec<_> = holders.map(|(id, _)| id).take(COPIES_MIN).collect();
-        if need != Need::Present || holders.len() != 1 || swarms.is_moving(&digest, machine) {
-            continue;
-        }
-        // Only managers are trusted with images that they do not run.
-        let mut able = state.nodes().map(|other| other.id).filter(|id| {
-            is_manager(state, *id) && catalogue.knows(*id) && architecture(state, *id) == machine
-        });
-        if able.find(|id| !holders.contains(id)) == Some(node) {
+        let is_due = need == Need::Present && !swarms.is_moving(&digest, machine);
+        let holder = only_holder(catalogue, &digest, machine).filter(|_| is_due);
+        if holder.and_then(|holder| spare_keeper(state, catalogue, holder, machine)) == Some(node) {
             orders.spares.push(name);
         }
     }
     orders
 }
 
+/// The state of the first image of the service that only one node and no registry has.
+pub(super) fn second_copy(
+    state: &State,
+    catalogue: &Catalogue,
+    swarms: &Swarms,
+    service: &Service,
+) -> SecondCopy {
+    let managers = state.nodes().filter(|node| is_manager(state, node.id)).count();
+    for image in service.spec.task.container.images().filter_map(|it| Reference::parse(it).ok()) {
+        let Some(digest) = image.digest() else { continue };
+        for (holder, held) in catalogue.holders(digest).filter(|(_, held)| held.home_made) {
+            let machine = held.pin.platform.architecture.as_str();
+            // No task can move while the only manager is lost, so its image needs no other copy.
+            let is_enough = managers == 1 && is_manager(state, holder);
+            if is_enough || only_holder(catalogue, digest, machine).is_none() {
+                continue;
+            }
+            let progress = match spare_keeper(state, catalogue, holder, machine) {
+                _ if swarms.is_moving(digest, machine) => CopyProgress::Transferring,
+                Some(_) => CopyProgress::Ordered,
+                None => CopyProgress::Impossible,
+            };
+            let holder = state.node_name(holder);
+            return SecondCopy::Missing { image: image.clone(), holder, progress };
+        }
+    }
+    SecondCopy::Done
+}
+
+/// The node that has the image for this architecture, if exactly one has.
+fn only_holder(catalogue: &Catalogue, digest: &Digest, machine: &str) -> Option<NodeId> {
+    let holders = catalogue.holders(digest);
+    let mut holders = holders.filter(|(_, held)| held.pin.platform.architecture == machine);
+    holders.next().filter(|_| holders.next().is_none()).map(|(id, _)| id)
+}
+
+/// The node that is to get a second copy. Only managers are trusted with images that they do not run.
+fn spare_keeper(
+    state: &State,
+    catalogue: &Catalogue,
+    holder: NodeId,
+    machine: &str,
+) -> Option<NodeId> {
+    let up = state.nodes().filter(|node| node.status.state != NodeState::Down);
+    up.map(|node| node.id).find(|id| {
+        *id != holder
+            && is_manager(state, *id)
+            && catalogue.knows(*id)
+            && architecture(state, *id) == machine
+    })
+}
+
 /// The pinned images of all services, each with one of its names.
 fn needs(state: &State) -> BTreeMap<Digest, (Need, Reference)> {
     let mut needs = BTreeMap::new();
-    let previous =
-        state.services().filter_map(|it| Some((Need::Previous, it.previous_spec.as_deref()?)));
+    let previous = state.services().flat_map(|it| it.specs()).map(|spec| (Need::Previous, spec));
     for (need, spec) in previous.chain(state.services().map(|it| (Need::Present, &it.spec))) {
         for name in spec.task.container.images().filter_map(|it| Reference::parse(it).ok()) {
             if let Some(digest) = name.digest().cloned() {

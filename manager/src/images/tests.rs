@@ -215,3 +215,35 @@ fn cluster_keeps_two_copies_for_a_service_and_the_last_of_a_home_made_image() {
     check("1xc 4xM", &[(1, Need::Nothing)], &[]);
     check("3xc 4xc", &[(4, Need::Nothing)], &[]);
 }
+
+#[test]
+fn a_node_hears_which_of_its_images_services_need_and_of_no_others() {
+    let (state, catalogue) = (cluster(""), catalogue("3pp 4oM 4ap 5aM"));
+    let needed = |number| {
+        let held = catalogue.list(node(number)).iter().map(|held| &**held);
+        let images = super::needs::needs(&state, node(number), held).images.into_keys();
+        images.map(|image| image.digest().unwrap().clone()).collect::<Vec<_>>()
+    };
+    assert_eq!([3, 4, 5].map(needed), [vec![digest(b'p')], vec![digest(b'o')], vec![]]);
+}
+
+#[test]
+fn a_second_copy_is_awaited_only_for_a_home_made_image_that_can_get_one() {
+    use shoal_model::images::{CopyProgress, SecondCopy};
+    let state = cluster("");
+    let check = |catalogue: &Catalogue| {
+        let service = state.services().next().unwrap();
+        match orders::second_copy(&state, catalogue, &Swarms::default(), service) {
+            SecondCopy::Missing { progress, .. } => Some(progress),
+            SecondCopy::Done | SecondCopy::Unknown => None,
+        }
+    };
+    for holdings in ["", "3pp", "3pM 1pc", "3pM 4pc", "3oM"] {
+        assert_eq!(check(&catalogue(holdings)), None, "{holdings}");
+    }
+    assert_eq!(check(&catalogue("3pM")), Some(CopyProgress::Ordered));
+    let mut alone = catalogue("1pM");
+    assert_eq!(check(&alone), Some(CopyProgress::Ordered));
+    alone.forget(node(2), 0);
+    assert_eq!(check(&alone), Some(CopyProgress::Impossible));
+}

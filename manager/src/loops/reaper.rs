@@ -109,9 +109,11 @@ pub fn plan_node(state: &State, node_id: NodeId, now: Timestamp) -> Pass {
         })
         .collect();
     if state.node(node_id).is_none() {
-        // A slot that is bound to one waits until the user gives it another: it must not find itself without its data.
-        let unbound = state.volumes_by_node(node_id).filter(|volume| volume.bound_slots.is_empty());
-        pass.actions.extend(unbound.map(|volume| StoreAction::Remove {
+        // The data of a slot stays on record, so that its task waits for the user instead of starting without it.
+        let unused = state
+            .volumes_by_node(node_id)
+            .filter(|volume| volume.bound_slots.is_empty() && volume.used_by.is_empty());
+        pass.actions.extend(unused.map(|volume| StoreAction::Remove {
             key: ObjectKey::Volume(volume.id),
             version: Some(volume.meta.version),
         }));

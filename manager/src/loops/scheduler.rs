@@ -7,9 +7,10 @@ use crate::store::{Change, Entity, State, holds_node, predecessor};
 use shoal_model::command::StoreAction;
 use shoal_model::network::Endpoint;
 use shoal_model::task::{Refusal, RefusalKind};
-use shoal_model::{NodeId, Task, TaskId, TaskState, TaskStatus, Timestamp, VolumeId};
+use shoal_model::volume::SlotKey;
+use shoal_model::{NodeId, NodeState, Task, TaskId, TaskState, TaskStatus, Timestamp, VolumeId};
 use shoal_scheduler::{Cluster, Plan, TaskRequest, schedule};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The status message of a task without a node.
@@ -55,10 +56,11 @@ pub fn plan(state: &State, cluster: &mut Cluster, now: Timestamp, ids: &dyn IdSo
     if waiting.is_empty() {
         return placed;
     }
+    let mut unplaced = hold_back_from_removed_services(state, &mut waiting);
     let decided = decide(state, cluster, waiting, now);
     let mut addresses = Addresses::new(state);
     let mut assigned = Vec::with_capacity(decided.placements.len());
-    let mut unplaced = decided.unplaced;
+    unplaced.extend(decided.unplaced);
     for (task_id, node_id) in decided.placements {
         let Some(task) = state.task(task_id) else {
             continue;
@@ -84,6 +86,40 @@ pub fn plan(state: &State, cluster: &mut Cluster, now: Timestamp, ids: &dyn IdSo
     pass.actions.extend(assigned);
     pass.actions.extend(refused);
     placed
+}
+
+/// Takes the tasks out of `waiting` whose volume a removed service still has open, and returns them with the reason.
+/// Otherwise a database that is removed and created again would run twice on the same files.
+fn hold_back_from_removed_services(
+    state: &State,
+    waiting: &mut Vec<&Task>,
+) -> Vec<(TaskId, Vec<Refusal>)> {
+    let is_heard = |task: &Task| {
+        let node = task.node_id.and_then(|id| state.node(id));
+        node.is_some_and(|node| node.status.state == NodeState::Ready)
+    };
+    let removed = state.services().filter(|service| service.pending_delete);
+    let stopping = removed.flat_map(|service| state.tasks_by_service(service.id));
+    let open: BTreeMap<&str, &str> = stopping
+        .filter(|task| holds_node(task) && is_heard(task))
+        .flat_map(|task| task.spec.named_volumes().map(|name| (name, task.service_name.as_str())))
+        .collect();
+    let mut held = Vec::new();
+    waiting.retain(|task| {
+        let slot = SlotKey { service_id: task.service_id, slot: task.slot };
+        let is_new = |name: &&str| task.slot != 0 && state.home_of(slot, name).is_none();
+        let found = task.spec.named_volumes().filter(is_new).find_map(|it| open.get_key_value(it));
+        let Some((volume, service)) = found else { return true };
+        let refusal = Refusal {
+            filter: RefusalKind::Volume,
+            reason: format!("the removed service `{service}` is still using volume `{volume}`"),
+            fix: "wait until its tasks have stopped".to_owned(),
+            nodes: 0,
+        };
+        held.push((task.id, vec![refusal]));
+        false
+    });
+    held
 }
 
 /// Places the successors of stopped tasks first, so that no other task takes the room that was freed for them.
@@ -250,7 +286,7 @@ impl Reconciler for SchedulerLoop {
                 self.relevant = true;
             }
             (Some(Entity::Volume(volume)), None) => {
-                self.cluster.remove_volume(volume.id);
+                self.cluster.remove_volume(volume);
                 self.relevant = true;
             }
             (Some(Entity::Service(service)), None) => {

@@ -9,9 +9,10 @@ use shoal_model::command::{ObjectKey, Rejection};
 use shoal_model::network::Endpoint;
 use shoal_model::spec::MountKind;
 use shoal_model::task::VolumeAttachment;
+use shoal_model::volume::{SlotName, USED_BY_MAX};
 use shoal_model::{
     Labels, Meta, NodeId, Task, TaskId, TaskSpec, TaskState, TaskStatus, Version, Volume, VolumeId,
-    template,
+    level, template,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -72,8 +73,14 @@ impl Transaction<'_> {
                 None => (self.make_volume(task, node_id, name, new_volumes)?, false),
             };
             if task.slot != 0 {
+                let remembers = self.state.feature_level() >= level::VOLUME_USERS;
+                let user = SlotName { service: task.service_name.clone(), slot: task.slot };
                 self.change(id, |volume: &mut Volume| {
                     volume.bound_slots.insert(slot_of(task));
+                    if remembers && !volume.used_by.contains(&user) {
+                        volume.used_by.push(user);
+                        volume.used_by.drain(..volume.used_by.len().saturating_sub(USED_BY_MAX));
+                    }
                 });
             }
             attachments.push(VolumeAttachment { volume_id: id, name: name.to_owned(), must_exist });
@@ -110,6 +117,8 @@ impl Transaction<'_> {
             options,
             bound_slots: BTreeSet::new(),
             materialized: false,
+            used_by: Vec::new(),
+            declined_by: BTreeSet::new(),
         });
         Ok(id)
     }

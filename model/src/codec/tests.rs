@@ -127,6 +127,8 @@ fn committed_bytes_are_read_and_written_unchanged() {
             "Naming" => again::<images::Naming>,
             "Guide" => again::<images::Guide>,
             "Orders" => again::<images::Orders>,
+            "Needs" => again::<images::Needs>,
+            "SecondCopy" => again::<images::SecondCopy>,
             "PeerRequest" => again::<images::PeerRequest>,
             "Turn" => again::<images::Turn>,
             "BuiltStep" => again::<images::BuiltStep>,

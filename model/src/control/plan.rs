@@ -26,6 +26,9 @@ pub struct ServicePlan {
     pub obstacle: Option<String>,
     /// The leader gave up before the end of the update.
     pub unfinished: bool,
+    /// The change makes a job run now, whatever its schedule is.
+    #[serde(default, with = "crate::codec::Added::<3, 245>")]
+    pub starts_run: bool,
 }
 
 /// The change in one slot, or on one node of a global service.

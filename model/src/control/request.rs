@@ -118,6 +118,9 @@ requests! {
         spec: Box<ServiceSpec>,
         /// Return to the previous spec instead.
         rollback: bool,
+        /// Use the newest revision of every secret and config, instead of those that the service has.
+        #[serde(default, with = "crate::codec::Setting::<3, 242>")]
+        newest_secrets: bool,
     } -> ();
     /// Remove a service and its tasks.
     RemoveService(ServiceId) -> ();
@@ -209,6 +212,12 @@ requests! {
         /// They get the version with this number instead.
         #[serde(default, with = "crate::codec::Setting::<3, 170>")]
         roll_back_to: Option<u64>,
+        /// As [`UpdateSecret::spared`], for all of `secrets`.
+        #[serde(default, with = "crate::codec::Setting::<3, 243>")]
+        spared: Vec<ServiceId>,
+        /// These are updated with [`UpdateService::newest_secrets`].
+        #[serde(default, with = "crate::codec::Setting::<3, 244>")]
+        newest_secrets: Vec<ServiceId>,
     } -> Vec<ServicePlan>;
     SteerService {
         id: ServiceId,

@@ -117,7 +117,12 @@ pub struct FileDisk {
 impl FileDisk {
     /// Keeps the record in `folder`, which is made if it is missing.
     pub fn new(folder: &Path) -> Self {
-        Self { path: folder.join("assignments"), durable: true }
+        Self::durable(folder, "assignments")
+    }
+
+    /// Keeps bytes in the file `name`, where they survive a loss of power.
+    pub(crate) fn durable(folder: &Path, name: &str) -> Self {
+        Self { path: folder.join(name), durable: true }
     }
 
     /// Keeps bytes in the file `name` that a loss of power may take back or damage: nothing waits for the device.

@@ -8,10 +8,12 @@ use shoal_model::cluster::{RootCa, UnlockKey};
 use shoal_model::control::{
     ControlRequest, ControlResponse, LogLine, LogsRequest, WatchEvent, WatchRequest,
 };
-use shoal_model::images::Source;
+use shoal_model::images::{Needs, SecondCopy, Source};
 use shoal_model::rpc::RpcError;
 use shoal_model::session::ManagerPeer;
-use shoal_model::{Availability, Cluster, ClusterId, ClusterSpec, NodeId, NodeRole, TaskId};
+use shoal_model::{
+    Availability, Cluster, ClusterId, ClusterSpec, NodeId, NodeRole, ServiceId, TaskId,
+};
 use shoal_overlay_net::NodeNetCheck;
 use shoal_transport::RpcStream;
 use std::net::{IpAddr, SocketAddr};
@@ -202,6 +204,12 @@ pub trait ClusterOps: Send + Sync + 'static {
         name: Reference,
         nodes: Vec<Source>,
     ) -> Result<(Digest, Vec<Result<u64, RpcError>>), RpcError>;
+
+    /// The images and volumes of this node that services need. It also answers while the managers are away.
+    async fn needs(&self) -> Result<Needs, RpcError>;
+
+    /// Whether the images of a service would survive the loss of a node.
+    async fn second_copy(&self, service_id: ServiceId) -> Result<SecondCopy, RpcError>;
 
     /// Lets other nodes have the build steps that `lookup` finds.
     fn offer_steps(&self, lookup: StepLookup);

@@ -7,8 +7,8 @@ use async_trait::async_trait;
 use futures_util::stream::BoxStream;
 use shoal_agent::images::Spread;
 use shoal_api::{
-    ClusterOps, ControlFrames, DaemonSettings, InitOptions, JoinOptions, LocalNode, StateSummary,
-    TaskDoor,
+    ClusterOps, ControlFrames, DaemonSettings, InitOptions, JoinOptions, LocalNode, LocalState,
+    StateSummary, TaskDoor,
 };
 use shoal_engine::EngineHandle;
 use shoal_engine::image::share::{Step, StepLookup};
@@ -16,10 +16,10 @@ use shoal_engine::image::{Digest, Distribution, Layer, Reference, RegistryAuth};
 use shoal_model::cluster::UnlockKey;
 use shoal_model::control::{ControlRequest, LogLine, LogsRequest, WatchEvent, WatchRequest};
 use shoal_model::error::chain;
-use shoal_model::images::Source;
+use shoal_model::images::{Needs, SecondCopy, Source};
 use shoal_model::level;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
-use shoal_model::{Cluster, NodeId, NodeRole, TaskId};
+use shoal_model::{Cluster, NodeId, NodeRole, ServiceId, TaskId};
 use shoal_overlay_net::NodeNetCheck;
 use shoal_transport::{CallError, Connector, Expect, RpcStream, call};
 use std::net::SocketAddr;
@@ -163,6 +163,22 @@ impl ClusterOps for Daemon {
     ) -> Result<(Digest, Vec<Result<u64, RpcError>>), RpcError> {
         let (_, own) = self.lifecycle.state().require_manager()?;
         self.spread.push(name, own, nodes).await
+    }
+
+    async fn needs(&self) -> Result<Needs, RpcError> {
+        match self.local().state {
+            LocalState::Inactive => Ok(Needs::default()),
+            _ => self.spread.needs().await,
+        }
+    }
+
+    async fn second_copy(&self, service_id: ServiceId) -> Result<SecondCopy, RpcError> {
+        match self.lifecycle.state().require_manager() {
+            Ok((manager, _)) if manager.store().view().feature_level() >= level::SHARED_IMAGES => {
+                self.spread.second_copy(service_id).await
+            }
+            _ => Ok(SecondCopy::Done),
+        }
     }
 
     fn offer_steps(&self, lookup: StepLookup) {

@@ -5,7 +5,7 @@
 
 use crate::cluster_ops::Daemon;
 use crate::config::{Config, Invocation};
-use crate::lifecycle::{Lifecycle, NodeRecord};
+use crate::lifecycle::{Lifecycle, NodeRecord, agent_folder};
 use crate::linux::{LinuxMachine, OverlaySettings};
 use crate::logging::{self, Levels};
 use crate::options::{DaemonOptions, NodeOptions};
@@ -120,7 +120,7 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, Visits), Failure
         engine.stop_leftovers(boot).await.map_err(failed)?;
     }
     let overlay = OverlaySettings::new(options, options.engine.exe.clone());
-    let spread = Spread::new(engine.clone(), options.spread);
+    let spread = Spread::new(engine.clone(), options.spread, &agent_folder(data_root));
     let (door, visits) = TaskDoor::new(engine.clone());
     let machine = LinuxMachine {
         engine: engine.clone(),

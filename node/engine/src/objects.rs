@@ -19,6 +19,7 @@ use shoal_image::{
     Reference, RegistryAuth, RegistryError, Removed,
 };
 use shoal_model::spec::Platform;
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 use tokio::io::AsyncRead;
@@ -341,10 +342,11 @@ impl EngineHandle {
     }
 
     /// Removes unused anonymous volumes; with filter `all=true` named ones too. Other filters: `label`, `label!`.
+    /// The volumes named in `keep` stay.
     ///
     /// # Errors
     /// An invalid filter. As in Docker, that includes `until`, because a volume's last use is not recorded.
-    pub async fn volume_prune(&self, filters: Filters) -> Result<Pruned> {
+    pub async fn volume_prune(&self, filters: Filters, keep: &BTreeSet<String>) -> Result<Pruned> {
         check_keys(&filters, &["label", "label!", "all"])?;
         let every = crate::filters::switch(&filters, "all")? == Some(true);
         let mut pruned = Pruned::default();
@@ -354,7 +356,9 @@ impl EngineHandle {
                 .is_none_or(|values| labels_match(&volume.labels, values))
                 && filters.get("label!").is_none_or(|values| !labels_match(&volume.labels, values));
             // As in Docker: removing a volume with a device frees no space, and loses the options.
-            let wanted = wanted && !crate::volume::has_device(&volume.options);
+            let wanted = wanted
+                && !keep.contains(&volume.name)
+                && !crate::volume::has_device(&volume.options);
             if !volume.used_by.is_empty() || !(every || volume.anonymous) || !wanted {
                 continue;
             }

@@ -6,7 +6,7 @@ use crate::index::{Index, Standing};
 use crate::store::{ImageLease, ImageStore, Inner, ResolveError};
 use shoal_model::digest::Digest;
 use shoal_model::reference::Reference;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The options of a removal.
@@ -18,6 +18,8 @@ pub struct Removal {
     pub keep_parents: bool,
     /// The holders of leases that are stopped containers.
     pub stopped: BTreeSet<String>,
+    /// Images that go only by force, and never as the parent of another. Each has the name of a service that needs it.
+    pub needed: BTreeMap<Reference, String>,
 }
 
 /// Why an image was not removed.
@@ -49,6 +51,12 @@ impl ImageStore {
     ) -> Result<Vec<Removed>, RemoveError> {
         let text = name_or_id.to_owned();
         self.edit(Box::new(move |remover| remover.remove(&text, &how))).await
+    }
+
+    /// The ids of the images with these names. A digest finds its image whatever the repository is.
+    pub fn ids_of<'a>(&self, names: impl Iterator<Item = &'a Reference>) -> BTreeSet<Digest> {
+        let index = self.inner.index();
+        names.filter_map(|name| id_of(&index, name).cloned()).collect()
     }
 
     /// Removes the results of build steps that are neither in `keep` nor in use.
@@ -138,7 +146,18 @@ impl Remover<'_> {
         if matches!(self.index.standing(&id), Standing::Retired(_)) {
             return Err(ResolveError::NotFound { name: text.to_owned() }.into());
         }
+        let needed = how.needed.iter();
+        let needed: Vec<_> =
+            needed.filter_map(|it| Some((id_of(self.index, it.0)?.clone(), it))).collect();
+        let check_needs = |is_lost: &dyn Fn(&Reference) -> bool| {
+            let found = needed.iter().find(|(image, (used, _))| *image == id && is_lost(used));
+            let Some((_, (_, service))) = found.filter(|_| !how.force) else { return Ok(()) };
+            let reason = format!("is needed by service `{service}`, to run or to roll back");
+            Err(RemoveError::Needed { id: id.clone(), can_force: true, reason })
+        };
         if let Some(name) = name {
+            // A service without a digest finds its image only by this tag.
+            check_needs(&|used| used.digest().is_none() && *used == name)?;
             self.untag(&name);
             // The digests of a repository go with its last tag.
             let mut siblings = self.names(&id);
@@ -161,6 +180,7 @@ impl Remover<'_> {
             }
         }
         self.check(&id, how)?;
+        check_needs(&|_| true)?;
         self.names(&id).iter().for_each(|name| self.untag(name));
         let mut next = Some(id);
         while let Some(id) = next {
@@ -170,7 +190,9 @@ impl Remover<'_> {
             self.forget_if_unused(&id);
             self.removed.push(Removed::Deleted(id));
             next = parent.filter(|id| {
-                self.names(id).is_empty() && self.check(id, &Removal::default()).is_ok()
+                self.names(id).is_empty()
+                    && needed.iter().all(|(image, _)| image != id)
+                    && self.check(id, &Removal::default()).is_ok()
             });
         }
         Ok(())
@@ -212,6 +234,10 @@ impl Remover<'_> {
             self.index.notes.remove(id);
         }
     }
+}
+
+fn id_of<'a>(index: &'a Index, name: &Reference) -> Option<&'a Digest> {
+    name.digest().map_or_else(|| index.names.get(name), |digest| index.pinned(digest))
 }
 
 /// A holder is a container's id, or words such as `a build`.

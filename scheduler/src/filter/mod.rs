@@ -94,6 +94,16 @@ impl<'a> Filters<'a> {
             .collect()
     }
 
+    /// The refusal of the nodes that lack the task's data, whatever else speaks against them.
+    pub(crate) fn volume_refusal<'n>(
+        &self,
+        seats: impl Iterator<Item = Seat<'n>>,
+    ) -> Option<Refusal> {
+        let refused = seats.filter(|seat| !self.volume.admits(*seat));
+        let nodes: Vec<_> = refused.map(|seat| seat.node).collect();
+        (!nodes.is_empty()).then(|| refusal(&self.volume, &nodes))
+    }
+
     /// One refusal per filter over all nodes; a node counts for the first filter that refuses it.
     pub(crate) fn aggregate<'n>(&self, seats: impl Iterator<Item = Seat<'n>>) -> Vec<Refusal> {
         let filters = self.all();

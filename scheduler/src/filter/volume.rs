@@ -4,22 +4,26 @@ use super::rule::{Filter, names};
 use crate::cluster::Cluster;
 use crate::node::{NodeEntry, Seat};
 use crate::request::TaskRequest;
-use shoal_model::NodeId;
+use crate::volumes::Home;
 use shoal_model::task::RefusalKind;
 
 pub(super) struct VolumeFilter<'a> {
     request: &'a TaskRequest,
-    /// The mounted volumes that the slot is bound to, with their homes.
-    homes: Vec<(String, NodeId, String)>,
+    /// Each with the names of its first few nodes.
+    homes: Vec<(Home<'a>, Vec<String>)>,
 }
+
+/// Maximum number of nodes that a reason names for one volume.
+const NODES_NAMED_MAX: usize = 5;
 
 impl<'a> VolumeFilter<'a> {
     pub(super) fn new(cluster: &Cluster, request: &'a TaskRequest) -> Self {
-        let homes = cluster
-            .homes_of(request)
-            .map(|(name, node_id)| (name.to_owned(), node_id, cluster.node_name(node_id)))
-            .collect();
-        Self { request, homes }
+        let homes = cluster.volumes.homes(request).into_iter().map(|home| {
+            let named = home.nodes.iter().take(NODES_NAMED_MAX);
+            let names = named.map(|id| format!("`{}`", cluster.node_name(*id))).collect();
+            (home, names)
+        });
+        Self { request, homes: homes.collect() }
     }
 }
 
@@ -29,26 +33,27 @@ impl Filter for VolumeFilter<'_> {
     }
 
     fn admits(&self, seat: Seat<'_>) -> bool {
-        let node = seat.node;
-        self.homes.iter().all(|&(_, home, _)| home == node.id)
+        self.homes.iter().all(|(home, _)| home.nodes.contains(&seat.node.id))
     }
 
     fn explain(&self, refused: &[&NodeEntry]) -> (String, String) {
-        let slot = format!("{}.{}", self.request.service_name, self.request.slot);
-        let places = self
-            .homes
-            .iter()
-            .map(|(name, _, node)| format!("volume `{name}` of slot `{slot}` is on node `{node}`"))
-            .collect::<Vec<_>>()
-            .join(", ");
-        let volume = self.homes.first().map_or("", |(name, _, _)| name.as_str());
-        let node = self.homes.first().map_or("", |(_, _, node)| node.as_str());
+        let TaskRequest { service_name: service, slot, .. } = self.request;
+        let places = self.homes.iter().map(|(home, nodes)| {
+            let (volume, nodes) = (home.volume, nodes.join(" or "));
+            match home.is_own {
+                true => format!("volume `{volume}` of slot `{service}.{slot}` is on node {nodes}"),
+                false => format!("volume `{volume}` already exists on node {nodes}"),
+            }
+        });
+        let places = places.collect::<Vec<_>>().join(", ");
+        // If the volumes are on different nodes, the slot should keep its own data and give up the other.
+        let (volume, nodes) = (self.homes.iter().min_by_key(|(home, _)| home.is_own))
+            .map_or_else(Default::default, |(home, nodes)| (home.volume, nodes.join(" or ")));
         (
             format!("{places}, not on {}", names(refused.iter().copied())),
             format!(
-                "make node `{node}` able to run the task again, or give the slot a fresh, empty volume: \
-                 `shoal svc rebind-volume --slot {} --volume {volume} {}`",
-                self.request.slot, self.request.service_name
+                "make node {nodes} able to run the task, or give the slot a fresh, empty volume: \
+                 `shoal svc rebind-volume --slot {slot} --volume {volume} {service}`"
             ),
         )
     }

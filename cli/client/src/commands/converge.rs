@@ -187,6 +187,7 @@ async fn wait_on(client: &Client, service: &str, goal: Goal, quiet: bool) -> Res
             if let Some(reason) = progress.job_failure {
                 return Err(CliError::NotConverged(format!("job {service}: {reason}")));
             }
+            super::spread::await_second_copy(client, service, quiet).await;
             return display.finish();
         }
         if !told && advanced.elapsed() > SHOW_REASONS_AFTER && !quiet {

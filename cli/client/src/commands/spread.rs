@@ -1,13 +1,21 @@
-//! `image push --cluster`.
+//! Images between nodes: `image push --cluster`, and the wait for a second copy.
 
 use crate::args::image::TransferArgs;
-use crate::client::Client;
+use crate::client::{Client, escaped};
 use crate::commands::print;
 use crate::error::{CliError, Result};
 use crate::json::{items, number, text};
 use crate::render::human::size;
 use hyper::Method;
 use serde_json::{Value, json};
+use shoal_model::images::{CopyProgress, SecondCopy};
+use std::time::{Duration, Instant};
+
+/// How often the leader is asked about a second copy.
+const COPY_POLL: Duration = Duration::from_millis(200);
+/// How long to wait for a second copy while no transfer is under way, and how long in all.
+const COPY_IDLE_MAX: Duration = Duration::from_secs(10);
+const COPY_WAIT_MAX: Duration = Duration::from_secs(600);
 
 /// Brings an image to every node, and prints what each has lacked.
 pub(super) async fn push(client: &Client, args: TransferArgs) -> Result<()> {
@@ -34,4 +42,45 @@ pub(super) async fn push(client: &Client, args: TransferArgs) -> Result<()> {
         return Err(CliError::Refused(failed.join("\n")));
     }
     print(&format!("{name}: digest: {}\n", text(&answer["digest"])))
+}
+
+/// Waits until the images of a service that no registry has are on two nodes. If that does not happen, it warns and
+/// returns: the service itself runs well.
+pub(super) async fn await_second_copy(client: &Client, service: &str, quiet: bool) {
+    let path = format!("/services/{}/second-copy", escaped(service));
+    let (began, mut active, mut is_told) = (Instant::now(), Instant::now(), quiet);
+    loop {
+        let warning = match client.own(Method::GET, &path).json().await {
+            Ok(SecondCopy::Missing { image, holder, progress }) => {
+                let image = image.familiar();
+                if progress == CopyProgress::Transferring {
+                    active = Instant::now();
+                    if !std::mem::replace(&mut is_told, true) {
+                        eprintln!("waiting for a second copy of image `{image}`");
+                    }
+                }
+                let warning = |why: &str| {
+                    format!(
+                        "only node `{holder}` has the image of service `{service}`, because {why}. \
+                         If that node is lost, its tasks can't move: push the image to a registry, \
+                         or run `shoal image push --cluster {image}`"
+                    )
+                };
+                if progress == CopyProgress::Impossible {
+                    let why = "no other manager of its architecture is up";
+                    return eprintln!("WARNING: {}", warning(why));
+                }
+                warning("no manager has finished a copy (is its disk nearly full?)")
+            }
+            Ok(SecondCopy::Unknown) | Err(CliError::Daemon { status: 503, .. }) => {
+                format!("the managers can't tell whether the image of `{service}` is on two nodes")
+            }
+            // An older daemon does not know the question.
+            Ok(SecondCopy::Done) | Err(_) => return,
+        };
+        if active.elapsed() > COPY_IDLE_MAX || began.elapsed() > COPY_WAIT_MAX {
+            return eprintln!("WARNING: {warning}");
+        }
+        tokio::time::sleep(COPY_POLL).await;
+    }
 }

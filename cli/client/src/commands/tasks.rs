@@ -228,6 +228,7 @@ fn row(task: &Task, name: String, nodes: &BTreeMap<String, String>, style: &RowS
     let desired =
         task.desired_state.map(|state| capitalised(&state.to_string())).unwrap_or_default();
     let error = status.and_then(|status| status.err.clone()).unwrap_or_default();
+    let error = crate::program::with_own_hints(&error);
     json!({
         "ID": if no_trunc { id } else { short_id(&id) },
         "Name": name,

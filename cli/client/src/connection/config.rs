@@ -7,12 +7,6 @@ use shoal_model::error::chain;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-/// `docker` if the program was called by that name, else `shoal`.
-pub(crate) fn program_name() -> &'static str {
-    let called = PathBuf::from(std::env::args_os().next().unwrap_or_default());
-    if called.ends_with("docker") { "docker" } else { "shoal" }
-}
-
 /// An environment variable, unless it is empty.
 pub(crate) fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())

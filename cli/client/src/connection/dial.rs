@@ -1,8 +1,8 @@
 //! Opens a connection to a daemon: on a unix socket, by TCP with or without TLS, or through `ssh`.
 
-use super::config::program_name;
 use super::tls::TlsFiles;
 use crate::error::{CliError, Result};
+use crate::program::program_name;
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::Signal;
 use std::io;

@@ -77,6 +77,7 @@ fn notes(plan: &Value) -> impl Iterator<Item = String> {
             .filter(|_| stops)
             .map(|it| format!("fewest tasks serving: {it}")),
         positive("WaitSeconds").map(|seconds| format!("monitoring and delays take {seconds}s")),
+        (plan["StartsRun"] == true).then(|| "the job runs now".to_owned()),
         next_run.map(|at| format!("next run: {}", local_time::absolute(at))),
         plan["Obstacle"].as_str().map(|why| format!("does not fit: {why}")),
         (plan["Unfinished"] == true)

@@ -10,7 +10,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use std::collections::HashMap;
 
-const LABEL_SCHEDULE: &str = "shoal.schedule";
+pub(crate) const LABEL_SCHEDULE: &str = "shoal.schedule";
 const LABEL_UPDATE_DEADLINE: &str = "shoal.update-deadline";
 
 /// The mode of a new service. As with `docker`, all tasks of a job run at once unless `--max-concurrent` follows.

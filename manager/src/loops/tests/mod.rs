@@ -7,4 +7,5 @@ mod networks;
 mod running;
 mod scripts;
 mod updates;
+mod volumes;
 mod world;

@@ -188,6 +188,7 @@ fn set(spec: &mut ServiceSpec, options: &[&str]) {
                 target: "/data".to_owned(),
                 read_only: false,
             }),
+            ("no-volumes", _) => spec.task.container.mounts.clear(),
             ("port", port) => spec.endpoint.ports.push(PortConfig {
                 target: 80,
                 published: port.parse().unwrap(),

@@ -510,9 +510,10 @@ impl World {
 
     pub(super) fn unbind(&mut self, name: &str, slot: u64) {
         let slot = shoal_model::volume::SlotKey { service_id: self.service(name).id, slot };
-        let bound = self.state.volumes_bound_to(slot);
-        let actions =
-            bound.map(|volume| StoreAction::UnbindVolume { volume_id: volume.id, slot }).collect();
+        let (state, service) = (&self.state, self.service(name));
+        let volumes = crate::control::volume::awaited_volumes(state, &service, slot, "data");
+        let give_up = |volume| crate::control::volume::give_up(state, &service, slot, volume);
+        let actions = volumes.into_iter().map(give_up).collect();
         self.apply(actions);
     }
 

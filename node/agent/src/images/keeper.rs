@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Mutex;
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
 /// The pause between two searches for the leader doubles from the first to the last.
@@ -25,16 +25,19 @@ pub(super) struct Keeper {
     options: SpreadOptions,
     /// Since when each image has been idle, and with which need.
     idle: Mutex<BTreeMap<Digest, (Need, Instant)>>,
+    /// A task has arrived, so the leader's last order is out of date.
+    outdated: Notify,
 }
 
 impl Keeper {
     pub(super) fn new(engine: EngineHandle, options: SpreadOptions) -> Self {
-        Self { engine, options, idle: Mutex::default() }
+        Self { engine, options, idle: Mutex::default(), outdated: Notify::new() }
     }
 
     /// A task is about to use the image with this manifest.
     pub(super) fn touch(&self, manifest: &Digest) {
         locked(&self.idle).remove(manifest);
+        self.outdated.notify_one();
     }
 
     /// Keeps a stream to the current leader, and passes its orders on. Never returns.
@@ -81,6 +84,8 @@ impl Keeper {
                         told = holdings;
                     }
                 }
+                // The leader answers every list with a new order.
+                () = self.outdated.notified() => stream.send(&told).await.map_err(broken)?,
                 heard = stream.recv::<Result<Orders, RpcError>>() => {
                     let Some(heard) = heard.map_err(broken)? else { return Ok(()) };
                     orders.send_replace(heard?);
@@ -89,7 +94,7 @@ impl Keeper {
         }
     }
 
-    async fn holdings(&self) -> Result<Vec<Holding>, RpcError> {
+    pub(super) async fn holdings(&self) -> Result<Vec<Holding>, RpcError> {
         let store = self.engine.image_store().clone();
         blocking(move || store.holdings()).await
     }

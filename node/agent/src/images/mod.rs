@@ -2,6 +2,7 @@
 //!
 //! * `board`, `uploads`, `policy`: every decision, pure.
 //! * `transfer` and `sources` get an image, `serve` and `stock` give it, `keeper` reports to the leader and cleans up.
+//! * `needs` remembers which images and volumes a local clean-up must leave alone.
 //! * `steps` passes the results of build steps between trusted nodes.
 //!
 //! Nothing from another node is believed: only digests that came from a manager or a registry are.
@@ -10,6 +11,7 @@ mod board;
 mod keeper;
 mod link;
 mod names;
+mod needs;
 mod policy;
 mod serve;
 mod sources;

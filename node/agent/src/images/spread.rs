@@ -3,6 +3,7 @@
 use super::keeper::Keeper;
 use super::link::{Link, locked, stopping};
 use super::names;
+use super::needs::NeedsFile;
 use super::policy::SpreadOptions;
 use super::serve::Counter;
 use super::transfer::{Failure, Order, Transfer};
@@ -11,14 +12,14 @@ use futures_util::future::{BoxFuture, join_all};
 use shoal_engine::image::share::{Step, StepLookup};
 use shoal_engine::image::{Algorithm, Distribution, Layer, RegistryAuth};
 use shoal_engine::{EngineHandle, Event, EventType};
-use shoal_model::NodeId;
-use shoal_model::Opaque;
 use shoal_model::digest::Digest;
-use shoal_model::images::{ImageRequest, Orders, Rank, Source, TakeImage};
+use shoal_model::images::{ImageRequest, Needs, Orders, Rank, SecondCopy, Source, TakeImage};
 use shoal_model::reference::Reference;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
+use shoal_model::{NodeId, Opaque, ServiceId};
 use shoal_transport::{RpcStream, StreamError};
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -26,6 +27,8 @@ use tokio::task::JoinSet;
 
 /// How often a push renews its release, which a new leader does not know.
 const RELEASE_PERIOD: Duration = Duration::from_secs(1);
+/// How long a local clean-up waits for the leader before it goes by the saved needs.
+const NEEDS_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The pause after a spare copy has failed.
 const SPARE_PAUSE: Duration = Duration::from_secs(30);
 
@@ -37,6 +40,7 @@ struct Inner {
     engine: EngineHandle,
     counter: Counter,
     keeper: Keeper,
+    needs: NeedsFile,
     /// With the loop that talks to the leader.
     link: Mutex<Option<(Link, JoinSet<()>)>>,
     /// One transfer at a time for each image. Callers that waited with the same order get the last failure.
@@ -56,10 +60,11 @@ impl std::fmt::Debug for Spread {
 
 impl Spread {
     /// Does nothing until it has a link.
-    pub fn new(engine: EngineHandle, options: SpreadOptions) -> Self {
+    pub fn new(engine: EngineHandle, options: SpreadOptions, agent_folder: &Path) -> Self {
         Self(Opaque::new(Inner {
             counter: Counter::new(engine.image_store().clone(), options.bytes_per_second),
             keeper: Keeper::new(engine.clone(), options),
+            needs: NeedsFile::new(agent_folder),
             engine,
             link: Mutex::default(),
             turns: Mutex::default(),
@@ -111,7 +116,30 @@ impl Spread {
                 }
             }
         };
-        tokio::join!(keeper.announce(link, &orders), clean, keep_spares);
+        let save_needs = self.0.needs.follow(orders.subscribe());
+        tokio::join!(keeper.announce(link, &orders), clean, keep_spares, save_needs);
+    }
+
+    /// What services need of this node: the leader's answer, or without one the last that was saved.
+    ///
+    /// # Errors
+    /// No leader answers, and the saved needs can't be read.
+    pub fn needs(&self) -> BoxFuture<'_, Result<Needs, RpcError>> {
+        Box::pin(async move {
+            let ask = async {
+                let held = self.0.keeper.holdings().await?;
+                self.link()?.ask(ImageRequest::Needs(held)).await
+            };
+            match tokio::time::timeout(NEEDS_WAIT_MAX, ask).await {
+                Ok(Ok(needs)) => Ok(needs),
+                Ok(Err(_)) | Err(_) => self.0.needs.load().await,
+            }
+        })
+    }
+
+    /// Asks the leader whether the images of a service have their second copies. Only managers may ask.
+    pub fn second_copy(&self, id: ServiceId) -> BoxFuture<'_, Result<SecondCopy, RpcError>> {
+        Box::pin(async move { self.link()?.ask(ImageRequest::SecondCopy(id)).await })
     }
 
     /// Keeps the cleaning away from the image with this manifest, which a task is about to use.

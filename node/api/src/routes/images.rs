@@ -194,13 +194,14 @@ async fn remove(api: &Api, name: &str, params: &Params) -> ApiResult {
     let how = Removal {
         force: params.flag("force"),
         keep_parents: params.flag("noprune"),
+        needed: api.cluster.needs().await?.images,
         ..Removal::default()
     };
     Ok(Json(image_out::removed(&api.engine.image_remove(name, how).await?)).into_response())
 }
 
 /// Removes unused images: those without a tag, or, with `dangling=false`, all. An image in use keeps the names that its
-/// containers were created with, and at least one.
+/// containers were created with, and at least one. An image that a service needs keeps all of its names.
 async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
     let filters = params.filters(&["dangling", "label", "label!", "until"])?;
     let (until, all) = (until(&filters)?, switch(&filters, "dangling")? == Some(false));
@@ -210,9 +211,12 @@ async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
         .filter_map(|info| Some(Reference::parse(&info.config.image).ok()?.familiar()))
         .collect();
     let images = api.engine.image_list();
+    let how = Removal { needed: api.cluster.needs().await?.images, ..Removal::default() };
+    let needed = api.engine.image_store().ids_of(how.needed.keys());
     let mut steps = Vec::new();
     for image in images.iter().filter(|image| {
         (all || image.repo_tags.is_empty())
+            && !needed.contains(&image.id)
             && until.is_none_or(|until| image.created < until)
             && labels_allow_pruning(&image_out::labels(image), &filters)
     }) {
@@ -221,7 +225,7 @@ async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
         let digests = image.repo_digests.iter().filter(|_| !in_use);
         let tags = image.repo_tags.iter().filter(|name| !(in_use && used.contains(name)));
         for name in tags.chain(digests).chain(is_nameless(image).then_some(&id)) {
-            match api.engine.image_remove(name, Removal::default()).await {
+            match api.engine.image_remove(name, how.clone()).await {
                 Err(err) if matches!(err.kind(), ErrorKind::Conflict | ErrorKind::NotFound) => {}
                 removed => steps.extend(removed?),
             }

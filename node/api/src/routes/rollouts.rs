@@ -68,6 +68,8 @@ async fn plan(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult
     for name in body.strings("RollBack")? {
         request.roll_back.push(cluster::service(&api, &name).await?.service.id);
     }
+    request.spared = service_ids(&mut body, "Spare")?;
+    request.newest_secrets = service_ids(&mut body, "NewestSecrets")?;
     request.roll_back_to = body.opt_int("RollBackTo")?;
     if request.roll_back_to.is_some() && request.roll_back.is_empty() {
         return Err(body.error("RollBackTo", "name the service in `RollBack`"));
@@ -78,6 +80,11 @@ async fn plan(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult
     let mut plans: Vec<_> = plans.iter().map(|plan| write_plan(plan, &networks)).collect();
     plans.sort_by_cached_key(|plan| plan["Name"].as_str().map(str::to_owned));
     Ok(Json(json!({ "Services": plans, "Warnings": warnings.take() })).into_response())
+}
+
+fn service_ids(body: &mut Fields, field: &'static str) -> ApiResult<Vec<ServiceId>> {
+    let ids = body.strings(field)?.into_iter();
+    ids.map(|id| id.parse().map_err(|err| ApiError::field(field, err))).collect()
 }
 
 /// Adds the body's secrets and configs to the request. Returns the ids of all that there will be.
@@ -128,6 +135,7 @@ fn write_plan(plan: &ServicePlan, networks: &NetworkNames) -> Value {
         "ServingMin": after.filter(|it| it.job.is_none()).and(before).map(|_| plan.serving_min),
         "WaitSeconds": plan.waits_s,
         "NextRun": plan.next_run.map(rfc3339),
+        "StartsRun": plan.starts_run,
         "Obstacle": plan.obstacle,
         "Unfinished": plan.unfinished,
     })

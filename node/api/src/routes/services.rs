@@ -173,7 +173,9 @@ async fn update(
         false => Some(&stored.spec),
     };
     spec.registry_auth = registry_auth.or_else(|| kept.and_then(|kept| kept.registry_auth.clone()));
-    let request = UpdateService { id, version, spec, rollback };
+    // Docker has no such parameter: its secrets have only one version.
+    let newest_secrets = params.flag("newestSecrets");
+    let request = UpdateService { id, version, spec, rollback, newest_secrets };
     ask(&api, request).await?;
     Ok(Json(json!({ "Warnings": warnings.take_or_null() })).into_response())
 }

@@ -33,6 +33,7 @@ pub(super) fn routes() -> Router<Api> {
     Router::new()
         .route("/shoal/v1/services/{id}/explain", get(explain))
         .route("/shoal/v1/services/{id}/rebind-volume", post(rebind_volume))
+        .route("/shoal/v1/services/{id}/second-copy", get(second_copy))
         .route("/shoal/v1/images/push", post(push_image))
         .route("/shoal/v1/volumes", get(volumes))
         .route("/shoal/v1/volumes/{id}", delete(remove_volume))
@@ -87,6 +88,11 @@ async fn rebind_volume(
     let request = RebindVolume { slot: SlotKey { service_id, slot }, name: name.to_owned() };
     ask(&api, request).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+async fn second_copy(State(api): State<Api>, Path(id): Path<String>) -> ApiResult {
+    let service_id = cluster::service(&api, &id).await?.service.id;
+    Ok(Json(api.cluster.second_copy(service_id).await?).into_response())
 }
 
 async fn volumes(State(api): State<Api>) -> ApiResult {

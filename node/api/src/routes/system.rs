@@ -121,7 +121,11 @@ async fn info(State(api): State<Api>, version: ApiVersion) -> ApiResult {
                 add_nodes(&mut out, &nodes, &cluster);
             }
             Ok(Err(err)) => swarm["Error"] = json!(err.message()),
-            Err(_) => swarm["Error"] = json!("the managers are not responding: is there a quorum?"),
+            Err(_) => {
+                swarm["Error"] = json!(
+                    "the managers do not answer, so the quorum may be lost: `shoal node ls` tells which are missing"
+                )
+            }
         }
     }
     api.cluster.settings().show(&mut out);

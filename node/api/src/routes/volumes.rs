@@ -70,7 +70,8 @@ async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
     if params.version.before(42) {
         filters.entry("all".to_owned()).or_insert_with(|| vec!["true".to_owned()]);
     }
-    let pruned = api.engine.volume_prune(filters).await?;
+    let needed = api.cluster.needs().await?.volumes;
+    let pruned = api.engine.volume_prune(filters, &needed).await?;
     let answer = json!({
         "VolumesDeleted": pruned.removed,
         "SpaceReclaimed": pruned.reclaimed_bytes,

@@ -203,7 +203,9 @@ impl State {
                 self.services.insert(id, service);
                 ControlResponse::ServiceCreated(id)
             }
-            ControlRequest::UpdateService(UpdateService { id, version, spec, rollback }) => {
+            ControlRequest::UpdateService(UpdateService {
+                id, version, spec, rollback, ..
+            }) => {
                 let meta = self.next();
                 let service = self.services.get_mut(&id).ok_or_else(none)?;
                 Self::check(service.meta.version, version)?;
@@ -396,6 +398,17 @@ impl ClusterOps for FakeCluster {
         _: Vec<shoal_model::images::Source>,
     ) -> Result<(shoal_engine::image::Digest, Vec<Result<u64, RpcError>>), RpcError> {
         Err(RpcError::new(ErrorCode::Unavailable, "there is no other node"))
+    }
+
+    async fn needs(&self) -> Result<shoal_model::images::Needs, RpcError> {
+        Ok(shoal_model::images::Needs::default())
+    }
+
+    async fn second_copy(
+        &self,
+        _: shoal_model::ServiceId,
+    ) -> Result<shoal_model::images::SecondCopy, RpcError> {
+        Ok(shoal_model::images::SecondCopy::Done)
     }
 
     fn offer_steps(&self, _: shoal_engine::image::share::StepLookup) {}

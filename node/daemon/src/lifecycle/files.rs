@@ -12,6 +12,11 @@ use shoal_transport::files::IdentityFiles;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+/// Where the agent keeps its files, below the data root.
+pub(crate) fn agent_folder(root: &Path) -> PathBuf {
+    root.join("agent")
+}
+
 pub(super) struct NodeFiles {
     pub(super) identity: IdentityFiles,
     pub(super) keys: Keys,
@@ -31,7 +36,7 @@ impl NodeFiles {
     }
 
     pub(super) fn agent_folder(&self) -> PathBuf {
-        self.root.join("agent")
+        agent_folder(&self.root)
     }
 
     /// The port that the node's WireGuard had last.

@@ -108,7 +108,7 @@ async fn role_turn(node: &Context) -> MutexGuard<'_, ()> {
 fn check_options(node: &Context, member: &Member, options: &InitOptions) -> Result<(), RpcError> {
     let invalid = |text: String| Err(RpcError::new(ErrorCode::InvalidArgument, text));
     if options.spec != ClusterSpec::default() || options.signing_ca.is_some() {
-        let text = "`Spec`: the cluster keeps its settings: change them afterwards with `docker swarm update`";
+        let text = "`Spec`: the cluster keeps its settings: change them afterwards with \"docker swarm update\"";
         return invalid(text.to_owned());
     }
     if let Some(wanted) =

@@ -44,11 +44,22 @@ fn prune() {
 
         let named = VolumeCreate { name: "named".to_owned(), ..VolumeCreate::default() };
         engine.volume_create(named).await.unwrap();
-        let err = engine.volume_prune(filters(&[("until", "1h")])).await.unwrap_err();
+        let err = engine
+            .volume_prune(filters(&[("until", "1h")]), &Default::default())
+            .await
+            .unwrap_err();
         assert_eq!(err.kind(), ErrorKind::InvalidArgument);
         assert!(err.to_string().contains("until"), "{err}");
-        assert!(engine.volume_prune(filters(&[])).await.unwrap().removed.is_empty());
-        let all = engine.volume_prune(filters(&[("all", "true")])).await.unwrap();
+        assert!(
+            engine
+                .volume_prune(filters(&[]), &Default::default())
+                .await
+                .unwrap()
+                .removed
+                .is_empty()
+        );
+        let all =
+            engine.volume_prune(filters(&[("all", "true")]), &Default::default()).await.unwrap();
         assert_eq!(all.removed, ["named"], "the anonymous one is in use");
         site.close(engine).await;
     });

@@ -41,12 +41,16 @@ pub(super) async fn deploy(client: &Client, args: &DeployArgs) -> Result<()> {
     let built = images::build_all(client, args, &services).await?;
     images::pin_all(client, args.resolve_image, &mut services, &present, &built).await?;
     renewal::note_restarts(&mut services, &present, &BTreeSet::new());
+    // Services that this deployment does not send keep their versions until a later one sends them.
+    let own = all.iter().filter(|it| objects::stack_of(it) == stack.name);
+    let spared: Vec<_> = own.map(|it| objects::id_of(it).to_owned()).collect();
     let preview = Preview {
         client,
         support: &support,
         services: &services,
         present: &present,
         obsolete: &obsolete,
+        spared: &spared,
     };
     if args.plan {
         return preview.show().await;
@@ -54,9 +58,6 @@ pub(super) async fn deploy(client: &Client, args: &DeployArgs) -> Result<()> {
     let outcome = preview.check().await?;
     renewal::note_restarts(&mut services, &present, &outcome.renewed);
 
-    // Services that this deployment does not send keep their versions until a later one sends them.
-    let own = all.iter().filter(|it| objects::stack_of(it) == stack.name);
-    let spared: Vec<_> = own.map(|it| objects::id_of(it).to_owned()).collect();
     support.apply(client, &spared).await?;
     // First, since a new service may need their ports.
     for service in obsolete {

@@ -2,7 +2,6 @@
 
 use crate::client::Client;
 use crate::compose::LABEL_STACK;
-use crate::connection::config;
 use crate::error::{CliError, Result};
 use crate::json::text;
 use serde_json::{Value, json};
@@ -68,5 +67,5 @@ pub(super) fn own<'a>(
 
 /// Scripts that call `docker` expect that it does not wait.
 pub(super) fn detaches(flag: Option<bool>) -> bool {
-    flag.unwrap_or_else(|| config::program_name() == "docker")
+    flag.unwrap_or_else(|| crate::program::program_name() == "docker")
 }

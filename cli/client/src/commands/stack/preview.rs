@@ -1,6 +1,6 @@
 //! Has the managers try a deployment on a copy of their store: for `--plan`, and before every real one.
 
-use super::objects::name_of;
+use super::objects::{id_of, name_of};
 use super::renewal::{owes_restart, succeed};
 use super::support::Support;
 use crate::client::Client;
@@ -21,6 +21,8 @@ pub(super) struct Preview<'a> {
     /// The services that exist, by name.
     pub(super) present: &'a BTreeMap<String, Value>,
     pub(super) obsolete: &'a [&'a Value],
+    /// The ids of the services that new data for a secret does not update by itself.
+    pub(super) spared: &'a [String],
 }
 
 /// The names of services, by what a deployment will do to them.
@@ -95,7 +97,7 @@ impl Preview<'_> {
 
     /// `renewed` has the services that are known to get new tasks.
     async fn request(&self, renewed: &BTreeSet<String>) -> Result<Value> {
-        let mut specs = Vec::new();
+        let (mut specs, mut newest_secrets) = (Vec::new(), Vec::new());
         for service in self.services {
             let mut spec = service.spec.clone();
             let follows = owes_restart(service, self.present)
@@ -105,14 +107,17 @@ impl Preview<'_> {
                     .any(|it| it.restart && renewed.contains(&it.service));
             match self.present.get(&service.name) {
                 Some(present) => {
-                    succeed(self.client, self.support, &mut spec, present, follows).await?
+                    let renewal = succeed(self.client, self.support, &mut spec, present, follows);
+                    newest_secrets.extend(renewal.await?.newest_secrets.then(|| id_of(present)));
                 }
-                None => self.support.link(&mut spec, None),
-            };
+                None => drop(self.support.link(&mut spec, None)),
+            }
             specs.push(spec);
         }
         let mut request = self.support.planned().0;
         request["Services"] = specs.into();
+        request["Spare"] = self.spared.into();
+        request["NewestSecrets"] = newest_secrets.into();
         request["Remove"] = self.obsolete.iter().map(|service| name_of(service)).collect();
         Ok(request)
     }

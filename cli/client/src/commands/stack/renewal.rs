@@ -8,6 +8,7 @@ use crate::commands::tasks::{self, TaskWithHistory};
 use crate::compose::Service;
 use crate::error::Result;
 use crate::json::{number, text};
+use crate::spec::mode::LABEL_SCHEDULE;
 use bollard_stubs::models::TaskState;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -16,19 +17,36 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 /// follower's `ForceUpdate` when this service was last renewed: the restart is owed until that has grown.
 const LABEL_RESTART: &str = "shoal.restart.";
 
-/// Makes `spec` the successor of the service `present`. Returns whether that forces new tasks: because it `follows`
-/// a dependency, has an old version of a secret, or is a job that has failed.
+/// Why a service gets new tasks, apart from changes in the files.
+#[derive(Clone, Copy)]
+pub(super) struct Renewal {
+    /// Its `ForceUpdate` was raised: it follows a dependency, or is a job that has failed.
+    pub(super) is_forced: bool,
+    /// It has an old version of a secret or config, so the update must ask for the newest.
+    pub(super) newest_secrets: bool,
+}
+
+impl Renewal {
+    pub(super) fn replaces_tasks(self) -> bool {
+        self.is_forced || self.newest_secrets
+    }
+}
+
+/// Makes `spec` the successor of the service `present`. `follows`: a dependency with `restart: true` was renewed.
 pub(super) async fn succeed(
     client: &Client,
     support: &Support<'_>,
     spec: &mut Value,
     present: &Value,
     follows: bool,
-) -> Result<bool> {
-    let is_stale = support.link(spec, Some(present));
-    let renews = is_stale || follows || has_failed_as_job(client, present).await?;
-    spec["TaskTemplate"]["ForceUpdate"] = (forced(present) + i64::from(renews)).into();
-    Ok(renews)
+) -> Result<Renewal> {
+    // New tasks for a job mean that it does its work again. New data is no reason for that: its next run gets the
+    // newest anyway. A job with a schedule is never run by a deployment.
+    let newest_secrets = support.link(spec, Some(present)) && present["JobStatus"].is_null();
+    let is_scheduled = present["Spec"]["Labels"][LABEL_SCHEDULE].is_string();
+    let is_forced = !is_scheduled && (follows || has_failed_as_job(client, present).await?);
+    spec["TaskTemplate"]["ForceUpdate"] = (forced(present) + i64::from(is_forced)).into();
+    Ok(Renewal { is_forced, newest_secrets })
 }
 
 /// Gives the specs their labels [`LABEL_RESTART`]: new ones to the services that will be `renewed`, so that one write

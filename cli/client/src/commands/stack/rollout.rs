@@ -11,14 +11,14 @@ use crate::commands::converge::{
     self, Changes, LOOK_AGAIN, NO_ANSWER_MAX, Progress, SHOW_REASONS_AFTER, STABLE_FOR,
 };
 use crate::commands::tasks::{self, TaskWithHistory};
-use crate::commands::{CALLS_AT_ONCE_MAX, print, registry};
+use crate::commands::{CALLS_AT_ONCE_MAX, print, registry, spread};
 use crate::compose::{Condition, Service};
 use crate::error::{CliError, INTERRUPTED, Result};
 use crate::json::{items, number, text};
 use crate::render::list;
 use bollard_stubs::models::TaskState;
 use futures_util::{StreamExt, stream};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
@@ -250,29 +250,29 @@ impl<'a> Rollout<'a> {
         let read = async || client.get(&["services", &entry.id]).json::<Value>().await;
         let updated = until_current(async || {
             let before = read().await?;
-            let renews = succeed(client, self.support, &mut spec, &before, follows).await?;
+            let renewal = succeed(client, self.support, &mut spec, &before, follows).await?;
             let task = &before["Spec"]["TaskTemplate"];
             // Even the same spec resumes a paused update, and clears the record of a failed one.
             let is_well =
                 matches!(text(&before["UpdateStatus"]["State"]), "" | "updating" | "completed");
             let is_same = entry.same_as.is_some_and(|it| it["Spec"] == before["Spec"]);
-            if is_same && is_well && !renews && auth.is_none() {
+            if is_same && is_well && !renewal.replaces_tasks() && auth.is_none() {
                 return Ok(Attempt::Done(None));
             }
             let version = number(&before["Version"]["Index"]);
-            let call =
-                client.post(&["services", &entry.id, "update"]).query(&[("version", version)]);
+            let query = json!({ "version": version, "newestSecrets": renewal.newest_secrets });
+            let call = client.post(&["services", &entry.id, "update"]).query(&query);
             let answer = call.body(&spec).registry_auth(auth.clone()).json::<Value>().await;
             Attempt::of(
                 version,
-                answer.map(|mut answer| Some((task.clone(), answer["Warnings"].take()))),
+                answer.map(|mut answer| Some((task.clone(), renewal, answer["Warnings"].take()))),
             )
         });
         let written = updated.await.map_err(failed("update it from", &service.place))?;
-        let Some((task, warnings)) = written else {
+        let Some((task, renewal, warnings)) = written else {
             return Ok(Sent { id: entry.id.clone(), is_renewed: false, warnings: Value::Null });
         };
-        let is_renewed = read().await?["Spec"]["TaskTemplate"] != task;
+        let is_renewed = renewal.replaces_tasks() || read().await?["Spec"]["TaskTemplate"] != task;
         Ok(Sent { id: entry.id.clone(), is_renewed, warnings })
     }
 
@@ -293,6 +293,9 @@ impl<'a> Rollout<'a> {
                     entry.observe(service, &by_service.remove(&entry.id).unwrap_or_default())?
                 }
                 None => entry.stage = Stage::Failed("it was removed meanwhile".to_owned()),
+            }
+            if entry.stage == Stage::Converged && !self.detach {
+                spread::await_second_copy(self.client, &entry.service.name, !tells).await;
             }
             if tells && entry.stage == Stage::Converged {
                 eprintln!("verify: Service {} converged", entry.service.name);

@@ -67,8 +67,16 @@ impl<'a> Support<'a> {
                     (false, true) => ("new version", true),
                     (false, false) => ("new labels", false),
                 };
-                lines.push_str(&format!("{kind} {}: {action}\n", secret.wanted.name));
                 let mut spec = secret.wanted.spec.clone().unwrap_or_default();
+                let on_change = text(&spec["Labels"][OnChange::LABEL]).parse().ok();
+                let effect = match on_change.filter(|_| secret.has_new_data) {
+                    Some(OnChange::Nothing) => ", replaced in running tasks".to_owned(),
+                    Some(OnChange::Signal(name)) => {
+                        format!(", replaced in running tasks, which get the signal {name}")
+                    }
+                    Some(OnChange::Restart) | None => String::new(),
+                };
+                lines.push_str(&format!("{kind} {}: {action}{effect}\n", secret.wanted.name));
                 spec["Data"] = STAND_IN.into();
                 specs.extend(has_data.then_some(spec));
             }

@@ -1,0 +1,40 @@
+//! What a local clean-up on a node must leave alone. Pure.
+
+use crate::store::State;
+use shoal_model::images::{Holding, Needs};
+use shoal_model::reference::Reference;
+use shoal_model::{NodeId, ServiceId, ServiceMode};
+use std::collections::BTreeSet;
+
+/// The needs of all services for `node`, which has the images `held`. A node learns nothing about other images.
+pub(super) fn needs<'a>(
+    state: &State,
+    node: NodeId,
+    held: impl Iterator<Item = &'a Holding> + Clone,
+) -> Needs {
+    let digests: BTreeSet<_> = held.clone().flat_map(Holding::digests).collect();
+    let names: BTreeSet<_> = held.flat_map(|it| &it.names).map(|(name, _)| name).collect();
+    let is_held =
+        |image: &Reference| image.digest().map_or(names.contains(image), |it| digests.contains(it));
+    let mut needs = Needs::default();
+    let mut of_globals = BTreeSet::new();
+    for service in state.services().filter(|service| !service.pending_delete) {
+        let images = service.specs().flat_map(|spec| spec.task.container.images());
+        for image in images.filter_map(|it| Reference::parse(it).ok()).filter(is_held) {
+            needs.images.insert(image, service.spec.name.clone());
+        }
+        if service.spec.mode == ServiceMode::Global {
+            of_globals.extend(service.specs().flat_map(|spec| spec.task.named_volumes()));
+        }
+    }
+    let is_live = |id: ServiceId| state.service(id).is_some_and(|it| !it.pending_delete);
+    // Only a task has the name of a volume with placeholders.
+    let tasks = state.tasks_by_node(node).filter(|task| task.slot == 0 && is_live(task.service_id));
+    of_globals.extend(tasks.flat_map(|task| task.spec.named_volumes()));
+    let volumes = state.volumes_by_node(node).filter(|volume| {
+        of_globals.contains(volume.name.as_str())
+            || volume.bound_slots.iter().any(|slot| is_live(slot.service_id))
+    });
+    needs.volumes = volumes.map(|volume| volume.name.clone()).collect();
+    needs
+}

@@ -1,0 +1,55 @@
+//! Keeps the leader's last word on what services need of this node, for the times when no leader answers.
+
+use crate::disk::{AgentDisk, DiskError, FileDisk};
+use shoal_model::codec;
+use shoal_model::error::chain;
+use shoal_model::images::{Needs, Orders};
+use shoal_model::rpc::{ErrorCode, RpcError};
+use std::path::Path;
+use tokio::sync::watch;
+
+/// The file `needs` in the agent's folder.
+pub(super) struct NeedsFile(FileDisk);
+
+impl NeedsFile {
+    pub(super) fn new(agent_folder: &Path) -> Self {
+        Self(FileDisk::durable(agent_folder, "needs"))
+    }
+
+    /// Nothing is needed if no leader has ever said so. A file that can't be read is an error, because the caller
+    /// would otherwise remove what it lists.
+    pub(super) async fn load(&self) -> Result<Needs, RpcError> {
+        let unknown = |reason: String| {
+            let text = format!(
+                "no manager answers, and this node's record of what services need is unusable \
+                 ({reason}): try again when the managers are back"
+            );
+            RpcError::new(ErrorCode::Unavailable, text)
+        };
+        match self.0.load().await.map_err(|err| unknown(chain(&err)))? {
+            Some(bytes) => codec::decode(&bytes).map_err(|err| unknown(chain(&err))),
+            None => Ok(Needs::default()),
+        }
+    }
+
+    /// Saves the needs in each order that changes them. A failed write is tried again with the next order.
+    pub(super) async fn follow(&self, mut orders: watch::Receiver<Orders>) {
+        let (mut saved, mut is_failing) = (None, false);
+        while orders.changed().await.is_ok() {
+            let needs = orders.borrow_and_update().needs.clone();
+            let Some(needs) = needs.filter(|it| saved.as_ref() != Some(it)) else { continue };
+            match self.save(&needs).await {
+                Ok(()) => (saved, is_failing) = (Some(needs), false),
+                Err(_) if is_failing => {}
+                Err(err) => {
+                    tracing::warn!(err = %chain(&err), "failed to record what services need");
+                    is_failing = true;
+                }
+            }
+        }
+    }
+
+    async fn save(&self, needs: &Needs) -> Result<(), DiskError> {
+        self.0.save(codec::encode(needs).map_err(DiskError::Record)?).await
+    }
+}

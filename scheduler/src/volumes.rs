@@ -1,0 +1,103 @@
+//! The volumes of the cluster, and the nodes to which they restrict a task.
+
+use crate::request::TaskRequest;
+use shoal_model::spec::MountKind;
+use shoal_model::volume::{Claim, SlotKey, claimed};
+use shoal_model::{Labels, Meta, NodeId, Volume, VolumeId};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Volumes {
+    by_name: BTreeMap<String, BTreeMap<NodeId, Volume>>,
+    /// For each slot, the nodes of the volumes that it is bound to, by the name of the volume.
+    bindings: BTreeMap<SlotKey, BTreeMap<String, NodeId>>,
+}
+
+/// Where a task finds the data of one of its volumes.
+#[derive(Debug, Clone)]
+pub(crate) struct Home<'a> {
+    pub(crate) volume: &'a str,
+    /// The task must run on one of these. Never empty.
+    pub(crate) nodes: Vec<NodeId>,
+    /// The data belongs to this very slot.
+    pub(crate) is_own: bool,
+}
+
+impl Volumes {
+    pub(crate) fn upsert(&mut self, volume: Volume) {
+        self.remove(&volume.name, volume.node_id);
+        for slot in &volume.bound_slots {
+            self.bindings.entry(*slot).or_default().insert(volume.name.clone(), volume.node_id);
+        }
+        self.by_name.entry(volume.name.clone()).or_default().insert(volume.node_id, volume);
+    }
+
+    pub(crate) fn remove(&mut self, name: &str, node_id: NodeId) {
+        let Some(named) = self.by_name.get_mut(name) else { return };
+        let Some(volume) = named.remove(&node_id) else { return };
+        if named.is_empty() {
+            self.by_name.remove(name);
+        }
+        for slot in &volume.bound_slots {
+            if let Some(bound) = self.bindings.get_mut(slot)
+                && bound.get(name) == Some(&node_id)
+            {
+                bound.remove(name);
+                if bound.is_empty() {
+                    self.bindings.remove(slot);
+                }
+            }
+        }
+    }
+
+    /// Binds the request's slot to its volumes on a node, ahead of the store, so that the next placement sees them.
+    pub(crate) fn bind(&mut self, request: &TaskRequest, node_id: NodeId) {
+        for name in mounted(request) {
+            let named = self.by_name.entry(name.to_owned()).or_default();
+            let volume = named.entry(node_id).or_insert_with(|| planned(request, name, node_id));
+            volume.bound_slots.insert(request.slot_key());
+            self.bindings.entry(request.slot_key()).or_default().insert(name.to_owned(), node_id);
+        }
+    }
+
+    /// The request's volumes that restrict it to some nodes.
+    pub(crate) fn homes<'a>(&self, request: &'a TaskRequest) -> Vec<Home<'a>> {
+        let slot = request.slot_key();
+        let home = |volume: &'a str| {
+            if let Some(node_id) = self.bindings.get(&slot).and_then(|bound| bound.get(volume)) {
+                return Some(Home { volume, nodes: vec![*node_id], is_own: true });
+            }
+            let named = self.by_name.get(volume)?.values();
+            let (claim, found) = claimed(named, slot, &request.service_name)?;
+            let nodes = found.iter().map(|it| it.node_id).collect();
+            Some(Home { volume, nodes, is_own: claim == Claim::SameSlot })
+        };
+        mounted(request).filter_map(home).collect()
+    }
+}
+
+/// A task of a global service has no slot to bind: each node has its own volume.
+fn mounted(request: &TaskRequest) -> impl Iterator<Item = &str> {
+    request.spec.named_volumes().filter(|_| request.slot != 0)
+}
+
+/// Stands in for a volume until the store has created it.
+fn planned(request: &TaskRequest, name: &str, node_id: NodeId) -> Volume {
+    let options = request.spec.container.mounts.iter().find_map(|mount| match &mount.kind {
+        MountKind::Volume { name: own, options, .. } if own == name => Some(options.clone()),
+        MountKind::Volume { .. } | MountKind::Bind { .. } | MountKind::Tmpfs { .. } => None,
+    });
+    Volume {
+        id: VolumeId::MIN,
+        meta: Meta::default(),
+        name: name.to_owned(),
+        node_id,
+        driver: String::new(),
+        labels: Labels::new(),
+        options: options.unwrap_or_default(),
+        bound_slots: BTreeSet::new(),
+        materialized: false,
+        used_by: Vec::new(),
+        declined_by: BTreeSet::new(),
+    }
+}
