@@ -35,6 +35,12 @@ pub const WHOLE_HISTORY: u32 = 3;
 /// From this level on, services take `host-gateway`, and placeholders in the options and labels of volumes.
 pub const LATE_VALUES: u32 = 3;
 
+/// From this level on, fencing has a timeout of its own, and a fenced task is never updated start-first.
+pub const FENCE_TIMEOUT: u32 = 3;
+
+/// Nodes report the progress of pulls and the store notes when a task advances, so updates have a default deadline.
+pub const DEFAULT_DEADLINE: u32 = 3;
+
 /// From this level on, a volume remembers the slots that have used it.
 pub const VOLUME_USERS: u32 = 3;
 

@@ -5,7 +5,7 @@ use crate::history::{self, History, Rollout, SpecVersion};
 use crate::network::ServiceVip;
 use crate::probe::ProbeKind;
 use crate::schedule::{RunState, Runs};
-use crate::spec::{PortConfig, UpdateConfig, UpdateOrder};
+use crate::spec::{OnPartition, PortConfig, UpdateConfig, UpdateOrder};
 use crate::{Meta, ServiceId, ServiceSpec, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -71,6 +71,9 @@ pub struct UpdateStatus {
     /// The user has paused it. A change that replaces no task does not resume it.
     #[serde(default, with = "Added::<3, 82>")]
     pub held: bool,
+    /// The default deadline has paused it while a task with data is still starting. It goes on when that start ends.
+    #[serde(default, with = "Added::<3, 263>")]
+    pub awaits_start: bool,
 }
 
 impl UpdateStatus {
@@ -82,6 +85,7 @@ impl UpdateStatus {
             completed_at: None,
             message: "update in progress".to_owned(),
             held: false,
+            awaits_start: false,
         }
     }
 
@@ -93,6 +97,7 @@ impl UpdateStatus {
             completed_at: None,
             message,
             held: false,
+            awaits_start: false,
         }
     }
 }
@@ -148,8 +153,14 @@ impl Service {
         needed.saturating_add(SPARE_NS).min(GROWN_MAX_NS).max(window)
     }
 
-    /// A new task starts beside the old one. A named volume rules that out.
+    /// A new task starts beside the old one. A named volume rules that out, and so does `--on-partition stop`, which
+    /// promises that a slot never runs twice.
     pub fn starts_first(&self) -> bool {
+        self.starts_first_unless_fenced() && self.spec.effective_on_partition() == OnPartition::Keep
+    }
+
+    /// [`Self::starts_first`] as managers below [`crate::level::FENCE_TIMEOUT`] decide it.
+    pub fn starts_first_unless_fenced(&self) -> bool {
         self.rollout().order == UpdateOrder::StartFirst
             && self.spec.task.named_volumes().next().is_none()
     }

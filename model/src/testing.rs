@@ -26,7 +26,7 @@ pub fn cluster(spec: ClusterSpec) -> Cluster {
         worker_secret: secret(),
         manager_secret: secret(),
         last_raft_id: 0,
-        former_lease: None,
+        former_fence: None,
         unlock_key: None,
         next_unlock_key: None,
         version_before_key: None,
@@ -100,6 +100,7 @@ pub fn task_of(id: TaskId, service: &Service) -> Task {
         not_before: None,
         of_job: service.spec.job.is_some(),
         named_resources: Vec::new(),
+        advanced_at: None,
         #[cfg(feature = "next-version")]
         owner: String::new(),
     }

@@ -2,11 +2,12 @@
 
 use super::error::Failure;
 use super::handler::{Call, Handler};
+use super::node::orphan;
 use crate::store::{State, holds_node};
 use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::control::request::{ListVolumes, RebindVolume, RemoveVolume};
 use shoal_model::volume::{SlotKey, claimed};
-use shoal_model::{NodeId, NodeState, Service, TaskState, Volume, VolumeId, level};
+use shoal_model::{NodeState, Service, Task, TaskState, Timestamp, Volume, level};
 
 impl Handler for ListVolumes {
     async fn handle(self, call: Call<'_>) -> Result<Vec<Volume>, Failure> {
@@ -43,35 +44,70 @@ impl Handler for RemoveVolume {
 
 impl Handler for RebindVolume {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
-        let Self { slot, name } = self;
         let Call { context, state, repeated, .. } = call;
+        let RebindVolume { slot, name, .. } = &self;
         let service = state
             .service(slot.service_id)
             .ok_or_else(|| Failure::not_found("service", slot.service_id))?;
-        let place = format!("{}.{}", service.spec.name, slot.slot);
-        let volumes = awaited_volumes(state, service, slot, &name);
-        if volumes.is_empty() && !repeated {
+        let actions = rebinding(state, service, &self, context.clock.now())?;
+        if actions.is_empty() && !repeated {
             return Err(Failure::precondition(format!(
-                "slot `{place}` is not bound to a volume `{name}`: it can run on any eligible \
-                 node"
+                "slot `{}.{}` is not bound to a volume `{name}`: it can run on any eligible node",
+                service.spec.name, slot.slot
             )));
         }
-        for volume in &volumes {
-            if uses_it_now(state, slot, volume.id, volume.node_id) {
-                return Err(Failure::precondition(format!(
-                    "slot `{place}` is using volume `{name}` on node `{}`: drain that node or update \
-                     the service's constraints first, so that its task can move",
-                    state.node_name(volume.node_id)
-                )));
-            }
-        }
-        let actions = volumes.iter().map(|volume| give_up(state, service, slot, volume));
-        context.propose_chunks(actions.collect()).await
+        context.propose_chunks(actions).await
     }
 }
 
+/// The actions that carry out the request; none if the slot waits for no volume of that name.
+pub(crate) fn rebinding(
+    state: &State,
+    service: &Service,
+    request: &RebindVolume,
+    now: Timestamp,
+) -> Result<Vec<StoreAction>, Failure> {
+    let (slot, name) = (request.slot, &request.name);
+    let place = format!("{}.{}", service.spec.name, slot.slot);
+    // The task of a removed service may be this slot's predecessor, and may still be running just as well.
+    let is_predecessor = |task: &&Task| {
+        (task.service_id, task.slot) == (slot.service_id, slot.slot)
+            || state.service(task.service_id).is_some_and(|it| it.pending_delete)
+    };
+    let mut actions = Vec::new();
+    for volume in awaited_volumes(state, service, slot, name) {
+        let users = state.tasks_by_node(volume.node_id).filter(|task| uses(task, volume));
+        let (own, others): (Vec<&Task>, Vec<&Task>) =
+            users.map(|it| &**it).partition(is_predecessor);
+        let node = state.node_name(volume.node_id);
+        let answers =
+            state.node(volume.node_id).is_some_and(|it| it.status.state == NodeState::Ready);
+        if answers {
+            if own.iter().any(|task| task.desired <= TaskState::Running) {
+                return Err(Failure::precondition(format!(
+                    "slot `{place}` is using volume `{name}` on node `{node}`: drain that node or \
+                     update the service's constraints first, so that its task can move"
+                )));
+            }
+        } else if request.node_is_off {
+            let reason = "its node was declared to be switched off";
+            actions.extend(own.iter().flat_map(|task| orphan(task, now, reason)));
+        } else if let Some(task) = own.first() {
+            return Err(Failure::precondition(format!(
+                "node `{node}` does not answer, but `{}` may still be running there and \
+                 writing to volume `{name}`: make sure that the machine is switched off, then \
+                 repeat this command with `--node-is-off`",
+                task.name()
+            )));
+        }
+        let is_used = !others.is_empty() || (answers && !own.is_empty());
+        actions.push(give_up(state, service, slot, volume, is_used));
+    }
+    Ok(actions)
+}
+
 /// The volume of that name that the slot is bound to, or else those of which it must use one.
-pub(crate) fn awaited_volumes<'a>(
+fn awaited_volumes<'a>(
     state: &'a State,
     service: &Service,
     slot: SlotKey,
@@ -89,20 +125,23 @@ pub(crate) fn awaited_volumes<'a>(
     found.map(|(_, volumes)| volumes).unwrap_or_default()
 }
 
-/// The action after which the slot no longer goes to this volume.
-pub(crate) fn give_up(
+/// The action after which the slot no longer goes to this volume. `is_used`: a task still has it open.
+fn give_up(
     state: &State,
     service: &Service,
     slot: SlotKey,
     volume: &Volume,
+    is_used: bool,
 ) -> StoreAction {
     let mut rest = volume.clone();
     let was_bound = rest.bound_slots.remove(&slot);
     rest.used_by.retain(|it| (&it.service, it.slot) != (&service.spec.name, slot.slot));
     let is_own = was_bound || rest.used_by != volume.used_by || volume.used_by.is_empty();
-    let is_shared = !rest.bound_slots.is_empty()
+    let is_live =
+        |slot: &SlotKey| state.service(slot.service_id).is_some_and(|it| !it.pending_delete);
+    let is_shared = rest.bound_slots.iter().any(is_live)
         || rest.used_by.iter().any(|it| it.service == service.spec.name)
-        || state.volume_user(volume).is_some();
+        || is_used;
     // Data that its owner has given up is out of date, so no other service should be sent to it.
     if is_own && !is_shared {
         let (key, version) = (ObjectKey::Volume(volume.id), Some(volume.meta.version));
@@ -116,13 +155,7 @@ pub(crate) fn give_up(
     StoreAction::Update(Object::Volume(Box::new(rest)))
 }
 
-/// A task of the slot that is wanted runs with the volume, on a node that answers.
-fn uses_it_now(state: &State, slot: SlotKey, volume: VolumeId, home: NodeId) -> bool {
-    let home_answers = state.node(home).is_some_and(|node| node.status.state == NodeState::Ready);
-    home_answers
-        && state.tasks_by_slot(slot).any(|task| {
-            holds_node(task)
-                && task.desired <= TaskState::Running
-                && task.volumes.iter().any(|used| used.volume_id == volume)
-        })
+/// Whether the task has the volume and is not known to have ended.
+fn uses(task: &Task, volume: &Volume) -> bool {
+    holds_node(task) && task.volumes.iter().any(|used| used.volume_id == volume.id)
 }

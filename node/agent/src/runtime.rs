@@ -65,6 +65,8 @@ pub struct Exit {
     pub oom_killed: bool,
     /// It did not end by itself: its lease ran out, the daemon ended it, or its shim or machine is gone.
     pub interrupted: bool,
+    /// It was interrupted because its lease ran out. The node may have a new lease by now.
+    pub fenced: bool,
     pub at: Timestamp,
     /// Why it could not be started or was killed; empty if nothing is known.
     pub reason: String,
@@ -119,8 +121,14 @@ pub trait TaskRuntime: Send + Sync + 'static {
         auth: Option<&Redacted<String>>,
     ) -> Result<(), RuntimeError>;
 
+    /// Bytes of images that this node has received so far. All pulls count, since one may wait for another's layers
+    /// or for its turn.
+    fn pulled_bytes(&self) -> u64 {
+        0
+    }
+
     /// Makes the container. `attempt` counts the task's containers from 0; `deadline` is until when it may run
-    /// (nanoseconds of CLOCK_BOOTTIME).
+    /// (nanoseconds of CLOCK_BOOTTIME). Like [`Self::prepare`], it rejects a task whose required volume is missing.
     async fn create(
         &self,
         task: &Task,

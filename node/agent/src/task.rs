@@ -1,7 +1,7 @@
 //! One task: a loop that looks where the task stands, takes the next step, and looks again.
 
 use crate::clock::AgentClock;
-use crate::lease::Lease;
+use crate::lease::{Grant, Lease};
 use crate::probes::Probes;
 use crate::repair::{End, GOOD_RUN, History, Verdict};
 use crate::reports::Reports;
@@ -11,9 +11,10 @@ use crate::runtime::{
 use crate::step::{self, Action, Phase, Situation, Wanted};
 use shoal_model::cluster::Redacted;
 use shoal_model::secret::TaskFiles;
-use shoal_model::spec::OnPartition;
-use shoal_model::task::{ContainerStatus, EXITS_KEPT_MAX, ExitRecord};
+use shoal_model::spec::{OnPartition, RestartCondition};
+use shoal_model::task::{ContainerStatus, EXITS_KEPT_MAX, ExitCause, ExitRecord};
 use shoal_model::{ContainerId, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore, watch};
@@ -33,8 +34,18 @@ const ATTEMPTS_TO_START_MAX: u32 = 5;
 /// A program that never listens costs each batch this time.
 const LISTEN_WAIT_MAX: Duration = Duration::from_secs(1);
 
+/// Bounds of the time between two reports of a pull's progress. Each is a write to the store, so a long pull reports less often.
+const PULL_REPORT_PERIOD_MIN: Duration = Duration::from_secs(1);
+const PULL_REPORT_PERIOD_MAX: Duration = Duration::from_secs(10);
+
 /// Begins the error of a task that its readiness probe keeps out of rotation.
 const NOT_READY: &str = "not ready: ";
+
+/// The reason of an exit that fencing caused.
+const FENCED: &str = "stopped because this node lost contact with the managers";
+
+/// The reason of an exit that happened because the machine or its daemon shut down.
+const REBOOTED: &str = "interrupted by a restart of its node";
 
 /// The latest assignment from the managers.
 #[derive(Debug, Clone)]
@@ -119,7 +130,7 @@ pub(crate) struct Driver {
     shared: Arc<Shared>,
     id: TaskId,
     assignment: watch::Receiver<Assignment>,
-    renewals: watch::Receiver<Option<u64>>,
+    renewals: watch::Receiver<Option<Grant>>,
     status: TaskStatus,
     /// When it was first in rotation.
     served_since: Option<Instant>,
@@ -128,8 +139,8 @@ pub(crate) struct Driver {
     held: Option<Held>,
     /// The probes of the running container.
     probes: Option<Probes>,
-    /// The container before, kept for its log.
-    previous: Option<ContainerId>,
+    /// The containers before it, oldest first, kept for their logs. At most [`EXITS_KEPT_MAX`].
+    previous: VecDeque<ContainerId>,
     /// Containers made so far.
     made: u32,
     history: History,
@@ -149,8 +160,8 @@ impl Driver {
         // The first container is not a restart.
         let made = status.restarts.saturating_add(u32::from(!found.is_empty()));
         let newest = found.pop();
-        let previous = found.pop().map(|found| found.container_id);
-        let stale = found.into_iter().map(|found| found.container_id).collect();
+        let mut previous: VecDeque<_> = found.iter().map(|found| found.container_id).collect();
+        let stale = previous.drain(..found.len().saturating_sub(EXITS_KEPT_MAX)).collect();
         let mut driver = Self {
             history: History::resumed(status.restarts, status.at),
             renewals: shared.lease.subscribe(),
@@ -188,7 +199,10 @@ impl Driver {
                 };
                 self.held = Some(Held { id, state });
                 let task = Arc::clone(&self.assignment.borrow().task);
-                self.ended(&task, exit);
+                // A reboot is not the program's fault, and the exit code that it caused says nothing.
+                let rebooted =
+                    exit.interrupted && task.spec.restart.condition != RestartCondition::None;
+                self.judge_exit(&task, exit, rebooted);
             }
         }
     }
@@ -233,7 +247,7 @@ impl Driver {
                     HeldState::Exited { verdict, .. } => Phase::Exited(*verdict),
                 },
             },
-            has_previous: self.previous.is_some(),
+            has_previous: !self.previous.is_empty(),
             has_lease: self.has_lease(&assignment.task),
         }
     }
@@ -247,7 +261,7 @@ impl Driver {
     async fn act(&mut self, action: Action, assignment: &Assignment) -> Result<bool, RuntimeError> {
         let task = &assignment.task;
         if !task.spec.container.secrets.is_empty() && !self.put_files(action, assignment).await? {
-            self.report(self.status.state, "waiting for its secrets and configs", None);
+            self.report(self.status.state, TaskStatus::AWAITING_FILES, None);
             return Ok(self.assignment.changed().await.is_ok());
         }
         match action {
@@ -358,8 +372,16 @@ impl Driver {
         let auth = self.assignment.borrow().registry_auth.clone();
         let prepared = runtime.prepare(&task, auth.as_ref());
         tokio::pin!(prepared);
+        let (began, mut pulled_bytes) = (Instant::now(), runtime.pulled_bytes());
         loop {
+            let period =
+                (began.elapsed() / 4).clamp(PULL_REPORT_PERIOD_MIN, PULL_REPORT_PERIOD_MAX);
             tokio::select! {
+                () = tokio::time::sleep(period) => {
+                    let before = std::mem::replace(&mut pulled_bytes, runtime.pulled_bytes());
+                    self.status.pulled_bytes += pulled_bytes.saturating_sub(before);
+                    self.publish();
+                }
                 result = &mut prepared => {
                     result?;
                     self.report(TaskState::Ready, "prepared", None);
@@ -384,7 +406,11 @@ impl Driver {
         let deadline = (task.on_partition == OnPartition::Stop)
             .then(|| self.shared.lease.deadline())
             .flatten();
-        let id = self.shared.runtime.create(task, self.made, deadline).await?;
+        let mut task = task.clone();
+        // Once the task has run, its volumes hold data. One may be missing after a reboot, if its disk is not mounted.
+        let has_run = self.status.state == TaskState::Running;
+        task.volumes.iter_mut().for_each(|volume| volume.must_exist |= has_run);
+        let id = self.shared.runtime.create(&task, self.made, deadline).await?;
         self.made = self.made.saturating_add(1);
         let state = HeldState::Created;
         self.held = Some(Held { id, state });
@@ -540,7 +566,11 @@ impl Driver {
     }
 
     /// The container ended without being asked to by the managers.
-    fn ended(&mut self, task: &Task, mut exit: Exit) {
+    fn ended(&mut self, task: &Task, exit: Exit) {
+        self.judge_exit(task, exit, false);
+    }
+
+    fn judge_exit(&mut self, task: &Task, mut exit: Exit, rebooted: bool) {
         let Some(Held { id, state: HeldState::Running { since, .. } }) = &self.held else {
             return;
         };
@@ -548,25 +578,30 @@ impl Driver {
         if exit.at == Timestamp::default() {
             exit.at = now;
         }
+        // A new agent has no lease yet, so that alone says nothing about why the container ended.
+        let lost_lease = exit.interrupted && !self.has_lease(task);
+        let excuse = match (exit.fenced, rebooted, lost_lease) {
+            (true, _, _) | (false, false, true) => Some(FENCED),
+            (false, true, _) => Some(REBOOTED),
+            (false, false, false) => None,
+        };
+        if let Some(excuse) = excuse {
+            excuse.clone_into(&mut exit.reason);
+        }
         let end = End {
             success: exit.exit_code == 0 && exit.reason.is_empty(),
             ran_for: since.map_or(GOOD_RUN, |since| since.elapsed()),
             at: exit.at,
             monitored: self.is_monitored(task),
-            // A new agent has no lease yet, so that alone says nothing about why the container ended.
-            fenced: exit.interrupted && !self.has_lease(task),
+            excused: excuse.is_some(),
         };
         let verdict = self.history.judge(&task.spec.restart, &end);
         let wait = match verdict {
             Verdict::Restart(wait) => wait,
             Verdict::End(_) => Duration::ZERO,
         };
-        let reason = describe(&exit, end.fenced);
         let id = *id;
-        self.note_exit(id, &exit, &reason);
-        if !end.success {
-            self.status.err = reason;
-        }
+        self.note_exit(task, id, &exit, &end);
         self.held = Some(Held {
             id,
             state: HeldState::Exited { end, verdict, restart_at: Instant::now() + wait },
@@ -575,12 +610,21 @@ impl Driver {
         self.publish();
     }
 
-    fn note_exit(&mut self, id: ContainerId, exit: &Exit, reason: &str) {
+    fn note_exit(&mut self, task: &Task, id: ContainerId, exit: &Exit, end: &End) {
         self.probes = None;
         self.forget_unreadiness();
         self.status.ready = false;
         self.status.container =
             Some(ContainerStatus { container_id: id, pid: 0, exit_code: exit.exit_code });
+        // A new daemon also finds exits that are on record already, and those that the managers have asked for.
+        let is_known = self.status.exits.last().is_some_and(|last| last.container_id == Some(id));
+        if is_known || self.status.state.is_terminal() || task.desired > TaskState::Running {
+            return;
+        }
+        let reason = describe(exit);
+        if !end.success {
+            self.status.err.clone_from(&reason);
+        }
         if self.status.exits.len() >= EXITS_KEPT_MAX {
             self.status.exits.remove(0);
         }
@@ -588,7 +632,8 @@ impl Driver {
             container_id: Some(id),
             at: exit.at,
             exit_code: exit.exit_code,
-            reason: reason.to_owned(),
+            reason,
+            cause: cause(exit, end),
         });
     }
 
@@ -601,10 +646,8 @@ impl Driver {
             self.report(self.status.state, "waiting to restart", None);
             return Ok(self.pause(restart_at).await);
         }
-        if let Some(previous) = self.previous {
-            self.shared.runtime.remove(previous).await?;
-        }
-        self.previous = Some(id);
+        self.trim_previous(EXITS_KEPT_MAX - 1).await?;
+        self.previous.push_back(id);
         self.held = None;
         self.history.restarted(&end);
         self.status.restarts = self.status.restarts.saturating_add(1);
@@ -624,7 +667,7 @@ impl Driver {
         self.status.container =
             Some(ContainerStatus { container_id: id, pid: 0, exit_code: exit.exit_code });
         let end =
-            End { success: true, ran_for: GOOD_RUN, at: exit.at, monitored: false, fenced: false };
+            End { success: true, ran_for: GOOD_RUN, at: exit.at, monitored: false, excused: false };
         let verdict = self.history.judge(&task.spec.restart, &end);
         let restart_at = Instant::now();
         let state = HeldState::Exited { end, verdict, restart_at };
@@ -638,9 +681,14 @@ impl Driver {
             runtime.remove(held.id).await?;
             self.held = None;
         }
-        if let Some(previous) = self.previous {
-            runtime.remove(previous).await?;
-            self.previous = None;
+        self.trim_previous(0).await
+    }
+
+    /// Removes the oldest of the earlier containers until `kept` are left.
+    async fn trim_previous(&mut self, kept: usize) -> Result<(), RuntimeError> {
+        while let Some(&oldest) = self.previous.front().filter(|_| self.previous.len() > kept) {
+            self.shared.runtime.remove(oldest).await?;
+            self.previous.pop_front();
         }
         Ok(())
     }
@@ -692,15 +740,28 @@ impl Driver {
         self.held = Some(Held { id, state: HeldState::Running { running, since } });
         let at = self.shared.clock.now();
         // The lease may have run out during the start.
-        let exit = Exit { exit_code, oom_killed: false, interrupted: true, at, reason };
+        let exit =
+            Exit { exit_code, oom_killed: false, interrupted: true, fenced: false, at, reason };
         self.ended(task, exit);
     }
 }
 
-fn describe(exit: &Exit, fenced: bool) -> String {
-    if fenced {
-        "stopped because this node lost contact with the managers".to_owned()
+fn cause(exit: &Exit, end: &End) -> ExitCause {
+    if end.excused {
+        ExitCause::Interrupted
+    } else if exit.oom_killed && !end.success {
+        ExitCause::OutOfMemory
     } else if !exit.reason.is_empty() {
+        ExitCause::Faulty
+    } else if exit.interrupted {
+        ExitCause::Interrupted
+    } else {
+        ExitCause::Program
+    }
+}
+
+fn describe(exit: &Exit) -> String {
+    if !exit.reason.is_empty() {
         exit.reason.clone()
     } else if exit.oom_killed {
         format!("out of memory: exit code {}", exit.exit_code)

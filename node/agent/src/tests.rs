@@ -126,6 +126,7 @@ fn exit(exit_code: i32) -> Exit {
         exit_code,
         oom_killed: false,
         interrupted: false,
+        fenced: false,
         at: Timestamp::default(),
         reason: String::new(),
     }
@@ -364,7 +365,7 @@ impl Fixture {
         let welcome = ManagerMessage::Welcome {
             session_id: SessionId::from_bits(1),
             heartbeat_period_ms: 500,
-            lease_ms: 2_000,
+            fence_timeout_ms: 2_000,
         };
         stream.send(&welcome).await.unwrap();
         let mut manager = Manager { stream, statuses: BTreeMap::new(), sequence: 0, answers: true };
@@ -582,6 +583,28 @@ async fn a_restarted_agent_keeps_its_tasks_and_removes_strangers_after_a_complet
     manager.until("stranger removed", |_| runtime.len() == 1).await;
     manager.until_state(ID, TaskState::Running).await;
     assert_eq!(manager.statuses[&ID].restarts, 0, "the container was found");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restarted_agent_keeps_five_crashed_containers_and_records_no_exit_twice() {
+    let mut slow = task();
+    Arc::make_mut(&mut slow.spec).restart.delay_ns = Some(5_000_000_000);
+    let mut fixture = Fixture::new().await;
+    let mut manager = fixture.session(vec![slow.clone()]).await;
+    for restarts in 0..7 {
+        let runs = |status: &TaskStatus| status.ready && status.restarts == restarts;
+        manager.until("it runs", |all| all.get(&ID).is_some_and(runs)).await;
+        fixture.runtime.crash(ID, 1);
+    }
+    manager.until("it waits", |all| !all[&ID].ready).await;
+    let exits = manager.statuses[&ID].exits.clone();
+    fixture.agent.shutdown().await;
+
+    let mut fixture = start(fixture.runtime, fixture.disk).await;
+    let mut manager = fixture.session(vec![slow]).await;
+    manager.until("it runs", |all| all.get(&ID).is_some_and(|status| status.ready)).await;
+    assert_eq!(manager.statuses[&ID].exits, exits);
+    assert_eq!((fixture.runtime.running(), fixture.runtime.len()), (1, 6));
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,8 +2,10 @@
 
 mod convergence;
 mod cron;
+mod deadlines;
 mod jobs;
 mod networks;
+mod outages;
 mod running;
 mod scripts;
 mod updates;

@@ -55,6 +55,22 @@ fn the_data_of_a_removed_node_is_waited_for_until_the_user_gives_it_up() {
 }
 
 #[test]
+fn a_service_that_was_removed_while_its_node_was_down_can_start_afresh() {
+    check(
+        "node a
+         node b
+         service db 1 volume=data
+         kill a
+         wait 20
+         delete db
+         service db 1 volume=data
+         refused db.1 volume `data` of slot `db.1` is on node `a`
+         rebind db 1
+         = db.1@b",
+    );
+}
+
+#[test]
 fn each_slot_returns_to_its_own_data_and_takes_no_other() {
     check(
         "node a
