@@ -9,4 +9,5 @@ mod outages;
 mod running;
 mod scripts;
 mod updates;
+mod volumes;
 mod world;

@@ -3,6 +3,7 @@
 use crate::allocator;
 use crate::allocator::Addresses;
 use crate::consensus::IdSource;
+use crate::control::volume::rebinding;
 use crate::loops::allocator::AllocatorLoop;
 use crate::loops::enforcer::Enforcer;
 use crate::loops::orchestrator::Orchestrator;
@@ -11,6 +12,7 @@ use crate::loops::runner::{Moment, Reconciler};
 use crate::loops::scheduler::SchedulerLoop;
 use crate::store::{State, check_invariants, holds_node};
 use shoal_model::command::{Command, Object, ObjectKey, Outcome, StoreAction};
+use shoal_model::control::request::RebindVolume;
 use shoal_model::network::{
     Attachment, IpamConfig, NetworkAttachment, NetworkSpec, WireGuardBackend, WireGuardDescription,
 };
@@ -509,11 +511,8 @@ impl World {
 
     pub(super) fn unbind(&mut self, name: &str, slot: u64) {
         let slot = shoal_model::volume::SlotKey { service_id: self.service(name).id, slot };
-        let bound = self.state.volumes_bound_to(slot);
-        let unbind = bound.map(|volume| StoreAction::UnbindVolume { volume_id: volume.id, slot });
-        let users = self.state.tasks_by_slot(slot).filter(|task| holds_node(task));
-        let actions =
-            users.map(|task| self.report(task, TaskState::Orphaned)).chain(unbind).collect();
+        let request = RebindVolume { slot, name: "data".to_owned(), node_is_off: true };
+        let actions = rebinding(&self.state, &self.service(name), &request, self.wall()).unwrap();
         self.apply(actions);
     }
 

@@ -208,7 +208,9 @@ async fn update(
     if !rollback {
         warnings.extend(fencing_warnings(&api, &spec, Some(&stored.spec)).await?);
     }
-    let request = UpdateService { id, version, spec, rollback };
+    // Docker has no such parameter: its secrets have only one version.
+    let newest_secrets = params.flag("newestSecrets");
+    let request = UpdateService { id, version, spec, rollback, newest_secrets };
     ask(&api, request).await?;
     Ok(Json(json!({ "Warnings": warnings.take_or_null() })).into_response())
 }
