@@ -10,7 +10,8 @@ use crate::options::EngineOptions;
 /// The drivers, apart from `none`.
 pub const LOG_DRIVERS: [&str; 6] = ["fluentd", "gelf", "journald", "json-file", "local", "syslog"];
 
-const UNLIMITED: Rotation = Rotation { size_bytes: u64::MAX, files: 1, compress: false };
+/// What the files of the driver `json-file` hold together, unless `max-size` is set.
+const JSON_FILE_BYTES: u64 = 100 << 20;
 /// Docker's limits for the driver `local`, and for the cache of the others.
 const LOCAL: Rotation = Rotation { size_bytes: 20 << 20, files: 5, compress: true };
 
@@ -59,7 +60,7 @@ impl LogConfig {
         }
         let cache = rotation(options, "cache-", LOCAL)?;
         let (rotation, collector) = match name {
-            "json-file" => (rotation(options, "", UNLIMITED)?, None),
+            "json-file" => (json_file_rotation(options)?, None),
             "local" => (rotation(options, "", LOCAL)?, None),
             "journald" => (cache, Some(Collector::journald())),
             "syslog" => (cache, Some(Collector::syslog(options)?)),
@@ -91,6 +92,19 @@ impl LogConfig {
     }
 }
 
+/// A `max-size` means what it does in Docker, with one file by default. Without it Docker's log has no limit, and here
+/// the files share [`JSON_FILE_BYTES`].
+fn json_file_rotation(options: &mut Options) -> Result<Rotation> {
+    let has_size = options.0.get("max-size").is_some_and(|size| !size.is_empty());
+    let files = if has_size { 1 } else { LOCAL.files };
+    let default = Rotation { size_bytes: JSON_FILE_BYTES, files, compress: false };
+    let mut rotation = rotation(options, "", default)?;
+    if !has_size {
+        rotation.size_bytes /= u64::from(rotation.files);
+    }
+    Ok(rotation)
+}
+
 fn rotation(options: &mut Options, prefix: &str, default: Rotation) -> Result<Rotation> {
     let [size_key, files_key, compress_key] =
         ["max-size", "max-file", "compress"].map(|key| format!("{prefix}{key}"));
@@ -111,6 +125,28 @@ fn rotation(options: &mut Options, prefix: &str, default: Rotation) -> Result<Ro
 mod tests {
     use super::*;
 
+    fn config(line: &str) -> LogConfig {
+        let pairs = line.split(' ').filter_map(|word| word.split_once('='));
+        let options = pairs.map(|(key, value)| (key.into(), value.into())).collect();
+        LogConfig { driver: line.split(' ').next().unwrap().into(), options }
+    }
+
+    #[test]
+    fn a_log_holds_100_mib_unless_its_size_is_set() {
+        for (line, size_bytes, files) in [
+            ("json-file", 20 << 20, 5),
+            ("json-file compress=true max-size=", 20 << 20, 5),
+            ("json-file max-file=2", 50 << 20, 2),
+            ("json-file max-size=1g", 1 << 30, 1),
+            ("json-file max-size=-1", u64::MAX, 1),
+            ("local", 20 << 20, 5),
+            ("journald", 20 << 20, 5),
+        ] {
+            let rotation = config(line).parse().unwrap().unwrap().rotation;
+            assert_eq!((rotation.size_bytes, rotation.files), (size_bytes, files), "{line}");
+        }
+    }
+
     #[test]
     fn options_are_checked_for_their_driver() {
         for (line, error) in [
@@ -129,15 +165,12 @@ mod tests {
             ("gelf gelf-address=udp://x", "HOST:PORT"),
             ("gelf gelf-address=tcp://x:1 gelf-compression-type=gzip", "only supported on UDP"),
             ("json-file max-size=big", "a size"),
-            ("json-file compress=true", "max-file is less than 2"),
+            ("json-file max-size=1m compress=true", "max-file is less than 2"),
             ("json-file max-buffer-size=1m", "non-blocking"),
             ("journald labels-regex=(", "regular expression"),
             ("journald tag={{.Name", "tag"),
         ] {
-            let pairs = line.split(' ').filter_map(|word| word.split_once('='));
-            let options = pairs.map(|(key, value)| (key.into(), value.into())).collect();
-            let config = LogConfig { driver: line.split(' ').next().unwrap().into(), options };
-            let said = config.check().err().map(|err| err.to_string()).unwrap_or_default();
+            let said = config(line).check().err().map(|err| err.to_string()).unwrap_or_default();
             assert!(said.contains(error) && said.is_empty() == error.is_empty(), "{line}: {said}");
         }
     }
