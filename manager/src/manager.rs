@@ -286,6 +286,11 @@ impl ManagerHandle {
         &self.parts.context.consensus
     }
 
+    /// How the disk of its Raft log has behaved.
+    pub fn sync_stats(&self) -> crate::raft::SyncStats {
+        self.parts.raft.sync_stats()
+    }
+
     /// Waits until this manager has stopped because its disk is full, and returns the reason. It can be restarted: it
     /// acknowledged no failed write, and its successful writes are intact. After any other disk failure the content is
     /// unknown, and the manager stays stopped.

@@ -13,6 +13,7 @@ use super::reads::ReadRounds;
 use super::runtime::Executor;
 use super::segment::SEGMENT_BYTES;
 use super::server::Server;
+use super::slow_syncs::{SlowSyncs, SyncStats};
 use super::state_machine::{Applier, Files, decode_commands};
 use super::stop::StopCause;
 use super::types::{Payload, Proposal, RaftPeer, TypeConfig};
@@ -111,6 +112,7 @@ pub(crate) struct Inner {
     clock: Arc<dyn WallClock>,
     executor: Executor,
     server: Server,
+    syncs: SlowSyncs,
     stop: StopCause,
     leadership: watch::Receiver<Leadership>,
     snapshot_interval: Arc<AtomicU64>,
@@ -139,7 +141,7 @@ impl RaftHandle {
             open_files(&executor, &files, options.store.clone(), stop.clone()).await?;
         let sync_time = options.disk.simulated_sync_time();
         let (writer, ended) = WriterHandle::start(journal, &executor, sync_time, stop.clone())?;
-        let log = LogStore::new(image, writer);
+        let (syncs, log) = (writer.syncs.clone(), LogStore::new(image, writer));
         let (book, contacts) = (AddressBook::default(), Contacts::default());
         let network = Network {
             own_id: options.raft_id,
@@ -185,6 +187,7 @@ impl RaftHandle {
             clock: options.clock,
             executor,
             server,
+            syncs,
             stop,
             leadership,
             snapshot_interval,
@@ -540,6 +543,11 @@ impl RaftHandle {
             return format!("too few of the {voters} managers have answered yet");
         }
         format!("{} of {voters} managers do not answer: {}", silent.len(), silent.join(", "))
+    }
+
+    /// How the disk of the log has behaved.
+    pub fn sync_stats(&self) -> SyncStats {
+        self.inner.syncs.stats()
     }
 
     /// Whether this member has stopped for want of room on its disk, and could start again once there is some.

@@ -24,6 +24,7 @@ mod runtime;
 mod seed;
 mod segment;
 mod server;
+mod slow_syncs;
 mod snapshot;
 mod state_machine;
 mod stop;
@@ -43,6 +44,7 @@ pub use handle::RaftHandle;
 pub use options::{COMMAND_BYTES_MAX, RaftOptions, Timing};
 pub use runtime::{Placement, Priority, RaftRuntime, SetPriority};
 pub(crate) use seed::seed;
+pub use slow_syncs::SyncStats;
 
 /// The library's handle.
 type Raft = openraft::Raft<types::TypeConfig, state_machine::Applier>;

@@ -7,6 +7,7 @@ use super::error::StartError;
 use super::journal::Journal;
 use super::runtime::Executor;
 use super::segment::FRAME_BYTES_TARGET;
+use super::slow_syncs::SlowSyncs;
 use super::stop::StopCause;
 use super::types::TypeConfig;
 use super::wire::Record;
@@ -53,6 +54,7 @@ impl Done {
 #[derive(Clone)]
 pub(crate) struct WriterHandle {
     jobs: mpsc::Sender<Job>,
+    pub(crate) syncs: SlowSyncs,
 }
 
 impl WriterHandle {
@@ -67,9 +69,12 @@ impl WriterHandle {
         // Dropping the sender signals the end to the waiter.
         let (ended, end) = oneshot::channel();
         let writer = Writer { journal, stop, failed: None };
+        let syncs = SlowSyncs::default();
         if executor.has_threads() {
+            syncs.start_logging()?;
+            let syncs = syncs.clone();
             executor.start_thread("shoal-raft-log", move || {
-                writer.run_blocking(queue);
+                writer.run_blocking(queue, &syncs);
                 drop(ended);
             })?;
         } else {
@@ -78,7 +83,7 @@ impl WriterHandle {
                 drop(ended);
             });
         }
-        Ok((Self { jobs }, end))
+        Ok((Self { jobs, syncs }, end))
     }
 
     /// Hands a job over.
@@ -99,12 +104,12 @@ struct Writer {
 }
 
 impl Writer {
-    fn run_blocking(mut self, mut queue: mpsc::Receiver<Job>) {
+    fn run_blocking(mut self, mut queue: mpsc::Receiver<Job>, syncs: &SlowSyncs) {
         let mut batch = Vec::new();
         while let Some(first) = queue.blocking_recv() {
             fill(&mut batch, first, &mut queue);
-            let written = self.write(&batch);
-            let result = written.and_then(|()| self.journal.sync());
+            // A stalled disk may block the write as well as the sync.
+            let result = syncs.measure(|| self.write(&batch).and_then(|()| self.journal.sync()));
             self.tell(&mut batch, result);
         }
         self.finish();

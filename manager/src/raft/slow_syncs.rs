@@ -1,0 +1,98 @@
+//! Counts and logs slow syncs of the Raft log.
+//!
+//! The writer only notes times. A thread of ordinary priority does the logging, because it must speak while the writer
+//! is stalled, and because the daemon's log may be on the same disk.
+
+use super::error::StartError;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::{Duration, Instant};
+
+/// A write and its sync are slow from this time on. Healthy disks need a few milliseconds.
+const SLOW: Duration = Duration::from_millis(500);
+const WATCH_PERIOD: Duration = Duration::from_millis(250);
+/// Least time between two warnings of one kind.
+const WARNING_PERIOD: Duration = Duration::from_secs(10);
+
+/// How the disk of the Raft log has behaved since the manager started.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct SyncStats {
+    /// Syncs that took 500 ms or more, including one in progress.
+    pub slow: u64,
+    /// How long the sync in progress has taken, if it is slow.
+    pub stalled_for: Option<Duration>,
+}
+
+/// Clones share the same numbers.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct SlowSyncs(Arc<Mutex<Times>>);
+
+#[derive(Debug, Default)]
+struct Times {
+    /// When the sync in progress began.
+    began: Option<Instant>,
+    /// Slow syncs that have ended.
+    slow: u64,
+    /// The longest of those that no warning has mentioned yet.
+    unreported: Option<Duration>,
+}
+
+impl SlowSyncs {
+    /// Starts the thread that logs. It ends with the last clone.
+    pub(crate) fn start_logging(&self) -> Result<(), StartError> {
+        let times = Arc::downgrade(&self.0);
+        let name = "shoal-raft-disk";
+        let thread = std::thread::Builder::new().name(name.to_owned());
+        let started = thread.spawn(move || log_slow_syncs(&times));
+        started.map(drop).map_err(|err| StartError::Thread { name, err })
+    }
+
+    /// Runs `sync`, and notes how long it takes.
+    pub(crate) fn measure<T>(&self, sync: impl FnOnce() -> T) -> T {
+        let began = Instant::now();
+        self.lock().began = Some(began);
+        let result = sync();
+        let mut times = self.lock();
+        times.began = None;
+        let took = began.elapsed();
+        if took >= SLOW {
+            times.slow += 1;
+            times.unreported = times.unreported.max(Some(took));
+        }
+        result
+    }
+
+    pub(crate) fn stats(&self) -> SyncStats {
+        let times = self.lock();
+        let stalled_for = times.began.map(|began| began.elapsed()).filter(|took| *took >= SLOW);
+        SyncStats { slow: times.slow + u64::from(stalled_for.is_some()), stalled_for }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Times> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn log_slow_syncs(times: &Weak<Mutex<Times>>) {
+    let (mut told_of_stall, mut told_of_end) = (None, None);
+    let is_due = |told: Option<Instant>| told.is_none_or(|at| at.elapsed() >= WARNING_PERIOD);
+    while let Some(syncs) = times.upgrade().map(SlowSyncs) {
+        let SyncStats { slow, stalled_for } = syncs.stats();
+        let ended = syncs.lock().unreported.take_if(|_| is_due(told_of_end));
+        if let Some(longest) = ended {
+            told_of_end = Some(Instant::now());
+            tracing::warn!(
+                longest_ms = longest.as_millis(),
+                slow_syncs = slow,
+                "slow fsync of the Raft log: changes to the cluster waited for this manager's disk"
+            );
+        }
+        if let Some(waited) = stalled_for.filter(|_| is_due(told_of_stall)) {
+            told_of_stall = Some(Instant::now());
+            tracing::warn!(
+                waited_ms = waited.as_millis(),
+                "slow fsync of the Raft log: this manager's disk is stalled, and it can't confirm changes"
+            );
+        }
+        std::thread::sleep(WATCH_PERIOD);
+    }
+}
