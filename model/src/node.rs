@@ -108,6 +108,30 @@ pub struct NodeDescription {
     /// Where others reach its WireGuard, if not at the address of its control port.
     #[serde(default, with = "Added::<3, 120>")]
     pub data_path_addr: Option<IpAddr>,
+    /// Set while its disk is nearly full. It then takes no tasks that are new to it.
+    #[serde(default, with = "Added::<3, 220>")]
+    pub disk_shortage: Option<DiskShortage>,
+}
+
+/// What the file system of a node's data root is nearly out of.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DiskShortage {
+    Space,
+    Inodes,
+}
+
+impl DiskShortage {
+    /// The status that `node ls` shows for a ready node with either shortage.
+    pub const READY_STATUS: &str = "ready (low disk)";
+}
+
+impl std::fmt::Display for DiskShortage {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.pad(match self {
+            Self::Space => "nearly out of disk space",
+            Self::Inodes => "nearly out of disk inodes",
+        })
+    }
 }
 
 /// Whether managers hear from a node.
@@ -202,6 +226,11 @@ impl Node {
             Some((Some(GenericResource::Named(names)), name)) => names.contains(name).into(),
             Some(_) => 0,
         }
+    }
+
+    /// What its disk is nearly out of, by its last report.
+    pub fn disk_shortage(&self) -> Option<DiskShortage> {
+        self.description.as_ref()?.disk_shortage
     }
 
     /// Takes new tasks: heard of, active.

@@ -160,6 +160,8 @@ pub enum RefusalKind {
     MaxReplicas,
     /// A node fits, but a network has no address for the task.
     Address,
+    /// The node is nearly out of disk. The store knows that only from feature level 3 on.
+    Disk,
 }
 
 impl From<RefusalKind> for &str {
@@ -174,6 +176,7 @@ impl From<RefusalKind> for &str {
             RefusalKind::HostPort => "host-port",
             RefusalKind::MaxReplicas => "max-replicas",
             RefusalKind::Address => "address",
+            RefusalKind::Disk => "disk",
         }
     }
 }
@@ -192,6 +195,7 @@ impl TryFrom<String> for RefusalKind {
             Self::HostPort,
             Self::MaxReplicas,
             Self::Address,
+            Self::Disk,
         ];
         let found = all.into_iter().find(|&kind| <&str>::from(kind) == name);
         found.ok_or_else(|| format!("`{name}` is not a placement rule"))

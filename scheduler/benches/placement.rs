@@ -76,6 +76,7 @@ fn batch(from: usize, per_service: usize, spec: &Arc<TaskSpec>) -> Vec<TaskReque
             host_ports: Vec::new(),
             networked: false,
             node_id: None,
+            last_node: None,
         })
         .collect()
 }

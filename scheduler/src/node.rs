@@ -1,5 +1,6 @@
 //! One node as the scheduler sees it.
 
+use shoal_model::node::DiskShortage;
 use shoal_model::spec::Protocol;
 use shoal_model::{Node, NodeId, Resources, TaskId};
 use std::collections::BTreeMap;
@@ -11,8 +12,9 @@ pub(crate) struct NodeEntry {
     pub(crate) id: NodeId,
     /// `None`: only known from tasks that name it. It takes nothing.
     node: Option<Box<Node>>,
-    /// It takes tasks. This and the next are copies out of `node`: a look at every node must not follow its pointer.
+    /// It takes tasks. This and the next two are copies out of `node`: a look at every node must not follow its pointer.
     takes_tasks: bool,
+    disk_shortage: Option<DiskShortage>,
     /// The machine's capacity; zero before its first session.
     capacity: Resources,
     /// Sum of the reservations of its tasks.
@@ -48,6 +50,7 @@ impl NodeEntry {
             id,
             node: None,
             takes_tasks: false,
+            disk_shortage: None,
             capacity: Resources::default(),
             reserved: Resources::default(),
             reserved_generic: BTreeMap::new(),
@@ -64,6 +67,7 @@ impl NodeEntry {
     pub(crate) fn set_node(&mut self, node: Option<&Node>) {
         self.node = node.map(|node| Box::new(node.clone()));
         self.takes_tasks = node.is_some_and(Node::takes_tasks);
+        self.disk_shortage = node.and_then(Node::disk_shortage);
         self.capacity = node
             .and_then(|node| node.description.as_ref())
             .map(|description| description.resources)
@@ -72,6 +76,10 @@ impl NodeEntry {
 
     pub(crate) fn takes_tasks(&self) -> bool {
         self.takes_tasks
+    }
+
+    pub(crate) fn disk_shortage(&self) -> Option<DiskShortage> {
+        self.disk_shortage
     }
 
     pub(crate) fn is_in_mesh(&self) -> bool {

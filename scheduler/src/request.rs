@@ -25,6 +25,8 @@ pub struct TaskRequest {
     pub networked: bool,
     /// The node that an orchestrator has chosen already (global services).
     pub node_id: Option<NodeId>,
+    /// The node of its predecessor. That node takes it even while short of disk, if no other node does.
+    pub last_node: Option<NodeId>,
 }
 
 impl TaskRequest {
@@ -64,6 +66,7 @@ impl From<&Task> for TaskRequest {
             host_ports: host_ports(task).collect(),
             networked: task.needs_network(),
             node_id: task.node_id,
+            last_node: None,
         }
     }
 }

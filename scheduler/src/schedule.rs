@@ -115,6 +115,12 @@ fn place_group(
     };
     let walked = walk(cluster, &free, &scope, placements);
     rank(cluster, &free[walked..], scope, placements);
+    // Ranking passes over the nodes that are short of disk. They are the last resort for the tasks that they had.
+    for request in free {
+        if let Some(node_id) = request.last_node.filter(|_| !cluster.is_placed(request)) {
+            place_pinned(cluster, request, node_id, placements);
+        }
+    }
 }
 
 /// The only node on which the request may run: its orchestrator pinned it, or its data is there.

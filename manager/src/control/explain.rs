@@ -4,7 +4,7 @@ use super::error::Failure;
 use super::handler::{Call, Handler};
 use super::service::serves;
 use crate::loops::orchestrator::{Obstacle, obstacle};
-use crate::loops::scheduler::cluster_of;
+use crate::loops::scheduler::{cluster_of, request_of};
 use crate::store::State;
 use shoal_model::control::request::ExplainService;
 use shoal_model::control::{Explanation, TaskExplanation};
@@ -158,6 +158,7 @@ fn explain_absence(state: &State, service: &Service) -> Option<TaskExplanation> 
         host_ports: Vec::new(),
         networked: false,
         node_id: None,
+        last_node: None,
     };
     let nodes = shoal_scheduler::explain(&cluster_of(state), &request);
     let refusal = nodes.iter().find_map(|node| node.refusals.first())?;
@@ -186,7 +187,7 @@ fn explain_task(
     };
     if task.status.state < TaskState::Assigned {
         if let Some(placement) = placement {
-            explanation.nodes = shoal_scheduler::explain(placement, &TaskRequest::from(task));
+            explanation.nodes = shoal_scheduler::explain(placement, &request_of(state, task));
         }
         explain_waiting(state, task, &mut explanation);
     } else if task.status.state.is_terminal() && task.desired <= TaskState::Running {

@@ -3,7 +3,7 @@
 use super::runner::{Moment, Pass, Reconciler};
 use crate::allocator::{Addresses, AllocationError};
 use crate::consensus::IdSource;
-use crate::store::{Change, Entity, State, holds_node, predecessor};
+use crate::store::{Change, Entity, State, holds_node, last_node, predecessor};
 use shoal_model::command::StoreAction;
 use shoal_model::network::Endpoint;
 use shoal_model::task::{Refusal, RefusalKind};
@@ -30,6 +30,11 @@ pub fn cluster_of(state: &State) -> Cluster {
     state.volumes().for_each(|volume| cluster.upsert_volume(volume));
     state.tasks().for_each(|task| cluster.upsert_task(task));
     cluster
+}
+
+/// What the scheduler needs to know of a task that waits for a node.
+pub(crate) fn request_of(state: &State, task: &Task) -> TaskRequest {
+    TaskRequest { last_node: last_node(state, task), ..TaskRequest::from(task) }
 }
 
 /// The placement decisions.
@@ -90,7 +95,7 @@ pub fn plan(state: &State, cluster: &mut Cluster, now: Timestamp, ids: &dyn IdSo
 fn decide(state: &State, cluster: &mut Cluster, waiting: Vec<&Task>, now: Timestamp) -> Plan {
     let (mut successors, mut beside, mut others) = (Vec::new(), Vec::new(), Vec::new());
     for task in waiting {
-        let request = TaskRequest::from(task);
+        let request = request_of(state, task);
         match predecessor(state, task) {
             Some(old) => beside.push((request, old)),
             None if follows_stopped_task(state, task) => successors.push(request),

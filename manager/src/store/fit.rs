@@ -18,6 +18,12 @@ pub(crate) fn predecessor<'a>(state: &'a State, task: &'a Task) -> Option<&'a Ta
     state.tasks_beside(task).find(|old| stays(old))
 }
 
+/// The node of the newest task that was assigned in the place of `task` before it.
+pub(crate) fn last_node(state: &State, task: &Task) -> Option<NodeId> {
+    let assigned = state.tasks_beside(task).filter(|it| it.status.state >= TaskState::Assigned);
+    assigned.filter_map(|it| Some((it.meta.created_at, it.id, it.node_id?))).max().map(|it| it.2)
+}
+
 /// Checks that the node can take the task, now or once `without`, a task on that node, has stopped.
 pub(crate) fn check_fit(
     state: &State,
@@ -50,6 +56,7 @@ pub(super) fn check_fit_at(
             node.spec.availability.as_str()
         ));
     }
+    check_disk(state, task, node)?;
     check_resources(state, task, node, without)?;
     check_generic_resources(state, task, node, without)?;
     check_ports(level, state, task, node_id, without)?;
@@ -58,6 +65,16 @@ pub(super) fn check_fit_at(
         check_properties(task, node)?;
     }
     check_homes(state, task, node_id)
+}
+
+/// A node that is short of disk takes only the tasks whose data it has, or whose predecessor it ran.
+fn check_disk(state: &State, task: &Task, node: &Node) -> Result<(), String> {
+    let Some(shortage) = node.disk_shortage() else { return Ok(()) };
+    let is_here = |name| state.volume_by_name(node.id, name).is_some();
+    if task.spec.named_volumes().any(is_here) || last_node(state, task) == Some(node.id) {
+        return Ok(());
+    }
+    Err(format!("the node is {shortage}"))
 }
 
 fn check_resources(

@@ -28,7 +28,7 @@ mod tests;
 mod transaction;
 
 pub use change::{Change, ChangeKind, Entity};
-pub(crate) use fit::{check_fit, predecessor};
+pub(crate) use fit::{check_fit, last_node, predecessor};
 pub use handle::{Batch, ChangeBatch, Store, WatchItem, Watcher};
 pub use indexes::NodeUsage;
 pub use invariants::{Violation, check_invariants};

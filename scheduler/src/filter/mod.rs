@@ -2,6 +2,7 @@
 //! rejects.
 
 mod constraints;
+mod disk;
 mod network;
 mod platform;
 mod ports;
@@ -17,6 +18,7 @@ use crate::cluster::Cluster;
 use crate::node::{NodeEntry, Seat};
 use crate::request::TaskRequest;
 use constraints::ConstraintFilter;
+use disk::DiskFilter;
 use network::NetworkFilter;
 use platform::PlatformFilter;
 pub use platform::platform_matches;
@@ -34,6 +36,7 @@ pub(crate) struct Filters<'a> {
     platform: PlatformFilter<'a>,
     constraints: ConstraintFilter<'a>,
     volume: VolumeFilter<'a>,
+    disk: DiskFilter,
     resources: ResourceFilter,
     ports: PortFilter<'a>,
     replicas: ReplicasFilter,
@@ -48,6 +51,7 @@ impl<'a> Filters<'a> {
             platform: PlatformFilter::new(&placement.platforms),
             constraints: ConstraintFilter::new(&placement.constraints),
             volume: VolumeFilter::new(cluster, request),
+            disk: DiskFilter::new(cluster, request),
             resources: ResourceFilter::new(&request.spec),
             ports: PortFilter::new(&request.host_ports),
             replicas: ReplicasFilter::new(placement.max_replicas_per_node),
@@ -55,21 +59,24 @@ impl<'a> Filters<'a> {
     }
 
     /// The filters whose answer changes with what runs on the node. The others are answered by the eligibility bits,
-    /// the set of nodes that take tasks, and the home of the slot.
+    /// the set of nodes that take tasks, and the home of the slot. Any task of a group may get this node, so a shortage of
+    /// disk has no exceptions here.
     pub(crate) fn room(&self, seat: Seat<'_>) -> bool {
-        self.network.admits(seat)
+        seat.node.disk_shortage().is_none()
+            && self.network.admits(seat)
             && self.resources.admits(seat)
             && self.ports.admits(seat)
             && self.replicas.admits(seat)
     }
 
-    fn all(&self) -> [&dyn Filter; 8] {
+    fn all(&self) -> [&dyn Filter; 9] {
         [
             &self.ready,
             &self.platform,
             &self.constraints,
             &self.volume,
             &self.network,
+            &self.disk,
             &self.resources,
             &self.ports,
             &self.replicas,
@@ -97,7 +104,7 @@ impl<'a> Filters<'a> {
     /// One refusal per filter over all nodes; a node counts for the first filter that refuses it.
     pub(crate) fn aggregate<'n>(&self, seats: impl Iterator<Item = Seat<'n>>) -> Vec<Refusal> {
         let filters = self.all();
-        let mut refused: [Vec<&NodeEntry>; 8] = Default::default();
+        let mut refused: [Vec<&NodeEntry>; 9] = Default::default();
         let mut any = false;
         for seat in seats {
             any = true;

@@ -2,6 +2,7 @@
 
 mod convergence;
 mod cron;
+mod full_disks;
 mod jobs;
 mod networks;
 mod running;

@@ -395,6 +395,11 @@ impl World {
         self.state.node_by_name(name).unwrap_or_else(|| panic!("no node {name}")).id
     }
 
+    pub(super) fn set_disk_full(&mut self, name: &str, is_full: bool) {
+        let shortage = is_full.then_some(shoal_model::node::DiskShortage::Space);
+        self.change_node(name, |node| node.description.as_mut().unwrap().disk_shortage = shortage);
+    }
+
     pub(super) fn change_node(&mut self, name: &str, change: impl FnOnce(&mut Node)) {
         let mut node = Node::clone(self.state.node(self.node(name)).unwrap());
         change(&mut node);

@@ -1,0 +1,43 @@
+//! The node is not nearly out of disk, or the task is not new to it.
+
+use super::rule::{Filter, names};
+use crate::cluster::Cluster;
+use crate::node::{NodeEntry, Seat};
+use crate::request::TaskRequest;
+use shoal_model::NodeId;
+use shoal_model::node::DiskShortage;
+use shoal_model::task::RefusalKind;
+
+/// A node that is short of disk still takes a task whose data it has, or whose predecessor it ran. A refusal would
+/// free nothing there, and would turn an update or a restart into an outage.
+pub(super) struct DiskFilter {
+    home: Option<NodeId>,
+    last_node: Option<NodeId>,
+}
+
+impl DiskFilter {
+    pub(super) fn new(cluster: &Cluster, request: &TaskRequest) -> Self {
+        let home = cluster.homes_of(request).next().map(|(_, node_id)| node_id);
+        Self { home, last_node: request.last_node }
+    }
+}
+
+impl Filter for DiskFilter {
+    fn kind(&self) -> RefusalKind {
+        RefusalKind::Disk
+    }
+
+    fn admits(&self, seat: Seat<'_>) -> bool {
+        seat.node.disk_shortage().is_none()
+            || [self.home, self.last_node].contains(&Some(seat.node.id))
+    }
+
+    fn explain(&self, refused: &[&NodeEntry]) -> (String, String) {
+        let reasons = [DiskShortage::Space, DiskShortage::Inodes].into_iter().filter_map(|kind| {
+            let nodes = refused.iter().copied().filter(|node| node.disk_shortage() == Some(kind));
+            Some(names(nodes)).filter(|it| !it.is_empty()).map(|it| format!("{kind} on {it}"))
+        });
+        let fix = "free some of the disk there (`shoal system df` on the node shows what uses it), or add a node";
+        (reasons.collect::<Vec<_>>().join("; "), fix.to_owned())
+    }
+}
