@@ -60,6 +60,11 @@ impl Machine for SimulatedMachine {
         Arc::new(SimulatedOverlay { kernel: self.parts().overlay.clone(), node_id })
     }
 
+    async fn remove_overlay(&self) -> bool {
+        self.parts().overlay.crash();
+        false
+    }
+
     fn runtime(&self) -> Arc<dyn TaskRuntime> {
         Arc::new(self.parts().engine.clone())
     }
@@ -158,8 +163,4 @@ impl Overlay for SimulatedOverlay {
 
     /// Neither the key nor the routes ever change.
     async fn follow(&self, _: AgentHandle, _: NodeDescription) {}
-
-    async fn leave(&self) {
-        self.kernel.crash();
-    }
 }

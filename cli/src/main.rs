@@ -35,5 +35,6 @@ fn serve(server: Server) -> ExitCode {
         Server::Shim { bundle } => shim(bundle),
         Server::Netd { run_root, log } => shoal_daemon::netd_main(&run_root, &log),
         Server::Streams { socket } => shoal_daemon::streams_main(&socket),
+        Server::SocketKeeper { socket, inode } => shoal_daemon::socket_keeper_main(socket, inode),
     }
 }

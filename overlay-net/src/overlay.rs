@@ -12,6 +12,7 @@ pub use types::{
 };
 
 use crate::check::NodeNetCheck;
+use crate::local::InstanceTag;
 use crate::metrics::OverlayMetrics;
 use futures_util::future::BoxFuture;
 use shoal_model::Opaque;
@@ -19,6 +20,7 @@ use shoal_model::netstate::NetState;
 use shoal_model::network::WireGuardDescription;
 use shoal_model::{ContainerId, NodeId, Version};
 use std::net::Ipv4Addr;
+use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::watch;
 use worker::Worker;
@@ -35,6 +37,21 @@ impl OverlayHandle {
     /// When there is no WireGuard of the kind that is asked for, or netd does not start.
     pub fn start(options: OverlayOptions) -> BoxFuture<'static, Result<Self, OverlayError>> {
         Box::pin(async move { Ok(Self(Opaque::new(Worker::start(options).await?))) })
+    }
+
+    /// Does what [`Self::leave`] does, for a node whose overlay can't start: an earlier daemon's links, rules, packet
+    /// filter and netd are found by `instance` and `run_root` alone. Returns whether there were any.
+    ///
+    /// # Errors
+    /// The first failure; the rest is removed all the same.
+    pub fn remove_leftovers<'a>(
+        instance: &'a InstanceTag,
+        run_root: &'a Path,
+        exe: &'a Path,
+    ) -> BoxFuture<'a, Result<bool, OverlayError>> {
+        Box::pin(
+            async move { seats::remove_own(&worker::netlink()?, instance, run_root, exe).await },
+        )
     }
 
     /// A node's mesh address, if this node has received it.

@@ -211,3 +211,107 @@ fn root_full_disk_leaves_nobody_frozen_by_a_commit_and_lets_images_go() {
         on_host(test, script).await;
     });
 }
+
+/// Waits until both clients show this status for `worker1`.
+async fn worker_is(test: &TestCluster, status: &str) {
+    let line = "node ls --filter name=worker1 --format {{.Status}}";
+    eventually(&format!("the worker is {status}"), async || {
+        let shown = test.shoal("manager1", line).await;
+        if shown.trim() == status { Ok(()) } else { Err(shown) }
+    })
+    .await;
+    let words: Vec<_> = line.split(' ').collect();
+    assert_eq!(test.docker("manager1", &words).await.trim(), status);
+}
+
+#[test]
+fn root_node_that_is_nearly_full_says_so_and_takes_only_the_tasks_that_it_had() {
+    with_cluster(1, 1, async |test| {
+        test.allow_slow_restarts().await;
+        on_small_disk(test, "worker1", 128 << 20).await;
+        let create = "svc create --constraint node.role==worker --stop-signal KILL";
+        test.shoal(
+            "manager1",
+            &format!("{create} --name db --mount src=data,dst=/data busybox sleep 1000"),
+        )
+        .await;
+        let ballast = fill(&inside(test, "worker1", ""), 4 << 20);
+        worker_is(test, "Ready (low disk)").await;
+        let (_, nodes) = crate::socket::request(test, "GET /nodes", "");
+        assert!(
+            nodes.contains("nearly out of disk space") && !nodes.contains("low disk"),
+            "{nodes}"
+        );
+
+        test.shoal("manager1", &format!("{create} -d --name web busybox sleep 1000")).await;
+        eventually("`svc explain` names the disk", async || {
+            let shown = test.shoal("manager1", "svc explain web").await;
+            if shown.contains("nearly out of disk space on `worker1`") {
+                Ok(())
+            } else {
+                Err(shown)
+            }
+        })
+        .await;
+        test.shoal("manager1", "svc update --force --update-monitor 1ms db").await;
+        assert_eq!(test.running("manager1", "db").await.len(), 1);
+        assert_eq!(test.running("manager1", "web").await, []);
+
+        std::fs::remove_file(ballast).unwrap();
+        test.wait_running("manager1", "web", 1).await;
+        worker_is(test, "Ready").await;
+    });
+}
+
+#[test]
+fn root_node_that_is_nearly_out_of_inodes_drops_its_build_cache_and_nothing_else() {
+    with_hosts(1, 0, &[], async |test| {
+        on_small_disk(test, "manager1", 64 << 20).await;
+        let before = r#"
+            mkdir app; printf 'FROM busybox\nRUN --mount=type=cache,target=/c echo x >/c/x' >app/Dockerfile
+            shoal build -q -t app app; shoal run --name old -v kept:/v app true
+            has exec.cachemount shoal system df -v
+        "#;
+        on_host(test, before).await;
+        let root = inside(test, "manager1", "");
+        for number in 0..nix::sys::statvfs::statvfs(&root).unwrap().files_free() - 100 {
+            std::fs::File::create(root.join(number.to_string())).unwrap();
+        }
+        eventually("the cache is gone", async || {
+            let shown = test.shoal("manager1", "system df -v").await;
+            if shown.contains("exec.cachemount") { Err(shown) } else { Ok(()) }
+        })
+        .await;
+        let after = r#"
+            has 'shoal_disk_low 1' curl -s --unix-socket $socket http://x/metrics
+            shoal inspect old app; shoal volume inspect kept
+        "#;
+        on_host(test, after).await;
+    });
+}
+
+#[test]
+fn root_manager_says_while_it_lasts_that_its_disk_is_stalled() {
+    with_cluster(1, 0, async |test| {
+        on_small_disk(test, "manager1", 96 << 20).await;
+        test.wait_ready(1).await;
+        let host = test.cluster().host("manager1").unwrap();
+        let script = format!(
+            r#"
+            soon() {{ for try in $(seq 300); do "$@" && return; sleep 0.1; done; false; }}
+            metric() {{ curl -s --unix-socket $socket http://x/metrics | grep "^shoal_raft_$1"; }}
+            trap 'fsfreeze -u {data} || true' EXIT
+            fsfreeze -f {data}
+            shoal network create -d overlay stalled &
+            soon grep 'slow fsync.*stalled' {log}
+            metric 'slow_fsyncs_total [1-9]'; metric 'fsync_stalled_seconds .*[1-9]'
+            fsfreeze -u {data}
+            soon grep 'slow fsync.*longest_ms' {log}
+            soon metric 'fsync_stalled_seconds 0$'; metric 'slow_fsyncs_total [1-9]'
+            "#,
+            data = host.dir.join("data").display(),
+            log = host.log_path().display(),
+        );
+        on_host(test, &script).await;
+    });
+}

@@ -35,6 +35,8 @@ mod image_faults;
 mod images;
 mod interrupts;
 mod isolation;
+mod kept_socket;
+mod leaving;
 mod limits;
 mod log_drivers;
 mod long_log;

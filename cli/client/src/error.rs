@@ -18,6 +18,13 @@ pub(crate) enum CliError {
          `shoal daemon`, or specify its socket with `--host unix://PATH`."
     )]
     Connect { socket: String, cause: String },
+    /// The socket's file, or a directory above it, is closed to this user.
+    #[error(
+        "permission denied while trying to connect to the daemon at {socket}\nOnly root and the \
+         socket's group may use it. Run the command as root, or start the daemon with `--group` \
+         and one of your groups; after joining a group, log in again."
+    )]
+    Denied { socket: String },
     /// The user's words.
     #[error("{0}")]
     Usage(String),
@@ -79,6 +86,7 @@ impl CliError {
             Self::Usage(_) => 125,
             Self::Daemon { .. }
             | Self::Connect { .. }
+            | Self::Denied { .. }
             | Self::Refused(_)
             | Self::EmptyName
             | Self::Io { .. }

@@ -41,6 +41,8 @@ pub enum Server {
     Netd { run_root: PathBuf, log: String },
     /// The keeper of a stopped daemon's streams.
     Streams { socket: PathBuf },
+    /// The holder of a listening socket between two daemons.
+    SocketKeeper { socket: PathBuf, inode: u64 },
 }
 
 /// Parses this process's command line and runs it. `daemon_flags` completes the command `daemon`, and `serve` is
@@ -62,6 +64,7 @@ pub fn main(
         Command::Shim(ShimArgs { bundle }) => serve(Server::Shim { bundle }),
         Command::Netd(NetdArgs { run_root, log }) => serve(Server::Netd { run_root, log }),
         Command::Streams { socket } => serve(Server::Streams { socket }),
+        Command::SocketKeeper { socket, inode } => serve(Server::SocketKeeper { socket, inode }),
         Command::Playground(PlaygroundCommand::HostInit { netns, hostname, tethered }) => {
             shoal_playground::host_init_main(&HostInitArgs { netns, hostname, tethered })
         }

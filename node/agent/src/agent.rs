@@ -18,7 +18,7 @@ use futures_util::future::BoxFuture;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use shoal_model::cluster::Trust;
-use shoal_model::node::NodeDescription;
+use shoal_model::node::{DiskShortage, NodeDescription};
 use shoal_model::session::ManagerPeer;
 use shoal_model::{NodeRole, TaskId, TaskStatus};
 use shoal_transport::Connector;
@@ -177,7 +177,24 @@ impl AgentHandle {
                 == Ok(true)
     }
 
-    /// Announces that this node is going away for now. Returns false if no manager was reached.
+    /// Reports the end of this node's tasks, whose containers `stop` ends, and says good-bye. No task starts here
+    /// afterwards. [`Self::shutdown`] must follow.
+    pub async fn sign_off(&self, stop: BoxFuture<'_, ()>) {
+        self.tasks.abandon();
+        tokio::select! {
+            () = stop => {}
+            // A fenced container needs its whole grace period too.
+            never = self.tasks.keep_passing_lease_on() => match never {},
+        }
+        let is_heard = matches!(*self.state.borrow(), SessionState::Open { .. });
+        self.tasks.report_stopped(is_heard).await;
+        if is_heard && !self.say_goodbye().await {
+            tracing::info!("no manager took the good-bye; they will find this node down");
+        }
+    }
+
+    /// Announces that this node is going away for now, and opens no session afterwards. Returns false if no manager was
+    /// reached.
     pub async fn say_goodbye(&self) -> bool {
         self.announce(Announcement::Goodbye).await
     }
@@ -196,11 +213,15 @@ impl AgentHandle {
         tokio::time::timeout(ANNOUNCEMENT_TIMEOUT, tell).await.unwrap_or(false)
     }
 
-    /// Sends this node's current description to the managers. Its roots and its bulk port have methods of their own.
+    /// Sends this node's current description to the managers. Its roots, bulk port and disk have methods of their own.
     pub fn describe(&self, description: NodeDescription) {
         self.description.send_modify(|old| {
-            *old =
-                NodeDescription { trust: old.trust.take(), bulk_addr: old.bulk_addr, ..description }
+            *old = NodeDescription {
+                trust: old.trust.take(),
+                bulk_addr: old.bulk_addr,
+                disk_shortage: old.disk_shortage,
+                ..description
+            }
         });
     }
 
@@ -208,6 +229,13 @@ impl AgentHandle {
     pub fn describe_bulk_port(&self, port: u16) {
         self.description
             .send_modify(|old| old.bulk_addr.iter_mut().for_each(|it| it.set_port(port)));
+    }
+
+    /// Tells the managers whether this node's disk is nearly full.
+    pub fn describe_disk(&self, shortage: Option<DiskShortage>) {
+        self.description.send_if_modified(|old| {
+            std::mem::replace(&mut old.disk_shortage, shortage) != shortage
+        });
     }
 
     /// Tells the managers which roots this node has on its disk.

@@ -9,9 +9,10 @@ use shoal_model::secret::TaskFiles;
 use shoal_model::session::{
     AssignmentChange, AssignmentsKind, AssignmentsMessage, HELD_LEASE, ManagerPeer, NodeVolumes,
 };
-use shoal_model::spec::OnPartition;
-use shoal_model::{ContainerId, Task, TaskId};
+use shoal_model::spec::{OnPartition, RestartCondition};
+use shoal_model::{ContainerId, Task, TaskId, TaskState, TaskStatus};
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -21,6 +22,9 @@ use tracing::{error, info, warn};
 
 /// Wait before a container is removed again that could not be.
 const DISCARD_RETRY: Duration = Duration::from_secs(2);
+
+/// The status message of a task on a node without live-restore.
+const STOPPED_WITH_DAEMON: &str = "stopped with the daemon of its node, which has no live-restore";
 
 /// The message does not follow the last one: everything is needed again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -39,6 +43,8 @@ struct Inner {
     state: Mutex<State>,
     tracker: TaskTracker,
     cancel: CancellationToken,
+    /// Ends the loops of the tasks, with the agent or before it.
+    cancel_loops: CancellationToken,
 }
 
 #[derive(Default)]
@@ -66,6 +72,7 @@ impl Tasks {
             shared,
             state: Mutex::new(State::default()),
             tracker: TaskTracker::new(),
+            cancel_loops: cancel.child_token(),
             cancel,
         }))
     }
@@ -146,6 +153,55 @@ impl Tasks {
         complete
     }
 
+    /// Passes each renewal of the lease on, in place of the tasks' loops.
+    pub(crate) async fn keep_passing_lease_on(&self) -> Infallible {
+        let mut renewals = self.0.shared.lease.subscribe();
+        loop {
+            self.pass_lease_on().await;
+            if renewals.changed().await.is_err() {
+                return std::future::pending().await;
+            }
+        }
+    }
+
+    /// Ends the loops of all tasks, which would repair the containers that the daemon is about to stop, and takes the
+    /// tasks out of rotation.
+    pub(crate) fn abandon(&self) {
+        self.0.cancel_loops.cancel();
+        self.change_live_statuses(|_, status| status.ready = false);
+    }
+
+    /// Reports the tasks that no longer have a running container, after [`Self::abandon`]. While the managers listen,
+    /// a task ends if they are sure to replace it. Any other stays alive, so that the next daemon can start it again
+    /// without them.
+    pub(crate) async fn report_stopped(&self, managers_listen: bool) {
+        let Ok(mut running) = self.0.shared.runtime.found().await else { return };
+        running.retain(|found| matches!(found.phase, ContainerPhase::Running(_)));
+        let now = self.0.shared.clock.now();
+        self.change_live_statuses(|task, status| {
+            if running.iter().any(|found| found.task_id == task.id) {
+                return;
+            }
+            (status.ready, status.at) = (false, now);
+            STOPPED_WITH_DAEMON.clone_into(&mut status.message);
+            status.container.iter_mut().for_each(|container| container.pid = 0);
+            if managers_listen && is_always_replaced(task) {
+                status.state = TaskState::Shutdown;
+            }
+        });
+    }
+
+    fn change_live_statuses(&self, change: impl Fn(&Task, &mut TaskStatus)) {
+        let Shared { reports, dirty, .. } = &*self.0.shared;
+        for (id, assignment) in &self.lock().tasks {
+            if let Some(mut status) = reports.get(*id).filter(|it| !it.state.is_terminal()) {
+                change(&assignment.borrow().task, &mut status);
+                reports.set(*id, status);
+            }
+        }
+        dirty.notify_one();
+    }
+
     fn spawn(
         &self,
         state: &mut State,
@@ -164,7 +220,7 @@ impl Tasks {
         }
         let tasks = self.clone();
         let run = driver.run(move |id| tasks.may_forget(id));
-        let cancel = self.0.cancel.clone();
+        let cancel = self.0.cancel_loops.clone();
         self.0.tracker.spawn(async move { cancel.run_until_cancelled(run).await }.boxed());
     }
 
@@ -398,6 +454,13 @@ impl Tasks {
         self.0.tracker.close();
         self.0.tracker.wait().await;
     }
+}
+
+/// Whether the task gets a successor however it ends, and that successor does not need this node.
+fn is_always_replaced(task: &Task) -> bool {
+    let policy = &task.spec.restart;
+    let restarts = policy.condition == RestartCondition::Any && policy.attempts_max().is_none();
+    restarts && !task.of_job && task.slot != 0 && task.volumes.is_empty()
 }
 
 fn forget(state: &State, id: TaskId) {

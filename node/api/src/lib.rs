@@ -28,11 +28,14 @@ mod neighbours;
 mod ops;
 mod peer;
 mod ps;
+mod refusal;
 mod request;
 mod routes;
 mod routing;
 mod server;
 mod settings;
+mod socket_file;
+mod socket_keeper;
 mod state;
 mod stream;
 mod time;
@@ -49,6 +52,8 @@ pub use metrics::{MetricsBindError, MetricsServer};
 pub use ops::{
     ClusterOps, ControlFrames, InitOptions, JoinOptions, LocalNode, LocalState, StateSummary,
 };
-pub use server::{ApiOptions, ApiServer};
+pub use server::{ApiOptions, ApiServer, BuildCache};
 pub use settings::DaemonSettings;
+pub use socket_file::SocketFile;
+pub use socket_keeper::socket_keeper_main;
 pub use version::{API_VERSION, API_VERSION_MIN};

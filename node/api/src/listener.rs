@@ -2,7 +2,10 @@
 //!
 //! The server sees every client as a unix stream. A TLS client is relayed through a socket pair.
 
-use crate::{hangup, peer};
+use crate::refusal::Refusals;
+use crate::socket_file::SocketFile;
+use crate::{hangup, peer, socket_keeper};
+use http::StatusCode;
 use nix::sys::socket::{setsockopt, sockopt};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -11,7 +14,7 @@ use shoal_spawn::JoinHandle;
 use std::collections::VecDeque;
 use std::io;
 use std::os::fd::{AsFd as _, OwnedFd};
-use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +23,6 @@ use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::mpsc;
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
-const SOCKET_MODE: u32 = 0o660;
 /// Clients that have not shown a certificate yet. The oldest makes room, so strangers can't use up descriptors.
 const HANDSHAKES_MAX: usize = 256;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -52,8 +54,9 @@ pub enum BindError {
     },
 }
 
-fn failed(action: &'static str, address: &str) -> impl Fn(io::Error) -> BindError {
-    move |err| BindError::Socket { action, address: address.to_owned(), err }
+fn failed(action: &'static str, address: &str) -> impl Fn(io::Error) -> BindError + use<> {
+    let address = address.to_owned();
+    move |err| BindError::Socket { action, address: address.clone(), err }
 }
 
 /// The PEM files of a server that demands client certificates.
@@ -96,8 +99,6 @@ pub struct Listener {
     kind: Kind,
     /// Set for a unix socket.
     pub(crate) path: Option<PathBuf>,
-    /// The socket file's inode, if the file is ours to remove.
-    inode: Option<u64>,
 }
 
 enum Kind {
@@ -106,25 +107,24 @@ enum Kind {
 }
 
 impl Listener {
-    /// Binds a socket for root and `group`. It becomes visible only with its final owner and permissions.
-    pub fn unix(socket: &Path, group: Option<&str>) -> Result<Self, BindError> {
-        let name = &socket.to_string_lossy();
+    /// Listens at `socket` for root and `group`. The path leads here until the [`SocketFile`] is dropped.
+    pub fn unix(socket: &Path, group: Option<&str>) -> Result<(Self, SocketFile), BindError> {
+        let failed = &failed("listen on", &socket.to_string_lossy());
+        let gid = group.map(|name| peer::group_id(name).ok_or(BindError::NoGroup(name.into())));
+        let gid = gid.transpose()?;
+        // This comes first: the keeper frees the path of a daemon that was killed before it answers.
+        let kept = socket_keeper::take(socket).unwrap_or_else(|err| {
+            tracing::warn!(%err, path = %socket.display(), "failed to get the socket from its keeper");
+            None
+        });
         if std::os::unix::net::UnixStream::connect(socket).is_ok() {
             return Err(BindError::InUse(socket.to_owned()));
         }
-        let gid = group.map(|name| peer::group_id(name).ok_or(BindError::NoGroup(name.into())));
-        let gid = gid.transpose()?;
-        make_room(socket).map_err(failed("make room for the socket", name))?;
-        let temporary = socket.with_added_extension(std::process::id().to_string());
-        if let Err(err) = std::fs::remove_file(&temporary)
-            && err.kind() != io::ErrorKind::NotFound
-        {
-            return Err(failed("remove the old", name)(err));
-        }
-        let listener = UnixListener::bind(&temporary).map_err(failed("bind", name))?;
-        let inode = publish(&temporary, socket, gid).map_err(failed("prepare", name))?;
+        let (listener, file) = SocketFile::open(socket, gid, kept).map_err(failed)?;
+        listener.set_nonblocking(true).map_err(failed)?;
+        let listener = UnixListener::from_std(listener).map_err(failed)?;
         let kind = Kind::Unix { listener, gid: gid.unwrap_or(0) };
-        Ok(Self { kind, path: Some(socket.to_owned()), inode: Some(inode) })
+        Ok((Self { kind, path: Some(socket.to_owned()) }, file))
     }
 
     /// Binds `HOST:PORT`.
@@ -141,19 +141,20 @@ impl Listener {
         let Ok(address) = unix.local_addr() else {
             let acceptor = tls.ok_or(BindError::NeedsTls)?.acceptor()?;
             let listener = TcpListener::from_std(OwnedFd::from(unix).into()).map_err(failed)?;
-            return Ok(Self { kind: Kind::Tls { listener, acceptor }, path: None, inode: None });
+            return Ok(Self { kind: Kind::Tls { listener, acceptor }, path: None });
         };
         let path = address.as_pathname().map(Path::to_owned);
         let gid = path.as_ref().and_then(|path| path.metadata().ok()).map_or(0, |file| file.gid());
         let listener = UnixListener::from_std(unix).map_err(failed)?;
-        Ok(Self { kind: Kind::Unix { listener, gid }, path, inode: None })
+        Ok(Self { kind: Kind::Unix { listener, gid }, path })
     }
 
     /// Passes on the clients that may use the API. Never returns.
     pub(crate) async fn admit(&self, clients: &mpsc::Sender<UnixStream>) {
         let (mut handshakes, mut failing) = (VecDeque::new(), false);
+        let mut refusals = Refusals::default();
         loop {
-            let accepted = self.admit_one(clients, &mut handshakes).await;
+            let accepted = self.admit_one(clients, &mut handshakes, &mut refusals).await;
             if let Err(err) = &accepted {
                 // Most likely the daemon is out of descriptors until a connection ends.
                 if !failing {
@@ -169,6 +170,7 @@ impl Listener {
         &self,
         clients: &mpsc::Sender<UnixStream>,
         handshakes: &mut VecDeque<JoinHandle<()>>,
+        refusals: &mut Refusals,
     ) -> io::Result<()> {
         match &self.kind {
             Kind::Unix { listener, gid } => {
@@ -176,7 +178,8 @@ impl Listener {
                 match peer::check(&stream, *gid) {
                     Ok(()) => clients.send(stream).await.map_err(io::Error::other)?,
                     Err(reason) => {
-                        tracing::warn!(%reason, "refused a connection to the API socket")
+                        tracing::warn!(%reason, "refused a connection to the API socket");
+                        refusals.send(stream, StatusCode::FORBIDDEN, &reason);
                     }
                 }
             }
@@ -197,17 +200,6 @@ impl Listener {
             }
         }
         Ok(())
-    }
-}
-
-impl Drop for Listener {
-    fn drop(&mut self) {
-        if let Some(path) = &self.path
-            && path.symlink_metadata().is_ok_and(|file| Some(file.ino()) == self.inode)
-            && let Err(err) = std::fs::remove_file(path)
-        {
-            tracing::warn!(%err, path = %path.display(), "failed to remove the API socket");
-        }
     }
 }
 
@@ -237,26 +229,4 @@ async fn relay(mut tls: TlsStream<TcpStream>, clients: mpsc::Sender<UnixStream>)
         ended = requests => ended,
         ended = responses => ended,
     }
-}
-
-/// A bind mount of a missing socket leaves an empty directory in its place. A file with data is never replaced.
-fn make_room(socket: &Path) -> io::Result<()> {
-    match socket.symlink_metadata().map(|file| file.file_type()) {
-        Ok(kind) if kind.is_dir() => std::fs::remove_dir(socket),
-        Ok(kind) if kind.is_socket() || kind.is_symlink() => Ok(()),
-        Ok(kind) if kind.is_file() && socket.metadata()?.len() == 0 => Ok(()),
-        Ok(_) => Err(io::ErrorKind::AlreadyExists.into()),
-        Err(_) => socket.parent().map_or(Ok(()), std::fs::create_dir_all),
-    }
-}
-
-/// Gives the new socket its owner and permissions, then its name in one rename. Returns its inode.
-fn publish(temporary: &Path, socket: &Path, gid: Option<u32>) -> io::Result<u64> {
-    std::fs::set_permissions(temporary, std::fs::Permissions::from_mode(SOCKET_MODE))?;
-    if gid.is_some() {
-        std::os::unix::fs::chown(temporary, None, gid)?;
-    }
-    let inode = temporary.symlink_metadata()?.ino();
-    std::fs::rename(temporary, socket)?;
-    Ok(inode)
 }

@@ -8,7 +8,7 @@ const GROUPS_MAX: usize = 65_536;
 /// Initial size of the group buffer; few processes have more.
 const GROUPS_FIRST: usize = 64;
 
-/// Lets root, the user that runs this daemon, and members of the socket's group in. The reason is for the log.
+/// Lets root, the user that runs this daemon, and members of the socket's group in. The reason is for the client and the log.
 pub(crate) fn check(stream: &UnixStream, socket_gid: u32) -> Result<(), String> {
     let peer = stream
         .peer_cred()
@@ -25,7 +25,17 @@ pub(crate) fn check(stream: &UnixStream, socket_gid: u32) -> Result<(), String> 
             return Ok(());
         }
     }
-    Err(format!("uid {} gid {} may not use it", peer.uid(), peer.gid()))
+    let way_in = match socket_gid {
+        0 => "start the daemon with `--group` and one of this user's groups".to_owned(),
+        gid => format!(
+            "add the user to group {gid} and log in again (`--group-add {gid}` for a container)"
+        ),
+    };
+    Err(format!(
+        "permission denied: uid {} may not use the daemon's socket, whatever the mode of its file, \
+         because it gives root access: run the command as root, or {way_in}",
+        peer.uid()
+    ))
 }
 
 /// The supplementary groups that the peer had when it connected.

@@ -24,6 +24,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use nix::sys::resource::{Resource, getrlimit};
 use nix::sys::socket::{MsgFlags, recv};
+use shoal_build::{BuildError, Builder, CacheUsage, PruneOptions};
 use shoal_engine::EngineHandle;
 use std::convert::Infallible;
 use std::os::fd::{AsFd as _, AsRawFd as _};
@@ -63,6 +64,23 @@ pub struct ApiServer {
     visits: Option<Visits>,
 }
 
+/// The cache of a server's builds.
+pub struct BuildCache(Arc<Builder>);
+
+impl BuildCache {
+    /// Removes what no image and no running build uses, as `builder prune` does. Returns the freed bytes.
+    ///
+    /// # Errors
+    /// When the cache's files can't be read or removed.
+    pub fn clear(&self) -> BoxFuture<'_, Result<u64, BuildError>> {
+        Box::pin(async {
+            let unshared = PruneOptions { select: &|entry| !entry.shared, keep_bytes: None };
+            let removed = self.0.prune(unshared).await?;
+            Ok(removed.iter().map(CacheUsage::own_bytes).fold(0, u64::saturating_add))
+        })
+    }
+}
+
 /// Where a connection's requests go.
 #[derive(Clone)]
 struct Endpoints {
@@ -88,13 +106,18 @@ impl ApiServer {
         }
     }
 
+    /// The cache that this server's builds fill.
+    pub fn build_cache(&self) -> BuildCache {
+        BuildCache(Arc::clone(&self.api.builder))
+    }
+
     /// Also serves the managers that reach into this node's tasks.
     #[must_use]
     pub fn with_visits(self, visits: Visits) -> Self {
         Self { visits: Some(visits), ..self }
     }
 
-    /// Serves until `stop` is cancelled; then removes the socket and returns the streams that can carry on.
+    /// Serves until `stop` is cancelled; then returns the streams that can carry on.
     pub fn serve(mut self, stop: CancellationToken) -> BoxFuture<'static, OpenStreams> {
         Box::pin(async move {
             let open = OpenStreams::new(

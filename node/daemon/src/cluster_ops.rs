@@ -1,7 +1,7 @@
 //! The daemon as the API sees it: each request goes to the lifecycle, the local manager or another node.
 
 use crate::lifecycle::{Lifecycle, join_token};
-use crate::linux::{bulk_port, task_logs, usage};
+use crate::linux::{DiskWatch, bulk_port, task_logs, usage};
 use crate::{calls, metrics};
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
@@ -34,6 +34,7 @@ pub(crate) struct Daemon {
     pub(crate) engine: EngineHandle,
     pub(crate) spread: Spread,
     pub(crate) door: TaskDoor,
+    pub(crate) disk: DiskWatch,
     pub(crate) settings: tokio::sync::watch::Sender<std::sync::Arc<DaemonSettings>>,
 }
 
@@ -178,7 +179,7 @@ impl ClusterOps for Daemon {
     }
 
     async fn metrics(&self) -> String {
-        metrics::render(&self.engine, &self.lifecycle).await
+        metrics::render(&self.engine, &self.lifecycle, &self.disk).await
     }
 
     async fn debug(&self) -> serde_json::Value {

@@ -27,4 +27,4 @@ pub use config::{Invocation, Setting, Shape, settings};
 pub use lifecycle::{Lifecycle, join_token};
 pub use machine::{KnownManagers, Machine, MeshPlace, Overlay, PortError, PortOptions, Ports};
 pub use options::{NodeOptions, Program};
-pub use process::{main, netd_main, streams_main};
+pub use process::{main, netd_main, socket_keeper_main, streams_main};

@@ -7,6 +7,7 @@ use shoal_manager::ManagerHandle;
 use shoal_manager::consensus::{IdSource, WallClock};
 use shoal_manager::manager::{RandomIds, SystemClock};
 use shoal_manager::raft::{Disk, Placement, RealDisk};
+use shoal_model::node::DiskShortage;
 use shoal_model::session::ManagerPeer;
 use shoal_model::{ClusterId, NodeDescription, NodeId, Resources};
 use shoal_transport::endpoint::BindError;
@@ -39,6 +40,15 @@ pub trait Machine: Send + Sync + 'static {
         calls: Arc<dyn Connector>,
         managers: KnownManagers,
     ) -> Arc<dyn Overlay>;
+
+    /// Removes the cluster's networks from the machine, whichever daemon made them and however far it got. It needs
+    /// nothing of the membership. Returns whether there were any.
+    async fn remove_overlay(&self) -> bool;
+
+    /// Whether the disk is nearly full, and every change of that.
+    fn disk_shortage(&self) -> tokio::sync::watch::Receiver<Option<DiskShortage>> {
+        tokio::sync::watch::channel(None).1
+    }
 
     /// Runs the containers of tasks.
     fn runtime(&self) -> Arc<dyn TaskRuntime>;
@@ -178,7 +188,4 @@ pub trait Overlay: Send + Sync + 'static {
 
     /// Passes the description to the agent whenever its network part changes.
     async fn follow(&self, agent: AgentHandle, description: NodeDescription);
-
-    /// Removes the cluster's networks from the machine.
-    async fn leave(&self);
 }

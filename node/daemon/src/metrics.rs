@@ -1,6 +1,7 @@
 //! The daemon's numbers for monitoring. docs/metrics.md lists them.
 
 use crate::lifecycle::Lifecycle;
+use crate::linux::DiskWatch;
 use shoal_agent::AgentHandle;
 use shoal_agent::agent::SessionState;
 use shoal_engine::EngineHandle;
@@ -14,11 +15,22 @@ use std::time::Duration;
 const PART_MAX: Duration = Duration::from_secs(2);
 
 /// Numbers of everything that runs now.
-pub(crate) async fn render(engine: &EngineHandle, lifecycle: &Lifecycle) -> String {
+pub(crate) async fn render(
+    engine: &EngineHandle,
+    lifecycle: &Lifecycle,
+    disk: &DiskWatch,
+) -> String {
     let mut out = Exposition::new();
     write_build(&mut out);
     write_process(&mut out);
     write_engine(&mut out, engine).await;
+    out.family(
+        MetricKind::Gauge,
+        "shoal_disk_low",
+        "1 if the data root is nearly out of space or inodes.",
+        [],
+        [([], f64::from(u8::from(disk.shortage().borrow().is_some())))],
+    );
     if let Some(agent) = lifecycle.agent() {
         write_agent(&mut out, &agent);
     }
@@ -179,5 +191,20 @@ fn write_manager(out: &mut Exposition, manager: &ManagerHandle) {
         "Index of the last entry that this manager's store has applied.",
         [],
         [([], manager.store().view().version().0 as f64)],
+    );
+    let syncs = manager.sync_stats();
+    out.family(
+        MetricKind::Counter,
+        "shoal_raft_slow_fsyncs_total",
+        "Writes to the Raft log that took 500 ms or more to reach the disk.",
+        [],
+        [([], syncs.slow as f64)],
+    );
+    out.family(
+        MetricKind::Gauge,
+        "shoal_raft_fsync_stalled_seconds",
+        "How long a slow write to the Raft log has been waiting for the disk; 0 if none is.",
+        [],
+        [([], syncs.stalled_for.unwrap_or_default().as_secs_f64())],
     );
 }

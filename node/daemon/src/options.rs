@@ -75,6 +75,8 @@ pub(crate) struct DaemonOptions {
     pub(crate) engine: EngineOptions,
     pub(crate) registries: RegistrySettings,
     pub(crate) spread: SpreadOptions,
+    /// Below this share of free space or inodes the node takes no new tasks. Zero: never.
+    pub(crate) min_free_disk_percent: u8,
     pub(crate) pidfile: Option<PathBuf>,
     pub(crate) hosts: Vec<Host>,
     pub(crate) group: Option<String>,
@@ -116,6 +118,7 @@ impl DaemonOptions {
             engine,
             registries: RegistrySettings::default(),
             spread: SpreadOptions::default(),
+            min_free_disk_percent: 5,
             pidfile: is_dockerd.then(|| "/var/run/docker.pid".into()),
             hosts: Vec::new(),
             group: is_dockerd.then(|| "docker".into()),

@@ -6,17 +6,21 @@
 use crate::cluster_ops::Daemon;
 use crate::config::{Config, Invocation};
 use crate::lifecycle::{Lifecycle, NodeRecord};
-use crate::linux::{LinuxMachine, OverlaySettings};
+use crate::linux::{DiskWatch, LinuxMachine, OverlaySettings};
 use crate::logging::{self, Levels};
 use crate::options::{DaemonOptions, NodeOptions};
 use crate::roots;
 use crate::service::{self, PidFile};
 use shoal_agent::images::Spread;
-use shoal_api::{ApiOptions, ApiServer, DaemonSettings, MetricsServer, TaskDoor, Visits};
-use shoal_engine::{ContainerDefaults, EngineHandle, EngineOptions, Event, EventType};
+use shoal_api::{
+    ApiOptions, ApiServer, DaemonSettings, MetricsServer, SocketFile, TaskDoor, Visits,
+};
+use shoal_engine::info::MountPoint;
+use shoal_engine::{ContainerDefaults, EngineHandle, EngineOptions, Event, EventType, ListFilter};
 use shoal_model::error::chain;
+use shoal_spawn::AbortOnDropHandle;
 use std::os::fd::OwnedFd;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -90,6 +94,11 @@ pub fn streams_main(socket: &Path) -> ExitCode {
     ended.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 
+/// `shoal socket-keeper`. It has no log: a daemon reports its end, and replaces it.
+pub fn socket_keeper_main(socket: PathBuf, inode: u64) -> ExitCode {
+    shoal_api::socket_keeper_main(socket, inode).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+}
+
 fn node_options(options: &DaemonOptions) -> Result<NodeOptions, Failure> {
     let hostname = match &options.hostname {
         Some(hostname) => hostname.clone(),
@@ -122,7 +131,9 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, Visits), Failure
     let overlay = OverlaySettings::new(options, options.engine.exe.clone());
     let spread = Spread::new(engine.clone(), options.spread);
     let (door, visits) = TaskDoor::new(engine.clone());
+    let disk = DiskWatch::new(data_root, options.min_free_disk_percent).await;
     let machine = LinuxMachine {
+        disk: disk.clone(),
         engine: engine.clone(),
         spread: spread.clone(),
         door: door.clone(),
@@ -130,7 +141,7 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, Visits), Failure
     };
     let lifecycle = Lifecycle::open(node_options(options)?, Arc::new(machine));
     let settings = tokio::sync::watch::Sender::new(shown(options, roots::engine_id(data_root)));
-    Ok((Arc::new(Daemon { lifecycle, engine, spread, door, settings }), visits))
+    Ok((Arc::new(Daemon { lifecycle, engine, spread, door, disk, settings }), visits))
 }
 
 async fn run(
@@ -142,10 +153,13 @@ async fn run(
     let (options, stop) = (&first.options, CancellationToken::new());
     let mut signals = Signals::new().map_err(|err| format!("failed to handle signals: {err}"))?;
     // Before the engine, which restarts containers that have a socket mounted.
-    let listeners = service::listen(options, inherited)
+    let (listeners, mut sockets) = service::listen(options, inherited)
         .map_err(|err| format!("failed to serve the API: {err}"))?;
+    sockets.iter_mut().for_each(SocketFile::keep);
     let (daemon, visits) = start(options).await?;
     let Daemon { lifecycle, engine, .. } = &*daemon;
+    sockets.iter_mut().for_each(|socket| socket.set_needed(true));
+    warn_of_lost_sockets(engine, &sockets).await;
     let server = ApiServer::new(ApiOptions {
         listeners,
         engine: engine.clone(),
@@ -153,6 +167,8 @@ async fn run(
         version: env!("CARGO_PKG_VERSION").to_owned(),
         git_commit: option_env!("SHOAL_GIT_COMMIT").unwrap_or("unknown").to_owned(),
     });
+    let watching = daemon.disk.clone().run(server.build_cache());
+    let _watching = AbortOnDropHandle::new(shoal_spawn::spawn(watching));
     let mut measuring = None;
     if let Some(addr) = options.metrics_addr {
         let server = MetricsServer::bind(addr, daemon.clone()).await.map_err(|err| chain(&err))?;
@@ -183,7 +199,9 @@ async fn run(
         stop_containers(&daemon, last).await;
     }
     stop.cancel();
-    match serving.await {
+    let served = serving.await;
+    release_sockets(engine, sockets).await;
+    match served {
         Ok(streams) if last.live_restore => streams.hand_over(&options.engine.run_root).await,
         Ok(_) => {}
         Err(_) => tracing::warn!("the API server exited with an error"),
@@ -199,15 +217,40 @@ async fn run(
     Ok(())
 }
 
+/// Names the containers that have an earlier socket mounted: its daemon had no keeper, or both were killed.
+async fn warn_of_lost_sockets(engine: &EngineHandle, sockets: &[SocketFile]) {
+    let running = engine.list_shared(ListFilter::default()).await.unwrap_or_default();
+    for container in running.iter().filter(|container| container.state.pid != 0) {
+        let is_lost = |mount: &MountPoint| {
+            let inside = format!("/proc/{}/root{}", container.state.pid, mount.target);
+            sockets.iter().any(|socket| socket.has_replaced(mount.source.as_ref(), inside.as_ref()))
+        };
+        if container.mounts.iter().any(is_lost) {
+            tracing::error!(
+                container = container.name,
+                "a container has the socket of an earlier daemon mounted, and can't reach this one: restart the container"
+            );
+        }
+    }
+}
+
+/// Frees the paths of the sockets. They stay open for the next daemon if a container runs on.
+async fn release_sockets(engine: &EngineHandle, sockets: Vec<SocketFile>) {
+    let running = engine.list_shared(ListFilter::default()).await;
+    let needed = !running.is_ok_and(|running| running.is_empty());
+    sockets.into_iter().for_each(|mut socket| socket.set_needed(needed));
+}
+
 /// The API still serves, so attached clients get the last output and the exit code.
 async fn stop_containers(daemon: &Daemon, options: &DaemonOptions) {
     tracing::info!(
         "daemon is stopping with its containers; `live-restore` would keep them running"
     );
-    // The agent would take the end of its tasks for failures.
-    daemon.lifecycle.shutdown().await;
     let patience = options.shutdown_timeout_s.try_into().map_or(Duration::MAX, Duration::from_secs);
-    if let Err(err) = daemon.engine.stop_all(patience).await {
+    let mut stopped = Ok(());
+    let stop = Box::pin(async { stopped = daemon.engine.stop_all(patience).await });
+    daemon.lifecycle.shutdown_with_containers(stop).await;
+    if let Err(err) = stopped {
         tracing::error!(err = chain(&err), "failed to stop the containers");
     } else if let Some(overlay) = daemon.engine.overlay()
         && let Err(err) = overlay.leave().await

@@ -1,7 +1,7 @@
 //! Service manager integration: a pid file, inherited sockets, and status notifications.
 
 use crate::options::{DaemonOptions, Host, Program};
-use shoal_api::{BindError, Listener};
+use shoal_api::{BindError, Listener, SocketFile};
 use shoal_model::error::chain;
 use std::fs::{File, TryLockError};
 use std::io::{self, Write as _};
@@ -67,15 +67,19 @@ pub(crate) fn inherited_sockets() -> Vec<OwnedFd> {
     (INHERITED_FIRST..).take(count.unwrap_or(0) as usize).map_while(adopt).collect()
 }
 
-/// Opens every socket of the API.
+/// Opens every socket of the API. Those of socket activation have no file here: the service manager keeps them.
 pub(crate) fn listen(
     options: &DaemonOptions,
     mut inherited: Vec<OwnedFd>,
-) -> Result<Vec<Listener>, String> {
-    let mut all = Vec::new();
+) -> Result<(Vec<Listener>, Vec<SocketFile>), String> {
+    let (mut all, mut files) = (Vec::new(), Vec::new());
     for host in &options.hosts {
         match host {
-            Host::Unix(path) => all.push(unix(options, path)),
+            Host::Unix(path) => {
+                let (listener, file) = unix(options, path).map_err(|err| chain(&err))?;
+                all.push(Ok(listener));
+                files.push(file);
+            }
             Host::Tcp(address) => all.push(Listener::tcp(address, options.tls())),
             Host::Inherited(number) => {
                 let before = all.len();
@@ -88,10 +92,11 @@ pub(crate) fn listen(
             }
         }
     }
-    all.into_iter().map(|listener| listener.map_err(|err| chain(&err))).collect()
+    let listeners: Result<_, _> = all.into_iter().collect();
+    Ok((listeners.map_err(|err| chain(&err))?, files))
 }
 
-fn unix(options: &DaemonOptions, path: &Path) -> Result<Listener, BindError> {
+fn unix(options: &DaemonOptions, path: &Path) -> Result<(Listener, SocketFile), BindError> {
     match Listener::unix(path, options.group.as_deref()) {
         Err(BindError::NoGroup(name))
             if options.program == Program::Dockerd && name == "docker" =>

@@ -43,7 +43,7 @@ fn alias(options: &OverlayOptions, seat: Seat) -> String {
 }
 
 impl Occupant {
-    fn of(link: &Link, own: &OverlayOptions) -> Option<Self> {
+    fn of(link: &Link, own_run_root: &Path) -> Option<Self> {
         let tag = InstanceTag::parse(link.name.strip_prefix('s')?.strip_suffix(['w', 'x'])?)?;
         let (group, seat) = (link.group, Seat::default());
         let older = Self { tag, group, seat, node_id: None, data_root: None, run_root: None };
@@ -58,7 +58,7 @@ impl Occupant {
             node_id: node_id.parse().ok(),
             data_root: path(data_root),
             // The same path is another folder, in another mount namespace.
-            run_root: path(run_root).filter(|root| *root != own.run_root),
+            run_root: path(run_root).filter(|root| root != own_run_root),
             ..older
         })
     }
@@ -111,16 +111,21 @@ impl Occupant {
         exe: &Path,
         requests: [NetdRequest; N],
     ) -> Result<(), NetdError> {
-        let Some(run_root) = self.run_root.clone() else { return Ok(()) };
-        if tokio::net::UnixStream::connect(run_root.join(netd::SOCKET)).await.is_err() {
-            return Ok(());
-        }
-        let options = NetdOptions { exe: exe.to_owned(), run_root, log: "info".to_owned() };
-        let netd = Netd::start(options).await?;
+        let Some(netd) = self.netd(exe).await? else { return Ok(()) };
         for request in requests {
             netd.call(request).await?;
         }
         Ok(())
+    }
+
+    /// Its netd, if that runs.
+    async fn netd(&self, exe: &Path) -> Result<Option<Netd>, NetdError> {
+        let Some(run_root) = self.run_root.clone() else { return Ok(None) };
+        if tokio::net::UnixStream::connect(run_root.join(netd::SOCKET)).await.is_err() {
+            return Ok(None);
+        }
+        let options = NetdOptions { exe: exe.to_owned(), run_root, log: "info".to_owned() };
+        Netd::start(options).await.map(Some)
     }
 
     /// Removes its overlay. If its daemon returns, that builds it again, as after a reboot.
@@ -134,16 +139,66 @@ impl Occupant {
         if let Err(err) = self.tell_netd(&own.exe, requests).await {
             tracing::warn!(err = %chain(&err), "its netd may still hold ports");
         }
+        self.remove_from_kernel(netlink).await
+    }
+
+    async fn remove_from_kernel(&self, netlink: &Handle) -> Result<(), ApplyError> {
         if let Some(run_root) = &self.run_root {
             crate::memory::remove(run_root).await;
         }
+        // Only the tag and the seat say which objects are removed.
         let plane = DataPlane::open(DataPlaneOptions {
             instance: self.tag.clone(),
-            ..plane_options(own, self.seat)
+            node_id: NodeId::MIN,
+            seat: self.seat,
+            group: self.group,
+            alias: String::new(),
+            daemon_ports: BTreeSet::new(),
+            mesh_mtu: crate::mesh::MESH_MTU,
         })?;
-        plane.remove_everything().await?;
-        Ok(links::delete_named(netlink, &plane.names().mesh).await?)
+        let removed = plane.remove_everything().await;
+        links::delete_named(netlink, &plane.names().mesh).await?;
+        removed
     }
+}
+
+/// Removes what the kernel has of the overlay of `instance`, and ends its netd. Returns whether there was anything.
+pub(super) async fn remove_own(
+    netlink: &Handle,
+    instance: &InstanceTag,
+    run_root: &Path,
+    exe: &Path,
+) -> Result<bool, OverlayError> {
+    let all = links::all(netlink).await.map_err(|err| OverlayError::Kernel(err.into()))?;
+    let names = LinkNames::of(instance);
+    let table = names.table.clone();
+    let has_table = shoal_spawn::spawn_blocking(move || nft::table_exists(FAMILY_INET, &table));
+    let has_table = matches!(has_table.await, Ok(Ok(true)));
+    let is_own = |name: &String| [&names.mesh, &names.tunnel].contains(&name);
+    if !has_table && !all.iter().any(|link| is_own(&link.name)) {
+        return Ok(false);
+    }
+    let (own, others): (Vec<_>, Vec<_>) = all
+        .iter()
+        .filter_map(|link| Occupant::of(link, run_root))
+        .partition(|it| it.tag == *instance);
+    // Routing rules belong to a seat. If no link names ours, a free seat spares those of the other members.
+    let free = (0..SEATS_MAX).map(Seat).find(|seat| others.iter().all(|it| it.seat != *seat));
+    let seat = own.iter().max_by_key(|it| it.node_id.is_some()).map(|it| it.seat).or(free);
+    let own = Occupant {
+        tag: instance.clone(),
+        group: 0,
+        seat: seat.unwrap_or_default(),
+        node_id: None,
+        data_root: None,
+        run_root: Some(run_root.to_owned()),
+    };
+    let removed = own.remove_from_kernel(netlink).await;
+    let stopped = match own.netd(exe).await.map_err(OverlayError::Netd)? {
+        Some(netd) => netd.stop().await,
+        None => Ok(()),
+    };
+    removed.map_err(OverlayError::Kernel).and(stopped.map_err(OverlayError::Netd)).map(|()| true)
 }
 
 pub(super) fn plane_options(options: &OverlayOptions, seat: Seat) -> DataPlaneOptions {
@@ -161,7 +216,8 @@ pub(super) fn plane_options(options: &OverlayOptions, seat: Seat) -> DataPlaneOp
 /// The member's seat from before its restart, or else the lowest free one. The caller must have the namespace's turn.
 pub(super) async fn take(netlink: &Handle, options: &OverlayOptions) -> Result<Seat, OverlayError> {
     let all = links::all(netlink).await.map_err(|err| OverlayError::Kernel(err.into()))?;
-    let mut occupants: Vec<_> = all.iter().filter_map(|link| Occupant::of(link, options)).collect();
+    let mut occupants: Vec<_> =
+        all.iter().filter_map(|link| Occupant::of(link, &options.run_root)).collect();
     // A tunnel that was just made has no alias yet.
     occupants.sort_by_key(|it| it.node_id.is_some());
     let occupants: BTreeMap<_, _> =
@@ -215,7 +271,7 @@ pub(super) async fn siblings(
     let all = links::all(netlink).await.map_err(|err| OverlayError::Kernel(err.into()))?;
     let others = all
         .iter()
-        .filter_map(|link| Occupant::of(link, options))
+        .filter_map(|link| Occupant::of(link, &options.run_root))
         .filter(|it| it.tag != options.instance);
     let of_cluster = others.filter(|it| it.group == link_group(options.cluster_id));
     Ok(of_cluster.filter_map(|it| Some((it.node_id?, it))).collect())

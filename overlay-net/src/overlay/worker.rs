@@ -86,10 +86,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Worker {
     pub(super) async fn start(options: OverlayOptions) -> Result<Arc<Self>, OverlayError> {
-        let netlink = connect().map_err(|err| {
-            let (action, path) = ("open netlink in", "/proc/self/ns/net".into());
-            OverlayError::Kernel(LocalNetError::Namespace { action, path, err }.into())
-        })?;
+        let netlink = netlink()?;
         let turn = Turn::take().await;
         let seat = seats::take(&netlink, &options).await?;
         let netd = Netd::start(NetdOptions {
@@ -456,6 +453,14 @@ impl Worker {
             peers: peers.collect(),
         }
     }
+}
+
+/// A connection to the kernel of the daemon's network namespace.
+pub(super) fn netlink() -> Result<rtnetlink::Handle, OverlayError> {
+    connect().map_err(|err| {
+        let (action, path) = ("open netlink in", "/proc/self/ns/net".into());
+        OverlayError::Kernel(LocalNetError::Namespace { action, path, err }.into())
+    })
 }
 
 fn resolver(spec: &OverlayAttach) -> DnsContainer {

@@ -143,4 +143,12 @@ pub(crate) enum Command {
         /// The API socket of the next daemon
         socket: std::path::PathBuf,
     },
+    /// Hold a socket of the API open for the next daemon
+    #[command(hide = true)]
+    SocketKeeper {
+        /// Where clients connect
+        socket: std::path::PathBuf,
+        /// The inode of the socket's file
+        inode: u64,
+    },
 }

@@ -83,6 +83,7 @@ async fn on_daemon(client: &Client, command: Command) -> Result<()> {
         | Command::Playground(_)
         | Command::Shim(_)
         | Command::Netd(_)
+        | Command::SocketKeeper { .. }
         | Command::Streams { .. } => {
             Err(CliError::Usage("this command does not talk to a daemon".to_owned()))
         }

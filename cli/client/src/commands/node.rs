@@ -11,10 +11,11 @@ use crate::render::human::capitalised;
 use crate::render::list::{self, Column, Row};
 use crate::spec::parse;
 use bollard_stubs::models::{
-    Node, NodeSpec, NodeSpecAvailabilityEnum, NodeSpecRoleEnum, SwarmInfo,
+    Node, NodeSpec, NodeSpecAvailabilityEnum, NodeSpecRoleEnum, NodeState, SwarmInfo,
 };
 use bollard_stubs::query_parameters::{DeleteNodeOptions, ListNodesOptions, UpdateNodeOptions};
 use serde_json::{Value, json};
+use shoal_model::node::DiskShortage;
 
 const COLUMNS: &[Column] = &[
     ("ID", "Marked"),
@@ -27,6 +28,15 @@ const COLUMNS: &[Column] = &[
 const RAW: &str = "node_id: {{.ID}}\nhostname: {{.Hostname}}\nstatus: {{.Status}}\n\
     availability: {{.Availability}}\nmanager_status: {{.ManagerStatus}}\n";
 const HEADERS: &[Column] = &[("ID", "ID"), ("", "Self"), ("TLS STATUS", "TLSStatus")];
+
+/// A node of Docker's API, with the field that Shoal adds.
+#[derive(serde::Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct ListedNode {
+    #[serde(flatten)]
+    node: Node,
+    disk_shortage: Option<DiskShortage>,
+}
 
 pub(crate) async fn dispatch(client: &Client, command: NodeCommand) -> Result<()> {
     match command {
@@ -81,9 +91,9 @@ async fn own_id(client: &Client) -> Result<Option<String>> {
 
 async fn ls(client: &Client, args: ListArgs) -> Result<()> {
     let options = ListNodesOptions { filters: filters(&args.filters)? };
-    let mut nodes = client.get(&["nodes"]).query(&options).json::<Vec<Node>>().await?;
+    let mut nodes = client.get(&["nodes"]).query(&options).json::<Vec<ListedNode>>().await?;
     let swarm = super::swarm::membership(client).await?;
-    nodes.sort_by_key(|node| render::human::natural_order(&hostname(node)));
+    nodes.sort_by_key(|listed| render::human::natural_order(&hostname(&listed.node)));
     let mut rows: Vec<Row> = list::rows(nodes.iter().map(|node| row(node, &swarm)));
     let style = style(&args, "nodesFormat", "ID").with_raw(RAW);
     if !matches!(style.format, None | Some("" | "table")) {
@@ -98,7 +108,7 @@ fn hostname(node: &Node) -> String {
     node.description.as_ref().and_then(|d| d.hostname.clone()).unwrap_or_default()
 }
 
-fn row(node: &Node, swarm: &SwarmInfo) -> Value {
+fn row(ListedNode { node, disk_shortage }: &ListedNode, swarm: &SwarmInfo) -> Value {
     let id = node.id.clone().unwrap_or_default();
     let is_self = swarm.node_id == node.id;
     let wanted = swarm.cluster.as_ref().and_then(|cluster| cluster.tls_info.as_ref());
@@ -109,6 +119,10 @@ fn row(node: &Node, swarm: &SwarmInfo) -> Value {
         None => "Unknown",
     };
     let state = node.status.as_ref().and_then(|status| status.state.as_ref());
+    let status = match state {
+        Some(NodeState::READY) if disk_shortage.is_some() => DiskShortage::READY_STATUS.to_owned(),
+        state => state.map(ToString::to_string).unwrap_or_default(),
+    };
     let availability = node.spec.as_ref().and_then(|spec| spec.availability.as_ref());
     let manager = node.manager_status.as_ref().map(|manager| {
         match (manager.leader, manager.reachability.as_ref()) {
@@ -123,7 +137,7 @@ fn row(node: &Node, swarm: &SwarmInfo) -> Value {
         "Marked": format!("{id}{}", if is_self { " *" } else { "" }),
         "Self": is_self,
         "Hostname": hostname(node),
-        "Status": state.map(|state| capitalised(&state.to_string())).unwrap_or_default(),
+        "Status": capitalised(&status),
         "Availability": availability.map(|a| capitalised(a.as_ref())).unwrap_or_default(),
         "ManagerStatus": manager.unwrap_or_default(),
         "EngineVersion": engine.and_then(|e| e.engine_version.clone()).unwrap_or_default(),

@@ -72,9 +72,14 @@ impl Dialer {
 
     pub(crate) async fn connect(&self) -> Result<Box<dyn Stream>> {
         let opened = tokio::time::timeout(CONNECT_TIMEOUT, self.open()).await;
-        opened
-            .unwrap_or_else(|late| Err(late.into()))
-            .map_err(|err| CliError::Connect { socket: self.host.clone(), cause: err.to_string() })
+        opened.unwrap_or_else(|late| Err(late.into())).map_err(|err| {
+            match (&self.way, err.kind()) {
+                (Way::Unix(_), io::ErrorKind::PermissionDenied) => {
+                    CliError::Denied { socket: self.host.clone() }
+                }
+                _ => CliError::Connect { socket: self.host.clone(), cause: err.to_string() },
+            }
+        })
     }
 
     async fn open(&self) -> io::Result<Box<dyn Stream>> {

@@ -157,13 +157,19 @@ impl SessionLoop {
         let is_hold = matches!(announcement, Announcement::Hold(_));
         let asked_ns = self.tasks.shared().clock.boottime_ns();
         self.restarting |= is_hold;
+        if !is_hold {
+            // The good-bye ends the session, so the last statuses go before it.
+            self.report(open).await?;
+        }
         open.send(&announcement.message()).await?;
         if is_hold {
             open.hold = Some((asked_ns, done));
-        } else {
-            confirm(done);
+            return Ok(());
         }
-        Ok(())
+        // The leader ends the stream once it has read the good-bye. Another session would take the good-bye back.
+        while let Ok(Some(_)) = open.receiver.recv::<ManagerMessage>().await {}
+        confirm(done);
+        std::future::pending().await
     }
 
     async fn describe(&self, open: &mut Open) -> Result<(), SessionError> {

@@ -51,6 +51,10 @@ pub(crate) fn node(view: &NodeView) -> Value {
     if !node.spec.name.is_empty() {
         out["Spec"]["Name"] = json!(node.spec.name);
     }
+    if let Some(shortage) = node.disk_shortage() {
+        out["Status"]["Message"] = json!(format!("{shortage}: the node takes no new tasks"));
+        out["DiskShortage"] = json!(shortage);
+    }
     if !node.status.message.is_empty() {
         out["Status"]["Message"] = json!(node.status.message);
     }

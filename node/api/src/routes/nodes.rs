@@ -10,11 +10,12 @@ use crate::state::Api;
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
-use http::StatusCode;
+use http::{HeaderMap, StatusCode, header};
 use serde_json::Value;
-use shoal_model::Labels;
 use shoal_model::control::NodeView;
 use shoal_model::control::request::{RemoveNode, UpdateNode};
+use shoal_model::node::DiskShortage;
+use shoal_model::{Labels, NodeState};
 
 pub(super) fn routes() -> Router<Api> {
     Router::new()
@@ -23,11 +24,23 @@ pub(super) fn routes() -> Router<Api> {
         .route("/nodes/{id}/update", post(update))
 }
 
-async fn list(State(api): State<Api>, params: Params) -> ApiResult {
+async fn list(State(api): State<Api>, params: Params, headers: HeaderMap) -> ApiResult {
     let filters = params.filters(&["id", "label", "membership", "name", "node.label", "role"])?;
     let nodes = cluster::nodes(&api).await?;
+    // Docker's `node ls` prints the state as it comes, and has no column for a message. Any other client gets only the
+    // states that the API defines, because libraries parse them and tools act on them.
+    let agent = headers.get(header::USER_AGENT);
+    let is_docker_cli = agent.is_some_and(|agent| agent.as_bytes().starts_with(b"Docker-Client/"));
+    let shown = |view: &NodeView| {
+        let (mut out, node) = (convert::node(view), &view.node);
+        if is_docker_cli && node.status.state == NodeState::Ready && node.disk_shortage().is_some()
+        {
+            out["Status"]["State"] = DiskShortage::READY_STATUS.into();
+        }
+        out
+    };
     let nodes: Vec<Value> =
-        nodes.iter().filter(|view| matches(view, &filters)).map(convert::node).collect();
+        nodes.iter().filter(|view| matches(view, &filters)).map(shown).collect();
     Ok(Json(nodes).into_response())
 }
 

@@ -129,10 +129,12 @@ async fn join(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult
 }
 
 async fn leave(State(api): State<Api>, params: Params) -> ApiResult {
-    if api.cluster.local().state == LocalState::Inactive {
+    // A forced leave also clears away what a damaged membership has left on a node that now starts alone.
+    let force = params.flag("force");
+    if !force && api.cluster.local().state == LocalState::Inactive {
         return Err(ApiError::unavailable("This node is not part of a swarm"));
     }
-    api.cluster.leave(params.flag("force")).await.map_err(|err| match err.code {
+    api.cluster.leave(force).await.map_err(|err| match err.code {
         ErrorCode::FailedPrecondition => ApiError::unavailable(err.message),
         _ => err.into(),
     })?;

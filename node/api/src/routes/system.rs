@@ -147,7 +147,11 @@ fn add_nodes(info: &mut serde_json::Value, views: &[NodeView], cluster: &shoal_m
     let rotation = late.filter(|_| cluster.root_rotation.is_some());
     let rotation =
         rotation.map(|names| format!("the rotation of the root certificate waits for {names}"));
-    for warning in [level::warning(&nodes, level), unread_key, rotation].into_iter().flatten() {
+    let full = level::names(&nodes, |node| node.disk_shortage().is_some());
+    let full =
+        full.map(|names| format!("nodes that are nearly out of disk take no new tasks: {names}"));
+    for warning in [level::warning(&nodes, level), unread_key, rotation, full].into_iter().flatten()
+    {
         let mut warnings = info["Warnings"].as_array().cloned().unwrap_or_default();
         warnings.push(json!(format!("WARNING: {warning}")));
         info["Warnings"] = json!(warnings);

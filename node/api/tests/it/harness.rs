@@ -39,15 +39,20 @@ impl Server {
         let leavings = Leavings(options.clone());
         let engine = EngineHandle::start(options).await.unwrap();
         let cluster = Arc::new(cluster);
+        let (listener, file) = Listener::unix(&root.join("shoal.sock"), None).unwrap();
         let server = ApiServer::new(ApiOptions {
-            listeners: vec![Listener::unix(&root.join("shoal.sock"), None).unwrap()],
+            listeners: vec![listener],
             engine: engine.clone(),
             cluster: cluster.clone(),
             version: "0.1.0".to_owned(),
             git_commit: "abc".to_owned(),
         });
         let stop = CancellationToken::new();
-        let serving = shoal_spawn::spawn(server.serve(stop.clone()));
+        let serving = server.serve(stop.clone());
+        let serving = shoal_spawn::spawn(async move {
+            let _file = file;
+            serving.await
+        });
         Self { _leavings: leavings, directory, cluster, engine, stop, serving }
     }
 

@@ -102,6 +102,10 @@ pub(super) const TABLE: &[Setting] = &[
         "LOW,HIGH: above HIGH percent disk usage, remove cluster images until usage is LOW [default: 75,85]",
         disk_marks,
     ),
+    one("min-free-disk").does(
+        "Percent of free space or inodes below which the node takes no new tasks; 0 turns that off [default: 5]",
+        min_free_disk,
+    ),
     one("listen").does("UDP address of the cluster's control port", |o, v| set(&mut o.listen, v)),
     one("bulk-port")
         .does("UDP port for logs and images [default: the next after the control port]", |o, v| {
@@ -135,6 +139,12 @@ fn disk_marks(options: &mut DaemonOptions, text: &str) -> Outcome {
     let marks = marks.filter(|(low, high)| low <= high && *high <= 100);
     (options.spread.disk_low_percent, options.spread.disk_high_percent) =
         marks.ok_or("expected two rising percentages, as in 75,85")?;
+    Ok(())
+}
+
+fn min_free_disk(options: &mut DaemonOptions, text: &str) -> Outcome {
+    let percent = text.trim_end_matches('%').parse().ok().filter(|percent| *percent <= 40);
+    options.min_free_disk_percent = percent.ok_or("expected a percentage from 0 to 40")?;
     Ok(())
 }
 

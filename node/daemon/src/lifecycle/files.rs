@@ -39,6 +39,11 @@ impl NodeFiles {
         shoal_overlay_net::mesh::last_port(&self.root.join("certs"))
     }
 
+    /// Whether a node that is in no cluster still has a record or assignments of one.
+    pub(super) fn has_leftovers(&self) -> bool {
+        !matches!(NodeRecord::load(&self.root), Ok(None)) || self.agent_folder().exists()
+    }
+
     /// Deletes the node's place in Raft and its log. No manager may be running.
     pub(super) fn forget_raft(&self) -> Result<(), RecordError> {
         forget(&*self.raft_disk, &self.raft_folder())

@@ -187,6 +187,18 @@ impl Lifecycle {
         })
     }
 
+    /// Stops the node together with its containers, which `stop` ends. The managers learn which tasks have stopped, and
+    /// replace them at once. The membership stays.
+    pub(crate) async fn shutdown_with_containers(&self, stop: BoxFuture<'_, ()>) {
+        self.interrupt();
+        let _turn = self.turn.lock().await;
+        match self.agent() {
+            Some(agent) => agent.sign_off(stop).await,
+            None => stop.await,
+        }
+        member::stop(&self.node).await;
+    }
+
     /// The node's current state. Never waits for a transition.
     pub fn local(&self) -> LocalNode {
         LocalNode { engine_labels: self.node.options.engine_labels.clone(), ..self.state().local() }

@@ -103,7 +103,8 @@ pub(super) async fn start(
 fn spawn_loops(node: &Arc<Context>, member: &Arc<Member>, description: NodeDescription) {
     let renewal = RenewalHandle::new();
     let (overlay, agent) = (member.overlay.clone(), member.agent.clone());
-    let loops: [BoxFuture<'static, ()>; 6] = [
+    let loops: [BoxFuture<'static, ()>; 7] = [
+        Box::pin(follow_disk(node.clone(), member.clone())),
         Box::pin(follow_bulk_port(member.clone())),
         Box::pin(certificate::keep_renewed(node.clone(), member.clone(), renewal.clone())),
         Box::pin(certificate::follow_roots(member.clone(), renewal.clone())),
@@ -113,6 +114,14 @@ fn spawn_loops(node: &Arc<Context>, member: &Arc<Member>, description: NodeDescr
     ];
     for work in loops {
         member.loops.spawn(member.cancel.clone().run_until_cancelled_owned(work).boxed());
+    }
+}
+
+async fn follow_disk(node: Arc<Context>, member: Arc<Member>) {
+    let mut shortage = node.machine.disk_shortage();
+    shortage.mark_changed();
+    while shortage.changed().await.is_ok() {
+        member.agent.describe_disk(*shortage.borrow());
     }
 }
 
@@ -141,6 +150,7 @@ async fn describe(node: &Context, record: &NodeRecord, identity: &Identity) -> N
         local_networks: Vec::new(),
         local_addresses: Vec::new(),
         generic_resources: node.options.generic_resources.clone(),
+        disk_shortage: *node.machine.disk_shortage().borrow(),
         trust: Some(identity.trust().clone()),
     }
 }

@@ -83,9 +83,15 @@ async fn from_alone(
     let founded = founding.await;
     if founded.is_err() {
         member::stop(node).await;
-        become_alone(node, node.files.undo())?;
+        undo(node).await?;
     }
     Ok(founded?)
+}
+
+/// Cleans up after an `init` or `join` that failed, perhaps after its overlay had started.
+async fn undo(node: &Context) -> Result<(), LifecycleError> {
+    node.machine.remove_overlay().await;
+    become_alone(node, node.files.undo())
 }
 
 async fn try_init(node: &Arc<Context>, options: InitOptions) -> Result<NodeId, LifecycleError> {
@@ -131,7 +137,7 @@ pub(super) async fn join(node: &Arc<Context>, options: JoinOptions) -> Result<()
         match stranded {
             // The files are older than this attempt, and may hold the only copy of a cluster's log.
             Some(reason) => node.state.set(State::Stranded(reason)),
-            None => become_alone(node, node.files.undo())?,
+            None => undo(node).await?,
         }
     }
     Ok(joined?)
@@ -322,6 +328,14 @@ pub(super) async fn leave(node: &Context, force: bool) -> Result<(), RpcError> {
             return Err(RpcError::new(ErrorCode::FailedPrecondition, text));
         }
         leaving::remove_tasks(node).await;
+    } else if force && matches!(*state, State::Alone) {
+        // A node that has lost its certificate or its record starts alone, but still has its tasks and networks.
+        if node.files.has_leftovers() {
+            leaving::remove_tasks(node).await;
+        } else if !node.machine.remove_overlay().await {
+            let text = "This node is not part of a swarm";
+            return Err(RpcError::new(ErrorCode::Unavailable, text));
+        }
     } else {
         let member = state.require_member()?;
         // A manager that is not running still counts towards the quorum.
@@ -333,8 +347,8 @@ pub(super) async fn leave(node: &Context, force: bool) -> Result<(), RpcError> {
         }
         leaving::empty(node, &member).await;
         member::stop(node).await;
-        member.overlay.leave().await;
     }
+    node.machine.remove_overlay().await;
     Ok(become_alone(node, node.files.wipe())?)
 }
 

@@ -1,6 +1,7 @@
 //! The lifecycle's seams, implemented by the real parts.
 
 use super::bulk_port::BulkHandler;
+use super::disk::DiskWatch;
 use super::overlay::{Addresses, OverlaySettings};
 use super::ports::{QuicPorts, any_port};
 use crate::machine::{KnownManagers, Machine, MeshPlace, Overlay, PortError, PortOptions, Ports};
@@ -12,6 +13,7 @@ use shoal_engine::EngineHandle;
 use shoal_manager::ManagerHandle;
 use shoal_model::Resources;
 use shoal_model::error::chain;
+use shoal_model::node::DiskShortage;
 use shoal_transport::join::AnonymousConnector;
 use shoal_transport::{Connector, Endpoint, EndpointOptions, IdentityHandle};
 use std::net::SocketAddr;
@@ -21,6 +23,7 @@ pub(crate) struct LinuxMachine {
     pub(crate) engine: EngineHandle,
     pub(crate) spread: Spread,
     pub(crate) door: TaskDoor,
+    pub(crate) disk: DiskWatch,
     pub(crate) overlay: OverlaySettings,
 }
 
@@ -49,6 +52,14 @@ impl Machine for LinuxMachine {
     ) -> Arc<dyn Overlay> {
         let addresses = Arc::new(Addresses { calls, managers });
         Arc::new(self.overlay.start(place, &self.engine, addresses).await)
+    }
+
+    async fn remove_overlay(&self) -> bool {
+        self.overlay.remove(&self.engine).await
+    }
+
+    fn disk_shortage(&self) -> tokio::sync::watch::Receiver<Option<DiskShortage>> {
+        self.disk.shortage()
     }
 
     fn runtime(&self) -> Arc<dyn TaskRuntime> {

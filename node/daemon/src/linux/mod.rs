@@ -1,6 +1,7 @@
 //! The real machine: QUIC on threads of its own, the engine, and the kernel's networks.
 
 pub(crate) mod bulk_port;
+mod disk;
 mod events;
 mod machine;
 mod neighbours;
@@ -10,5 +11,6 @@ mod priority;
 pub(crate) mod task_logs;
 pub(crate) mod usage;
 
+pub(crate) use disk::DiskWatch;
 pub(crate) use machine::LinuxMachine;
 pub(crate) use overlay::OverlaySettings;

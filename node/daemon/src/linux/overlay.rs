@@ -82,11 +82,7 @@ impl OverlaySettings {
         engine: &EngineHandle,
         addresses: Arc<Addresses>,
     ) -> KernelOverlay {
-        let with = |handle| KernelOverlay {
-            instance: self.instance.clone(),
-            engine: engine.clone(),
-            handle,
-        };
+        let with = |handle| KernelOverlay { instance: self.instance.clone(), handle };
         let started = OverlayHandle::start(self.options(place)).await;
         let overlay = match started {
             Ok(overlay) => overlay,
@@ -106,6 +102,24 @@ impl OverlaySettings {
         }
         with(Some(overlay))
     }
+
+    /// Takes the cluster's networks from the engine and the machine. Returns whether the machine had any.
+    pub(super) async fn remove(&self, engine: &EngineHandle) -> bool {
+        let running = engine.overlay();
+        if let Err(err) = engine.leave_overlay().await {
+            tracing::error!(err = %chain(&err), "failed to remove the cluster networks from the engine");
+        }
+        let removed = match running {
+            Some(overlay) => overlay.leave().await.map(|()| true),
+            None => {
+                OverlayHandle::remove_leftovers(&self.instance, &self.run_root, &self.exe).await
+            }
+        };
+        removed.unwrap_or_else(|err| {
+            tracing::error!(err = %chain(&err), "failed to remove the networks of the cluster from this machine");
+            true
+        })
+    }
 }
 
 /// Leaves Swarm's port to Swarm. After a reboot Docker may start later, and it can't take another one.
@@ -124,7 +138,6 @@ fn beside_docker(port: u16) -> u16 {
 
 pub(super) struct KernelOverlay {
     instance: InstanceTag,
-    engine: EngineHandle,
     /// `None` if this machine can't have an overlay.
     handle: Option<OverlayHandle>,
 }
@@ -133,17 +146,6 @@ pub(super) struct KernelOverlay {
 impl Overlay for KernelOverlay {
     fn sink(&self) -> Option<Arc<dyn NetworkSink>> {
         Some(Arc::new(Sink(self.handle.clone()?)))
-    }
-
-    async fn leave(&self) {
-        if let Err(err) = self.engine.leave_overlay().await {
-            tracing::error!(err = %chain(&err), "failed to remove the cluster networks from the engine");
-        }
-        if let Some(overlay) = &self.handle
-            && let Err(err) = overlay.leave().await
-        {
-            tracing::error!(err = %chain(&err), "failed to remove the networks of the cluster from this machine");
-        }
     }
 
     async fn describe(&self, description: &mut NodeDescription) {

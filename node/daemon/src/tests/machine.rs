@@ -49,6 +49,11 @@ impl Machine for TestMachine {
         Arc::new(self.clone())
     }
 
+    async fn remove_overlay(&self) -> bool {
+        self.step();
+        false
+    }
+
     fn runtime(&self) -> Arc<dyn TaskRuntime> {
         Arc::new(NoContainers)
     }
@@ -71,10 +76,6 @@ impl Overlay for TestMachine {
     async fn describe(&self, _: &mut NodeDescription) {}
 
     async fn follow(&self, _: AgentHandle, _: NodeDescription) {}
-
-    async fn leave(&self) {
-        self.step();
-    }
 }
 
 impl Disk for TestMachine {

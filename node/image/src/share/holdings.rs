@@ -71,11 +71,13 @@ impl ImageStore {
         }))
     }
 
-    /// Percent of the store's file system that are in use. Blocks.
+    /// Percent of the store's file system that are in use: of its space or its inodes, whichever is more. Blocks.
     pub fn disk_percent(&self) -> Option<u64> {
         let disk = nix::sys::statvfs::statvfs(self.inner.content.root()).ok()?;
         let used = disk.blocks().saturating_sub(disk.blocks_free());
-        (used * 100).checked_div(used + disk.blocks_available())
+        let space = (used * 100).checked_div(used + disk.blocks_available());
+        let used = disk.files().saturating_sub(disk.files_free());
+        space.max(used.saturating_mul(100).checked_div(disk.files()))
     }
 }
 

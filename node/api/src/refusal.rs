@@ -1,0 +1,51 @@
+//! Tells a client why it is not served, in the API's format for errors, without running the API.
+
+use crate::version::API_VERSION;
+use http::StatusCode;
+use shoal_spawn::JoinHandle;
+use std::collections::VecDeque;
+use std::io;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::UnixStream;
+
+/// Clients that are being refused at a time. The oldest makes room, so strangers can't use up descriptors.
+const CLIENTS_MAX: usize = 64;
+/// How long a client has to send its request and to read the answer.
+const CLIENT_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// The refusals in progress on one socket.
+#[derive(Default)]
+pub(crate) struct Refusals(VecDeque<JoinHandle<()>>);
+
+impl Refusals {
+    /// Answers the client's first request with an error, in the background, and closes the connection.
+    pub(crate) fn send(&mut self, client: UnixStream, status: StatusCode, message: &str) {
+        self.0.retain(|task| !task.is_finished());
+        let surplus = (self.0.len() + 1).saturating_sub(CLIENTS_MAX);
+        self.0.drain(..surplus).for_each(|oldest| oldest.abort());
+        let body = format!("{}\n", serde_json::json!({ "message": message }));
+        self.0.push_back(shoal_spawn::spawn(async move {
+            let answered = tokio::time::timeout(CLIENT_TIME_MAX, answer(client, status, body));
+            if let Err(err) = answered.await.unwrap_or_else(|late| Err(late.into())) {
+                tracing::debug!(%err, "a refused client did not get the reason");
+            }
+        }));
+    }
+}
+
+async fn answer(mut client: UnixStream, status: StatusCode, body: String) -> io::Result<()> {
+    // Clients discard an answer that arrives before they have sent their request.
+    let mut method = [0; 4];
+    client.read_exact(&mut method).await?;
+    let response = format!(
+        "HTTP/1.1 {status}\r\nApi-Version: {API_VERSION}\r\nContent-Type: application/json\r\n\
+         Content-Length: {}\r\nConnection: close\r\n\r\n{}",
+        body.len(),
+        if method == *b"HEAD" { "" } else { &body },
+    );
+    client.write_all(response.as_bytes()).await?;
+    client.shutdown().await?;
+    // Closing a socket with unread bytes resets the connection, and the client would lose the answer.
+    tokio::io::copy(&mut client, &mut tokio::io::sink()).await.map(drop)
+}

@@ -1,0 +1,195 @@
+//! `shoal socket-keeper`: holds a listening socket of the API from one daemon to the next.
+//!
+//! A bind mount refers to one inode, and no process can bind a socket to an existing inode. A container that has the
+//! socket mounted therefore reaches the next daemon only if the socket stays open. The keeper serves no request.
+//! Its protocol and file names are frozen; docs/shim-and-netd.md has them.
+
+use crate::refusal::Refusals;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use http::StatusCode;
+use nix::sys::socket::{ControlMessage, ControlMessageOwned, MsgFlags, recvmsg, sendmsg};
+use shoal_engine::OWN_PROGRAM;
+use std::io::{self, IoSlice, IoSliceMut};
+use std::os::fd::{AsFd as _, AsRawFd as _, FromRawFd as _, OwnedFd, RawFd};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::os::unix::net::{UnixListener as StdListener, UnixStream as StdStream};
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+use tokio::io::AsyncReadExt as _;
+use tokio::net::{UnixListener, UnixStream};
+
+/// How long clients wait for the next daemon after one has ended. A restart fits; afterwards they get an error at once.
+const RESTART_WAIT: Duration = Duration::from_secs(5);
+/// How long a starting daemon waits for the keeper's answer.
+const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
+/// How often the keeper checks that the socket still has a file.
+const WATCH_PERIOD: Duration = Duration::from_secs(1);
+const NO_DAEMON: &str =
+    "the daemon is not running: start it on the host, and this socket works again";
+
+/// The file of one listening socket. It has one of two names, depending on whether a daemon runs.
+#[derive(Debug, Clone)]
+pub(crate) struct SocketInode {
+    /// Where clients connect. Absolute.
+    pub(crate) path: PathBuf,
+    pub(crate) inode: u64,
+}
+
+impl SocketInode {
+    /// Whether clients on the host reach this socket.
+    pub(crate) fn is_published(&self) -> bool {
+        inode_of(&self.path) == Some(self.inode)
+    }
+
+    fn exists(&self) -> bool {
+        self.is_published() || inode_of(&parked_path(&self.path)) == Some(self.inode)
+    }
+
+    /// Moves the file aside while no daemon runs. Mounts follow it. Clients on the host fail at once, and a daemon that
+    /// knows no keeper, such as an older version, finds the path free.
+    pub(crate) fn park(&self) -> io::Result<()> {
+        match self.is_published() {
+            true => std::fs::rename(&self.path, parked_path(&self.path)),
+            false => Ok(()),
+        }
+    }
+}
+
+/// The name of `socket` while no daemon runs.
+pub(crate) fn parked_path(socket: &Path) -> PathBuf {
+    socket.with_added_extension("kept")
+}
+
+fn control_path(socket: &Path) -> PathBuf {
+    socket.with_added_extension("ctl")
+}
+
+fn inode_of(path: &Path) -> Option<u64> {
+    path.symlink_metadata().ok().map(|file| file.ino())
+}
+
+/// Removes a file. A missing one is not an error.
+pub(crate) fn remove(path: &Path) -> io::Result<()> {
+    match std::fs::remove_file(path) {
+        Err(err) if err.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}
+
+/// Starts a keeper for `listener`. Returns the connection that tells it that this daemon runs.
+pub(crate) fn start(file: &SocketInode, listener: &OwnedFd) -> io::Result<StdStream> {
+    let path = control_path(&file.path);
+    remove(&path)?;
+    let control = StdListener::bind(&path)?;
+    std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600))?;
+    let connection = StdStream::connect(&path)?;
+    let mut command = tokio::process::Command::new(OWN_PROGRAM);
+    command.arg0("shoal").args(["socket-keeper", "--"]).arg(&file.path);
+    command.arg(file.inode.to_string()).env_clear().current_dir("/");
+    command.stdin(listener.try_clone()?).stdout(OwnedFd::from(control)).stderr(Stdio::null());
+    // SAFETY: setsid(2) may be called between fork and exec.
+    unsafe { command.pre_exec(|| Ok(nix::unistd::setsid().map(drop)?)) };
+    // The runtime reaps it, should it end before this daemon.
+    command.spawn()?;
+    Ok(connection)
+}
+
+/// Gets the listening socket for `socket` from its keeper, with the connection that tells the keeper that this daemon
+/// runs. `None` if there is no keeper, or if it has nothing to give. Blocks.
+pub(crate) fn take(socket: &Path) -> io::Result<Option<(OwnedFd, StdStream)>> {
+    let Ok(connection) = StdStream::connect(control_path(socket)) else { return Ok(None) };
+    let peer =
+        nix::sys::socket::getsockopt(&connection, nix::sys::socket::sockopt::PeerCredentials);
+    if peer?.uid() != nix::unistd::geteuid().as_raw() {
+        return Err(io::Error::other("it belongs to another user"));
+    }
+    connection.set_read_timeout(Some(ANSWER_WAIT_MAX))?;
+    let (mut byte, mut space) = ([0], nix::cmsg_space!(RawFd));
+    let mut data = [IoSliceMut::new(&mut byte)];
+    let flags = MsgFlags::MSG_CMSG_CLOEXEC;
+    let message = recvmsg::<()>(connection.as_raw_fd(), &mut data, Some(&mut space), flags)?;
+    let Some(ControlMessageOwned::ScmRights(numbers)) = message.cmsgs()?.next() else {
+        return Ok(None);
+    };
+    // SAFETY: the kernel has just opened these descriptors for this process, and nothing else owns them.
+    let own = numbers.into_iter().map(|number| unsafe { OwnedFd::from_raw_fd(number) });
+    Ok(own.collect::<Vec<_>>().pop().map(|listener| (listener, connection)))
+}
+
+/// Returns when the other end of a connection between daemon and keeper has ended.
+pub(crate) async fn closed(mut connection: UnixStream) {
+    while connection.read(&mut [0; 16]).await.is_ok_and(|count| count > 0) {}
+}
+
+/// Runs `shoal socket-keeper` until the file with this `inode` is gone. Standard input is the socket that listens at
+/// `socket`, and standard output is the one on which daemons ask for it.
+///
+/// # Errors
+/// When these descriptors are not listening sockets.
+pub fn socket_keeper_main(socket: PathBuf, inode: u64) -> io::Result<()> {
+    nix::sys::prctl::set_name(c"shoal")?;
+    let (file, control_path) = (SocketInode { path: socket.clone(), inode }, control_path(&socket));
+    let control_inode = inode_of(&control_path);
+    let listener = io::stdin().as_fd().try_clone_to_owned()?;
+    let control = StdListener::from(io::stdout().as_fd().try_clone_to_owned()?);
+    control.set_nonblocking(true)?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(async { keep(&file, &listener, UnixListener::from_std(control)?).await })?;
+    // A later keeper may have taken the name.
+    if inode_of(&control_path) == control_inode { remove(&control_path) } else { Ok(()) }
+}
+
+async fn keep(file: &SocketInode, listener: &OwnedFd, control: UnixListener) -> io::Result<()> {
+    // There may be two for a moment: a daemon that is still stopping, or one that will find the socket in use.
+    let mut daemons = FuturesUnordered::new();
+    let gone = async {
+        // The second look rules out that a daemon renamed the file between the checks of its two names.
+        while file.exists() || file.exists() {
+            tokio::time::sleep(WATCH_PERIOD).await;
+        }
+    };
+    let mut gone = std::pin::pin!(gone);
+    loop {
+        tokio::select! {
+            // The file of a daemon that was killed is parked before the next daemon gets the socket.
+            biased;
+            Some(()) = daemons.next() => if daemons.is_empty() {
+                file.park()?;
+                if !file.exists() {
+                    return Ok(());
+                }
+            },
+            accepted = control.accept() => {
+                let (daemon, _) = accepted?;
+                if !file.exists() {
+                    return Ok(());
+                }
+                if daemon.peer_cred()?.uid() == nix::unistd::geteuid().as_raw() {
+                    let rights = [ControlMessage::ScmRights(&[listener.as_raw_fd()])];
+                    let (data, flags) = ([IoSlice::new(&[1])], MsgFlags::MSG_NOSIGNAL);
+                    // This fails if the daemon has ended already, which `closed` then reports.
+                    sendmsg::<()>(daemon.as_raw_fd(), &data, &rights, flags, None).unwrap_or(0);
+                    daemons.push(closed(daemon));
+                }
+            }
+            failed = refuse_clients(listener), if daemons.is_empty() => return failed,
+            () = &mut gone => return Ok(()),
+        }
+    }
+}
+
+/// Keeps the clients in containers from waiting for ever while no daemon runs. Returns only with an error.
+async fn refuse_clients(listener: &OwnedFd) -> io::Result<()> {
+    tokio::time::sleep(RESTART_WAIT).await;
+    let listener = UnixListener::from_std(listener.try_clone()?.into())?;
+    let mut refusals = Refusals::default();
+    loop {
+        match listener.accept().await {
+            Ok((client, _)) => refusals.send(client, StatusCode::SERVICE_UNAVAILABLE, NO_DAEMON),
+            // A lack of descriptors or memory passes, and must not cost the socket.
+            Err(_) => tokio::time::sleep(WATCH_PERIOD).await,
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! Watches whether the data root is nearly out of space or inodes, and frees what can be made again.
+//!
+//! It never removes a container, a volume, a log or a user's image. The copies of images that the cluster can do
+//! without go earlier, at `image-disk-marks`.
+
+use shoal_api::BuildCache;
+use shoal_model::error::chain;
+use shoal_model::node::DiskShortage;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+const WATCH_PERIOD: Duration = Duration::from_secs(1);
+/// Time between two clean-ups while a shortage lasts.
+const CLEAN_PERIOD: Duration = Duration::from_secs(60);
+/// A large disk is not short while it has this much free, however small a share that is.
+const ENOUGH_BYTES: u64 = 10 << 30;
+const ENOUGH_INODES: u64 = 500_000;
+/// The directories of the data root that grow. Each may be a file system of its own.
+const DIRECTORIES: [&str; 4] = ["", "containers", "images", "volumes"];
+
+/// The disk of one data root. Clones share what was last seen.
+#[derive(Clone)]
+pub(crate) struct DiskWatch {
+    data_root: PathBuf,
+    min_free_percent: u8,
+    shortage: watch::Sender<Option<DiskShortage>>,
+}
+
+/// Bytes or inodes of one file system. Those reserved for root count as neither.
+#[derive(Clone, Copy)]
+struct Usage {
+    used: u64,
+    free: u64,
+}
+
+impl DiskWatch {
+    /// Takes the first look.
+    pub(crate) async fn new(data_root: &Path, min_free_percent: u8) -> Self {
+        let shortage = watch::Sender::new(None);
+        let disk = Self { data_root: data_root.to_owned(), min_free_percent, shortage };
+        disk.look().await;
+        disk
+    }
+
+    /// The present shortage, and every change of it.
+    pub(crate) fn shortage(&self) -> watch::Receiver<Option<DiskShortage>> {
+        self.shortage.subscribe()
+    }
+
+    /// Runs until it is dropped.
+    pub(crate) async fn run(self, cache: BuildCache) {
+        let mut clean_at = Instant::now();
+        loop {
+            if self.look().await.is_none() {
+                clean_at = Instant::now();
+            } else if Instant::now() >= clean_at {
+                clean_at = Instant::now() + CLEAN_PERIOD;
+                match cache.clear().await {
+                    Ok(0) => {}
+                    Ok(bytes) => tracing::info!(bytes, "removed the build cache to free the disk"),
+                    Err(err) => {
+                        tracing::warn!(err = chain(&err), "failed to remove the build cache")
+                    }
+                }
+            }
+            tokio::time::sleep(WATCH_PERIOD).await;
+        }
+    }
+
+    async fn look(&self) -> Option<DiskShortage> {
+        let (disk, before) = (self.clone(), *self.shortage.borrow());
+        let measured = shoal_spawn::spawn_blocking(move || disk.measure(before.is_some()));
+        let now = measured.await.unwrap_or(before);
+        if now != before {
+            self.shortage.send_replace(now);
+            let data_root = self.data_root.display();
+            match now {
+                Some(shortage) => {
+                    tracing::warn!(%shortage, %data_root, "the disk is nearly full; this node takes no new tasks");
+                }
+                None => tracing::info!(%data_root, "the disk has room again"),
+            }
+        }
+        now
+    }
+
+    /// Blocks.
+    fn measure(&self, was_short: bool) -> Option<DiskShortage> {
+        DIRECTORIES.iter().find_map(|name| {
+            let disk = nix::sys::statvfs::statvfs(&self.data_root.join(name)).ok()?;
+            let bytes = |blocks: u64| blocks.saturating_mul(disk.fragment_size());
+            let used = bytes(disk.blocks().saturating_sub(disk.blocks_free()));
+            let space = Usage { used, free: bytes(disk.blocks_available()) };
+            let used = disk.files().saturating_sub(disk.files_free());
+            let inodes = Usage { used, free: disk.files_available() };
+            if space.is_short(self.min_free_percent, ENOUGH_BYTES, was_short) {
+                return Some(DiskShortage::Space);
+            }
+            let is_short = inodes.is_short(self.min_free_percent, ENOUGH_INODES, was_short);
+            is_short.then_some(DiskShortage::Inodes)
+        })
+    }
+}
+
+impl Usage {
+    /// A shortage ends only when twice the minimum is free, so that a disk near the limit does not flap.
+    fn is_short(self, min_free_percent: u8, enough: u64, was_short: bool) -> bool {
+        let share =
+            (self.used.saturating_add(self.free) / 100).saturating_mul(min_free_percent.into());
+        self.free < share.min(enough) * if was_short { 2 } else { 1 }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shortage_begins_at_the_minimum_and_ends_at_twice_that() {
+        for (used, free, percent, was_short, expected) in [
+            (950, 50, 5, false, false),
+            (951, 49, 5, false, true),
+            (901, 99, 5, true, true),
+            (900, 100, 5, true, false),
+            // A large disk with the amount that is always enough.
+            (1_000_000, 500, 5, false, false),
+            (1_000_000, 499, 5, false, true),
+            // Btrfs has no fixed number of inodes, and reports none.
+            (0, 0, 5, true, false),
+            (1_000, 0, 0, true, false),
+        ] {
+            let is_short = Usage { used, free }.is_short(percent, 500, was_short);
+            assert_eq!(is_short, expected, "{used} {free} {percent} {was_short}");
+        }
+    }
+}
