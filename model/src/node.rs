@@ -233,6 +233,11 @@ impl Node {
         self.description.as_ref()?.disk_shortage
     }
 
+    /// It has been silent for the down limit, or has signed off. Its tasks may still be running.
+    pub const fn is_down(&self) -> bool {
+        matches!(self.status.state, NodeState::Down | NodeState::Disconnected)
+    }
+
     /// Takes new tasks: heard of, active.
     pub fn takes_tasks(&self) -> bool {
         self.status.state == NodeState::Ready && self.spec.availability == Availability::Active

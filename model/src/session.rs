@@ -70,13 +70,13 @@ pub struct NodeVolumes {
 /// From the leader to the agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ManagerMessage {
-    /// The session is open.
+    /// The session is open. It is sent again when the fence timeout changes.
     Welcome {
         session_id: SessionId,
         /// Milliseconds between heartbeats.
         heartbeat_period_ms: u64,
-        /// Milliseconds that an answered heartbeat is good for.
-        lease_ms: u64,
+        /// Milliseconds from an answered heartbeat to the kill of [fenced](crate::fence) tasks.
+        fence_timeout_ms: u64,
     },
     /// The managers to try when this one is gone.
     Managers(Vec<ManagerPeer>),

@@ -9,7 +9,7 @@ use crate::runtime::{
 };
 use async_trait::async_trait;
 use futures_util::StreamExt;
-use shoal_engine::image::RegistryAuth;
+use shoal_engine::image::{Progress, RegistryAuth};
 use shoal_engine::info::HealthStatus;
 use shoal_engine::{
     ContainerConfig, ContainerInfo, ContainerPort, ContainerStatus, EngineError, EngineHandle,
@@ -26,12 +26,14 @@ use shoal_model::spec::{ContainerSpec, Platform, PortConfig, Protocol, PublishMo
 use shoal_model::{ContainerId, Task, TaskId, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
 pub use shoal_model::reach::TASK_ID_LABEL;
 
-/// Maximum number of queued progress events of a pull; they are not read here.
+/// Maximum number of queued progress events of a pull.
 const PROGRESS_EVENTS_MAX: usize = 64;
 
 const NANOSECONDS_PER_SECOND: u64 = 1_000_000_000;
@@ -46,6 +48,8 @@ pub struct EngineRuntime {
     files_root: PathBuf,
     spread: Option<Spread>,
     networks: LocalNetworks,
+    /// Bytes that pulls without [`Spread`] have received or unpacked.
+    pulled_bytes: Arc<AtomicU64>,
 }
 
 impl EngineRuntime {
@@ -56,6 +60,7 @@ impl EngineRuntime {
             files_root: run_root.join("secrets"),
             spread: None,
             networks: LocalNetworks::default(),
+            pulled_bytes: Arc::default(),
         }
     }
 
@@ -126,13 +131,41 @@ impl EngineRuntime {
         let (progress, mut events) = mpsc::channel(PROGRESS_EVENTS_MAX);
         let pull = self.engine.image_pull(image, Platform::of_this_binary(), auth, progress);
         let drain = async {
-            while events.recv().await.is_some() {}
+            let mut by_layer = BTreeMap::new();
+            while let Some(event) = events.recv().await {
+                if let Progress::Layer { id, state } = event
+                    && let Some((bytes, _)) = state.counts()
+                {
+                    let before = by_layer.insert(id, bytes).unwrap_or(0);
+                    self.pulled_bytes.fetch_add(bytes.saturating_sub(before), Ordering::Relaxed);
+                }
+            }
             std::future::pending::<()>().await;
         };
         tokio::select! {
             pulled = pull => pulled.map(drop).map_err(error),
             () = drain => Ok(()),
         }
+    }
+
+    /// The engine would create a missing volume, and the task would then run without its data.
+    async fn check_volumes(&self, task: &Task) -> Result<(), RuntimeError> {
+        for volume in task.volumes.iter().filter(|volume| volume.must_exist) {
+            match self.engine.volume_inspect(&volume.name).await {
+                Ok(_) => {}
+                Err(err) if err.kind() == ErrorKind::NotFound => {
+                    let name = &volume.name;
+                    let reason = format!(
+                        "volume `{name}` has data on record but is missing on this node; it is \
+                         not recreated automatically: restore its directory, or rebind the slot \
+                         to a fresh volume"
+                    );
+                    return Err(RuntimeError::Rejected { reason });
+                }
+                Err(err) => return Err(error(err)),
+            }
+        }
+        Ok(())
     }
 
     async fn inspect(&self, id: ContainerId) -> Result<Option<ContainerInfo>, RuntimeError> {
@@ -151,21 +184,7 @@ impl TaskRuntime for EngineRuntime {
         task: &Task,
         auth: Option<&Redacted<String>>,
     ) -> Result<(), RuntimeError> {
-        for volume in task.volumes.iter().filter(|volume| volume.must_exist) {
-            match self.engine.volume_inspect(&volume.name).await {
-                Ok(_) => {}
-                Err(err) if err.kind() == ErrorKind::NotFound => {
-                    let name = &volume.name;
-                    let reason = format!(
-                        "volume `{name}` has data on record but is missing on this node; it is \
-                         not recreated automatically: restore its directory, or rebind the slot \
-                         to a fresh volume"
-                    );
-                    return Err(RuntimeError::Rejected { reason });
-                }
-                Err(err) => return Err(error(err)),
-            }
-        }
+        self.check_volumes(task).await?;
         let spec = &task.spec.container;
         let images: Vec<&String> = spec.images().collect();
         for image in images {
@@ -176,12 +195,18 @@ impl TaskRuntime for EngineRuntime {
         Ok(())
     }
 
+    fn pulled_bytes(&self) -> u64 {
+        let spread = self.spread.as_ref().map_or(0, Spread::received_bytes);
+        self.pulled_bytes.load(Ordering::Relaxed).saturating_add(spread)
+    }
+
     async fn create(
         &self,
         task: &Task,
         attempt: u32,
         deadline: Option<u64>,
     ) -> Result<ContainerId, RuntimeError> {
+        self.check_volumes(task).await?;
         let mut attempt = u64::from(attempt);
         // The count can be behind after a crash of the daemon, so an ended container may hold the name.
         let name = loop {
@@ -445,6 +470,7 @@ fn exit(info: &ContainerInfo) -> Exit {
         exit_code: info.state.exit_code,
         oom_killed: info.state.oom_killed,
         interrupted: info.state.interrupted,
+        fenced: info.state.fenced,
         at: info.state.finished_at.unwrap_or(info.created),
         reason: info.state.error.clone(),
     }
@@ -455,6 +481,7 @@ fn removed() -> ContainerChange {
         exit_code: REMOVED_EXIT_CODE,
         oom_killed: false,
         interrupted: false,
+        fenced: false,
         at: Timestamp::default(),
         reason: "the container was removed".to_owned(),
     })

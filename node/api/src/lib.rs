@@ -38,6 +38,7 @@ mod socket_file;
 mod socket_keeper;
 mod state;
 mod stream;
+mod task_list;
 mod time;
 mod upload;
 mod version;

@@ -1,6 +1,6 @@
 //! Compares the store, the engines, the kernel, the volumes and the logs.
 
-use super::faults::{Role, processes};
+use super::processes::{Role, processes};
 use super::writers::Writers;
 use super::{LEDGERS, hosts, logs, managers, shared_dir};
 use crate::crashes::{Kernel, names};
@@ -44,7 +44,7 @@ pub(super) async fn at_rest(test: &TestCluster) {
             assert!(overlaps.is_empty(), "two writers in `{}`: {overlaps}", dir.display());
         }
         let first = &hosts(test)[0];
-        let tasks = list(first, "/tasks").await?;
+        let tasks = real_tasks(first).await?;
         services(test, &tasks).await?;
         for node in list(first, "/nodes").await? {
             let host = test.cluster().host(&text(&node["Description"]["Hostname"])).unwrap();
@@ -54,7 +54,7 @@ pub(super) async fn at_rest(test: &TestCluster) {
         }
         same("network differences", netcheck::violations(test).await?, Vec::new())?;
         for manager in managers(test) {
-            let agrees = list(manager, "/tasks").await? == tasks;
+            let agrees = real_tasks(manager).await? == tasks;
             same(&format!("{} has the same tasks", manager.name), agrees, true)?;
         }
         Ok(())
@@ -184,11 +184,18 @@ fn ledger_dirs(test: &TestCluster, service: &str) -> Vec<PathBuf> {
     dirs.filter(|dir| dir.is_dir()).collect()
 }
 
-async fn list(host: &Host, path: &str) -> Result<Vec<Value>, String> {
+/// The tasks, without the rows that stand for their crashed containers.
+pub(super) async fn real_tasks(host: &Host) -> Result<Vec<Value>, String> {
+    let mut rows = list(host, "/tasks").await?;
+    rows.retain(|row| row["Shoal"]["TaskID"].is_null());
+    Ok(rows)
+}
+
+pub(super) async fn list(host: &Host, path: &str) -> Result<Vec<Value>, String> {
     serde_json::from_value(get(host, path).await?).map_err(|error| format!("{path}: {error}"))
 }
 
-fn text(value: &Value) -> String {
+pub(super) fn text(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
 }
 

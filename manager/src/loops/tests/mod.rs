@@ -2,9 +2,11 @@
 
 mod convergence;
 mod cron;
+mod deadlines;
 mod full_disks;
 mod jobs;
 mod networks;
+mod outages;
 mod running;
 mod scripts;
 mod updates;
