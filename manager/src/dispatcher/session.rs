@@ -12,7 +12,7 @@ use shoal_model::node::{NodeDescription, NodeState, NodeStatus};
 use shoal_model::session::{
     AssignmentsMessage, ManagerMessage, NodeMessage, NodeVolumes, STATUSES_PER_MESSAGE_MAX,
 };
-use shoal_model::{ClusterSpec, NodeId, SessionId, Task, TaskId, TaskStatus, Volume};
+use shoal_model::{ClusterSpec, NodeId, SessionId, Task, TaskId, TaskState, TaskStatus, Volume};
 use shoal_transport::{Peer, RpcReceiver, RpcSender, RpcStream, StreamError};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -138,6 +138,18 @@ fn is_down(state: &State, node_id: NodeId) -> bool {
 fn fence_timeout(state: &State) -> Duration {
     let granted = |spec: &ClusterSpec| spec.granted_fence_timeout(state.feature_level());
     state.cluster().map_or_else(|| granted(&ClusterSpec::default()), |it| granted(&it.spec))
+}
+
+/// Records that the volumes of these `names` exist on the node, unless the store knows that already.
+fn materialized(
+    state: &State,
+    node_id: NodeId,
+    names: impl Iterator<Item = String>,
+) -> Option<StoreAction> {
+    let is_new =
+        |name: &String| state.volume_by_name(node_id, name).is_some_and(|it| !it.materialized);
+    let names: Vec<_> = names.filter(is_new).collect();
+    (!names.is_empty()).then_some(StoreAction::SetVolumesMaterialized { node_id, names })
 }
 
 /// The user has removed a volume on its node: the next task of its slots may have a fresh one, anywhere.
@@ -390,16 +402,7 @@ impl Active {
         }
         let removed = volumes.removed.iter();
         actions.extend(removed.filter_map(|name| volume_removed(state, self.node_id, name)));
-        let names: Vec<_> = volumes
-            .present
-            .into_iter()
-            .filter(|name| {
-                state.volume_by_name(self.node_id, name).is_some_and(|volume| !volume.materialized)
-            })
-            .collect();
-        if !names.is_empty() {
-            actions.push(StoreAction::SetVolumesMaterialized { node_id: self.node_id, names });
-        }
+        actions.extend(materialized(state, self.node_id, volumes.present.into_iter()));
         if !ready {
             info!(node_id = %self.node_id, addr = %self.addr, "node is ready");
         }
@@ -432,6 +435,10 @@ impl Active {
         let state = self.term.context.store.view();
         // Of several reports of one task the last one counts.
         let newest: BTreeMap<TaskId, TaskStatus> = statuses.into_iter().collect();
+        // A running task may have written to its volumes, even if the node dies before it lists them.
+        let running = newest.iter().filter(|(_, status)| status.state == TaskState::Running);
+        let used = running.filter_map(|(id, _)| state.task(*id)).flat_map(|task| &task.volumes);
+        let materialized = materialized(&state, self.node_id, used.map(|used| used.name.clone()));
         let actions = newest
             .into_iter()
             .filter(|(task_id, status)| match state.task(*task_id) {
@@ -447,6 +454,7 @@ impl Active {
                 task_id,
                 status: Box::new(status),
             })
+            .chain(materialized)
             .collect();
         self.report(actions, Some(batch));
         Ok(())

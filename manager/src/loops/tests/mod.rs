@@ -3,6 +3,7 @@
 mod convergence;
 mod cron;
 mod deadlines;
+mod full_disks;
 mod jobs;
 mod networks;
 mod outages;

@@ -151,12 +151,15 @@ fn add_nodes(info: &mut serde_json::Value, views: &[NodeView], cluster: &shoal_m
     let rotation = late.filter(|_| cluster.root_rotation.is_some());
     let rotation =
         rotation.map(|names| format!("the rotation of the root certificate waits for {names}"));
+    let full = level::names(&nodes, |node| node.disk_shortage().is_some());
+    let full =
+        full.map(|names| format!("nodes that are nearly out of disk take no new tasks: {names}"));
     let is_unheard =
         |node: &Node| node.status.state == NodeState::Unknown && !node.status.message.is_empty();
     let unheard = level::names(&nodes, is_unheard).zip(nodes.iter().find(|node| is_unheard(node)));
     let unheard =
         unheard.map(|(names, node)| format!("no contact with {names}: {}", node.status.message));
-    let all = [level::warning(&nodes, level), unread_key, rotation, unheard];
+    let all = [level::warning(&nodes, level), unread_key, rotation, unheard, full];
     for warning in all.into_iter().flatten() {
         let mut warnings = info["Warnings"].as_array().cloned().unwrap_or_default();
         warnings.push(json!(format!("WARNING: {warning}")));
