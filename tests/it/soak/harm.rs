@@ -87,7 +87,7 @@ fn running(test: &TestCluster) -> BTreeMap<String, Value> {
             let path = host.dir.join("data/containers").join(&id).join("container.json");
             if let Ok(record) = std::fs::read(path) {
                 let mut record: Value = serde_json::from_slice(&record).unwrap();
-                all.insert(id, record["config"]["labels"].take());
+                all.insert(id, record["record"]["config"]["labels"].take());
             }
         }
     }

@@ -182,7 +182,7 @@ impl<'a> PlaceTasks<'a> {
                 }
             }
         }
-        hand_over(scene, &stranded, &kept, pass);
+        self.hand_over(scene, &stranded, &kept, pass);
         if fences && !stays {
             // The node may be back at any moment. The next task is made only once the store shows both that this one is
             // unwanted and that its node is still down, so that the node can't get a lease to start it again.
@@ -198,6 +198,30 @@ impl<'a> PlaceTasks<'a> {
             (true, false) => Occupancy::Gone,
             (false, true) => Occupancy::Leaving,
             (false, false) => Occupancy::Vacant(not_before),
+        }
+    }
+
+    /// Replaces `stranded` tasks, but ends them only once another task of the place has a node. If their node returns
+    /// before that, they have never stopped. `others` are the other live tasks.
+    fn hand_over(
+        &self,
+        scene: &Scene<'_>,
+        stranded: &[&Arc<Task>],
+        others: &[&Arc<Task>],
+        pass: &mut Pass,
+    ) {
+        let Some(first) = stranded.first() else {
+            return;
+        };
+        // A standby that its node has rejected already counts too. The restart policy then decides about the next one.
+        let is_placed = |task: &Task| {
+            task.status.state >= TaskState::Assigned && scene.silence.of(task) == Hearing::Present
+        };
+        if self.wanted().any(|task| is_placed(task)) {
+            pass.actions.extend(stranded.iter().map(|task| end(task, TaskState::Shutdown)));
+        } else if others.is_empty() {
+            // A standby only gets ready. If the node returns and is given the standby too, the two never run together.
+            pass.actions.push(Maker::new(scene).prepare(Place::Slot(first.slot), None));
         }
     }
 
@@ -243,21 +267,6 @@ impl<'a> PlaceTasks<'a> {
             }
         }
         blocked
-    }
-}
-
-/// Replaces `stranded` tasks, but ends them only once another task of the place has a node. If their node returns before
-/// that, they have never stopped. `others` are the other live tasks.
-fn hand_over(scene: &Scene<'_>, stranded: &[&Arc<Task>], others: &[&Arc<Task>], pass: &mut Pass) {
-    let Some(first) = stranded.first() else {
-        return;
-    };
-    let is_placed = |task: &Task| holds_node(task) && scene.silence.of(task) == Hearing::Present;
-    if others.iter().any(|task| is_placed(task)) {
-        pass.actions.extend(stranded.iter().map(|task| end(task, TaskState::Shutdown)));
-    } else if others.is_empty() {
-        // A standby only gets ready. If the node returns and is given the standby too, the two never run together.
-        pass.actions.push(Maker::new(scene).prepare(Place::Slot(first.slot), None));
     }
 }
 

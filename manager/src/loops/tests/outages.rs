@@ -72,6 +72,22 @@ fn a_stranded_task_ends_as_soon_as_its_replacement_has_a_node() {
 }
 
 #[test]
+fn a_standby_that_is_rejected_is_tried_again_with_back_off() {
+    check(
+        "node a
+         node b
+         service web 1
+         sick web rejected
+         cut a
+         wait 5
+         = web.1@-
+         well web
+         wait 10
+         = web.1@b",
+    );
+}
+
+#[test]
 fn scaling_down_keeps_the_replica_that_is_known_to_serve() {
     check(
         "node a
