@@ -1,7 +1,7 @@
 //! The cluster object: settings, certificate authority, join tokens.
 
 use crate::codec::Setting;
-use crate::{ClusterId, Labels, Meta, Timestamp, fence, level};
+use crate::{ClusterId, Labels, Meta, Timestamp, fence};
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -69,15 +69,6 @@ impl ClusterSpec {
     pub fn fence_timeout(&self) -> Duration {
         let default = fence::TIMEOUT_DEFAULT.max(Duration::from_millis(self.lease_ms) * 2);
         self.fence_timeout_ms.map_or(default, Duration::from_millis)
-    }
-
-    /// The fence timeout that nodes are given while the cluster is at `feature_level`. An older manager may become the
-    /// leader at any time, and it replaces a fenced task as soon as the lease is over.
-    pub fn granted_fence_timeout(&self, feature_level: u32) -> Duration {
-        if feature_level < level::FENCE_TIMEOUT {
-            return Duration::from_millis(self.lease_ms);
-        }
-        self.fence_timeout()
     }
 }
 

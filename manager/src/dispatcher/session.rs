@@ -135,9 +135,13 @@ fn is_down(state: &State, node_id: NodeId) -> bool {
     state.node(node_id).is_some_and(|node| node.is_down())
 }
 
+/// The fence timeout that nodes are given. Below [`level::FENCE_TIMEOUT`] an older manager may become the leader at any
+/// time, and it replaces a fenced task as soon as the lease is over.
 fn fence_timeout(state: &State) -> Duration {
-    let granted = |spec: &ClusterSpec| spec.granted_fence_timeout(state.feature_level());
-    state.cluster().map_or_else(|| granted(&ClusterSpec::default()), |it| granted(&it.spec))
+    match state.cluster().filter(|_| state.feature_level() >= level::FENCE_TIMEOUT) {
+        Some(cluster) => cluster.spec.fence_timeout(),
+        None => super::leases::lease(state),
+    }
 }
 
 /// Records that the volumes of these `names` exist on the node, unless the store knows that already.

@@ -11,14 +11,13 @@ use shoal_model::task::RefusalKind;
 /// A node that is short of disk still takes a task whose data it has, or whose predecessor it ran. A refusal would
 /// free nothing there, and would turn an update or a restart into an outage.
 pub(super) struct DiskFilter {
-    home: Option<NodeId>,
-    last_node: Option<NodeId>,
+    exempt: Vec<NodeId>,
 }
 
 impl DiskFilter {
     pub(super) fn new(cluster: &Cluster, request: &TaskRequest) -> Self {
-        let home = cluster.homes_of(request).next().map(|(_, node_id)| node_id);
-        Self { home, last_node: request.last_node }
+        let homes = cluster.volumes.homes(request).into_iter().flat_map(|home| home.nodes);
+        Self { exempt: homes.chain(request.last_node).collect() }
     }
 }
 
@@ -28,8 +27,7 @@ impl Filter for DiskFilter {
     }
 
     fn admits(&self, seat: Seat<'_>) -> bool {
-        seat.node.disk_shortage().is_none()
-            || [self.home, self.last_node].contains(&Some(seat.node.id))
+        seat.node.disk_shortage().is_none() || self.exempt.contains(&seat.node.id)
     }
 
     fn explain(&self, refused: &[&NodeEntry]) -> (String, String) {

@@ -169,6 +169,7 @@ impl TaskRuntime for NoContainers {
             exit_code: 137,
             oom_killed: false,
             interrupted: false,
+            fenced: false,
             at: Timestamp::default(),
             reason: String::new(),
         }))

@@ -1,8 +1,8 @@
 //! Global services: one task on every node that fits.
 
 use super::new_task::Maker;
-use super::places::{Occupancy, Place, end, places};
-use super::scene::Scene;
+use super::places::{Occupancy, end, places};
+use super::scene::{Place, Scene};
 use crate::loops::enforcer::placement_admits;
 use crate::loops::runner::Pass;
 use shoal_model::{Node, TaskState};

@@ -1,7 +1,6 @@
 //! A new task of a service.
 
-use super::places::Place;
-use super::scene::Scene;
+use super::scene::{Place, Scene};
 use crate::node_volumes::container_of;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::spec::RestartCondition;

@@ -2,37 +2,16 @@
 
 use super::new_task::Maker;
 use super::restart::{self, Verdict};
-use super::scene::{Hearing, Scene, is_wanted};
+use super::scene::{Hearing, Place, Scene, is_wanted};
 use crate::loops::runner::Pass;
 use crate::node_volumes::container_of;
 use crate::store::{State, holds_node};
 use shoal_model::command::StoreAction;
 use shoal_model::spec::OnPartition;
-use shoal_model::{
-    NodeId, Service, ServiceMode, Task, TaskId, TaskSpec, TaskState, Timestamp, template,
-};
+use shoal_model::{Service, ServiceMode, Task, TaskId, TaskSpec, TaskState, Timestamp, template};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// Where one task of a service belongs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Place {
-    /// A slot of a replicated service.
-    Slot(u64),
-    /// A node of a global one.
-    Node(NodeId),
-}
-
-impl Place {
-    /// The slot number that tasks of this place carry.
-    pub(crate) const fn slot(self) -> u64 {
-        match self {
-            Self::Slot(slot) => slot,
-            Self::Node(_) => 0,
-        }
-    }
-}
 
 /// The tasks of one place, oldest first.
 #[derive(Debug, Clone, Default)]

@@ -1,8 +1,8 @@
 //! Replicated services: as many taken slots as replicas.
 
 use super::new_task::Maker;
-use super::places::{Occupancy, Place, PlaceTasks, end, places};
-use super::scene::Scene;
+use super::places::{Occupancy, PlaceTasks, end, places};
+use super::scene::{Place, Scene};
 use crate::loops::runner::Pass;
 use crate::netfeed::in_rotation;
 use shoal_model::{NodeId, Task, TaskState, Timestamp};

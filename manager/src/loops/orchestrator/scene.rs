@@ -19,6 +19,25 @@ pub(crate) struct Scene<'a> {
     pub(crate) silence: Silence<'a>,
 }
 
+/// Where one task of a service belongs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Place {
+    /// A slot of a replicated service.
+    Slot(u64),
+    /// A node of a global one.
+    Node(NodeId),
+}
+
+impl Place {
+    /// The slot number that tasks of this place carry.
+    pub(crate) const fn slot(self) -> u64 {
+        match self {
+            Self::Slot(slot) => slot,
+            Self::Node(_) => 0,
+        }
+    }
+}
+
 /// Information about the silent nodes.
 pub(crate) struct Silence<'a> {
     state: &'a State,
