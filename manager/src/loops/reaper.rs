@@ -9,6 +9,7 @@ use super::runner::{Moment, Pass, Reconciler};
 use crate::consensus::IdSource;
 use crate::store::{Change, Entity, State, holds_node};
 use shoal_model::command::{ObjectKey, StoreAction};
+use shoal_model::spec::OnPartition;
 use shoal_model::{NodeId, NodeState, Service, ServiceId, Task, TaskState, TaskStatus, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -97,8 +98,7 @@ pub fn plan_node(state: &State, node_id: NodeId, now: Timestamp) -> Pass {
     pass.actions = state
         .tasks_by_node(node_id)
         .filter(|task| holds_node(task))
-        // A task that is still wanted has no replacement. It may be serving, and would be stopped on its node's return.
-        .filter(|task| task.desired > TaskState::Running || state.node(node_id).is_none())
+        .filter(|task| may_be_given_up(task) || state.node(node_id).is_none())
         .map(|task| StoreAction::SetTaskStatus {
             task_id: task.id,
             status: Box::new(TaskStatus {
@@ -121,6 +121,13 @@ pub fn plan_node(state: &State, node_id: NodeId, now: Timestamp) -> Pass {
         }));
     }
     pass
+}
+
+/// Whether the mere silence of its node lets the managers forget the task. One that is still wanted has no replacement,
+/// and would be stopped on its node's return. An unfenced one may still be writing to its volumes.
+fn may_be_given_up(task: &Task) -> bool {
+    task.desired > TaskState::Running
+        && (task.volumes.is_empty() || task.on_partition == OnPartition::Stop)
 }
 
 fn remove(task: &Task) -> StoreAction {

@@ -56,7 +56,7 @@ pub fn plan(state: &State, cluster: &mut Cluster, now: Timestamp, ids: &dyn IdSo
     for task in state.tasks_unassigned() {
         match task.not_before.filter(|&at| at > now) {
             Some(at) => pass.wake_after(at.since(now)),
-            None if is_needless_standby(state, task) => {}
+            None if is_needless_standby(state, task) || awaits_last_writer(state, task) => {}
             None => match second_writer(state, task) {
                 Some(refusal) => held_back.push((task.id, vec![refusal])),
                 None => waiting.push(&**task),
@@ -146,6 +146,15 @@ fn is_needless_standby(state: &State, task: &Task) -> bool {
                 && other.spec_version == task.spec_version
                 && !is_on_down_node(state, other)
         })
+}
+
+/// An earlier task of the slot was ended while its node was down. The node is back, and the task is still stopping with
+/// its volumes open.
+fn awaits_last_writer(state: &State, task: &Task) -> bool {
+    task.desired == TaskState::Running
+        && state
+            .tasks_beside(task)
+            .any(|old| holds_node(old) && !old.volumes.is_empty() && !is_on_down_node(state, old))
 }
 
 /// Refuses a task that could start with other data while its slot may still be writing to a volume on a silent node.

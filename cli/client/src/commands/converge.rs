@@ -179,7 +179,9 @@ pub(super) fn progress_of(object: Service, tasks: &[TaskWithHistory], goal: Goal
             (name, state(task).map(|state| state.to_string()).unwrap_or_default())
         })
         .collect();
-    let complete = running as u64 == desired && wanted.len() as u64 == desired;
+    // A task on a node that is down keeps its last state. The standby beside it shows that it is not known to run.
+    let has_standby = tasks.iter().any(|found| found.task.desired_state == Some(TaskState::READY));
+    let complete = running as u64 == desired && wanted.len() as u64 == desired && !has_standby;
     Progress {
         desired,
         running: running as u64,

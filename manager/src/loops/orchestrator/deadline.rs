@@ -1,6 +1,6 @@
 //! When an update has made no progress for too long. See docs/updates.md.
 
-use super::places::{is_live, is_serving};
+use super::places::{is_current, is_live, is_serving};
 use super::progress::{Obstacle, Progress, Stage, Step, obstacle};
 use super::scene::{Scene, is_wanted};
 use shoal_model::level::DEFAULT_DEADLINE;
@@ -63,8 +63,11 @@ pub(super) fn spared<'a>(scene: &Scene<'_>, progress: &Progress<'a>) -> Option<&
             && !status.ready
             && status.is_untroubled()
     };
-    let unfailed = progress.at(&[Stage::Moving]).filter(|step| step.failures.is_empty());
-    let mut new = unfailed.filter_map(|step| step.new);
+    // A place is absent while its node is silent, and the task may be recovering all the same.
+    let unfailed =
+        progress.at(&[Stage::Moving, Stage::Absent]).filter(|step| step.failures.is_empty());
+    let tasks = unfailed.flat_map(|step| step.tasks.live()).map(|task| &**task);
+    let mut new = tasks.filter(|task| is_current(scene.state, scene.service, task));
     new.find(|task| is_starting(task) && task.spec.writes_data())
         .filter(|_| scene.service.spec.update_deadline_ms.is_none())
 }

@@ -157,8 +157,16 @@ impl<'a> Progress<'a> {
 
     /// The new task of the place has no node, and is there to replace a task whose node is down.
     pub(super) fn is_standby(&self, step: &Step<'_>) -> bool {
-        step.new.is_some_and(|new| new.node_id.is_none())
-            && step.tasks.live().any(|task| holds_node(task) && self.awaits_lost_node(task))
+        step.new.is_some_and(|new| new.node_id.is_none()) && self.has_stranded_task(step)
+    }
+
+    /// Such a task that was made before the update.
+    pub(super) fn outdated_standby(&self, step: &Step<'a>) -> Option<&'a Task> {
+        step.old.iter().copied().find(|old| old.node_id.is_none() && self.has_stranded_task(step))
+    }
+
+    fn has_stranded_task(&self, step: &Step<'_>) -> bool {
+        step.tasks.live().any(|task| holds_node(task) && self.awaits_lost_node(task))
     }
 
     /// Tasks of the place that take up room on a reachable node.

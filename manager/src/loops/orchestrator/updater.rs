@@ -61,9 +61,13 @@ pub(super) fn plan(scene: &Scene<'_>, pass: &mut Pass) {
             pass.actions.extend(waiting.map(|task| end(task, TaskState::Shutdown)));
         }
         Some(_) | None => {
-            // These places were on unreachable nodes when the update ended.
-            switch_over(&progress, usize::MAX, pass);
-            if progress.steps.iter().any(|step| step.new.is_none() && !step.old.is_empty()) {
+            // These places were on unreachable nodes when the update ended. They get its parallelism and its checks.
+            let is_due = |step: &Step<'_>| {
+                !step.old.is_empty()
+                    && (step.new.is_none()
+                        || !matches!(step.stage, Stage::Absent | Stage::Done | Stage::Failed))
+            };
+            if progress.steps.iter().any(is_due) {
                 pass.actions.push(with_status(service, UpdateStatus::updating(scene.now.wall)));
             }
         }
@@ -117,6 +121,9 @@ fn advance(scene: &Scene<'_>, progress: &Progress<'_>, status: &UpdateStatus, pa
             if take(&mut ahead) {
                 pass.actions.push(successor(scene, step));
             }
+        } else if let Some(standby) = progress.outdated_standby(step) {
+            // The stranded task stays until a standby of the new version is ready to take over.
+            pass.actions.push(end(standby, TaskState::Shutdown));
         } else if step.old.iter().all(|old| !old.status.refusals.is_empty()) || take(&mut room) {
             stop_old(step, pass);
         }

@@ -133,6 +133,33 @@ fn a_paused_update_leaves_the_standby_of_a_stranded_task_alone() {
     );
 }
 
+/// The world checks after every entry that no slot has two writers.
+#[test]
+fn a_slot_that_was_ended_on_a_silent_node_starts_again_only_after_its_last_writer() {
+    check(
+        "node a
+         service db 1 volume=data
+         cut a
+         wait 5
+         scale db 0
+         scale db 1
+         stuck a
+         heal a
+         = db.1@-
+         unstuck a
+         = db.1@a",
+    );
+}
+
+#[test]
+fn a_broken_update_does_not_end_a_stranded_task() {
+    let mut world = World::new();
+    play(&mut world, "node a\nservice db 1 volume=data\ncut a\nwait 5");
+    let before = running(&world);
+    play(&mut world, "sick db rejected\nupdate db\nwait 5\nheal a\nwait 5\nstate db paused");
+    assert_eq!(running(&world), before);
+}
+
 #[test]
 fn other_mounts_start_no_second_copy_beside_a_silent_writer() {
     let mut world = World::new();
@@ -141,6 +168,8 @@ fn other_mounts_start_no_second_copy_beside_a_silent_writer() {
         service.spec.task.container.mounts.clear();
         service.spec_version += 1;
     });
+    play(&mut world, "scale db 0\nscale db 1");
+    world.skip(Duration::from_secs(7 * 24 * 3_600));
     play(
         &mut world,
         "wait 60

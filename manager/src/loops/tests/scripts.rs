@@ -352,6 +352,7 @@ fn a_fence_timeout_that_is_shortened_still_holds_where_nobody_has_heard_of_it() 
         "node a
          node b
          fence 10
+         wait 16
          service db 2 stop
          = db.1@a db.2@b
          cut b
@@ -661,7 +662,7 @@ fn an_update_does_not_wait_for_nodes_that_are_down() {
          = all.0@b/2 all.0@c/2 db.1@- db.1@a db.2@b db.3@c
          state all completed
          update db
-         = all.0@b/2 all.0@c/2 db.1@-/2 db.2@b/2 db.3@c/2
+         = all.0@b/2 all.0@c/2 db.1@-/2 db.1@a db.2@b/2 db.3@c/2
          state db completed
          heal a
          = all.0@a/2 all.0@b/2 all.0@c/2 db.1@a/2 db.2@b/2 db.3@c/2",

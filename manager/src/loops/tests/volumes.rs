@@ -119,7 +119,7 @@ fn services_that_share_a_lost_volume_meet_again_at_the_fresh_one() {
          kill a
          wait 20
          rebind db 1
-         = backup.1@- db.1@b
+         = backup.1@- backup.1@a db.1@b
          rebind backup 1
          = backup.1@b db.1@b",
     );
