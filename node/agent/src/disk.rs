@@ -22,7 +22,7 @@ pub struct TaskRecord {
     pub status: TaskStatus,
     /// The managers have dropped the record; the task's local leftovers must be removed.
     pub forgotten: bool,
-    /// The task's configs, if [`keeps_configs`] holds.
+    /// The task's configs, if a volume binds it to this node and it has no secrets.
     #[serde(default, with = "Added::<3, 203>")]
     pub configs: Option<Arc<TaskFiles>>,
 }
