@@ -1,5 +1,6 @@
 //! Properties that must hold: at every instant, whenever a store changes, and in the end.
 
+use crate::engine::Ending;
 use crate::world::{CANDIDATES, NODES, World};
 use shoal_manager::netfeed;
 use shoal_manager::store::{State, check_invariants};
@@ -48,8 +49,10 @@ impl Watch {
             self.look_at_store(world, number, now);
         }
         for (number, machine) in world.machines() {
-            for task in machine.engine.take_stops() {
-                self.drained_before_it_stops(world, number, task, now);
+            for (task, ending) in machine.engine.take_stops() {
+                if ending == Ending::Stop {
+                    self.drained_before_it_stops(world, number, task, now);
+                }
                 self.ended_for_a_reason(world, number, task);
             }
         }

@@ -26,6 +26,14 @@ const STOP_MS: Range<u64> = 1..5_000;
 /// One preparation in this many fails with a transient error.
 const PREPARE_FAILS_ONE_IN: u64 = 50;
 
+/// How a node ends a running container.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Ending {
+    Stop,
+    /// By force, as when the node leaves its cluster while no manager answers.
+    Removal,
+}
+
 /// A container.
 #[derive(Debug, Clone)]
 pub struct Container {
@@ -68,7 +76,7 @@ struct State {
     volumes: BTreeSet<String>,
     made: u64,
     /// Tasks whose running container was stopped or removed since [`FakeEngine::take_stops`].
-    stops: Vec<TaskId>,
+    stops: Vec<(TaskId, Ending)>,
     /// Counts starts and ends.
     changes: u64,
 }
@@ -112,8 +120,8 @@ impl FakeEngine {
         self.state.borrow().changes
     }
 
-    /// Tasks whose running container got a stop request since the last call.
-    pub fn take_stops(&self) -> Vec<TaskId> {
+    /// Tasks whose running container was stopped or removed since the last call.
+    pub fn take_stops(&self) -> Vec<(TaskId, Ending)> {
         if self.state.borrow().stops.is_empty() {
             return Vec::new();
         }
@@ -173,12 +181,12 @@ impl FakeEngine {
     }
 
     /// Records that the agent ends a container. False: it is not running.
-    fn note_stop(&self, id: ContainerId) -> bool {
+    fn note_stop(&self, id: ContainerId, ending: Ending) -> bool {
         let Ok(Some(task_id)) = self.get(id, |one| one.is_running().then_some(one.task_id)) else {
             return false;
         };
         self.state.send_if_modified(|state| {
-            state.stops.push(task_id);
+            state.stops.push((task_id, ending));
             false
         });
         true
@@ -321,7 +329,7 @@ impl TaskRuntime for FakeEngine {
     }
 
     async fn stop(&self, id: ContainerId) -> Result<(), RuntimeError> {
-        if self.note_stop(id) {
+        if self.note_stop(id, Ending::Stop) {
             self.spend(STOP_MS).await;
             self.end(id, exit(143), "stopped");
         }
@@ -329,7 +337,7 @@ impl TaskRuntime for FakeEngine {
     }
 
     async fn remove(&self, id: ContainerId) -> Result<(), RuntimeError> {
-        self.note_stop(id);
+        self.note_stop(id, Ending::Removal);
         self.end(id, exit(137), "killed by its removal");
         self.state.send_modify(|state| {
             state.containers.remove(&id);

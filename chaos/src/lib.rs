@@ -28,7 +28,7 @@ mod world;
 
 pub use clock::{SeededIds, SimulatedClock};
 pub use disk::{MemoryDisk, RecordDisk};
-pub use engine::{Container, FakeEngine};
+pub use engine::{Container, Ending, FakeEngine};
 pub use network::{CONTROL_PORT, SimulatedLink};
 pub use overlay::FakeOverlay;
 pub use register::Register;
