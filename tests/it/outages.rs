@@ -1,7 +1,6 @@
 //! An outage of control is no outage of data: managers go away, and healthy tasks don't notice.
 
 use crate::harness::{TestCluster, eventually, with_cluster};
-use std::time::Duration;
 
 const SLEEP: &str = "--stop-signal SIGKILL busybox sleep 100000";
 const ON_WORKER: &str = "--constraint node.hostname==worker1";
@@ -89,7 +88,6 @@ async fn more_writes(test: &TestCluster, writer: &str) {
     };
     let before = written().await;
     eventually("the database takes writes", async || {
-        tokio::time::sleep(Duration::from_millis(100)).await;
         let now = written().await;
         (now >= before + 6).then_some(()).ok_or(format!("{now} after {before}"))
     })

@@ -76,6 +76,14 @@ fn a_database_that_recovers_for_twenty_minutes_is_reported_but_not_stopped() {
 }
 
 #[test]
+fn a_recovering_database_is_not_rolled_back_when_its_node_is_silent_for_a_moment() {
+    check_slow_start(
+        "volume=data",
+        "wait 700\n cut a\n wait 5\n state web paused\n heal a\n state web paused",
+    );
+}
+
+#[test]
 fn a_database_that_fails_after_the_deadline_is_rolled_back() {
     check_slow_start("volume=data", "wait 700\n fail web.1\n state web rollback_started");
 }
