@@ -19,9 +19,8 @@ const CHANGES: [fn(&mut Faults); 4] =
 /// Milliseconds between two faults.
 const BETWEEN_FAULTS_MS: std::ops::Range<u64> = 50..2_000;
 /// Simulated time in which everything must be well again after the healing: an update that replaces the tasks of all nodes
-/// one after the other may have just begun. A restart's hold of 60 s also lasts up to 90 s longer if the clock of the
-/// leader that stored it was ahead.
-const HEALING: Duration = Duration::from_secs(180);
+/// one after the other may have just begun.
+const HEALING: Duration = Duration::from_secs(120);
 /// How long it must then stay well.
 const CALM: Duration = Duration::from_secs(5);
 /// Messages that may wait in a simulated socket.

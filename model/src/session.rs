@@ -46,7 +46,7 @@ pub enum NodeMessage {
         /// Names of the volumes that it has.
         volumes: NodeVolumes,
     },
-    /// A planned restart: do not declare this node down for this long.
+    /// A planned restart: do not declare this node down for the next 60 s of silence.
     Hold {
         /// Milliseconds; zero ends the hold.
         duration_ms: u64,

@@ -8,6 +8,9 @@ use tokio::time::Instant;
 /// Time between two looks at all nodes.
 pub const TICK_PERIOD: Duration = Duration::from_millis(50);
 
+/// How long a node that has announced a restart may be silent.
+pub(super) const HOLD_MAX: Duration = Duration::from_secs(60);
+
 /// A check that is later than this was stalled, and nothing could be received during that time either.
 const LATENESS_IGNORED: Duration = Duration::from_millis(20);
 

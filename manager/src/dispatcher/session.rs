@@ -1,5 +1,6 @@
 //! One node's session: answers its heartbeats, takes its reports, sends it its assignments.
 
+use super::liveness::HOLD_MAX;
 use super::outbox::{Outbox, Pending};
 use super::writer::Report;
 use super::{Term, assignments, lock};
@@ -30,9 +31,6 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// Shortest time between two sets of changes. The first change after a pause is sent at once; later ones within this
 /// period are batched.
 const CHANGES_PERIOD: Duration = Duration::from_millis(4);
-
-/// Longest hold that a node may announce.
-const HOLD_MAX: Duration = Duration::from_secs(600);
 
 /// Stands for a hold among the batches that wait for the store. A node counts its own from 1.
 const HOLD_BATCH: u64 = u64::MAX;

@@ -1,14 +1,14 @@
 //! Marks nodes DOWN when they have been silent for the down limit, UNKNOWN when a new leader has not heard from them
 //! yet or when most nodes are silent, and READY again when they are heard from while stored in another state.
 
-use super::liveness::{Liveness, TICK_PERIOD};
+use super::liveness::{HOLD_MAX, Liveness, TICK_PERIOD};
 use super::mass_silence::{Census, MassSilence, PATIENCE};
 use super::writer::Report;
 use super::{Term, lock};
 use crate::store::State;
 use shoal_model::command::StoreAction;
 use shoal_model::session::HELD_LEASE;
-use shoal_model::{ClusterSpec, Node, NodeId, NodeState, NodeStatus, Timestamp};
+use shoal_model::{ClusterSpec, Node, NodeId, NodeState, NodeStatus};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior};
@@ -30,11 +30,10 @@ pub(super) async fn run(term: &Term) {
     loop {
         ticks.tick().await;
         let now = Instant::now();
-        let wall = term.context.clock.now();
         let state = term.context.store.view();
         let mut live = lock(&term.live);
         live.liveness.look(now);
-        let look = Look::new(&state, &live.liveness, now, wall);
+        let look = Look::new(&state, &live.liveness, now);
         let outage = mass_silence.observe(look.census(), now);
         let actions = look.verdicts(outage, &mut reported);
         if !actions.is_empty() {
@@ -63,15 +62,14 @@ struct Look<'a> {
     state: &'a State,
     liveness: &'a Liveness,
     now: Instant,
-    wall: Timestamp,
     down_limit: Duration,
 }
 
 impl<'a> Look<'a> {
-    fn new(state: &'a State, liveness: &'a Liveness, now: Instant, wall: Timestamp) -> Self {
+    fn new(state: &'a State, liveness: &'a Liveness, now: Instant) -> Self {
         let default = || ClusterSpec::default().down_limit_ms;
         let limit_ms = state.cluster().map_or_else(default, |cluster| cluster.spec.down_limit_ms);
-        Self { state, liveness, now, wall, down_limit: Duration::from_millis(limit_ms) }
+        Self { state, liveness, now, down_limit: Duration::from_millis(limit_ms) }
     }
 
     fn silence(&self, node: &Node) -> Duration {
@@ -80,10 +78,9 @@ impl<'a> Look<'a> {
 
     /// Whether the node should be sending heartbeats, so that its silence means a fault.
     fn is_expected(&self, node: &Node) -> bool {
-        // A hold may have extended the lease, and a lease must not depend on wall clocks.
-        let is_held = node.hold_until.is_some_and(|until| {
-            until > self.wall || self.silence(node) < HELD_LEASE + self.down_limit
-        });
+        // A hold is counted in silence, not by its stored time: wall clocks jump, and it may have extended the lease.
+        let hold = HOLD_MAX.max(HELD_LEASE + self.down_limit);
+        let is_held = node.hold_until.is_some() && self.silence(node) < hold;
         // A node that was added but never came has nothing to lose.
         let never_came = node.description.is_none() && !self.liveness.was_heard(node.id);
         !node.is_down() && !is_held && !never_came
