@@ -1,5 +1,6 @@
 //! The dependencies that all parts of a manager share.
 
+use crate::claims::Budgets;
 use crate::consensus::{Consensus, IdSource, WallClock};
 use crate::netfeed::NetFeeds;
 use crate::store::Store;
@@ -18,6 +19,8 @@ pub struct Context {
     pub identity: IdentityHandle,
     /// They serve while the dispatcher does.
     pub netfeeds: NetFeeds,
+    /// How much each node may still make this manager write.
+    pub budgets: Budgets,
     /// Ends the background work of the holder.
     pub cancel: CancellationToken,
 }
@@ -37,6 +40,7 @@ impl Context {
             ids,
             identity: IdentityHandle::new(None),
             netfeeds: NetFeeds::new(),
+            budgets: Budgets::default(),
             cancel: CancellationToken::new(),
         }
     }

@@ -3,6 +3,7 @@
 
 pub mod allocator;
 pub mod ca_server;
+pub mod claims;
 pub mod consensus;
 pub mod context;
 pub mod control;

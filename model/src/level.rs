@@ -44,6 +44,12 @@ pub const DEFAULT_DEADLINE: u32 = 3;
 /// From this level on, a volume remembers the slots that have used it.
 pub const VOLUME_USERS: u32 = 3;
 
+/// From this level on, `apply` stores no description that takes another node's host name or WireGuard key.
+pub const UNIQUE_CLAIMS: u32 = 3;
+
+/// From this level on, every node learns the addresses of all daemons, and not only those of its peers in the mesh.
+pub const ALL_DAEMONS: u32 = 3;
+
 /// The level does not rise while any node has this label, whatever its value.
 pub const HOLD_LABEL: &str = "shoal.hold-feature-level";
 

@@ -16,6 +16,9 @@ use std::net::{IpAddr, SocketAddr};
 /// Maximum number of changes in one message; a larger update comes in several.
 pub const NET_CHANGES_PER_MESSAGE_MAX: usize = 2_000;
 
+/// Lower ports belong to services such as DNS. A worker's report never closes one of them to other nodes' containers.
+pub const GUARDED_PORT_MIN: u16 = 1_024;
+
 /// From the node to the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NetFeedRequest {
@@ -80,6 +83,7 @@ pub enum NetKey {
     Service(ServiceId),
     /// A task or a container.
     Endpoint(EndpointId),
+    Daemon(NodeId),
 }
 
 /// The unit in which the leader sends changes of the network state.
@@ -92,6 +96,8 @@ pub enum NetRecord {
     Service(NetService),
     /// A task or a container.
     Endpoint(NetEndpoint),
+    /// Sent from [`crate::level::ALL_DAEMONS`] on.
+    Daemon(NetDaemon),
 }
 
 impl NetRecord {
@@ -103,6 +109,7 @@ impl NetRecord {
             Self::Lease(lease) => NetKey::Lease(lease.network_id, lease.node_id),
             Self::Service(service) => NetKey::Service(service.id),
             Self::Endpoint(endpoint) => NetKey::Endpoint(endpoint.id),
+            Self::Daemon(daemon) => NetKey::Daemon(daemon.id),
         }
     }
 
@@ -111,7 +118,11 @@ impl NetRecord {
         const REST_BYTES: usize = 512;
         let names = |aliases: &[String]| aliases.iter().map(|name| name.len() + 1).sum::<usize>();
         let long = match self {
-            Self::Node(_) | Self::Network(_) => 0,
+            Self::Network(_) => 0,
+            Self::Node(node) => node.machine_addrs.len() * size_of::<IpAddr>(),
+            Self::Daemon(daemon) => {
+                (daemon.machine_addrs.len() + daemon.sockets.len()) * size_of::<SocketAddr>()
+            }
             Self::Lease(lease) => lease.blocks.len() * size_of::<Ipv4Net>(),
             Self::Service(service) => {
                 let blocks = |port: &PortConfig| port.addrs.len() + port.allow.len();
@@ -149,6 +160,17 @@ pub struct NetNode {
     /// Its control port and its bulk port, which containers must not reach.
     #[serde(default, with = "Added::<3, 160>")]
     pub daemon_ports: BTreeSet<u16>,
+}
+
+/// Where the daemon of a node listens. Every node gets this of every other, to keep its containers away.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NetDaemon {
+    pub id: NodeId,
+    /// The addresses that the node reports. A receiver closes only the ports that it uses itself there, because a worker
+    /// can name any address.
+    pub machine_addrs: BTreeSet<IpAddr>,
+    /// Its control, bulk and WireGuard ports, at the addresses that are known to be its own.
+    pub sockets: BTreeSet<SocketAddr>,
 }
 
 /// What a node needs to know about a multi-host network.
@@ -221,6 +243,8 @@ pub struct NetState {
     pub leases: BTreeMap<(NetworkId, NodeId), NetLease>,
     pub services: BTreeMap<ServiceId, NetService>,
     pub endpoints: BTreeMap<EndpointId, NetEndpoint>,
+    #[serde(default, with = "Added::<3, 301>")]
+    pub daemons: BTreeMap<NodeId, NetDaemon>,
 }
 
 impl NetState {
@@ -242,6 +266,9 @@ impl NetState {
             NetRecord::Endpoint(endpoint) => {
                 self.endpoints.insert(endpoint.id, endpoint);
             }
+            NetRecord::Daemon(daemon) => {
+                self.daemons.insert(daemon.id, daemon);
+            }
         }
     }
 
@@ -262,6 +289,9 @@ impl NetState {
             }
             NetKey::Endpoint(id) => {
                 self.endpoints.remove(&id);
+            }
+            NetKey::Daemon(id) => {
+                self.daemons.remove(&id);
             }
         }
     }
@@ -287,6 +317,7 @@ impl NetState {
         let leases = self.leases.values().cloned().map(NetRecord::Lease);
         let services = self.services.values().cloned().map(NetRecord::Service);
         let endpoints = self.endpoints.values().cloned().map(NetRecord::Endpoint);
-        nodes.chain(networks).chain(leases).chain(services).chain(endpoints)
+        let daemons = self.daemons.values().cloned().map(NetRecord::Daemon);
+        nodes.chain(networks).chain(leases).chain(services).chain(endpoints).chain(daemons)
     }
 }

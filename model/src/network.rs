@@ -148,6 +148,14 @@ pub struct Subnets {
 }
 
 impl Subnets {
+    /// Whether the address is in one of the subnets.
+    pub fn contains(&self, address: IpAddr) -> bool {
+        match address {
+            IpAddr::V4(address) => self.ipv4.contains(&address),
+            IpAddr::V6(address) => self.ipv6.is_some_and(|subnet| subnet.contains(&address)),
+        }
+    }
+
     /// The IPv6 address of the endpoint that has `ipv4`: the same place within the subnet.
     pub fn ipv6_of(&self, ipv4: Ipv4Addr) -> Option<Ipv6Addr> {
         let subnet = self.ipv6?;

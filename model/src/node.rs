@@ -9,6 +9,12 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};
 
+/// Maximum number of [`NodeDescription::local_networks`].
+pub const MACHINE_NETWORKS_MAX: usize = 256;
+
+/// Maximum number of [`NodeDescription::local_addresses`].
+pub const MACHINE_ADDRESSES_MAX: usize = 256;
+
 /// A node's role in the cluster. A manager also runs tasks unless it is drained.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
@@ -111,6 +117,10 @@ pub struct NodeDescription {
     /// Set while its disk is nearly full. It then takes no tasks that are new to it.
     #[serde(default, with = "Added::<3, 220>")]
     pub disk_shortage: Option<DiskShortage>,
+    /// What the leader has changed or left out in the node's report, in words for the user. A node's own entries are
+    /// discarded.
+    #[serde(default, with = "Added::<3, 300>")]
+    pub corrections: Vec<String>,
 }
 
 /// What the file system of a node's data root is nearly out of.
@@ -231,6 +241,12 @@ impl Node {
     /// What its disk is nearly out of, by its last report.
     pub fn disk_shortage(&self) -> Option<DiskShortage> {
         self.description.as_ref()?.disk_shortage
+    }
+
+    /// What the leader has changed in its last report, as one text; `None` if nothing.
+    pub fn corrections(&self) -> Option<String> {
+        let all = &self.description.as_ref()?.corrections;
+        (!all.is_empty()).then(|| all.join("; "))
     }
 
     /// It has been silent for the down limit, or has signed off. Its tasks may still be running.

@@ -139,6 +139,28 @@ fn root_a_network_reaches_nothing_of_others_that_is_not_published() {
 }
 
 #[test]
+fn root_daemons_of_nodes_that_are_no_peers_are_out_of_reach() {
+    // Without a network or a published port, no node is a peer of another.
+    with_cluster(1, 2, async |test| {
+        let id = test.shoal("worker1", "run -d busybox sleep 100000").await;
+        let container = Space::of_container(test, "worker1", id.trim());
+        for node in ["manager1", "worker2"] {
+            eventually(&format!("all datagrams to {node} are dropped"), async || {
+                let grew = grown(test, "worker1", || {
+                    for port in DAEMON_PORTS {
+                        let to = SocketAddr::from((wire(test, node).v4, port));
+                        container.send(Ipv4Addr::UNSPECIFIED.into(), to, PROBES);
+                    }
+                });
+                let (dropped, sent) = (grew.await.of("daemon_port"), PROBES * DAEMON_PORTS.len());
+                if dropped >= sent as u64 { Ok(()) } else { Err(format!("{dropped} of {sent}")) }
+            })
+            .await;
+        }
+    });
+}
+
+#[test]
 fn root_daemons_and_the_mesh_are_out_of_reach_and_forgeries_are_counted() {
     with_cluster(1, 1, async |test| {
         set_up(test).await;

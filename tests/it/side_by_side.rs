@@ -3,11 +3,11 @@
 use crate::harness::{TestCluster, with_hosts};
 use crate::host_script::play_on;
 
-/// `member N` starts a daemon, and `on N …` talks to it. `who N URL` asks from the task of `web` there.
+/// `member N [NAME]` starts a daemon, and `on N …` talks to it. `who N URL` asks from the task of `web` there.
 const MEMBERS: &str = r#"
     ln -s "$1" bin/shoal
     member() {
-        shoal daemon --data-root $PWD/d$1 --run-root /run/m$1 --socket $PWD/$1.sock --hostname m$1 \
+        shoal daemon --data-root $PWD/d$1 --run-root /run/m$1 --socket $PWD/$1.sock --hostname ${2:-m$1} \
             --cgroup-parent $cgroup/m$1 --listen 0.0.0.0:$((2476 + $1)) --wireguard userspace 2>>daemon.log &
         pid[$1]=$!
         soon on $1 ps
@@ -67,6 +67,21 @@ fn root_members_on_neighbouring_ports_form_a_cluster_with_another_host() {
         "#;
         play(test, &(places + script)).await;
     });
+}
+
+#[test]
+fn root_a_member_with_a_managers_host_name_works_but_gets_none_of_its_tasks() {
+    let script = r#"
+        member 1; on 1 init --advertise-addr 127.0.0.1
+        member 2 m1; on 2 join --token $(on 1 join-token -q worker) --advertise-addr 127.0.0.1 127.0.0.1:2477
+        name=m1-$(on 2 info -f '{{.Swarm.NodeID}}' | cut -c-8)
+        for command in info 'node ls'; do soon eval "on 1 $command 2>&1 | grep 'WARNING: node .$name.: its host name .m1. belongs to'"; done
+        serve 1 --name bound --mode global --constraint node.hostname==m1
+        serve 1 --name web --mode global -p 8080:80
+        soon is "m1 $name" answers 127.0.0.1:8080
+        is m1 on 1 svc ps bound --format '{{.Node}}'
+    "#;
+    with_hosts(1, 0, &[], async |test| play(test, script).await);
 }
 
 #[test]

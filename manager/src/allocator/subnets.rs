@@ -2,11 +2,12 @@
 
 use super::error::AllocationError;
 use super::mesh;
-use crate::store::State;
+use crate::store::{State, role_now};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use shoal_model::cluster::DEFAULT_ADDRESS_POOL;
 use shoal_model::network::{IpamConfig, NetworkSpec, Subnets};
-use shoal_model::{Cluster, ClusterSpec};
+use shoal_model::node::MACHINE_NETWORKS_MAX;
+use shoal_model::{Cluster, ClusterSpec, Node, NodeRole};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
 
@@ -29,6 +30,8 @@ const UNUSABLE: [(Ipv4Net, &str); 5] = [
 struct Taken {
     net: IpNet,
     holder: String,
+    /// Only a worker says so, and it claims too much to be believed. It is avoided as long as there is other room.
+    is_doubtful: bool,
 }
 
 /// The subnets of a new network.
@@ -40,10 +43,11 @@ pub fn choose(
     cluster: &Cluster,
     spec: &NetworkSpec,
 ) -> Result<Subnets, AllocationError> {
-    let taken = taken(state, cluster);
+    let mut taken = taken_by_cluster(state, cluster);
     if spec.local.is_some() {
         return placeholder(state, &taken);
     }
+    taken.extend(state.nodes().flat_map(|node| taken_by_host(node, cluster)));
     let (wanted_ipv4, wanted_ipv6) = wishes(spec)?;
     let (ipv4, gateway, range) = match wanted_ipv4 {
         Some((subnet, wish)) => {
@@ -51,7 +55,11 @@ pub fn choose(
             user_ipv4(subnet, wish)?
         }
         None => {
-            let subnet = from_pools(state, &cluster.spec, spec.ingress, &taken)?;
+            let free = |taken: &[Taken]| from_pools(state, &cluster.spec, spec.ingress, taken);
+            let subnet = free(&taken).or_else(|_| {
+                taken.retain(|it| !it.is_doubtful);
+                free(&taken)
+            })?;
             (subnet, first_host(subnet), subnet)
         }
     };
@@ -124,12 +132,13 @@ fn wishes(spec: &NetworkSpec) -> Result<(Ipv4Wish<'_>, Ipv6Wish<'_>), Allocation
     Ok((ipv4, ipv6))
 }
 
-/// Everything that a new subnet must not meet.
-fn taken(state: &State, cluster: &Cluster) -> Vec<Taken> {
+/// The subnets of the mesh and of all networks.
+fn taken_by_cluster(state: &State, cluster: &Cluster) -> Vec<Taken> {
+    let of = |net, holder| Taken { net, holder, is_doubtful: false };
     let mesh = || "the mesh between the nodes".to_owned();
     let mut all = vec![
-        Taken { net: cluster.spec.mesh_pool.into(), holder: mesh() },
-        Taken { net: mesh::subnet(cluster.id, 0).into(), holder: mesh() },
+        of(cluster.spec.mesh_pool.into(), mesh()),
+        of(mesh::subnet(cluster.id, 0).into(), mesh()),
     ];
     for network in state.networks() {
         let subnets = &network.subnets;
@@ -137,18 +146,39 @@ fn taken(state: &State, cluster: &Cluster) -> Vec<Taken> {
         all.extend(
             nets.into_iter()
                 .flatten()
-                .map(|net| Taken { net, holder: format!("network `{}`", network.spec.name) }),
+                .map(|net| of(net, format!("network `{}`", network.spec.name))),
         );
     }
-    for node in state.nodes() {
-        let local = node.description.iter().flat_map(|it| &it.local_networks);
-        // A default route is not one of the node's own networks.
-        let local = local.filter(|net| net.prefix_len() > 0);
-        all.extend(local.map(|net| Taken {
-            net: *net,
-            holder: format!("a host network of node `{}`", node.display_name()),
-        }));
+    all
+}
+
+/// The networks of a node's machine. A worker is believed for half of the pools at most, its narrowest networks first,
+/// so that it can't use them up.
+fn taken_by_host(node: &Node, cluster: &Cluster) -> Vec<Taken> {
+    let local = node.description.iter().flat_map(|it| &it.local_networks);
+    // A default route is not one of the node's own networks.
+    let local = local.filter(|net| net.prefix_len() > 0).take(MACHINE_NETWORKS_MAX);
+    let mut local: Vec<IpNet> = local.copied().collect();
+    local.sort_by_key(|net| std::cmp::Reverse(net.prefix_len()));
+    let (pools, size) = (&cluster.spec.address_pools, cluster.spec.subnet_prefix_len);
+    let subnets_in = |prefix_len: u8| 1_u64 << size.saturating_sub(prefix_len).min(32);
+    let room: u64 = pools.iter().map(|pool| subnets_in(pool.prefix_len())).sum();
+    let holder = format!("a host network of node `{}`", node.display_name());
+    let is_worker = role_now(node) == NodeRole::Worker;
+    let (mut all, mut blocked) = (Vec::new(), 0);
+    for net in local {
+        let met = pools.iter().filter(|pool| overlap(net, (**pool).into()));
+        let more: u64 = met.map(|pool| subnets_in(pool.prefix_len().max(net.prefix_len()))).sum();
+        blocked += more;
+        // The cluster's IPv6 prefix is random, so no real network lies in it.
+        let is_too_much = (more > 0 && blocked > room.div_ceil(2))
+            || overlap(net, mesh::cluster_prefix(cluster.id).into());
+        all.push(Taken { net, holder: holder.clone(), is_doubtful: is_worker && is_too_much });
     }
+    // Even then the subnet around the address that the leader sees stays free, or the node would be cut off.
+    let seen =
+        node.status.addr.parse::<IpAddr>().ok().filter(|_| all.iter().any(|it| it.is_doubtful));
+    all.extend(seen.map(|ip| Taken { net: ip.into(), holder, is_doubtful: false }));
     all
 }
 
@@ -157,7 +187,7 @@ fn overlap(one: IpNet, other: IpNet) -> bool {
 }
 
 fn refuse_overlap(taken: &[Taken], subnet: IpNet) -> Result<(), AllocationError> {
-    match taken.iter().find(|taken| overlap(taken.net, subnet)) {
+    match taken.iter().find(|taken| !taken.is_doubtful && overlap(taken.net, subnet)) {
         Some(taken) => {
             Err(AllocationError::Overlap { subnet, other: taken.net, holder: taken.holder.clone() })
         }
@@ -298,6 +328,9 @@ fn first_free(pool: Ipv4Net, prefix_len: u8, taken: &[Taken]) -> Option<Ipv4Net>
 }
 
 fn free_ipv6(cluster: &Cluster, taken: &[Taken]) -> Result<Ipv6Net, AllocationError> {
+    let prefix = IpNet::from(mesh::cluster_prefix(cluster.id));
+    let taken = taken.iter().filter(|it| !it.is_doubtful && overlap(it.net, prefix));
+    let taken: Vec<_> = taken.collect();
     (1..=u16::MAX)
         .map(|number| mesh::subnet(cluster.id, number))
         .find(|subnet| !taken.iter().any(|it| overlap(it.net, (*subnet).into())))

@@ -4,6 +4,7 @@ use super::error::{Failure, no_cluster};
 use super::handler::{Call, Handler};
 use super::validate;
 use crate::allocator::{self, Addresses};
+use crate::claims::{Checked, Lane, Reporter};
 use crate::netfeed;
 use crate::store::State;
 use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, Object, ObjectKey, StoreAction};
@@ -103,11 +104,13 @@ impl Handler for RemoveNetwork {
 impl Handler for AttachContainer {
     async fn handle(self, call: Call<'_>) -> Result<Attachment, Failure> {
         let Call { context, state, caller, .. } = call;
+        let request = Reporter { state, node_id: caller, now: context.clock.now() }.check(self)?;
+        context.budgets.admit(caller, Lane::Attachments, &*request)?;
         let attachment =
-            context.propose_decided(state, |state| attachment(state, caller, &self)).await?;
+            context.propose_decided(state, |state| attachment(state, caller, &request)).await?;
         // The stored one has its version.
         let view = context.store.view();
-        let stored = view.attachment(self.container_id);
+        let stored = view.attachment(request.container_id);
         let attachment = stored.map_or(attachment, |stored| Attachment::clone(stored));
         Ok(attachment)
     }
@@ -278,7 +281,7 @@ fn own_container(stored: &Attachment, caller: NodeId) -> Result<(), Failure> {
 fn attachment(
     state: &State,
     node_id: NodeId,
-    request: &AttachContainer,
+    request: &Checked<AttachContainer>,
 ) -> Result<(Vec<StoreAction>, Attachment), Failure> {
     validate::attachment(&request.name, &request.wishes)?;
     let node = state.node(node_id).ok_or_else(|| Failure::not_found("node", node_id))?;
@@ -391,7 +394,8 @@ fn view(state: &State, network: &Network) -> NetworkView {
                 NetRecord::Node(_)
                 | NetRecord::Network(_)
                 | NetRecord::Lease(_)
-                | NetRecord::Service(_) => None,
+                | NetRecord::Service(_)
+                | NetRecord::Daemon(_) => None,
             })
             .collect(),
     }

@@ -4,6 +4,7 @@ use super::error::Failure;
 use super::forward::ControlApi;
 use super::handler::{Call, Handler};
 use super::{quorum, validate};
+use crate::claims::Lane;
 use crate::consensus::Member;
 use crate::context::Context;
 use crate::store::{State, role_now};
@@ -134,10 +135,13 @@ impl ControlApi {
         caller: NodeId,
         mut stream: RpcStream,
     ) -> Result<(), StreamError> {
-        let answer = match stream.recv::<LeaveRequest>().await? {
-            Some(LeaveRequest::Drain) => self.context.drain(caller).await,
-            Some(LeaveRequest::Gone) => self.context.leave(caller).await,
-            None => return Ok(()),
+        let Some(request) = stream.recv::<LeaveRequest>().await? else {
+            return Ok(());
+        };
+        let answer = match (self.context.budgets.admit(caller, Lane::Node, &request), request) {
+            (Err(refusal), _) => Err(refusal.into()),
+            (Ok(()), LeaveRequest::Drain) => self.context.drain(caller).await,
+            (Ok(()), LeaveRequest::Gone) => self.context.leave(caller).await,
         };
         stream.reply(&answer.map_err(|failure| failure.error)).await
     }

@@ -5,6 +5,7 @@
 //! come back; only silence for the down limit makes a node DOWN.
 //!
 //! * [`assignments`]: which tasks a node must know, pure.
+//! * `backlog`: a session's reports, until the node's write budget allows them.
 //! * `gate`: the tasks whose stop request is held back.
 //! * [`liveness`]: how long each node has been silent, pure.
 //! * `mass_silence`: whether so many nodes are silent that none is declared down, pure.
@@ -15,6 +16,7 @@
 //! * `session`: one node's stream.
 
 pub mod assignments;
+mod backlog;
 mod files;
 mod gate;
 mod leases;

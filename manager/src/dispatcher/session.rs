@@ -1,21 +1,20 @@
 //! One node's session: answers its heartbeats, takes its reports, sends it its assignments.
 
-use super::liveness::HOLD_MAX;
+use super::backlog::Backlog;
 use super::outbox::{Outbox, Pending};
 use super::writer::Report;
 use super::{Term, assignments, lock};
+use crate::claims::{Checked, Lane, Reporter, yield_to_rivals};
 use crate::role_manager::manager_peers;
 use crate::store::{State, role_now};
 use shoal_model::cluster::Trust;
-use shoal_model::command::{Object, ObjectKey, StoreAction};
+use shoal_model::command::StoreAction;
 use shoal_model::level;
 use shoal_model::node::{NodeDescription, NodeState, NodeStatus};
-use shoal_model::session::{
-    AssignmentsMessage, ManagerMessage, NodeMessage, NodeVolumes, STATUSES_PER_MESSAGE_MAX,
-};
-use shoal_model::{ClusterSpec, NodeId, SessionId, Task, TaskId, TaskState, TaskStatus, Volume};
+use shoal_model::rpc::RpcError;
+use shoal_model::session::{AssignmentsMessage, ManagerMessage, NodeMessage};
+use shoal_model::{ClusterSpec, NodeId, SessionId, Task};
 use shoal_transport::{Peer, RpcReceiver, RpcSender, RpcStream, StreamError};
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,6 +46,9 @@ enum SessionError {
     /// The node broke the protocol.
     #[error("{0}")]
     Protocol(&'static str),
+    /// The node sent a message of which nothing can be kept.
+    #[error(transparent)]
+    Refused(#[from] RpcError),
 }
 
 struct Active {
@@ -59,8 +61,7 @@ struct Active {
     /// Number of the last assignments message.
     sequence: u64,
     changes_sent_at: Option<Instant>,
-    /// The description, while the feature level leaves its newer fields out of the store.
-    partly_stored: Option<Box<NodeDescription>>,
+    backlog: Backlog,
     /// From the node's last description.
     trust: Option<Trust>,
     /// The fence timeout that the node was last told.
@@ -81,7 +82,8 @@ pub(super) async fn run(term: Arc<Term>, peer: Peer, mut stream: RpcStream) {
     };
     let node_id = identity.node_id;
     let hello = tokio::time::timeout(HELLO_TIMEOUT, stream.recv::<NodeMessage>()).await;
-    let Ok(Ok(Some(NodeMessage::Hello { description, volumes }))) = hello else {
+    let hello = hello.ok().and_then(|hello| check(&term, node_id, hello.ok()??).ok());
+    let Some(NodeMessage::Hello { description, volumes }) = hello.map(Checked::into_inner) else {
         debug!(%node_id, "a session did not start with a hello");
         return;
     };
@@ -91,7 +93,7 @@ pub(super) async fn run(term: Arc<Term>, peer: Peer, mut stream: RpcStream) {
     }
     let state = term.context.store.view();
     if let Some(reason) = level::refusal(description.feature_level_max, state.feature_level()) {
-        record_refusal(&term, node_id, description, &reason);
+        record_refusal(&term, node_id, *description, &reason);
         return dismiss(node_id, stream, &ManagerMessage::Closed(reason)).await;
     }
     let (sender, receiver) = stream.split();
@@ -104,13 +106,14 @@ pub(super) async fn run(term: Arc<Term>, peer: Peer, mut stream: RpcStream) {
         sender,
         sequence: 0,
         changes_sent_at: None,
-        partly_stored: None,
+        backlog: Backlog::new(node_id, peer.addr.ip()),
         trust: description.trust.clone(),
         fence_timeout: Duration::ZERO,
         was_down: is_down(&state, node_id),
         term: Arc::clone(&term),
     };
-    active.register(&state, description, volumes);
+    active.backlog.describe(description, volumes);
+    active.write_backlog();
     let result = active.serve(receiver).await;
     term.close(node_id, id);
     match result {
@@ -142,34 +145,14 @@ fn fence_timeout(state: &State) -> Duration {
     }
 }
 
-/// Records that the volumes of these `names` exist on the node, unless the store knows that already.
-fn materialized(
-    state: &State,
-    node_id: NodeId,
-    names: impl Iterator<Item = String>,
-) -> Option<StoreAction> {
-    let is_new =
-        |name: &String| state.volume_by_name(node_id, name).is_some_and(|it| !it.materialized);
-    let names: Vec<_> = names.filter(is_new).collect();
-    (!names.is_empty()).then_some(StoreAction::SetVolumesMaterialized { node_id, names })
-}
-
-/// The user has removed a volume on its node: the next task of its slots may have a fresh one, anywhere.
-fn volume_removed(state: &State, node_id: NodeId, name: &str) -> Option<StoreAction> {
-    let volume = state.volume_by_name(node_id, name)?;
-    if state.volume_user(volume).is_none() {
-        let key = ObjectKey::Volume(volume.id);
-        let version = Some(volume.meta.version);
-        return Some(StoreAction::Remove { key, version });
-    }
-    // A volume that is not materialized is about to be created.
-    let mut volume = volume.materialized.then(|| Volume::clone(volume))?;
-    volume.materialized = false;
-    Some(StoreAction::Update(Object::Volume(Box::new(volume))))
+/// Every message of a node passes here before anything looks at it.
+fn check(term: &Term, node_id: NodeId, it: NodeMessage) -> Result<Checked<NodeMessage>, RpcError> {
+    let (state, now) = (&*term.context.store.view(), term.context.clock.now());
+    Reporter { state, node_id, now }.check(it)
 }
 
 /// Shows in `info` and `node inspect` why the node has no session. Only the watchdog may declare it down.
-fn record_refusal(term: &Term, node_id: NodeId, description: Box<NodeDescription>, reason: &str) {
+fn record_refusal(term: &Term, node_id: NodeId, description: NodeDescription, reason: &str) {
     let state = term.context.store.view();
     let Some(node) = state.node(node_id) else {
         return;
@@ -177,10 +160,15 @@ fn record_refusal(term: &Term, node_id: NodeId, description: Box<NodeDescription
     // Otherwise this write could undo the watchdog's.
     let settled = node.status.state == NodeState::Down || node.hold_until.is_some();
     if settled && node.status.message != reason {
-        warn!(%node_id, reason, "a node is too old for this cluster");
+        let claim = (description, node.status.addr.as_str());
+        let description =
+            Some(yield_to_rivals(&state, node, claim, term.context.clock.now()).into());
         let status = NodeStatus { message: reason.to_owned(), ..node.status.clone() };
-        let action = StoreAction::SetNodeStatus { node_id, status, description: Some(description) };
-        term.writer.report(Report { actions: vec![action], ack: None });
+        let action = StoreAction::SetNodeStatus { node_id, status, description };
+        if term.context.budgets.admit(node_id, Lane::Node, &action).is_ok() {
+            warn!(%node_id, reason, "a node is too old for this cluster");
+            term.writer.report(Report { actions: vec![action], ack: None });
+        }
     }
 }
 
@@ -199,6 +187,7 @@ impl Active {
             tokio::select! {
                 message = receiver.recv::<NodeMessage>() => match message? {
                     Some(message) => {
+                        let message = check(&self.term, self.node_id, message)?;
                         if let Flow::End = self.take(message).await? {
                             return Ok(());
                         }
@@ -329,32 +318,36 @@ impl Active {
             .map_err(SessionError::Stream)
     }
 
-    async fn take(&mut self, message: NodeMessage) -> Result<Flow, SessionError> {
+    async fn take(&mut self, message: Checked<NodeMessage>) -> Result<Flow, SessionError> {
         if !self.term.heard(self.node_id, self.id) {
             // The reason is in the outbox.
             return self.flush().await.map(|_| Flow::End);
         }
-        match message {
+        match message.into_inner() {
             NodeMessage::Hello { .. } => {
                 return Err(SessionError::Protocol("a second hello in one session"));
             }
             NodeMessage::Heartbeat { sequence } => self.heartbeat(sequence).await?,
-            NodeMessage::Statuses { batch, statuses } => self.statuses(batch, statuses)?,
+            NodeMessage::Statuses { batch, statuses } => {
+                self.backlog.statuses(&self.term.context.store.view(), batch, statuses);
+            }
             NodeMessage::Describe { description, volumes } => {
-                let state = self.term.context.store.view();
                 if self.trust != description.trust {
                     self.trust.clone_from(&description.trust);
                     self.outbox.role();
                 }
-                self.register(&state, description, volumes);
+                self.backlog.describe(description, volumes);
             }
-            NodeMessage::Hold { duration_ms } => self.hold(Duration::from_millis(duration_ms)),
+            NodeMessage::Hold { duration_ms } => {
+                self.backlog.hold(Duration::from_millis(duration_ms))
+            }
             NodeMessage::Resync => self.outbox.complete(),
             NodeMessage::Goodbye => {
                 self.goodbye();
                 return Ok(Flow::End);
             }
         }
+        self.write_backlog();
         Ok(Flow::Continue)
     }
 
@@ -374,125 +367,58 @@ impl Active {
         if !is_down && self.term.quorum.is_confirmed() {
             self.send(&ManagerMessage::HeartbeatAck { sequence }).await?;
         }
-        let has_risen = |_: &mut _| state.feature_level() >= level::FEATURE_LEVEL;
-        if let Some(description) = self.partly_stored.take_if(has_risen) {
-            self.register(&state, description, NodeVolumes::default());
-        }
         Ok(())
     }
 
-    /// Writes what is new about the node: most sessions of a known node write nothing.
-    fn register(&mut self, state: &State, description: Box<NodeDescription>, volumes: NodeVolumes) {
-        self.partly_stored =
-            (state.feature_level() < level::FEATURE_LEVEL).then(|| description.clone());
+    /// Hands the writer as much of the backlog as the node's budget allows.
+    fn write_backlog(&mut self) {
+        let context = &self.term.context;
+        let state = context.store.view();
         let Some(node) = state.node(self.node_id) else {
             return;
         };
-        let mut actions = Vec::new();
-        let addr = self.addr.ip().to_string();
-        let described = node.description.as_ref() == Some(&*description);
-        let ready = node.status.state == NodeState::Ready && node.status.addr == addr;
-        if !described || !ready || !node.status.message.is_empty() {
-            actions.push(StoreAction::SetNodeStatus {
-                node_id: self.node_id,
-                status: NodeStatus { state: NodeState::Ready, message: String::new(), addr },
-                description: (!described).then_some(description),
-            });
+        let described = self.backlog.due_description(context, &state, node);
+        let mut is_queued = self.report(described, None);
+        if let Some((hold, begins)) = self.backlog.due_hold(context, node) {
+            let is_answered = begins && state.feature_level() >= level::HELD_LEASES;
+            is_queued &= self.report(vec![hold], is_answered.then_some(HOLD_BATCH));
         }
-        if node.hold_until.is_some() && state.feature_level() < level::HELD_LEASES {
-            actions.push(StoreAction::SetNodeHold { node_id: self.node_id, until: None });
+        if !is_queued {
+            // The node repeats these with its next session.
+            self.outbox.close("this manager is overloaded".to_owned());
         }
-        let removed = volumes.removed.iter();
-        actions.extend(removed.filter_map(|name| volume_removed(state, self.node_id, name)));
-        actions.extend(materialized(state, self.node_id, volumes.present.into_iter()));
-        if !ready {
-            info!(node_id = %self.node_id, addr = %self.addr, "node is ready");
+        let (statuses, batch) = self.backlog.due_statuses(context);
+        if !self.report(statuses, batch) {
+            self.backlog.drop_statuses();
         }
-        self.report(actions, None);
     }
 
-    fn report(&self, actions: Vec<StoreAction>, batch: Option<u64>) {
+    /// False: the writer's queue is full.
+    fn report(&self, actions: Vec<StoreAction>, batch: Option<u64>) -> bool {
         if actions.is_empty() {
             if let Some(batch) = batch {
                 self.outbox.ack(batch);
             }
-            return;
+            return true;
         }
-        let is_statuses = batch.is_some();
         let ack = batch.map(|batch| (Arc::clone(&self.outbox), batch));
-        if !self.term.writer.report(Report { actions, ack }) && !is_statuses {
-            // Statuses are repeated by the node, the rest with the next session.
-            self.outbox.close("this manager is overloaded".to_owned());
-        }
+        self.term.writer.report(Report { actions, ack })
     }
 
-    fn statuses(
-        &self,
-        batch: u64,
-        statuses: Vec<(TaskId, TaskStatus)>,
-    ) -> Result<(), SessionError> {
-        if statuses.len() > STATUSES_PER_MESSAGE_MAX {
-            return Err(SessionError::Protocol("too many statuses in one message"));
-        }
-        let state = self.term.context.store.view();
-        // Of several reports of one task the last one counts.
-        let newest: BTreeMap<TaskId, TaskStatus> = statuses.into_iter().collect();
-        // A running task may have written to its volumes, even if the node dies before it lists them.
-        let running = newest.iter().filter(|(_, status)| status.state == TaskState::Running);
-        let used = running.filter_map(|(id, _)| state.task(*id)).flat_map(|task| &task.volumes);
-        let materialized = materialized(&state, self.node_id, used.map(|used| used.name.clone()));
-        let actions = newest
-            .into_iter()
-            .filter(|(task_id, status)| match state.task(*task_id) {
-                Some(task) if task.node_id == Some(self.node_id) => task.status != *status,
-                Some(_) => {
-                    warn!(node_id = %self.node_id, %task_id, "a node reported a task of another node");
-                    false
-                }
-                // The record is gone; the node will be notified.
-                None => false,
-            })
-            .map(|(task_id, status)| StoreAction::SetTaskStatus {
-                task_id,
-                status: Box::new(status),
-            })
-            .chain(materialized)
-            .collect();
-        self.report(actions, Some(batch));
-        Ok(())
-    }
-
-    fn hold(&self, duration: Duration) {
-        let (node_id, state) = (self.node_id, self.term.context.store.view());
-        if duration.is_zero() {
-            if state.node(node_id).is_some_and(|node| node.hold_until.is_some()) {
-                info!(%node_id, "node has restarted");
-                self.report(vec![StoreAction::SetNodeHold { node_id, until: None }], None);
-            }
-            return;
-        }
-        let until = Some(self.term.context.clock.now().plus(duration.min(HOLD_MAX)));
-        info!(%node_id, hold_ms = duration.as_millis(), "node announced a restart");
-        let batch = (state.feature_level() >= level::HELD_LEASES).then_some(HOLD_BATCH);
-        self.report(vec![StoreAction::SetNodeHold { node_id, until }], batch);
-    }
-
+    /// A node without budget is not signed off. It is declared down once it has been silent for the down limit.
     fn goodbye(&self) {
         let node_id = self.node_id;
-        info!(%node_id, "node signed off");
-        let mut live = lock(&self.term.live);
-        live.liveness.forget(node_id);
-        self.report(
-            vec![StoreAction::SetNodeStatus {
-                node_id,
-                status: NodeStatus {
-                    state: NodeState::Disconnected,
-                    message: "the node signed off".to_owned(),
-                    addr: self.addr.ip().to_string(),
-                },
-                description: None,
-            }],
-            None,
-        );
+        let status = NodeStatus {
+            state: NodeState::Disconnected,
+            message: "the node signed off".to_owned(),
+            addr: self.addr.ip().to_string(),
+        };
+        let action = StoreAction::SetNodeStatus { node_id, status, description: None };
+        if self.term.context.budgets.admit(node_id, Lane::Node, &action).is_ok() {
+            info!(%node_id, "node signed off");
+            let mut live = lock(&self.term.live);
+            live.liveness.forget(node_id);
+            self.report(vec![action], None);
+        }
     }
 }

@@ -1,5 +1,6 @@
 //! Sessions over in-memory streams, with an in-memory consensus and paused time.
 
+mod claims;
 mod gate;
 
 use super::Dispatcher;
@@ -32,6 +33,8 @@ struct Memory {
     store: Store,
     index: Mutex<u64>,
     entries: AtomicUsize,
+    /// The encoded size of all proposals.
+    bytes: AtomicUsize,
     has_quorum: AtomicBool,
     leadership: watch::Sender<Leadership>,
 }
@@ -42,6 +45,7 @@ impl Consensus for Memory {
         // Long enough that reports of other sessions gather meanwhile.
         tokio::time::sleep(Duration::from_millis(1)).await;
         self.entries.fetch_add(1, Ordering::SeqCst);
+        self.bytes.fetch_add(shoal_model::codec::encode(&actions).unwrap().len(), Ordering::SeqCst);
         let mut index = self.index.lock().unwrap();
         *index += 1;
         let time = Timestamp(1);
@@ -130,6 +134,7 @@ impl Fixture {
             store: store.clone(),
             index: Mutex::new(0),
             entries: AtomicUsize::new(0),
+            bytes: AtomicUsize::new(0),
             has_quorum: AtomicBool::new(true),
             leadership: watch::Sender::new(term),
         });
@@ -150,6 +155,7 @@ impl Fixture {
             clock: Arc::new(Fixed),
             ids: Arc::new(Counter(AtomicU64::new(1))),
             netfeeds: NetFeeds::new(),
+            budgets: crate::claims::Budgets::default(),
             cancel: CancellationToken::new(),
         });
         let running = dispatcher.clone();

@@ -4,14 +4,18 @@
 use super::outbox::Outbox;
 use crate::consensus::ProposeError;
 use crate::context::Context;
+use shoal_model::codec;
 use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, StoreAction};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tracing::{debug, warn};
 
 /// Maximum number of queued reports. Any more are dropped, and the node repeats them.
 const REPORTS_WAITING_MAX: usize = 8_192;
+
+/// Maximum encoded bytes of the reports that are queued or being written.
+const REPORTS_WAITING_BYTES_MAX: u32 = 16 << 20;
 
 /// Wait before an entry is proposed again that could not be.
 const RETRY_PERIOD: Duration = Duration::from_millis(100);
@@ -25,26 +29,34 @@ pub(super) struct Report {
 
 /// The way in.
 #[derive(Clone)]
-pub(super) struct Writer(mpsc::Sender<Report>);
+pub(super) struct Writer {
+    sender: mpsc::Sender<(Report, OwnedSemaphorePermit)>,
+    /// One permit for each byte that may still be queued.
+    room: Arc<Semaphore>,
+}
 
 /// The loop's side.
-pub(super) struct Queue(mpsc::Receiver<Report>);
+pub(super) struct Queue(mpsc::Receiver<(Report, OwnedSemaphorePermit)>);
 
 impl Writer {
     pub(super) fn new() -> (Self, Queue) {
         let (sender, receiver) = mpsc::channel(REPORTS_WAITING_MAX);
-        (Self(sender), Queue(receiver))
+        let room = Arc::new(Semaphore::new(REPORTS_WAITING_BYTES_MAX as usize));
+        (Self { sender, room }, Queue(receiver))
     }
 
     /// Queues without waiting: a session must go on answering heartbeats. False: the queue is full.
     pub(super) fn report(&self, report: Report) -> bool {
-        match self.0.try_send(report) {
-            Ok(()) => true,
-            Err(err) => {
-                warn!(err = %err, "a report was dropped; its node will resend it");
-                false
-            }
+        let bytes = codec::encode(&report.actions).ok().and_then(|it| it.len().try_into().ok());
+        let bytes = bytes.unwrap_or(u32::MAX).min(REPORTS_WAITING_BYTES_MAX);
+        let room = Arc::clone(&self.room).try_acquire_many_owned(bytes);
+        let is_queued = room.is_ok_and(|room| self.sender.try_send((report, room)).is_ok());
+        if !is_queued {
+            warn!(
+                "too many reports wait to be written; one was dropped, and its node will resend it"
+            );
         }
+        is_queued
     }
 }
 
@@ -53,8 +65,11 @@ impl Queue {
         while let Some(first) = self.0.recv().await {
             let mut actions = Vec::new();
             let mut acks = Vec::new();
+            // The room is given back when the entry is written.
+            let mut rooms = Vec::new();
             let mut next = Some(first);
-            while let Some(mut report) = next {
+            while let Some((mut report, room)) = next {
+                rooms.push(room);
                 actions.append(&mut report.actions);
                 acks.extend(report.ack);
                 next = if actions.len() < ACTIONS_PER_COMMAND_MAX {

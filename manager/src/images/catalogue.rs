@@ -2,15 +2,11 @@
 
 use crate::store::{State, role_now};
 use shoal_model::digest::Digest;
-use shoal_model::images::{HOLDINGS_MAX, Holding, NAMES_PER_IMAGE_MAX};
+use shoal_model::images::{BUILDER_LABEL, Holding};
 use shoal_model::reference::Reference;
-use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::{NodeId, NodeRole};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-
-/// Maximum bytes of one node's list, encoded.
-const LIST_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Default)]
 pub(super) struct Catalogue {
@@ -21,22 +17,7 @@ pub(super) struct Catalogue {
 
 impl Catalogue {
     /// Replaces the list of a node.
-    pub(super) fn put(
-        &mut self,
-        node: NodeId,
-        ticket: u128,
-        list: Vec<Holding>,
-    ) -> Result<(), RpcError> {
-        let names = list.iter().map(|held| held.names.len().max(held.aliases.len())).max();
-        let fits = list.len() <= HOLDINGS_MAX
-            && names.unwrap_or(0) <= NAMES_PER_IMAGE_MAX
-            && shoal_model::codec::encode(&list).is_ok_and(|bytes| bytes.len() <= LIST_BYTES_MAX);
-        if !fits {
-            return Err(RpcError::new(
-                ErrorCode::ResourceExhausted,
-                "the list of images is too long",
-            ));
-        }
+    pub(super) fn put(&mut self, node: NodeId, ticket: u128, list: Vec<Holding>) {
         self.remove(node);
         let list: Vec<_> = list.into_iter().map(Arc::new).collect();
         for held in &list {
@@ -45,7 +26,6 @@ impl Catalogue {
             }
         }
         self.lists.insert(node, (ticket, list));
-        Ok(())
     }
 
     /// Forgets the list of a node, unless a newer stream has replaced it.
@@ -83,6 +63,12 @@ impl Catalogue {
 
 pub(super) fn is_manager(state: &State, node: NodeId) -> bool {
     state.node(node).is_some_and(|node| role_now(node) == NodeRole::Manager)
+}
+
+/// Whether the node is a manager or a builder.
+pub(super) fn is_trusted(state: &State, node: NodeId) -> bool {
+    is_manager(state, node)
+        || state.node(node).is_some_and(|it| it.spec.labels.contains_key(BUILDER_LABEL))
 }
 
 /// Empty for a node that has not described itself.

@@ -11,13 +11,12 @@ mod swarms;
 #[cfg(test)]
 mod tests;
 
+use crate::claims::{Checked, Claim, Reporter};
 use crate::consensus::Leadership;
 use crate::context::Context;
 use crate::store::State;
 use catalogue::Catalogue;
-use shoal_model::images::{
-    Guide, HOLDINGS_MAX, Holding, ImageRequest, Naming, Needs, Orders, SecondCopy, Want,
-};
+use shoal_model::images::{Guide, Holding, ImageRequest, Naming, Needs, Orders, SecondCopy, Want};
 use shoal_model::reference::Reference;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::{NodeId, NodeState, ServiceId, level};
@@ -36,8 +35,6 @@ const WORKER_ORDERS_PERIOD: Duration = Duration::from_secs(5);
 const ORDERS_PAUSE_MIN: Duration = Duration::from_millis(200);
 /// The longest list of images fits. Decoded names take many times the room of their bytes.
 const FRAME_BYTES_MAX: usize = 5 << 20;
-/// Tags or dropped nodes of one request that are looked at.
-const ENTRIES_MAX: usize = 1_024;
 
 /// Serves [`shoal_model::rpc::Method::Images`].
 pub(crate) struct Tracker {
@@ -64,31 +61,31 @@ impl Tracker {
         mut stream: RpcStream,
     ) -> Result<(), StreamError> {
         stream.set_frame_bytes_max(FRAME_BYTES_MAX);
-        match stream.recv::<ImageRequest>().await? {
-            None => Ok(()),
-            Some(ImageRequest::Announce(holdings)) => self.listen(caller, holdings, stream).await,
-            Some(ImageRequest::Resolve(name)) => {
-                stream.reply(&self.resolve(caller, &name).await).await
-            }
-            Some(ImageRequest::Want(mut want)) => {
-                want.dropped.truncate(ENTRIES_MAX);
-                stream.reply(&self.guide(caller, &want)).await
-            }
-            Some(ImageRequest::Permit { peer, image, mut tags }) => {
-                tags.truncate(ENTRIES_MAX);
+        let Some(request) = stream.recv::<ImageRequest>().await? else {
+            return Ok(());
+        };
+        let request = match self.check(caller, request) {
+            Ok(request) => request,
+            Err(refusal) => return stream.reply::<()>(&Err(refusal)).await,
+        };
+        match request {
+            ImageRequest::Announce(holdings) => self.listen(caller, holdings, stream).await,
+            ImageRequest::Resolve(name) => stream.reply(&self.resolve(caller, &name).await).await,
+            ImageRequest::Want(want) => stream.reply(&self.guide(caller, &want)).await,
+            ImageRequest::Permit { peer, image, tags } => {
                 let permit = self.with(|term, state, now_ms| {
                     Ok(term.swarms.permits(state, peer, &image, &tags, now_ms))
                 });
                 stream.reply(&permit).await
             }
-            Some(ImageRequest::Builders) => {
+            ImageRequest::Builders => {
                 let builders = self
                     .with(|term, state, _| Ok(swarms::builders(state, &term.catalogue, caller)));
                 stream.reply(&builders).await
             }
-            Some(ImageRequest::Needs(held)) => stream.reply(&self.needs(caller, &held).await).await,
-            Some(ImageRequest::SecondCopy(id)) => stream.reply(&self.second_copy(caller, id)).await,
-            Some(ImageRequest::Release(image)) => {
+            ImageRequest::Needs(held) => stream.reply(&self.needs(caller, &held).await).await,
+            ImageRequest::SecondCopy(id) => stream.reply(&self.second_copy(caller, id)).await,
+            ImageRequest::Release(image) => {
                 let released = self.with(|term, state, now_ms| {
                     require_sharing(state)?;
                     require(catalogue::is_manager(state, caller))?;
@@ -98,6 +95,11 @@ impl Tracker {
                 stream.reply(&released).await
             }
         }
+    }
+
+    fn check<T: Claim>(&self, node_id: NodeId, claim: T) -> Result<T, RpcError> {
+        let (state, now) = (&*self.context.store.view(), self.context.clock.now());
+        Reporter { state, node_id, now }.check(claim).map(Checked::into_inner)
     }
 
     fn with<T>(
@@ -145,7 +147,7 @@ impl Tracker {
         confirmed.map_err(|err| RpcError::new(ErrorCode::NotLeader, err.to_string()))?;
         let state = self.context.store.view();
         require(state.node(caller).is_some())?;
-        Ok(needs::needs(&state, caller, held.iter().take(HOLDINGS_MAX)))
+        Ok(needs::needs(&state, caller, held.iter()))
     }
 
     fn second_copy(&self, caller: NodeId, id: ServiceId) -> Result<SecondCopy, RpcError> {
@@ -179,7 +181,12 @@ impl Tracker {
     ) -> Result<(), StreamError> {
         let mut leadership = self.context.consensus.leadership();
         let ticket = self.context.ids.bits();
-        let put = |list| self.with(|term, _, _| term.catalogue.put(caller, ticket, list));
+        let put = |list| {
+            self.with(|term, _, _| {
+                term.catalogue.put(caller, ticket, list);
+                Ok(())
+            })
+        };
         let start = leadership.borrow_and_update().clone();
         let mut outcome = put(first);
         let (mut next, mut earliest) = (Instant::now(), Instant::now());
@@ -189,7 +196,7 @@ impl Tracker {
             }
             tokio::select! {
                 list = stream.recv::<Vec<Holding>>() => match list {
-                    Ok(Some(list)) => (outcome, next) = (put(list), earliest),
+                    Ok(Some(list)) => (outcome, next) = (self.check(caller, list).and_then(put), earliest),
                     end => break end.map(drop),
                 },
                 () = tokio::time::sleep_until(next) => {

@@ -1,10 +1,8 @@
 //! Which image a name stands for, among those that the nodes have. Pure.
 
-use super::catalogue::{Catalogue, architecture, is_manager};
+use super::catalogue::{Catalogue, architecture, is_manager, is_trusted};
 use crate::store::State;
-use shoal_model::images::{
-    BUILDER_LABEL, Holding, MANAGERS_ONLY_LABEL, Naming, Pin, Provenance, Rank,
-};
+use shoal_model::images::{Holding, MANAGERS_ONLY_LABEL, Naming, Pin, Provenance, Rank};
 use shoal_model::reference::Reference;
 use shoal_model::{NodeId, Timestamp};
 use std::cmp::Reverse;
@@ -36,7 +34,8 @@ impl Claim<'_> {
 }
 
 /// The claims of the highest rank that no newer one replaces. Images made on workers compete with those made on managers.
-/// A worker's claim never counts for a repository that some node has from a registry.
+/// A worker's claim never counts for a repository that some node has from a registry. Against a builder's claim, that
+/// takes the word of a manager or a builder.
 pub(super) fn resolve(
     state: &State,
     catalogue: &Catalogue,
@@ -44,8 +43,9 @@ pub(super) fn resolve(
     name: &Reference,
 ) -> Option<Naming> {
     if let Some(digest) = name.digest() {
-        let mut holders = catalogue.holders(digest).filter(|(_, held)| !held.is_pulled_from(name));
-        let (node, held) = holders.next()?;
+        let holders = catalogue.holders(digest).filter(|(_, held)| !held.is_pulled_from(name));
+        // The pin names the platform, which decides where tasks may run.
+        let (node, held) = holders.min_by_key(|(node, _)| !is_trusted(state, *node))?;
         let pin = Pin { digest: digest.clone(), ..held.pin.clone() };
         let claims = vec![(state.node_name(node), pin)];
         return Some(Naming {
@@ -57,10 +57,15 @@ pub(super) fn resolve(
     }
     let mut hears_workers =
         !state.nodes().any(|it| it.spec.labels.contains_key(MANAGERS_ONLY_LABEL));
+    let mut hears_builders = hears_workers;
     let mut found = Vec::new();
     for node in state.nodes() {
+        let is_trusted = is_trusted(state, node.id);
         for held in catalogue.list(node.id) {
-            hears_workers &= !held.is_pulled_from(name);
+            if held.is_pulled_from(name) {
+                hears_workers = false;
+                hears_builders &= !is_trusted;
+            }
             let Some(place) = held.names.iter().position(|(tag, _)| tag == name) else {
                 continue;
             };
@@ -73,11 +78,12 @@ pub(super) fn resolve(
                 (false, Provenance::Pulled | Provenance::Copied) => continue,
             };
             let at = held.named_at.get(place).copied().unwrap_or_default();
-            let is_trusted = manages || node.spec.labels.contains_key(BUILDER_LABEL);
             found.push(Claim { rank, node: node.id, held, at, is_trusted });
         }
     }
-    found.retain(|it| hears_workers || it.rank != Rank::MadeOnWorker);
+    found.retain(|it| {
+        it.rank != Rank::MadeOnWorker || if it.is_trusted { hears_builders } else { hears_workers }
+    });
     let rank = found.iter().map(|it| it.rank).min()?;
     found.retain(|it| {
         it.rank == rank || (rank == Rank::MadeOnManager && it.rank == Rank::MadeOnWorker)

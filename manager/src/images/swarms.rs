@@ -1,12 +1,10 @@
 //! The nodes that are getting an image: their permissions, their sources, and which of them use the registry. Pure.
 
-use super::catalogue::{Catalogue, architecture, is_manager, task_images};
+use super::catalogue::{Catalogue, architecture, is_manager, is_trusted, task_images};
 use crate::store::State;
 use shoal_model::NodeId;
 use shoal_model::digest::Digest;
-use shoal_model::images::{
-    BUILDER_LABEL, Guide, RegistryUse, STARVED_AFTER_MS, Source, Want, scatter,
-};
+use shoal_model::images::{Guide, RegistryUse, STARVED_AFTER_MS, Source, Want, scatter};
 use shoal_model::reference::Reference;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use std::collections::BTreeMap;
@@ -137,12 +135,9 @@ impl Swarm {
 /// The nodes that `node` shares build steps with. A step can't be verified, and may hold secrets, so both sides must be
 /// trusted.
 pub(super) fn builders(state: &State, catalogue: &Catalogue, node: NodeId) -> Vec<Source> {
-    let is_labelled =
-        |id| state.node(id).is_some_and(|it| it.spec.labels.contains_key(BUILDER_LABEL));
-    let is_trusted = |id| is_manager(state, id) || is_labelled(id);
     let others =
         state.nodes().map(|other| other.id).filter(|id| *id != node && catalogue.knows(*id));
-    let others = others.filter(|id| is_trusted(node) && is_trusted(*id));
+    let others = others.filter(|id| is_trusted(state, node) && is_trusted(state, *id));
     others.filter_map(|id| source(state, id, true)).take(BUILDERS_MAX).collect()
 }
 

@@ -92,7 +92,7 @@ fn catalogue(holdings: &str) -> Catalogue {
                 essence: Some(Digest::from_sha256([word[1].to_ascii_lowercase(); 32])),
             }
         });
-        catalogue.put(node(number), 0, list.collect()).unwrap();
+        catalogue.put(node(number), 0, list.collect());
     }
     catalogue
 }
@@ -122,6 +122,25 @@ fn name_goes_to_the_most_trusted_claim() {
     check("", "1aM1 3AM2", Some((Rank::MadeOnManager, "1")));
     check("", "1aM1 3bM2 4cp", Some((Rank::MadeOnManager, "1")));
     check(MANAGERS_ONLY_LABEL, "1aM1 3bM2", Some((Rank::MadeOnManager, "1")));
+}
+
+#[test]
+fn a_plain_worker_can_not_put_the_builders_image_out_of_the_running() {
+    let mut state = cluster("");
+    let mut builder = shoal_model::Node::clone(state.node(node(3)).unwrap());
+    builder.spec.labels.insert(BUILDER_LABEL.to_owned(), String::new());
+    let actions = vec![StoreAction::Update(Object::Node(Box::new(builder)))];
+    state.apply(2, &Command { time: Timestamp(2), actions });
+    for (holdings, expected) in [
+        ("1aM1 3bM2 4cp", "3"),
+        ("1aM1 3bM2 4cP", "3"),
+        ("1aC 3bM2 4cp", "3"),
+        ("1aM1 3bM2 2cp", "1"),
+    ] {
+        let found = names::resolve(&state, &catalogue(holdings), node(1), &web()).unwrap();
+        let names: String = found.claims.into_iter().map(|it| it.0).collect();
+        assert_eq!(names, expected, "{holdings}");
+    }
 }
 
 #[test]

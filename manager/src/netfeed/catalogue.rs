@@ -8,6 +8,7 @@
 //!   network's topic.
 //! * A service with ports on every node, its endpoints, and the nodes and leases behind them belong to all nodes; and
 //!   the nodes behind them know all nodes.
+//! * The addresses of every daemon belong to all nodes.
 
 use super::records::{has_ingress, record};
 use crate::store::{Change, Entity, State};
@@ -24,7 +25,7 @@ pub enum Topic {
     Node(NodeId),
     /// All nodes in a network.
     Network(NetworkId),
-    /// All nodes: ports that are published on every one of them.
+    /// All nodes: ports that are published on every one of them, and the addresses of daemons.
     Ingress,
     /// Nodes that have tasks behind such ports: any node may send them its clients, so they know every node.
     Entrances,
@@ -68,6 +69,8 @@ pub struct Catalogue {
     /// How many endpoints behind published ports are on a node, and with an address in which network.
     ingress_nodes: BTreeMap<NodeId, usize>,
     ingress_leases: BTreeMap<(NetworkId, NodeId), usize>,
+    /// The feature level that the records were made at.
+    level: u32,
 }
 
 impl Catalogue {
@@ -76,6 +79,7 @@ impl Catalogue {
         let mut catalogue = Self::default();
         let mut dirty = BTreeSet::new();
         dirty.extend(state.nodes().map(|node| NetKey::Node(node.id)));
+        dirty.extend(state.nodes().map(|node| NetKey::Daemon(node.id)));
         dirty.extend(state.networks().map(|network| NetKey::Network(network.id)));
         dirty.extend(state.leases().map(|lease| NetKey::Lease(lease.network_id, lease.node_id)));
         dirty.extend(state.services().map(|service| NetKey::Service(service.id)));
@@ -118,6 +122,9 @@ impl Catalogue {
     /// Brings the records of `dirty`, and those that depend on them, in line with `state`.
     pub fn update(&mut self, state: &State, mut dirty: BTreeSet<NetKey>) -> Differences {
         let mut differences = Differences::default();
+        if std::mem::replace(&mut self.level, state.feature_level()) != self.level {
+            dirty.extend(state.nodes().map(|node| NetKey::Daemon(node.id)));
+        }
         // Endpoints decide which nodes and leases stand behind published ports, leases decide which peers need a node's
         // record: so each kind comes after those that it follows from.
         for rank in 0..=2 {
@@ -179,6 +186,7 @@ impl Catalogue {
                     .chain(ingress(self.ingress_nodes.contains_key(&node.id)))
                     .collect()
             }
+            NetRecord::Daemon(_) => BTreeSet::from([Topic::Ingress]),
             NetRecord::Network(network) => BTreeSet::from([Topic::Network(network.id)]),
             NetRecord::Lease(lease) => {
                 let place = (lease.network_id, lease.node_id);
@@ -264,7 +272,7 @@ impl Catalogue {
                     }
                 }
             }
-            NetKey::Node(_) | NetKey::Network(_) | NetKey::Service(_) => {}
+            NetKey::Node(_) | NetKey::Network(_) | NetKey::Service(_) | NetKey::Daemon(_) => {}
         }
     }
 
@@ -292,7 +300,7 @@ impl Catalogue {
 /// Records of a rank depend on records of lower ranks only.
 const fn rank_of(key: NetKey) -> u8 {
     match key {
-        NetKey::Network(_) | NetKey::Service(_) | NetKey::Endpoint(_) => 0,
+        NetKey::Network(_) | NetKey::Service(_) | NetKey::Endpoint(_) | NetKey::Daemon(_) => 0,
         NetKey::Lease(..) => 1,
         NetKey::Node(_) => 2,
     }
@@ -314,7 +322,7 @@ fn networks_of(endpoint: &NetEndpoint) -> impl Iterator<Item = NetworkId> + '_ {
 pub fn dirty(state: &State, change: &Change, dirty: &mut BTreeSet<NetKey>) {
     match change.key {
         ObjectKey::Node(id) => {
-            dirty.insert(NetKey::Node(id));
+            dirty.extend([NetKey::Node(id), NetKey::Daemon(id)]);
             if is_lost(&change.before) != is_lost(&change.after) {
                 dirty_node(state, id, dirty);
             }

@@ -1,14 +1,18 @@
 //! Pure conversion of stored objects into records for nodes.
 
-use crate::store::State;
+use crate::store::{State, role_now};
 use shoal_model::netstate::{
-    EndpointId, NetEndpoint, NetKey, NetLease, NetNetwork, NetNode, NetRecord, NetService,
+    EndpointId, GUARDED_PORT_MIN, NetDaemon, NetEndpoint, NetKey, NetLease, NetNetwork, NetNode,
+    NetRecord, NetService,
 };
+use shoal_model::node::MACHINE_ADDRESSES_MAX;
 use shoal_model::spec::PublishMode;
 use shoal_model::{
-    AddressLease, Attachment, Network, Node, NodeId, NodeState, Service, Task, TaskState,
+    AddressLease, Attachment, Network, Node, NodeDescription, NodeId, NodeRole, NodeState, Service,
+    Task, TaskState, level,
 };
-use std::net::SocketAddr;
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
 
 /// Whether `task` takes new connections: it runs, is healthy, and is to stay, on a node that was not lost.
 pub fn in_rotation(state: &State, task: &Task) -> bool {
@@ -44,6 +48,7 @@ pub(crate) fn is_lost(state: &State, node_id: NodeId) -> bool {
 pub(crate) fn record(state: &State, key: NetKey) -> Option<NetRecord> {
     match key {
         NetKey::Node(id) => node(state.node(id)?).map(NetRecord::Node),
+        NetKey::Daemon(id) => daemon(state, state.node(id)?).map(NetRecord::Daemon),
         NetKey::Network(id) => Some(NetRecord::Network(network(state.network(id)?))),
         NetKey::Lease(network, node) => Some(NetRecord::Lease(lease(state.lease(network, node)?))),
         NetKey::Service(id) => service(state.service(id)?).map(NetRecord::Service),
@@ -71,8 +76,6 @@ fn node(node: &Node) -> Option<NetNode> {
             addrs.push(addr);
         }
     }
-    let machine = description.local_addresses.iter().copied();
-    let machine_addrs = machine.chain(addrs.iter().map(SocketAddr::ip)).collect();
     let daemon = description.control_addr.into_iter().chain(description.bulk_addr);
     Some(NetNode {
         id: node.id,
@@ -80,11 +83,35 @@ fn node(node: &Node) -> Option<NetNode> {
         public_key: wireguard.public_key,
         next_key: wireguard.next_key,
         addrs,
-        machine_addrs,
+        machine_addrs: machine_addrs(node, description),
         mesh: node.mesh?,
         relay: node.manager.is_some(),
         daemon_ports: daemon.map(|addr| addr.port()).collect(),
     })
+}
+
+/// The addresses that the node reports, and the one that the leader sees.
+fn machine_addrs(node: &Node, description: &NodeDescription) -> BTreeSet<IpAddr> {
+    // The store may hold a longer list from a version that did not bound it.
+    let local = description.local_addresses.iter().copied().take(MACHINE_ADDRESSES_MAX);
+    let advertised = description.control_addr.map(|addr| addr.ip());
+    let all = local.chain(advertised).chain(description.data_path_addr);
+    all.chain(node.status.addr.parse().ok()).filter(|ip| !ip.is_unspecified()).collect()
+}
+
+/// A worker's ports count only at the address that its session comes from, which is the only one that it has proved.
+fn daemon(state: &State, node: &Node) -> Option<NetDaemon> {
+    let description = node.description.as_ref();
+    let description = description.filter(|_| state.feature_level() >= level::ALL_DAEMONS)?;
+    let machine_addrs = machine_addrs(node, description);
+    let listening = description.control_addr.into_iter().chain(description.bulk_addr);
+    let wireguard = description.wireguard.as_ref().map(|wireguard| wireguard.port);
+    let ports = listening.map(|addr| addr.port()).chain(wireguard);
+    let all = ports.flat_map(|port| machine_addrs.iter().map(move |ip| SocketAddr::new(*ip, port)));
+    let seen = node.status.addr.parse::<IpAddr>().ok();
+    let is_proved = |it: &SocketAddr| Some(it.ip()) == seen && it.port() >= GUARDED_PORT_MIN;
+    let sockets = all.filter(|it| role_now(node) == NodeRole::Manager || is_proved(it)).collect();
+    Some(NetDaemon { id: node.id, machine_addrs, sockets })
 }
 
 fn network(network: &Network) -> NetNetwork {

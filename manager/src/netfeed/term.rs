@@ -390,12 +390,17 @@ impl FeedTerm {
     /// The node has applied a version. False: a newer feed has taken the place of this one.
     pub(super) fn applied(&self, node_id: NodeId, id: u64, version: Version) -> bool {
         let mut inner = self.lock();
+        // A node can't have applied what it was not sent.
+        let version = version.min(inner.handed_out);
         let Some(feed) = inner.feeds.get_mut(&node_id).filter(|feed| feed.id == id) else {
             return false;
         };
-        feed.applied = feed.applied.max(version);
-        drop(inner);
-        self.progressed();
+        // Progress wakes work for all nodes, so a repeated version must not count as such.
+        if version > feed.applied {
+            feed.applied = version;
+            drop(inner);
+            self.progressed();
+        }
         true
     }
 

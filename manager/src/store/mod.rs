@@ -33,6 +33,7 @@ pub use handle::{Batch, ChangeBatch, Store, WatchItem, Watcher};
 pub use indexes::NodeUsage;
 pub use invariants::{Violation, check_invariants};
 pub use networks::{clash, is_reserved, share_address};
-pub(crate) use nodes::role_now;
+pub(crate) use nodes::{key_holder, name_holder, role_now};
 pub use state::State;
+pub(crate) use tasks::accepts_report;
 pub use tasks::{forwards_desired, holds_node};

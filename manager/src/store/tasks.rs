@@ -42,7 +42,7 @@ pub(super) fn host_ports(task: &Task) -> impl Iterator<Item = (Protocol, u16)> {
 
 /// Whether a report replaces the stored status. The observed state only moves forward; a terminal state is final, so
 /// that freed resources stay free; `remove` is never observed. A report of the same state brings new details.
-pub(super) fn accepts_report(stored: &TaskStatus, report: &TaskStatus) -> bool {
+pub(crate) fn accepts_report(stored: &TaskStatus, report: &TaskStatus) -> bool {
     if report.state == TaskState::Remove {
         return false;
     }

@@ -11,17 +11,13 @@ use rtnetlink::packet_route::address::{AddressAttribute, AddressMessage, Address
 use rtnetlink::packet_route::route::{
     RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteType,
 };
+use shoal_model::node::{MACHINE_ADDRESSES_MAX, MACHINE_NETWORKS_MAX};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-/// Maximum number of networks reported; beyond it the largest ones are kept.
-pub const MACHINE_NETWORKS_MAX: usize = 256;
-/// Maximum number of addresses reported.
-pub const MACHINE_ADDRESSES_MAX: usize = 256;
-
 impl LocalNet {
     /// The networks that the machine has routes to in its main table, local bridges among them: not the default route,
-    /// nothing that is valid on one link only, and nothing that an overlay has made.
+    /// nothing that is valid on one link only, and nothing that an overlay has made. Of too many, the largest are kept.
     ///
     /// # Errors
     /// The kernel does not answer.

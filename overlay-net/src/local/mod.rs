@@ -23,7 +23,6 @@ pub(crate) use siblings::is_down;
 pub use docker0::DOCKER0;
 pub use error::LocalNetError;
 pub use interface::Inside;
-pub use machine::{MACHINE_ADDRESSES_MAX, MACHINE_NETWORKS_MAX};
 pub use plan::{
     AttachSpec, BridgeSpec, BridgeSubnet, ContainerRules, GatewayMode, HostPolicy, InstanceTag,
     LinkKind, PortPublish, Sender, Transport, mac_of,

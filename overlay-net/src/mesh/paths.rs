@@ -168,6 +168,11 @@ impl Paths {
     pub(super) fn device_peers(&self, plan: &MeshPlan) -> BTreeMap<NodeId, DevicePeer> {
         let mut peers: BTreeMap<NodeId, DevicePeer> =
             plan.peers.iter().map(|(node, peer)| (*node, self.device_peer(*node, peer))).collect();
+        // A device knows a peer by its key, so a key that is in use is nobody's next one.
+        let in_use: BTreeSet<_> = peers.values().map(|peer| peer.public_key).collect();
+        for peer in peers.values_mut() {
+            peer.next_key.take_if(|key| in_use.contains(key));
+        }
         for (node, search) in &self.searches {
             let Some(relay) = search.relay else { continue };
             let moved = match peers.get_mut(node) {
@@ -208,9 +213,15 @@ pub(super) fn difference(
     told: &BTreeMap<NodeId, DevicePeer>,
     wanted: &BTreeMap<NodeId, DevicePeer>,
 ) -> PeerUpdate {
+    // Of two peers with one key the device keeps only one. The other is set again when that one changes or goes.
+    let keys = |peer: &DevicePeer| std::iter::once(peer.public_key).chain(peer.next_key);
+    let changed = told.iter().filter(|(node, peer)| wanted.get(node) != Some(peer));
+    let released: BTreeSet<_> = changed.flat_map(|(_, peer)| keys(peer)).collect();
     let set = wanted
         .iter()
-        .filter(|(node, peer)| told.get(node) != Some(peer))
+        .filter(|(node, peer)| {
+            told.get(node) != Some(peer) || keys(peer).any(|key| released.contains(&key))
+        })
         .map(|(node, peer)| (*node, peer.clone()))
         .collect();
     let remove = told.keys().filter(|node| !wanted.contains_key(node)).copied().collect();
@@ -228,7 +239,7 @@ mod tests {
 
     fn plan() -> MeshPlan {
         let peer = |relay| MeshPeer {
-            public_key: [0; 32],
+            public_key: [u8::from(relay); 32],
             next_key: None,
             endpoints: Vec::new(),
             mesh: MeshAddress { ipv4: Ipv4Addr::LOCALHOST, ipv6: Ipv6Addr::LOCALHOST },
@@ -236,6 +247,19 @@ mod tests {
             relay,
         };
         MeshPlan { peers: [(RELAY, peer(true)), (FAR, peer(false))].into(), ..MeshPlan::default() }
+    }
+
+    #[test]
+    fn a_peer_keeps_its_key_against_another_and_is_set_again_when_that_one_goes() {
+        let (mut plan, paths) = (plan(), Paths::resume(BTreeMap::new()));
+        let victims = plan.peers[&RELAY].public_key;
+        plan.peers.get_mut(&FAR).unwrap().next_key = Some(victims);
+        assert_eq!(paths.device_peers(&plan)[&FAR].next_key, None);
+        plan.peers.get_mut(&FAR).unwrap().public_key = victims;
+        let told = paths.device_peers(&plan);
+        plan.peers.remove(&FAR);
+        let update = difference(&told, &paths.device_peers(&plan));
+        assert!(update.set.keys().eq([&RELAY]), "{update:?}");
     }
 
     /// Both peers have a session. The counters are those of the far one.

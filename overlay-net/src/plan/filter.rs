@@ -14,7 +14,7 @@ use crate::nft::{
     Rule, SetDefinition, SetValue, Side, Value, Verdict, interface,
 };
 use ipnet::IpNet;
-use shoal_model::netstate::{NetNetwork, NetNode, NetState};
+use shoal_model::netstate::{GUARDED_PORT_MIN, NetNetwork, NetNode, NetState};
 use shoal_model::network::MeshAddress;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -54,6 +54,7 @@ pub(super) fn filter(input: &PlanInput<'_>, names: &LinkNames) -> Model {
     for network in input.state.networks.values() {
         add_network(network, names, &mut sets, &mut chains);
     }
+    add_daemons(input, &mut sets);
     add_nodes(input, &mut sets);
     for interface in input.interfaces() {
         for (set, range, value) in endpoint_elements(interface, input.state) {
@@ -520,24 +521,34 @@ fn ports_of(node: &NetNode) -> BTreeSet<u16> {
     node.addrs.iter().map(SocketAddr::port).chain(node.daemon_ports.iter().copied()).collect()
 }
 
-fn add_nodes(input: &PlanInput<'_>, sets: &mut Sets) {
-    let ports = input.own_node().into_iter().flat_map(ports_of);
-    for port in ports.chain(input.daemon_ports.iter().copied()) {
+/// Closes the daemons' ports to containers, at this machine and at all others.
+fn add_daemons(input: &PlanInput<'_>, sets: &mut Sets) {
+    let state = input.state;
+    let reported = input.own_node().into_iter().flat_map(ports_of);
+    let own_ports: BTreeSet<u16> = reported.chain(input.daemon_ports.iter().copied()).collect();
+    for port in &own_ports {
         sets.put("daemon_ports", Range::one(port.to_be_bytes().to_vec()), None);
     }
+    // A worker can name any address, such as a resolver's or a container's. So it does not choose the port too.
+    let of_peers = state.nodes.values().flat_map(|node| &node.machine_addrs);
+    let claimed = of_peers.chain(state.daemons.values().flat_map(|daemon| &daemon.machine_addrs));
+    let claimed: BTreeSet<IpAddr> = claimed.map(IpAddr::to_canonical).collect();
+    let is_containers = |ip: &IpAddr| state.networks.values().any(|it| it.subnets.contains(*ip));
+    let usual = claimed.into_iter().filter(|ip| !is_containers(ip)).flat_map(|ip| {
+        own_ports.range(GUARDED_PORT_MIN..).map(move |port| SocketAddr::new(ip, *port))
+    });
+    let known = state.daemons.values().flat_map(|daemon| daemon.sockets.iter().copied());
+    for socket in usual.chain(known) {
+        let (address, [high, low]) = (socket.ip().to_canonical(), socket.port().to_be_bytes());
+        let key = [octets(address), vec![high, low, 0, 0]].concat();
+        sets.put(&format!("guarded{}", Family::of(address).suffix()), Range::one(key), None);
+    }
+}
+
+fn add_nodes(input: &PlanInput<'_>, sets: &mut Sets) {
     for node in input.state.nodes.values() {
         sets.put_address("mesh", IpAddr::V4(node.mesh.ipv4), None);
         sets.put_address("mesh", IpAddr::V6(node.mesh.ipv6), None);
-        let reported = ports_of(node);
-        for address in &node.machine_addrs {
-            for port in input.daemon_ports.union(&reported) {
-                let [high, low] = port.to_be_bytes();
-                let address = address.to_canonical();
-                let key = [octets(address), vec![high, low, 0, 0]].concat();
-                let set = format!("guarded{}", Family::of(address).suffix());
-                sets.put(&set, Range::one(key), None);
-            }
-        }
     }
     for node in input.others() {
         let number = marks::number(&node.mesh);

@@ -4,6 +4,7 @@ use super::*;
 use crate::local::InstanceTag;
 use crate::probe::Outlook;
 use proptest::prelude::*;
+use shoal_model::netstate::NetDaemon;
 use shoal_model::netstate::{
     EndpointId, NetEndpoint, NetLease, NetNetwork, NetNode, NetRecord, NetService,
 };
@@ -140,15 +141,38 @@ fn planned(records: &[NetRecord], suspects: &BTreeSet<NodeId>) -> Plan {
     })
 }
 
+fn is_guarded(plan: &Plan, address: [u8; 4], port: u16) -> bool {
+    let key = [&address[..], &port.to_be_bytes(), &[0, 0]].concat();
+    plan.filter.sets["guarded4"].elements.keys().any(|it| it.key == key)
+}
+
 #[test]
-fn the_ports_that_nodes_report_are_closed_to_containers() {
-    let plan = planned(&[node(1), node(2)], &BTreeSet::new());
-    let has = |set: &str, key: &[u8]| plan.filter.sets[set].elements.keys().any(|it| it.key == key);
-    assert!(has("daemon_ports", &40_001_u16.to_be_bytes()));
-    let [high, low] = 40_002_u16.to_be_bytes();
-    assert!(!has("daemon_ports", &[high, low]));
-    assert!(has("guarded4", &[192, 0, 2, 2, high, low, 0, 0]));
-    assert!(!has("guarded4", &[192, 0, 2, 1, high, low, 0, 0]));
+fn the_ports_of_daemons_are_closed_to_containers_also_at_nodes_that_are_no_peers() {
+    let stranger = NetRecord::Daemon(NetDaemon {
+        id: NodeId::from_bits(3),
+        machine_addrs: BTreeSet::from([IpAddr::from([198, 51, 100, 3])]),
+        sockets: BTreeSet::from([SocketAddr::from(([192, 0, 2, 3], 40_003))]),
+    });
+    let plan = planned(&[node(1), node(2), stranger], &BTreeSet::new());
+    let own = plan.filter.sets["daemon_ports"].elements.keys().map(|it| it.key.clone());
+    assert!(own.eq([2377_u16, 40_001, 51_820].map(|port| port.to_be_bytes().to_vec())));
+    assert!(is_guarded(&plan, [192, 0, 2, 2], 51_820));
+    assert!(is_guarded(&plan, [192, 0, 2, 3], 40_003));
+    assert!(is_guarded(&plan, [198, 51, 100, 3], 2377));
+    assert!(!is_guarded(&plan, [192, 0, 2, 2], 40_003));
+}
+
+#[test]
+fn a_claimed_address_and_port_close_neither_a_resolver_nor_a_container() {
+    let NetRecord::Node(mut liar) = node(2) else { unreachable!() };
+    let (resolver, container) = ([9, 9, 9, 9], endpoint(1, 18).ipv4.octets());
+    liar.addrs = vec![SocketAddr::from((resolver, 53))];
+    liar.machine_addrs = [resolver, container].map(IpAddr::from).into();
+    liar.daemon_ports = BTreeSet::from([53, 8125]);
+    let plan = planned(&[network(1, false), node(1), NetRecord::Node(liar)], &BTreeSet::new());
+    for (address, port) in [(resolver, 53), (resolver, 8125), (container, 53), (container, 2377)] {
+        assert!(!is_guarded(&plan, address, port), "{address:?} {port}");
+    }
 }
 
 proptest! {

@@ -101,7 +101,15 @@ async fn ls(client: &Client, args: ListArgs) -> Result<()> {
             row.remove("Marked");
         }
     }
-    print(&list::render(&rows, COLUMNS, HEADERS, &style)?)
+    print(&list::render(&rows, COLUMNS, HEADERS, &style)?)?;
+    // The table has no column for what is wrong with a node that is ready.
+    for ListedNode { node, .. } in nodes.iter().filter(|it| it.disk_shortage.is_none()) {
+        let ready = node.status.as_ref().filter(|it| it.state == Some(NodeState::READY));
+        if let Some(message) = ready.and_then(|status| status.message.as_ref()) {
+            eprintln!("WARNING: node `{}`: {message}", hostname(node));
+        }
+    }
+    Ok(())
 }
 
 fn hostname(node: &Node) -> String {

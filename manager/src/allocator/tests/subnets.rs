@@ -80,6 +80,25 @@ fn overlaps_are_refused_with_the_holder_s_name() {
     }
 }
 
+#[test]
+fn a_worker_can_not_use_up_the_pools_with_its_host_networks() {
+    let pieces: Vec<String> = (0..=255).map(|number| format!("10.{number}.0.0/16")).collect();
+    let pieces: Vec<&str> = pieces.iter().map(String::as_str).collect();
+    for (claimed, expected) in [
+        (&["0.0.0.0/1", "128.0.0.0/1", "::/1", "8000::/1"][..], "10.0.1.0/24"),
+        (&["10.0.0.0/8", "fd00::/8", "10.0.1.0/24"][..], "10.0.2.0/24"),
+        (&pieces[..], "10.128.0.0/24"),
+        // While there is other room, every claim is respected.
+        (&["10.0.0.0/9", "10.128.0.0/10"][..], "10.192.0.0/24"),
+    ] {
+        let mut scene = Scene::new();
+        scene.add_node(1, &["10.0.0.0/24"]);
+        scene.add_node(2, claimed);
+        let spec = NetworkSpec { ipv6: true, ..network_spec("x", None) };
+        assert!(chosen(&scene, &spec).unwrap().starts_with(expected), "{claimed:?}");
+    }
+}
+
 /// `subnet gateway range` of one family, `-` for what is left out; the answer begins like that.
 fn check(expected: &str, configs: &[&str], ipv6: bool) {
     let optional = |word: &str| (word != "-").then(|| word.to_owned());

@@ -130,6 +130,28 @@ impl World {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_workers_attachments_are_bounded_in_text_rate_and_size() {
+    let world = World::with_network().await;
+    let (name, wishes) = ("\x1b[2J".to_owned(), vec![wish("backend", None)]);
+    let escape = world.ask_as(WORKER, AttachContainer { container_id: CONTAINER, name, wishes });
+    refused(escape.await, ErrorCode::InvalidArgument, "control characters");
+    let fat = [AttachmentWish { aliases: vec!["x".repeat(253); 100], ..wish("backend", None) }];
+    for (code, text) in
+        [(ErrorCode::Unavailable, "faster"), (ErrorCode::ResourceExhausted, "too many")]
+    {
+        let mut answer = Ok(());
+        while answer.is_ok() {
+            let number = u8::try_from(world.store.view().attachments().count()).unwrap();
+            answer =
+                world.attach(WORKER, ContainerId::from_bytes([number; 32]), &fat).await.map(drop);
+        }
+        refused(answer, code, text);
+        tokio::time::sleep(std::time::Duration::from_secs(60)).await;
+    }
+    world.attach(MANAGER, ContainerId::from_bytes([255; 32]), &fat).await.unwrap();
+}
+
 #[tokio::test]
 async fn networks_are_made_once_listed_and_removed() {
     let world = World::with_network().await;

@@ -177,6 +177,25 @@ fn a_node_is_told_of_its_own_networks_only() {
 }
 
 #[test]
+fn every_node_learns_every_daemon_but_a_workers_ports_only_where_the_leader_sees_it() {
+    use shoal_model::command::StoreAction;
+    let mut scene = Scene::with_two_networks();
+    let mut claim = world::set_state(1, NodeState::Ready, 1);
+    if let StoreAction::SetNodeStatus { status, description: Some(description), .. } = &mut claim {
+        status.addr = "192.0.2.1".to_owned();
+        description.local_addresses = vec![[9, 9, 9, 9].into()];
+        description.bulk_addr = Some(([9, 9, 9, 9], 53).into());
+    }
+    scene.world.ok(vec![StoreAction::RaiseFeatureLevel(shoal_model::level::ALL_DAEMONS), claim]);
+    scene.settle(3);
+    scene.assert_told(3);
+    let told = scene.told(3);
+    assert_eq!((told.nodes.len(), told.daemons.len()), (1, 3));
+    let sockets = told.daemons[&node_id(1)].sockets.iter().map(ToString::to_string);
+    assert_eq!(sockets.collect::<Vec<_>>(), ["192.0.2.1:2377", "192.0.2.1:51820"]);
+}
+
+#[test]
 fn a_port_on_every_node_brings_its_tasks_their_nodes_and_leases_to_all() {
     let mut scene = Scene::with_two_networks();
     assert!(scene.world.toggle_ingress(1));

@@ -1,13 +1,15 @@
-//! Nodes: names, Raft ids and mesh addresses are unique.
+//! Nodes: names, Raft ids and mesh addresses are unique. No node takes the host name or a WireGuard key of another.
 
 use crate::store::bounds::{self, NODE_SPEC_BYTES_MAX};
 use crate::store::indexes::Indexes;
+use crate::store::nodes::takes_from_others;
 use crate::store::rules::{Rules, invalid, within};
 use crate::store::state::State;
 use crate::store::table::{Indexed, Name};
 use crate::store::tasks::holds_node;
 use crate::store::transaction::Transaction;
 use shoal_model::command::{ObjectKey, Rejection};
+use shoal_model::level::UNIQUE_CLAIMS;
 use shoal_model::network::MeshAddress;
 use shoal_model::node::ManagerStatus;
 use shoal_model::{Cluster, Node, NodeDescription, NodeId, NodeRole, NodeStatus};
@@ -69,6 +71,13 @@ impl Transaction<'_> {
         status: &NodeStatus,
         description: Option<&NodeDescription>,
     ) {
+        // The dispatcher checks this too, but two nodes may report at the same time. The later one is then checked again.
+        let is_refused = |description: &NodeDescription| {
+            let claim = (description, status.addr.as_str());
+            let node = self.state.node(id).filter(|_| self.state.feature_level() >= UNIQUE_CLAIMS);
+            node.is_some_and(|node| takes_from_others(self.state, node, claim, self.time))
+        };
+        let description = description.filter(|it| !is_refused(it));
         self.change(id, |node: &mut Node| {
             node.status = status.clone();
             bounds::cut_text(&mut node.status.message);

@@ -52,11 +52,13 @@ pub(crate) fn node(view: &NodeView) -> Value {
         out["Spec"]["Name"] = json!(node.spec.name);
     }
     if let Some(shortage) = node.disk_shortage() {
-        out["Status"]["Message"] = json!(format!("{shortage}: the node takes no new tasks"));
         out["DiskShortage"] = json!(shortage);
     }
-    if !node.status.message.is_empty() {
-        out["Status"]["Message"] = json!(node.status.message);
+    let reason = Some(node.status.message.clone()).filter(|it| !it.is_empty());
+    let shortage = node.disk_shortage().map(|it| format!("{it}: the node takes no new tasks"));
+    let messages: Vec<_> = reason.or(shortage).into_iter().chain(node.corrections()).collect();
+    if !messages.is_empty() {
+        out["Status"]["Message"] = json!(messages.join("; "));
     }
     if let Some(manager) = &node.manager {
         let reachability = if view.reachable { "reachable" } else { "unreachable" };

@@ -160,7 +160,10 @@ fn add_nodes(info: &mut serde_json::Value, views: &[NodeView], cluster: &shoal_m
     let unheard =
         unheard.map(|(names, node)| format!("no contact with {names}: {}", node.status.message));
     let all = [level::warning(&nodes, level), unread_key, rotation, unheard, full];
-    for warning in all.into_iter().flatten() {
+    let corrected = nodes.iter().filter_map(|node| {
+        Some(format!("node `{}`: {}", node.display_name(), node.corrections()?))
+    });
+    for warning in all.into_iter().flatten().chain(corrected) {
         let mut warnings = info["Warnings"].as_array().cloned().unwrap_or_default();
         warnings.push(json!(format!("WARNING: {warning}")));
         info["Warnings"] = json!(warnings);

@@ -152,6 +152,7 @@ async fn describe(node: &Context, record: &NodeRecord, identity: &Identity) -> N
         generic_resources: node.options.generic_resources.clone(),
         disk_shortage: *node.machine.disk_shortage().borrow(),
         trust: Some(identity.trust().clone()),
+        corrections: Vec::new(),
     }
 }
 

@@ -1,0 +1,174 @@
+//! The rules for each message that a node sends to a manager.
+
+use super::text::is_printable;
+use super::{description, holdings, status};
+use crate::store::State;
+use shoal_model::control::request::AttachContainer;
+use shoal_model::images::{Holding, ImageRequest, Want};
+use shoal_model::network::AttachmentWish;
+use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_model::session::{NodeMessage, NodeVolumes, STATUSES_PER_MESSAGE_MAX};
+use shoal_model::{NodeId, TaskId, TaskStatus, Timestamp};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Tags or dropped nodes of one request about images that are looked at.
+const ENTRIES_MAX: usize = 1_024;
+
+/// Bytes of a container's or a network's name in a request for addresses.
+const NAME_BYTES_MAX: usize = 255;
+
+/// Bytes that the attachments of one node may take in the store, where each also counts [`ATTACHMENT_BYTES_MIN`].
+pub(super) const ATTACHMENTS_BYTES_MAX: usize = 4 << 20;
+const ATTACHMENT_BYTES_MIN: usize = 512;
+
+/// A message that has passed its rules. Only [`Reporter::check`] makes one.
+#[derive(Debug)]
+pub(crate) struct Checked<T>(T);
+
+impl<T> Checked<T> {
+    pub(crate) fn into_inner(self) -> T {
+        self.0
+    }
+}
+
+impl<T> std::ops::Deref for Checked<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.0
+    }
+}
+
+/// The node that has sent a message, and what the message is judged by.
+#[derive(Clone, Copy)]
+pub(crate) struct Reporter<'a> {
+    pub(crate) state: &'a State,
+    pub(crate) node_id: NodeId,
+    pub(crate) now: Timestamp,
+}
+
+/// A message from a node.
+pub(crate) trait Claim: Sized {
+    /// The message without its bad parts, or the reason to refuse all of it.
+    fn bounded(self, reporter: Reporter<'_>) -> Result<Self, RpcError>;
+}
+
+impl Reporter<'_> {
+    /// Bounds a message.
+    ///
+    /// # Errors
+    /// No part of the message can be kept.
+    pub(crate) fn check<T: Claim>(self, claim: T) -> Result<Checked<T>, RpcError> {
+        claim.bounded(self).map(Checked)
+    }
+
+    /// The statuses of the node's own tasks. Of several for one task, the last one counts.
+    fn statuses(self, all: Vec<(TaskId, TaskStatus)>) -> Vec<(TaskId, TaskStatus)> {
+        let own = all.into_iter().filter_map(|(id, reported)| {
+            let task = self.state.task(id).filter(|task| task.node_id == Some(self.node_id))?;
+            Some((id, status::bounded(reported, task, self.now)?))
+        });
+        own.collect::<BTreeMap<_, _>>().into_iter().collect()
+    }
+
+    /// The volumes that the store knows on this node, each once.
+    fn volumes(self, NodeVolumes { present, removed }: NodeVolumes) -> NodeVolumes {
+        let known = |names: Vec<String>| {
+            let is_known = |name: &String| self.state.volume_by_name(self.node_id, name).is_some();
+            names.into_iter().filter(is_known).collect::<BTreeSet<_>>().into_iter().collect()
+        };
+        NodeVolumes { present: known(present), removed: known(removed) }
+    }
+}
+
+impl Claim for NodeMessage {
+    fn bounded(self, reporter: Reporter<'_>) -> Result<Self, RpcError> {
+        let bounded = |it| Box::new(description::bounded(it, reporter.state));
+        Ok(match self {
+            Self::Hello { description, volumes } => Self::Hello {
+                description: bounded(*description),
+                volumes: reporter.volumes(volumes),
+            },
+            Self::Describe { description, volumes } => Self::Describe {
+                description: bounded(*description),
+                volumes: reporter.volumes(volumes),
+            },
+            Self::Statuses { batch, statuses } if statuses.len() <= STATUSES_PER_MESSAGE_MAX => {
+                Self::Statuses { batch, statuses: reporter.statuses(statuses) }
+            }
+            Self::Statuses { batch: _, statuses: _ } => {
+                return Err(invalid("too many statuses in one message"));
+            }
+            // A sequence is only echoed, and the dispatcher grants a hold for a minute at most.
+            Self::Heartbeat { sequence: _ }
+            | Self::Hold { duration_ms: _ }
+            | Self::Resync
+            | Self::Goodbye => self,
+        })
+    }
+}
+
+impl Claim for Vec<Holding> {
+    fn bounded(self, reporter: Reporter<'_>) -> Result<Self, RpcError> {
+        let count = self.len();
+        let kept = holdings::bounded(self);
+        if kept.len() < count {
+            let (node_id, kept) = (reporter.node_id, kept.len());
+            tracing::debug!(%node_id, count, kept, "a node's list of images was cut");
+        }
+        Ok(kept)
+    }
+}
+
+impl Claim for ImageRequest {
+    /// Digests and image names are checked as they are decoded. Only those in a list of images are kept.
+    fn bounded(self, reporter: Reporter<'_>) -> Result<Self, RpcError> {
+        Ok(match self {
+            Self::Announce(list) => Self::Announce(list.bounded(reporter)?),
+            Self::Needs(list) => Self::Needs(list.bounded(reporter)?),
+            Self::Want(Want { image, name, registry, starved, mut dropped }) => {
+                dropped.truncate(ENTRIES_MAX);
+                Self::Want(Want { image, name, registry, starved, dropped })
+            }
+            Self::Permit { peer, image, mut tags } => {
+                tags.truncate(ENTRIES_MAX);
+                Self::Permit { peer, image, tags }
+            }
+            Self::Resolve(_) | Self::Release(_) | Self::Builders | Self::SecondCopy(_) => self,
+        })
+    }
+}
+
+impl Claim for AttachContainer {
+    /// The control API goes on to check the networks and aliases as it does those of a service.
+    fn bounded(self, Reporter { state, node_id, now: _ }: Reporter<'_>) -> Result<Self, RpcError> {
+        let Self { container_id, name, wishes } = &self;
+        let is_name = |name: &str| is_printable(name, NAME_BYTES_MAX);
+        if !is_name(name) || !wishes.iter().all(|wish| is_name(&wish.network)) {
+            return Err(invalid(format!(
+                "the name of a container or network must have at most {NAME_BYTES_MAX} bytes and \
+                 no control characters"
+            )));
+        }
+        let others = state.attachments_of(node_id).filter(|it| it.container_id != *container_id);
+        let stored = others.flat_map(|it| &it.endpoints).map(|endpoint| &endpoint.aliases);
+        let wished = wishes.iter().map(|AttachmentWish { network: _, ipv4: _, aliases }| aliases);
+        let bytes_of = |aliases: &Vec<String>| {
+            let each = aliases.iter().map(|alias| size_of::<String>() + alias.len());
+            ATTACHMENT_BYTES_MIN + each.sum::<usize>()
+        };
+        if stored.chain(wished).map(bytes_of).sum::<usize>() > ATTACHMENTS_BYTES_MAX {
+            let message = format!(
+                "the containers of node `{}` have too many addresses and aliases in overlay \
+                 networks: remove or disconnect some",
+                state.node_name(node_id)
+            );
+            return Err(RpcError::new(ErrorCode::ResourceExhausted, message));
+        }
+        Ok(self)
+    }
+}
+
+fn invalid(message: impl Into<String>) -> RpcError {
+    RpcError::new(ErrorCode::InvalidArgument, message)
+}

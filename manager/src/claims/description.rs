@@ -1,0 +1,186 @@
+//! The bounds of a node's description.
+
+use super::text::{is_printable, printable};
+use crate::store::State;
+use ipnet::IpNet;
+use shoal_model::cluster::Trust;
+use shoal_model::network::WireGuardDescription;
+use shoal_model::node::{MACHINE_ADDRESSES_MAX, MACHINE_NETWORKS_MAX};
+use shoal_model::resources::{
+    GENERIC_RESOURCES_MAX, GenericResource, GenericResources, is_generic_kind,
+};
+use shoal_model::{Labels, NodeDescription, Resources};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+/// Bytes of a host name, as in DNS.
+pub(super) const NODE_HOSTNAME_BYTES_MAX: usize = 253;
+
+/// Bytes of an operating system, an architecture, a version or the name of a generic resource.
+const WORD_BYTES_MAX: usize = 256;
+
+/// Bytes of all engine labels, where each also counts [`LABEL_BYTES_MIN`].
+const ENGINE_LABELS_BYTES_MAX: usize = 64 << 10;
+const LABEL_BYTES_MIN: usize = 64;
+
+/// Bytes of a root certificate.
+const ROOT_BYTES_MAX: usize = 32 << 10;
+
+/// The most of any resource: a million CPUs, or 1 PiB. The sum over thousands of nodes still fits 64 bits.
+const AMOUNT_MAX: i64 = 1 << 50;
+
+/// The description without its bad parts, which its `corrections` name.
+pub(super) fn bounded(reported: NodeDescription, state: &State) -> NodeDescription {
+    let NodeDescription {
+        hostname,
+        os,
+        architecture,
+        resources,
+        engine_version,
+        engine_labels,
+        feature_level_max,
+        control_addr,
+        bulk_addr,
+        wireguard,
+        local_networks,
+        local_addresses,
+        generic_resources,
+        trust,
+        data_path_addr,
+        disk_shortage,
+        corrections: _,
+    } = reported;
+    let mut notes = Notes::default();
+    let is_usable = |addr: &SocketAddr| is_of_machine(state, addr.ip());
+    let mut description = NodeDescription {
+        hostname: notes.fix("host name", &hostname, |it| plain_hostname(it)),
+        os: notes.fix("operating system", &os, |it| printable(it, WORD_BYTES_MAX)),
+        architecture: notes.fix("architecture", &architecture, |it| printable(it, WORD_BYTES_MAX)),
+        resources: notes.fix("CPUs and memory", &resources, |it| amounts(*it)),
+        engine_version: notes.fix("version", &engine_version, |it| printable(it, WORD_BYTES_MAX)),
+        engine_labels: notes.fix("engine labels", &engine_labels, labels),
+        // It is only compared. A low one gets the node refused, and the cluster goes by its lowest.
+        feature_level_max,
+        control_addr: notes.fix("advertised address", &control_addr, |it| it.filter(is_usable)),
+        bulk_addr: notes.fix("bulk address", &bulk_addr, |it| it.filter(is_usable)),
+        wireguard: wireguard.map(keys),
+        local_networks: notes.fix("host networks", &without_halves(local_networks), |all| {
+            all.iter().map(IpNet::trunc).take(MACHINE_NETWORKS_MAX).collect()
+        }),
+        local_addresses: notes.fix("host addresses", &local_addresses, |all| {
+            let first = all.iter().copied().take(MACHINE_ADDRESSES_MAX);
+            first.filter(|ip| is_of_machine(state, *ip) && !is_of_container(state, *ip)).collect()
+        }),
+        generic_resources: notes.fix("generic resources", &generic_resources, generic),
+        trust: notes.fix("root certificates", &trust, |it| it.as_ref().map(roots)),
+        data_path_addr: notes.fix("data path address", &data_path_addr, |it| {
+            it.filter(|ip| is_of_machine(state, *ip))
+        }),
+        disk_shortage,
+        corrections: Vec::new(),
+    };
+    description.corrections.extend(notes.into_text());
+    description
+}
+
+/// The names of the fields that were changed.
+#[derive(Default)]
+struct Notes(Vec<&'static str>);
+
+impl Notes {
+    fn fix<T: PartialEq>(&mut self, field: &'static str, value: &T, rule: impl Fn(&T) -> T) -> T {
+        let kept = rule(value);
+        if kept != *value {
+            self.0.push(field);
+        }
+        kept
+    }
+
+    fn into_text(self) -> Option<String> {
+        (!self.0.is_empty()).then(|| {
+            format!(
+                "parts of its report are too large or invalid, and were left out ({}): check the \
+                 machine and the settings of its daemon against docs/limits.md",
+                self.0.join(", ")
+            )
+        })
+    }
+}
+
+/// Only ASCII is kept, because a letter of another script can look like a Latin one, or equal it in lower case.
+fn plain_hostname(name: &str) -> String {
+    let plain = |it: char| if it.is_ascii_graphic() || it == ' ' { it } else { '-' };
+    let name: String = name.chars().take(NODE_HOSTNAME_BYTES_MAX).map(plain).collect();
+    name.trim().to_owned()
+}
+
+fn amounts(Resources { nano_cpus, memory_bytes }: Resources) -> Resources {
+    Resources {
+        nano_cpus: nano_cpus.clamp(0, AMOUNT_MAX),
+        memory_bytes: memory_bytes.clamp(0, AMOUNT_MAX),
+    }
+}
+
+/// A label that does not fit is skipped, so that it does not take the others with it: constraints depend on them.
+fn labels(all: &Labels) -> Labels {
+    let mut room = ENGINE_LABELS_BYTES_MAX;
+    let fits = |(key, value): &(&String, &String)| {
+        let left = room.checked_sub(LABEL_BYTES_MIN + key.len() + value.len());
+        let left = left.filter(|_| is_printable(key, room));
+        left.inspect(|left| room = *left).is_some()
+    };
+    let kept = all.iter().filter(fits);
+    kept.map(|(key, value)| (key.clone(), printable(value, value.len()))).collect()
+}
+
+fn generic(all: &GenericResources) -> GenericResources {
+    let (mut kept, mut room) = (GenericResources::new(), GENERIC_RESOURCES_MAX);
+    for (kind, resource) in all.iter().filter(|(kind, _)| is_generic_kind(kind)) {
+        if room == 0 {
+            break;
+        }
+        let (resource, entries) = match resource {
+            GenericResource::Discrete(count) => {
+                (GenericResource::Discrete(AMOUNT_MAX.unsigned_abs().min(*count)), 1)
+            }
+            GenericResource::Named(names) => {
+                let names = names.iter().filter(|name| is_printable(name, WORD_BYTES_MAX));
+                let names = names.take(room);
+                (GenericResource::Named(names.clone().cloned().collect()), names.count().max(1))
+            }
+        };
+        room -= entries;
+        kept.insert(kind.clone(), resource);
+    }
+    kept
+}
+
+/// Roots that are too large become empty ones, which are as outdated as any other wrong root.
+fn roots(trust: &Trust) -> Trust {
+    let Trust { root_der, other_root_der } = trust;
+    let fits = other_root_der.iter().chain([root_der]).all(|der| der.len() <= ROOT_BYTES_MAX);
+    if fits { trust.clone() } else { Trust::default() }
+}
+
+/// Whose keys these are is judged when they are written, and the feed decides where the port counts.
+fn keys(reported: WireGuardDescription) -> WireGuardDescription {
+    let WireGuardDescription { public_key, next_key, port, backend } = reported;
+    let next_key = next_key.filter(|key| *key != public_key);
+    WireGuardDescription { public_key, next_key, port, backend }
+}
+
+/// VPN clients split the default route into parts such as 0.0.0.0/1 and 128.0.0.0/1. Those are no networks of the
+/// machine, and nothing to warn about.
+fn without_halves(mut networks: Vec<IpNet>) -> Vec<IpNet> {
+    networks.retain(|net| net.prefix_len() >= 8);
+    networks
+}
+
+/// Whether a machine can have the address outside of the mesh.
+fn is_of_machine(state: &State, ip: IpAddr) -> bool {
+    let ip = ip.to_canonical();
+    !ip.is_multicast() && ip != Ipv4Addr::BROADCAST && state.mesh_holder(ip).is_none()
+}
+
+fn is_of_container(state: &State, ip: IpAddr) -> bool {
+    state.networks().any(|network| network.subnets.contains(ip.to_canonical()))
+}

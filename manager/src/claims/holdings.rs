@@ -1,0 +1,57 @@
+//! The bounds of a node's list of images.
+
+use super::text::printable;
+use shoal_model::images::{HOLDINGS_MAX, Holding, NAMES_PER_IMAGE_MAX, Pin};
+use shoal_model::spec::Platform;
+
+/// Bytes that one node's list may take in the leader's memory. [`HOLDINGS_MAX`] ordinary images fit.
+const LIST_BYTES_MAX: usize = 8 << 20;
+
+/// What a digest takes in the leader's index, and what a name takes beside its text.
+const DIGEST_BYTES: usize = 512;
+const NAME_BYTES_MIN: usize = 256;
+
+/// Bytes of a media type, an operating system or an architecture.
+const WORD_BYTES_MAX: usize = 128;
+
+/// The beginning of the list that fits, with each image bounded.
+pub(super) fn bounded(list: Vec<Holding>) -> Vec<Holding> {
+    let mut bytes = 0;
+    let fits = |held: &Holding| {
+        let names = held.names.iter().map(|(name, _)| name.registry().len() + name.path().len());
+        bytes += names.map(|text| NAME_BYTES_MIN + text).sum::<usize>();
+        bytes += held.digests().count() * DIGEST_BYTES;
+        bytes <= LIST_BYTES_MAX
+    };
+    exact(list.into_iter().take(HOLDINGS_MAX).map(holding).take_while(fits).collect(), HOLDINGS_MAX)
+}
+
+fn holding(reported: Holding) -> Holding {
+    let Holding { pin, aliases, names, home_made, borrowed, named_at, essence } = reported;
+    let Pin { digest, media_type, bytes, platform: Platform { os, architecture } } = pin;
+    let word = |text: String| printable(&text, WORD_BYTES_MAX);
+    let platform = Platform { os: word(os), architecture: word(architecture) };
+    Holding {
+        // Docker's clients read the size as a signed number.
+        pin: Pin {
+            digest,
+            media_type: word(media_type),
+            bytes: bytes.min(u64::MAX >> 1),
+            platform,
+        },
+        aliases: exact(aliases, NAMES_PER_IMAGE_MAX),
+        names: exact(names, NAMES_PER_IMAGE_MAX),
+        home_made,
+        borrowed,
+        // Times are only compared, and a plain worker's never decides.
+        named_at: exact(named_at, NAMES_PER_IMAGE_MAX),
+        essence,
+    }
+}
+
+/// Cuts a list, and gives back the memory of the rest.
+fn exact<T>(mut list: Vec<T>, len_max: usize) -> Vec<T> {
+    list.truncate(len_max);
+    list.shrink_to_fit();
+    list
+}

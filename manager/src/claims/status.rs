@@ -1,0 +1,67 @@
+//! The bounds of a task's status.
+
+use super::text::printable;
+use crate::store::bounds::STATUS_TEXT_BYTES_MAX;
+use shoal_model::spec::PortConfig;
+use shoal_model::task::{ContainerStatus, EXITS_KEPT_MAX, ExitRecord};
+use shoal_model::{Task, TaskState, TaskStatus, Timestamp};
+use std::time::Duration;
+
+/// How far a node's clock may be ahead before its times are cut.
+const CLOCK_LEAD_MAX: Duration = Duration::from_secs(24 * 3_600);
+
+/// Ports in a status beyond those that the task declares: one port may be bound at several addresses.
+const EXTRA_PORTS_MAX: usize = 64;
+
+/// The status without its bad parts. `None`: it is in a state that only managers set.
+pub(super) fn bounded(reported: TaskStatus, task: &Task, now: Timestamp) -> Option<TaskStatus> {
+    let TaskStatus {
+        state,
+        at,
+        message,
+        err,
+        ready,
+        restarts,
+        exits,
+        container,
+        ports,
+        refusals: _,
+        pulled_bytes,
+        #[cfg(feature = "next-version")]
+        note,
+    } = reported;
+    let time = |at: Timestamp| at.min(now.plus(CLOCK_LEAD_MAX)).max(Timestamp(0));
+    let text = |text: &str| printable(text, STATUS_TEXT_BYTES_MAX);
+    let exit = |ExitRecord { container_id, at, exit_code, reason, cause }| ExitRecord {
+        container_id,
+        at: time(at),
+        exit_code,
+        reason: text(&reason),
+        cause,
+    };
+    let older_exits = exits.len().saturating_sub(EXITS_KEPT_MAX);
+    (TaskState::Assigned..=TaskState::Rejected).contains(&state).then(|| TaskStatus {
+        state,
+        at: time(at),
+        message: text(&message),
+        err: text(&err),
+        ready,
+        restarts,
+        exits: exits.into_iter().skip(older_exits).map(exit).collect(),
+        container: container
+            .map(|it @ ContainerStatus { container_id: _, pid: _, exit_code: _ }| it),
+        ports: ports.into_iter().take(task.ports.len() + EXTRA_PORTS_MAX).map(port).collect(),
+        // Only the scheduler refuses.
+        refusals: Vec::new(),
+        pulled_bytes,
+        #[cfg(feature = "next-version")]
+        note: text(&note),
+    })
+}
+
+/// A node reports only the numbers of a port.
+fn port(reported: PortConfig) -> PortConfig {
+    let PortConfig { name: _, protocol, target, published, mode, addrs: _, allow: _ } = reported;
+    let (name, addrs, allow) = Default::default();
+    PortConfig { name, protocol, target, published, mode, addrs, allow }
+}

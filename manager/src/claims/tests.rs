@@ -1,0 +1,64 @@
+//! The rules for messages that no session carries, and the write budget. `dispatcher::tests::claims` has the sessions.
+
+use super::budget::{WRITE_BURST_BYTES, WRITE_BYTES_PER_S};
+use super::{Budgets, Lane, Reporter};
+use crate::store::State;
+use shoal_model::digest::Digest;
+use shoal_model::images::{HOLDINGS_MAX, Holding, NAMES_PER_IMAGE_MAX, Pin, Provenance};
+use shoal_model::reference::Reference;
+use shoal_model::spec::Platform;
+use shoal_model::{NodeId, Timestamp};
+use std::time::Duration;
+
+const NODE: NodeId = NodeId::from_bits(1);
+
+fn checked(list: Vec<Holding>) -> Vec<Holding> {
+    let reporter = Reporter { state: &State::new(), node_id: NODE, now: Timestamp(1) };
+    reporter.check(list).unwrap().into_inner()
+}
+
+fn holding() -> Holding {
+    let digest = Digest::from_sha256([1; 32]);
+    let name = Reference::parse("registry.example.org/shop/web").unwrap();
+    Holding {
+        aliases: vec![digest.clone()],
+        names: vec![
+            (name.with_digest(digest.clone()), Provenance::Pulled),
+            (name, Provenance::Made),
+        ],
+        pin: Pin { digest, media_type: "a/b".to_owned(), bytes: 1, platform: Platform::default() },
+        home_made: false,
+        borrowed: false,
+        named_at: vec![Timestamp(1); 2],
+        essence: None,
+    }
+}
+
+#[test]
+fn the_longest_honest_list_of_images_is_kept_and_a_larger_one_is_cut() {
+    let honest = vec![holding(); HOLDINGS_MAX];
+    assert!(checked(honest.clone()) == honest);
+    assert_eq!(checked(vec![holding(); HOLDINGS_MAX + 1]).len(), HOLDINGS_MAX);
+    let mut fat = holding();
+    fat.aliases = vec![fat.pin.digest.clone(); 100];
+    fat.pin.platform.architecture = format!("\x1b[2J{}", "x".repeat(1_000));
+    let kept = checked(vec![fat; 1_000]);
+    assert!((1..500).contains(&kept.len()), "{}", kept.len());
+    assert_eq!(kept[0].aliases.len(), NAMES_PER_IMAGE_MAX);
+    let architecture = &kept[0].pin.platform.architecture;
+    assert!(architecture.len() <= 128 && architecture.starts_with("\u{fffd}[2J"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_budget_is_spent_for_one_node_and_lane_and_comes_back_with_time() {
+    let (budgets, value) = (Budgets::default(), "x".repeat(4_090));
+    let writes =
+        |node, lane| (0..).take_while(|_| budgets.admit(node, lane, &value).is_ok()).count();
+    let burst = usize::try_from(WRITE_BURST_BYTES / 4_096).unwrap();
+    assert!(writes(NODE, Lane::Tasks).abs_diff(burst) <= 1);
+    assert!(writes(NodeId::from_bits(2), Lane::Tasks).abs_diff(burst) <= 1);
+    assert_eq!(writes(NODE, Lane::Node), 64);
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let per_second = usize::try_from(WRITE_BYTES_PER_S / 4_096).unwrap();
+    assert!(writes(NODE, Lane::Tasks).abs_diff(per_second) <= 1);
+}

@@ -1,0 +1,198 @@
+//! Turns a node's checked reports into store actions, as fast as its write budget allows.
+//!
+//! What the budget does not allow yet waits here for the node's next message, and a newer report replaces it. So a flood
+//! costs one report of each kind in memory, and an honest node loses nothing.
+
+use super::liveness::HOLD_MAX;
+use crate::claims::{Lane, yield_to_rivals};
+use crate::context::Context;
+use crate::store::{State, accepts_report};
+use shoal_model::command::{Object, ObjectKey, StoreAction};
+use shoal_model::session::NodeVolumes;
+use shoal_model::{
+    Node, NodeDescription, NodeId, NodeState, NodeStatus, TaskId, TaskState, TaskStatus, Volume,
+    codec, level,
+};
+use std::net::IpAddr;
+use std::time::Duration;
+use tokio::time::Instant;
+use tracing::{info, warn};
+
+/// Time between two looks at a description that the store does not have as the node sent it.
+const RECHECK_PERIOD: Duration = Duration::from_secs(1);
+
+/// Statuses that are charged together. It limits the debt that a node can make.
+const STATUSES_PER_CHARGE: usize = 32;
+
+/// The unwritten reports of one session.
+pub(super) struct Backlog {
+    node_id: NodeId,
+    /// Where the session comes from.
+    addr: String,
+    description: Box<NodeDescription>,
+    /// When to compare the description with the store; `None`: the store has all of it.
+    describe_at: Option<Instant>,
+    /// They came with the description, and are written once.
+    volumes: Option<NodeVolumes>,
+    hold: Option<Duration>,
+    /// The number of a batch of statuses, and the rest of its actions.
+    statuses: Option<(u64, Vec<StoreAction>)>,
+}
+
+impl Backlog {
+    pub(super) fn new(node_id: NodeId, addr: IpAddr) -> Self {
+        Self {
+            node_id,
+            addr: addr.to_string(),
+            description: Box::default(),
+            describe_at: None,
+            volumes: None,
+            hold: None,
+            statuses: None,
+        }
+    }
+
+    pub(super) fn describe(&mut self, description: Box<NodeDescription>, volumes: NodeVolumes) {
+        (self.description, self.volumes) = (description, Some(volumes));
+        self.describe_at = Some(Instant::now());
+    }
+
+    /// A duration of zero ends the hold.
+    pub(super) fn hold(&mut self, duration: Duration) {
+        self.hold = Some(duration.min(HOLD_MAX));
+    }
+
+    /// A node repeats in each batch all that is not acknowledged, so the batch replaces an earlier one.
+    pub(super) fn statuses(&mut self, state: &State, batch: u64, all: Vec<(TaskId, TaskStatus)>) {
+        // A running task may have written to its volumes, even if the node dies before it lists them.
+        let running = all.iter().filter(|(_, status)| status.state == TaskState::Running);
+        let used = running.filter_map(|(id, _)| state.task(*id)).flat_map(|task| &task.volumes);
+        let materialized = materialized(state, self.node_id, used.map(|used| used.name.clone()));
+        let news = all.into_iter().filter(|(id, status)| {
+            state.task(*id).is_some_and(|task| accepts_report(&task.status, status))
+        });
+        let news = news
+            .map(|(task_id, status)| StoreAction::SetTaskStatus { task_id, status: status.into() });
+        self.statuses = Some((batch, materialized.into_iter().chain(news).collect()));
+    }
+
+    /// Forgets a batch of which a part was lost, so that it is not acknowledged. The node will repeat it.
+    pub(super) fn drop_statuses(&mut self) {
+        self.statuses = None;
+    }
+
+    /// The statuses to write now, with the number of their batch if they are its last ones.
+    pub(super) fn due_statuses(&mut self, context: &Context) -> (Vec<StoreAction>, Option<u64>) {
+        let Some((batch, waiting)) = &mut self.statuses else {
+            return (Vec::new(), None);
+        };
+        let is_paid = |it: &&[_]| context.budgets.admit(self.node_id, Lane::Tasks, *it).is_ok();
+        let paid: usize =
+            waiting.chunks(STATUSES_PER_CHARGE).take_while(is_paid).map(<[_]>::len).sum();
+        let actions = waiting.drain(..paid).collect();
+        let batch = waiting.is_empty().then_some(*batch);
+        self.statuses.take_if(|_| batch.is_some());
+        (actions, batch)
+    }
+
+    /// The change of the hold to write now, and whether it begins one.
+    pub(super) fn due_hold(
+        &mut self,
+        context: &Context,
+        node: &Node,
+    ) -> Option<(StoreAction, bool)> {
+        self.hold.take_if(|duration| duration.is_zero() && node.hold_until.is_none());
+        let (node_id, duration) = (self.node_id, self.hold?);
+        let until = (!duration.is_zero()).then(|| context.clock.now().plus(duration));
+        let action = StoreAction::SetNodeHold { node_id, until };
+        context.budgets.admit(node_id, Lane::Node, &action).ok()?;
+        self.hold = None;
+        match until {
+            Some(_) => info!(%node_id, hold_ms = duration.as_millis(), "node announced a restart"),
+            None => info!(%node_id, "node has restarted"),
+        }
+        Some((action, until.is_some()))
+    }
+
+    /// What is new about the node: most sessions of a known node write nothing.
+    pub(super) fn due_description(
+        &mut self,
+        context: &Context,
+        state: &State,
+        node: &Node,
+    ) -> Vec<StoreAction> {
+        let (node_id, now) = (self.node_id, Instant::now());
+        if self.describe_at.is_none_or(|at| now < at) {
+            return Vec::new();
+        }
+        self.describe_at = Some(now + RECHECK_PERIOD);
+        let claim = (NodeDescription::clone(&self.description), self.addr.as_str());
+        let description = yield_to_rivals(state, node, claim, context.clock.now());
+        // A fresh report is looked at once more, because an older one may still be on its way into the store.
+        let is_whole = node.description.as_ref() == Some(&*self.description);
+        let is_final = self.volumes.is_none() && is_whole && description == *self.description;
+        let corrections = description.corrections.join("; ");
+        let news = (!is_stored(state, node, &description)).then(|| Box::new(description));
+        let is_corrected = news.is_some() && !corrections.is_empty();
+        let is_ready = node.status.state == NodeState::Ready && node.status.addr == self.addr;
+        let mut actions = Vec::new();
+        if news.is_some() || !is_ready || !node.status.message.is_empty() {
+            let addr = self.addr.clone();
+            let status = NodeStatus { state: NodeState::Ready, message: String::new(), addr };
+            actions.push(StoreAction::SetNodeStatus { node_id, status, description: news });
+        }
+        if let Some(NodeVolumes { present, removed }) = &self.volumes {
+            if node.hold_until.is_some() && state.feature_level() < level::HELD_LEASES {
+                actions.push(StoreAction::SetNodeHold { node_id, until: None });
+            }
+            actions.extend(removed.iter().filter_map(|name| volume_removed(state, node_id, name)));
+            actions.extend(materialized(state, node_id, present.iter().cloned()));
+        }
+        if actions.is_empty() {
+            self.describe_at.take_if(|_| is_final);
+        } else if context.budgets.admit(node_id, Lane::Node, &actions).is_err() {
+            return Vec::new();
+        }
+        self.volumes = None;
+        if !is_ready {
+            info!(%node_id, addr = self.addr, "node is ready");
+        }
+        if is_corrected {
+            warn!(%node_id, corrections, "a node's description was corrected");
+        }
+        actions
+    }
+}
+
+/// Whether the store has all of the description that its feature level can hold.
+fn is_stored(state: &State, node: &Node, description: &NodeDescription) -> bool {
+    let at_level = |it: &NodeDescription| codec::encode_at(state.feature_level(), it).ok();
+    let stored = node.description.as_ref();
+    stored.is_some_and(|stored| stored == description || at_level(stored) == at_level(description))
+}
+
+/// Records that the volumes of these `names` exist on the node, unless the store knows that already.
+fn materialized(
+    state: &State,
+    node_id: NodeId,
+    names: impl Iterator<Item = String>,
+) -> Option<StoreAction> {
+    let is_new =
+        |name: &String| state.volume_by_name(node_id, name).is_some_and(|it| !it.materialized);
+    let names: Vec<_> = names.filter(is_new).collect();
+    (!names.is_empty()).then_some(StoreAction::SetVolumesMaterialized { node_id, names })
+}
+
+/// The user has removed a volume on its node: the next task of its slots may have a fresh one, anywhere.
+fn volume_removed(state: &State, node_id: NodeId, name: &str) -> Option<StoreAction> {
+    let volume = state.volume_by_name(node_id, name)?;
+    if state.volume_user(volume).is_none() {
+        let key = ObjectKey::Volume(volume.id);
+        let version = Some(volume.meta.version);
+        return Some(StoreAction::Remove { key, version });
+    }
+    // A volume that is not materialized is about to be created.
+    let mut volume = volume.materialized.then(|| Volume::clone(volume))?;
+    volume.materialized = false;
+    Some(StoreAction::Update(Object::Volume(Box::new(volume))))
+}
