@@ -5,7 +5,7 @@ use crate::world::{World, host};
 use async_trait::async_trait;
 use shoal_model::rpc::Method;
 use shoal_transport::join::AnonymousConnector;
-use shoal_transport::{Connector, Expect, Identity, Peer, RpcHandler, RpcStream, TransportError};
+use shoal_transport::{Caller, Connector, Expect, Identity, Peer, RpcHandler, RpcStream, TransportError};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -55,12 +55,13 @@ impl AnonymousConnector for SimulatedLink {
         &self,
         addr: SocketAddr,
         root_digest: [u8; 32],
+        expect: Expect,
         method: Method,
     ) -> Result<RpcStream, TransportError> {
         if self.identity_at(addr)?.root_digest() != root_digest {
             return Err(TransportError::UnreadablePeer { addr });
         }
-        self.open(addr, Expect::AnyManager, method).await
+        self.open(addr, expect, method).await
     }
 }
 
@@ -112,8 +113,8 @@ async fn serve_stream(handler: Arc<dyn RpcHandler>, stream: TcpStream, peer: Pee
     let Ok((method, stream)) = RpcStream::accept(Box::new(read), Box::new(write)).await else {
         return;
     };
-    let admitted = peer.identity.as_ref().is_none_or(|caller| handler.admits(caller, method));
-    if admitted && peer.may_call(method) {
-        handler.handle(peer, method, stream).await;
+    let caller = Caller::new(Arc::clone(&handler), peer.identity.clone());
+    if caller.may_call(method) {
+        handler.handle(peer, method, caller.guard(method, stream)).await;
     }
 }

@@ -5,6 +5,7 @@
 
 use async_trait::async_trait;
 use shoal_model::command::{Rejection, StoreAction};
+use shoal_model::node::KeyDigest;
 use shoal_model::session::ManagerPeer;
 use shoal_model::{NodeId, RaftNodeId, Timestamp, Version};
 use std::net::SocketAddr;
@@ -68,6 +69,8 @@ pub struct Member {
     pub node_id: NodeId,
     /// Its control port.
     pub addr: SocketAddr,
+    /// The key that it must show. A member that was added below [`shoal_model::level::MEMBER_KEYS`] has none yet.
+    pub key: Option<KeyDigest>,
     /// Counts for quorum; otherwise it only receives the log.
     pub voter: bool,
     /// It is the leader, in this manager's view.
@@ -171,15 +174,14 @@ pub trait Consensus: Send + Sync + 'static {
     fn leadership(&self) -> watch::Receiver<Leadership>;
 
     /// Makes a node a member: first it catches up without a vote, then it votes. A member that is known with another
-    /// address gets the new one.
+    /// address or key gets the new one.
     ///
     /// # Errors
     /// [`ProposeError::Membership`] when it can't be reached or an id is used by another node; the rest as `propose`.
     async fn add_member(
         &self,
         raft_id: RaftNodeId,
-        node_id: NodeId,
-        addr: SocketAddr,
+        peer: ManagerPeer,
     ) -> Result<(), ProposeError>;
 
     /// Takes a member out. Refused when the remaining members would have no quorum of reachable managers.

@@ -31,7 +31,7 @@ use crate::raft::{
     Disk, KeyError, Placement, RaftHandle, RaftKey, RaftOptions, StartError, Timing,
 };
 use crate::role_manager::RoleManager;
-use crate::store::{State, Store};
+use crate::store::{Entity, State, Store, WatchItem, role_now};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use member::MemberRecord;
@@ -49,6 +49,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use ticks::TicksFile;
+use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 
 /// How long a shutdown waits for loops and sessions to end.
@@ -159,6 +160,9 @@ impl Manager {
             };
             let store = Store::new();
             let raft = start_raft(&options, raft_id, ticks.load(), &store).await?;
+            if let Start::Join(managers) = &options.start {
+                raft.roster().set_listed(managers.clone());
+            }
             if let Start::Found(first) = options.start {
                 if let Err(err) = raft.bootstrap(first).await {
                     raft.shutdown().await;
@@ -232,6 +236,8 @@ struct Parts {
     connector: Arc<dyn Connector>,
     node_id: NodeId,
     advertise: SocketAddr,
+    /// Signals that a node has joined, was removed, or has another role.
+    roles_changed: watch::Sender<()>,
     tasks: TaskTracker,
 }
 
@@ -266,6 +272,7 @@ impl ManagerHandle {
                 connector,
                 node_id,
                 advertise,
+                roles_changed: watch::Sender::default(),
                 tasks: TaskTracker::new(),
             }),
         }
@@ -310,6 +317,11 @@ impl ManagerHandle {
     /// The other managers, according to the store.
     pub fn managers(&self) -> Vec<ManagerPeer> {
         crate::role_manager::manager_peers(&self.store().view())
+    }
+
+    /// Passes on the node's own list of managers. A new or lagging member of Raft learns its peers from them.
+    pub fn know_managers(&self, managers: Vec<ManagerPeer>) {
+        self.parts.raft.roster().set_listed(managers);
     }
 
     /// A new certificate for this manager out of its own store: for when its old one has expired and no manager can be
@@ -370,10 +382,11 @@ impl ManagerHandle {
         parts.tasks.spawn(async move { handle.announce().await }.boxed());
     }
 
-    /// Keeps Raft in line with the cluster's settings.
+    /// Keeps Raft in line with the cluster's settings, and signals changes of the nodes' roles.
     async fn follow_settings(&self, file: TicksFile) {
         let mut saved = file.load();
         let mut watcher = self.store().watch();
+        self.parts.roles_changed.send_replace(());
         loop {
             if let Some(cluster) = self.store().view().cluster() {
                 let entries = cluster.spec.snapshot_interval_entries;
@@ -385,9 +398,21 @@ impl ManagerHandle {
                 }
             }
             tokio::select! {
-                item = watcher.next() => if item.is_none() { return },
+                item = watcher.next() => match item {
+                    Some(item) if changes_roles(&item) => self.parts.roles_changed.send_replace(()),
+                    Some(_) => {}
+                    None => return,
+                },
                 () = self.parts.context.cancel.cancelled() => return,
             }
         }
+    }
+}
+
+fn changes_roles(item: &WatchItem) -> bool {
+    let role = |entity: &Option<Entity>| entity.as_ref()?.as_node().map(|node| role_now(node));
+    match item {
+        WatchItem::Resync => true,
+        WatchItem::Changes(batch) => batch.changes.iter().any(|it| role(&it.before) != role(&it.after)),
     }
 }

@@ -4,6 +4,7 @@
 use crate::consensus::{Consensus, IdSource, Leadership, Member, ProposeError, WallClock};
 use crate::store::Store;
 use async_trait::async_trait;
+use shoal_model::session::ManagerPeer;
 use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, Command, Outcome, StoreAction};
 use shoal_model::{NodeId, RaftNodeId, Timestamp, Version};
 use std::collections::VecDeque;
@@ -160,16 +161,16 @@ impl Consensus for LocalConsensus {
     async fn add_member(
         &self,
         raft_id: RaftNodeId,
-        node_id: NodeId,
-        addr: SocketAddr,
+        peer: ManagerPeer,
     ) -> Result<(), ProposeError> {
         self.check_leader()?;
         let mut members = lock(&self.members);
         members.retain(|member| member.raft_id != raft_id);
         members.push(Member {
             raft_id,
-            node_id,
-            addr,
+            node_id: peer.node_id,
+            addr: peer.addr,
+            key: peer.key,
             voter: true,
             leader: false,
             reachable: true,

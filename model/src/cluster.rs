@@ -1,7 +1,7 @@
 //! The cluster object: settings, certificate authority, join tokens.
 
-use crate::codec::Setting;
-use crate::{ClusterId, Labels, Meta, Timestamp, fence};
+use crate::codec::{Added, Setting};
+use crate::{ClusterId, Labels, Meta, Node, NodeId, Timestamp, fence};
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -253,6 +253,35 @@ pub struct Cluster {
     /// The version before that happened. Updates may still name it: to a client, reading a key changes nothing.
     #[serde(default, with = "Setting::<3, 70>")]
     pub version_before_key: Option<crate::Version>,
+    /// Demoted managers that can still sign certificates, because no rotation of the root has shut them out. The newest
+    /// 64 are kept.
+    #[serde(default, with = "Added::<3, 282>")]
+    pub former_managers: Vec<FormerManager>,
+}
+
+/// Maximum length of [`Cluster::former_managers`].
+const FORMER_MANAGERS_MAX: usize = 64;
+
+/// A node that has had a manager's certificate, and probably a copy of the store with the root's key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FormerManager {
+    pub node_id: NodeId,
+    /// Its name when it was demoted. The node may have been removed since.
+    pub name: String,
+    /// It had left Raft when the current [`RootRotation`] began, so it does not know the next root's key.
+    pub is_being_shut_out: bool,
+}
+
+impl FormerManager {
+    /// Tells the user what to rotate after the node's removal.
+    pub fn advice(&self) -> String {
+        format!(
+            "node `{}` was a manager, and knew the root certificate's key, the unlock key and all \
+             secrets: run `shoal swarm ca --rotate`; if the machine is not trusted, also run `shoal \
+             swarm unlock-key --rotate` (with autolock) and change the secrets",
+            self.name
+        )
+    }
 }
 
 /// A longer fence timeout that nodes still go by if they were cut off before it was shortened.
@@ -271,6 +300,15 @@ impl Cluster {
             root_der: self.root_ca.certificate_der.clone(),
             other_root_der: other.map(|other| other.certificate_der.clone()),
         }
+    }
+
+    /// Records that `node` is losing the manager role.
+    pub fn note_demotion(&mut self, node: &Node) {
+        let former = &mut self.former_managers;
+        former.retain(|it| it.node_id != node.id);
+        let name = node.display_name();
+        former.push(FormerManager { node_id: node.id, name, is_being_shut_out: false });
+        former.drain(..former.len().saturating_sub(FORMER_MANAGERS_MAX));
     }
 
     /// The services that sign for `root`.

@@ -75,7 +75,8 @@ fn insert_sections(pass: Pass, start: usize, out: &mut Vec<u8>) -> Result<(), Co
 /// Decodes one value that fills `bytes` exactly. Missing added fields get their defaults, and unknown ones are ignored.
 ///
 /// # Errors
-/// Every [`CodecError`] but `Encode`; hostile bytes never panic nor allocate more than [`VALUE_BYTES_MAX`].
+/// Every [`CodecError`] but `Encode`; hostile bytes never panic. They can become a value of many times their size: see
+/// [`decode_within`].
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     let (sections, body) = split_sections(bytes)?;
     let interrupted = Pass::begin(sections, u32::MAX);
@@ -84,6 +85,18 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     let (value, rest) = read?;
     check_complete(&pass, rest)?;
     Ok(value)
+}
+
+/// As [`decode`], for a sender that is not trusted. Also returns an estimate of the value's memory, in bytes.
+///
+/// # Errors
+/// As [`decode`], and [`CodecError::Decode`] as soon as the estimate exceeds `room`.
+pub fn decode_within<T: DeserializeOwned>(
+    room: usize,
+    bytes: &[u8],
+) -> Result<(T, usize), CodecError> {
+    let (value, taken) = bytes::within(room, || decode(bytes));
+    Ok((value?, taken))
 }
 
 fn split_sections(bytes: &[u8]) -> Result<(Vec<Section>, &[u8]), CodecError> {

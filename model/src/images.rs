@@ -4,6 +4,7 @@
 
 use crate::codec::Added;
 use crate::digest::Digest;
+use crate::node::KeyDigest;
 use crate::reference::Reference;
 use crate::spec::Platform;
 use crate::{NodeId, ServiceId, Timestamp};
@@ -41,7 +42,14 @@ pub enum ImageRequest {
     /// Repeated while the node gets an image. The answer is a [`Guide`].
     Want(Want),
     /// May `peer` have this image, which has these tags on the asking node? The answer is a `bool`.
-    Permit { peer: NodeId, image: Digest, tags: Vec<Reference> },
+    Permit {
+        peer: NodeId,
+        image: Digest,
+        tags: Vec<Reference>,
+        /// The key that `peer` has shown. An older node leaves it out.
+        #[serde(default, with = "Added::<3, 283>")]
+        key: Option<KeyDigest>,
+    },
     /// A manager lets every node have this image for a minute. The answer is `()`.
     Release(Digest),
     /// The other nodes that this one shares build steps with. The answer is a `Vec<Source>`.
@@ -172,6 +180,9 @@ pub struct Source {
     pub addr: SocketAddr,
     /// It has the whole image, or reads it from the registry. Other sources only relay.
     pub origin: bool,
+    /// The key that it must show. An older leader leaves it out.
+    #[serde(default, with = "Added::<3, 284>")]
+    pub key: Option<KeyDigest>,
 }
 
 /// The leader's periodic word to a node.

@@ -50,6 +50,9 @@ pub const UNIQUE_CLAIMS: u32 = 3;
 /// From this level on, every node learns the addresses of all daemons, and not only those of its peers in the mesh.
 pub const ALL_DAEMONS: u32 = 3;
 
+/// From this level on, Raft's membership holds the members' keys, and a member can be asked for it.
+pub const MEMBER_KEYS: u32 = 3;
+
 /// The level does not rise while any node has this label, whatever its value.
 pub const HOLD_LABEL: &str = "shoal.hold-feature-level";
 

@@ -9,6 +9,9 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};
 
+/// SHA-256 of a node's public key (its SubjectPublicKeyInfo).
+pub type KeyDigest = [u8; 32];
+
 /// Maximum number of [`NodeDescription::local_networks`].
 pub const MACHINE_NETWORKS_MAX: usize = 256;
 
@@ -205,7 +208,7 @@ pub struct Node {
     /// Present while it is a member of Raft.
     pub manager: Option<ManagerStatus>,
     /// SHA-256 of its public key (SubjectPublicKeyInfo): a node is its key.
-    pub public_key_digest: [u8; 32],
+    pub public_key_digest: KeyDigest,
     /// Its addresses in the mesh, assigned once it has reported its WireGuard key.
     pub mesh: Option<MeshAddress>,
     /// Planned restart: until then the node is not declared down.

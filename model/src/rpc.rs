@@ -51,21 +51,29 @@ pub enum Method {
     TakeImage = 64,
     /// A tunnel into a task ([`crate::reach::ReachRequest`]).
     Reach = 100,
+    /// Raft: the members according to the called manager's log.
+    RaftMembers = 26,
 }
 
-/// The callers that a method allows.
+/// The rights that a method needs, or that a caller has. Each level includes those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Access {
-    /// Also a peer without a certificate.
+    /// Anyone, also without a certificate.
     Open,
-    /// Any node of the cluster.
+    /// A certificate that the cluster's root has signed. That proves little: it outlives a removal, and a former manager
+    /// can sign one for any id.
+    Certificate,
+    /// The key of a node of the cluster.
     Node,
+    /// The key of a node that has the manager role.
     Manager,
+    /// The key of a member of Raft.
+    Member,
 }
 
 impl Method {
     /// All methods.
-    pub const ALL: [Self; 23] = [
+    pub const ALL: [Self; 24] = [
         Self::Join,
         Self::Readmit,
         Self::RenewCertificate,
@@ -79,6 +87,7 @@ impl Method {
         Self::RaftTransferLeader,
         Self::RaftPreVote,
         Self::RaftJoin,
+        Self::RaftMembers,
         Self::Control,
         Self::ControlWatch,
         Self::ControlForward,
@@ -95,19 +104,18 @@ impl Method {
     pub const fn access(self) -> Access {
         match self {
             Self::Join | Self::Readmit => Access::Open,
-            Self::RenewCertificate
-            | Self::Session
-            | Self::Leave
-            | Self::NetFeed
-            | Self::Attach
-            | Self::Images
-            | Self::Pieces => Access::Node,
+            // Their handlers look the key up, and tell a removed node so.
+            Self::RenewCertificate | Self::Session => Access::Certificate,
+            Self::Leave | Self::NetFeed | Self::Attach | Self::Images | Self::Pieces => {
+                Access::Node
+            }
             Self::RaftAppend
             | Self::RaftVote
             | Self::RaftSnapshot
             | Self::RaftTransferLeader
-            | Self::RaftPreVote
-            | Self::RaftJoin
+            | Self::RaftPreVote => Access::Member,
+            Self::RaftJoin
+            | Self::RaftMembers
             | Self::Control
             | Self::ControlWatch
             | Self::ControlForward

@@ -5,8 +5,9 @@
 //! leader again and starts over. Acknowledged data is never lost: statuses are repeated until acknowledged.
 
 use crate::cluster::Redacted;
-use crate::node::NodeDescription;
-use crate::{NodeId, NodeRole, SessionId, Task, TaskId, TaskStatus};
+use crate::codec::Added;
+use crate::node::{KeyDigest, NodeDescription};
+use crate::{NodeId, NodeRole, SessionId, Task, TaskId, TaskStatus, Version};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
@@ -78,8 +79,8 @@ pub enum ManagerMessage {
         /// Milliseconds from an answered heartbeat to the kill of [fenced](crate::fence) tasks.
         fence_timeout_ms: u64,
     },
-    /// The managers to try when this one is gone.
-    Managers(Vec<ManagerPeer>),
+    /// The managers to try when this one is gone, and the version of the store that lists them.
+    Managers(Vec<ManagerPeer>, #[serde(default, with = "Added::<3, 281>")] Version),
     /// The role that the node should have now.
     Role(NodeRole),
     /// The tasks that the node must run.
@@ -106,12 +107,17 @@ pub enum ManagerMessage {
     Renew,
 }
 
-/// A manager's address.
+/// A manager's identity and address.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ManagerPeer {
     pub node_id: NodeId,
     /// Its control port.
     pub addr: SocketAddr,
+    /// The key that it must show. `None`: its certificate is proof enough. Lists for nodes have keys only while there
+    /// are [former managers](crate::Cluster::former_managers), so that otherwise nodes follow a restored backup to a new
+    /// machine.
+    #[serde(default, with = "Added::<3, 280>")]
+    pub key: Option<KeyDigest>,
 }
 
 /// A set of assignments or a change of it.

@@ -27,6 +27,7 @@ pub fn cluster(spec: ClusterSpec) -> Cluster {
         manager_secret: secret(),
         last_raft_id: 0,
         former_fence: None,
+        former_managers: Vec::new(),
         unlock_key: None,
         next_unlock_key: None,
         version_before_key: None,

@@ -35,7 +35,7 @@ pub(crate) fn stored(test: &TestCluster, host: &str) -> Identity {
     files(test, host).load().unwrap().unwrap()
 }
 
-fn now() -> Timestamp {
+pub(crate) fn now() -> Timestamp {
     Timestamp::from_unix(SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap())
 }
 
@@ -56,7 +56,7 @@ impl Connector for Alone {
 }
 
 /// The authority's key of a cluster, read by a manager in this process from a copy of what a stopped one has on disk.
-async fn authority(test: &TestCluster, host: &str) -> Authority {
+pub(crate) async fn authority(test: &TestCluster, host: &str) -> Authority {
     let from = data_root(test, host);
     let copy = test.dir().join(format!("copy-of-{host}"));
     let copied = Command::new("cp").arg("-a").arg(&from).arg(&copy).status();
@@ -258,7 +258,7 @@ fn root_node_of_another_cluster_gets_nothing() {
             let none = IdentityHandle::new(None);
             let endpoint = Endpoint::bind(any, none, EndpointOptions::control()).unwrap();
             let deadline = Duration::from_secs(5);
-            let other_root = join::readmit(&endpoint, addr, &stranger, deadline).await;
+            let other_root = join::readmit(&endpoint, (addr, Expect::AnyManager), &stranger, deadline).await;
             let token = shoal_transport::JoinToken {
                 root_digest: home.root_digest(),
                 secret: shoal_transport::JoinToken::secret_from_bits(1),

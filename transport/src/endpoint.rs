@@ -6,11 +6,12 @@
 //! living peer answers keep-alives more often than that) the next call dials a new connection, which fails after
 //! [`EndpointOptions::dial_timeout`]; and streams that wait for the peer end after [`EndpointOptions::idle_timeout`].
 
+use crate::allowance::{Allowance, Budget};
 use crate::identity::{Identity, IdentityHandle};
 use crate::pool::{Link, Pool};
 use crate::rpc::{Connector, Expect, RpcHandler, TransportError};
 use crate::server::{
-    ANONYMOUS_STREAMS_MAX, ANONYMOUS_WINDOW_BYTES, GREETING, PeerLimits, Server, peer_identity,
+    ANONYMOUS_STREAMS_MAX, ANONYMOUS_WINDOW_BYTES, GREETING, Server, peer_identity,
 };
 use crate::stream::RpcStream;
 use crate::tls;
@@ -35,6 +36,8 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::error;
+
+pub use crate::server::PeerLimits;
 
 /// Round-trip time that is assumed before the first measurement; the first retransmission comes after three of them.
 const INITIAL_RTT: Duration = Duration::from_millis(100);
@@ -71,12 +74,12 @@ pub struct EndpointOptions {
     pub silence_max: Duration,
     /// Longest time for a new connection.
     pub dial_timeout: Duration,
-    /// Maximum number of concurrent calls per peer.
-    pub streams_max: u32,
     /// Maximum bytes in flight on one stream.
     pub stream_window_bytes: u32,
-    /// Maximum bytes in flight from one peer.
-    pub window_bytes: u32,
+    /// For a manager's connection. Its window also applies to the answers to this node's own calls.
+    pub manager: PeerLimits,
+    /// For a worker's connection.
+    pub worker: PeerLimits,
     /// Makes stateless resets recognisable after a restart: [`crate::NodeKey::derive_secret`] with a label of this
     /// endpoint. Without it the secret derives from the identity at the start, else it is random.
     pub reset_secret: Option<[u8; 32]>,
@@ -90,9 +93,9 @@ impl EndpointOptions {
             keep_alive: Duration::from_millis(400),
             silence_max: Duration::from_secs(1),
             dial_timeout: Duration::from_secs(1),
-            streams_max: 4096,
             stream_window_bytes: 4 << 20,
-            window_bytes: 64 << 20,
+            manager: PeerLimits { streams_max: 4096, window_bytes: 64 << 20 },
+            worker: PeerLimits { streams_max: 64, window_bytes: 1 << 20 },
             reset_secret: None,
         }
     }
@@ -104,9 +107,10 @@ impl EndpointOptions {
             keep_alive: Duration::from_secs(2),
             silence_max: Duration::from_secs(5),
             dial_timeout: Duration::from_secs(3),
-            streams_max: 256,
             stream_window_bytes: 8 << 20,
-            window_bytes: 64 << 20,
+            manager: PeerLimits { streams_max: 256, window_bytes: 64 << 20 },
+            // A worker only asks here. Pieces come as answers.
+            worker: PeerLimits { streams_max: 256, window_bytes: 1 << 20 },
             reset_secret: None,
         }
     }
@@ -154,11 +158,6 @@ impl std::fmt::Debug for Endpoint {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Endpoint").field("local_addr", &self.0.local_addr).finish_non_exhaustive()
     }
-}
-
-/// A call of an open method, and the peer that answers it.
-pub(crate) struct AnonymousCall {
-    pub(crate) stream: RpcStream,
 }
 
 impl Endpoint {
@@ -249,12 +248,9 @@ impl Endpoint {
 
     /// Serves calls with `handler` until [`Self::shutdown`].
     pub fn serve(&self, handler: Arc<dyn RpcHandler>) -> JoinHandle<()> {
-        let limits = PeerLimits {
-            streams_max: self.0.options.streams_max,
-            window_bytes: self.0.options.window_bytes,
-        };
-        let server =
-            Arc::new(Server::new(handler, self.identity().clone(), limits, self.0.tracker.clone()));
+        let EndpointOptions { manager, worker, .. } = self.0.options;
+        let (identity, tracker) = (self.identity().clone(), self.0.tracker.clone());
+        let server = Arc::new(Server::new(handler, identity, manager, worker, tracker));
         self.0.tracker.spawn(server.run(self.0.quic.clone()).boxed())
     }
 
@@ -301,25 +297,22 @@ impl Endpoint {
         &self,
         addr: SocketAddr,
         root_digest: [u8; 32],
+        expect: Expect,
         method: Method,
-    ) -> Result<AnonymousCall, TransportError> {
+    ) -> Result<RpcStream, TransportError> {
         assert_eq!(method.access(), Access::Open);
         let config = tls::anonymous_client(root_digest)
             .and_then(|config| self.client_config(config))
             .map_err(TransportError::Tls)?;
         let connection = self.connect(addr, config, false).await?;
         let peer = read_peer(&connection, addr)?;
-        if peer.role != NodeRole::Manager {
-            return Err(TransportError::WrongPeer {
-                addr,
-                expected: Expect::AnyManager,
-                found: Box::new(peer),
-            });
+        if !expect.admits(&peer) {
+            return Err(TransportError::WrongPeer { addr, expected: expect, found: Box::new(peer) });
         }
         let (send, recv) =
             connection.open_bi().await.map_err(|err| TransportError::Handshake { addr, err })?;
         let stream = RpcStream::caller(Box::new(recv), Box::new(send), method);
-        Ok(AnonymousCall { stream: stream.with_level_max(tls::level_max(&connection)) })
+        Ok(stream.with_level_max(tls::level_max(&connection)))
     }
 
     async fn dial(&self, addr: SocketAddr, identity: &Identity) -> Result<Link, TransportError> {
@@ -331,8 +324,9 @@ impl Endpoint {
             return Err(TransportError::WrongPeer { addr, expected, found });
         }
         // With a stranger's window, one answer that is not read would hold up all others.
-        connection.set_receive_window(VarInt::from_u32(self.0.options.window_bytes));
+        connection.set_receive_window(VarInt::from_u32(self.0.options.manager.window_bytes));
         Ok(Link {
+            budget: (peer.role == NodeRole::Worker).then(Budget::of_worker),
             level_max: tls::level_max(&connection),
             connection,
             peer,
@@ -432,7 +426,8 @@ impl Connector for Endpoint {
             match link.connection.open_bi().await {
                 Ok((send, recv)) => {
                     let stream = RpcStream::caller(Box::new(recv), Box::new(send), method);
-                    return Ok(stream.with_level_max(link.level_max));
+                    let allowance = link.budget.map(Allowance::for_answers);
+                    return Ok(stream.with_level_max(link.level_max).with_allowance(allowance));
                 }
                 Err(err) => {
                     self.0.pool.forget(addr, &link);
@@ -527,7 +522,7 @@ fn transport_config(options: &EndpointOptions) -> Result<TransportConfig, BindEr
         .max_idle_timeout(Some(idle))
         .keep_alive_interval(Some(options.keep_alive))
         .initial_rtt(INITIAL_RTT)
-        // Raised for peers with a certificate.
+        // Raised for nodes.
         .max_concurrent_bidi_streams(VarInt::from_u32(ANONYMOUS_STREAMS_MAX))
         .receive_window(VarInt::from_u32(ANONYMOUS_WINDOW_BYTES))
         // The greeting.

@@ -9,6 +9,7 @@ use ring::hmac;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use shoal_model::cluster::Trust;
 use shoal_model::control::CertificateResponse;
+use shoal_model::node::KeyDigest;
 use shoal_model::{ClusterId, NodeId, NodeRole, Timestamp};
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -83,7 +84,7 @@ impl NodeKey {
     }
 
     /// SHA-256 of the public key (SubjectPublicKeyInfo).
-    pub fn public_key_digest(&self) -> [u8; 32] {
+    pub fn public_key_digest(&self) -> KeyDigest {
         self.0.public.digest
     }
 
@@ -124,7 +125,7 @@ pub struct PeerIdentity {
     pub role: NodeRole,
     pub cluster_id: ClusterId,
     /// SHA-256 of its public key, as stored in node objects.
-    pub public_key_digest: [u8; 32],
+    pub public_key_digest: KeyDigest,
 }
 
 struct Parsed {
@@ -304,6 +305,11 @@ impl Identity {
     /// SHA-256 of the root certificate, as join tokens carry it.
     pub fn root_digest(&self) -> [u8; 32] {
         sha256(self.root_der())
+    }
+
+    /// Whether one of its roots has this SHA-256.
+    pub fn trusts(&self, root_digest: [u8; 32]) -> bool {
+        self.roots().any(|root| sha256(root) == root_digest)
     }
 
     /// When the certificate ends.

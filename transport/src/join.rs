@@ -39,7 +39,7 @@ pub enum JoinError {
 /// A [`Connector`] that also works for a node without a valid certificate.
 #[async_trait]
 pub trait AnonymousConnector: Connector {
-    /// Opens a stream for an open method. The peer must be a manager whose root has `root_digest`.
+    /// Opens a stream for an open method. The peer's root must have `root_digest`.
     ///
     /// # Errors
     /// See [`TransportError`]; nothing has been sent then.
@@ -47,6 +47,7 @@ pub trait AnonymousConnector: Connector {
         &self,
         addr: SocketAddr,
         root_digest: [u8; 32],
+        expect: Expect,
         method: Method,
     ) -> Result<RpcStream, TransportError>;
 }
@@ -57,9 +58,10 @@ impl AnonymousConnector for Endpoint {
         &self,
         addr: SocketAddr,
         root_digest: [u8; 32],
+        expect: Expect,
         method: Method,
     ) -> Result<RpcStream, TransportError> {
-        Ok(Endpoint::open_anonymous(self, addr, root_digest, method).await?.stream)
+        Endpoint::open_anonymous(self, addr, root_digest, expect, method).await
     }
 }
 
@@ -83,8 +85,9 @@ pub async fn join(
         availability,
         feature_level_max: shoal_model::level::FEATURE_LEVEL,
     };
+    let manager = (addr, Expect::AnyManager);
     let response =
-        ask_anonymously(connector, addr, token.root_digest, (Method::Join, &request), deadline)
+        ask_anonymously(connector, manager, token.root_digest, (Method::Join, &request), deadline)
             .await
             .map_err(|err| match err {
                 CallError::Transport(err) if is_unknown_root(&err) => JoinError::ForeignToken,
@@ -100,7 +103,7 @@ pub async fn is_foreign(
     addr: SocketAddr,
     token: &JoinToken,
 ) -> bool {
-    let opened = connector.open_anonymous(addr, token.root_digest, Method::Join).await;
+    let opened = connector.open_anonymous(addr, token.root_digest, Expect::AnyManager, Method::Join).await;
     opened.is_err_and(|err| is_unknown_root(&err))
 }
 
@@ -120,20 +123,20 @@ fn is_unknown_root(error: &TransportError) -> bool {
 /// See [`JoinError`].
 pub async fn readmit(
     connector: &dyn AnonymousConnector,
-    addr: SocketAddr,
+    manager @ (addr, _): (SocketAddr, Expect),
     old: &Identity,
     deadline: Duration,
-) -> Result<Identity, JoinError> {
+) -> Result<(Identity, CertificateResponse), JoinError> {
     let request = RenewRequest { signing_request_der: old.key().signing_request()? };
     let ask = |root| {
-        ask_anonymously(connector, addr, sha256(root), (Method::Readmit, &request), deadline)
+        ask_anonymously(connector, manager, sha256(root), (Method::Readmit, &request), deadline)
     };
     let response = match (ask(old.root_der()).await, &old.trust().other_root_der) {
         // The managers may have changed to the other root meanwhile.
         (Err(CallError::Transport(_)), Some(other)) => ask(other).await?,
         (answer, _) => answer?,
     };
-    accept(addr, old.key(), &digests(old), &response)
+    Ok((accept(addr, old.key(), &digests(old), &response)?, response))
 }
 
 /// Asks for a new certificate while the old one is good.
@@ -142,26 +145,26 @@ pub async fn readmit(
 /// See [`JoinError`].
 pub async fn renew(
     connector: &dyn Connector,
-    addr: SocketAddr,
+    (addr, expect): (SocketAddr, Expect),
     old: &Identity,
     deadline: Duration,
 ) -> Result<Identity, JoinError> {
     let request = RenewRequest { signing_request_der: old.key().signing_request()? };
     let response =
-        call(connector, addr, Expect::AnyManager, Method::RenewCertificate, &request, deadline)
+        call(connector, addr, expect, Method::RenewCertificate, &request, deadline)
             .await?;
     accept(addr, old.key(), &digests(old), &response)
 }
 
 async fn ask_anonymously<Req: Serialize + Sync>(
     connector: &dyn AnonymousConnector,
-    addr: SocketAddr,
+    (addr, expect): (SocketAddr, Expect),
     root_digest: [u8; 32],
     (method, request): (Method, &Req),
     deadline: Duration,
 ) -> Result<CertificateResponse, CallError> {
     let ask = async {
-        let stream = connector.open_anonymous(addr, root_digest, method).await?;
+        let stream = connector.open_anonymous(addr, root_digest, expect, method).await?;
         exchange(stream, addr, request).await
     };
     tokio::time::timeout(deadline, ask).await.map_err(|_| CallError::TimedOut { addr, deadline })?

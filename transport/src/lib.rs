@@ -1,8 +1,8 @@
 //! How nodes talk: QUIC with mutual TLS 1.3, certificates, join tokens, and remote calls on streams.
 //!
 //! One call is one bidirectional stream; its first bytes are [`rpc::TRANSPORT_VERSION`] and the method's number. The
-//! server checks the caller's certificate against the one table of [`shoal_model::rpc::Method::access`] before a
-//! handler sees anything. A peer without a certificate of the cluster may call the open methods and gets nothing else.
+//! server checks the caller's rights against the one table of [`shoal_model::rpc::Method::access`] before a handler
+//! sees anything, and again for every frame ([`Caller`]). A peer without a certificate of the cluster may call the open methods and gets nothing else.
 //! This crate is unaware of services and tasks, and keeps no global state: several endpoints live in one process.
 //!
 //! [`rpc::Connector`] and [`rpc::RpcHandler`] are the seam "network" of the simulation: [`stream::RpcStream`] works
@@ -11,8 +11,10 @@
 //! [`tunnel`], [`grpc`] and [`buildkit`] run inside other connections. They are here because the client speaks them too.
 #![forbid(unsafe_code)]
 
+pub mod allowance;
 pub mod buildkit;
 pub mod ca;
+mod caller;
 pub mod endpoint;
 pub mod external;
 pub mod files;
@@ -31,8 +33,10 @@ pub mod stream;
 mod tls;
 pub mod token;
 pub mod tunnel;
+mod workers;
 mod x509;
 
+pub use caller::Caller;
 pub use endpoint::{Endpoint, EndpointOptions};
 pub use identity::{Identity, IdentityHandle, NodeKey, PeerIdentity};
 pub use join::join;

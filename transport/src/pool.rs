@@ -1,5 +1,6 @@
 //! Outgoing connections: one per address, dialled by one caller at a time.
 
+use crate::allowance::Budget;
 use crate::identity::{Identity, PeerIdentity};
 use crate::rpc::TransportError;
 use quinn::Connection;
@@ -22,6 +23,8 @@ pub(crate) struct Link {
     pub(crate) shown: Identity,
     /// The highest feature level whose fields the peer reads or skips.
     pub(crate) level_max: u32,
+    /// The memory for its answers, if it is a worker.
+    pub(crate) budget: Option<Budget>,
 }
 
 #[derive(Debug, Default)]

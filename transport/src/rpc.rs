@@ -3,8 +3,11 @@
 use crate::identity::PeerIdentity;
 use crate::stream::{RpcStream, StreamError};
 use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use serde::{Serialize, de::DeserializeOwned};
+use shoal_model::node::KeyDigest;
 use shoal_model::rpc::{Access, Method, RpcError};
+use shoal_model::session::ManagerPeer;
 use shoal_model::{NodeId, NodeRole};
 use std::io;
 use std::net::SocketAddr;
@@ -24,16 +27,29 @@ pub enum Expect {
     AnyManager,
     /// A node of the cluster.
     AnyNode,
-    Node(NodeId),
+    /// The node with this id and, where it is known, this key. A former manager can sign a certificate for any id.
+    Node(NodeId, Option<KeyDigest>),
 }
 
 impl Expect {
+    /// Exactly this manager.
+    pub const fn exactly(manager: &ManagerPeer) -> Self {
+        Self::Node(manager.node_id, manager.key)
+    }
+
+    /// A manager at the address of this entry of a node's list: any one, unless the entry has a key.
+    pub const fn listed(manager: &ManagerPeer) -> Self {
+        if manager.key.is_some() { Self::exactly(manager) } else { Self::AnyManager }
+    }
+
     /// Whether `peer` is the one.
     pub fn admits(self, peer: &PeerIdentity) -> bool {
         match self {
             Self::AnyManager => peer.role == NodeRole::Manager,
             Self::AnyNode => true,
-            Self::Node(node_id) => peer.node_id == node_id,
+            Self::Node(node_id, key) => {
+                peer.node_id == node_id && key.is_none_or(|key| key == peer.public_key_digest)
+            }
         }
     }
 }
@@ -43,7 +59,8 @@ impl std::fmt::Display for Expect {
         match self {
             Self::AnyManager => f.write_str("a manager"),
             Self::AnyNode => f.write_str("a node of the cluster"),
-            Self::Node(node_id) => write!(f, "node `{node_id}`"),
+            Self::Node(node_id, None) => write!(f, "node `{node_id}`"),
+            Self::Node(node_id, Some(_)) => write!(f, "node `{node_id}` with its own key"),
         }
     }
 }
@@ -55,18 +72,6 @@ pub struct Peer {
     pub addr: SocketAddr,
     /// The identity in its certificate; `None` only for open methods.
     pub identity: Option<PeerIdentity>,
-}
-
-impl Peer {
-    /// Whether the one table lets this peer call `method`.
-    pub fn may_call(&self, method: Method) -> bool {
-        let role = self.identity.as_ref().map(|identity| identity.role);
-        match method.access() {
-            Access::Open => true,
-            Access::Node => role.is_some(),
-            Access::Manager => role == Some(NodeRole::Manager),
-        }
-    }
 }
 
 /// Why no stream could be opened. Cheap to clone: callers that wait for one connection share its failure.
@@ -140,11 +145,17 @@ pub trait RpcHandler: Send + Sync + 'static {
     /// Serves one call. The access table was checked already.
     async fn handle(&self, peer: Peer, method: Method, stream: RpcStream);
 
-    /// An additional check of a peer with a valid certificate: managers refuse nodes that were removed, and take their
-    /// role from the store where that is newer than the certificate.
-    fn admits(&self, _identity: &PeerIdentity, _method: Method) -> bool {
-        true
+    /// The rights of the holder of a valid certificate, by this node's newest knowledge of its id and key. The role in
+    /// the certificate caps them. This is asked for every frame, also on Raft's thread, so it must not block.
+    fn rights(&self, caller: &PeerIdentity) -> Access;
+
+    /// Ends once [`Self::rights`] may answer differently than at the time of this call.
+    fn rights_changed(&self) -> BoxFuture<'static, ()> {
+        Box::pin(std::future::pending())
     }
+
+    /// `caller` lacked the rights for `method`. This node's knowledge may be out of date.
+    fn refused(&self, _caller: &PeerIdentity, _method: Method) {}
 }
 
 /// Why a unary call has no answer.

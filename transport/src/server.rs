@@ -1,13 +1,16 @@
 //! The serving side: access control for connections and calls, and concurrency limits.
 
+use crate::caller::Caller;
 use crate::identity::{Identity, IdentityHandle, PeerIdentity};
 use crate::rpc::{Peer, RpcHandler};
 use crate::strangers::Strangers;
-use crate::stream::{OPEN_FRAME_BYTES_MAX, Refused, RpcStream, StreamError, read_header};
+use crate::stream::{Refused, RpcStream, StreamError, read_header};
+use crate::workers::Workers;
 use futures_util::FutureExt as _;
 use quinn::{Connection, Incoming, RecvStream, SendStream, VarInt};
 use rustls_pki_types::{CertificateDer, UnixTime};
-use shoal_model::rpc::Method;
+use shoal_model::rpc::Access;
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,8 +22,8 @@ use tracing::{debug, warn};
 /// Maximum number of incoming connections.
 const CONNECTIONS_MAX: usize = 16_384;
 
-/// Maximum number of connections of peers without a certificate.
-const ANONYMOUS_CONNECTIONS_MAX: usize = 64;
+/// Maximum number of connections of peers without a certificate, and again of those whose key is not a node's.
+const STRANGERS_MAX: usize = 64;
 
 /// With this many concurrent handshakes or more, a caller must prove that it can receive at its address.
 const HANDSHAKES_WITHOUT_RETRY_MAX: usize = 256;
@@ -31,13 +34,17 @@ const HANDSHAKES_MAX: usize = 2_048;
 /// A handshake takes one round trip and about a millisecond of work.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A peer without a certificate wants one certificate.
-const ANONYMOUS_LIFE: Duration = Duration::from_secs(30);
+/// A peer that is not a node wants one certificate, or one answer.
+const STRANGER_LIFE: Duration = Duration::from_secs(30);
 
-/// Streams at a time of a peer without a certificate, before and after the handshake.
+/// The connection of a peer that has lost rights stays open this long, for the answer that tells it so. No frame is
+/// taken meanwhile that needs those rights.
+const FAREWELL: Duration = Duration::from_millis(200);
+
+/// Streams at a time of a peer that is not known to be a node.
 pub(crate) const ANONYMOUS_STREAMS_MAX: u32 = 2;
 
-/// Bytes in flight from a peer before it has shown a certificate.
+/// Bytes in flight from such a peer.
 pub(crate) const ANONYMOUS_WINDOW_BYTES: u32 = 64 << 10;
 
 /// A stream appears with its first bytes, and these are its header.
@@ -49,21 +56,34 @@ const REPORT_PERIOD: Duration = Duration::from_secs(60);
 /// Sent to a peer with a certificate: its handshake is complete, calls are accepted.
 pub(crate) const GREETING: &[u8] = &[1];
 
-/// Limits for a peer with a certificate.
+/// Limits for one connection of a node.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct PeerLimits {
-    pub(crate) streams_max: u32,
-    pub(crate) window_bytes: u32,
+pub struct PeerLimits {
+    /// Maximum number of concurrent calls. More of them wait at the caller.
+    pub streams_max: u32,
+    /// Maximum bytes in flight.
+    pub window_bytes: u32,
+}
+
+impl PeerLimits {
+    fn apply(self, connection: &Connection) {
+        connection.set_receive_window(VarInt::from_u32(self.window_bytes));
+        connection.set_max_concurrent_bi_streams(VarInt::from_u32(self.streams_max));
+    }
 }
 
 pub(crate) struct Server {
     handler: Arc<dyn RpcHandler>,
     identity: IdentityHandle,
-    limits: PeerLimits,
+    manager_limits: PeerLimits,
+    worker_limits: PeerLimits,
     tracker: TaskTracker,
     connections: AtomicUsize,
     handshakes: Strangers,
     anonymous: Strangers,
+    /// Peers with a certificate whose key is not a node's, or is not known here yet.
+    unknown: Strangers,
+    workers: Workers,
     evictions: Tally,
     refusals: Tally,
 }
@@ -103,17 +123,21 @@ impl Server {
     pub(crate) fn new(
         handler: Arc<dyn RpcHandler>,
         identity: IdentityHandle,
-        limits: PeerLimits,
+        manager_limits: PeerLimits,
+        worker_limits: PeerLimits,
         tracker: TaskTracker,
     ) -> Self {
         Self {
             handler,
             identity,
-            limits,
+            manager_limits,
+            worker_limits,
             tracker,
             connections: AtomicUsize::new(0),
             handshakes: Strangers::default(),
             anonymous: Strangers::default(),
+            unknown: Strangers::default(),
+            workers: Workers::default(),
             evictions: Tally::default(),
             refusals: Tally::default(),
         }
@@ -155,28 +179,12 @@ impl Server {
                 debug!(%addr, "peer belongs to another cluster");
                 close(&connection);
             }
-            Ok(Some(identity)) => {
-                if let Err(err) = self.greet(&connection).await {
-                    debug!(%addr, err = &err as &dyn std::error::Error, "peer left during the handshake");
-                    return;
-                }
+            Ok(identity) => {
+                let caller = Caller::new(Arc::clone(&self.handler), identity);
                 tokio::select! {
                     biased;
-                    () = loses_its_root(&connection, own, trusted) => close(&connection),
-                    () = self.streams(&connection, addr, Some(identity), || ()) => {}
-                }
-            }
-            Ok(None) => {
-                let place = self.anonymous.enter(addr.ip());
-                if let Some(ip) = self.anonymous.evict_beyond(ANONYMOUS_CONNECTIONS_MAX)
-                    && let Some(total) = self.evictions.count()
-                {
-                    warn!(%ip, total, "too many peers without a certificate; closing those of the busiest address");
-                }
-                let streams = self.streams(&connection, addr, None, || place.note_call());
-                let streams = place.evicted.run_until_cancelled(streams);
-                if tokio::time::timeout(ANONYMOUS_LIFE, streams).await.is_err() {
-                    debug!(%addr, "peer without a certificate stayed too long");
+                    () = loses_its_root(&connection, own, trusted), if caller.identity().is_some() => {}
+                    () = self.serve(&connection, &caller) => {}
                 }
                 close(&connection);
             }
@@ -184,6 +192,74 @@ impl Server {
                 warn!(%addr, err = &err as &dyn std::error::Error, "peer has a certificate that does not identify a node");
                 close(&connection);
             }
+        }
+    }
+
+    /// Serves a connection within the limits of its peer's rights, until it ends or the peer loses any of them.
+    async fn serve(self: &Arc<Self>, connection: &Connection, caller: &Caller) {
+        let mut is_greeted = false;
+        loop {
+            let rights = caller.rights();
+            let changed = async {
+                loop {
+                    let news = self.handler.rights_changed();
+                    match caller.rights() {
+                        now if now == rights => news.await,
+                        now => return now,
+                    }
+                }
+            };
+            tokio::select! {
+                biased;
+                now = changed => if now < rights {
+                    return tokio::time::sleep(FAREWELL).await;
+                },
+                () = self.serve_as(rights, connection, caller, &mut is_greeted) => return,
+            }
+        }
+    }
+
+    async fn serve_as(
+        self: &Arc<Self>,
+        rights: Access,
+        connection: &Connection,
+        caller: &Caller,
+        is_greeted: &mut bool,
+    ) {
+        let streams = async |is_greeted: &mut bool, on_call: &(dyn Fn() + Sync)| {
+            if caller.identity().is_some() && !std::mem::replace(is_greeted, true) {
+                greet(connection).await?;
+            }
+            self.streams(connection, caller, on_call).await
+        };
+        let ended = match (rights, caller.identity()) {
+            (Access::Manager | Access::Member, _) => {
+                self.manager_limits.apply(connection);
+                Some(streams(is_greeted, &|| ()).await)
+            }
+            (Access::Node, Some(identity)) => {
+                let seat = self.workers.enter(identity.public_key_digest, connection.stable_id());
+                caller.share_budget(&seat.budget);
+                self.worker_limits.apply(connection);
+                seat.evicted.run_until_cancelled(streams(is_greeted, &|| ())).await
+            }
+            (Access::Open | Access::Certificate | Access::Node, identity) => {
+                let strangers = if identity.is_some() { &self.unknown } else { &self.anonymous };
+                let place = strangers.enter(canonical(connection.remote_address()).ip());
+                if let Some(ip) = strangers.evict_beyond(STRANGERS_MAX)
+                    && let Some(total) = self.evictions.count()
+                {
+                    warn!(%ip, total, "too many peers that are not nodes; closing those of the busiest address");
+                }
+                let note_call = || place.note_call();
+                let served = place.evicted.run_until_cancelled(streams(is_greeted, &note_call));
+                tokio::time::timeout(STRANGER_LIFE, served).await.ok().flatten()
+            }
+        };
+        let addr = connection.remote_address();
+        match ended {
+            Some(Err(err)) => debug!(%addr, err = &err as &dyn std::error::Error, "connection ended"),
+            None => debug!(%addr, "connection has lost its place"),
         }
     }
 
@@ -209,44 +285,20 @@ impl Server {
         }
     }
 
-    /// Notifies the peer that its certificate was accepted. A QUIC client considers its side of the handshake complete
-    /// before the server has seen the certificate, so without this its first call would find out.
-    async fn greet(&self, connection: &Connection) -> Result<(), StreamError> {
-        connection.set_receive_window(VarInt::from_u32(self.limits.window_bytes));
-        connection.set_max_concurrent_bi_streams(VarInt::from_u32(self.limits.streams_max));
-        let lost = |err: std::io::Error| StreamError::Lost(err);
-        let mut greeting = connection.open_uni().await.map_err(|err| lost(err.into()))?;
-        greeting.write_all(GREETING).await.map_err(|err| lost(err.into()))?;
-        greeting.finish().map_err(|err| lost(err.into()))
-    }
-
+    /// Accepts calls until the connection is lost.
     async fn streams(
         self: &Arc<Self>,
         connection: &Connection,
-        addr: SocketAddr,
-        identity: Option<PeerIdentity>,
-        on_call: impl Fn(),
-    ) {
-        let level_max = crate::tls::level_max(connection);
+        caller: &Caller,
+        on_call: &(dyn Fn() + Sync),
+    ) -> std::io::Result<Infallible> {
         loop {
-            let (send, recv) = match connection.accept_bi().await {
-                Ok(stream) => stream,
-                Err(err) => {
-                    debug!(%addr, err = &err as &dyn std::error::Error, "connection ended");
-                    return;
-                }
-            };
+            let (send, recv) = connection.accept_bi().await?;
             on_call();
-            let server = Arc::clone(self);
-            let connection = connection.clone();
-            let identity = identity.clone();
+            let (server, connection, caller) =
+                (Arc::clone(self), connection.clone(), caller.clone());
             self.tracker.spawn(
-                async move {
-                    // A peer may have moved since it connected.
-                    let peer = Peer { addr: canonical(connection.remote_address()), identity };
-                    server.stream(&connection, peer, level_max, send, recv).await;
-                }
-                .boxed(),
+                async move { server.stream(&connection, &caller, send, recv).await }.boxed(),
             );
         }
     }
@@ -254,34 +306,28 @@ impl Server {
     async fn stream(
         &self,
         connection: &Connection,
-        peer: Peer,
-        level_max: u32,
+        caller: &Caller,
         mut send: SendStream,
         mut recv: RecvStream,
     ) {
+        // A peer may have moved since it connected.
+        let addr = canonical(connection.remote_address());
         let header = tokio::time::timeout(HEADER_TIMEOUT, read_header(&mut recv)).await;
         let refused = match header {
-            Ok(Ok(method)) if self.may_call(&peer, method) => {
-                let anonymous = peer.identity.is_none();
-                let mut stream =
-                    RpcStream::new(Box::new(recv), Box::new(send)).with_level_max(level_max);
-                if anonymous {
-                    stream.set_frame_bytes_max(OPEN_FRAME_BYTES_MAX);
-                }
-                self.handler.handle(peer, method, stream).await;
-                return;
+            Ok(Ok(method)) if caller.may_call(method) => {
+                let stream = RpcStream::new(Box::new(recv), Box::new(send))
+                    .with_level_max(crate::tls::level_max(connection));
+                let peer = Peer { addr, identity: caller.identity().cloned() };
+                return self.handler.handle(peer, method, caller.guard(method, stream)).await;
             }
             Ok(Ok(_)) => Refused::Access,
             Ok(Err(StreamError::Refused(refused))) => refused,
-            Ok(Err(_)) | Err(_) => {
-                debug!(addr = %peer.addr, "stream without a header");
-                return;
-            }
+            Ok(Err(_)) | Err(_) => return debug!(%addr, "stream without a header"),
         };
-        match &peer.identity {
+        match caller.identity() {
             Some(identity) => {
                 if let Some(total) = self.refusals.count() {
-                    warn!(addr = %peer.addr, node_id = %identity.node_id, reason = %refused, total, "call refused");
+                    warn!(%addr, node_id = %identity.node_id, reason = %refused, total, "call refused");
                 }
                 refuse(&mut send, &mut recv, refused);
             }
@@ -289,11 +335,14 @@ impl Server {
             None => close(connection),
         }
     }
+}
 
-    fn may_call(&self, peer: &Peer, method: Method) -> bool {
-        peer.may_call(method)
-            && peer.identity.as_ref().is_none_or(|identity| self.handler.admits(identity, method))
-    }
+/// Notifies the peer that its certificate was accepted. A QUIC client considers its side of the handshake complete
+/// before the server has seen the certificate, so without this its first call would find out.
+async fn greet(connection: &Connection) -> std::io::Result<()> {
+    let mut greeting = connection.open_uni().await?;
+    greeting.write_all(GREETING).await?;
+    Ok(greeting.finish()?)
 }
 
 fn refuse(send: &mut SendStream, recv: &mut RecvStream, refused: Refused) {

@@ -1,4 +1,4 @@
-//! Shares a bounded number of places among peers that have shown no certificate.
+//! Shares a bounded number of places among peers that are not known to be nodes.
 //!
 //! An address may use any free place, since many machines can sit behind one. Once places run out, the address that
 //! holds the most gives one up.

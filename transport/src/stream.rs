@@ -3,6 +3,7 @@
 //! A frame is `length (u32, little endian) | value in the codec's envelope`. The same code runs over QUIC in
 //! production and over simulated TCP in the simulation.
 
+use crate::allowance::{Allowance, Excess, FRAME_BYTES_MAX};
 use crate::rpc::{HEADER_BYTES, TRANSPORT_VERSION};
 use bytes::{Buf, BytesMut};
 use serde::{Serialize, de::DeserializeOwned};
@@ -10,12 +11,7 @@ use shoal_model::codec::{self, CodecError};
 use shoal_model::rpc::{Method, RpcError};
 use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-
-/// Maximum bytes of one frame: 32 MiB. Larger things travel in several frames.
-pub const FRAME_BYTES_MAX: usize = 32 << 20;
-
-/// Maximum bytes of one frame from a peer without a certificate: 64 KiB.
-pub const OPEN_FRAME_BYTES_MAX: usize = 64 << 10;
+use tokio::time::timeout_at;
 
 /// A send buffer that has grown past this is given back after use.
 const BUFFER_KEPT_BYTES_MAX: usize = 1 << 20;
@@ -35,7 +31,7 @@ pub type WriteHalf = Box<dyn AsyncWrite + Send + Sync + Unpin>;
 /// Why the peer refuses a call, sent as the code of a stream reset: there is nothing else in it to read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, thiserror::Error)]
 pub enum Refused {
-    /// The caller's role, or the store of the called manager, does not allow it.
+    /// The caller's rights do not allow it.
     #[error("this node's role does not allow the call")]
     Access,
     /// The called node does not know the method.
@@ -83,6 +79,9 @@ pub enum StreamError {
     /// The peer refused the call.
     #[error(transparent)]
     Refused(#[from] Refused),
+    /// The peer has gone beyond what it is allowed.
+    #[error(transparent)]
+    Excess(#[from] Excess),
     /// The connection is gone, or the peer has let go of the stream.
     #[error("the connection was lost")]
     Lost(#[source] io::Error),
@@ -120,7 +119,8 @@ pub struct RpcSender {
 pub struct RpcReceiver {
     read: ReadHalf,
     buffer: BytesMut,
-    frame_bytes_max: usize,
+    /// `None`: the answers of a manager.
+    allowance: Option<Allowance>,
 }
 
 /// One call: frames both ways.
@@ -148,7 +148,7 @@ impl RpcStream {
             receiver: RpcReceiver {
                 read,
                 buffer: BytesMut::new(),
-                frame_bytes_max: FRAME_BYTES_MAX,
+                allowance: None,
             },
         }
     }
@@ -178,9 +178,9 @@ impl RpcStream {
         self
     }
 
-    /// Longer frames from the peer are refused before they are read.
-    pub fn set_frame_bytes_max(&mut self, bytes: usize) {
-        self.receiver.frame_bytes_max = bytes;
+    pub(crate) fn with_allowance(mut self, allowance: Option<Allowance>) -> Self {
+        self.receiver.allowance = allowance;
+        self
     }
 
     /// Sends one frame. Not cancel-safe: after a cancelled send the stream refuses any more.
@@ -334,13 +334,18 @@ impl RpcReceiver {
         let Some(bytes) = self.wait_for_frame().await? else {
             return Ok(None);
         };
-        let value = codec::decode(&self.buffer[..bytes]);
+        let frame = &self.buffer[..bytes];
+        let value = match &mut self.allowance {
+            Some(allowance) => allowance
+                .decode(|room| codec::decode_within(room, frame).map_err(StreamError::Decode)),
+            None => codec::decode(frame).map_err(StreamError::Decode),
+        };
         self.buffer.advance(bytes);
-        if self.buffer.is_empty() {
-            // An idle reader must not hold on to the buffer of a large frame.
-            self.buffer = BytesMut::new();
+        if self.buffer.len() < bytes {
+            // A reader must not hold on to the buffer of a large frame.
+            self.buffer = BytesMut::from(&self.buffer[..]);
         }
-        value.map(Some).map_err(StreamError::Decode)
+        value.map(Some)
     }
 
     /// Reads until the buffer begins with a whole frame, and returns its size.
@@ -352,8 +357,13 @@ impl RpcReceiver {
             // The buffer grows with the data received, never with a length field's claim.
             let arrived = self.buffer.len();
             self.buffer.reserve(arrived.clamp(READ_BYTES_MIN, READ_BYTES_MAX));
-            let read = self.read.read_buf(&mut self.buffer).await.map_err(StreamError::from_io)?;
-            if read == 0 {
+            let deadline = self.allowance.as_mut().and_then(|it| it.deadline(arrived > 0));
+            let read = self.read.read_buf(&mut self.buffer);
+            let read = match deadline {
+                Some(at) => timeout_at(at, read).await.map_err(|_| Excess::Deadline)?,
+                None => read.await,
+            };
+            if read.map_err(StreamError::from_io)? == 0 {
                 return if self.buffer.is_empty() { Ok(None) } else { Err(StreamError::Truncated) };
             }
         }
@@ -365,8 +375,12 @@ impl RpcReceiver {
             return Ok(None);
         };
         let bytes = u32::from_le_bytes(*length) as usize;
-        if bytes > self.frame_bytes_max {
-            return Err(StreamError::FrameTooLarge { bytes, bytes_max: self.frame_bytes_max });
+        let bytes_max = self.allowance.as_ref().map_or(FRAME_BYTES_MAX, Allowance::frame_bytes_max);
+        if bytes > bytes_max {
+            return Err(StreamError::FrameTooLarge { bytes, bytes_max });
+        }
+        if let Some(allowance) = &mut self.allowance {
+            allowance.announce(bytes)?;
         }
         if self.buffer.len() < LENGTH_BYTES + bytes {
             return Ok(None);
@@ -379,7 +393,9 @@ impl RpcReceiver {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::allowance::Standing;
     use futures_util::FutureExt;
+    use shoal_model::rpc::Access;
 
     fn pair() -> (RpcStream, (ReadHalf, WriteHalf)) {
         let (left, right) = tokio::io::duplex(1 << 16);
@@ -428,6 +444,18 @@ mod tests {
         write.write_all(&u32::MAX.to_le_bytes()).await.unwrap();
         let err = caller.recv::<String>().await.unwrap_err();
         assert!(matches!(err, StreamError::FrameTooLarge { .. }), "{err}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn neither_a_request_nor_the_rest_of_a_frame_is_awaited_for_ever() {
+        for sent in [&[][..], &[9], &[9, 0, 0, 0, 1]] {
+            let (stream, (_read, mut write)) = pair();
+            let standing = || Standing { rights: Access::Member, budget: None };
+            let allowance = Allowance::for_request(Access::Open, standing);
+            write.write_all(sent).await.unwrap();
+            let err = stream.with_allowance(Some(allowance)).recv::<()>().await.unwrap_err();
+            assert!(matches!(err, StreamError::Excess(Excess::Deadline)), "{err}");
+        }
     }
 
     #[tokio::test]

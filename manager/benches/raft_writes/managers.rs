@@ -9,6 +9,8 @@ use shoal_manager::raft::{
     Placement, RaftHandle, RaftKey, RaftOptions, RaftRuntime, RealDisk, Timing,
 };
 use shoal_manager::store::Store;
+use shoal_model::rpc::Access;
+use shoal_model::session::ManagerPeer;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_model::{
@@ -17,7 +19,7 @@ use shoal_model::{
 };
 use shoal_transport::ca::{Authority, SigningRequest};
 use shoal_transport::files::IdentityFiles;
-use shoal_transport::{
+use shoal_transport::{PeerIdentity, 
     Connector as _, Endpoint, EndpointOptions, Expect, Identity, IdentityHandle, NodeKey, Peer,
     RpcHandler, RpcStream, call,
 };
@@ -110,6 +112,10 @@ struct Handler {
 
 #[async_trait]
 impl RpcHandler for Handler {
+    fn rights(&self, _: &PeerIdentity) -> Access {
+        Access::Member
+    }
+
     async fn handle(&self, peer: Peer, method: Method, mut stream: RpcStream) {
         if method != Method::Control {
             return self.raft.handle_rpc(peer, method, stream).await;
@@ -135,7 +141,7 @@ impl Handler {
         let done = match request {
             Request::Found => raft.bootstrap(Vec::new()).await.map(|()| 0),
             Request::Add(id) => {
-                raft.add_member(RaftNodeId(id), node_id(id), addr(id)).await.map(|()| 0)
+                raft.add_member(RaftNodeId(id), ManagerPeer { node_id: node_id(id), addr: addr(id), key: None }).await.map(|()| 0)
             }
             Request::Prepare => {
                 raft.propose((0..KEYS).map(create).collect()).await.map(|version| version.0)
@@ -325,7 +331,7 @@ pub(crate) struct Client {
 
 impl Client {
     async fn ask(&self, id: u64, request: &Request, limit: Duration) -> anyhow::Result<u64> {
-        let expect = Expect::Node(node_id(id));
+        let expect = Expect::Node(node_id(id), None);
         Ok(call(&self.endpoint, addr(id), expect, Method::Control, request, limit).await?)
     }
 
@@ -374,7 +380,7 @@ impl Client {
     pub(crate) async fn sessions(&self, clients: u32) -> anyhow::Result<Sessions> {
         let mut streams = Vec::new();
         for _ in 0..clients {
-            let expect = Expect::Node(node_id(self.leader));
+            let expect = Expect::Node(node_id(self.leader), None);
             let stream = self.endpoint.open(addr(self.leader), expect, Method::Control).await?;
             streams.push(Mutex::new(stream));
         }

@@ -120,7 +120,7 @@ impl CaServer {
         Req: Serialize + Sync,
         Resp: DeserializeOwned,
     {
-        let expect = Expect::Node(leader.node_id);
+        let expect = Expect::exactly(leader);
         let answer = call(&*self.connector, leader.addr, expect, method, request, FORWARD_DEADLINE);
         answer.await.map_err(|err| match err {
             CallError::Remote(error) => error,

@@ -130,9 +130,9 @@ impl Claim for ImageRequest {
                 dropped.truncate(ENTRIES_MAX);
                 Self::Want(Want { image, name, registry, starved, dropped })
             }
-            Self::Permit { peer, image, mut tags } => {
+            Self::Permit { peer, image, mut tags, key } => {
                 tags.truncate(ENTRIES_MAX);
-                Self::Permit { peer, image, tags }
+                Self::Permit { peer, image, tags, key }
             }
             Self::Resolve(_) | Self::Release(_) | Self::Builders | Self::SecondCopy(_) => self,
         })

@@ -5,6 +5,7 @@ use super::handler::{Call, Handler};
 use super::validate;
 use crate::context::Context;
 use crate::issuer::Issuer;
+use crate::store::State;
 use shoal_model::cluster::{JoinSecret, RootCa, RootRotation, TASK_HISTORY_ALL};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{GetCluster, UpdateCluster};
@@ -48,7 +49,7 @@ impl Handler for UpdateCluster {
         let mut cluster = Cluster::clone(stored);
         rotate_tokens(&self, context, &mut cluster)?;
         change_unlock_key(&self, context, &mut cluster)?;
-        rotate_root(&self, context, &mut cluster)?;
+        rotate_root(&self, context, state, &mut cluster)?;
         cluster.set_spec(*self.spec, context.clock.now());
         keep_signers(stored, &mut cluster)?;
         try_next_root(context, stored, &cluster).await?;
@@ -175,6 +176,7 @@ async fn try_next_root(
 fn rotate_root(
     request: &UpdateCluster,
     context: &Context,
+    state: &State,
     cluster: &mut Cluster,
 ) -> Result<(), Failure> {
     let target = match &cluster.root_rotation {
@@ -201,5 +203,9 @@ fn rotate_root(
         ));
     }
     cluster.root_rotation = Some(RootRotation::Announcing(next));
+    for former in &mut cluster.former_managers {
+        // One that is still in Raft is about to get the next key with the log.
+        former.is_being_shut_out = state.node(former.node_id).is_none_or(|it| it.manager.is_none());
+    }
     Ok(())
 }

@@ -4,18 +4,19 @@ use super::answer::Answer;
 use super::error::Failure;
 use super::handler::{Call, Handler};
 use crate::context::Context;
+use crate::store::State;
 use shoal_model::NodeId;
 use shoal_model::control::{ControlRequest, Response as _};
 
 impl Context {
     pub(super) async fn execute(
         &self,
+        state: &State,
         caller: NodeId,
         request: ControlRequest,
         repeated: bool,
     ) -> Result<Answer, Failure> {
-        let state = self.fresh_view().await?;
-        let call = Call { context: self, state: &state, caller, repeated };
+        let call = Call { context: self, state, caller, repeated };
         let frames = match request {
             ControlRequest::GetCluster(it) => it.handle(call).await?.into_frames(),
             ControlRequest::UpdateCluster(it) => it.handle(call).await?.into_frames(),

@@ -12,7 +12,7 @@ use shoal_model::control::{ControlRequest, ControlResponse, ForwardedRequest, No
 use shoal_model::level::FEATURE_LEVEL;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_model::session::ManagerPeer;
-use shoal_model::{Node, NodeId, NodeRole};
+use shoal_model::{NodeId, NodeRole};
 use shoal_transport::{Connector, Expect, RpcStream, StreamError};
 use std::sync::Arc;
 use std::time::Duration;
@@ -84,7 +84,7 @@ impl ControlApi {
             let current = leadership.borrow_and_update().clone();
             let attempt = match current {
                 Leadership::Leader { .. } => {
-                    self.context.execute(caller, request.clone(), repeated).await
+                    self.execute(self.node_id, caller, request.clone(), repeated).await
                 }
                 Leadership::Follower { leader: Some(peer) } => {
                     let forwarded = ForwardedRequest { caller, repeated, request: request.clone() };
@@ -129,31 +129,41 @@ impl ControlApi {
         RpcError::new(error.code, message)
     }
 
-    /// Answers a request forwarded by another manager. A non-leader replies that it does not lead, and the sender keeps
-    /// looking.
+    /// Answers a request that the manager `forwarder` has passed on. A non-leader replies that it does not lead, and
+    /// the sender keeps looking.
     ///
     /// # Errors
     /// As [`Self::answer`].
-    pub async fn answer_forwarded(&self, forwarded: ForwardedRequest) -> Result<Answer, RpcError> {
-        self.execute_forwarded(forwarded).await.map_err(|failure| forwarded_error(&failure))
+    pub async fn answer_forwarded(
+        &self,
+        forwarder: NodeId,
+        forwarded: ForwardedRequest,
+    ) -> Result<Answer, RpcError> {
+        let ForwardedRequest { caller, repeated, request } = forwarded;
+        let answer = self.execute(forwarder, caller, request, repeated).await;
+        answer.map_err(|failure| forwarded_error(&failure))
     }
 
-    /// The forwarding manager may not know yet that its caller is no longer a manager.
-    async fn execute_forwarded(&self, forwarded: ForwardedRequest) -> Result<Answer, Failure> {
-        let ForwardedRequest { caller, repeated, request } = forwarded;
+    /// Checks rights in the very state that the request is executed on. The request may have waited for a leader, and
+    /// its `forwarder` may not know of a demotion yet.
+    async fn execute(
+        &self,
+        forwarder: NodeId,
+        caller: NodeId,
+        request: ControlRequest,
+        repeated: bool,
+    ) -> Result<Answer, Failure> {
         let state = self.context.fresh_view().await?;
-        let node = state.node(caller);
-        let (may, what) = if is_of_any_node(&request) {
-            (node.is_some(), "node")
-        } else {
-            let manages = |node: &Arc<Node>| role_now(node) == NodeRole::Manager;
-            (node.is_some_and(manages), "manager")
-        };
-        if !may {
-            let message = format!("node `{caller}` is not a {what} of this cluster");
-            return Err(Failure::new(ErrorCode::PermissionDenied, message));
+        let needed = if is_of_any_node(&request) { NodeRole::Worker } else { NodeRole::Manager };
+        for (id, needed) in [(forwarder, NodeRole::Manager), (caller, needed)] {
+            let role = state.node(id).map(|node| role_now(node));
+            if id != self.node_id && role != Some(needed) && role != Some(NodeRole::Manager) {
+                let what = if needed == NodeRole::Manager { "manager" } else { "node" };
+                let message = format!("node `{id}` is not a {what} of this cluster");
+                return Err(Failure::new(ErrorCode::PermissionDenied, message));
+            }
         }
-        self.context.execute(caller, request, repeated).await
+        self.context.execute(&state, caller, request, repeated).await
     }
 
     async fn forward(
@@ -162,7 +172,7 @@ impl ControlApi {
         request: &ForwardedRequest,
         leadership: &mut watch::Receiver<Leadership>,
     ) -> Result<Answer, Failure> {
-        let expect = Expect::Node(leader.node_id);
+        let expect = Expect::exactly(leader);
         let opened = self.connector.open(leader.addr, expect, Method::ControlForward);
         let mut stream = opened.await.map_err(|err| Failure {
             error: rpc_error(ErrorCode::Unavailable, &err),

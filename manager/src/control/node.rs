@@ -13,7 +13,7 @@ use shoal_model::control::request::{GetNode, ListNodes, RemoveNode, UpdateNode};
 use shoal_model::control::{LeaveRequest, NodeView};
 use shoal_model::rpc::RpcError;
 use shoal_model::{
-    Availability, Node, NodeId, NodeRole, NodeState, NodeStatus, Task, TaskState, TaskStatus,
+    Availability, Cluster, Node, NodeId, NodeRole, NodeState, NodeStatus, Task, TaskState, TaskStatus,
     Timestamp,
 };
 use shoal_transport::{RpcStream, StreamError};
@@ -70,7 +70,8 @@ impl Handler for UpdateNode {
             }
             let mut node = Node::clone(stored);
             node.spec.clone_from(&spec);
-            Ok((vec![StoreAction::Update(Object::Node(Box::new(node)))], ()))
+            let noted = note_role(state, stored, spec.role);
+            Ok((noted.into_iter().chain([StoreAction::Update(Object::Node(Box::new(node)))]).collect(), ()))
         };
         context.propose_decided(state, decide).await
     }
@@ -109,12 +110,33 @@ impl Handler for RemoveNode {
         // The last entry holds the removal: tasks that were bound meanwhile refuse it, and the user asks again.
         let key = ObjectKey::Node(id);
         let removal = StoreAction::Remove { key, version: None };
-        let surplus = actions.len().saturating_sub(ACTIONS_PER_COMMAND_MAX - 1);
+        let surplus = actions.len().saturating_sub(ACTIONS_PER_COMMAND_MAX - 2);
         let last = actions.split_off(surplus);
         context.propose_chunks(actions).await?;
-        context.propose(last.into_iter().chain([removal]).collect()).await?;
+        let tokens = revoke_tokens(context, &context.store.view(), id);
+        context.propose(last.into_iter().chain(tokens).chain([removal]).collect()).await?;
         Ok(())
     }
+}
+
+/// Keeps [`Cluster::former_managers`] in step with a node that is given `role`.
+fn note_role(state: &State, node: &Node, role: NodeRole) -> Option<StoreAction> {
+    let stored = state.cluster().filter(|_| node.spec.role != role)?;
+    let mut cluster = Cluster::clone(stored);
+    match role {
+        NodeRole::Manager => cluster.former_managers.retain(|former| former.node_id != node.id),
+        NodeRole::Worker => cluster.note_demotion(node),
+    }
+    (cluster != **stored).then(|| StoreAction::Update(Object::Cluster(Box::new(cluster))))
+}
+
+/// A former manager knows the join tokens, and could come back with them as a new node.
+fn revoke_tokens(context: &Context, state: &State, removed: NodeId) -> Option<StoreAction> {
+    let mut cluster = Cluster::clone(state.cluster()?);
+    cluster.former_managers.iter().find(|former| former.node_id == removed)?;
+    cluster.worker_secret.secret = context.ids.secret();
+    cluster.manager_secret.secret = context.ids.secret();
+    Some(StoreAction::Update(Object::Cluster(Box::new(cluster))))
 }
 
 impl ControlApi {

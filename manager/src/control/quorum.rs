@@ -21,7 +21,7 @@ pub(super) async fn probe(
     let probes = members.into_iter().filter(|member| member.voter).map(|member| async move {
         // Every running manager answers a watch at once, with or without a leader.
         let answer = async {
-            let expect = Expect::Node(member.node_id);
+            let expect = Expect::Node(member.node_id, member.key);
             let mut stream =
                 connector.open(member.addr, expect, Method::ControlWatch).await.ok()?;
             stream.send(&WatchRequest { service_id: None }).await.ok()?;
@@ -105,6 +105,7 @@ mod tests {
                 raft_id: RaftNodeId(number),
                 node_id: NodeId::from_bits(number.into()),
                 addr: ([127, 0, 0, 1], 2377).into(),
+                key: Some([0; 32]),
                 voter: letter != 'l',
                 leader: number == 1,
                 reachable: letter != 'd',

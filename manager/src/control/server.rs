@@ -52,15 +52,15 @@ impl ControlApi {
         reply(Err(RpcError::new(ErrorCode::PermissionDenied, message)), stream).await
     }
 
-    /// Serves one request that another manager passes on.
+    /// Serves one request that the manager `forwarder` passes on.
     ///
     /// # Errors
     /// The stream broke; the caller is gone.
-    pub async fn serve_forwarded(&self, mut stream: RpcStream) -> Result<(), StreamError> {
+    pub async fn serve_forwarded(&self, forwarder: NodeId, mut stream: RpcStream) -> Result<(), StreamError> {
         let Some(request) = stream.recv::<ForwardedRequest>().await? else {
             return Ok(());
         };
-        reply(self.answer_forwarded(request).await, stream).await
+        reply(self.answer_forwarded(forwarder, request).await, stream).await
     }
 
     /// Serves one watch: an event at once, then one for every change, until the caller or the manager is gone.

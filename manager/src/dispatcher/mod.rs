@@ -41,7 +41,7 @@ use leases::LeaseBook;
 use liveness::Liveness;
 use outbox::Outbox;
 use quorum::Quorum;
-use shoal_model::session::ManagerMessage;
+use shoal_model::session::{ManagerMessage, ManagerPeer};
 use shoal_model::{NodeId, SessionId};
 use shoal_transport::{Peer, RpcStream};
 use std::collections::BTreeMap;
@@ -180,13 +180,15 @@ impl Dispatcher {
             Leadership::Follower { leader } => leader.clone(),
             Leadership::Leader { .. } | Leadership::Stopped { .. } => None,
         };
-        let mut managers = manager_peers(&context.store.view());
+        let state = context.store.view();
+        let mut managers = manager_peers(&state);
         if let Some(leader) = leader {
+            let key = leader.key.filter(|_| managers.iter().any(|manager| manager.key.is_some()));
             managers.retain(|manager| manager.node_id != leader.node_id);
-            managers.insert(0, leader);
+            managers.insert(0, ManagerPeer { key, ..leader });
         }
         let farewell = [
-            ManagerMessage::Managers(managers),
+            ManagerMessage::Managers(managers, state.version()),
             ManagerMessage::Closed("this manager is not the leader".to_owned()),
         ];
         for message in farewell {

@@ -31,7 +31,10 @@ fn route(term: &Term, batch: &ChangeBatch, known: &mut Vec<ManagerPeer>) {
     let (state, now) = (term.context.store.view(), Instant::now());
     let mut drained = Vec::new();
     let mut live = lock(&term.live);
+    let mut list_may_differ = false;
     for change in &batch.changes {
+        // Whether the list has keys depends on the cluster.
+        list_may_differ |= change.key == ObjectKey::Cluster;
         match change.key {
             ObjectKey::Task(_) => {
                 let task = change.newest().and_then(Entity::as_task);
@@ -59,13 +62,7 @@ fn route(term: &Term, batch: &ChangeBatch, known: &mut Vec<ManagerPeer>) {
                 if let Some(session) = live.sessions.get(&node_id) {
                     tell_node(&session.outbox, before, after);
                 }
-                if before.map(|node| &node.manager) != after.map(|node| &node.manager) {
-                    let now = manager_peers(&term.context.store.view());
-                    if now != *known {
-                        *known = now;
-                        live.sessions.values().for_each(|s| s.outbox.managers());
-                    }
-                }
+                list_may_differ |= before.map(|node| &node.manager) != after.map(|node| &node.manager);
             }
             ObjectKey::Secret(id) if change.kind() == ChangeKind::Updated => {
                 for task in state.tasks().filter(|task| task.spec.revision_of(id).is_some()) {
@@ -87,6 +84,9 @@ fn route(term: &Term, batch: &ChangeBatch, known: &mut Vec<ManagerPeer>) {
             }
             _ => {}
         }
+    }
+    if list_may_differ && std::mem::replace(known, manager_peers(&state)) != *known {
+        live.sessions.values().for_each(|session| session.outbox.managers());
     }
     drop(live);
     // One entry is one message: an outbox is woken once, after all of its tasks are in.

@@ -14,7 +14,7 @@ use shoal_model::node::{NodeDescription, NodeState, NodeStatus};
 use shoal_model::rpc::RpcError;
 use shoal_model::session::{AssignmentsMessage, ManagerMessage, NodeMessage};
 use shoal_model::{ClusterSpec, NodeId, SessionId, Task};
-use shoal_transport::{Peer, RpcReceiver, RpcSender, RpcStream, StreamError};
+use shoal_transport::{Peer, PeerIdentity, RpcReceiver, RpcSender, RpcStream, StreamError};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -81,16 +81,16 @@ pub(super) async fn run(term: Arc<Term>, peer: Peer, mut stream: RpcStream) {
         return;
     };
     let node_id = identity.node_id;
+    if let Some(farewell) = refusal(&term, &identity).await {
+        debug!(%node_id, ?farewell, "a session of an unknown node was refused");
+        return dismiss(node_id, stream, &farewell).await;
+    }
     let hello = tokio::time::timeout(HELLO_TIMEOUT, stream.recv::<NodeMessage>()).await;
     let hello = hello.ok().and_then(|hello| check(&term, node_id, hello.ok()??).ok());
     let Some(NodeMessage::Hello { description, volumes }) = hello.map(Checked::into_inner) else {
         debug!(%node_id, "a session did not start with a hello");
         return;
     };
-    if !is_member(&term, node_id).await {
-        info!(%node_id, "notifying a node of its removal");
-        return dismiss(node_id, stream, &ManagerMessage::Removed).await;
-    }
     let state = term.context.store.view();
     if let Some(reason) = level::refusal(description.feature_level_max, state.feature_level()) {
         record_refusal(&term, node_id, *description, &reason);
@@ -124,12 +124,21 @@ pub(super) async fn run(term: Arc<Term>, peer: Peer, mut stream: RpcStream) {
     }
 }
 
-/// Whether the node is part of the cluster. A manager that leads since a moment ago may not have applied yet that it
-/// has joined, and the answer ends all of the node's tasks: it is given only on the word of a majority.
-async fn is_member(term: &Term, node_id: NodeId) -> bool {
+/// The answer to a caller whose id and key are not a node's. A manager that leads since a moment ago may not have applied
+/// yet that it has joined, and a removal ends all of the node's tasks: it is announced only on the word of a majority.
+async fn refusal(term: &Term, caller: &PeerIdentity) -> Option<ManagerMessage> {
     let context = &term.context;
-    let knows = || context.store.view().node(node_id).is_some();
-    knows() || context.consensus.read_barrier().await.is_err() || knows()
+    let knows = || {
+        let state = context.store.view();
+        state.node(caller.node_id).is_some_and(|it| it.public_key_digest == caller.public_key_digest)
+    };
+    if knows() {
+        return None;
+    }
+    match context.consensus.read_barrier().await {
+        Ok(()) => (!knows()).then_some(ManagerMessage::Removed),
+        Err(err) => Some(ManagerMessage::Closed(err.to_string())),
+    }
 }
 
 fn is_down(state: &State, node_id: NodeId) -> bool {
@@ -176,6 +185,11 @@ async fn dismiss(node_id: NodeId, mut stream: RpcStream, farewell: &ManagerMessa
     if let Err(err) = stream.send(farewell).await.and(stream.finish().await) {
         debug!(%node_id, err = &err as &dyn std::error::Error, "the node left before it was notified");
     }
+    // A node reads the farewell only once it has sent all of its hello, which may be longer than its window.
+    if let Ok((mut rest, _write)) = stream.into_bytes().await {
+        let mut sink = tokio::io::sink();
+        drop(tokio::time::timeout(HELLO_TIMEOUT, tokio::io::copy(&mut rest, &mut sink)).await);
+    }
 }
 
 impl Active {
@@ -212,7 +226,7 @@ impl Active {
         let state = self.term.context.store.view();
         self.send_terms(&state).await?;
         let managers = manager_peers(&state);
-        self.send(&ManagerMessage::Managers(managers)).await?;
+        self.send(&ManagerMessage::Managers(managers, state.version())).await?;
         self.send_role(&state).await?;
         if state.node(self.node_id).is_some() {
             self.send_complete(&state).await?;
@@ -269,7 +283,7 @@ impl Active {
         }
         if managers {
             let managers = manager_peers(&state);
-            self.send(&ManagerMessage::Managers(managers)).await?;
+            self.send(&ManagerMessage::Managers(managers, state.version())).await?;
         }
         if role {
             self.send_role(&state).await?;

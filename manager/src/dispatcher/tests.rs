@@ -9,6 +9,7 @@ use crate::context::Context;
 use crate::netfeed::NetFeeds;
 use crate::store::Store;
 use async_trait::async_trait;
+use shoal_model::session::ManagerPeer;
 use shoal_model::command::{Command, Object, ObjectKey, Outcome, StoreAction};
 use shoal_model::node::{NodeDescription, NodeState};
 use shoal_model::session::{
@@ -69,8 +70,7 @@ impl Consensus for Memory {
     async fn add_member(
         &self,
         _raft_id: RaftNodeId,
-        _node_id: NodeId,
-        _addr: SocketAddr,
+        _: ManagerPeer,
     ) -> Result<(), ProposeError> {
         Ok(())
     }
@@ -459,7 +459,7 @@ async fn a_follower_redirects_and_a_deposed_leader_ends_its_sessions() {
     let mut redirected = fixture.connect(NODE);
     hello(&mut redirected).await;
     let first = next(&mut redirected).await;
-    assert!(matches!(first, ManagerMessage::Managers(_)), "{first:?}");
+    assert!(matches!(first, ManagerMessage::Managers(..)), "{first:?}");
 }
 
 #[tokio::test(start_paused = true)]

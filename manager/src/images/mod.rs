@@ -33,8 +33,6 @@ const MANAGER_ORDERS_PERIOD: Duration = Duration::from_secs(1);
 const WORKER_ORDERS_PERIOD: Duration = Duration::from_secs(5);
 /// A node that sends a list gets its next order this long after the last one, or at once.
 const ORDERS_PAUSE_MIN: Duration = Duration::from_millis(200);
-/// The longest list of images fits. Decoded names take many times the room of their bytes.
-const FRAME_BYTES_MAX: usize = 5 << 20;
 
 /// Serves [`shoal_model::rpc::Method::Images`].
 pub(crate) struct Tracker {
@@ -60,7 +58,6 @@ impl Tracker {
         caller: NodeId,
         mut stream: RpcStream,
     ) -> Result<(), StreamError> {
-        stream.set_frame_bytes_max(FRAME_BYTES_MAX);
         let Some(request) = stream.recv::<ImageRequest>().await? else {
             return Ok(());
         };
@@ -72,9 +69,11 @@ impl Tracker {
             ImageRequest::Announce(holdings) => self.listen(caller, holdings, stream).await,
             ImageRequest::Resolve(name) => stream.reply(&self.resolve(caller, &name).await).await,
             ImageRequest::Want(want) => stream.reply(&self.guide(caller, &want)).await,
-            ImageRequest::Permit { peer, image, tags } => {
+            ImageRequest::Permit { peer, image, tags, key } => {
                 let permit = self.with(|term, state, now_ms| {
-                    Ok(term.swarms.permits(state, peer, &image, &tags, now_ms))
+                    let own_key = state.node(peer).map(|node| node.public_key_digest);
+                    let is_genuine = key.is_none() || key == own_key;
+                    Ok(is_genuine && term.swarms.permits(state, peer, &image, &tags, now_ms))
                 });
                 stream.reply(&permit).await
             }

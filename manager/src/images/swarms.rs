@@ -142,8 +142,9 @@ pub(super) fn builders(state: &State, catalogue: &Catalogue, node: NodeId) -> Ve
 }
 
 fn source(state: &State, node_id: NodeId, origin: bool) -> Option<Source> {
-    let addr = state.node(node_id)?.description.as_ref()?.bulk_addr?;
-    Some(Source { node_id, addr, origin })
+    let node = state.node(node_id)?;
+    let addr = node.description.as_ref()?.bulk_addr?;
+    Some(Source { node_id, addr, origin, key: Some(node.public_key_digest) })
 }
 
 /// The origins or the relays for `node`. Each node prefers others, and keeps them from one guide to the next.

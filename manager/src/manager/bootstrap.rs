@@ -94,7 +94,7 @@ pub fn found(
         role: NodeRole::Manager,
         certificate_der,
         root_der: root_ca.certificate_der.clone(),
-        managers: vec![ManagerPeer { node_id, addr }],
+        managers: vec![ManagerPeer { node_id, addr, key: None }],
         data_path_port: request.spec.data_path_port,
         other_root_der: None,
     };
@@ -107,6 +107,7 @@ pub fn found(
         manager_secret: new_secret(ids),
         last_raft_id: FIRST_RAFT_ID.0,
         former_fence: None,
+        former_managers: Vec::new(),
         unlock_key: None,
         next_unlock_key: request.spec.autolock.then(|| ids.unlock_key()),
         version_before_key: None,

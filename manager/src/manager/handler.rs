@@ -1,7 +1,9 @@
 //! Routes the streams of the control port.
 
 use super::ManagerHandle;
+use crate::store::role_now;
 use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use shoal_model::NodeRole;
 use shoal_model::rpc::{Access, ErrorCode, Method, RpcError};
 use shoal_transport::{Peer, PeerIdentity, RpcHandler, RpcStream, StreamError};
@@ -16,48 +18,34 @@ impl RpcHandler for ManagerHandle {
         }
     }
 
-    /// Refuses nodes that were removed or demoted, though their certificates are still good.
-    ///
-    /// Raft's own messages are judged by Raft: a member that lags behind may not know its new leader yet, and must hear
-    /// from it to learn. For the rest, a follower that does not know a node lets the leader decide.
-    fn admits(&self, identity: &PeerIdentity, method: Method) -> bool {
-        match method {
-            Method::RaftAppend
-            | Method::RaftVote
-            | Method::RaftSnapshot
-            | Method::RaftTransferLeader
-            | Method::RaftPreVote
-            // These prove the key, and answer a removed node with words.
-            | Method::Join
-            | Method::Readmit
-            | Method::RenewCertificate => return true,
-            Method::Session
-            | Method::Leave
-            | Method::NetFeed
-            | Method::Attach
-            | Method::RaftJoin
-            | Method::Control
-            | Method::ControlWatch
-            | Method::ControlForward
-            | Method::TaskLogs
-            | Method::NetCheck
-            | Method::Usage
-            | Method::Images
-            | Method::Pieces
-            | Method::TakeImage
-            | Method::Reach => {}
-        }
-        let leads = self.parts.context.consensus.leadership().borrow().is_leader();
+    fn rights(&self, caller: &PeerIdentity) -> Access {
         let view = self.store().view();
-        match (view.node(identity.node_id), method.access()) {
-            // The dispatcher sends the node an explicit removal notice.
-            (None, _) if method == Method::Session => true,
-            (None, _) => !leads,
-            (Some(node), _) if node.public_key_digest != identity.public_key_digest => false,
-            (Some(node), Access::Manager) => {
-                node.role == NodeRole::Manager || node.spec.role == NodeRole::Manager
+        match view.node(caller.node_id) {
+            Some(node) if node.public_key_digest != caller.public_key_digest => Access::Certificate,
+            _ if self.parts.raft.roster().admits(caller) => Access::Member,
+            Some(node) if role_now(node) == NodeRole::Manager => Access::Manager,
+            Some(_) => Access::Node,
+            None => Access::Certificate,
+        }
+    }
+
+    fn rights_changed(&self) -> BoxFuture<'static, ()> {
+        let mut roles = self.parts.roles_changed.subscribe();
+        let mut members = self.parts.raft.roster().subscribe();
+        // The handle keeps both channels open.
+        let handle = self.clone();
+        Box::pin(async move {
+            tokio::select! {
+                _ = roles.changed() => {}
+                _ = members.changed() => {}
             }
-            (Some(_), Access::Open | Access::Node) => true,
+            drop(handle);
+        })
+    }
+
+    fn refused(&self, caller: &PeerIdentity, method: Method) {
+        if method.access() == Access::Member && caller.role == NodeRole::Manager {
+            self.parts.raft.roster().doubt();
         }
     }
 }
@@ -81,7 +69,8 @@ impl ManagerHandle {
                 | Method::RaftVote
                 | Method::RaftSnapshot
                 | Method::RaftTransferLeader
-                | Method::RaftPreVote,
+                | Method::RaftPreVote
+                | Method::RaftMembers,
                 _,
             ) => {
                 parts.raft.handle_rpc(peer, method, stream).await;
@@ -95,7 +84,7 @@ impl ManagerHandle {
             (Method::RaftJoin, Some(caller)) => parts.roles.serve_raft_join(caller, stream).await,
             (Method::Control, Some(caller)) => parts.control.serve(caller, stream).await,
             (Method::ControlWatch, Some(_)) => parts.control.serve_watch(stream).await,
-            (Method::ControlForward, Some(_)) => parts.control.serve_forwarded(stream).await,
+            (Method::ControlForward, Some(caller)) => parts.control.serve_forwarded(caller, stream).await,
             (Method::Attach, Some(caller)) => parts.control.serve_attach(caller, stream).await,
             (Method::Images, Some(caller)) => parts.images.serve(caller, stream).await,
             (Method::NetFeed, _) => {

@@ -59,7 +59,7 @@ pub(super) async fn ask(
     let mut last = JoinPlaceError::NobodyKnown;
     loop {
         for peer in managers {
-            let expect = Expect::Node(peer.node_id);
+            let expect = Expect::exactly(peer);
             let addr = peer.addr;
             let answer: Result<RaftJoinResponse, _> =
                 call(connector, addr, expect, Method::RaftJoin, &request, ASK_DEADLINE).await;

@@ -5,12 +5,14 @@ use crate::ca_server::new_node;
 use crate::consensus::{IdSource, WallClock};
 use crate::issuer::{IssueError, Issuer};
 use crate::raft::{self, Disk, Envelope, KeyError, OpenError, RaftKey};
+use crate::role_manager::manager_peers;
 use crate::store::snapshot::{ImportError, Importer, export};
-use crate::store::{State, Violation, check_invariants};
+use crate::store::{State, Violation, check_invariants, role_now};
 use shoal_model::cluster::UnlockKey;
 use shoal_model::codec::CodecError;
 use shoal_model::command::{Command, Object, Outcome, Rejection, StoreAction};
 use shoal_model::control::CertificateResponse;
+use shoal_model::level;
 use shoal_model::node::ManagerStatus;
 use shoal_model::session::ManagerPeer;
 use shoal_model::{Availability, Cluster, Node, NodeId, NodeRole, RaftNodeId, Timestamp};
@@ -111,7 +113,7 @@ pub fn renew_backup(
     let mut cluster = Cluster::clone(state.cluster().ok_or(RecoveryError::NoCluster)?);
     cluster.worker_secret.secret = ids.secret();
     cluster.manager_secret.secret = ids.secret();
-    cluster.spec.autolock |= is_sealed && state.feature_level() >= shoal_model::level::SECRETS;
+    cluster.spec.autolock |= is_sealed && state.feature_level() >= level::SECRETS;
     let actions = vec![StoreAction::Update(Object::Cluster(Box::new(cluster)))];
     match state.apply(state.version().0 + 1, &Command { time: clock.now(), actions }) {
         (Outcome::Rejected(why), _) => Err(RecoveryError::Rejected(why)),
@@ -160,13 +162,18 @@ impl Recovery {
             let node = new_node(node_id, digest, role, Availability::Active);
             actions.push(StoreAction::Create(Object::Node(Box::new(node))));
         }
+        let mut next = Cluster::clone(&cluster);
         if cluster.spec.autolock && cluster.unlock_key != sealed_with {
             // The operator may have thrown the stored key away since.
-            let next_unlock_key = sealed_with.is_none().then(|| ids.unlock_key());
-            let next =
-                Cluster { unlock_key: sealed_with, next_unlock_key, ..Cluster::clone(&cluster) };
-            actions.push(StoreAction::Update(Object::Cluster(Box::new(next))));
+            next.next_unlock_key = sealed_with.is_none().then(|| ids.unlock_key());
+            next.unlock_key = sealed_with;
         }
+        next.former_managers.retain(|former| former.node_id != node_id);
+        if state.feature_level() >= level::MEMBER_KEYS {
+            let others = state.nodes().filter(|node| node.id != node_id && role_now(node) == role);
+            others.for_each(|node| next.note_demotion(node));
+        }
+        actions.push(StoreAction::Update(Object::Cluster(Box::new(next))));
         let manager = Some(ManagerStatus { raft_id, addr });
         actions.push(StoreAction::SetNodeRole { node_id, role, manager });
         if let (Outcome::Rejected(why), _) = state.apply(index, &Command { time: now, actions }) {
@@ -184,7 +191,7 @@ impl Recovery {
             Some(own) => own.certificate_der().to_vec(),
             None => issuer.issue_in_need(&subject, &request).await?,
         };
-        let (own, trust) = (ManagerPeer { node_id, addr }, cluster.trust());
+        let (own, trust) = (ManagerPeer { node_id, addr, key: Some(digest) }, cluster.trust());
         let certificate = CertificateResponse {
             node_id,
             role,
@@ -192,7 +199,7 @@ impl Recovery {
             data_path_port: cluster.spec.data_path_port,
             root_der: trust.root_der,
             other_root_der: trust.other_root_der,
-            managers: vec![own.clone()],
+            managers: manager_peers(&state),
         };
         Ok(Self { certificate, own, raft_id, state })
     }

@@ -47,7 +47,7 @@ impl TicksFile {
 pub(super) async fn ask(connector: &dyn Connector, managers: &[ManagerPeer]) -> Option<RaftTicks> {
     let request = ControlRequest::from(GetCluster);
     for peer in managers {
-        let expect = Expect::Node(peer.node_id);
+        let expect = Expect::exactly(peer);
         let answer = call(connector, peer.addr, expect, Method::Control, &request, ASK_DEADLINE);
         if let Ok(frame) = answer.await {
             return Some(Cluster::from_frames(vec![frame]).ok()?.spec.raft_ticks);

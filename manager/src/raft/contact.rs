@@ -1,7 +1,7 @@
 //! Logs one line when a manager stops answering and one when it is back. Raft retries many times a second, so
 //! single failures are not logged.
 
-use super::types::RaftPeer;
+use shoal_model::session::ManagerPeer;
 use shoal_model::RaftNodeId;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,7 +16,7 @@ const LOST_AFTER: Duration = Duration::from_secs(1);
 pub(crate) struct Contacts(Arc<Mutex<BTreeMap<RaftNodeId, Silence>>>);
 
 struct Silence {
-    peer: RaftPeer,
+    peer: ManagerPeer,
     since: Instant,
     err: Option<String>,
     reported: bool,
@@ -24,7 +24,7 @@ struct Silence {
 
 impl Contacts {
     /// Attempts are tracked instead of failures, because the library drops a call that takes too long.
-    pub(crate) fn calling(&self, id: RaftNodeId, peer: &RaftPeer) {
+    pub(crate) fn calling(&self, id: RaftNodeId, peer: &ManagerPeer) {
         let mut silent = self.lock();
         let silence = silent.entry(id).or_insert_with(|| Silence {
             peer: peer.clone(),

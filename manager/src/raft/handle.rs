@@ -10,13 +10,14 @@ use super::log_store::LogStore;
 use super::network::{AddressBook, Network};
 use super::options::{COMMAND_BYTES_MAX, RaftOptions, Timing};
 use super::reads::ReadRounds;
+use super::roster::Roster;
 use super::runtime::Executor;
 use super::segment::SEGMENT_BYTES;
 use super::server::Server;
 use super::slow_syncs::{SlowSyncs, SyncStats};
 use super::state_machine::{Applier, Files, decode_commands};
 use super::stop::StopCause;
-use super::types::{Payload, Proposal, RaftPeer, TypeConfig};
+use super::types::{Payload, Proposal, TypeConfig};
 use super::writer::WriterHandle;
 use super::{LogError, Raft};
 use crate::consensus::{Leadership, ProposeError, WallClock};
@@ -33,12 +34,11 @@ use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, Command, Outcome, StoreActio
 use shoal_model::level::FEATURE_LEVEL;
 use shoal_model::rpc::Method;
 use shoal_model::session::ManagerPeer;
-use shoal_model::{NodeId, RaftNodeId, Version};
+use shoal_model::{RaftNodeId, Version};
 use shoal_spawn::AbortOnDropHandle;
 use shoal_transport::{Peer, RpcStream};
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -104,8 +104,8 @@ impl Drop for InFlight<'_> {
 pub(crate) struct Inner {
     pub(crate) raft: Raft,
     pub(crate) own_id: RaftNodeId,
-    pub(crate) node_id: NodeId,
-    pub(crate) advertise: SocketAddr,
+    /// This manager as a member.
+    own: ManagerPeer,
     pub(crate) timing: Timing,
     store: Store,
     log: Arc<std::sync::Mutex<LogImage>>,
@@ -145,7 +145,7 @@ impl RaftHandle {
         let (book, contacts) = (AddressBook::default(), Contacts::default());
         let network = Network {
             own_id: options.raft_id,
-            connector: options.connector,
+            connector: Arc::clone(&options.connector),
             book: book.clone(),
             contacts: contacts.clone(),
             timing: options.timing,
@@ -160,7 +160,13 @@ impl RaftHandle {
         let snapshot_interval = Arc::new(options.snapshot_interval_entries.into());
         let entries_kept = Arc::default();
         let cancel = CancellationToken::new();
+        let roster = Arc::new(Roster::new(raft.clone(), log.shared_image(), options.store.clone()));
+        let key = options.connector.own_identity().current().map(|it| it.peer().public_key_digest);
+        let (asking, connector, own) = (Arc::clone(&roster), options.connector, options.node_id);
+        let doubts = async move { asking.resolve_doubts(&*connector, own).await };
+        drop(executor.spawn(cancel.clone().run_until_cancelled_owned(doubts)));
         let watcher = Watcher {
+            roster: Arc::clone(&roster),
             raft: raft.clone(),
             log: log.clone(),
             files: files.clone(),
@@ -175,12 +181,11 @@ impl RaftHandle {
         };
         drop(executor.spawn(watcher.run()));
         let old_snapshots_kept = Arc::clone(&files.old_kept);
-        let server = Server { own_id: options.raft_id, raft: raft.clone(), files, contacts };
+        let server = Server { own_id: options.raft_id, raft: raft.clone(), files, contacts, roster };
         let inner = Inner {
             raft,
             own_id: options.raft_id,
-            node_id: options.node_id,
-            advertise: options.advertise,
+            own: ManagerPeer { node_id: options.node_id, addr: options.advertise, key },
             timing: options.timing,
             store: options.store,
             log: log.shared_image(),
@@ -216,9 +221,8 @@ impl RaftHandle {
     /// [`ProposeError::Membership`] when there is a log already; the rest as `propose`.
     pub async fn bootstrap(&self, first: Vec<Vec<StoreAction>>) -> Result<(), ProposeError> {
         let inner = &self.inner;
-        let own = RaftPeer { node_id: inner.node_id, addr: inner.advertise };
         let raft = inner.raft.clone();
-        let members = BTreeMap::from([(inner.own_id, own)]);
+        let members = BTreeMap::from([(inner.own_id, inner.own.clone())]);
         raft.initialize(members).await.map_err(|err| match err {
             RaftError::APIError(err) => ProposeError::Membership {
                 reason: format!("this manager can't create a cluster: {err}"),
@@ -237,6 +241,10 @@ impl RaftHandle {
             self.propose_actions(actions).await?;
         }
         Ok(())
+    }
+
+    pub(crate) fn roster(&self) -> &Roster {
+        &self.inner.server.roster
     }
 
     /// Serves one stream of another member: the methods whose names start with `Raft`, but for `RaftJoin`, which is a
@@ -513,8 +521,7 @@ impl RaftHandle {
         }
         let own_id = self.inner.own_id;
         let leader = forward.leader_node.as_ref().filter(|_| forward.leader_id != Some(own_id));
-        let leader = leader.map(|peer| ManagerPeer { node_id: peer.node_id, addr: peer.addr });
-        ProposeError::NotLeader { leader }
+        ProposeError::NotLeader { leader: leader.cloned() }
     }
 
     fn no_quorum(&self) -> ProposeError {

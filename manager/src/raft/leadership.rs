@@ -6,6 +6,7 @@ use super::network::AddressBook;
 use super::options::{
     LOG_BYTES_BEFORE_SNAPSHOT, LOG_BYTES_KEPT, LOG_ENTRIES_KEPT, SNAPSHOT_SPACING, Timing,
 };
+use super::roster::Roster;
 use super::state_machine::Files;
 use super::stop::StopCause;
 use super::types::TypeConfig;
@@ -34,8 +35,7 @@ pub(crate) fn quorum_age(metrics: &RaftMetrics<TypeConfig>) -> Option<Duration> 
 
 /// A member as its peers address it.
 pub(crate) fn peer_of(metrics: &RaftMetrics<TypeConfig>, id: RaftNodeId) -> Option<ManagerPeer> {
-    let peer = metrics.membership_config.get_node(&id)?;
-    Some(ManagerPeer { node_id: peer.node_id, addr: peer.addr })
+    metrics.membership_config.get_node(&id).cloned()
 }
 
 /// Whether this manager is the only voter, so that it is its own majority.
@@ -58,6 +58,7 @@ pub(crate) struct Watcher {
     pub(crate) node_id: NodeId,
     pub(crate) timing: Timing,
     pub(crate) book: AddressBook,
+    pub(crate) roster: Arc<Roster>,
     pub(crate) stop: StopCause,
     pub(crate) snapshot_interval: Arc<AtomicU64>,
     pub(crate) entries_kept: Arc<AtomicU64>,
@@ -79,6 +80,7 @@ impl Watcher {
                     .map(|(id, peer)| (*id, peer.clone()))
                     .collect::<BTreeMap<_, _>>(),
             );
+            self.roster.update();
             if let Some(reason) = self.stopped(&now) {
                 tracing::info!(reason, "this manager has left Raft");
                 self.publish(Leadership::Stopped { reason });

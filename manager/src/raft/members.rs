@@ -5,15 +5,15 @@
 
 use super::handle::RaftHandle;
 use super::leadership;
-use super::types::{RaftPeer, TypeConfig};
+use super::types::{TypeConfig};
 use crate::consensus::{Consensus, Leadership, Member, ProposeError};
 use async_trait::async_trait;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::{ChangeMembers, RaftMetrics, ServerState};
+use shoal_model::session::ManagerPeer;
 use shoal_model::command::StoreAction;
-use shoal_model::{NodeId, RaftNodeId, Version};
+use shoal_model::{RaftNodeId, Version};
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -37,17 +37,11 @@ impl Consensus for RaftHandle {
         self.leadership_watch()
     }
 
-    async fn add_member(
-        &self,
-        raft_id: RaftNodeId,
-        node_id: NodeId,
-        addr: SocketAddr,
-    ) -> Result<(), ProposeError> {
+    async fn add_member(&self, raft_id: RaftNodeId, peer: ManagerPeer) -> Result<(), ProposeError> {
         let _one_at_a_time = self.inner.changing_members.lock().await;
-        let peer = RaftPeer { node_id, addr };
         let metrics = self.metrics();
         if let Some(known) = metrics.membership_config.get_node(&raft_id) {
-            if known.node_id != node_id {
+            if known.node_id != peer.node_id {
                 return Err(ProposeError::Membership {
                     reason: format!("Raft id {raft_id} belongs to node `{}`", known.node_id),
                 });
@@ -85,6 +79,7 @@ impl Consensus for RaftHandle {
             raft_id: *id,
             node_id: peer.node_id,
             addr: peer.addr,
+            key: peer.key,
             voter: voters.contains(id),
             leader: metrics.current_leader == Some(*id),
             reachable: self.is_reachable(&metrics, *id),
@@ -100,7 +95,7 @@ impl Consensus for RaftHandle {
 }
 
 impl RaftHandle {
-    async fn add_learner(&self, raft_id: RaftNodeId, peer: RaftPeer) -> Result<(), ProposeError> {
+    async fn add_learner(&self, raft_id: RaftNodeId, peer: ManagerPeer) -> Result<(), ProposeError> {
         let catch_up = self.write(|| self.inner.raft.add_learner(raft_id, peer.clone(), true));
         match timeout(CATCH_UP_MAX, catch_up).await {
             Ok(added) => added.map(drop),
@@ -117,7 +112,7 @@ impl RaftHandle {
 
     async fn change(
         &self,
-        members: ChangeMembers<RaftNodeId, RaftPeer>,
+        members: ChangeMembers<RaftNodeId, ManagerPeer>,
     ) -> Result<(), ProposeError> {
         self.write(|| self.inner.raft.change_membership(members.clone(), false)).await.map(drop)
     }

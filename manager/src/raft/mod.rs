@@ -20,6 +20,7 @@ mod members;
 mod network;
 mod options;
 mod reads;
+mod roster;
 mod runtime;
 mod seed;
 mod segment;

@@ -6,7 +6,7 @@
 use super::contact::Contacts;
 use super::options::Timing;
 use super::state_machine::{Files, SnapshotFile};
-use super::types::{LogId, RaftPeer, TypeConfig, Vote};
+use super::types::{LogId, TypeConfig, Vote};
 use super::wire::{self, AppendReply, Hello, SnapshotMessage, SnapshotReply, WireVote};
 use futures_util::stream::{self, Stream, StreamExt as _};
 use openraft::OptionalSend;
@@ -19,6 +19,7 @@ use openraft::raft::{
 };
 use openraft::type_config::alias::SnapshotOf;
 use serde::{Serialize, de::DeserializeOwned};
+use shoal_model::session::ManagerPeer;
 use shoal_model::RaftNodeId;
 use shoal_model::rpc::Method;
 use shoal_transport::{Connector, Expect, RpcReceiver, RpcSender};
@@ -44,16 +45,16 @@ const SNAPSHOT_STALL: Duration = Duration::from_secs(30);
 
 /// The members' current addresses, which may be newer than the one a client was created with.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct AddressBook(Arc<Mutex<BTreeMap<RaftNodeId, RaftPeer>>>);
+pub(crate) struct AddressBook(Arc<Mutex<BTreeMap<RaftNodeId, ManagerPeer>>>);
 
 impl AddressBook {
     /// Takes over the members of the newest membership.
-    pub(crate) fn update(&self, members: BTreeMap<RaftNodeId, RaftPeer>) {
+    pub(crate) fn update(&self, members: BTreeMap<RaftNodeId, ManagerPeer>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = members;
     }
 
     /// Where a member is.
-    pub(crate) fn get(&self, id: RaftNodeId) -> Option<RaftPeer> {
+    pub(crate) fn get(&self, id: RaftNodeId) -> Option<ManagerPeer> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&id).cloned()
     }
 }
@@ -72,7 +73,7 @@ pub(crate) struct Network {
 impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = PeerClient;
 
-    async fn new_client(&mut self, target: RaftNodeId, node: &RaftPeer) -> PeerClient {
+    async fn new_client(&mut self, target: RaftNodeId, node: &ManagerPeer) -> PeerClient {
         PeerClient { network: self.clone(), target, made_with: node.clone(), idle: None }
     }
 }
@@ -81,7 +82,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 pub(crate) struct PeerClient {
     network: Network,
     target: RaftNodeId,
-    made_with: RaftPeer,
+    made_with: ManagerPeer,
     /// An append stream without anything under way.
     idle: Option<(RpcSender, RpcReceiver)>,
 }
@@ -102,7 +103,7 @@ impl PeerClient {
         let stream = self
             .network
             .connector
-            .open(peer.addr, Expect::Node(peer.node_id), method)
+            .open(peer.addr, Expect::exactly(peer), method)
             .await
             .map_err(|err| self.failed(super::error::chain(&err)))?;
         let (mut sender, receiver) = stream.split();

@@ -3,7 +3,7 @@
 use super::crypt::RaftKey;
 use super::disk::Disk;
 use super::snapshot::{self, SnapshotWriter};
-use super::types::{LeaderId, LogId, Membership, RaftPeer, SnapshotMeta, StoredMembership};
+use super::types::{LeaderId, LogId, Membership, SnapshotMeta, StoredMembership};
 use crate::store::State;
 use crate::store::snapshot::export;
 use shoal_model::RaftNodeId;
@@ -21,7 +21,7 @@ pub(crate) fn seed(
     (raft_id, own): (RaftNodeId, &ManagerPeer),
     state: &State,
 ) -> io::Result<()> {
-    let members = BTreeMap::from([(raft_id, RaftPeer { node_id: own.node_id, addr: own.addr })]);
+    let members = BTreeMap::from([(raft_id, own.clone())]);
     let members =
         Membership::new(vec![BTreeSet::from([raft_id])], members).map_err(io::Error::other)?;
     // Term 0 comes before every vote, as it does for the first entry of a cluster.

@@ -3,6 +3,7 @@
 use super::Raft;
 use super::contact::Contacts;
 use super::disk::remove_unfinished;
+use super::roster::Roster;
 use super::snapshot::SnapshotWriter;
 use super::state_machine::{Files, SnapshotFile};
 use super::types::{SnapshotMeta, TypeConfig, Vote};
@@ -16,10 +17,11 @@ use openraft::raft::{
 };
 use openraft::type_config::alias::SnapshotOf;
 use shoal_model::RaftNodeId;
-use shoal_model::rpc::Method;
+use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_transport::{RpcReceiver, RpcSender, RpcStream, StreamError};
 use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 /// Why a stream of another member ended early.
 #[derive(Debug, thiserror::Error)]
@@ -53,11 +55,17 @@ pub(crate) struct Server {
     pub(crate) raft: Raft,
     pub(crate) files: Files,
     pub(crate) contacts: Contacts,
+    pub(crate) roster: Arc<Roster>,
 }
 
 impl Server {
-    /// Serves one stream to its end.
-    pub(crate) async fn serve(&self, method: Method, stream: RpcStream) -> Result<(), ServeError> {
+    /// Serves one stream to its end. The transport has checked its sender against the [`Roster`].
+    pub(crate) async fn serve(&self, method: Method, mut stream: RpcStream) -> Result<(), ServeError> {
+        if method == Method::RaftMembers {
+            stream.recv::<()>().await?;
+            let stopped = || RpcError::new(ErrorCode::Unavailable, "Raft has stopped");
+            return Ok(stream.reply(&self.roster.own_members().await.ok_or_else(stopped)).await?);
+        }
         let (mut sender, mut receiver) = stream.split();
         let Some(hello) = receiver.recv::<Hello>().await? else {
             return Ok(());

@@ -7,9 +7,9 @@ use super::commands::Commands;
 use super::tokio_runtime::TokioRuntime;
 use serde::{Deserialize, Serialize};
 use shoal_model::command::Outcome;
-use shoal_model::{NodeId, RaftNodeId};
+use shoal_model::RaftNodeId;
+use shoal_model::session::ManagerPeer;
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 /// The async runtime under Raft: tokio, with every random number drawn from a seed that spawned tasks inherit.
 pub(crate) type Rt = openraft_rt::deterministic_rng::DeterministicRng<TokioRuntime>;
@@ -20,7 +20,7 @@ openraft::declare_raft_types!(
         D = Proposal,
         R = Response,
         NodeId = RaftNodeId,
-        Node = RaftPeer,
+        Node = ManagerPeer,
         AsyncRuntime = Rt,
 );
 
@@ -28,7 +28,7 @@ pub(crate) type LogId = openraft::type_config::alias::LogIdOf<TypeConfig>;
 pub(crate) type Vote = openraft::type_config::alias::VoteOf<TypeConfig>;
 pub(crate) type Entry = openraft::type_config::alias::EntryOf<TypeConfig>;
 pub(crate) type Payload = openraft::type_config::alias::PayloadOf<TypeConfig>;
-pub(crate) type Membership = openraft::Membership<RaftNodeId, RaftPeer>;
+pub(crate) type Membership = openraft::Membership<RaftNodeId, ManagerPeer>;
 pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
 pub(crate) type LeaderId = openraft::type_config::alias::LeaderIdOf<TypeConfig>;
@@ -63,20 +63,3 @@ impl fmt::Display for Response {
     }
 }
 
-/// The identity and address of a Raft member.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct RaftPeer {
-    /// The node, which its certificate proves.
-    pub(crate) node_id: NodeId,
-    /// Its control port.
-    pub(crate) addr: SocketAddr,
-}
-
-impl Default for RaftPeer {
-    fn default() -> Self {
-        Self {
-            node_id: NodeId::default(),
-            addr: SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0),
-        }
-    }
-}

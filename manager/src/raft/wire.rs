@@ -5,11 +5,14 @@
 
 use super::commands::Commands;
 use super::types::{
-    Entry, LeaderId, LogId, Membership, Payload, Proposal, RaftPeer, SnapshotMeta,
+    Entry, LeaderId, LogId, Membership, Payload, Proposal, SnapshotMeta,
     StoredMembership, Vote,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use shoal_model::codec::Added;
+use shoal_model::node::KeyDigest;
+use shoal_model::session::ManagerPeer;
 use shoal_model::{NodeId, RaftNodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -75,6 +78,8 @@ impl From<WireVote> for Vote {
 pub(crate) struct WireMembership {
     voters: Vec<BTreeSet<RaftNodeId>>,
     members: BTreeMap<RaftNodeId, (NodeId, SocketAddr)>,
+    #[serde(default, with = "Added::<3, 285>")]
+    keys: BTreeMap<RaftNodeId, KeyDigest>,
 }
 
 impl From<&Membership> for WireMembership {
@@ -85,6 +90,7 @@ impl From<&Membership> for WireMembership {
                 .nodes()
                 .map(|(id, peer)| (*id, (peer.node_id, peer.addr)))
                 .collect(),
+            keys: membership.nodes().filter_map(|(id, peer)| Some((*id, peer.key?))).collect(),
         }
     }
 }
@@ -98,10 +104,12 @@ impl TryFrom<WireMembership> for Membership {
     type Error = InvalidMembership;
 
     fn try_from(membership: WireMembership) -> Result<Self, InvalidMembership> {
-        let members: BTreeMap<RaftNodeId, RaftPeer> = membership
+        let members: BTreeMap<RaftNodeId, ManagerPeer> = membership
             .members
             .into_iter()
-            .map(|(id, (node_id, addr))| (id, RaftPeer { node_id, addr }))
+            .map(|(id, (node_id, addr))| {
+(id, ManagerPeer { node_id, addr, key: membership.keys.get(&id).copied() })
+})
             .collect();
         Membership::new(membership.voters, members).map_err(|_| InvalidMembership)
     }
@@ -235,6 +243,14 @@ impl TryFrom<WireSnapshotMeta> for SnapshotMeta {
 pub(crate) struct Hello {
     pub(crate) from: RaftNodeId,
     pub(crate) to: RaftNodeId,
+}
+
+/// The newest membership in a manager's log.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Members {
+    /// The last entry of that log.
+    pub(crate) last: Option<WireLogId>,
+    pub(crate) members: Vec<ManagerPeer>,
 }
 
 /// Entries of the leader.

@@ -16,10 +16,8 @@ use crate::control::quorum_loss;
 use crate::store::{Entity, State, WatchItem};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::level::{self, FEATURE_LEVEL};
-use shoal_model::node::ManagerStatus;
 use shoal_model::session::ManagerPeer;
 use shoal_model::{Cluster, Node, NodeId, NodeRole, RaftNodeId};
-use std::net::SocketAddr;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
@@ -27,16 +25,15 @@ use tracing::{debug, info, warn};
 /// A step that failed is tried again after this time, even when nothing changes.
 const RETRY_PERIOD: Duration = Duration::from_millis(500);
 
-/// The managers that are members of Raft, for nodes to talk to.
+/// The managers that are members of Raft, for nodes to talk to. See [`ManagerPeer::key`].
 pub(crate) fn manager_peers(state: &State) -> Vec<ManagerPeer> {
-    state
-        .nodes()
-        .filter_map(|node| {
-            node.manager
-                .as_ref()
-                .map(|manager| ManagerPeer { node_id: node.id, addr: manager.addr })
-        })
-        .collect()
+    let needs_keys = state.cluster().is_some_and(|cluster| !cluster.former_managers.is_empty());
+    state.nodes().filter_map(|node| as_peer(node, needs_keys)).collect()
+}
+
+fn as_peer(node: &Node, with_key: bool) -> Option<ManagerPeer> {
+    let key = with_key.then_some(node.public_key_digest);
+    Some(ManagerPeer { node_id: node.id, addr: node.manager.as_ref()?.addr, key })
 }
 
 /// Runs on every manager, acts on the leader.
@@ -55,8 +52,8 @@ impl std::fmt::Debug for RoleManager {
 /// One change of Raft's membership or of its record in the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Step {
-    /// Make it a voter, or give a voter its new address.
-    Add { raft_id: RaftNodeId, node_id: NodeId, addr: SocketAddr },
+    /// Make it a voter, or give a voter its new address or its key.
+    Add { raft_id: RaftNodeId, peer: ManagerPeer },
     /// This manager leads and has to go: another manager must lead first.
     HandOver,
     /// Take it out of Raft.
@@ -141,9 +138,9 @@ impl RoleManager {
     async fn take(&self, step: &Step) -> Result<(), ProposeError> {
         let consensus = &self.context.consensus;
         match step {
-            Step::Add { raft_id, node_id, addr } => {
-                consensus.add_member(*raft_id, *node_id, *addr).await?;
-                info!(%node_id, %raft_id, "manager is a voter");
+            Step::Add { raft_id, peer } => {
+                consensus.add_member(*raft_id, peer.clone()).await?;
+                info!(node_id = %peer.node_id, %raft_id, "manager is a voter");
             }
             Step::HandOver => {
                 consensus.transfer_leadership(None).await?;
@@ -196,23 +193,25 @@ fn concerns_nodes(item: &WatchItem) -> bool {
 /// The next steps, computed from the store and the membership alone. One removal at a time: the next is judged from the
 /// membership that it leaves.
 fn steps(state: &State, members: &[Member], own: NodeId) -> Vec<Step> {
-    let mut steps: Vec<_> = state.nodes().filter_map(|node| joining_step(node, members)).collect();
+    let mut steps: Vec<_> = state.nodes().filter_map(|node| joining_step(state, node, members)).collect();
     steps.extend(leaving_step(state, members, own));
     steps.extend(raise_step(state));
     steps.extend(root::due(state).map(|cluster| Step::Rotate(Box::new(cluster.clone()))));
     steps
 }
 
-fn joining_step(node: &Node, members: &[Member]) -> Option<Step> {
+fn joining_step(state: &State, node: &Node, members: &[Member]) -> Option<Step> {
     if node.spec.role != NodeRole::Manager {
         return None;
     }
-    let ManagerStatus { raft_id, addr } = node.manager.clone()?;
-    let known = members.iter().find(|member| member.raft_id == raft_id);
-    if known.is_some_and(|member| member.voter && member.addr == addr) {
-        return None;
-    }
-    Some(Step::Add { raft_id, node_id: node.id, addr })
+    let raft_id = node.manager.as_ref()?.raft_id;
+    // An older manager would drop the key from its log, and not get it again after its upgrade.
+    let peer = as_peer(node, state.feature_level() >= level::MEMBER_KEYS)?;
+    let is_in_place = |member: &Member| {
+        let has_key = member.key.is_some() || peer.key.is_none();
+        member.raft_id == raft_id && member.voter && member.addr == peer.addr && has_key
+    };
+    (!members.iter().any(is_in_place)).then_some(Step::Add { raft_id, peer })
 }
 
 fn leaving_step(state: &State, members: &[Member], own: NodeId) -> Option<Step> {

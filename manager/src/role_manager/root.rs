@@ -26,6 +26,8 @@ pub(super) fn advanced(cluster: &Cluster, ids: &dyn IdSource) -> Cluster {
         // The digest in a token is public, so an old secret could be joined to the new one.
         cluster.worker_secret.secret = ids.secret();
         cluster.manager_secret.secret = ids.secret();
+    } else {
+        cluster.former_managers.retain(|former| !former.is_being_shut_out);
     }
     cluster
 }

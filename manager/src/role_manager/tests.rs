@@ -44,6 +44,7 @@ fn members(text: &str) -> Vec<Member> {
             raft_id: RaftNodeId(number),
             node_id: NodeId::from_bits(number.into()),
             addr: ADDR,
+            key: Some([0; 32]),
             voter: letter != 'l',
             leader: number == 1,
             reachable: letter != 'd',

@@ -1,7 +1,12 @@
 //! bincode, with its one configuration.
 
 use bincode::config::{Configuration, Limit, LittleEndian, Varint};
+use bincode::de::read::{BorrowReader, Reader};
+use bincode::de::{BorrowDecode as _, Decoder as _, DecoderImpl};
+use bincode::error::DecodeError;
+use bincode::serde::BorrowCompat;
 use serde::{Serialize, de::DeserializeOwned};
+use std::cell::Cell;
 
 /// Maximum bytes that one encoded value may have: 64 MiB. Larger things are streamed in pieces.
 pub const VALUE_BYTES_MAX: usize = 64 << 20;
@@ -17,7 +22,7 @@ pub enum CodecError {
     Encode(#[source] bincode::error::EncodeError),
     /// The bytes are not a value of the expected type.
     #[error("failed to decode a value")]
-    Decode(#[source] bincode::error::DecodeError),
+    Decode(#[source] DecodeError),
     /// There is not even a format byte.
     #[error("the value is empty")]
     Empty,
@@ -43,7 +48,61 @@ pub(super) fn write<T: Serialize + ?Sized>(
 
 /// The value at the start of `bytes`, and the rest.
 pub(super) fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), CodecError> {
-    let (value, read) =
-        bincode::serde::decode_from_slice(bytes, CONFIG).map_err(CodecError::Decode)?;
-    Ok((value, &bytes[read..]))
+    let mut decoder = DecoderImpl::new(Metered(bytes), CONFIG, ());
+    let BorrowCompat(value) =
+        BorrowCompat::borrow_decode(&mut decoder).map_err(CodecError::Decode)?;
+    Ok((value, decoder.reader().0))
+}
+
+thread_local! {
+    /// The memory that values may still take, in bytes. Added fields are read by nested calls, which share it.
+    static ROOM: Cell<usize> = const { Cell::new(usize::MAX) };
+}
+
+/// Runs `reads` with `room` bytes for their values, and also returns the bytes that these take.
+pub(super) fn within<T>(room: usize, reads: impl FnOnce() -> T) -> (T, usize) {
+    let outer = ROOM.replace(room);
+    let value = reads();
+    (value, room - ROOM.replace(outer))
+}
+
+/// Estimates the memory of a value while it is read. One byte can stand for an empty string of 24 bytes, so the length
+/// of the input says little.
+struct Metered<'a>(&'a [u8]);
+
+impl Metered<'_> {
+    /// The estimate per byte that a number or a length may have. It is generous, because parsed strings and the padding
+    /// of structs cost more than the fields that are read.
+    const NUMBER_WEIGHT: usize = 8;
+
+    fn spend(bytes: usize) -> Result<(), DecodeError> {
+        let left = ROOM.get().checked_sub(bytes);
+        ROOM.set(left.unwrap_or(0));
+        left.map(drop).ok_or(DecodeError::LimitExceeded)
+    }
+}
+
+impl Reader for Metered<'_> {
+    fn read(&mut self, bytes: &mut [u8]) -> Result<(), DecodeError> {
+        bytes.copy_from_slice(self.take_bytes(bytes.len())?);
+        Ok(())
+    }
+
+    /// bincode calls this for each number, with the number's greatest width. After `None` it calls [`Self::read`].
+    fn peek_read(&mut self, width: usize) -> Option<&[u8]> {
+        Self::spend(width * Self::NUMBER_WEIGHT).ok()?;
+        self.0.get(..width)
+    }
+
+    fn consume(&mut self, count: usize) {
+        self.0 = self.0.get(count..).unwrap_or_default();
+    }
+}
+
+impl<'a> BorrowReader<'a> for Metered<'a> {
+    fn take_bytes(&mut self, count: usize) -> Result<&'a [u8], DecodeError> {
+        let additional = count.saturating_sub(self.0.len());
+        let taken = self.0.split_off(..count).ok_or(DecodeError::UnexpectedEnd { additional })?;
+        Self::spend(count).map(|()| taken)
+    }
 }

@@ -170,3 +170,24 @@ fn level2(tree: &Level3) -> Level2 {
     let each = |trees: &[Level3]| trees.iter().map(level2).collect();
     Level2 { id: tree.id, spares: each(&tree.spares), children: each(&tree.children) }
 }
+
+#[test]
+fn a_small_message_does_not_become_a_huge_value() {
+    #[derive(Debug, Serialize, Deserialize)]
+    struct Lists {
+        plain: Vec<String>,
+        #[serde(default, with = "Added::<3, 1>")]
+        added: Vec<String>,
+    }
+    let empties = || vec![String::new(); 100_000];
+    let least = 100_000 * size_of::<String>();
+    for lists in
+        [Lists { plain: empties(), added: Vec::new() }, Lists { plain: Vec::new(), added: empties() }]
+    {
+        let bytes = encode(&lists).unwrap();
+        assert!(decode_within::<Lists>(least, &bytes).is_err());
+        let (_, taken) = decode_within::<Lists>(least * 4, &bytes).unwrap();
+        assert!(taken > least);
+        decode::<Lists>(&bytes).unwrap();
+    }
+}

@@ -2,6 +2,7 @@
 
 use super::plan::ServicePlan;
 use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, ServiceView};
+use crate::cluster::RootRotation;
 use crate::codec;
 use crate::rpc::{ErrorCode, RpcError};
 use crate::{Attachment, Cluster, NetworkId, Secret, ServiceId, Task, Volume};
@@ -116,7 +117,26 @@ macro_rules! response {
     };
 }
 
-response!(Cluster(Box<Cluster>));
+/// The roots' private keys stay in the store: no caller needs them.
+impl Response for Cluster {
+    fn into_frames(mut self) -> Vec<ControlResponse> {
+        self.root_ca.key_der.0.clear();
+        if let Some(RootRotation::Announcing(other) | RootRotation::Retiring(other)) =
+            &mut self.root_rotation
+        {
+            other.key_der.0.clear();
+        }
+        vec![ControlResponse::Cluster(Box::new(self))]
+    }
+
+    fn from_frames(frames: Vec<ControlResponse>) -> Result<Self, RpcError> {
+        match first(frames)? {
+            ControlResponse::Cluster(cluster) => Ok(*cluster),
+            _ => Err(mismatch("Cluster")),
+        }
+    }
+}
+
 response!(Node(Box<NodeView>));
 response!(Nodes(Vec<NodeView>));
 response!(Service(Box<ServiceView>));

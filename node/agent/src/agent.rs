@@ -5,6 +5,7 @@ pub use crate::presence::SessionState;
 use crate::clock::AgentClock;
 use crate::disk::{AgentDisk, AgentRecord, DiskError};
 use crate::lease::{Grant, Lease};
+use crate::managers::Managers;
 use crate::netfeed::{self, FeedLoop};
 use crate::network::AgentNetwork;
 use crate::presence::Announcement;
@@ -22,7 +23,6 @@ use shoal_model::node::{DiskShortage, NodeDescription};
 use shoal_model::session::ManagerPeer;
 use shoal_model::{NodeRole, TaskId, TaskStatus};
 use shoal_transport::Connector;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
@@ -45,7 +45,7 @@ const EMPTIED_POLL_PERIOD: Duration = Duration::from_millis(50);
 pub struct AgentOptions {
     pub connector: Arc<dyn Connector>,
     /// Managers to try before any is known from disk: those that the join named, or this node itself.
-    pub seeds: Vec<SocketAddr>,
+    pub seeds: Vec<ManagerPeer>,
     /// Where assignments are kept.
     pub disk: Arc<dyn AgentDisk>,
     pub runtime: Arc<dyn TaskRuntime>,
@@ -113,7 +113,7 @@ impl Agent {
                 starts: Semaphore::new(STARTS_MAX),
                 dirty: Notify::new(),
             });
-            let tasks = Tasks::new(shared, cancel.clone());
+            let tasks = Tasks::new(shared, Managers::new(options.seeds), cancel.clone());
             tasks.resume(record).await?;
             let (description, described) = watch::channel(options.description);
             let (announcements, announced) = mpsc::channel(ANNOUNCEMENTS_MAX);
@@ -135,7 +135,6 @@ impl Agent {
             let search = Search {
                 connector: options.connector,
                 tasks: tasks.clone(),
-                seeds: options.seeds,
                 description: described,
                 state: state.clone(),
             };
@@ -261,7 +260,18 @@ impl AgentHandle {
 
     /// The managers, the last leader first.
     pub fn managers(&self) -> Vec<ManagerPeer> {
-        self.tasks.managers()
+        self.tasks.managers().list()
+    }
+
+    /// Ends once [`Self::managers`] has changed after this call, or the agent is gone.
+    pub fn managers_changed(&self) -> BoxFuture<'static, ()> {
+        let mut list = self.tasks.managers().subscribe();
+        Box::pin(async move { drop(list.changed().await) })
+    }
+
+    /// Replaces the managers on the user's word.
+    pub fn trust_managers(&self, managers: Vec<ManagerPeer>) {
+        self.tasks.managers().replace(managers, shoal_model::Version::default());
     }
 
     /// This node's tasks, with their observed statuses.

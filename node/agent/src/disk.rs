@@ -42,6 +42,9 @@ pub struct AgentRecord {
     pub tasks: Vec<TaskRecord>,
     /// Managers, the last leader first.
     pub managers: Vec<ManagerPeer>,
+    /// The version of the store that listed them.
+    #[serde(default, with = "shoal_model::codec::Added::<3, 286>")]
+    pub managers_as_of: shoal_model::Version,
 }
 
 /// Why the record could not be read or written.

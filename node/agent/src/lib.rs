@@ -26,6 +26,7 @@ pub mod images;
 pub mod lease;
 mod listening;
 mod local_networks;
+mod managers;
 mod netfeed;
 pub mod network;
 mod presence;

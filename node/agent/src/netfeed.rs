@@ -122,8 +122,8 @@ impl FeedLoop {
         let mut wait = REOPEN_MIN;
         loop {
             let told = |state: &SessionState| *state != SessionState::Searching;
-            let addr = match self.session.wait_for(told).await.map(|state| *state) {
-                Ok(SessionState::Open { addr }) => addr,
+            let (addr, manager) = match self.session.wait_for(told).await.map(|state| *state) {
+                Ok(SessionState::Open { addr, manager }) => (addr, manager),
                 Ok(SessionState::Searching) => continue,
                 Ok(SessionState::Removed) => {
                     self.clear().await;
@@ -135,14 +135,14 @@ impl FeedLoop {
                 Err(_) => return,
             };
             let mut session = self.session.clone();
-            let moved = session.wait_for(|state| *state != SessionState::Open { addr });
+            let moved = session.wait_for(|state| *state != SessionState::Open { addr, manager });
             let mut served = false;
             tokio::select! {
                 _ = moved => {
                     wait = REOPEN_MIN;
                     continue;
                 }
-                ended = self.feed(addr, &mut served) => {
+                ended = self.feed(addr, manager, &mut served) => {
                     let Err(err) = ended;
                     debug!(%addr, err = &err as &dyn std::error::Error, "network feed ended");
                 }
@@ -171,8 +171,8 @@ impl FeedLoop {
         }
     }
 
-    async fn feed(&self, addr: SocketAddr, served: &mut bool) -> Result<Infallible, FeedError> {
-        let stream = self.connector.open(addr, Expect::AnyManager, Method::NetFeed).await?;
+    async fn feed(&self, addr: SocketAddr, manager: Expect, served: &mut bool) -> Result<Infallible, FeedError> {
+        let stream = self.connector.open(addr, manager, Method::NetFeed).await?;
         let (sender, mut receiver) = stream.split();
         let mut feed = Feed {
             sender,

@@ -1,6 +1,7 @@
 //! Whether this node is in touch with the managers, and how it announces an absence.
 
 use shoal_model::session::NodeMessage;
+use shoal_transport::Expect;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -9,8 +10,8 @@ use std::time::Duration;
 pub enum SessionState {
     /// No session: the leader is being looked for.
     Searching,
-    /// There is one.
-    Open { addr: SocketAddr },
+    /// There is one, with the manager at `addr`.
+    Open { addr: SocketAddr, manager: Expect },
     /// The managers report that this node was removed from the cluster.
     Removed,
 }

@@ -1,10 +1,14 @@
 //! Statuses on their way to the managers: repeated until acknowledged, only the newest of each task.
 
+use shoal_model::codec;
 use shoal_model::session::STATUSES_PER_MESSAGE_MAX;
 use shoal_model::{TaskId, TaskStatus};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
+
+/// A batch is closed once it has this many encoded bytes, well below the longest frame of a worker.
+const BATCH_BYTES: usize = 512 << 10;
 
 #[derive(Debug, Default)]
 pub(crate) struct Reports {
@@ -72,11 +76,18 @@ impl Reports {
     /// As many unacknowledged reports as fit in one message.
     pub(crate) fn batch(&self) -> Option<Batch> {
         let state = self.lock();
+        let mut bytes = 0;
         let statuses: Vec<_> = state
             .statuses
             .iter()
             .filter(|(_, entry)| !entry.acknowledged)
             .take(STATUSES_PER_MESSAGE_MAX)
+            .take_while(|(_, entry)| {
+                let size = codec::encode(&entry.status).map_or(0, |encoded| encoded.len());
+                let has_room = bytes < BATCH_BYTES;
+                bytes += size;
+                has_room
+            })
             .map(|(id, entry)| (*id, entry.status.clone()))
             .collect();
         (!statuses.is_empty()).then_some(Batch { statuses, generation: state.generation })

@@ -1,13 +1,14 @@
 //! All tasks of this node: takes assignments, keeps one loop per task, tracks the record on disk.
 
 use crate::disk::{AgentDisk, AgentRecord, TaskRecord, keeps_configs};
+use crate::managers::{Known, Managers};
 use crate::runtime::{ContainerPhase, Found, RuntimeError};
 use crate::task::{Assignment, Driver, Shared, first_status};
 use futures_util::FutureExt as _;
 use shoal_model::cluster::Redacted;
 use shoal_model::secret::TaskFiles;
 use shoal_model::session::{
-    AssignmentChange, AssignmentsKind, AssignmentsMessage, HELD_LEASE, ManagerPeer, NodeVolumes,
+    AssignmentChange, AssignmentsKind, AssignmentsMessage, HELD_LEASE, NodeVolumes,
 };
 use shoal_model::spec::{OnPartition, RestartCondition};
 use shoal_model::{ContainerId, Task, TaskId, TaskState, TaskStatus};
@@ -22,6 +23,9 @@ use tracing::{error, info, warn};
 
 /// Wait before a container is removed again that could not be.
 const DISCARD_RETRY: Duration = Duration::from_secs(2);
+
+/// A longer list of volumes might not fit into the memory that a manager grants one worker.
+const VOLUMES_REPORTED_MAX: usize = 20_000;
 
 /// The status message of a task on a node without live-restore.
 const STOPPED_WITH_DAEMON: &str = "stopped with the daemon of its node, which has no live-restore";
@@ -41,6 +45,7 @@ pub(crate) struct Tasks(Arc<Inner>);
 struct Inner {
     shared: Arc<Shared>,
     state: Mutex<State>,
+    managers: Managers,
     tracker: TaskTracker,
     cancel: CancellationToken,
     /// Ends the loops of the tasks, with the agent or before it.
@@ -52,7 +57,6 @@ struct State {
     tasks: BTreeMap<TaskId, watch::Sender<Assignment>>,
     /// Containers of tasks that no record names; kept until a complete set has come.
     unclaimed: BTreeMap<TaskId, Vec<Found>>,
-    managers: Vec<ManagerPeer>,
     /// Names of all volumes that were here, or that tasks were to have, since the agent started.
     volumes_seen: BTreeSet<String>,
     /// For the registries of tasks' images; in memory only.
@@ -67,9 +71,10 @@ struct State {
 }
 
 impl Tasks {
-    pub(crate) fn new(shared: Arc<Shared>, cancel: CancellationToken) -> Self {
+    pub(crate) fn new(shared: Arc<Shared>, managers: Managers, cancel: CancellationToken) -> Self {
         Self(Arc::new(Inner {
             shared,
+            managers,
             state: Mutex::new(State::default()),
             tracker: TaskTracker::new(),
             cancel_loops: cancel.child_token(),
@@ -100,7 +105,7 @@ impl Tasks {
         for task_id in self.0.shared.runtime.file_holders() {
             by_task.entry(task_id).or_default();
         }
-        state.managers = record.managers;
+        self.0.managers.replace(record.managers, record.managers_as_of);
         for kept in record.tasks {
             let found = by_task.remove(&kept.task.id).unwrap_or_default();
             info!(task_id = %kept.task.id, containers = found.len(), "task resumed");
@@ -365,19 +370,8 @@ impl Tasks {
         }.boxed());
     }
 
-    pub(crate) fn managers(&self) -> Vec<ManagerPeer> {
-        self.lock().managers.clone()
-    }
-
-    /// Sets the managers to try for a session, the leader first. An empty list would leave this node with none to
-    /// contact.
-    pub(crate) fn know_managers(&self, managers: Vec<ManagerPeer>) {
-        let mut state = self.lock();
-        if !managers.is_empty() && managers != state.managers {
-            state.managers = managers;
-            drop(state);
-            self.0.shared.dirty.notify_one();
-        }
+    pub(crate) fn managers(&self) -> &Managers {
+        &self.0.managers
     }
 
     /// The volumes on this node.
@@ -398,10 +392,15 @@ impl Tasks {
                 let removed = removed.into_iter().collect::<BTreeSet<_>>();
                 let told =
                     |name: &String| state.volumes_seen.contains(name) && !present.contains(name);
-                NodeVolumes {
-                    removed: removed.into_iter().filter(told).collect(),
-                    present: present.into_iter().collect(),
+                let removed = removed.into_iter().filter(told).collect();
+                let mut present = Vec::from_iter(present);
+                if present.len() > VOLUMES_REPORTED_MAX {
+                    // Managers only care for the volumes of tasks. Anonymous ones have the longest names, and go first.
+                    present.sort_by_key(String::len);
+                    present.truncate(VOLUMES_REPORTED_MAX);
+                    present.sort();
                 }
+                NodeVolumes { present, removed }
             }
             Err(err) => {
                 warn!(err = %err, "failed to list this node's volumes");
@@ -431,13 +430,16 @@ impl Tasks {
                 }
             })
             .collect();
-        AgentRecord { tasks, managers: state.managers.clone() }
+        let Known { list: managers, as_of: managers_as_of } = self.0.managers.known();
+        AgentRecord { tasks, managers, managers_as_of }
     }
 
     /// Writes the record whenever something has changed, until cancelled; once more at the end.
     pub(crate) async fn keep_on_disk(&self, disk: Arc<dyn AgentDisk>) {
+        let mut managers = self.0.managers.subscribe();
         loop {
             let ending = tokio::select! {
+                _ = managers.changed() => false,
                 () = self.0.shared.dirty.notified() => false,
                 () = self.0.cancel.cancelled() => true,
             };

@@ -332,7 +332,7 @@ async fn start_with(
     let connector = Network { dead: Arc::clone(&dead), sessions: sender, feeds: feed_sender };
     let agent = Agent::start(AgentOptions {
         connector: Arc::new(connector),
-        seeds: vec!["10.0.0.1:2377".parse().unwrap()],
+        seeds: vec![peer(1)],
         disk: Arc::clone(&disk) as Arc<dyn AgentDisk>,
         runtime: Arc::clone(&runtime) as Arc<dyn TaskRuntime>,
         network,
@@ -714,6 +714,7 @@ async fn a_stop_task_that_is_stopped_has_its_whole_grace() {
 
 fn peer(number: u8) -> ManagerPeer {
     ManagerPeer {
+        key: None,
         node_id: NodeId::from_bits(number.into()),
         addr: SocketAddr::from(([10, 0, 0, number], 2377)),
     }
@@ -724,7 +725,7 @@ async fn a_stop_task_outlives_its_leader_also_when_more_managers_are_dead() {
     let mut fixture = Fixture::new().await;
     let fenced = Task { on_partition: OnPartition::Stop, ..task() };
     let mut leader = fixture.session(vec![fenced.clone()]).await;
-    let managers = ManagerMessage::Managers((1..=5).map(peer).collect());
+    let managers = ManagerMessage::Managers((1..=5).map(peer).collect(), shoal_model::Version(1));
     leader.stream.send(&managers).await.unwrap();
     leader.until_state(ID, TaskState::Running).await;
     let dead = [1, 2, 3].map(|number| peer(number).addr);

@@ -209,6 +209,15 @@ impl ClusterOps for Daemon {
 }
 
 impl Daemon {
+    /// What a node must prove when this manager calls it.
+    fn expect(&self, node_id: NodeId) -> Result<Expect, RpcError> {
+        let (manager, _) = self.lifecycle.state().require_manager()?;
+        let key = manager.store().view().node(node_id).map(|node| node.public_key_digest);
+        let text = || format!("node `{node_id}` is not known to this manager: try again");
+        let key = key.ok_or_else(|| RpcError::new(ErrorCode::Unavailable, text()))?;
+        Ok(Expect::Node(node_id, Some(key)))
+    }
+
     /// Begins a call to another node's bulk port.
     async fn open(
         &self,
@@ -219,7 +228,7 @@ impl Daemon {
     ) -> Result<RpcStream, RpcError> {
         let mut opened = Err(RpcError::new(ErrorCode::Unavailable, "no request was sent"));
         for place in places(&self.engine, node_id, addr) {
-            let stream = calls.open(place, Expect::Node(node_id), method);
+            let stream = calls.open(place, self.expect(node_id)?, method);
             opened = stream.await.map_err(|err| unreachable(node_id, &err));
             if opened.is_ok() {
                 break;
@@ -238,7 +247,7 @@ impl Daemon {
         let member = self.lifecycle.state().require_member()?;
         let mut failure = String::new();
         for place in places(&self.engine, node_id, addr) {
-            let (calls, expect) = (member.ports.calls(), Expect::Node(node_id));
+            let (calls, expect) = (member.ports.calls(), self.expect(node_id)?);
             let asked = call(&*calls, place, expect, method, &(), REPORT_MAX);
             match asked.await {
                 Ok(said) => return Ok(said),

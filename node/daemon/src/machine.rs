@@ -126,7 +126,7 @@ pub struct PortOptions {
     pub key: NodeKey,
     /// Empty until a joining node has its certificate.
     pub identity: IdentityHandle,
-    /// Serves the control port.
+    /// Serves the control port. Its [`RpcHandler::rights_changed`] also signals changes of `managers`.
     pub control: Arc<dyn RpcHandler>,
     /// Only these may call the bulk port, except for pieces of images.
     pub managers: KnownManagers,

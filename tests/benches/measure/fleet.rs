@@ -59,11 +59,11 @@ async fn start(number: usize, manager: SocketAddr, token: &JoinToken) -> Result<
     let any = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
     let endpoint = Endpoint::bind(any, identity.clone(), EndpointOptions::control())?;
     let joined = join(&endpoint, manager, token, &key, Availability::Active, JOIN_MAX).await;
-    let (own, _) = joined.with_context(|| format!("agent {number} could not join"))?;
+    let (own, response) = joined.with_context(|| format!("agent {number} could not join"))?;
     identity.swap(Some(own));
     let options = AgentOptions {
         connector: Arc::new(endpoint),
-        seeds: vec![manager],
+        seeds: response.managers,
         disk: Arc::new(Memo::default()),
         runtime: Arc::new(NoContainers::default()),
         network: None,

@@ -1,7 +1,9 @@
 //! Access control for connections and calls.
 
 use crate::fixture::{Cluster, DEADLINE, LIFE, Manager, ask, client, loopback, now};
-use shoal_model::rpc::Method;
+use shoal_model::rpc::{Access, Method, RpcError};
+use shoal_transport::allowance::WORKER_FRAME_BYTES_MAX;
+use tokio::io::AsyncWriteExt as _;
 use shoal_model::{NodeId, NodeRole, Timestamp};
 use shoal_transport::stream::Refused;
 use shoal_transport::{
@@ -9,7 +11,6 @@ use shoal_transport::{
     TransportError, call,
 };
 use std::net::UdpSocket;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 fn check_refused(result: Result<u64, CallError>) {
@@ -50,8 +51,47 @@ async fn a_node_that_the_store_no_longer_admits_is_refused() {
     let manager = Manager::start();
     let caller = client(Some(manager.cluster.identity(20, NodeRole::Manager)));
     ask(&caller, manager.addr, Method::Control).await.unwrap();
-    manager.handler.refuse_all.store(true, Ordering::SeqCst);
+    manager.handler.rights.send_replace(Access::Certificate);
+    let caller = client(Some(manager.cluster.identity(20, NodeRole::Manager)));
     check_refused(ask(&caller, manager.addr, Method::Control).await);
+}
+
+#[tokio::test]
+async fn a_request_is_judged_when_it_arrives_and_lost_rights_end_the_connection() {
+    let manager = Manager::start();
+    let caller = client(Some(manager.cluster.identity(20, NodeRole::Manager)));
+    let open = |method| caller.open(manager.addr, Expect::AnyManager, method);
+    let (mut early, mut session) =
+        (open(Method::Control).await.unwrap(), open(Method::Session).await.unwrap());
+    // Receiving sends the header alone.
+    assert!(futures_util::poll!(Box::pin(early.recv::<u64>())).is_pending());
+    while manager.served() < 2 {
+        session.send("ping").await.unwrap();
+        session.recv::<String>().await.unwrap();
+    }
+    manager.handler.rights.send_replace(Access::Node);
+    early.send(&1u64).await.unwrap();
+    assert!(!matches!(early.recv::<Result<u64, RpcError>>().await, Ok(Some(_))));
+    assert!(matches!(session.recv::<String>().await, Err(StreamError::Lost(_))));
+}
+
+#[tokio::test]
+async fn a_worker_has_one_budget_for_all_of_its_connections() {
+    let manager = Manager::start();
+    let identity = manager.cluster.identity(20, NodeRole::Worker);
+    let callers = [(); 4].map(|()| client(Some(identity.clone())));
+    let length = u32::try_from(WORKER_FRAME_BYTES_MAX).unwrap().to_le_bytes();
+    let mut unfinished = Vec::new();
+    for caller in &callers {
+        let stream = caller.open(manager.addr, Expect::AnyManager, Method::Leave).await.unwrap();
+        let (read, mut write) = stream.into_bytes().await.unwrap();
+        write.write_all(&length).await.unwrap();
+        // More than a window, so the manager has seen the length once this is written.
+        let is_taken = write.write_all(&vec![0; 2 << 20]).await.is_ok();
+        unfinished.push((is_taken, read, write));
+    }
+    assert_eq!(unfinished.iter().map(|it| it.0).collect::<Vec<_>>(), [true, true, true, false]);
+    assert_eq!(ask(&callers[3], manager.addr, Method::Leave).await.unwrap(), 1012);
 }
 
 #[tokio::test]
@@ -115,10 +155,12 @@ async fn a_certificate_of_the_future_is_refused() {
 async fn the_expected_peer_must_answer() {
     let manager = Manager::start();
     let caller = client(Some(manager.cluster.identity(20, NodeRole::Worker)));
-    let other = Expect::Node(NodeId::from_bits(99));
-    let err = caller.open(manager.addr, other, Method::Leave).await.unwrap_err();
-    assert!(matches!(err, TransportError::WrongPeer { .. }), "{err}");
-    let right = Expect::Node(manager.identity.node_id());
+    let (id, key) = (manager.identity.node_id(), manager.identity.peer().public_key_digest);
+    for other in [Expect::Node(NodeId::from_bits(99), None), Expect::Node(id, Some([0; 32]))] {
+        let err = caller.open(manager.addr, other, Method::Leave).await.unwrap_err();
+        assert!(matches!(err, TransportError::WrongPeer { .. }), "{err}");
+    }
+    let right = Expect::Node(id, Some(key));
     let answer: u64 =
         call(&caller, manager.addr, right, Method::Leave, &1u64, DEADLINE).await.unwrap();
     assert_eq!(answer, 13);

@@ -3,7 +3,9 @@
 use async_trait::async_trait;
 use shoal_model::cluster::RootCa;
 use shoal_model::control::{CertificateResponse, JoinRequest, RenewRequest};
-use shoal_model::rpc::{ErrorCode, Method, RpcError};
+use futures_util::future::BoxFuture;
+use tokio::sync::watch;
+use shoal_model::rpc::{Access, ErrorCode, Method, RpcError};
 use shoal_model::{ClusterId, NodeId, NodeRole, Timestamp};
 use shoal_transport::ca::{Authority, SigningRequest, Subject};
 use shoal_transport::token::{JoinToken, secrets_match};
@@ -12,7 +14,7 @@ use shoal_transport::{
     PeerIdentity, RpcHandler, RpcStream, call,
 };
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
@@ -62,8 +64,8 @@ pub(crate) struct Handler {
     pub(crate) token: JoinToken,
     pub(crate) served: AtomicUsize,
     pub(crate) join_requests: Mutex<Vec<JoinRequest>>,
-    /// As a manager does for a node that was demoted or removed.
-    pub(crate) refuse_all: AtomicBool,
+    /// Those of every caller.
+    pub(crate) rights: watch::Sender<Access>,
 }
 
 impl Handler {
@@ -130,8 +132,13 @@ impl RpcHandler for Handler {
         }
     }
 
-    fn admits(&self, _identity: &PeerIdentity, _method: Method) -> bool {
-        !self.refuse_all.load(Ordering::SeqCst)
+    fn rights(&self, _: &PeerIdentity) -> Access {
+        *self.rights.borrow()
+    }
+
+    fn rights_changed(&self) -> BoxFuture<'static, ()> {
+        let mut rights = self.rights.subscribe();
+        Box::pin(async move { rights.changed().await.unwrap() })
     }
 }
 
@@ -163,7 +170,7 @@ impl Manager {
             cluster: Arc::clone(&cluster),
             served: AtomicUsize::new(0),
             join_requests: Mutex::new(Vec::new()),
-            refuse_all: AtomicBool::new(false),
+            rights: watch::Sender::new(Access::Member),
         });
         let handle = IdentityHandle::new(Some(identity.clone()));
         let endpoint = Endpoint::bind(addr, handle, EndpointOptions::control()).unwrap();

@@ -11,7 +11,7 @@ use crate::render::human::capitalised;
 use crate::render::list::{self, Column, Row};
 use crate::spec::parse;
 use bollard_stubs::models::{
-    Node, NodeSpec, NodeSpecAvailabilityEnum, NodeSpecRoleEnum, NodeState, SwarmInfo,
+    Node, NodeSpec, NodeSpecAvailabilityEnum, NodeSpecRoleEnum, NodeState, ServiceUpdateResponse, SwarmInfo,
 };
 use bollard_stubs::query_parameters::{DeleteNodeOptions, ListNodesOptions, UpdateNodeOptions};
 use serde_json::{Value, json};
@@ -66,7 +66,10 @@ pub(crate) async fn dispatch(client: &Client, command: NodeCommand) -> Result<()
         NodeCommand::Rm { force, nodes } => {
             for_each(&nodes, async |name| {
                 let options = DeleteNodeOptions { force };
-                client.delete(&["nodes", name]).query(&options).send().await?;
+                let body = client.delete(&["nodes", name]).query(&options).bytes().await?;
+                // The answer has a body only for a former manager.
+                let answer: ServiceUpdateResponse = serde_json::from_slice(&body).unwrap_or_default();
+                answer.warnings.iter().flatten().for_each(|text| eprintln!("WARNING: {text}"));
                 print(&format!("{name}\n"))
             })
             .await

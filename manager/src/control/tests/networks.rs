@@ -366,11 +366,11 @@ async fn a_worker_may_ask_through_another_manager_for_its_own_containers_only() 
         name: "shell".to_owned(),
         wishes: vec![wish("backend", None)],
     };
-    let answer = world.api.answer_forwarded(forwarded(attach.into())).await.unwrap();
+    let answer = world.api.answer_forwarded(NodeId::from_bits(1), forwarded(attach.into())).await.unwrap();
     let answer = answer.collect().await.unwrap();
     assert_eq!(Attachment::from_frames(answer).unwrap().node_id, WORKER);
     refused(
-        world.api.answer_forwarded(forwarded(ListNetworks.into())).await,
+        world.api.answer_forwarded(NodeId::from_bits(1), forwarded(ListNetworks.into())).await,
         ErrorCode::PermissionDenied,
         "is not a manager",
     );
@@ -386,7 +386,7 @@ async fn a_leader_that_stops_sends_who_asks_through_another_manager_to_the_next_
         repeated: false,
         request: CreateService { id: ID, spec: Box::new(spec("web")) }.into(),
     };
-    refused(world.api.answer_forwarded(request).await, ErrorCode::NotLeader, "its disk is full");
+    refused(world.api.answer_forwarded(NodeId::from_bits(1), request).await, ErrorCode::NotLeader, "its disk is full");
 }
 
 #[tokio::test]

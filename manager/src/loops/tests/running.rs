@@ -6,6 +6,7 @@ use crate::loops::orchestrator::Orchestrator;
 use crate::loops::{run_while_leading, runner};
 use crate::store::{State, Store};
 use async_trait::async_trait;
+use shoal_model::session::ManagerPeer;
 use shoal_model::command::{Command, Object, Outcome, StoreAction};
 use shoal_model::{
     Node, NodeDescription, NodeId, RaftNodeId, Resources, Service, ServiceId, ServiceMode,
@@ -87,8 +88,7 @@ impl Consensus for Alone {
     async fn add_member(
         &self,
         _: RaftNodeId,
-        _: NodeId,
-        _: SocketAddr,
+        _: ManagerPeer,
     ) -> Result<(), ProposeError> {
         Err(ProposeError::NotLeader { leader: None })
     }

@@ -7,7 +7,8 @@ use crate::raft::{
 use crate::store::Store;
 use async_trait::async_trait;
 use shoal_model::command::{Object, StoreAction};
-use shoal_model::rpc::Method;
+use shoal_model::rpc::{Access, Method};
+use shoal_model::session::ManagerPeer;
 use shoal_model::{
     ClusterId, Node, NodeId, NodeRole, NodeSpec, RaftNodeId, Timestamp, Version, testing,
 };
@@ -37,6 +38,19 @@ pub(super) fn addr(id: u64) -> SocketAddr {
 
 pub(super) fn node_id(id: u64) -> NodeId {
     NodeId::from_bits(u128::from(id))
+}
+
+pub(super) fn peer(id: u64) -> ManagerPeer {
+    ManagerPeer { node_id: node_id(id), addr: addr(id), key: Some(identity(id).public_key_digest) }
+}
+
+pub(super) fn identity(id: u64) -> PeerIdentity {
+    PeerIdentity {
+        node_id: node_id(id),
+        role: NodeRole::Manager,
+        cluster_id: ClusterId::from_bits(1),
+        public_key_digest: [u8::try_from(id).unwrap(); 32],
+    }
 }
 
 /// All links between members.
@@ -135,15 +149,13 @@ impl Connector for Link {
         let (near, far) = tokio::io::duplex(1 << 20);
         let (near_read, near_write) = tokio::io::split(near);
         let (far_read, far_write) = tokio::io::split(far);
-        let peer = Peer {
-            addr: self.own,
-            identity: Some(PeerIdentity {
-                node_id: node_id(u64::from(self.own.port()) - 1_000),
-                role: NodeRole::Manager,
-                cluster_id: ClusterId::from_bits(1),
-                public_key_digest: [0; 32],
-            }),
-        };
+        let sender = identity(u64::from(self.own.port()) - 1_000);
+        if method.access() == Access::Member && !member.roster().admits(&sender) {
+            member.roster().doubt();
+            self.wire.0.lock().unwrap().refused += 1;
+            return Err(TransportError::UnreadablePeer { addr: to });
+        }
+        let peer = Peer { addr: self.own, identity: Some(sender) };
         let serving = shoal_spawn::spawn(async move {
             let accepted = RpcStream::accept(Box::new(far_read), Box::new(far_write)).await;
             if let Ok((method, stream)) = accepted {
@@ -191,7 +203,7 @@ impl Cluster {
             cluster.start(id).await.unwrap();
             let leader = cluster.leader().await;
             let handle = cluster.handle(leader);
-            handle.add_member(RaftNodeId(id), node_id(id), addr(id)).await.unwrap();
+            handle.add_member(RaftNodeId(id), peer(id)).await.unwrap();
         }
         cluster
     }
@@ -223,6 +235,10 @@ impl Cluster {
             placement: Placement::Caller,
         })
         .await?;
+        if !handle.is_initialized().await.unwrap_or(true) {
+            // The list from its join.
+            handle.roster().set_listed(self.members.keys().copied().map(peer).collect());
+        }
         self.wire.connect(addr(id), handle.clone());
         self.members.insert(id, (handle, store));
         Ok(())

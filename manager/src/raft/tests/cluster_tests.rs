@@ -1,6 +1,7 @@
 //! Elections, partitions, members.
 
-use super::cluster::{Cluster, addr, create, eventually, node_id, stop_reason};
+use shoal_transport::PeerIdentity;
+use super::cluster::{identity, peer, written_id, Cluster, addr, create, eventually, node_id, stop_reason};
 use crate::consensus::{Consensus as _, Leadership, ProposeError};
 use crate::raft::types::Proposal;
 use bytes::Bytes;
@@ -148,7 +149,7 @@ async fn members_come_and_go_under_load() {
     for id in 4..=5 {
         cluster.start(id).await.unwrap();
         let leader = cluster.handle(cluster.leader().await);
-        let adding = leader.add_member(RaftNodeId(id), node_id(id), addr(id));
+        let adding = leader.add_member(RaftNodeId(id), peer(id));
         let writing = async {
             for _ in 0..20 {
                 cluster.write(next).await;
@@ -227,7 +228,7 @@ async fn moved_member_is_found_at_its_new_address() {
     cluster.wire.disconnect(addr(moved));
     cluster.wire.connect(addr(40), handle);
     let leader = cluster.handle(leader);
-    leader.add_member(RaftNodeId(moved), node_id(moved), addr(40)).await.unwrap();
+    leader.add_member(RaftNodeId(moved), shoal_model::session::ManagerPeer { addr: addr(40), ..peer(moved) }).await.unwrap();
     cluster.write(5).await;
     cluster.has(moved, [5]).await;
     cluster.stop(moved).await;
@@ -298,4 +299,46 @@ async fn many_writers_share_syncs_and_all_are_found() {
     for id in 1..=3 {
         cluster.has(id, 0..300).await;
     }
+}
+
+/// Member 3 is away while members 4 and 5 are added. It returns when 4 leads, and 1 is removed.
+async fn with_a_lagging_member() -> Cluster {
+    let mut cluster = Cluster::of(3).await;
+    cluster.stop(3).await;
+    for id in [4, 5] {
+        cluster.start(id).await.unwrap();
+        let leader = cluster.handle(cluster.leader().await);
+        leader.add_member(RaftNodeId(id), peer(id)).await.unwrap();
+    }
+    let leader = cluster.handle(cluster.leader().await);
+    leader.transfer_leadership(Some(RaftNodeId(4))).await.unwrap();
+    eventually("member 4 to lead", || cluster.leader_now() == Some(4)).await;
+    cluster.handle(4).remove_member(RaftNodeId(1)).await.unwrap();
+    cluster.stop(1).await;
+    cluster.write(1).await;
+    cluster
+}
+
+#[tokio::test]
+async fn lagging_member_takes_the_word_of_a_member_that_it_knows() {
+    let mut cluster = with_a_lagging_member().await;
+    cluster.start(3).await.unwrap();
+    cluster.has(3, [1]).await;
+    let roster = cluster.handle(3).roster();
+    eventually("the removed member to be refused", || !roster.admits(&identity(1))).await;
+    let forged = PeerIdentity { public_key_digest: identity(1).public_key_digest, ..identity(4) };
+    assert!(roster.admits(&identity(4)) && !roster.admits(&forged));
+}
+
+#[tokio::test]
+async fn unknown_leader_is_refused_until_somebody_confirms_it() {
+    let mut cluster = with_a_lagging_member().await;
+    cluster.stop(2).await;
+    let refused_before = cluster.wire.refused();
+    cluster.start(3).await.unwrap();
+    eventually("refusals", || cluster.wire.refused() > refused_before + 10).await;
+    assert!(cluster.store(3).view().node(written_id(1)).is_none());
+    // The way out: the user names a manager.
+    cluster.handle(3).roster().set_listed(vec![peer(5)]);
+    cluster.has(3, [1]).await;
 }

@@ -6,7 +6,7 @@ use crate::raft::disk::{Disk, RealDisk};
 use crate::raft::segment::{self, SegmentWriter};
 use crate::raft::snapshot::{self, SnapshotWriter};
 use crate::raft::types::{Entry, Payload, Proposal, Vote};
-use crate::raft::types::{LeaderId, LogId, Membership, RaftPeer, SnapshotMeta, StoredMembership};
+use crate::raft::types::{LeaderId, LogId, Membership, SnapshotMeta, StoredMembership};
 use crate::raft::wire::{
     AppendReply, AppendRequest, Hello, Record, SnapshotMessage, SnapshotReply, TransferReply,
     TransferRequest, VoteReply, VoteRequest, WireLogId,
@@ -14,6 +14,7 @@ use crate::raft::wire::{
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use shoal_model::session::ManagerPeer;
 use shoal_model::{NodeId, RaftNodeId, codec};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -57,7 +58,7 @@ fn vote() -> Vote {
 
 fn membership() -> Membership {
     let peer = |id: u64, addr: &str| {
-        let peer = RaftPeer {
+        let peer = ManagerPeer {
             node_id: NodeId::from_bits(u128::from(id) << 100),
             addr: addr.parse().unwrap(),
         };

@@ -5,10 +5,12 @@ use crate::consensus::Consensus as _;
 use crate::raft::{Placement, RaftHandle, RaftKey, RaftOptions, RaftRuntime, RealDisk, Timing};
 use crate::store::Store;
 use async_trait::async_trait;
+use shoal_model::rpc::Access;
+use shoal_model::session::ManagerPeer;
 use shoal_model::rpc::Method;
 use shoal_model::{ClusterId, NodeRole, RaftNodeId, Timestamp};
 use shoal_transport::ca::{Authority, SigningRequest, Subject};
-use shoal_transport::{
+use shoal_transport::{PeerIdentity, 
     Endpoint, EndpointOptions, Identity, IdentityHandle, NodeKey, Peer, RpcHandler, RpcStream,
 };
 use std::net::SocketAddr;
@@ -20,6 +22,10 @@ struct Handler(RaftHandle);
 
 #[async_trait]
 impl RpcHandler for Handler {
+    fn rights(&self, _: &PeerIdentity) -> Access {
+        Access::Member
+    }
+
     async fn handle(&self, peer: Peer, method: Method, stream: RpcStream) {
         self.0.handle_rpc(peer, method, stream).await;
     }
@@ -89,7 +95,7 @@ async fn three_members_over_quic_survive_the_loss_of_their_leader() {
         let addr = added.endpoint.local_addr();
         let leader = members.iter().find(|member| member.raft.leadership().borrow().is_leader());
         let leader = leader.unwrap();
-        leader.raft.add_member(RaftNodeId(added.id), node_id(added.id), addr).await.unwrap();
+        leader.raft.add_member(RaftNodeId(added.id), ManagerPeer { node_id: node_id(added.id), addr, key: None }).await.unwrap();
     }
     for number in 0..50 {
         members[0].raft.propose(vec![create(number)]).await.unwrap();

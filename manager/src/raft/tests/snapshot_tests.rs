@@ -1,6 +1,6 @@
 //! Snapshots: restart from one, catch up by one, damage to one.
 
-use super::cluster::{Cluster, addr, bulky, eventually, node_id};
+use super::cluster::{peer, Cluster, addr, bulky, eventually, node_id};
 use crate::consensus::Consensus as _;
 use crate::raft::options::LOG_BYTES_BEFORE_SNAPSHOT;
 use crate::raft::{LogError, StartError};
@@ -94,7 +94,7 @@ async fn lagging_and_new_members_catch_up_by_snapshot() {
     cluster.has(lagging, 0..30).await;
     cluster.start(4).await.unwrap();
     let leader = cluster.handle(cluster.leader().await);
-    leader.add_member(RaftNodeId(4), node_id(4), addr(4)).await.unwrap();
+    leader.add_member(RaftNodeId(4), peer(4)).await.unwrap();
     cluster.write(30).await;
     cluster.has(4, 0..31).await;
     // Both remember it on their own.

@@ -10,7 +10,7 @@ use shoal_model::images::{Holding, ImageRequest, Need, Orders};
 use shoal_model::rpc::{Method, RpcError};
 use shoal_transport::Expect;
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use shoal_model::session::ManagerPeer;
 use std::sync::Mutex;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
@@ -47,7 +47,7 @@ impl Keeper {
             let managers = (link.managers)();
             for manager in &managers {
                 let began = orders.subscribe();
-                if let Err(err) = self.announce_to(link, manager.addr, orders).await {
+                if let Err(err) = self.announce_to(link, manager, orders).await {
                     tracing::trace!(addr = %manager.addr, %err, "a manager takes no list of images");
                 }
                 if began.has_changed().unwrap_or(false) {
@@ -65,11 +65,11 @@ impl Keeper {
     async fn announce_to(
         &self,
         link: &Link,
-        addr: SocketAddr,
+        manager: &ManagerPeer,
         orders: &watch::Sender<Orders>,
     ) -> Result<(), RpcError> {
         let broken = |err| unavailable(chain(&err));
-        let opened = link.calls.open(addr, Expect::AnyManager, Method::Images).await;
+        let opened = link.calls.open(manager.addr, Expect::listed(manager), Method::Images).await;
         let mut stream = opened.map_err(|err| unavailable(chain(&err)))?;
         let mut changes = self.engine.image_store().changes();
         let mut told = self.holdings().await?;

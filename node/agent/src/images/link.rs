@@ -41,8 +41,8 @@ impl Link {
         let mut asking = tokio::task::JoinSet::new();
         let ask = async move {
             let mut failure = unavailable("no manager is known");
-            for ManagerPeer { addr, .. } in managers {
-                let (expect, method) = (Expect::AnyManager, Method::Images);
+            for manager in managers {
+                let (addr, expect, method) = (manager.addr, Expect::listed(&manager), Method::Images);
                 failure = match call(&*calls, addr, expect, method, &request, ANSWER_WAIT_MAX).await
                 {
                     Ok(answer) => return Ok(answer),

@@ -5,12 +5,11 @@ use super::stock::Stock;
 use super::uploads::{Upload, Uploads};
 use shoal_engine::image::share::StepLookup;
 use shoal_engine::image::{IMAGE_LAYERS_MAX, ImageStore};
-use shoal_model::NodeId;
 use shoal_model::digest::Digest;
 use shoal_model::error::chain;
 use shoal_model::images::{ImageRequest, PeerRequest, Piece, PieceHash, Turn};
 use shoal_model::rpc::{ErrorCode, RpcError};
-use shoal_transport::{RpcStream, StreamError};
+use shoal_transport::{PeerIdentity, RpcStream, StreamError};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
@@ -64,18 +63,18 @@ impl Counter {
     pub(super) async fn serve(
         &self,
         link: &Link,
-        peer: NodeId,
+        caller: &PeerIdentity,
         mut stream: RpcStream,
     ) -> Result<(), StreamError> {
-        match timeout(PIECE_WAIT_MAX, stream.recv()).await.unwrap_or(Ok(None))? {
+        match stream.recv().await? {
             None => Ok(()),
             Some(PeerRequest::Documents(image)) => {
-                let stock = self.admit(link, peer, image).await;
+                let stock = self.admit(link, caller, image).await;
                 stream.reply(&stock.map(|stock| stock.shelf.documents.clone())).await
             }
             Some(PeerRequest::Watch { image, mut blobs }) => {
                 blobs.truncate(IMAGE_LAYERS_MAX);
-                match self.admit(link, peer, image).await {
+                match self.admit(link, caller, image).await {
                     Ok(stock) => self.watch(&stock, blobs, stream).await,
                     Err(error) => stream.reply::<()>(&Err(error)).await,
                 }
@@ -83,13 +82,14 @@ impl Counter {
             Some(PeerRequest::Step(key)) => {
                 let Some(lookup) = self.steps.get() else { return Ok(()) };
                 let pace = || Duration::from_micros(locked(&self.uploads).spend(self.now_us()));
-                super::steps::give((&self.store, link), peer, lookup(key).await, &pace, stream)
+                super::steps::give((&self.store, link), caller, lookup(key).await, &pace, stream)
                     .await
             }
             Some(PeerRequest::Piece { image, blob, index, hash, scarce }) => {
-                let stock = self.displayed(&image).filter(|it| locked(&it.guests).contains(&peer));
+                let is_guest = |it: &Arc<Stock>| locked(&it.guests).contains(&caller.public_key_digest);
+                let stock = self.displayed(&image).filter(is_guest);
                 let Some(stock) = stock else { return stream.reply::<()>(&Err(refusal())).await };
-                let upload = Upload { peer, hash, began_us: self.now_us() };
+                let upload = Upload { peer: caller.node_id, hash, began_us: self.now_us() };
                 let admitted = locked(&self.uploads).admit(upload, scarce);
                 let wait_us = match admitted {
                     Ok(wait_us) => wait_us,
@@ -107,7 +107,7 @@ impl Counter {
     async fn admit(
         &self,
         link: &Link,
-        peer: NodeId,
+        caller: &PeerIdentity,
         image: Digest,
     ) -> Result<Arc<Stock>, RpcError> {
         let stock = match self.displayed(&image) {
@@ -123,10 +123,11 @@ impl Counter {
             }
         };
         let tags = stock.shelf.tags.clone();
-        if !link.ask::<bool>(ImageRequest::Permit { peer, image, tags }).await? {
+        let (peer, key) = (caller.node_id, caller.public_key_digest);
+        if !link.ask::<bool>(ImageRequest::Permit { peer, image, tags, key: Some(key) }).await? {
             return Err(refusal());
         }
-        locked(&stock.guests).insert(peer);
+        locked(&stock.guests).insert(key);
         Ok(stock)
     }
 

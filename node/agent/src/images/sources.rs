@@ -41,16 +41,17 @@ pub(super) enum News {
 /// Another node's bulk port.
 #[derive(Clone, Copy)]
 pub(super) struct Address {
-    node_id: NodeId,
+    expect: Expect,
     addr: SocketAddr,
 }
 
 /// The places where a node may be: its own address, and for one behind a NAT its address in the mesh.
 pub(super) fn addresses(engine: &EngineHandle, source: &Source) -> Vec<Address> {
-    let Source { node_id, addr, .. } = *source;
+    let Source { node_id, addr, key, .. } = *source;
+    let expect = Expect::Node(node_id, key);
     let mesh = engine.overlay().and_then(|overlay| overlay.mesh_address(node_id));
     let mesh = mesh.map(|ip| SocketAddr::new(ip.into(), addr.port()));
-    [Some(addr), mesh].into_iter().flatten().map(|addr| Address { node_id, addr }).collect()
+    [Some(addr), mesh].into_iter().flatten().map(|addr| Address { expect, addr }).collect()
 }
 
 /// Opens a call at the first of `places` that answers, and forgets those before it.
@@ -64,10 +65,10 @@ pub(super) async fn open(
 }
 
 async fn dial(link: &Link, places: &mut Vec<Address>, method: Method) -> Option<RpcStream> {
-    while let Some(Address { node_id, addr }) = places.first().copied() {
-        match link.bulk.open(addr, Expect::Node(node_id), method).await {
+    while let Some(Address { expect, addr }) = places.first().copied() {
+        match link.bulk.open(addr, expect, method).await {
             Ok(stream) => return Some(stream),
-            Err(err) => tracing::debug!(%node_id, err = %chain(&err), "a node does not answer"),
+            Err(err) => tracing::debug!(%expect, err = %chain(&err), "a node does not answer"),
         }
         places.remove(0);
     }

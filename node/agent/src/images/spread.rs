@@ -17,7 +17,7 @@ use shoal_model::images::{ImageRequest, Needs, Orders, Rank, SecondCopy, Source,
 use shoal_model::reference::Reference;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_model::{NodeId, Opaque, ServiceId};
-use shoal_transport::{RpcStream, StreamError};
+use shoal_transport::{PeerIdentity, RpcStream, StreamError};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -331,14 +331,14 @@ impl Spread {
     /// Serves [`Method::Pieces`] and [`Method::TakeImage`]. The caller has checked that the second is from a manager.
     pub fn serve(
         &self,
-        peer: NodeId,
+        peer: PeerIdentity,
         method: Method,
         mut stream: RpcStream,
     ) -> BoxFuture<'_, Result<(), StreamError>> {
         Box::pin(async move {
             let Ok(link) = self.link() else { return Ok(()) };
             if method == Method::Pieces {
-                return self.0.counter.serve(&link, peer, stream).await;
+                return self.0.counter.serve(&link, &peer, stream).await;
             }
             let Some(order) = stream.recv().await? else { return Ok(()) };
             stream.reply(&self.take(order).await).await

@@ -7,12 +7,11 @@ use futures_util::stream::FuturesUnordered;
 use shoal_engine::EngineHandle;
 use shoal_engine::image::share::Step;
 use shoal_engine::image::{ImageStore, Layer};
-use shoal_model::NodeId;
 use shoal_model::digest::Digest;
 use shoal_model::error::chain;
 use shoal_model::images::{BuiltStep, ImageRequest, PIECE_BYTES, PeerRequest, Source};
 use shoal_model::rpc::RpcError;
-use shoal_transport::{RpcStream, StreamError};
+use shoal_transport::{Expect, PeerIdentity, RpcStream, StreamError};
 use std::io;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -67,12 +66,13 @@ pub(super) async fn find(
 /// Answers with `step`, if `peer` is a builder. `pace` returns the wait before each piece of its blob.
 pub(super) async fn give(
     (store, link): (&ImageStore, &Link),
-    peer: NodeId,
+    peer: &PeerIdentity,
     step: Option<Step>,
     pace: &(dyn Fn() -> Duration + Sync),
     mut stream: RpcStream,
 ) -> Result<(), StreamError> {
-    let may = step.is_some() && builders(link).await.iter().any(|builder| builder.node_id == peer);
+    let is_peer = |builder: &Source| Expect::Node(builder.node_id, builder.key).admits(peer);
+    let may = step.is_some() && builders(link).await.iter().any(is_peer);
     let Some(step) = step.filter(|_| may) else {
         return stream.reply(&Ok(None::<BuiltStep>)).await;
     };

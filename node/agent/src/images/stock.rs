@@ -3,7 +3,7 @@
 use super::link::locked;
 use shoal_engine::image::share::{Part, Shelf};
 use shoal_engine::image::{ContentError, ImageStore};
-use shoal_model::NodeId;
+use shoal_model::node::KeyDigest;
 use shoal_model::digest::Digest;
 use shoal_model::images::{PIECE_BYTES, PieceHash};
 use shoal_transport::ca::sha256;
@@ -23,7 +23,7 @@ pub(super) struct Stock {
     /// The transfer has failed.
     pub(super) withdrawn: CancellationToken,
     /// The nodes that the leader has permitted.
-    pub(super) guests: Mutex<BTreeSet<NodeId>>,
+    pub(super) guests: Mutex<BTreeSet<KeyDigest>>,
     blobs: Mutex<BTreeMap<usize, Blob>>,
     writing: Mutex<()>,
 }

@@ -16,7 +16,7 @@ use rand::{RngExt, SeedableRng};
 pub(crate) use search::Search;
 use search::jittered;
 use shoal_model::NodeRole;
-use shoal_model::session::{HELD_LEASE, ManagerMessage, ManagerPeer, NodeMessage};
+use shoal_model::session::{HELD_LEASE, ManagerMessage, NodeMessage};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -80,9 +80,9 @@ impl SessionLoop {
     /// Serves a session to its end. `Some`: another manager leads now, and has welcomed this node.
     async fn session(&mut self, mut open: Open) -> Option<Open> {
         let addr = open.addr;
-        self.state.send_replace(SessionState::Open { addr });
+        self.state.send_replace(SessionState::Open { addr, manager: open.manager });
         info!(%addr, "session opened");
-        self.tasks.know_managers(leader_first(addr, self.tasks.managers()));
+        self.tasks.managers().put_first(addr);
         self.tasks.begin_session();
         self.tasks.shared().reports.repeat_all();
         match self.serve(&mut open).await {
@@ -200,8 +200,9 @@ impl SessionLoop {
             ManagerMessage::Welcome { fence_timeout_ms, .. } => {
                 open.fence_timeout = Duration::from_millis(fence_timeout_ms);
             }
-            ManagerMessage::Managers(managers) => {
-                self.tasks.know_managers(leader_first(open.addr, managers));
+            ManagerMessage::Managers(managers, as_of) => {
+                self.tasks.managers().replace(managers, as_of);
+                self.tasks.managers().put_first(open.addr);
             }
             ManagerMessage::Role(role) => {
                 self.role.send_replace(Some(role));
@@ -244,13 +245,6 @@ fn confirm(done: oneshot::Sender<()>) {
     if done.send(()).is_err() {
         debug!("the caller stopped waiting for the announcement");
     }
-}
-
-fn leader_first(leader: SocketAddr, mut managers: Vec<ManagerPeer>) -> Vec<ManagerPeer> {
-    if let Some(place) = managers.iter().position(|manager| manager.addr == leader) {
-        managers[..=place].rotate_right(1);
-    }
-    managers
 }
 
 async fn found(searching: &mut Option<Searching>) -> Open {

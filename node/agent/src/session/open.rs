@@ -6,7 +6,7 @@ use crate::lease::Lease;
 use crate::reports::Batch;
 use shoal_model::node::NodeDescription;
 use shoal_model::session::{NodeMessage, NodeVolumes};
-use shoal_transport::{RpcReceiver, RpcSender, RpcStream};
+use shoal_transport::{Expect, RpcReceiver, RpcSender, RpcStream};
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
@@ -40,6 +40,8 @@ pub(super) struct Sent {
 /// One open session.
 pub(super) struct Open {
     pub(super) addr: SocketAddr,
+    /// What the manager there had to prove.
+    pub(super) manager: Expect,
     sender: RpcSender,
     pub(super) receiver: RpcReceiver,
     pub(super) heartbeat_period: Duration,
@@ -66,12 +68,14 @@ pub(super) struct Open {
 impl Open {
     pub(super) fn new(
         addr: SocketAddr,
+        manager: Expect,
         stream: RpcStream,
         description: watch::Receiver<NodeDescription>,
     ) -> Self {
         let (sender, receiver) = stream.split();
         Self {
             addr,
+            manager,
             sender,
             receiver,
             heartbeat_period: Duration::ZERO,

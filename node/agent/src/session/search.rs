@@ -14,7 +14,7 @@ use rand::rngs::StdRng;
 use shoal_model::node::NodeDescription;
 use shoal_model::rpc::Method;
 use shoal_model::session::{ManagerMessage, NodeMessage};
-use shoal_transport::{Connector, Expect};
+use shoal_transport::{Connector, Expect, TransportError};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -40,8 +40,6 @@ const ROUND_MAX: Duration = Duration::from_secs(1);
 pub(crate) struct Search {
     pub(crate) connector: Arc<dyn Connector>,
     pub(crate) tasks: Tasks,
-    /// Addresses to try beside those of the managers that are known.
-    pub(crate) seeds: Vec<SocketAddr>,
     pub(crate) description: watch::Receiver<NodeDescription>,
     pub(crate) state: watch::Sender<SessionState>,
 }
@@ -102,7 +100,7 @@ impl Search {
 
     /// The next manager to try: the presumed leader, then the others in any order.
     fn next(&self, skip: impl Fn(&SocketAddr) -> bool, random: &mut StdRng) -> Option<SocketAddr> {
-        let candidates = self.candidates();
+        let candidates = self.tasks.managers().addresses();
         let leader = candidates.first().filter(|addr| !skip(addr)).copied();
         leader.or_else(|| {
             let others: Vec<_> = candidates.into_iter().filter(|addr| !skip(addr)).collect();
@@ -111,24 +109,22 @@ impl Search {
         })
     }
 
-    /// Known managers, the leader first, then the addresses given at the start.
-    fn candidates(&self) -> Vec<SocketAddr> {
-        let mut addrs: Vec<_> = self.tasks.managers().iter().map(|peer| peer.addr).collect();
-        for seed in &self.seeds {
-            if !addrs.contains(seed) {
-                addrs.push(*seed);
-            }
-        }
-        addrs
-    }
-
     async fn attempt(&self, addr: SocketAddr) -> (SocketAddr, Result<Open, SessionError>) {
         (addr, self.open(addr).await)
     }
 
     async fn open(&self, addr: SocketAddr) -> Result<Open, SessionError> {
-        let stream = self.connector.open(addr, Expect::AnyManager, Method::Session).await?;
-        let mut open = Open::new(addr, stream, self.description.clone());
+        let managers = self.tasks.managers();
+        let mut manager = managers.expect_at(addr);
+        let mut opened = self.connector.open(addr, manager, Method::Session).await;
+        // Managers may have swapped their addresses while this node was away.
+        if let Err(TransportError::WrongPeer { found, .. }) = &opened
+            && let Some(other) = managers.list().iter().map(Expect::listed).find(|it| it.admits(found))
+        {
+            manager = other;
+            opened = self.connector.open(addr, manager, Method::Session).await;
+        }
+        let mut open = Open::new(addr, manager, opened?, self.description.clone());
         open.volumes = self.tasks.volumes().await;
         let hello = NodeMessage::Hello {
             description: Box::new(open.description.borrow_and_update().clone()),
@@ -153,7 +149,7 @@ impl Search {
                     open.fence_timeout = Duration::from_millis(fence_timeout_ms);
                     return Ok(());
                 }
-                ManagerMessage::Managers(managers) => self.tasks.know_managers(managers),
+                ManagerMessage::Managers(managers, as_of) => self.tasks.managers().redirect(managers, as_of),
                 ManagerMessage::Closed(reason) => return Err(SessionError::Closed(reason)),
                 ManagerMessage::Removed => return Err(SessionError::Removed),
                 ManagerMessage::Role(_)

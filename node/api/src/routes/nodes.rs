@@ -10,6 +10,7 @@ use crate::state::Api;
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
+use bollard_stubs::models::ServiceUpdateResponse;
 use http::{HeaderMap, StatusCode, header};
 use serde_json::Value;
 use shoal_model::control::NodeView;
@@ -80,6 +81,12 @@ async fn update(
 async fn remove(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
     let id = cluster::node(&api, &id).await?.node.id;
     let force = params.flag("force");
+    let formers = cluster::cluster(&api).await?.former_managers;
     ask(&api, RemoveNode { id, force }).await?;
-    Ok(StatusCode::OK.into_response())
+    let Some(former) = formers.iter().find(|former| former.node_id == id) else {
+        return Ok(StatusCode::OK.into_response());
+    };
+    let warnings = vec![format!("the join tokens were rotated: {}", former.advice())];
+    // Docker answers with no body here, and its clients ignore one. This is its shape for warnings.
+    Ok(Json(ServiceUpdateResponse { warnings: Some(warnings) }).into_response())
 }

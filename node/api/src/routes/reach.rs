@@ -30,7 +30,7 @@ use tokio::time::timeout;
 
 /// Longer than a node waits for a task's port.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(20);
-/// A node's answer is at most an error message.
+/// How much of a node's error message is shown.
 const ANSWER_BYTES_MAX: usize = 4 << 10;
 const PASS_BYTES: usize = 64 << 10;
 
@@ -97,7 +97,6 @@ async fn open(
         }
         other => chain(&other),
     };
-    stream.set_frame_bytes_max(ANSWER_BYTES_MAX);
     stream.send(&request).await.map_err(broken)?;
     let answer = stream.recv::<Result<(), RpcError>>().await.map_err(broken)?;
     answer.ok_or("it hung up")?.map_err(|err| err.message)?;

@@ -18,6 +18,7 @@ use serde_json::json;
 use shoal_engine::EventFilter;
 use shoal_engine::event::EVENT_FILTER_KEYS;
 use shoal_engine::image::RegistryAuth;
+use shoal_model::cluster::FormerManager;
 use shoal_model::control::NodeView;
 use shoal_model::level::{self, FEATURE_LEVEL};
 use shoal_model::platform::oci_architecture;
@@ -163,7 +164,11 @@ fn add_nodes(info: &mut serde_json::Value, views: &[NodeView], cluster: &shoal_m
     let corrected = nodes.iter().filter_map(|node| {
         Some(format!("node `{}`: {}", node.display_name(), node.corrections()?))
     });
-    for warning in all.into_iter().flatten().chain(corrected) {
+    let is_removed = |former: &&FormerManager| {
+        !former.is_being_shut_out && nodes.iter().all(|node| node.id != former.node_id)
+    };
+    let removed = cluster.former_managers.iter().filter(is_removed).map(FormerManager::advice);
+    for warning in all.into_iter().flatten().chain(corrected).chain(removed) {
         let mut warnings = info["Warnings"].as_array().cloned().unwrap_or_default();
         warnings.push(json!(format!("WARNING: {warning}")));
         info["Warnings"] = json!(warnings);

@@ -11,7 +11,7 @@ use shoal_model::{Cluster, NodeRole};
 use shoal_transport::identity::IdentityError;
 use shoal_transport::join::{self, JoinError};
 use shoal_transport::renewal::{self, RenewalContext, RenewalHandle};
-use shoal_transport::{CallError, Identity, JoinToken, ca};
+use shoal_transport::{CallError, Expect, Identity, JoinToken, ca};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -89,10 +89,11 @@ async fn renew(node: &Context, member: &Member, old: Identity) -> Result<Identit
     let expired = old.is_expired(node.machine.wall_clock().now());
     let mut failure = RenewError::NoManager;
     for peer in member.managers() {
+        let manager = (peer.addr, Expect::listed(&peer));
         let asked = if expired {
-            join::readmit(&*calls, peer.addr, &old, RENEW_DEADLINE).await
+            join::readmit(&*calls, manager, &old, RENEW_DEADLINE).await.map(|(new, _)| new)
         } else {
-            join::renew(&*calls, peer.addr, &old, RENEW_DEADLINE).await
+            join::renew(&*calls, manager, &old, RENEW_DEADLINE).await
         };
         match asked {
             Ok(new) => {

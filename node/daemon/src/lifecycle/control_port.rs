@@ -2,7 +2,8 @@
 
 use super::state::SharedState;
 use async_trait::async_trait;
-use shoal_model::rpc::{ErrorCode, Method, RpcError};
+use futures_util::future::BoxFuture;
+use shoal_model::rpc::{Access, ErrorCode, Method, RpcError};
 use shoal_transport::{Peer, PeerIdentity, RpcHandler, RpcStream};
 use tokio::runtime::Handle;
 
@@ -37,6 +38,7 @@ impl RpcHandler for ControlHandler {
             | Method::Attach
             | Method::RaftSnapshot
             | Method::RaftJoin
+            | Method::RaftMembers
             | Method::Control
             | Method::ControlWatch
             | Method::ControlForward
@@ -55,8 +57,18 @@ impl RpcHandler for ControlHandler {
         }
     }
 
-    fn admits(&self, identity: &PeerIdentity, method: Method) -> bool {
-        self.state.manager().is_none_or(|manager| manager.admits(identity, method))
+    fn rights(&self, caller: &PeerIdentity) -> Access {
+        self.state.manager().map_or(Access::Certificate, |manager| manager.rights(caller))
+    }
+
+    fn rights_changed(&self) -> BoxFuture<'static, ()> {
+        self.state.rights_changed()
+    }
+
+    fn refused(&self, caller: &PeerIdentity, method: Method) {
+        if let Some(manager) = self.state.manager() {
+            manager.refused(caller, method);
+        }
     }
 }
 

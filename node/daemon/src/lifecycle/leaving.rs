@@ -60,7 +60,7 @@ async fn ask(member: &Member, request: LeaveRequest) -> bool {
         let done: Result<(), CallError> = call(
             &*member.ports.calls(),
             peer.addr,
-            Expect::AnyManager,
+            Expect::listed(&peer),
             Method::Leave,
             &request,
             LEAVE_DEADLINE,

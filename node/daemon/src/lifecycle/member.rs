@@ -74,7 +74,7 @@ pub(super) async fn start(
     let folder = node.files.agent_folder();
     let agent = Agent::start(AgentOptions {
         connector: ports.calls(),
-        seeds: record.managers.iter().map(|peer| peer.addr).collect(),
+        seeds: record.managers.clone(),
         disk: machine.agent_disk(&folder),
         runtime: machine.runtime(),
         network: overlay

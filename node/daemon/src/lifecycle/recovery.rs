@@ -145,6 +145,7 @@ async fn take_over(
     write(node, &plan)?;
     node.files.identity.store(&identity)?;
     member.ports.identity().swap(Some(identity));
+    member.agent.trust_managers(plan.certificate.managers);
     let start = Start::Join(Vec::new());
     role::start_manager(node, &*member.ports, member.node_id, member.advertise, start).await?;
     tracing::warn!("this node is the only manager of its cluster now");

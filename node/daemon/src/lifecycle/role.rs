@@ -146,12 +146,23 @@ async fn has_no_room(manager: Option<&ManagerHandle>) -> String {
     }
 }
 
-/// Ends when the managers report that this one's place in Raft is not the one it runs with.
+/// Ends when the managers report that this one's place in Raft is not the one it runs with. Meanwhile it keeps the
+/// manager told of the node's list of managers.
 async fn has_another_place(manager: Option<&ManagerHandle>, member: &Member) {
     let Some(manager) = manager else {
         return std::future::pending().await;
     };
-    manager.superseded(|| member.agent.managers()).await;
+    let tell = async {
+        loop {
+            let changed = member.agent.managers_changed();
+            manager.know_managers(member.managers());
+            changed.await;
+        }
+    };
+    tokio::select! {
+        () = manager.superseded(|| member.agent.managers()) => {}
+        () = tell => {}
+    }
 }
 
 fn others(managers: &[ManagerPeer], own: NodeId) -> Vec<ManagerPeer> {

@@ -10,6 +10,8 @@
 //! A failed `init` or `join` returns to the state that it began in.
 
 use crate::machine::{KnownManagers, Overlay, Ports};
+use futures_util::FutureExt as _;
+use futures_util::future::{BoxFuture, select_all};
 use shoal_agent::AgentHandle;
 use shoal_agent::agent::SessionState;
 use shoal_api::{LocalNode, LocalState};
@@ -18,6 +20,7 @@ use shoal_model::Opaque;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::session::ManagerPeer;
 use shoal_model::{ClusterId, NodeId, NodeRole};
+use shoal_transport::RpcHandler as _;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -171,6 +174,15 @@ impl SharedState {
             Role::Manager(manager) => Some(manager.clone()),
             Role::Worker | Role::FailedManager(_) => None,
         }
+    }
+
+    /// Ends once the node's state, its manager's view of rights, or its list of managers has changed after this call.
+    pub(super) fn rights_changed(&self) -> BoxFuture<'static, ()> {
+        let mut states = self.0.subscribe();
+        let of_manager = self.manager().map(|manager| manager.rights_changed());
+        let of_agent = self.get().member().map(|member| member.agent.managers_changed());
+        let own: BoxFuture<'static, ()> = Box::pin(async move { drop(states.changed().await) });
+        select_all([own].into_iter().chain(of_manager).chain(of_agent)).map(drop).boxed()
     }
 
     pub(super) fn known_managers(&self) -> KnownManagers {

@@ -4,9 +4,10 @@ use super::address::{self, CONTROL_PORT};
 use super::context::Context;
 use super::error::LifecycleError;
 use super::record::{NodeRecord, RecordError};
-use super::state::{Role, State};
+use super::state::{Member, Role, State};
 use super::{leaving, member, recovery, role};
 use crate::machine::Ports;
+use shoal_agent::agent::SessionState;
 use shoal_api::{InitOptions, JoinOptions};
 use shoal_manager::Start;
 use shoal_manager::manager::{FoundingRequest, found};
@@ -16,8 +17,8 @@ use shoal_model::control::CertificateResponse;
 use shoal_model::error::chain;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::{ClusterSpec, NodeId, NodeRole};
-use shoal_transport::join::{JoinError, is_foreign};
-use shoal_transport::{Identity, JoinToken, NodeKey};
+use shoal_transport::join::{JoinError, is_foreign, readmit};
+use shoal_transport::{Expect, Identity, JoinToken, NodeKey};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
@@ -123,10 +124,12 @@ async fn try_init(node: &Arc<Context>, options: InitOptions) -> Result<NodeId, L
 }
 
 pub(super) async fn join(node: &Arc<Context>, options: JoinOptions) -> Result<(), RpcError> {
-    let stranded = match &*node.state.get() {
+    let state = node.state.get();
+    let stranded = match &*state {
+        State::Active(member, _) => return reconnect(member, &options).await,
         State::Alone => None,
         State::Stranded(reason) => Some(reason.clone()),
-        State::Pending | State::Starting(..) | State::Active(..) | State::Locked => {
+        State::Pending | State::Starting(..) | State::Locked => {
             return Err(already_a_member());
         }
     };
@@ -141,6 +144,38 @@ pub(super) async fn join(node: &Arc<Context>, options: JoinOptions) -> Result<()
         }
     }
     Ok(joined?)
+}
+
+/// Tells a member that has lost all the managers it knows where the present ones are. It keeps its id and its tasks.
+async fn reconnect(member: &Member, options: &JoinOptions) -> Result<(), RpcError> {
+    let is_searching = *member.agent.session_state().borrow() == SessionState::Searching;
+    let own = member.ports.identity().current().filter(|_| is_searching);
+    let token = options.token.0.parse::<JoinToken>().ok();
+    let Some((own, _)) = own.zip(token).filter(|(own, token)| own.trusts(token.root_digest)) else {
+        return Err(already_a_member());
+    };
+    let (calls, known) = (member.ports.calls(), member.managers());
+    let mut failure = already_a_member();
+    for remote in &options.remote_addrs {
+        for addr in address::look_up(remote, CONTROL_PORT).await.map_err(LifecycleError::from)? {
+            // The user vouches for this address, as in a first join.
+            let asked = readmit(&*calls, (addr, Expect::AnyManager), &own, JOIN_DEADLINE).await;
+            match asked.map(|(_, response)| response.managers) {
+                Ok(managers) if managers.iter().all(|it| known.contains(it)) => {}
+                Ok(managers) => {
+                    tracing::warn!(%addr, "trusting the managers that this address names");
+                    member.agent.trust_managers(managers);
+                    return Ok(());
+                }
+                Err(err) => {
+                    let reason = format!(" (and {addr} named no managers: {})", chain(&err));
+                    failure = already_a_member();
+                    failure.message.push_str(&reason);
+                }
+            }
+        }
+    }
+    Err(failure)
 }
 
 async fn try_join(
@@ -174,7 +209,9 @@ async fn try_join(
     record.data_path_addr = data_path_addr;
     record.save(&node.options.data_root)?;
     if stranded {
-        return come_back(node, ports, &identity, record).await;
+        come_back(node, ports, &identity, record).await?;
+        node.state.get().member().inspect(|it| it.agent.trust_managers(response.managers));
+        return Ok(());
     }
     if identity.role() == NodeRole::Manager {
         role::start_manager(node, &*ports, node_id, advertise, Start::Join(response.managers))
@@ -283,7 +320,8 @@ async fn come_back(
     record: NodeRecord,
 ) -> Result<(), LifecycleError> {
     if identity.role() == NodeRole::Manager {
-        let start = Start::Join(record.managers.clone());
+        // The list from the join may name former managers. The role loop passes on the agent's.
+        let start = Start::Join(Vec::new());
         let started =
             role::start_manager(node, &*ports, identity.node_id(), record.advertise, start);
         if let Err(err) = started.await {

@@ -6,50 +6,32 @@ use crate::lifecycle::refuse;
 use crate::machine::KnownManagers;
 use async_trait::async_trait;
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use shoal_agent::images::Spread;
 use shoal_api::TaskDoor;
 use shoal_engine::EngineHandle;
 use shoal_model::control::{LogLine, LogsRequest};
 use shoal_model::error::chain;
-use shoal_model::rpc::{ErrorCode, Method, RpcError};
-use shoal_model::{NodeId, TaskId};
+use shoal_model::rpc::{Access, ErrorCode, Method, RpcError};
+use shoal_model::TaskId;
 use shoal_overlay_net::NodeNetCheck;
-use shoal_transport::{Peer, PeerIdentity, RpcHandler, RpcStream, StreamError};
-use std::time::Duration;
+use shoal_transport::{Expect, Peer, PeerIdentity, RpcHandler, RpcStream, StreamError};
+use std::sync::Arc;
 use tokio::sync::mpsc;
 
 /// Maximum number of queued lists of additional tasks to follow.
 const FURTHER_TASKS_WAITING_MAX: usize = 16;
 
-/// How often an open tunnel checks that its caller is still a manager.
-const ROLE_CHECK_PERIOD: Duration = Duration::from_millis(500);
-
 pub(super) struct BulkHandler {
     pub(super) engine: EngineHandle,
     pub(super) managers: KnownManagers,
+    /// Signals when `managers` has changed.
+    pub(super) control: Arc<dyn RpcHandler>,
     pub(super) spread: Spread,
     pub(super) door: TaskDoor,
 }
 
 impl BulkHandler {
-    fn is_manager(&self, node_id: NodeId) -> bool {
-        (self.managers)().iter().any(|manager| manager.node_id == node_id)
-    }
-
-    /// A shell must not outlast the role of the node that has opened it.
-    async fn reach(&self, caller: NodeId, stream: RpcStream) -> Result<(), StreamError> {
-        let demoted = async {
-            while self.is_manager(caller) {
-                tokio::time::sleep(ROLE_CHECK_PERIOD).await;
-            }
-        };
-        tokio::select! {
-            biased;
-            () = demoted => Ok(()),
-            served = self.door.serve(stream) => served,
-        }
-    }
-
     async fn serve(&self, mut stream: RpcStream) -> Result<(), StreamError> {
         let Some(request) = stream.recv::<LogsRequest>().await? else {
             return Ok(());
@@ -95,11 +77,15 @@ async fn answer(
 
 #[async_trait]
 impl RpcHandler for BulkHandler {
-    /// A certificate may outlive the role that it names, so the latest list from the managers decides which nodes are
-    /// managers.
-    fn admits(&self, caller: &PeerIdentity, method: Method) -> bool {
-        // The leader is asked about each node and image.
-        method == Method::Pieces || self.is_manager(caller.node_id)
+    /// The node's list says who is a manager. It has no list of workers, so the leader is asked about each node and
+    /// image.
+    fn rights(&self, caller: &PeerIdentity) -> Access {
+        let is_listed = (self.managers)().iter().any(|it| Expect::exactly(it).admits(caller));
+        if is_listed { Access::Manager } else { Access::Node }
+    }
+
+    fn rights_changed(&self) -> BoxFuture<'static, ()> {
+        self.control.rights_changed()
     }
 
     async fn handle(&self, peer: Peer, method: Method, mut stream: RpcStream) {
@@ -107,13 +93,10 @@ impl RpcHandler for BulkHandler {
             Method::TaskLogs => self.serve(stream).await,
             Method::Usage => stream.reply(&super::usage::read(&self.engine).await).await,
             Method::NetCheck => stream.reply(&net_check(&self.engine).await).await,
-            Method::Reach => {
-                let Some(caller) = &peer.identity else { return };
-                self.reach(caller.node_id, stream).await
-            }
+            Method::Reach => self.door.serve(stream).await,
             Method::Pieces | Method::TakeImage => {
-                let Some(caller) = &peer.identity else { return };
-                self.spread.serve(caller.node_id, method, stream).await
+                let Some(caller) = peer.identity else { return };
+                self.spread.serve(caller, method, stream).await
             }
             _ => {
                 return refuse(stream, "this port only serves bulk transfers").await;

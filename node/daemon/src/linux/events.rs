@@ -165,6 +165,7 @@ mod tests {
             raft_id: shoal_model::RaftNodeId(number),
             node_id: NodeId::from_bits(number.into()),
             addr: ([127, 0, 0, 1], 2377).into(),
+            key: Some([0; 32]),
             voter: true,
             leader: letter == 'L',
             reachable: letter != 's',

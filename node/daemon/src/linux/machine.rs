@@ -33,6 +33,7 @@ impl Machine for LinuxMachine {
         let bulk = BulkHandler {
             engine: self.engine.clone(),
             managers: options.managers.clone(),
+            control: options.control.clone(),
             spread: self.spread.clone(),
             door: self.door.clone(),
         };

@@ -235,7 +235,7 @@ impl Addresses {
             let answer = call(
                 &*self.calls,
                 peer.addr,
-                Expect::AnyManager,
+                Expect::listed(&peer),
                 Method::Attach,
                 &request,
                 ATTACH_DEADLINE,

@@ -1,0 +1,160 @@
+//! Decides whose Raft messages this member accepts.
+//!
+//! The newest membership in the member's own log decides, committed or not. Two kinds of members can't rely on that. A
+//! new one replays old memberships, so it goes by its node's list of managers until the log names it. One that lags may
+//! not know the new leader, so it asks the managers that it knows, and believes the one with the newest log.
+
+use super::Raft;
+use super::journal::LogImage;
+use super::types::LogId;
+use super::wire::{self, Members};
+use crate::store::Store;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use openraft::async_runtime::watch::WatchReceiver as _;
+use shoal_model::{NodeId, level};
+use shoal_model::rpc::Method;
+use shoal_model::session::ManagerPeer;
+use shoal_transport::{Connector, Expect, PeerIdentity, call};
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
+
+/// How long a manager may take to name its members.
+const ASK_DEADLINE: Duration = Duration::from_secs(1);
+/// Pause after each round of questions. Anyone with a certificate can cause one.
+const ASK_PAUSE: Duration = Duration::from_millis(200);
+/// Least time between two warnings that nobody answers.
+const WARNING_PERIOD: Duration = Duration::from_secs(60);
+
+pub(crate) struct Roster {
+    raft: Raft,
+    log: Arc<Mutex<LogImage>>,
+    store: Store,
+    outside: Mutex<Outside>,
+    trusted: watch::Sender<Vec<ManagerPeer>>,
+    doubt: Notify,
+}
+
+/// What is known from other sources than this member's log.
+#[derive(Default)]
+struct Outside {
+    /// The node's list of managers.
+    listed: Vec<ManagerPeer>,
+    /// The members according to a newer log, and the last entry of that log.
+    heard: Option<(LogId, Vec<ManagerPeer>)>,
+}
+
+impl Roster {
+    pub(crate) fn new(raft: Raft, log: Arc<Mutex<LogImage>>, store: Store) -> Self {
+        let (outside, trusted, doubt) = Default::default();
+        Self { raft, log, store, outside, trusted, doubt }
+    }
+
+    pub(crate) fn admits(&self, sender: &PeerIdentity) -> bool {
+        self.trusted.borrow().iter().any(|member| Expect::exactly(member).admits(sender))
+    }
+
+    /// Signals each change of [`Self::admits`].
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Vec<ManagerPeer>> {
+        self.trusted.subscribe()
+    }
+
+    pub(crate) fn set_listed(&self, managers: Vec<ManagerPeer>) {
+        self.outside().listed = managers;
+        self.update();
+    }
+
+    /// A sender was refused: [`Self::resolve_doubts`] asks whether it is a member after all.
+    pub(crate) fn doubt(&self) {
+        self.doubt.notify_one();
+    }
+
+    /// To be called whenever Raft's membership or its applied entries may have changed.
+    pub(crate) fn update(&self) {
+        let mut outside = self.outside();
+        let metrics = self.raft.metrics().borrow_watched().clone();
+        let own = &metrics.membership_config;
+        let reached = metrics.last_applied.max(*own.log_id());
+        outside.heard.take_if(|(last, _)| Some(*last) <= reached);
+        let mut trusted = match &outside.heard {
+            Some((_, members)) => members.clone(),
+            None if own.get_node(&metrics.id).is_none() => outside.listed.clone(),
+            None => own.nodes().map(|(_, member)| member.clone()).collect(),
+        };
+        // Older managers can't be asked, so the node's list has to stand in for their answers.
+        if self.store.view().feature_level() < level::MEMBER_KEYS {
+            trusted.extend_from_slice(&outside.listed);
+        }
+        self.trusted.send_if_modified(|old| std::mem::replace(old, trusted) != *old);
+    }
+
+    /// The answer to [`Method::RaftMembers`]. Raft's core is asked, because its metrics trail its log.
+    pub(crate) async fn own_members(&self) -> Option<Members> {
+        let log = Arc::clone(&self.log);
+        let read = self.raft.with_raft_state(move |state| {
+            let nodes = state.membership_state.effective().nodes();
+            let members = nodes.map(|(_, member)| member.clone()).collect();
+            Members { last: wire::log_id_to_wire(last_entry(&log).as_ref()), members }
+        });
+        read.await.ok()
+    }
+
+    /// Asks the known managers for their members after each [`Self::doubt`]. Never returns.
+    pub(crate) async fn resolve_doubts(&self, connector: &dyn Connector, own: NodeId) {
+        let mut warned_at: Option<Instant> = None;
+        loop {
+            self.doubt.notified().await;
+            let mut known: BTreeSet<_> = self.outside().listed.iter().cloned().collect();
+            known.extend(self.trusted.borrow().iter().cloned());
+            known.retain(|peer| peer.node_id != own);
+            let is_answered = known.is_empty() || self.ask(connector, &known).await;
+            if !is_answered && warned_at.is_none_or(|at| at.elapsed() >= WARNING_PERIOD) {
+                warned_at = Some(Instant::now());
+                tracing::warn!(
+                    "refusing an unknown manager, because no known one answers to confirm it: if the \
+                     managers were replaced while this node was away, run the command from `shoal \
+                     join-token manager` here"
+                );
+            }
+            tokio::time::sleep(ASK_PAUSE).await;
+        }
+    }
+
+    /// Returns whether any of them has answered.
+    async fn ask(&self, connector: &dyn Connector, known: &BTreeSet<ManagerPeer>) -> bool {
+        let ask = |peer: &ManagerPeer| {
+            let expect = Expect::exactly(peer);
+            call(connector, peer.addr, expect, Method::RaftMembers, &(), ASK_DEADLINE)
+        };
+        let mut answers: FuturesUnordered<_> = known.iter().map(ask).collect();
+        let mut is_answered = false;
+        while let Some(answer) = answers.next().await {
+            if let Ok(members) = answer {
+                is_answered = true;
+                self.hear(members);
+            }
+        }
+        is_answered
+    }
+
+    fn hear(&self, Members { last, members }: Members) {
+        let (last, own_last) = (wire::log_id_from_wire(last), last_entry(&self.log));
+        let mut outside = self.outside();
+        if last > own_last.max(outside.heard.as_ref().map(|(last, _)| *last)) {
+            outside.heard = last.map(|last| (last, members));
+            drop(outside);
+            self.update();
+        }
+    }
+
+    fn outside(&self) -> MutexGuard<'_, Outside> {
+        self.outside.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn last_entry(log: &Mutex<LogImage>) -> Option<LogId> {
+    log.lock().unwrap_or_else(PoisonError::into_inner).last_log_id()
+}

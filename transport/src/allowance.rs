@@ -1,0 +1,156 @@
+//! Bounds the memory and the time that a peer's frames may take. See docs/limits.md.
+
+use shoal_model::rpc::Access;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
+
+/// Maximum bytes of one frame: 32 MiB. Larger things travel in several frames.
+pub const FRAME_BYTES_MAX: usize = 32 << 20;
+
+/// Maximum bytes of one frame from a worker: 5 MiB. Its longest list of images fits.
+pub const WORKER_FRAME_BYTES_MAX: usize = 5 << 20;
+
+/// Maximum bytes of one frame from a peer that is not a node: 64 KiB.
+pub const OPEN_FRAME_BYTES_MAX: usize = 64 << 10;
+
+/// Memory for all the frames of one worker, both those that are arriving and the decoded ones that are being worked on.
+const WORKER_BUDGET_BYTES: usize = 16 << 20;
+
+/// The same for one connection of a peer that is not a node.
+const STRANGER_BUDGET_BYTES: usize = 256 << 10;
+
+/// A call must begin to send its request within this time, and a short frame must be complete within it.
+const FRAME_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A long frame gets one more second for this many bytes.
+const SLOWEST_BYTES_PER_SECOND: usize = 16 << 10;
+
+/// The memory that one peer may occupy, over all of its calls. Nothing waits for it: a call that finds it used up
+/// fails, so a long frame never holds up a heartbeat.
+#[derive(Debug, Clone)]
+pub(crate) struct Budget {
+    bytes: Arc<Semaphore>,
+    /// Held while a frame is decoded, because that may use all the bytes that are left.
+    decoding: Arc<Mutex<()>>,
+}
+
+impl Budget {
+    pub(crate) fn of_worker() -> Self {
+        Self::new(WORKER_BUDGET_BYTES)
+    }
+
+    pub(crate) fn of_stranger() -> Self {
+        Self::new(STRANGER_BUDGET_BYTES)
+    }
+
+    fn new(bytes: usize) -> Self {
+        Self { bytes: Arc::new(Semaphore::new(bytes)), decoding: Arc::default() }
+    }
+
+    fn take(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.bytes).try_acquire_many_owned(u32::try_from(bytes).ok()?).ok()
+    }
+}
+
+/// What a peer may do at this moment.
+pub(crate) struct Standing {
+    pub(crate) rights: Access,
+    /// `None` for a manager, which could do far worse than to use memory.
+    pub(crate) budget: Option<Budget>,
+}
+
+/// Why a frame is not taken.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Excess {
+    #[error("the peer has lost the right to this call")]
+    Revoked,
+    #[error("the peer's calls have used up its budget of memory")]
+    Budget,
+    #[error("the peer did not finish a frame in time")]
+    Deadline,
+}
+
+/// The limits of one call, asked about for each frame.
+pub(crate) struct Allowance {
+    standing: Box<dyn Fn() -> Standing + Send + Sync>,
+    needs: Access,
+    /// For the arriving frame, or for the last value. The reader holds that value until it asks for the next one.
+    held: Option<OwnedSemaphorePermit>,
+    /// The length of the arriving frame is known, and has been paid for.
+    is_announced: bool,
+    deadline: Option<Instant>,
+}
+
+impl Allowance {
+    /// For a call that a peer has just opened.
+    pub(crate) fn for_request(
+        needs: Access,
+        standing: impl Fn() -> Standing + Send + Sync + 'static,
+    ) -> Self {
+        let deadline = Some(Instant::now() + FRAME_TIMEOUT);
+        Self { standing: Box::new(standing), needs, held: None, is_announced: false, deadline }
+    }
+
+    /// For the answers of a worker. The caller decides how long it waits for the first one.
+    pub(crate) fn for_answers(budget: Budget) -> Self {
+        let standing = move || Standing { rights: Access::Node, budget: Some(budget.clone()) };
+        Self { deadline: None, ..Self::for_request(Access::Node, standing) }
+    }
+
+    /// When waiting for more bytes ends. `None` between two frames.
+    pub(crate) fn deadline(&mut self, is_inside_frame: bool) -> Option<Instant> {
+        if !self.is_announced {
+            self.held = None;
+        }
+        if is_inside_frame {
+            self.deadline.get_or_insert_with(|| Instant::now() + FRAME_TIMEOUT);
+        }
+        self.deadline
+    }
+
+    pub(crate) fn frame_bytes_max(&self) -> usize {
+        match (self.standing)().rights {
+            Access::Open | Access::Certificate => OPEN_FRAME_BYTES_MAX,
+            Access::Node => WORKER_FRAME_BYTES_MAX,
+            Access::Manager | Access::Member => FRAME_BYTES_MAX,
+        }
+    }
+
+    /// Pays for an arriving frame of `bytes`, once.
+    pub(crate) fn announce(&mut self, bytes: usize) -> Result<(), Excess> {
+        if !self.is_announced {
+            self.held = None;
+            self.hold((self.standing)().budget, bytes)?;
+            let extra = Duration::from_secs((bytes / SLOWEST_BYTES_PER_SECOND) as u64);
+            self.deadline = Some(Instant::now() + FRAME_TIMEOUT + extra);
+            self.is_announced = true;
+        }
+        Ok(())
+    }
+
+    /// Runs `decode` on a complete frame with the memory that is left, and pays for the bytes that it reports.
+    pub(crate) fn decode<T, E: From<Excess>>(
+        &mut self,
+        decode: impl FnOnce(usize) -> Result<(T, usize), E>,
+    ) -> Result<T, E> {
+        (self.is_announced, self.deadline) = (false, None);
+        let Standing { rights, budget } = (self.standing)();
+        if rights < self.needs {
+            return Err(Excess::Revoked.into());
+        }
+        let Some(budget) = budget else {
+            return decode(usize::MAX).map(|(value, _)| value);
+        };
+        let _turn = budget.decoding.lock().unwrap_or_else(PoisonError::into_inner);
+        let (value, bytes) = decode(budget.bytes.available_permits())?;
+        self.hold(Some(budget.clone()), bytes)?;
+        Ok(value)
+    }
+
+    fn hold(&mut self, budget: Option<Budget>, bytes: usize) -> Result<(), Excess> {
+        self.held = budget.map(|it| it.take(bytes).ok_or(Excess::Budget)).transpose()?;
+        Ok(())
+    }
+}

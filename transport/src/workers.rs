@@ -1,0 +1,61 @@
+//! Counts each worker's connections by its key, so that more connections do not give it more memory.
+
+use crate::allowance::Budget;
+use shoal_model::node::KeyDigest;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use tokio_util::sync::CancellationToken;
+
+/// A node has one connection to a port, and a few more while older ones finish their calls.
+const CONNECTIONS_PER_WORKER_MAX: usize = 8;
+
+#[derive(Default)]
+pub(crate) struct Workers(Mutex<BTreeMap<KeyDigest, Account>>);
+
+struct Account {
+    budget: Budget,
+    /// The oldest first, each with the id of its connection.
+    connections: VecDeque<(usize, CancellationToken)>,
+}
+
+/// Frees its place when dropped.
+pub(crate) struct Seat<'a> {
+    all: &'a Workers,
+    key: KeyDigest,
+    connection_id: usize,
+    pub(crate) budget: Budget,
+    pub(crate) evicted: CancellationToken,
+}
+
+impl Workers {
+    /// Seats a new connection, and evicts the oldest if the worker has too many.
+    pub(crate) fn enter(&self, key: KeyDigest, connection_id: usize) -> Seat<'_> {
+        let mut accounts = self.lock();
+        let new = || Account { budget: Budget::of_worker(), connections: VecDeque::new() };
+        let Account { budget, connections } = accounts.entry(key).or_insert_with(new);
+        let evicted = CancellationToken::new();
+        connections.push_back((connection_id, evicted.clone()));
+        if connections.len() > CONNECTIONS_PER_WORKER_MAX
+            && let Some((_, oldest)) = connections.pop_front()
+        {
+            oldest.cancel();
+        }
+        Seat { all: self, key, connection_id, budget: budget.clone(), evicted }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<KeyDigest, Account>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Seat<'_> {
+    fn drop(&mut self) {
+        let mut accounts = self.all.lock();
+        if let Some(account) = accounts.get_mut(&self.key) {
+            account.connections.retain(|(id, _)| *id != self.connection_id);
+            if account.connections.is_empty() {
+                accounts.remove(&self.key);
+            }
+        }
+    }
+}
