@@ -269,9 +269,12 @@ fn admit(
     new_id: NodeId,
     now: Timestamp,
 ) -> Result<Subject, Failure> {
+    // The request is a claim, so a new field needs a rule. Only the key's digest and the availability are stored.
+    let JoinRequest { secret, signing_request_der: _, availability: _, feature_level_max } =
+        request;
     let cluster = cluster_of(state)?;
-    let (role, secret) = token_of(cluster, &request.secret)?;
-    if let Some(reason) = level::refusal(request.feature_level_max, state.feature_level()) {
+    let (role, secret) = token_of(cluster, secret)?;
+    if let Some(reason) = level::refusal(*feature_level_max, state.feature_level()) {
         return Err(Failure::new(ErrorCode::FailedPrecondition, reason));
     }
     let (node_id, role) = match node_of_key(state, digest) {

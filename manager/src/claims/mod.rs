@@ -4,6 +4,9 @@
 //! A bad part is clipped or left out and the rest is kept, because an honest node with an unusual report must not lose
 //! its session or its tasks. See docs/security.md.
 //!
+//! Requests to join, to leave and of the network feed hold no text or list that is kept. Their handlers take them apart
+//! in the same way.
+//!
 //! * `check`: the rules for each message, and `Checked`, which only they can make.
 //! * `description`, `status`, `holdings`, `text`: the rules for the parts of messages.
 //! * `rivals`: host names and keys that another node has.
@@ -23,3 +26,4 @@ pub use budget::Budgets;
 pub(crate) use budget::Lane;
 pub(crate) use check::{Checked, Claim, Reporter};
 pub(crate) use rivals::yield_to_rivals;
+pub use text::printable;

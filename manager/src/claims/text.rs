@@ -1,7 +1,7 @@
 //! Text from a node that users will see.
 
 /// `text` on one line, cut to `bytes_max`, without anything that a terminal would take for a command.
-pub(super) fn printable(text: &str, bytes_max: usize) -> String {
+pub fn printable(text: &str, bytes_max: usize) -> String {
     let mut line = String::new();
     for character in text.chars() {
         let character = match character {

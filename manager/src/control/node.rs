@@ -167,6 +167,10 @@ impl Context {
     async fn drain(&self, id: NodeId) -> Result<(), Failure> {
         let state = self.fresh_view().await?;
         let node = state.node(id).ok_or_else(|| Failure::not_found("node", id))?;
+        // The change writes the whole node, which is more than a request to leave is charged for.
+        if node.spec.availability == Availability::Drain {
+            return Ok(());
+        }
         let mut node = Node::clone(node);
         node.spec.availability = Availability::Drain;
         let change = StoreAction::Update(Object::Node(Box::new(node)));

@@ -15,7 +15,9 @@ use shoal_model::control::request::{
     CreateService, ExplainService, GetService, ListTasks, RemoveService, UpdateCluster,
     UpdateService,
 };
-use shoal_model::control::{ControlResponse, PAGE_ITEMS_MAX, Request, Response, ServiceView};
+use shoal_model::control::{
+    ControlResponse, LeaveRequest, PAGE_ITEMS_MAX, Request, Response, ServiceView,
+};
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_model::service::{UpdateState, UpdateStatus};
 use shoal_model::{
@@ -336,6 +338,28 @@ async fn a_removed_service_is_gone_at_once_and_its_tasks_are_told_to_go() {
     assert_eq!(check_invariants(&view), []);
     let again = CreateService { id: ServiceId::from_bits(2), spec: Box::new(spec("web")) };
     world.ask(again).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_flood_of_requests_to_leave_writes_little() {
+    let (world, id) = (World::new(), NodeId::from_bits(1));
+    let node = Object::Node(Box::new(networks::node(id, NodeRole::Worker)));
+    world.consensus.propose(vec![StoreAction::Create(node)]).await.unwrap();
+    let writes = async |request: LeaveRequest, count| {
+        let before = world.store.view().version().0;
+        for _ in 0..count {
+            let (near, far) = tokio::io::duplex(1 << 10);
+            let [mut near, far] = [near, far].map(|end| {
+                let (read, write) = tokio::io::split(end);
+                RpcStream::new(Box::new(read), Box::new(write))
+            });
+            near.send(&request).await.unwrap();
+            world.api.serve_leave(id, far).await.unwrap();
+        }
+        world.store.view().version().0 - before
+    };
+    assert_eq!(writes(LeaveRequest::Drain, 10).await, 1);
+    assert!((1..64).contains(&writes(LeaveRequest::Gone, 1_000).await));
 }
 
 #[tokio::test]

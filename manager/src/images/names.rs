@@ -95,13 +95,16 @@ pub(super) fn resolve(
         |it: &Claim<'_>| it.held.pin.platform.architecture != architecture(state, caller);
     found.sort_by_key(|it| (!it.is_trusted, is_foreign(it), Reverse(it.at)));
     let mut claims: Vec<(String, Pin)> = Vec::new();
-    for Claim { node, held, .. } in &found {
+    // A worker that repeats a trusted node's digest must not make that image look newer.
+    let mut newest = found.first()?.at;
+    for Claim { node, held, at, .. } in &found {
         if claims.len() < CLAIMS_MAX
             && claims.iter().all(|(_, known)| known.digest != held.pin.digest)
         {
             claims.push((state.node_name(*node), held.pin.clone()));
+            newest = newest.max(*at);
         }
     }
     let essence = found.first()?.held.essence.clone().filter(|_| claims.len() == 1);
-    Some(Naming { rank, claims, newest: found.iter().map(|it| it.at).max()?, essence })
+    Some(Naming { rank, claims, newest, essence })
 }

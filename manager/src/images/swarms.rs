@@ -119,11 +119,17 @@ impl Swarms {
         }
         swarm.members.insert(node, Member { heard_ms: now_ms, fetches: fetch });
         sources.extend(choose(state, node, &others, false));
-        let mut holders = catalogue.holders(&want.image).peekable();
-        let home_made =
-            holders.peek().is_some() && holders.all(|(_, it)| !it.is_pulled_from(&want.name));
-        Ok(Guide { sources, fetch, settled, home_made })
+        Ok(Guide { sources, fetch, settled, home_made: is_home_made(state, catalogue, want) })
     }
+}
+
+/// Whether the image comes from no registry. A plain worker is not heard if a manager or a builder has the image: it
+/// could make a manager record its copy as pulled, and that would put the builders' newer images out of the running.
+fn is_home_made(state: &State, catalogue: &Catalogue, want: &Want) -> bool {
+    let holders = || catalogue.holders(&want.image);
+    let has_trusted = holders().any(|(id, _)| is_trusted(state, id));
+    let mut heard = holders().filter(|(id, _)| is_trusted(state, *id) == has_trusted).peekable();
+    heard.peek().is_some() && heard.all(|(_, it)| !it.is_pulled_from(&want.name))
 }
 
 impl Swarm {

@@ -144,6 +144,23 @@ fn a_plain_worker_can_not_put_the_builders_image_out_of_the_running() {
 }
 
 #[test]
+fn a_plain_worker_can_not_pass_a_trusted_image_off_as_pulled_or_as_newer() {
+    let (state, registry) = (cluster(""), RegistryUse::Unable);
+    let want = Want { image: digest(b'p'), name: web(), registry, starved: false, dropped: vec![] };
+    for (holdings, expected) in [("2pM 4pp", true), ("4pM", true), ("4pp", false), ("2pP", false)] {
+        let known = (&state, &catalogue(holdings));
+        let guide = Swarms::default().guide(known, node(1), &want, true, 0).unwrap();
+        assert_eq!(guide.home_made, expected, "{holdings}");
+    }
+    let mut catalogue = catalogue("2aM1");
+    let held = Holding::clone(&catalogue.list(node(2))[0]);
+    let lie = Holding { named_at: vec![Timestamp(i64::MAX)], essence: None, ..held.clone() };
+    catalogue.put(node(4), 0, vec![lie]);
+    let naming = names::resolve(&state, &catalogue, node(1), &web()).unwrap();
+    assert_eq!(naming.newest, held.named_at[0]);
+}
+
+#[test]
 fn the_callers_platform_comes_first_but_never_before_trust() {
     for (holdings, nodes) in [("1xM2 2aM1", "21"), ("1xM1 3aM2", "13"), ("1xM", "1")] {
         let found = names::resolve(&cluster(""), &catalogue(holdings), node(5), &web()).unwrap();

@@ -8,6 +8,9 @@ use std::time::Duration;
 /// For this long after its join, a node may be the machine of another node that was reinstalled or has left.
 const NEWCOMER_FOR: Duration = Duration::from_secs(300);
 
+/// Shorter host names, such as `db`, would too often be the beginning of an id by chance.
+const ID_PREFIX_CHARS_MIN: usize = 4;
+
 /// The role that a node should have at this moment: a manager stays one until it is out of Raft.
 pub(crate) fn role_now(node: &Node) -> NodeRole {
     match (node.spec.role, &node.manager) {
@@ -35,11 +38,13 @@ pub(crate) fn name_holder<'a>(
     }
     let is_new = node.description.is_none() || now.since(node.meta.created_at) < NEWCOMER_FOR;
     let is_replaced = |other: &Node| is_new && other.is_down() && other.status.addr == addr;
-    let named_id = name.parse().ok();
+    // Commands look for a name before the beginning of an id, so such a name would catch what is meant for that node.
+    let begins_id =
+        |other: &Node| name.len() >= ID_PREFIX_CHARS_MIN && other.id.to_string().starts_with(name);
     state.nodes().map(|other| &**other).filter(|other| other.id != node.id).find(|other| {
         (is_called(other) && !is_replaced(other))
             || other.spec.name.eq_ignore_ascii_case(name)
-            || named_id == Some(other.id)
+            || begins_id(other)
     })
 }
 

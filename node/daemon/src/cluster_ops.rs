@@ -2,7 +2,7 @@
 
 use crate::lifecycle::{Lifecycle, join_token};
 use crate::linux::{DiskWatch, bulk_port, task_logs, usage};
-use crate::{calls, metrics};
+use crate::{answers, calls, metrics};
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
 use shoal_agent::images::Spread;
@@ -134,14 +134,14 @@ impl ClusterOps for Daemon {
         if node_id == member.node_id {
             return bulk_port::net_check(&self.engine).await;
         }
-        self.report(node_id, addr, Method::NetCheck).await
+        self.report(node_id, addr, Method::NetCheck).await.map(answers::net_check)
     }
 
     async fn usage(&self, node_id: NodeId, addr: SocketAddr) -> Result<String, RpcError> {
         if node_id == self.lifecycle.state().require_member()?.node_id {
             return usage::read(&self.engine).await;
         }
-        self.report(node_id, addr, Method::Usage).await
+        answers::usage(&self.report::<String>(node_id, addr, Method::Usage).await?)
     }
 
     async fn resolve_image(
@@ -163,7 +163,8 @@ impl ClusterOps for Daemon {
         nodes: Vec<Source>,
     ) -> Result<(Digest, Vec<Result<u64, RpcError>>), RpcError> {
         let (_, own) = self.lifecycle.state().require_manager()?;
-        self.spread.push(name, own, nodes).await
+        let (digest, taken) = self.spread.push(name, own, nodes).await?;
+        Ok((digest, taken.into_iter().map(|it| it.map_err(answers::error)).collect()))
     }
 
     async fn needs(&self) -> Result<Needs, RpcError> {
@@ -242,12 +243,13 @@ impl Daemon {
             let asked = call(&*calls, place, expect, method, &(), REPORT_MAX);
             match asked.await {
                 Ok(said) => return Ok(said),
-                Err(CallError::Remote(err)) => return Err(err),
+                Err(CallError::Remote(err)) => return Err(answers::error(err)),
                 Err(err) => failure = chain(&err),
             }
         }
+        // The failure may quote the reason with which the node has closed the connection.
         let text = format!("node `{node_id}` does not answer: {failure}");
-        Err(RpcError::new(ErrorCode::Unavailable, text))
+        Err(answers::error(RpcError::new(ErrorCode::Unavailable, text)))
     }
 }
 

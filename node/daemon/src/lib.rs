@@ -7,6 +7,7 @@
 //! This crate decides nothing about services, tasks or other nodes. Its entry points are synchronous or boxed, so that
 //! their code is compiled here.
 
+mod answers;
 mod calls;
 mod clock;
 mod cluster_ops;

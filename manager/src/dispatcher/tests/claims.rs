@@ -181,8 +181,8 @@ async fn a_host_name_stays_with_its_node_until_that_is_removed() {
     fixture.store(NODE, described("kiosk", 1, None), "192.0.2.1").await;
     let mut stream = fixture.greet(OTHER, described("worker", 2, None)).await;
     let (id, suffix) = (NODE.to_string(), format!("{:.8}", OTHER.to_string()));
-    // The first letter of the third name is the Kelvin sign, which is `k` in lower case.
-    for name in [id.as_str(), "KIOSK", "\u{212a}iosk", " kiosk", "kiosk"] {
+    // The first letter of the fourth name is the Kelvin sign, which is `k` in lower case.
+    for name in [id.as_str(), &id[..4], "KIOSK", "\u{212a}iosk", " kiosk", "kiosk"] {
         stream.send(&describe(described(name, 2, None))).await.unwrap();
         live(&mut [&mut stream]).await;
         let stored = fixture.stored(OTHER).hostname;
