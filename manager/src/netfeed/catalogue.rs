@@ -323,7 +323,7 @@ pub fn dirty(state: &State, change: &Change, dirty: &mut BTreeSet<NetKey>) {
     match change.key {
         ObjectKey::Node(id) => {
             dirty.extend([NetKey::Node(id), NetKey::Daemon(id)]);
-            if is_lost(&change.before) != is_lost(&change.after) {
+            if is_down(&change.before) != is_down(&change.after) {
                 dirty_node(state, id, dirty);
             }
         }
@@ -370,11 +370,12 @@ fn dirty_tasks(state: &State, id: ServiceId, dirty: &mut BTreeSet<NetKey>) {
     dirty.extend(with_ends.map(|task| NetKey::Endpoint(EndpointId::Task(task.id))));
 }
 
-fn is_lost(entity: &Option<Entity>) -> bool {
-    let lost = |node: &Node| node.status.state == NodeState::Down;
+/// `None`: there is no such node. Its endpoints are then no longer a last resort, as they are while it is down.
+fn is_down(entity: &Option<Entity>) -> Option<bool> {
+    let down = |node: &Node| node.status.state == NodeState::Down;
     match entity {
-        Some(Entity::Node(node)) => lost(node),
-        _ => true,
+        Some(Entity::Node(node)) => Some(down(node)),
+        _ => None,
     }
 }
 
