@@ -23,6 +23,8 @@ const BETWEEN_FAULTS_MS: std::ops::Range<u64> = 50..2_000;
 const HEALING: Duration = Duration::from_secs(120);
 /// How long it must then stay well.
 const CALM: Duration = Duration::from_secs(5);
+/// The last look is repeated for this long: a scheduled job never stops writing, so an entry may be on its way.
+const LAST_LOOK: Duration = Duration::from_millis(200);
 /// Messages that may wait in a simulated socket.
 const SOCKET_MESSAGES: usize = 1 << 14;
 /// Simulated time of one step: messages that arrive during it are delivered with the next one.
@@ -87,8 +89,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Steps until all is well.
-    fn converge(&mut self) -> Result<Duration, Failure> {
+    /// Steps until all is well, for about `limit` at most.
+    fn converge(&mut self, limit: Duration) -> Result<Duration, Failure> {
         let healed = self.sim.elapsed();
         loop {
             self.advance(Duration::from_millis(100))?;
@@ -97,7 +99,7 @@ impl Run<'_> {
             if unwell.is_empty() {
                 return Ok(took);
             }
-            if took > HEALING {
+            if took > limit {
                 return self.fail(unwell);
             }
         }
@@ -150,12 +152,9 @@ pub fn simulate(seed: u64, trace: Trace) -> Result<Summary, Failure> {
     world.trace().note(format_args!("all faults end"));
     world.pause_client();
     faults.heal(&mut run.sim);
-    let healed_within = run.converge()?;
+    let healed_within = run.converge(HEALING)?;
     run.advance(CALM)?;
-    let again = unwell(&world);
-    if !again.is_empty() {
-        return run.fail(again);
-    }
+    run.converge(LAST_LOOK)?;
     if world.registers().is_empty() {
         return run.fail(vec!["nothing was written".to_owned()]);
     }
