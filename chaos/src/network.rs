@@ -5,7 +5,9 @@ use crate::world::{World, host};
 use async_trait::async_trait;
 use shoal_model::rpc::Method;
 use shoal_transport::join::AnonymousConnector;
-use shoal_transport::{Caller, Connector, Expect, Identity, Peer, RpcHandler, RpcStream, TransportError};
+use shoal_transport::{
+    Caller, Connector, Expect, Identity, Peer, RpcHandler, RpcStream, TransportError,
+};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;

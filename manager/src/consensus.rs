@@ -178,11 +178,7 @@ pub trait Consensus: Send + Sync + 'static {
     ///
     /// # Errors
     /// [`ProposeError::Membership`] when it can't be reached or an id is used by another node; the rest as `propose`.
-    async fn add_member(
-        &self,
-        raft_id: RaftNodeId,
-        peer: ManagerPeer,
-    ) -> Result<(), ProposeError>;
+    async fn add_member(&self, raft_id: RaftNodeId, peer: ManagerPeer) -> Result<(), ProposeError>;
 
     /// Takes a member out. Refused when the remaining members would have no quorum of reachable managers.
     ///

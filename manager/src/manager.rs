@@ -413,6 +413,8 @@ fn changes_roles(item: &WatchItem) -> bool {
     let role = |entity: &Option<Entity>| entity.as_ref()?.as_node().map(|node| role_now(node));
     match item {
         WatchItem::Resync => true,
-        WatchItem::Changes(batch) => batch.changes.iter().any(|it| role(&it.before) != role(&it.after)),
+        WatchItem::Changes(batch) => {
+            batch.changes.iter().any(|it| role(&it.before) != role(&it.after))
+        }
     }
 }

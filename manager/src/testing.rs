@@ -4,11 +4,10 @@
 use crate::consensus::{Consensus, IdSource, Leadership, Member, ProposeError, WallClock};
 use crate::store::Store;
 use async_trait::async_trait;
-use shoal_model::session::ManagerPeer;
 use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, Command, Outcome, StoreAction};
-use shoal_model::{NodeId, RaftNodeId, Timestamp, Version};
+use shoal_model::session::ManagerPeer;
+use shoal_model::{RaftNodeId, Timestamp, Version};
 use std::collections::VecDeque;
-use std::net::SocketAddr;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -158,11 +157,7 @@ impl Consensus for LocalConsensus {
         self.leadership.subscribe()
     }
 
-    async fn add_member(
-        &self,
-        raft_id: RaftNodeId,
-        peer: ManagerPeer,
-    ) -> Result<(), ProposeError> {
+    async fn add_member(&self, raft_id: RaftNodeId, peer: ManagerPeer) -> Result<(), ProposeError> {
         self.check_leader()?;
         let mut members = lock(&self.members);
         members.retain(|member| member.raft_id != raft_id);

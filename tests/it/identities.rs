@@ -258,7 +258,8 @@ fn root_node_of_another_cluster_gets_nothing() {
             let none = IdentityHandle::new(None);
             let endpoint = Endpoint::bind(any, none, EndpointOptions::control()).unwrap();
             let deadline = Duration::from_secs(5);
-            let other_root = join::readmit(&endpoint, (addr, Expect::AnyManager), &stranger, deadline).await;
+            let other_root =
+                join::readmit(&endpoint, (addr, Expect::AnyManager), &stranger, deadline).await;
             let token = shoal_transport::JoinToken {
                 root_digest: home.root_digest(),
                 secret: shoal_transport::JoinToken::secret_from_bits(1),

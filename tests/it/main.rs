@@ -30,6 +30,7 @@ mod handover;
 mod harness;
 mod host_ports;
 mod host_script;
+mod hostile;
 mod identities;
 mod image_faults;
 mod images;

@@ -206,6 +206,10 @@ struct Hostile;
 
 #[async_trait]
 impl RpcHandler for Hostile {
+    fn rights(&self, _: &shoal_transport::PeerIdentity) -> shoal_model::rpc::Access {
+        shoal_model::rpc::Access::Manager
+    }
+
     async fn handle(&self, _: Peer, method: Method, mut stream: RpcStream) {
         if method != Method::Reach {
             return;

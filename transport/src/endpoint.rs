@@ -307,7 +307,11 @@ impl Endpoint {
         let connection = self.connect(addr, config, false).await?;
         let peer = read_peer(&connection, addr)?;
         if !expect.admits(&peer) {
-            return Err(TransportError::WrongPeer { addr, expected: expect, found: Box::new(peer) });
+            return Err(TransportError::WrongPeer {
+                addr,
+                expected: expect,
+                found: Box::new(peer),
+            });
         }
         let (send, recv) =
             connection.open_bi().await.map_err(|err| TransportError::Handshake { addr, err })?;

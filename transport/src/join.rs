@@ -103,7 +103,8 @@ pub async fn is_foreign(
     addr: SocketAddr,
     token: &JoinToken,
 ) -> bool {
-    let opened = connector.open_anonymous(addr, token.root_digest, Expect::AnyManager, Method::Join).await;
+    let opened =
+        connector.open_anonymous(addr, token.root_digest, Expect::AnyManager, Method::Join).await;
     opened.is_err_and(|err| is_unknown_root(&err))
 }
 
@@ -151,8 +152,7 @@ pub async fn renew(
 ) -> Result<Identity, JoinError> {
     let request = RenewRequest { signing_request_der: old.key().signing_request()? };
     let response =
-        call(connector, addr, expect, Method::RenewCertificate, &request, deadline)
-            .await?;
+        call(connector, addr, expect, Method::RenewCertificate, &request, deadline).await?;
     accept(addr, old.key(), &digests(old), &response)
 }
 

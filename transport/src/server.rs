@@ -258,7 +258,9 @@ impl Server {
         };
         let addr = connection.remote_address();
         match ended {
-            Some(Err(err)) => debug!(%addr, err = &err as &dyn std::error::Error, "connection ended"),
+            Some(Err(err)) => {
+                debug!(%addr, err = &err as &dyn std::error::Error, "connection ended")
+            }
             None => debug!(%addr, "connection has lost its place"),
         }
     }

@@ -145,11 +145,7 @@ impl RpcStream {
                 interrupted: false,
                 level_max: u32::MAX,
             },
-            receiver: RpcReceiver {
-                read,
-                buffer: BytesMut::new(),
-                allowance: None,
-            },
+            receiver: RpcReceiver { read, buffer: BytesMut::new(), allowance: None },
         }
     }
 

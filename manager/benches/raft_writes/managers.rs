@@ -9,19 +9,19 @@ use shoal_manager::raft::{
     Placement, RaftHandle, RaftKey, RaftOptions, RaftRuntime, RealDisk, Timing,
 };
 use shoal_manager::store::Store;
-use shoal_model::rpc::Access;
-use shoal_model::session::ManagerPeer;
 use shoal_model::command::{Object, StoreAction};
+use shoal_model::rpc::Access;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
+use shoal_model::session::ManagerPeer;
 use shoal_model::{
     ClusterId, Node, NodeId, NodeRole, NodeSpec, NodeState, NodeStatus, RaftNodeId, Timestamp,
     testing,
 };
 use shoal_transport::ca::{Authority, SigningRequest};
 use shoal_transport::files::IdentityFiles;
-use shoal_transport::{PeerIdentity, 
+use shoal_transport::{
     Connector as _, Endpoint, EndpointOptions, Expect, Identity, IdentityHandle, NodeKey, Peer,
-    RpcHandler, RpcStream, call,
+    PeerIdentity, RpcHandler, RpcStream, call,
 };
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -140,9 +140,13 @@ impl Handler {
         let raft = &self.raft;
         let done = match request {
             Request::Found => raft.bootstrap(Vec::new()).await.map(|()| 0),
-            Request::Add(id) => {
-                raft.add_member(RaftNodeId(id), ManagerPeer { node_id: node_id(id), addr: addr(id), key: None }).await.map(|()| 0)
-            }
+            Request::Add(id) => raft
+                .add_member(
+                    RaftNodeId(id),
+                    ManagerPeer { node_id: node_id(id), addr: addr(id), key: None },
+                )
+                .await
+                .map(|()| 0),
             Request::Prepare => {
                 raft.propose((0..KEYS).map(create).collect()).await.map(|version| version.0)
             }

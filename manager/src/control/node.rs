@@ -13,8 +13,8 @@ use shoal_model::control::request::{GetNode, ListNodes, RemoveNode, UpdateNode};
 use shoal_model::control::{LeaveRequest, NodeView};
 use shoal_model::rpc::RpcError;
 use shoal_model::{
-    Availability, Cluster, Node, NodeId, NodeRole, NodeState, NodeStatus, Task, TaskState, TaskStatus,
-    Timestamp,
+    Availability, Cluster, Node, NodeId, NodeRole, NodeState, NodeStatus, Task, TaskState,
+    TaskStatus, Timestamp,
 };
 use shoal_transport::{RpcStream, StreamError};
 use std::time::Duration;
@@ -71,7 +71,13 @@ impl Handler for UpdateNode {
             let mut node = Node::clone(stored);
             node.spec.clone_from(&spec);
             let noted = note_role(state, stored, spec.role);
-            Ok((noted.into_iter().chain([StoreAction::Update(Object::Node(Box::new(node)))]).collect(), ()))
+            Ok((
+                noted
+                    .into_iter()
+                    .chain([StoreAction::Update(Object::Node(Box::new(node)))])
+                    .collect(),
+                (),
+            ))
         };
         context.propose_decided(state, decide).await
     }

@@ -56,7 +56,11 @@ impl ControlApi {
     ///
     /// # Errors
     /// The stream broke; the caller is gone.
-    pub async fn serve_forwarded(&self, forwarder: NodeId, mut stream: RpcStream) -> Result<(), StreamError> {
+    pub async fn serve_forwarded(
+        &self,
+        forwarder: NodeId,
+        mut stream: RpcStream,
+    ) -> Result<(), StreamError> {
         let Some(request) = stream.recv::<ForwardedRequest>().await? else {
             return Ok(());
         };

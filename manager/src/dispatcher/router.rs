@@ -62,7 +62,8 @@ fn route(term: &Term, batch: &ChangeBatch, known: &mut Vec<ManagerPeer>) {
                 if let Some(session) = live.sessions.get(&node_id) {
                     tell_node(&session.outbox, before, after);
                 }
-                list_may_differ |= before.map(|node| &node.manager) != after.map(|node| &node.manager);
+                list_may_differ |=
+                    before.map(|node| &node.manager) != after.map(|node| &node.manager);
             }
             ObjectKey::Secret(id) if change.kind() == ChangeKind::Updated => {
                 for task in state.tasks().filter(|task| task.spec.revision_of(id).is_some()) {

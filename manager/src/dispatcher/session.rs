@@ -130,7 +130,9 @@ async fn refusal(term: &Term, caller: &PeerIdentity) -> Option<ManagerMessage> {
     let context = &term.context;
     let knows = || {
         let state = context.store.view();
-        state.node(caller.node_id).is_some_and(|it| it.public_key_digest == caller.public_key_digest)
+        state
+            .node(caller.node_id)
+            .is_some_and(|it| it.public_key_digest == caller.public_key_digest)
     };
     if knows() {
         return None;

@@ -9,9 +9,9 @@ use crate::context::Context;
 use crate::netfeed::NetFeeds;
 use crate::store::Store;
 use async_trait::async_trait;
-use shoal_model::session::ManagerPeer;
 use shoal_model::command::{Command, Object, ObjectKey, Outcome, StoreAction};
 use shoal_model::node::{NodeDescription, NodeState};
+use shoal_model::session::ManagerPeer;
 use shoal_model::session::{
     AssignmentChange, AssignmentsKind, AssignmentsMessage, ManagerMessage, NodeMessage, NodeVolumes,
 };
@@ -20,7 +20,6 @@ use shoal_model::{
     ServiceSpec, Task, TaskId, TaskState, Timestamp, Version, testing,
 };
 use shoal_transport::{Peer, PeerIdentity, RpcStream};
-use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -67,11 +66,7 @@ impl Consensus for Memory {
         self.leadership.subscribe()
     }
 
-    async fn add_member(
-        &self,
-        _raft_id: RaftNodeId,
-        _: ManagerPeer,
-    ) -> Result<(), ProposeError> {
+    async fn add_member(&self, _raft_id: RaftNodeId, _: ManagerPeer) -> Result<(), ProposeError> {
         Ok(())
     }
 

@@ -84,7 +84,9 @@ impl ManagerHandle {
             (Method::RaftJoin, Some(caller)) => parts.roles.serve_raft_join(caller, stream).await,
             (Method::Control, Some(caller)) => parts.control.serve(caller, stream).await,
             (Method::ControlWatch, Some(_)) => parts.control.serve_watch(stream).await,
-            (Method::ControlForward, Some(caller)) => parts.control.serve_forwarded(caller, stream).await,
+            (Method::ControlForward, Some(caller)) => {
+                parts.control.serve_forwarded(caller, stream).await
+            }
             (Method::Attach, Some(caller)) => parts.control.serve_attach(caller, stream).await,
             (Method::Images, Some(caller)) => parts.images.serve(caller, stream).await,
             (Method::NetFeed, _) => {

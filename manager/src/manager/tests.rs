@@ -12,7 +12,7 @@ use shoal_model::control::request::{
 };
 use shoal_model::control::{ControlRequest, ControlResponse, NodeView, Request, Response};
 use shoal_model::network::{AttachmentWish, NetworkSpec, WireGuardBackend, WireGuardDescription};
-use shoal_model::rpc::{ErrorCode, Method, RpcError};
+use shoal_model::rpc::{Access, ErrorCode, Method, RpcError};
 use shoal_model::session::ManagerPeer;
 use shoal_model::{
     Availability, Cluster, ClusterSpec, ContainerId, NetworkId, NodeDescription, NodeId, NodeRole,
@@ -245,7 +245,10 @@ async fn followers_pass_requests_on_and_the_leader_may_be_demoted() {
     })
     .await;
     let old = hosts[0].identity.current().unwrap();
-    let renewed = join::renew(&hosts[0].endpoint, hosts[1].addr(), &old, CALL_MAX).await.unwrap();
+    let renewed =
+        join::renew(&hosts[0].endpoint, (hosts[1].addr(), Expect::AnyManager), &old, CALL_MAX)
+            .await
+            .unwrap();
     assert_eq!(renewed.role(), NodeRole::Worker);
     create(&hosts[2], 4).await.unwrap();
     let last = hosts[1].node_id();
@@ -312,18 +315,21 @@ async fn a_removed_node_gets_no_new_certificate() {
     let mut worker = Host::new();
     worker.join(&first, NodeRole::Worker).await;
     let identity = worker.identity.current().unwrap();
-    let renewed = join::renew(&worker.endpoint, first.addr(), &identity, CALL_MAX).await.unwrap();
+    let renewed =
+        join::renew(&worker.endpoint, (first.addr(), Expect::AnyManager), &identity, CALL_MAX)
+            .await
+            .unwrap();
     assert_eq!(renewed.role(), NodeRole::Worker);
     let id = worker.node_id();
-    assert!(first.manager().admits(identity.peer(), Method::Session));
-    assert!(!first.manager().admits(identity.peer(), Method::Control));
+    assert_eq!(first.manager().rights(identity.peer()), Access::Node);
     let remove = |force| RemoveNode { id, force };
     assert_eq!(first.ask(remove(false)).await, Err(ErrorCode::FailedPrecondition));
     first.ask(remove(true)).await.unwrap();
     // Its session is where it hears that it was removed; it gets nothing else.
-    let admits = |method| first.manager().admits(identity.peer(), method);
-    assert!(admits(Method::Session) && !admits(Method::NetFeed) && !admits(Method::Attach));
-    let refused = join::renew(&worker.endpoint, first.addr(), &identity, CALL_MAX).await;
+    assert_eq!(first.manager().rights(identity.peer()), Access::Certificate);
+    let refused =
+        join::renew(&worker.endpoint, (first.addr(), Expect::AnyManager), &identity, CALL_MAX)
+            .await;
     let text = refused.unwrap_err().to_string();
     assert!(text.contains("was removed from the cluster"), "{text}");
     first.stop().await;
@@ -335,7 +341,7 @@ async fn attach<R: Request>(
     manager: &Host,
     request: R,
 ) -> Result<R::Response, RpcError> {
-    let expect = Expect::Node(manager.node_id());
+    let expect = Expect::Node(manager.node_id(), None);
     let opened = caller.endpoint.open(manager.addr(), expect, Method::Attach);
     let mut stream = opened.await.unwrap();
     stream.send::<ControlRequest>(&request.into()).await.unwrap();

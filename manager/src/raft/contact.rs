@@ -1,8 +1,8 @@
 //! Logs one line when a manager stops answering and one when it is back. Raft retries many times a second, so
 //! single failures are not logged.
 
-use shoal_model::session::ManagerPeer;
 use shoal_model::RaftNodeId;
+use shoal_model::session::ManagerPeer;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

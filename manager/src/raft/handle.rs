@@ -181,7 +181,8 @@ impl RaftHandle {
         };
         drop(executor.spawn(watcher.run()));
         let old_snapshots_kept = Arc::clone(&files.old_kept);
-        let server = Server { own_id: options.raft_id, raft: raft.clone(), files, contacts, roster };
+        let server =
+            Server { own_id: options.raft_id, raft: raft.clone(), files, contacts, roster };
         let inner = Inner {
             raft,
             own_id: options.raft_id,

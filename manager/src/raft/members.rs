@@ -5,13 +5,13 @@
 
 use super::handle::RaftHandle;
 use super::leadership;
-use super::types::{TypeConfig};
+use super::types::TypeConfig;
 use crate::consensus::{Consensus, Leadership, Member, ProposeError};
 use async_trait::async_trait;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::{ChangeMembers, RaftMetrics, ServerState};
-use shoal_model::session::ManagerPeer;
 use shoal_model::command::StoreAction;
+use shoal_model::session::ManagerPeer;
 use shoal_model::{RaftNodeId, Version};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -95,7 +95,11 @@ impl Consensus for RaftHandle {
 }
 
 impl RaftHandle {
-    async fn add_learner(&self, raft_id: RaftNodeId, peer: ManagerPeer) -> Result<(), ProposeError> {
+    async fn add_learner(
+        &self,
+        raft_id: RaftNodeId,
+        peer: ManagerPeer,
+    ) -> Result<(), ProposeError> {
         let catch_up = self.write(|| self.inner.raft.add_learner(raft_id, peer.clone(), true));
         match timeout(CATCH_UP_MAX, catch_up).await {
             Ok(added) => added.map(drop),

@@ -19,9 +19,9 @@ use openraft::raft::{
 };
 use openraft::type_config::alias::SnapshotOf;
 use serde::{Serialize, de::DeserializeOwned};
-use shoal_model::session::ManagerPeer;
 use shoal_model::RaftNodeId;
 use shoal_model::rpc::Method;
+use shoal_model::session::ManagerPeer;
 use shoal_transport::{Connector, Expect, RpcReceiver, RpcSender};
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;

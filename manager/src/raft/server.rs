@@ -60,7 +60,11 @@ pub(crate) struct Server {
 
 impl Server {
     /// Serves one stream to its end. The transport has checked its sender against the [`Roster`].
-    pub(crate) async fn serve(&self, method: Method, mut stream: RpcStream) -> Result<(), ServeError> {
+    pub(crate) async fn serve(
+        &self,
+        method: Method,
+        mut stream: RpcStream,
+    ) -> Result<(), ServeError> {
         if method == Method::RaftMembers {
             stream.recv::<()>().await?;
             let stopped = || RpcError::new(ErrorCode::Unavailable, "Raft has stopped");

@@ -6,8 +6,8 @@
 use super::commands::Commands;
 use super::tokio_runtime::TokioRuntime;
 use serde::{Deserialize, Serialize};
-use shoal_model::command::Outcome;
 use shoal_model::RaftNodeId;
+use shoal_model::command::Outcome;
 use shoal_model::session::ManagerPeer;
 use std::fmt;
 
@@ -62,4 +62,3 @@ impl fmt::Display for Response {
         write!(f, "{:?}", self.0)
     }
 }
-

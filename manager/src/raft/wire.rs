@@ -5,8 +5,7 @@
 
 use super::commands::Commands;
 use super::types::{
-    Entry, LeaderId, LogId, Membership, Payload, Proposal, SnapshotMeta,
-    StoredMembership, Vote,
+    Entry, LeaderId, LogId, Membership, Payload, Proposal, SnapshotMeta, StoredMembership, Vote,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -108,8 +107,8 @@ impl TryFrom<WireMembership> for Membership {
             .members
             .into_iter()
             .map(|(id, (node_id, addr))| {
-(id, ManagerPeer { node_id, addr, key: membership.keys.get(&id).copied() })
-})
+                (id, ManagerPeer { node_id, addr, key: membership.keys.get(&id).copied() })
+            })
             .collect();
         Membership::new(membership.voters, members).map_err(|_| InvalidMembership)
     }

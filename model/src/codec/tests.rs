@@ -181,9 +181,10 @@ fn a_small_message_does_not_become_a_huge_value() {
     }
     let empties = || vec![String::new(); 100_000];
     let least = 100_000 * size_of::<String>();
-    for lists in
-        [Lists { plain: empties(), added: Vec::new() }, Lists { plain: Vec::new(), added: empties() }]
-    {
+    for lists in [
+        Lists { plain: empties(), added: Vec::new() },
+        Lists { plain: Vec::new(), added: empties() },
+    ] {
         let bytes = encode(&lists).unwrap();
         assert!(decode_within::<Lists>(least, &bytes).is_err());
         let (_, taken) = decode_within::<Lists>(least * 4, &bytes).unwrap();

@@ -171,7 +171,12 @@ impl FeedLoop {
         }
     }
 
-    async fn feed(&self, addr: SocketAddr, manager: Expect, served: &mut bool) -> Result<Infallible, FeedError> {
+    async fn feed(
+        &self,
+        addr: SocketAddr,
+        manager: Expect,
+        served: &mut bool,
+    ) -> Result<Infallible, FeedError> {
         let stream = self.connector.open(addr, manager, Method::NetFeed).await?;
         let (sender, mut receiver) = stream.split();
         let mut feed = Feed {

@@ -2,9 +2,8 @@
 
 use crate::fixture::{Cluster, DEADLINE, LIFE, Manager, ask, client, loopback, now};
 use shoal_model::rpc::{Access, Method, RpcError};
-use shoal_transport::allowance::WORKER_FRAME_BYTES_MAX;
-use tokio::io::AsyncWriteExt as _;
 use shoal_model::{NodeId, NodeRole, Timestamp};
+use shoal_transport::allowance::WORKER_FRAME_BYTES_MAX;
 use shoal_transport::stream::Refused;
 use shoal_transport::{
     CallError, Connector, Endpoint, EndpointOptions, Expect, IdentityHandle, NodeKey, StreamError,
@@ -12,6 +11,7 @@ use shoal_transport::{
 };
 use std::net::UdpSocket;
 use std::time::Duration;
+use tokio::io::AsyncWriteExt as _;
 
 fn check_refused(result: Result<u64, CallError>) {
     match result {

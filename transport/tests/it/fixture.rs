@@ -1,10 +1,9 @@
 //! A certificate authority, nodes, and a handler that answers.
 
 use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use shoal_model::cluster::RootCa;
 use shoal_model::control::{CertificateResponse, JoinRequest, RenewRequest};
-use futures_util::future::BoxFuture;
-use tokio::sync::watch;
 use shoal_model::rpc::{Access, ErrorCode, Method, RpcError};
 use shoal_model::{ClusterId, NodeId, NodeRole, Timestamp};
 use shoal_transport::ca::{Authority, SigningRequest, Subject};
@@ -17,6 +16,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
+use tokio::sync::watch;
 
 pub(crate) const DEADLINE: Duration = Duration::from_secs(5);
 pub(crate) const LIFE: Duration = Duration::from_secs(24 * 3600);

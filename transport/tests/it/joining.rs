@@ -67,9 +67,10 @@ async fn a_worker_can_not_pose_as_a_manager_to_a_joining_node() {
 async fn readmission_and_renewal_give_a_certificate_for_the_same_key() {
     let manager = Manager::start();
     let old = manager.cluster.identity(40, NodeRole::Worker);
-    let readmitted = readmit(&client(None), manager.addr, &old, DEADLINE).await.unwrap();
+    let any = (manager.addr, shoal_transport::Expect::AnyManager);
+    let (readmitted, _) = readmit(&client(None), any, &old, DEADLINE).await.unwrap();
     assert_eq!(readmitted.peer().public_key_digest, old.peer().public_key_digest);
-    let renewed = renew(&client(Some(old.clone())), manager.addr, &old, DEADLINE).await.unwrap();
+    let renewed = renew(&client(Some(old.clone())), any, &old, DEADLINE).await.unwrap();
     assert_eq!(renewed.node_id(), old.node_id());
 }
 

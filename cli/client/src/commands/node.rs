@@ -11,7 +11,8 @@ use crate::render::human::capitalised;
 use crate::render::list::{self, Column, Row};
 use crate::spec::parse;
 use bollard_stubs::models::{
-    Node, NodeSpec, NodeSpecAvailabilityEnum, NodeSpecRoleEnum, NodeState, ServiceUpdateResponse, SwarmInfo,
+    Node, NodeSpec, NodeSpecAvailabilityEnum, NodeSpecRoleEnum, NodeState, ServiceUpdateResponse,
+    SwarmInfo,
 };
 use bollard_stubs::query_parameters::{DeleteNodeOptions, ListNodesOptions, UpdateNodeOptions};
 use serde_json::{Value, json};
@@ -68,7 +69,8 @@ pub(crate) async fn dispatch(client: &Client, command: NodeCommand) -> Result<()
                 let options = DeleteNodeOptions { force };
                 let body = client.delete(&["nodes", name]).query(&options).bytes().await?;
                 // The answer has a body only for a former manager.
-                let answer: ServiceUpdateResponse = serde_json::from_slice(&body).unwrap_or_default();
+                let answer: ServiceUpdateResponse =
+                    serde_json::from_slice(&body).unwrap_or_default();
                 answer.warnings.iter().flatten().for_each(|text| eprintln!("WARNING: {text}"));
                 print(&format!("{name}\n"))
             })

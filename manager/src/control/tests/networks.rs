@@ -366,7 +366,8 @@ async fn a_worker_may_ask_through_another_manager_for_its_own_containers_only() 
         name: "shell".to_owned(),
         wishes: vec![wish("backend", None)],
     };
-    let answer = world.api.answer_forwarded(NodeId::from_bits(1), forwarded(attach.into())).await.unwrap();
+    let answer =
+        world.api.answer_forwarded(NodeId::from_bits(1), forwarded(attach.into())).await.unwrap();
     let answer = answer.collect().await.unwrap();
     assert_eq!(Attachment::from_frames(answer).unwrap().node_id, WORKER);
     refused(
@@ -386,7 +387,11 @@ async fn a_leader_that_stops_sends_who_asks_through_another_manager_to_the_next_
         repeated: false,
         request: CreateService { id: ID, spec: Box::new(spec("web")) }.into(),
     };
-    refused(world.api.answer_forwarded(NodeId::from_bits(1), request).await, ErrorCode::NotLeader, "its disk is full");
+    refused(
+        world.api.answer_forwarded(NodeId::from_bits(1), request).await,
+        ErrorCode::NotLeader,
+        "its disk is full",
+    );
 }
 
 #[tokio::test]

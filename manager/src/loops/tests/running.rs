@@ -6,13 +6,12 @@ use crate::loops::orchestrator::Orchestrator;
 use crate::loops::{run_while_leading, runner};
 use crate::store::{State, Store};
 use async_trait::async_trait;
-use shoal_model::session::ManagerPeer;
 use shoal_model::command::{Command, Object, Outcome, StoreAction};
+use shoal_model::session::ManagerPeer;
 use shoal_model::{
     Node, NodeDescription, NodeId, RaftNodeId, Resources, Service, ServiceId, ServiceMode,
     ServiceSpec, TaskState, Timestamp, Version, testing,
 };
-use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -85,11 +84,7 @@ impl Consensus for Alone {
         self.leadership.subscribe()
     }
 
-    async fn add_member(
-        &self,
-        _: RaftNodeId,
-        _: ManagerPeer,
-    ) -> Result<(), ProposeError> {
+    async fn add_member(&self, _: RaftNodeId, _: ManagerPeer) -> Result<(), ProposeError> {
         Err(ProposeError::NotLeader { leader: None })
     }
 

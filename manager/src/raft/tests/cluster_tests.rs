@@ -1,11 +1,13 @@
 //! Elections, partitions, members.
 
-use shoal_transport::PeerIdentity;
-use super::cluster::{identity, peer, written_id, Cluster, addr, create, eventually, node_id, stop_reason};
+use super::cluster::{
+    Cluster, addr, create, eventually, identity, node_id, peer, stop_reason, written_id,
+};
 use crate::consensus::{Consensus as _, Leadership, ProposeError};
 use crate::raft::types::Proposal;
 use bytes::Bytes;
 use shoal_model::RaftNodeId;
+use shoal_transport::PeerIdentity;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -228,7 +230,13 @@ async fn moved_member_is_found_at_its_new_address() {
     cluster.wire.disconnect(addr(moved));
     cluster.wire.connect(addr(40), handle);
     let leader = cluster.handle(leader);
-    leader.add_member(RaftNodeId(moved), shoal_model::session::ManagerPeer { addr: addr(40), ..peer(moved) }).await.unwrap();
+    leader
+        .add_member(
+            RaftNodeId(moved),
+            shoal_model::session::ManagerPeer { addr: addr(40), ..peer(moved) },
+        )
+        .await
+        .unwrap();
     cluster.write(5).await;
     cluster.has(moved, [5]).await;
     cluster.stop(moved).await;
@@ -324,7 +332,8 @@ async fn lagging_member_takes_the_word_of_a_member_that_it_knows() {
     let mut cluster = with_a_lagging_member().await;
     cluster.start(3).await.unwrap();
     cluster.has(3, [1]).await;
-    let roster = cluster.handle(3).roster();
+    let returned = cluster.handle(3);
+    let roster = returned.roster();
     eventually("the removed member to be refused", || !roster.admits(&identity(1))).await;
     let forged = PeerIdentity { public_key_digest: identity(1).public_key_digest, ..identity(4) };
     assert!(roster.admits(&identity(4)) && !roster.admits(&forged));

@@ -61,6 +61,7 @@ fn membership() -> Membership {
         let peer = ManagerPeer {
             node_id: NodeId::from_bits(u128::from(id) << 100),
             addr: addr.parse().unwrap(),
+            key: None,
         };
         (RaftNodeId(id), peer)
     };

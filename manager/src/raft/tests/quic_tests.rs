@@ -6,12 +6,13 @@ use crate::raft::{Placement, RaftHandle, RaftKey, RaftOptions, RaftRuntime, Real
 use crate::store::Store;
 use async_trait::async_trait;
 use shoal_model::rpc::Access;
-use shoal_model::session::ManagerPeer;
 use shoal_model::rpc::Method;
+use shoal_model::session::ManagerPeer;
 use shoal_model::{ClusterId, NodeRole, RaftNodeId, Timestamp};
 use shoal_transport::ca::{Authority, SigningRequest, Subject};
-use shoal_transport::{PeerIdentity, 
-    Endpoint, EndpointOptions, Identity, IdentityHandle, NodeKey, Peer, RpcHandler, RpcStream,
+use shoal_transport::{
+    Endpoint, EndpointOptions, Identity, IdentityHandle, NodeKey, Peer, PeerIdentity, RpcHandler,
+    RpcStream,
 };
 use std::net::SocketAddr;
 use std::path::Path;
@@ -95,7 +96,14 @@ async fn three_members_over_quic_survive_the_loss_of_their_leader() {
         let addr = added.endpoint.local_addr();
         let leader = members.iter().find(|member| member.raft.leadership().borrow().is_leader());
         let leader = leader.unwrap();
-        leader.raft.add_member(RaftNodeId(added.id), ManagerPeer { node_id: node_id(added.id), addr, key: None }).await.unwrap();
+        leader
+            .raft
+            .add_member(
+                RaftNodeId(added.id),
+                ManagerPeer { node_id: node_id(added.id), addr, key: None },
+            )
+            .await
+            .unwrap();
     }
     for number in 0..50 {
         members[0].raft.propose(vec![create(number)]).await.unwrap();

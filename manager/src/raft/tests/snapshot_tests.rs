@@ -1,6 +1,6 @@
 //! Snapshots: restart from one, catch up by one, damage to one.
 
-use super::cluster::{peer, Cluster, addr, bulky, eventually, node_id};
+use super::cluster::{Cluster, bulky, eventually, peer};
 use crate::consensus::Consensus as _;
 use crate::raft::options::LOG_BYTES_BEFORE_SNAPSHOT;
 use crate::raft::{LogError, StartError};

@@ -42,7 +42,8 @@ impl Link {
         let ask = async move {
             let mut failure = unavailable("no manager is known");
             for manager in managers {
-                let (addr, expect, method) = (manager.addr, Expect::listed(&manager), Method::Images);
+                let (addr, expect, method) =
+                    (manager.addr, Expect::listed(&manager), Method::Images);
                 failure = match call(&*calls, addr, expect, method, &request, ANSWER_WAIT_MAX).await
                 {
                     Ok(answer) => return Ok(answer),

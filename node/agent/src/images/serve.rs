@@ -86,7 +86,8 @@ impl Counter {
                     .await
             }
             Some(PeerRequest::Piece { image, blob, index, hash, scarce }) => {
-                let is_guest = |it: &Arc<Stock>| locked(&it.guests).contains(&caller.public_key_digest);
+                let is_guest =
+                    |it: &Arc<Stock>| locked(&it.guests).contains(&caller.public_key_digest);
                 let stock = self.displayed(&image).filter(is_guest);
                 let Some(stock) = stock else { return stream.reply::<()>(&Err(refusal())).await };
                 let upload = Upload { peer: caller.node_id, hash, began_us: self.now_us() };

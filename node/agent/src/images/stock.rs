@@ -3,9 +3,9 @@
 use super::link::locked;
 use shoal_engine::image::share::{Part, Shelf};
 use shoal_engine::image::{ContentError, ImageStore};
-use shoal_model::node::KeyDigest;
 use shoal_model::digest::Digest;
 use shoal_model::images::{PIECE_BYTES, PieceHash};
+use shoal_model::node::KeyDigest;
 use shoal_transport::ca::sha256;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;

@@ -115,7 +115,8 @@ fn one_peer_can_not_take_all_uploads() {
 #[test]
 fn registry_is_the_last_resort() {
     use RegistryUse::{Able, Fetching, Unable};
-    let source = Source { node_id: node('A'), addr: ([127, 0, 0, 1], 1).into(), origin: true, key: None };
+    let source =
+        Source { node_id: node('A'), addr: ([127, 0, 0, 1], 1).into(), origin: true, key: None };
     let alone = Guide { settled: true, ..Guide::default() };
     let served = Guide { sources: vec![source], ..alone.clone() };
     let (sent, unsettled) = (Guide { fetch: true, ..alone.clone() }, Guide::default());

@@ -119,7 +119,8 @@ impl Search {
         let mut opened = self.connector.open(addr, manager, Method::Session).await;
         // Managers may have swapped their addresses while this node was away.
         if let Err(TransportError::WrongPeer { found, .. }) = &opened
-            && let Some(other) = managers.list().iter().map(Expect::listed).find(|it| it.admits(found))
+            && let Some(other) =
+                managers.list().iter().map(Expect::listed).find(|it| it.admits(found))
         {
             manager = other;
             opened = self.connector.open(addr, manager, Method::Session).await;
@@ -149,7 +150,9 @@ impl Search {
                     open.fence_timeout = Duration::from_millis(fence_timeout_ms);
                     return Ok(());
                 }
-                ManagerMessage::Managers(managers, as_of) => self.tasks.managers().redirect(managers, as_of),
+                ManagerMessage::Managers(managers, as_of) => {
+                    self.tasks.managers().redirect(managers, as_of)
+                }
                 ManagerMessage::Closed(reason) => return Err(SessionError::Closed(reason)),
                 ManagerMessage::Removed => return Err(SessionError::Removed),
                 ManagerMessage::Role(_)

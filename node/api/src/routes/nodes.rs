@@ -10,13 +10,13 @@ use crate::state::Api;
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
-use bollard_stubs::models::ServiceUpdateResponse;
 use http::{HeaderMap, StatusCode, header};
 use serde_json::Value;
 use shoal_model::control::NodeView;
 use shoal_model::control::request::{RemoveNode, UpdateNode};
 use shoal_model::node::DiskShortage;
 use shoal_model::{Labels, NodeState};
+use std::collections::BTreeMap;
 
 pub(super) fn routes() -> Router<Api> {
     Router::new()
@@ -86,7 +86,7 @@ async fn remove(State(api): State<Api>, Path(id): Path<String>, params: Params) 
     let Some(former) = formers.iter().find(|former| former.node_id == id) else {
         return Ok(StatusCode::OK.into_response());
     };
-    let warnings = vec![format!("the join tokens were rotated: {}", former.advice())];
-    // Docker answers with no body here, and its clients ignore one. This is its shape for warnings.
-    Ok(Json(ServiceUpdateResponse { warnings: Some(warnings) }).into_response())
+    let warnings = [format!("the join tokens were rotated: {}", former.advice())];
+    // Docker answers with no body here, and its clients ignore one.
+    Ok(Json(BTreeMap::from([("Warnings", warnings)])).into_response())
 }

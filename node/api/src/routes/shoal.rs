@@ -60,7 +60,12 @@ async fn push_image(State(api): State<Api>, params: Params) -> ApiResult {
         let addr = node.description.as_ref().and_then(|description| description.bulk_addr);
         if let Some(addr) = addr.filter(|_| node.status.state != NodeState::Down) {
             names.push(node.display_name());
-            nodes.push(Source { node_id: node.id, addr, origin: false, key: Some(node.public_key_digest) });
+            nodes.push(Source {
+                node_id: node.id,
+                addr,
+                origin: false,
+                key: Some(node.public_key_digest),
+            });
         }
     }
     let (digest, taken) = api.cluster.push_image(name, nodes).await?;
