@@ -3,7 +3,7 @@
 use crate::{ContainerId, TaskId};
 use serde::{Deserialize, Serialize};
 
-/// Names the task of a container, as Docker does.
+/// Names the task of a container, as Docker does. Any image or client can set it, so it proves nothing.
 pub const TASK_ID_LABEL: &str = "com.docker.swarm.task.id";
 
 /// The node answers with one `Result<(), RpcError>`. After that the call is a tunnel.

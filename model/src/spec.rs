@@ -9,7 +9,7 @@ use crate::network::NetworkAttachment;
 use crate::probe::{Probe, ProbeKind};
 use crate::resources::ResourceRequirements;
 use crate::schedule::Schedule;
-use crate::secret::{SecretKind, SecretRef};
+use crate::secret::SecretRef;
 use crate::{Labels, NetworkId, SecretId};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -515,12 +515,6 @@ impl ContainerSpec {
     /// Its own image, and then those that it mounts.
     pub fn images(&self) -> impl Iterator<Item = &String> {
         std::iter::once(&self.image).chain(self.image_mounts.iter().map(|mount| &mount.image))
-    }
-
-    /// The secret or config with that target.
-    pub fn file_at(&self, kind: SecretKind, target: &str) -> Option<&SecretRef> {
-        let path = kind.path_of(target);
-        self.secrets.iter().find(|used| used.kind == kind && used.path() == path)
     }
 }
 

@@ -1,12 +1,31 @@
 //! Placeholders in the environment, the host name and the mounts of a service: `{{.Task.Slot}}`, in Docker's words.
+//!
+//! A short spec can name a long value many times. So every public function expands a whole spec or file under one
+//! budget, and none expands a single text.
 
+use crate::id::ID_TEXT_LEN;
 use crate::secret::{SecretKind, TASK_FILES_BYTES_MAX};
 use crate::spec::{Mount, MountKind};
-use crate::{ContainerSpec, Node, Service, Task};
+use crate::{ContainerSpec, Node, Service, ServiceSpec, Task};
 use std::fmt;
 
 const OPEN: &str = "{{";
 const CLOSE: &str = "}}";
+
+/// Bytes of all values that the placeholders of one task's spec stand for: 1 MiB.
+pub const VALUES_BYTES_MAX: usize = 1 << 20;
+
+/// The bound in [`for_node`], which is a rule of the store. No spec of 1 MiB reaches it with host names of ordinary
+/// length, so managers without this bound decide alike.
+const NODE_VALUES_BYTES_MAX: usize = 4 << 20;
+
+/// The longest host name of Linux, which stands in for a text of a node that is not known yet.
+const NODE_TEXT_BYTES: usize = 64;
+
+/// The digits of the highest slot.
+const SLOT_BYTES: usize = 6;
+
+type Values<'a> = dyn Fn(Placeholder<'_>) -> Option<String> + 'a;
 
 /// The meaning of a placeholder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,9 +62,25 @@ pub enum FileField<'a> {
     File(SecretKind, &'a str),
 }
 
+/// The values of a spec's placeholders exceed their budget.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TooLarge;
+
+impl fmt::Display for TooLarge {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "its placeholders expand to more than {VALUES_BYTES_MAX} bytes: shorten the labels that \
+             they name, or move large values into a config"
+        )
+    }
+}
+
+impl std::error::Error for TooLarge {}
+
 /// A placeholder that nothing is known for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct UnknownPlaceholder(pub String);
+struct UnknownPlaceholder(String);
 
 impl fmt::Display for UnknownPlaceholder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -59,8 +94,6 @@ impl fmt::Display for UnknownPlaceholder {
         )
     }
 }
-
-impl std::error::Error for UnknownPlaceholder {}
 
 impl<'a> Placeholder<'a> {
     fn parse(text: &'a str) -> Option<Self> {
@@ -105,12 +138,14 @@ impl<'a> Placeholder<'a> {
 
     /// The value, if it depends on the node.
     pub fn of_node(self, node: &Node) -> Option<String> {
-        let described = node.description.clone().unwrap_or_default();
+        let described = |text: fn(&crate::NodeDescription) -> &String| {
+            Some(node.description.as_ref().map(text).cloned().unwrap_or_default())
+        };
         match self {
             Self::NodeId => Some(node.id.to_string()),
-            Self::NodeHostname => Some(described.hostname),
-            Self::NodeOs => Some(described.os),
-            Self::NodeArchitecture => Some(described.architecture),
+            Self::NodeHostname => described(|it| &it.hostname),
+            Self::NodeOs => described(|it| &it.os),
+            Self::NodeArchitecture => described(|it| &it.architecture),
             Self::ServiceId
             | Self::ServiceName
             | Self::ServiceLabel(_)
@@ -120,47 +155,126 @@ impl<'a> Placeholder<'a> {
         }
     }
 
+    /// A value as long as the longest that a task of `spec` gets.
+    pub fn longest(self, spec: &ServiceSpec) -> String {
+        let bytes = match self {
+            Self::ServiceLabel(key) => return spec.labels.get(key).cloned().unwrap_or_default(),
+            Self::ServiceName => spec.name.len(),
+            Self::ServiceId | Self::NodeId | Self::TaskId => ID_TEXT_LEN,
+            Self::TaskName => spec.name.len() + 2 * (ID_TEXT_LEN + 1),
+            Self::TaskSlot => SLOT_BYTES,
+            Self::NodeHostname | Self::NodeOs | Self::NodeArchitecture => NODE_TEXT_BYTES,
+        };
+        "1".repeat(bytes)
+    }
+
     /// Known only once the task has a node.
     pub const fn is_of_node(self) -> bool {
         matches!(self, Self::NodeId | Self::NodeHostname | Self::NodeOs | Self::NodeArchitecture)
     }
 }
 
-/// `text` with the values of its placeholders. Where `value` has none yet, the placeholder stays.
-///
-/// # Errors
-/// The first one that is unknown.
-pub fn expand(
-    text: &str,
-    value: impl Fn(Placeholder<'_>) -> Option<String>,
-) -> Result<String, UnknownPlaceholder> {
-    let mut expanded = String::with_capacity(text.len());
-    let mut rest = text;
+/// Splits `text` into pieces of plain text, each with the placeholder that follows it, as parsed and as written.
+fn pieces(text: &str) -> Result<Vec<Piece<'_>>, UnknownPlaceholder> {
+    let (mut pieces, mut rest) = (Vec::new(), text);
     while let Some((before, from)) = rest.split_once(OPEN) {
         let unknown = || UnknownPlaceholder(from.to_owned());
         let (inner, after) = from.split_once(CLOSE).ok_or_else(unknown)?;
         let inner = inner.trim();
         let known =
             Placeholder::parse(inner).ok_or_else(|| UnknownPlaceholder(inner.to_owned()))?;
-        expanded.push_str(before);
-        match value(known) {
-            Some(value) => expanded.push_str(&value),
-            None => expanded.extend([OPEN, inner, CLOSE]),
-        }
+        pieces.push((before, Some((known, inner))));
         rest = after;
     }
-    expanded.push_str(rest);
-    Ok(expanded)
+    pieces.push((rest, None));
+    Ok(pieces)
+}
+
+type Piece<'a> = (&'a str, Option<(Placeholder<'a>, &'a str)>);
+
+/// The bytes that values may still add to one spec.
+struct Budget(usize);
+
+impl Budget {
+    /// Replaces the placeholders for which `value` has a value. A text with an unknown one stays as it is: it was
+    /// refused when the service was created, unless it came from a label.
+    fn fill<'a>(
+        &mut self,
+        texts: impl Iterator<Item = &'a mut String>,
+        value: &Values<'_>,
+    ) -> Result<(), TooLarge> {
+        for text in texts.filter(|text| text.contains(OPEN)) {
+            let Ok(pieces) = pieces(text) else { continue };
+            let mut expanded = String::new();
+            for (plain, placeholder) in pieces {
+                expanded.push_str(plain);
+                let Some((known, written)) = placeholder else { continue };
+                match value(known) {
+                    Some(value) => {
+                        self.0 = self.0.checked_sub(value.len()).ok_or(TooLarge)?;
+                        expanded.push_str(&value);
+                    }
+                    None => expanded.extend([OPEN, written, CLOSE]),
+                }
+            }
+            *text = expanded;
+        }
+        Ok(())
+    }
 }
 
 /// The container that `task` would have if it were made from the service's present spec; `None`: that spec's own.
-pub fn remade(service: &Service, task: &Task) -> Option<ContainerSpec> {
-    filled_for_task(&service.spec.task.container, service, task)
+///
+/// `node` fills in the volumes of a task that has its node from the start. Its other placeholders stay for [`for_node`].
+///
+/// # Errors
+/// The values have more than [`VALUES_BYTES_MAX`].
+pub fn remade(
+    service: &Service,
+    task: &Task,
+    node: Option<&Node>,
+) -> Result<Option<ContainerSpec>, TooLarge> {
+    let spec = &service.spec.task.container;
+    if !has_placeholders(spec) {
+        return Ok(None);
+    }
+    let (mut made, mut budget) = (spec.clone(), Budget(VALUES_BYTES_MAX));
+    let of_task = |it: Placeholder<'_>| it.of_task(service, task);
+    budget.fill(texts_mut(&mut made), &of_task)?;
+    budget.fill(volume_texts_mut(&mut made, false), &of_task)?;
+    budget.fill(volume_texts_mut(&mut made, true), &|it| it.of_node(node?))?;
+    Ok(Some(made))
 }
 
 /// Fills in the values that are known once a task has its node; `None`: there is nothing to fill in.
-pub fn for_node(spec: &ContainerSpec, node: &Node) -> Option<ContainerSpec> {
-    filled(spec, |it| it.of_node(node))
+///
+/// # Errors
+/// The values have more than 4 MiB.
+pub fn for_node(spec: &ContainerSpec, node: &Node) -> Result<Option<ContainerSpec>, TooLarge> {
+    if !texts(spec).any(|text| text.contains(OPEN)) {
+        return Ok(None);
+    }
+    let mut made = spec.clone();
+    Budget(NODE_VALUES_BYTES_MAX).fill(texts_mut(&mut made), &|it| it.of_node(node))?;
+    Ok(Some(made))
+}
+
+/// The most bytes that [`remade`] and [`for_node`] add to a task of `spec`; `None`: it has no placeholders.
+///
+/// # Errors
+/// That is more than [`VALUES_BYTES_MAX`].
+pub fn added_bytes(spec: &ServiceSpec) -> Result<Option<usize>, TooLarge> {
+    if !has_placeholders(&spec.task.container) {
+        return Ok(None);
+    }
+    let (mut made, mut budget) = (spec.task.container.clone(), Budget(VALUES_BYTES_MAX));
+    // The value of a label can bring placeholders of `.Node` along, which the second round fills in.
+    for of_node in [false, true] {
+        let value = |it: Placeholder<'_>| (it.is_of_node() == of_node).then(|| it.longest(spec));
+        budget.fill(texts_mut(&mut made), &value)?;
+        budget.fill(volume_texts_mut(&mut made, false), &value)?;
+    }
+    Ok(Some(VALUES_BYTES_MAX - budget.0))
 }
 
 /// The data of a secret or config with the values of its placeholders. As in Go, `{{- ` and ` -}}` trim the text
@@ -225,35 +339,37 @@ fn action(
 /// The spec with an example for each placeholder, for validating the expanded texts.
 ///
 /// # Errors
-/// Describes the first placeholder that is unknown, or that refers to the node in a volume.
-pub fn example(spec: &ContainerSpec) -> Result<Option<ContainerSpec>, String> {
-    spec.mounts.iter().try_for_each(check_volume)?;
-    if !texts(spec).any(|text| text.contains(OPEN)) {
+/// Describes the first placeholder that is unknown, or that refers to the node in a volume although the service is
+/// not global.
+pub fn example(spec: &ContainerSpec, is_global: bool) -> Result<Option<ContainerSpec>, String> {
+    spec.mounts.iter().try_for_each(|mount| check_volume(mount, is_global))?;
+    if !has_placeholders(spec) {
         return Ok(None);
     }
-    let mut example = spec.clone();
-    for text in texts_mut(&mut example) {
-        *text = expand(text, |_| Some("1".to_owned())).map_err(|err| err.to_string())?;
-    }
+    texts(spec).try_for_each(|text| pieces(text).map(drop)).map_err(|err| err.to_string())?;
+    let (mut example, mut budget) = (spec.clone(), Budget(VALUES_BYTES_MAX));
+    let one = |_: Placeholder<'_>| Some("1".to_owned());
+    budget.fill(texts_mut(&mut example), &one).map_err(|err| err.to_string())?;
+    let of_node = |it: Placeholder<'_>| one(it).filter(|_| it.is_of_node());
+    budget.fill(volume_texts_mut(&mut example, false), &of_node).map_err(|err| err.to_string())?;
     Ok(Some(example))
 }
 
 /// An option may hold a password, so an error quotes only its key.
-fn check_volume(mount: &Mount) -> Result<(), String> {
+fn check_volume(mount: &Mount, is_global: bool) -> Result<(), String> {
     let MountKind::Volume { name, options, labels, .. } = &mount.kind else { return Ok(()) };
     // How many volumes a text needs: one, one for each slot, one for each task.
     let grain = |text: &str| {
-        let (finest, of_node) = (std::cell::Cell::new(0), std::cell::Cell::new(false));
-        let note = |it: Placeholder<'_>| {
-            of_node.set(of_node.get() || it.is_of_node());
-            finest.set(finest.get().max(match it {
+        let (mut finest, mut of_node) = (0, false);
+        for (it, _) in pieces(text)?.into_iter().filter_map(|(_, placeholder)| placeholder) {
+            of_node |= it.is_of_node();
+            finest = finest.max(match it {
                 Placeholder::TaskId | Placeholder::TaskName => 2,
                 Placeholder::TaskSlot => 1,
                 _ => 0,
-            }));
-            None
-        };
-        expand(text, note).map(|_| (finest.get(), of_node.get()))
+            });
+        }
+        Ok::<_, UnknownPlaceholder>((finest, of_node))
     };
     let (named, mut of_node) = grain(name).map_err(|err| err.to_string())?;
     let settings = options.iter().map(|it| (it, true)).chain(labels.iter().map(|it| (it, false)));
@@ -269,7 +385,7 @@ fn check_volume(mount: &Mount) -> Result<(), String> {
             ));
         }
     }
-    if of_node {
+    if of_node && !is_global {
         return Err("the volume of a replica can't depend on .Node, because it decides where the \
                     replica runs: use .Task.Slot, or `--mode global`"
             .to_owned());
@@ -282,37 +398,23 @@ pub fn varies_volume_settings(spec: &ContainerSpec) -> bool {
     volume_settings(spec).any(|text| text.contains(OPEN))
 }
 
-/// The options and labels of volumes are filled in only here. [`for_node`] is a rule of the store, which is frozen.
-fn filled_for_task(spec: &ContainerSpec, service: &Service, task: &Task) -> Option<ContainerSpec> {
-    let value = |it: Placeholder<'_>| it.of_task(service, task);
-    let mut made = filled(spec, value);
-    if varies_volume_settings(spec) {
-        for mount in &mut made.get_or_insert_with(|| spec.clone()).mounts {
-            if let MountKind::Volume { options, labels, .. } = &mut mount.kind {
-                options.values_mut().chain(labels.values_mut()).for_each(|text| fill(text, value));
-            }
+fn has_placeholders(spec: &ContainerSpec) -> bool {
+    texts(spec).chain(volume_settings(spec)).any(|text| text.contains(OPEN))
+}
+
+/// The values of the volumes' options and labels, and their names if asked for. [`for_node`] leaves options and labels
+/// alone, because it is a rule of the store, which is frozen.
+fn volume_texts_mut(
+    spec: &mut ContainerSpec,
+    with_names: bool,
+) -> impl Iterator<Item = &mut String> {
+    let each = spec.mounts.iter_mut().filter_map(move |mount| match &mut mount.kind {
+        MountKind::Volume { name, options, labels, .. } => {
+            Some(options.values_mut().chain(labels.values_mut()).chain(with_names.then_some(name)))
         }
-    }
-    made
-}
-
-fn filled(
-    spec: &ContainerSpec,
-    value: impl Fn(Placeholder<'_>) -> Option<String>,
-) -> Option<ContainerSpec> {
-    if !texts(spec).any(|text| text.contains(OPEN)) {
-        return None;
-    }
-    let mut filled = spec.clone();
-    texts_mut(&mut filled).for_each(|text| fill(text, &value));
-    Some(filled)
-}
-
-/// Invalid placeholders were rejected when the service was created.
-fn fill(text: &mut String, value: impl Fn(Placeholder<'_>) -> Option<String>) {
-    if let Ok(expanded) = expand(text, value) {
-        *text = expanded;
-    }
+        MountKind::Bind { .. } | MountKind::Tmpfs { .. } => None,
+    });
+    each.flatten()
 }
 
 /// The values of the volumes' options and labels.
@@ -384,11 +486,33 @@ mod tests {
             crate::testing::service(crate::ServiceId::from_bits(1), Default::default());
         service.spec.task.container = with(":/export/{{.Task.Slot}}");
         let task = Task { slot: 3, ..crate::testing::task(crate::TaskId::from_bits(1)) };
-        assert_eq!(remade(&service, &task), Some(with(":/export/3")));
-        assert!(example(&with("{{.Task.Slot}}")).unwrap_err().contains("share a volume"));
-        assert!(!example(&with("pass{{word")).unwrap_err().contains("word"));
-        assert!(example(&with("{{.Task.Slots}}")).unwrap_err().contains("not a valid"));
-        assert!(example(&with("{{.Node.ID}}")).unwrap_err().contains("can't depend on .Node"));
+        assert_eq!(remade(&service, &task, None), Ok(Some(with(":/export/3"))));
+        assert!(example(&with("{{.Task.Slot}}"), false).unwrap_err().contains("share a volume"));
+        assert!(!example(&with("pass{{word"), false).unwrap_err().contains("word"));
+        assert!(example(&with("{{.Task.Slots}}"), false).unwrap_err().contains("not a valid"));
+        assert!(
+            example(&with("{{.Node.ID}}"), false).unwrap_err().contains("can't depend on .Node")
+        );
+    }
+
+    #[test]
+    fn all_texts_of_a_spec_share_one_budget() {
+        let service = |label: String, uses: usize, variables: usize| {
+            let mut spec =
+                ServiceSpec { labels: [("a".to_owned(), label)].into(), ..ServiceSpec::default() };
+            let variable = format!("A={}", "{{.Service.Labels.a}}".repeat(uses));
+            spec.task.container.env = vec![variable; variables];
+            crate::testing::service(crate::ServiceId::from_bits(1), spec)
+        };
+        let (task, long) = (crate::testing::task(crate::TaskId::from_bits(1)), "x".repeat(400_000));
+        assert_eq!(added_bytes(&service(long.clone(), 1, 2).spec), Ok(Some(800_000)));
+        for (uses, variables) in [(20_000, 1), (1, 3)] {
+            let service = service(long.clone(), uses, variables);
+            assert_eq!(added_bytes(&service.spec), Err(TooLarge));
+            assert_eq!(remade(&service, &task, None), Err(TooLarge));
+        }
+        let indirect = service("{{.Node.Hostname}}".repeat(200), 200, 1);
+        assert_eq!(added_bytes(&indirect.spec), Err(TooLarge));
     }
 
     #[test]
@@ -401,7 +525,9 @@ mod tests {
         let check = |text: &str, expected: Result<&str, &str>| {
             let expected =
                 expected.map(str::to_owned).map_err(|it| UnknownPlaceholder(it.to_owned()));
-            assert_eq!(expand(text, value), expected, "{text}");
+            let mut made = text.to_owned();
+            Budget(100).fill([&mut made].into_iter(), &value).unwrap();
+            assert_eq!(pieces(text).map(|_| made), expected, "{text}");
         };
         check("A=b", Ok("A=b"));
         check("A={{.Task.Slot}}-{{ .Task.Slot }}", Ok("A=3-3"));

@@ -2,8 +2,10 @@
 
 use super::error::{Failure, rpc_error};
 use super::handler::{Call, Handler};
+use super::validate::REPLICAS_MAX;
 use super::{network, secret, service, steer};
 use crate::consensus::ProposeError;
+use crate::expansion::{OWN_SPECS_BYTES_MAX, own_bytes, task_count};
 use crate::loops::forecast::Forecast;
 use crate::store::State;
 use shoal_model::command::{Rejection, StoreAction};
@@ -16,6 +18,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 /// An update takes a few rounds for each batch, and each round looks at all tasks of the service.
 const FORECAST_TIME_MAX: Duration = Duration::from_secs(10);
@@ -26,22 +29,30 @@ const TASKS_LISTED_MAX: usize = 1_000;
 impl Handler for PlanChanges {
     async fn handle(self, call: Call<'_>) -> Result<Vec<ServicePlan>, Failure> {
         let (context, before, caller) = (call.context.clone(), call.state.clone(), call.caller);
+        let cancel = context.cancel.child_token();
+        let _cancel_on_drop = cancel.clone().drop_guard();
         // The threads of this runtime also answer heartbeats.
         let planned = shoal_spawn::spawn_blocking(move || {
-            plan(self, Call { context: &context, state: &before, caller, repeated: false })
+            plan(self, Call { context: &context, state: &before, caller, repeated: false }, &cancel)
         });
         planned.await.map_err(|err| Failure::from(rpc_error(ErrorCode::Internal, &err)))?
     }
 }
 
-fn plan(request: PlanChanges, call: Call<'_>) -> Result<Vec<ServicePlan>, Failure> {
+fn plan(
+    request: PlanChanges,
+    call: Call<'_>,
+    cancel: &CancellationToken,
+) -> Result<Vec<ServicePlan>, Failure> {
     let end = Instant::now() + FORECAST_TIME_MAX;
     let ids = Arc::clone(&call.context.ids);
     let mut forecast = Forecast::new(call.state.clone(), call.context.clock.now(), ids);
-    make_changes(request, call, &mut forecast)?;
+    let goes_on = || Instant::now() < end && !cancel.is_cancelled();
+    make_changes(request, call, &mut forecast, &goes_on)?;
     let declared = forecast.state.clone();
     let mut unfinished = true;
-    while unfinished && Instant::now() < end {
+    let fits = fits_in_memory(&forecast);
+    while fits && unfinished && goes_on() {
         unfinished = forecast.step().map_err(refusal)?;
     }
     let plans = forecast.serving_min.iter().map(|(&id, &serving_min)| {
@@ -55,6 +66,9 @@ fn plan(request: PlanChanges, call: Call<'_>) -> Result<Vec<ServicePlan>, Failur
             unfinished,
             ..ServicePlan::default()
         };
+        if !fits {
+            plan.serving_min = 0;
+        }
         compare_tasks(call.state, &forecast.state, id, &mut plan);
         if let Some((declared, at_end)) = after.zip(forecast.state.service(id)) {
             judge(&forecast.state, declared, at_end, &mut plan);
@@ -66,9 +80,26 @@ fn plan(request: PlanChanges, call: Call<'_>) -> Result<Vec<ServicePlan>, Failur
     Ok(plans.collect())
 }
 
+/// Whether the tasks of all changed services together are within the bounds of a single one.
+fn fits_in_memory(forecast: &Forecast) -> bool {
+    let state = &forecast.state;
+    let specs = || forecast.serving_min.keys().filter_map(|id| Some(&state.service(*id)?.spec));
+    specs().map(|spec| task_count(state, spec)).sum::<u64>() <= REPLICAS_MAX
+        && specs().flat_map(|spec| own_bytes(state, spec)).sum::<u64>() <= OWN_SPECS_BYTES_MAX
+}
+
 /// In the order of a stack's deployment.
-fn make_changes(request: PlanChanges, call: Call<'_>, copy: &mut Forecast) -> Result<(), Failure> {
+fn make_changes(
+    request: PlanChanges,
+    call: Call<'_>,
+    copy: &mut Forecast,
+    goes_on: &dyn Fn() -> bool,
+) -> Result<(), Failure> {
     let mut make = |decide: &dyn Fn(&State) -> Result<Vec<StoreAction>, Failure>| {
+        if !goes_on() {
+            let text = "the plan takes too long: ask for fewer changes at once";
+            return Err(Failure::new(ErrorCode::Unavailable, text));
+        }
         let actions = decide(&copy.state)?;
         copy.apply(actions).map_err(refusal)
     };

@@ -4,8 +4,8 @@ use super::crashes::Crashes;
 use super::error::{Failure, level_refusal};
 use super::handler::{Call, Handler};
 use super::validate;
-use crate::allocator;
 use crate::store::State;
+use crate::{allocator, expansion};
 use shoal_model::cluster::LEASE_MARGIN_MS;
 use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, Object, ObjectKey, StoreAction};
 use shoal_model::container::HOST_GATEWAY;
@@ -137,6 +137,7 @@ pub(super) fn update(
     check_change(&stored.spec, &spec)?;
     check_networks(state, &spec)?;
     check_late_values(state, &spec)?;
+    check_size(state, &spec)?;
     validate::task_files(state, &spec, None)?;
     let is_forced = spec.task.force_update > stored.spec.task.force_update;
     let mut service = changed(stored, spec, now);
@@ -191,6 +192,7 @@ pub(super) fn creation(
     refuse_taken_name(state, id, &spec.name)?;
     check_networks(state, spec)?;
     check_late_values(state, spec)?;
+    check_size(state, spec)?;
     let spec = pinned(state, spec, None);
     validate::task_files(state, &spec, None)?;
     let handled_until = spec.schedule.as_ref().map(|_| now).unwrap_or_default();
@@ -268,6 +270,11 @@ pub(super) fn pinned(
             || (spec.job.is_some() && replaces_tasks(old, &kept))
     });
     if renews { pin(None) } else { kept }
+}
+
+fn check_size(state: &State, spec: &ServiceSpec) -> Result<(), Failure> {
+    let refuse = |why| Failure::invalid(format!("`TaskTemplate`: {why}"));
+    expansion::own_bytes(state, spec).map(drop).map_err(refuse)
 }
 
 /// Older nodes would take these literally.

@@ -40,8 +40,18 @@ impl Transaction<'_> {
             .and_then(|()| check_endpoints(self.state, &task, node_id, endpoints))
             .map_err(|reason| Rejection::DoesNotFit { task_id, node_id, reason })?;
         let node = self.state.node(node_id);
-        if let Some(container) = node.and_then(|it| template::for_node(&task.spec.container, it)) {
-            task.spec = Arc::new(TaskSpec { container, ..TaskSpec::clone(&task.spec) });
+        match node.map_or(Ok(None), |it| template::for_node(&task.spec.container, it)) {
+            Ok(None) => {}
+            Ok(Some(container)) => {
+                task.spec = Arc::new(TaskSpec { container, ..TaskSpec::clone(&task.spec) });
+            }
+            // The task fails. If the entry were rejected instead, the scheduler would propose it for ever.
+            Err(err) => {
+                let (state, err) = (TaskState::Rejected, err.to_string());
+                task.status = TaskStatus { state, at: self.time, err, ..TaskStatus::default() };
+                self.replace(task);
+                return Ok(());
+            }
         }
         task.named_resources =
             node.map(|it| named_resources(self.state, &task, it)).unwrap_or_default();

@@ -21,9 +21,9 @@ const OOM_SCORE_ADJ: RangeInclusive<i64> = -1000..=1000;
 /// Shortest time between two health probes, in nanoseconds: 1 ms.
 const PROBE_NS_MIN: u64 = 1_000_000;
 
-pub(super) fn container(spec: &ContainerSpec) -> Result<(), Invalid> {
+pub(super) fn container(spec: &ContainerSpec, is_global: bool) -> Result<(), Invalid> {
     // Expanded placeholders are validated like literal values.
-    match template::example(spec) {
+    match template::example(spec, is_global) {
         Ok(None) => checked(spec),
         Ok(Some(example)) => checked(&example),
         Err(why) => Err(Invalid::new(FIELD, why)),

@@ -1,6 +1,7 @@
 //! Secrets and configs, and the references of services to them. No refusal quotes data.
 
 use super::{Invalid, ensure, labels, list_bound, no_nul};
+use crate::expansion::{FileValues, TEMPLATED_FILES_BYTES_MAX, task_count};
 use crate::store::State;
 use shoal_model::container::Signal;
 use shoal_model::secret::{OnChange, SecretKind, SecretSpec, TASK_FILES_BYTES_MAX};
@@ -74,30 +75,36 @@ pub(crate) fn task_files(
         let problem = format!("{} not found: {} (id {})", used.kind, used.name, used.id);
         return Err(Invalid::new(format!("{FIELD}.{}s", used.kind.field()), problem));
     }
-    let container = &spec.task.container;
-    let known = |field: template::FileField<'_>| match field {
-        template::FileField::File(kind, target) => {
-            container.file_at(kind, target).map(|_| Vec::new())
-        }
-        template::FileField::Env(_) | template::FileField::Task(_) => Some(Vec::new()),
-    };
-    let mut bytes = 0;
-    for used in &container.secrets {
-        let Some(secret) = state.secret(used.id) else { continue };
+    let (container, name) = (&spec.task.container, &spec.name);
+    let data_of = |used: &shoal_model::secret::SecretRef| {
         let newer = changed.filter(|it| it.id == used.id).map(|it| &it.newest);
-        let data = &newer.unwrap_or(secret.revision(used.revision)).data.0;
-        bytes += data.len();
+        Some(newer.unwrap_or(state.secret(used.id)?.revision(used.revision)).data.0.as_slice())
+    };
+    let values = FileValues::new(container, data_of);
+    let (mut bytes, mut templated_bytes) = (0, 0);
+    for used in &container.secrets {
+        let Some((secret, data)) = state.secret(used.id).zip(data_of(used)) else { continue };
+        let mut size = data.len();
         if secret.spec.templated {
-            template::for_file(data, &known).map_err(|why| {
-                let place = format!("{} `{}` in service `{}`", used.kind, used.name, spec.name);
+            let filled = values.fill(data, |it| Some(it.longest(spec))).map_err(|why| {
+                let place = format!("{} `{}` in service `{name}`", used.kind, used.name);
                 Invalid::new(FIELD, format!("{place}: {why}"))
             })?;
+            templated_bytes += (size + filled.len()) as u64;
+            size = size.max(filled.len());
         }
+        bytes += size;
+        ensure(bytes <= TASK_FILES_BYTES_MAX, FIELD, || {
+            format!(
+                "the secrets and configs of `{name}` have over {TASK_FILES_BYTES_MAX} bytes: use a volume"
+            )
+        })?;
     }
-    ensure(bytes <= TASK_FILES_BYTES_MAX, FIELD, || {
-        let name = &spec.name;
+    let count = task_count(state, spec);
+    ensure(templated_bytes.saturating_mul(count) <= TEMPLATED_FILES_BYTES_MAX, FIELD, || {
         format!(
-            "the secrets and configs of `{name}` have over {TASK_FILES_BYTES_MAX} bytes: use a volume"
+            "the templated secrets and configs of the {count} tasks of `{name}` have over \
+             {TEMPLATED_FILES_BYTES_MAX} bytes: move the large parts into files that are not templates"
         )
     })
 }

@@ -7,7 +7,6 @@ use crate::store::bounds::{SERVICE_SPEC_BYTES_MAX, service_spec_bytes};
 use shoal_model::probe::{Check, Probe, ProbeKind};
 use shoal_model::resources::{GENERIC_RESOURCES_MAX, ResourceRequirements, is_generic_kind};
 use shoal_model::spec::{FailureAction, Placement, RestartPolicy, UpdateConfig};
-use shoal_model::template::Placeholder;
 use shoal_model::{Resources, ServiceMode, ServiceSpec, TaskSpec};
 use shoal_scheduler::constraint;
 use std::collections::BTreeMap;
@@ -54,12 +53,7 @@ pub fn service(spec: &ServiceSpec, down_limit_ms_min: u64) -> Result<(), Invalid
             })?;
         }
     }
-    let mut example = spec.task.clone();
-    if spec.mode == ServiceMode::Global {
-        let of_node = |it: Placeholder<'_>| it.is_of_node().then(|| "1".to_owned());
-        crate::node_volumes::fill(&mut example.container, &of_node);
-    }
-    task(&example)?;
+    task(&spec.task, spec.mode == ServiceMode::Global)?;
     network::task_networks(spec)?;
     update_config("UpdateConfig", &spec.update)?;
     update_config("RollbackConfig", &spec.rollback)?;
@@ -131,8 +125,8 @@ fn deadline(spec: &ServiceSpec) -> Result<(), Invalid> {
     duration(FIELD, ms.saturating_mul(1_000_000))
 }
 
-fn task(spec: &TaskSpec) -> Result<(), Invalid> {
-    container::container(&spec.container)?;
+fn task(spec: &TaskSpec, is_global: bool) -> Result<(), Invalid> {
+    container::container(&spec.container, is_global)?;
     resources(&spec.resources)?;
     restart(&spec.restart)?;
     spec.probes().try_for_each(|(kind, own)| probe(kind, own))?;

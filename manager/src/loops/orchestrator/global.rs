@@ -45,7 +45,7 @@ pub(super) fn plan(scene: &Scene<'_>) -> Pass {
         Place::Slot(_) => false,
     });
     for (place, not_before) in refill.chain(new) {
-        pass.actions.push(maker.create(place, not_before));
+        pass.actions.extend(maker.create(place, not_before));
     }
     pass
 }

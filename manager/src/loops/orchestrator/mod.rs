@@ -9,6 +9,7 @@ mod deadline;
 mod global;
 mod job;
 mod new_task;
+mod oversized;
 mod places;
 mod progress;
 mod replicated;
@@ -66,6 +67,9 @@ pub fn plan_service(
         ids,
         silence: Silence::new(state, service, now.wall, down_for),
     };
+    if let Some(pass) = oversized::plan(&scene) {
+        return pass;
+    }
     let fill = || match service.spec.mode {
         ServiceMode::Replicated { replicas } => replicated::plan(&scene, replicas),
         ServiceMode::Global => global::plan(&scene),

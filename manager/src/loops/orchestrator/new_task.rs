@@ -1,7 +1,7 @@
 //! A new task of a service.
 
 use super::scene::{Place, Scene};
-use crate::node_volumes::container_of;
+use crate::expansion::container_of;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::spec::RestartCondition;
 use shoal_model::{Meta, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp};
@@ -22,24 +22,54 @@ impl<'a> Maker<'a> {
         Self { scene, spec: Arc::new(spec) }
     }
 
-    /// The creation of a task in `place`; nothing is left to allocate, so that it is pending at once.
-    pub(crate) fn create(&self, place: Place, not_before: Option<Timestamp>) -> StoreAction {
+    /// The creation of a task in `place`; nothing is left to allocate, so that it is pending at once. `None`: the
+    /// values of its node make its spec too large.
+    pub(crate) fn create(
+        &self,
+        place: Place,
+        not_before: Option<Timestamp>,
+    ) -> Option<StoreAction> {
         self.make(place, TaskState::Running, not_before)
     }
 
     /// As [`Self::create`], but the task only gets ready to start.
-    pub(crate) fn prepare(&self, place: Place, not_before: Option<Timestamp>) -> StoreAction {
+    pub(crate) fn prepare(
+        &self,
+        place: Place,
+        not_before: Option<Timestamp>,
+    ) -> Option<StoreAction> {
         self.make(place, TaskState::Ready, not_before)
     }
 
     /// A task that is made now would have another spec than `task`, which is not assigned yet.
     pub(crate) fn would_differ(&self, task: &Task) -> bool {
-        let container = container_of(self.scene.state, self.scene.service, task)
-            .unwrap_or_else(|| self.spec.container.clone());
+        let Ok(made) = container_of(self.scene.state, self.scene.service, task) else {
+            return true;
+        };
+        let container = made.unwrap_or_else(|| self.spec.container.clone());
         *task.spec != TaskSpec { container, ..TaskSpec::clone(&self.spec) }
     }
 
-    fn make(&self, place: Place, desired: TaskState, not_before: Option<Timestamp>) -> StoreAction {
+    fn make(
+        &self,
+        place: Place,
+        desired: TaskState,
+        not_before: Option<Timestamp>,
+    ) -> Option<StoreAction> {
+        let mut task = self.unfilled(place, desired, not_before);
+        if let Some(container) = container_of(self.scene.state, self.scene.service, &task).ok()? {
+            task.spec = Arc::new(TaskSpec { container, ..TaskSpec::clone(&task.spec) });
+        }
+        Some(StoreAction::Create(Object::Task(Box::new(task))))
+    }
+
+    /// A pending task whose placeholders are not filled in.
+    pub(super) fn unfilled(
+        &self,
+        place: Place,
+        desired: TaskState,
+        not_before: Option<Timestamp>,
+    ) -> Task {
         let service = self.scene.service;
         let now = self.scene.now.wall;
         let updating =
@@ -48,7 +78,7 @@ impl<'a> Maker<'a> {
             Place::Slot(_) => None,
             Place::Node(node_id) => Some(node_id),
         };
-        let mut task = Task {
+        Task {
             id: TaskId::from_bits(self.scene.ids.bits()),
             meta: Meta::default(),
             service_id: service.id,
@@ -75,10 +105,6 @@ impl<'a> Maker<'a> {
             advanced_at: None,
             #[cfg(feature = "next-version")]
             owner: service.spec.owner.clone(),
-        };
-        if let Some(container) = container_of(self.scene.state, service, &task) {
-            task.spec = Arc::new(TaskSpec { container, ..TaskSpec::clone(&task.spec) });
         }
-        StoreAction::Create(Object::Task(Box::new(task)))
     }
 }

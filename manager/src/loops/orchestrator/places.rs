@@ -3,8 +3,8 @@
 use super::new_task::Maker;
 use super::restart::{self, Verdict};
 use super::scene::{Hearing, Place, Scene, is_wanted};
+use crate::expansion::container_of;
 use crate::loops::runner::Pass;
-use crate::node_volumes::container_of;
 use crate::store::{State, holds_node};
 use shoal_model::command::StoreAction;
 use shoal_model::spec::OnPartition;
@@ -79,8 +79,12 @@ fn has_spec_of(state: &State, service: &Service, task: &Task) -> bool {
     let wanted = &service.spec.task;
     let node_id = task.node_id.filter(|_| task.status.state >= TaskState::Assigned);
     let node = node_id.and_then(|id| state.node(id));
-    let remade = container_of(state, service, task)
-        .map(|made| node.and_then(|it| template::for_node(&made, it)).unwrap_or(made));
+    let remade =
+        container_of(state, service, task).and_then(|made| match made.as_ref().zip(node) {
+            Some((container, node)) => Ok(template::for_node(container, node)?.or(made)),
+            None => Ok(made),
+        });
+    let Ok(remade) = remade else { return false };
     match remade {
         None => *task.spec == *wanted,
         Some(container) => {
@@ -200,7 +204,7 @@ impl<'a> PlaceTasks<'a> {
             pass.actions.extend(stranded.iter().map(|task| end(task, TaskState::Shutdown)));
         } else if others.is_empty() {
             // A standby only gets ready. If the node returns and is given the standby too, the two never run together.
-            pass.actions.push(Maker::new(scene).prepare(Place::Slot(first.slot), None));
+            pass.actions.extend(Maker::new(scene).prepare(Place::Slot(first.slot), None));
         }
     }
 

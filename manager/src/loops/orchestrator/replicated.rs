@@ -111,7 +111,7 @@ fn fill(
     for (slot, start) in vacant.into_iter().chain(free).take(missing) {
         // A slot whose old task still stops is waited for; no other slot takes its place.
         if let Start::At(not_before) = start {
-            pass.actions.push(maker.create(Place::Slot(slot), not_before));
+            pass.actions.extend(maker.create(Place::Slot(slot), not_before));
         }
     }
 }

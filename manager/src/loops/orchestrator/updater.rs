@@ -119,7 +119,7 @@ fn advance(scene: &Scene<'_>, progress: &Progress<'_>, status: &UpdateStatus, pa
         let mut placed = progress.placed(step);
         if placed.any(|task| is_live(task) && task.status.state == TaskState::Running) {
             if take(&mut ahead) {
-                pass.actions.push(successor(scene, step));
+                pass.actions.extend(successor(scene, step));
             }
         } else if let Some(standby) = progress.outdated_standby(step) {
             // The stranded task stays until a standby of the new version is ready to take over.
@@ -162,7 +162,7 @@ fn stop_old(step: &Step<'_>, pass: &mut Pass) {
     pass.actions.extend(step.old.iter().map(|task| end(task, TaskState::Shutdown)));
 }
 
-fn successor(scene: &Scene<'_>, step: &Step<'_>) -> StoreAction {
+fn successor(scene: &Scene<'_>, step: &Step<'_>) -> Option<StoreAction> {
     let not_before = match step.failures.last().map(|task| judge(scene, &step.tasks.tasks, task)) {
         Some(Verdict::Replace(at)) => at,
         Some(Verdict::Stay) | None => None,
@@ -305,7 +305,7 @@ fn rolled_back(
     Ok(actions)
 }
 
-fn with_status(service: &Service, status: UpdateStatus) -> StoreAction {
+pub(super) fn with_status(service: &Service, status: UpdateStatus) -> StoreAction {
     let mut service = service.clone();
     service.update_status = Some(status);
     StoreAction::Update(Object::Service(Box::new(service)))

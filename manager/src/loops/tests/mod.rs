@@ -7,6 +7,7 @@ mod full_disks;
 mod jobs;
 mod networks;
 mod outages;
+mod oversized;
 mod running;
 mod scripts;
 mod updates;

@@ -1,0 +1,87 @@
+//! What the spec of a service expands to: the containers and files of its tasks, and their size taken together.
+
+use crate::store::State;
+use shoal_model::secret::{SecretKind, SecretRef};
+use shoal_model::template::{self, FileField, Placeholder, TooLarge};
+use shoal_model::{ContainerSpec, Service, ServiceMode, ServiceSpec, Task, codec};
+use std::collections::BTreeMap;
+
+/// Bytes of the specs of all tasks of a service with placeholders: 32 MiB. Each task has its own copy in memory.
+pub(crate) const OWN_SPECS_BYTES_MAX: u64 = 32 << 20;
+
+/// The same without placeholders: 256 MiB. The tasks share one copy in memory, but not in the log or on their nodes.
+const SHARED_SPECS_BYTES_MAX: u64 = 256 << 20;
+
+/// Bytes of the templated secrets and configs of all tasks of a service, templates and results together: 64 MiB.
+pub(crate) const TEMPLATED_FILES_BYTES_MAX: u64 = 64 << 20;
+
+/// The container that `task` gets from the service's present spec, before it is assigned. `None`: that spec's own.
+pub(crate) fn container_of(
+    state: &State,
+    service: &Service,
+    task: &Task,
+) -> Result<Option<ContainerSpec>, TooLarge> {
+    template::remade(service, task, task.node_id.and_then(|id| state.node(id)).map(|it| &**it))
+}
+
+/// The most tasks that a service wants at a time.
+pub(crate) fn task_count(state: &State, spec: &ServiceSpec) -> u64 {
+    match spec.mode {
+        ServiceMode::Replicated { replicas } => replicas,
+        ServiceMode::Global => state.nodes().count() as u64,
+    }
+}
+
+/// The bytes of the specs that the tasks of a service can't share.
+///
+/// # Errors
+/// One task, or all of them together, would be too large. The text names the way out.
+pub(crate) fn own_bytes(state: &State, spec: &ServiceSpec) -> Result<u64, String> {
+    let added = template::added_bytes(spec).map_err(|err| err.to_string())?;
+    let written = codec::encode(&spec.task).map_err(|err| err.to_string())?.len();
+    let (each, count) = ((written + added.unwrap_or(0)) as u64, task_count(state, spec));
+    let bytes_max = if added.is_some() { OWN_SPECS_BYTES_MAX } else { SHARED_SPECS_BYTES_MAX };
+    match each.saturating_mul(count) {
+        all if all > bytes_max => Err(format!(
+            "{count} tasks of {each} bytes each exceed {bytes_max} bytes: run fewer tasks, or move \
+             large values into a config"
+        )),
+        all => Ok(added.map_or(0, |_| all)),
+    }
+}
+
+/// The variables and files that a container's templated secrets and configs can name. A template can have a hundred
+/// thousand placeholders, so none of them may search a list.
+pub(crate) struct FileValues<'a> {
+    variables: BTreeMap<&'a str, &'a str>,
+    files: BTreeMap<(SecretKind, String), &'a [u8]>,
+}
+
+impl<'a> FileValues<'a> {
+    /// `data` gives the content of a secret or config.
+    pub(crate) fn new(
+        container: &'a ContainerSpec,
+        data: impl Fn(&SecretRef) -> Option<&'a [u8]>,
+    ) -> Self {
+        let file = |used: &SecretRef| Some(((used.kind, used.path()), data(used)?));
+        Self {
+            variables: container.env.iter().filter_map(|it| it.split_once('=')).collect(),
+            files: container.secrets.iter().filter_map(file).collect(),
+        }
+    }
+
+    /// Fills in a template, as [`template::for_file`] does.
+    pub(crate) fn fill(
+        &self,
+        data: &[u8],
+        of_task: impl Fn(Placeholder<'_>) -> Option<String>,
+    ) -> Result<Vec<u8>, String> {
+        template::for_file(data, &|field| match field {
+            FileField::File(kind, target) => {
+                self.files.get(&(kind, kind.path_of(target))).map(|data| data.to_vec())
+            }
+            FileField::Env(name) => Some(self.variables.get(name).copied().unwrap_or("").into()),
+            FileField::Task(placeholder) => of_task(placeholder).map(String::into_bytes),
+        })
+    }
+}
