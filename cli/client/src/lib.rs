@@ -17,6 +17,7 @@ mod json;
 mod local_time;
 mod program;
 mod render;
+mod repository;
 mod session;
 mod spec;
 mod terminal;

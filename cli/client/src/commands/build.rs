@@ -12,7 +12,7 @@ use crate::error::{CliError, Result};
 use crate::json::text;
 use crate::render::build_steps::Steps;
 use crate::spec::{parse, resources::bytes};
-use crate::terminal;
+use crate::{repository, terminal};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
 use flate2::write::GzEncoder;
@@ -260,18 +260,32 @@ fn from_directory(args: &BuildArgs) -> Result<Packed> {
     let usual = ["Dockerfile", "dockerfile"].into_iter().find(|name| dir.join(name).exists());
     let path =
         args.file.as_ref().map_or_else(|| dir.join(usual.unwrap_or("Dockerfile")), PathBuf::from);
+    let top = match args.file {
+        Some(_) => repository::around(dir, &path).map_err(CliError::file("read", &path))?,
+        None => Some(dir.to_owned()),
+    };
     let dockerfile = match (&args.dockerfile, args.file.as_deref()) {
         (Some(text), _) => text.clone().into_bytes(),
         (_, Some("-")) => read_input(u64::MAX)?,
-        _ => std::fs::read(&path).map_err(CliError::file("read", &path))?,
+        _ => (top.as_ref())
+            .map_or(Ok(()), |top| {
+                repository::check_inside(top, &path, "name its target with --file")
+            })
+            .and_then(|()| std::fs::read(&path))
+            .map_err(CliError::file("read", &path))?,
     };
-    let places = [path.with_added_extension("dockerignore"), dir.join(".dockerignore")];
-    let read = |path: &PathBuf| {
-        std::fs::read_to_string(path)
+    let beside = top.unwrap_or_else(|| Path::new(".").join(&path).with_file_name(""));
+    let places = [
+        (beside.as_path(), path.with_added_extension("dockerignore")),
+        (dir, dir.join(".dockerignore")),
+    ];
+    let read = |(top, path): &(&Path, PathBuf)| {
+        repository::check_inside(top, path, "replace it with a copy")
+            .and_then(|()| std::fs::read_to_string(path))
             .and_then(|text| IgnoreRules::parse(&text))
             .map_err(CliError::file("read", path))
     };
-    let rules = places.iter().find(|path| path.exists()).map(read).transpose()?;
+    let rules = places.iter().find(|(_, path)| path.exists()).map(read).transpose()?;
     Ok(with_dockerfile(&path, dockerfile, Some((root, rules.unwrap_or_default()))))
 }
 

@@ -31,6 +31,8 @@ pub(crate) struct Input<'a> {
     pub(crate) interpolate: bool,
     /// Is given an absolute path, or `-`.
     pub(crate) read: &'a dyn Fn(&Path) -> io::Result<Vec<u8>>,
+    /// Is given a folder and its `.env`, which nobody has named. Fails if that is a link out of the folder.
+    pub(crate) check_link: &'a dyn Fn(&Path, &Path) -> io::Result<()>,
 }
 
 /// The merged files.
@@ -166,7 +168,9 @@ impl Loader<'_, '_> {
     ) -> Result<Variables> {
         let (usual, mut found) = ([Named { path: dir.join(".env"), by: None }], Variables::new());
         for Named { path, by } in if given.is_empty() { &usual[..] } else { given } {
-            match self.fill.files.text(path) {
+            let checked =
+                if given.is_empty() { (self.input.check_link)(dir, path) } else { Ok(()) };
+            match checked.and_then(|()| self.fill.files.text(path)) {
                 // A folder of that name is a virtual environment of Python.
                 Err(err) if given.is_empty() && is_absent(&err) => {}
                 text => {

@@ -136,6 +136,7 @@ fn run(disk: &Disk, command: &str, with_real_files: bool) -> Result<String> {
         variables: variables.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
         interpolate: words[0] != "config-raw",
         read: &read,
+        check_link: &|_, _| Ok(()),
     })
     .and_then(|project| {
         let warnings: String =

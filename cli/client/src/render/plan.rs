@@ -25,8 +25,14 @@ pub(crate) fn service(plan: &Value) -> String {
     }
     lines.extend(reasons);
     lines.extend(notes(plan));
-    let lines = lines.iter().map(|line| format!("  {line}\n"));
+    let lines = lines.iter().map(|line| format!("  {}\n", printable(line)));
     format!("service {}: {action}\n{}", text(&plan["Name"]), lines.collect::<String>())
+}
+
+/// Escapes control characters, with which a value could erase other lines of a plan from the terminal.
+pub(crate) fn printable(text: &str) -> String {
+    let escape = |c: char| if c.is_control() { c.escape_debug().to_string() } else { c.into() };
+    text.chars().map(escape).collect()
 }
 
 /// `~ Image: nginx:1 → nginx:2`

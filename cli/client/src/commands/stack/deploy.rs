@@ -3,9 +3,10 @@
 use super::preview::Preview;
 use super::rollout::Rollout;
 use super::support::Support;
-use super::{files, images, objects, remove, renewal, volumes};
+use super::{files, images, objects, remove, renewal, rights, volumes};
 use crate::args::stack::DeployArgs;
 use crate::client::Client;
+use crate::commands::print;
 use crate::compose::Stack;
 use crate::error::{CliError, Result};
 use crate::json::fields;
@@ -18,7 +19,10 @@ pub(super) async fn deploy(client: &Client, args: &DeployArgs) -> Result<()> {
     objects::check_name(&args.stack)?;
     let timeout =
         args.timeout.as_deref().map(|text| parse::duration("--timeout", text)).transpose()?;
-    let mut stack = files::stack(&args.files, &args.stack)?;
+    let (mut stack, foreign_files) = files::stack(&args.files, &args.stack)?;
+    if args.plan {
+        print(&rights::of_stack(&stack, &foreign_files)?)?;
+    }
     if args.prune && stack.services.is_empty() && stack.disabled.is_empty() {
         return Err(CliError::Refused(format!(
             "the files have no services, so --prune would remove all: if you mean that, use `shoal stack rm {}`",

@@ -4,20 +4,36 @@ use crate::args::stack::{ConfigArgs, FileFlags};
 use crate::commands::print;
 use crate::compose::{self, FILE_BYTES_MAX, Input, PROJECT_NAME, Stack};
 use crate::error::{CliError, Result};
+use crate::repository;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 /// The stack name that `config` uses while it checks the files.
 const UNNAMED: &str = "stack";
 
-pub(super) fn stack(flags: &FileFlags, name: &str) -> Result<Stack> {
-    let mut input = input(flags)?;
+/// The stack, and the files outside of its folder that were read because the Compose files name them.
+pub(super) fn stack(flags: &FileFlags, name: &str) -> Result<(Stack, BTreeSet<PathBuf>)> {
+    let seen = RefCell::new(BTreeSet::new());
+    let read_and_note =
+        |path: &Path| read(path).inspect(|_| seen.borrow_mut().extend([real(path)]));
+    let mut input = Input { read: &read_and_note, ..input(flags)? };
     input.variables.entry(PROJECT_NAME.to_owned()).or_insert_with(|| name.to_owned());
     let project = compose::load(&input)?;
     warn(&project.warnings);
-    compose::convert(&project, name, true)
+    let stack = compose::convert(&project, name, true)?;
+    let first = input.dir.join(flags.compose_file.first().cloned().unwrap_or_default());
+    let folder = real(&first.with_file_name(""));
+    let named: Vec<_> =
+        flags.compose_file.iter().chain(&flags.env_file).map(|it| real(it)).collect();
+    let mut foreign = seen.take();
+    foreign.retain(|path| !path.starts_with(&folder) && !named.contains(path));
+    Ok((stack, foreign))
+}
+
+fn real(path: &Path) -> PathBuf {
+    path.canonicalize().unwrap_or_else(|_| path.to_owned())
 }
 
 pub(crate) fn config(args: &ConfigArgs) -> Result<()> {
@@ -58,7 +74,16 @@ fn input(flags: &FileFlags) -> Result<Input<'_>> {
         variables: variables.collect(),
         interpolate: true,
         read: &read,
+        check_link: &check_link,
     })
+}
+
+fn check_link(dir: &Path, file: &Path) -> io::Result<()> {
+    // A folder of that name is skipped, wherever it is.
+    if file.is_dir() {
+        return Ok(());
+    }
+    repository::check_inside(dir, file, "name it with --env-file")
 }
 
 /// Reads a file. If it is too large, reads just enough to reject it.

@@ -56,7 +56,7 @@ async fn exists(client: &Client, image: &str) -> bool {
     matches!(found, Ok(_) | Err(CliError::Daemon { status: 409, .. }))
 }
 
-fn arguments(build: &Build, quiet: bool) -> Result<BuildArgs> {
+pub(super) fn arguments(build: &Build, quiet: bool) -> Result<BuildArgs> {
     let parser = BuildArgs::augment_args(clap::Command::new("build").no_binary_name(true));
     let parsed =
         parser.try_get_matches_from(&build.words).and_then(|it| BuildArgs::from_arg_matches(&it));

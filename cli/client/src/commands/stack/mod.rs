@@ -8,6 +8,7 @@ mod objects;
 mod preview;
 mod remove;
 mod renewal;
+mod rights;
 mod rollout;
 mod support;
 mod volumes;

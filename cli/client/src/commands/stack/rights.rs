@@ -1,0 +1,104 @@
+//! The part of a plan that shows what a stack's files ask for beyond a plain container, and of the user's own machine.
+//!
+//! A plan lists only changes, but these lines cover the whole stack, and also the builds that are not due now.
+
+use super::images;
+use crate::args::build::BuildArgs;
+use crate::compose::Stack;
+use crate::error::{CliError, Result};
+use crate::render::plan::printable;
+use crate::spec::hardware::{LABEL_DEVICES, LABEL_PRIVILEGED};
+use crate::spec::parse;
+use bollard_stubs::models::{
+    Mount, MountType, ServiceSpec, TaskSpecContainerSpec,
+    TaskSpecContainerSpecPrivilegesSeccompModeEnum as Seccomp,
+};
+use serde::Deserialize as _;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+/// The usual places of the daemon's socket.
+const SOCKETS: [&str; 4] = [
+    "/run/shoal/shoal.sock",
+    "/var/run/shoal/shoal.sock",
+    "/run/docker.sock",
+    "/var/run/docker.sock",
+];
+
+/// One line for each right, below a heading; empty if there is none.
+pub(super) fn of_stack(stack: &Stack, foreign_files: &BTreeSet<PathBuf>) -> Result<String> {
+    let read = |path: &PathBuf| format!("the files read {} on this machine", path.display());
+    let mut lines: Vec<_> = foreign_files.iter().map(read).collect();
+    for service in &stack.services {
+        let refuse = |err| CliError::Refused(format!("{}: {err}", service.place));
+        let spec = ServiceSpec::deserialize(&service.spec).map_err(refuse)?;
+        lines.extend(of_service(spec).iter().map(|it| format!("service {}: {it}", service.name)));
+        if let Some(build) = &service.build {
+            let rights = of_build(&images::arguments(build, false)?);
+            lines.extend(rights.iter().map(|it| format!("build of {}: {it}", service.image())));
+        }
+    }
+    if lines.is_empty() {
+        return Ok(String::new());
+    }
+    let lines: String = lines.iter().map(|line| format!("  ! {}\n", printable(line))).collect();
+    Ok(format!("rights that the stack uses:\n{lines}\n"))
+}
+
+fn of_service(spec: ServiceSpec) -> Vec<String> {
+    let (labels, task) = (spec.labels.unwrap_or_default(), spec.task_template.unwrap_or_default());
+    let TaskSpecContainerSpec { capability_add, privileges, mounts, .. } =
+        task.container_spec.unwrap_or_default();
+    let (privileges, mut rights) = (privileges.unwrap_or_default(), Vec::new());
+    if labels.get(LABEL_PRIVILEGED).is_some_and(|it| it != "false") {
+        rights.push("is privileged, which is root on its node".to_owned());
+    }
+    rights.extend(labels.get(LABEL_DEVICES).map(|list| format!("uses the devices {list}")));
+    rights.extend(capability_add.iter().flatten().map(|it| format!("adds the capability {it}")));
+    match privileges.seccomp.and_then(|it| it.mode) {
+        Some(Seccomp::UNCONFINED) => rights.push("runs without a seccomp profile".to_owned()),
+        Some(Seccomp::CUSTOM) => rights.push("brings its own seccomp profile".to_owned()),
+        _ => {}
+    }
+    if task.networks.iter().flatten().any(|it| it.target.as_deref() == Some("host")) {
+        rights.push("uses the host network of its node".to_owned());
+    }
+    rights.extend(mounts.into_iter().flatten().filter_map(of_mount));
+    rights
+}
+
+fn of_mount(mount: Mount) -> Option<String> {
+    let access = if mount.read_only == Some(true) { "read-only" } else { "writable" };
+    let source = match mount.typ {
+        Some(MountType::BIND) => mount.source?,
+        // The options of a volume can bind a path too, or mount a disk.
+        _ => mount.volume_options?.driver_config?.options?.remove("device")?,
+    };
+    let path = shoal_image::tree::normal(Path::new(&source));
+    let has_socket =
+        source.starts_with('/') && SOCKETS.iter().any(|it| Path::new(it).starts_with(&path));
+    let note = if has_socket { ": the daemon's socket is root on that node" } else { "" };
+    Some(format!("mounts {source} of its node, {access}{note}"))
+}
+
+fn of_build(args: &BuildArgs) -> Vec<String> {
+    let mut rights = vec![format!("reads the context {}", args.context)];
+    let mut each = |what: &str, values: &[String]| {
+        rights.extend(values.iter().map(|value| format!("{what} {value}")));
+    };
+    each("reads the Dockerfile", args.file.as_slice());
+    each("reads the context", &args.build_context);
+    each("reads the cache", &args.cache_from);
+    each("has the entitlement", &args.allow);
+    each("runs in the network", args.network.as_slice());
+    each("uses the ssh agent or keys", &args.ssh);
+    each("gets the secret", &Vec::from_iter(args.given_secrets.iter().map(|it| it.0.clone())));
+    each("also takes the name", args.tag.get(1..).unwrap_or_default());
+    for text in &args.cache_to {
+        rights.push(match parse::pairs(&parse::fields(text)).remove("dest") {
+            Some(dir) => format!("writes its cache to {dir} on this machine"),
+            None => format!("exports its cache to {text}"),
+        });
+    }
+    rights
+}

@@ -1,0 +1,35 @@
+//! Files that the client reads from a checked-out repository on its own initiative.
+//!
+//! A stranger's repository can link `Dockerfile` to `/proc/self/environ` or to a key, and the first error would print it.
+
+use shoal_image::tree::normal;
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// Fails if links lead `file` out of `dir`. A missing file passes, so that reading it reports that.
+pub(crate) fn check_inside(dir: &Path, file: &Path, way_out: &str) -> io::Result<()> {
+    let (Ok(dir), Ok(target)) = (dir.canonicalize(), file.canonicalize()) else {
+        // A link to a pipe of this process has no path, but can be read.
+        return match file.exists() {
+            true => Err(io::Error::other(format!("it is a link to no ordinary file: {way_out}"))),
+            false => Ok(()),
+        };
+    };
+    match target.starts_with(&dir) {
+        true => Ok(()),
+        false => Err(io::Error::other(format!(
+            "it is a link that leads out of `{}`: {way_out}",
+            dir.display()
+        ))),
+    }
+}
+
+/// The innermost directory that holds both the context and the Dockerfile as it was named. `None`: only `/` does, so the
+/// file is not part of the context's repository.
+pub(crate) fn around(context: &Path, dockerfile: &Path) -> io::Result<Option<PathBuf>> {
+    let file = normal(&std::path::absolute(dockerfile)?);
+    let names = [normal(&std::path::absolute(context)?), context.canonicalize()?];
+    let holds_both = |dir: &&Path| names.iter().any(|context| context.starts_with(dir));
+    let dir = file.ancestors().skip(1).find(holds_both);
+    Ok(dir.filter(|dir| dir.parent().is_some()).map(Path::to_owned))
+}
