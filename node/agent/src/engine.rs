@@ -13,12 +13,13 @@ use shoal_engine::image::{Progress, RegistryAuth};
 use shoal_engine::info::HealthStatus;
 use shoal_engine::{
     ContainerConfig, ContainerInfo, ContainerPort, ContainerStatus, EngineError, EngineHandle,
-    ErrorKind, EventFilter, Fencing, HostConfig, ListFilter, LogConfig, PortBinding, RemoveOptions,
-    ResourceLimits, WaitCondition,
+    ErrorKind, EventFilter, Fencing, HostConfig, ListFilter, LogConfig, Owner, PortBinding,
+    RemoveOptions, ResourceLimits, WaitCondition,
 };
 use shoal_model::cluster::Redacted;
 use shoal_model::error::chain;
 use shoal_model::probe::{Check, ProbeKind};
+use shoal_model::reach::TASK_ID_LABEL;
 use shoal_model::reference::Reference;
 use shoal_model::rpc::ErrorCode;
 use shoal_model::secret::TaskFile;
@@ -30,8 +31,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::mpsc;
-
-pub use shoal_model::reach::TASK_ID_LABEL;
 
 /// Maximum number of queued progress events of a pull.
 const PROGRESS_EVENTS_MAX: usize = 64;
@@ -385,7 +384,7 @@ impl TaskRuntime for EngineRuntime {
         let filter = ListFilter {
             all: true,
             limit: 0,
-            filters: BTreeMap::from([("label".to_owned(), vec![TASK_ID_LABEL.to_owned()])]),
+            filters: BTreeMap::from([("is-task".to_owned(), vec![true.to_string()])]),
         };
         let containers = self.engine.list(filter).await.map_err(error)?;
         Ok(containers.iter().filter_map(found).collect())
@@ -419,7 +418,7 @@ fn share_a_registry(image: &str, other: &str) -> bool {
 }
 
 fn found(info: &ContainerInfo) -> Option<Found> {
-    let task_id = info.config.labels.get(TASK_ID_LABEL)?.parse().ok()?;
+    let task_id = info.config.owner.task()?;
     let phase = match info.state.status {
         ContainerStatus::Created => ContainerPhase::Created,
         ContainerStatus::Running | ContainerStatus::Paused => {
@@ -518,6 +517,7 @@ fn config(task: &Task, deadline: Option<u64>) -> Result<ContainerConfig, Runtime
         entrypoint: listed(&spec.command),
         working_dir: spec.dir.clone(),
         labels: labels(task),
+        owner: Owner::Task(task.id),
         healthcheck: spec.healthcheck.clone(),
         stop_signal: spec.stop_signal.clone(),
         stop_timeout_s: spec

@@ -82,7 +82,7 @@ pub enum ContainerPhase {
     Exited(Exit),
 }
 
-/// A container that carries a task's labels.
+/// A container that was made for a task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Found {
     pub container_id: ContainerId,
@@ -190,7 +190,7 @@ pub trait TaskRuntime: Send + Sync + 'static {
     /// Sets until when it may run.
     async fn renew(&self, id: ContainerId, deadline: u64) -> Result<(), RuntimeError>;
 
-    /// All containers with a task's labels.
+    /// All containers that were made for tasks.
     async fn found(&self) -> Result<Vec<Found>, RuntimeError>;
 
     /// Names of the volumes on this node.

@@ -4,7 +4,7 @@ use crate::error::{ApiError, ApiResult, chain};
 use futures_util::future::BoxFuture;
 use http::StatusCode;
 use shoal_engine::EngineHandle;
-use shoal_model::reach::{ReachRequest, TASK_ID_LABEL, Target};
+use shoal_model::reach::{ReachRequest, Target};
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::{ContainerId, TaskId};
 use shoal_transport::tunnel::relay;
@@ -155,8 +155,7 @@ impl Visitor {
 
     async fn owns(&self, id: ContainerId) -> ApiResult<()> {
         let info = self.engine.inspect(&id.to_string()).await?;
-        if info.id == id && info.config.labels.get(TASK_ID_LABEL) == Some(&self.task_id.to_string())
-        {
+        if info.id == id && info.config.owner.task() == Some(self.task_id) {
             return Ok(());
         }
         let text = format!("container {id} does not belong to task {}", self.task_id);

@@ -14,6 +14,7 @@ use std::str::FromStr;
 use crate::error::EngineError;
 use crate::mount_config::ContainerMount;
 use crate::network::{Link, Mac, NetworkWish};
+use crate::owner::Owner;
 
 /// A port of a container: `80/tcp`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -457,6 +458,8 @@ pub struct ContainerConfig {
     pub host: HostConfig,
     /// Killed at a deadline that must be renewed; for tasks with `--on-partition stop`.
     pub fencing: Option<Fencing>,
+    #[serde(default = "Owner::unrecorded")]
+    pub owner: Owner,
 }
 
 /// Size of a terminal in characters.

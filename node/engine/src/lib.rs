@@ -48,6 +48,7 @@ mod observe;
 mod oci;
 mod oci_mounts;
 mod options;
+mod owner;
 mod policy;
 mod processes;
 mod quota;
@@ -90,6 +91,7 @@ pub use network::{
 };
 pub use network_options::{AddressPool, BRIDGE_MTU_DEFAULT, NetworkOptions};
 pub use options::EngineOptions;
+pub use owner::Owner;
 pub use policy::Policy;
 pub use processes::{Process, ProcessExtras};
 pub use requests::{

@@ -3,7 +3,7 @@
 use crate::error::{EngineError, Result};
 use crate::info::ContainerInfo;
 use crate::requests::ListFilter;
-use regex::{Regex, RegexBuilder};
+use regex::{RegexSet, RegexSetBuilder};
 use shoal_image::ImageStore;
 use shoal_model::{Labels, Timestamp};
 use std::sync::Arc;
@@ -153,7 +153,7 @@ fn matches_key(info: &ContainerInfo, key: &str, values: &[String], known: &Known
             any(&|value| value == health)
         }
         "is-task" => {
-            let is_task = info.config.labels.contains_key(shoal_model::reach::TASK_ID_LABEL);
+            let is_task = info.config.owner.task().is_some();
             any(&|value| matches!(value.as_str(), "true" | "1") == is_task)
         }
         // `before` and `since` are the bounds. `isolation` excludes nothing on Linux, as in Docker.
@@ -179,31 +179,38 @@ fn check_value(key: &str, value: &str) -> Result<()> {
     ))
 }
 
-/// Bytes that a compiled pattern may take: 1 MiB.
-const PATTERN_BYTES_MAX: usize = 1 << 20;
+/// Bytes that the compiled patterns of one filter may take together: 4 MiB.
+const PATTERN_BYTES_MAX: usize = 4 << 20;
+
+/// Escapes and classes in the patterns of one filter. Each can stand for thousands of characters before
+/// [`PATTERN_BYTES_MAX`] applies.
+const CLASSES_MAX: usize = 1_024;
 
 /// The regular expressions of a `name` filter; none match everything. They match anywhere unless anchored.
 #[derive(Debug)]
-pub struct NamePatterns(Vec<Regex>);
+pub struct NamePatterns(RegexSet);
 
 impl NamePatterns {
     /// Compiles the patterns.
     ///
     /// # Errors
-    /// A pattern is invalid, or compiles to more than 1 MiB.
+    /// A pattern is invalid, or all of them together are too large.
     pub fn parse(patterns: &[String]) -> Result<Self> {
-        let compile = |pattern: &String| {
-            RegexBuilder::new(pattern)
-                .size_limit(PATTERN_BYTES_MAX)
-                .build()
-                .map_err(|err| EngineError::invalid("filter", format!("name={pattern}: {err}")))
+        let invalid = |why: &dyn std::fmt::Display| {
+            EngineError::invalid("filter", format!("name={:.200}: {why}", patterns.join(",")))
         };
-        patterns.iter().map(compile).collect::<Result<_>>().map(Self)
+        let classes =
+            |text: &String| text.matches(['\\', '[']).count() - text.matches("\\.").count();
+        if patterns.iter().map(classes).sum::<usize>() > CLASSES_MAX {
+            return Err(invalid(&format!("more than {CLASSES_MAX} escapes and classes")));
+        }
+        let compiled = RegexSetBuilder::new(patterns).size_limit(PATTERN_BYTES_MAX).build();
+        compiled.map(Self).map_err(|err| invalid(&err))
     }
 
     /// Whether any pattern matches, or there is none.
     pub fn matches(&self, name: &str) -> bool {
-        self.0.is_empty() || self.0.iter().any(|pattern| pattern.is_match(name))
+        self.0.is_empty() || self.0.is_match(name)
     }
 
     /// Docker's containers have a slash before the name, and their patterns may have it or not.
@@ -261,6 +268,13 @@ mod tests {
             let err = NamePatterns::parse(&[bad.to_owned()]).err().unwrap();
             assert!(err.to_string().contains(&format!("name={bad}")), "{err}");
         }
+    }
+
+    #[test]
+    fn the_patterns_of_a_filter_share_one_bound() {
+        let many = |pattern: &str, count| NamePatterns::parse(&vec![pattern.to_owned(); count]);
+        assert!(many(r"\w{10}", 1).is_ok() && many(r"\w{10}", 500).is_err());
+        assert!(many(r"^shop_web\.1\.abcdefghijklmnopqrstuvwxy$", 1_000).is_ok());
     }
 
     #[test]

@@ -72,11 +72,8 @@ fn key(entry: &str) -> &str {
 }
 
 fn merge_env(own: &mut Vec<String>, from: &[String]) {
-    let missing: Vec<_> = from
-        .iter()
-        .filter(|theirs| own.iter().all(|ours| key(ours) != key(theirs)))
-        .cloned()
-        .collect();
+    let known: std::collections::BTreeSet<_> = own.iter().map(|ours| key(ours)).collect();
+    let missing: Vec<_> = from.iter().filter(|it| !known.contains(key(it))).cloned().collect();
     own.extend(missing);
 }
 

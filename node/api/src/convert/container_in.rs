@@ -50,6 +50,7 @@ pub(crate) fn container_config(mut body: Fields) -> ApiResult<ContainerConfig> {
         mac: endpoint_in::mac(&mut body)?,
         host: host_config,
         fencing: None,
+        owner: shoal_engine::Owner::User,
     };
     if config.image.is_empty() {
         return Err(body.error(

@@ -2,7 +2,6 @@
 
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream, SelectAll};
-use shoal_agent::engine::TASK_ID_LABEL;
 use shoal_engine::{
     ContainerInfo, ContainerStatus, EngineError, EngineHandle, ErrorKind, Event, EventFilter,
     ListFilter, LogEntry, LogOptions, StdStream,
@@ -54,13 +53,9 @@ async fn containers(
     engine: &EngineHandle,
     task_id: TaskId,
 ) -> Result<Vec<ContainerInfo>, RpcError> {
-    let label = vec![format!("{TASK_ID_LABEL}={task_id}")];
-    let filter = ListFilter {
-        all: true,
-        filters: BTreeMap::from([("label".to_owned(), label)]),
-        ..ListFilter::default()
-    };
-    let mut all = engine.list(filter).await.map_err(failed)?;
+    let all = engine.list_shared(ListFilter { all: true, ..ListFilter::default() }).await;
+    let own = all.map_err(failed)?.into_iter().filter(|it| it.config.owner.task() == Some(task_id));
+    let mut all: Vec<_> = own.map(std::sync::Arc::unwrap_or_clone).collect();
     all.sort_by_key(|container| container.created);
     Ok(all)
 }
@@ -181,8 +176,8 @@ impl Follower {
     async fn started(&mut self, event: Option<Result<Event, EngineError>>) -> Result<(), RpcError> {
         match event {
             Some(Ok(event)) => {
-                let task_id = event.attributes.get(TASK_ID_LABEL);
-                match task_id.and_then(|text| text.parse().ok()) {
+                let container = self.engine.inspect(&event.actor_id).await;
+                match container.ok().and_then(|it| it.config.owner.task()) {
                     Some(task_id) if self.tasks.contains(&task_id) => {
                         self.begin(vec![event.actor_id], task_id).await
                     }
@@ -211,7 +206,7 @@ impl Follower {
     }
 }
 
-/// Starts of containers that belong to tasks.
+/// Starts of containers.
 async fn listen(
     engine: &EngineHandle,
 ) -> Result<BoxStream<'static, Result<Event, EngineError>>, RpcError> {
@@ -219,7 +214,6 @@ async fn listen(
         filters: BTreeMap::from([
             ("type".to_owned(), vec!["container".to_owned()]),
             ("event".to_owned(), vec!["start".to_owned()]),
-            ("label".to_owned(), vec![TASK_ID_LABEL.to_owned()]),
         ]),
         ..EventFilter::default()
     };

@@ -62,7 +62,7 @@ async fn container(engine: &EngineHandle, info: ContainerInfo) -> Option<Value> 
     Some(json!({
         "id": id,
         "name": info.name,
-        "service": info.config.labels.get("com.docker.swarm.service.name"),
+        "service": info.config.owner.task().and(info.config.labels.get("com.docker.swarm.service.name")),
         "read_ns": stats.read.0,
         "cpu_ns": stats.cpu_total_ns,
         "memory_bytes": stats.memory_usage_bytes.saturating_sub(stats.memory_inactive_file_bytes),

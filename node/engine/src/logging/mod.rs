@@ -9,3 +9,4 @@ mod link;
 mod options;
 pub(crate) mod queue;
 pub(crate) mod subject;
+mod tag;

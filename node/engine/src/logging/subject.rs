@@ -1,12 +1,16 @@
 //! The container metadata in log messages: its tag, and chosen labels and variables.
 
 use super::options::{Options, invalid};
+use super::tag::Tag;
 use crate::config::ContainerConfig;
 use crate::error::Result;
-use gotmpl::{Template, Value};
+use gotmpl::Value;
 use regex::Regex;
 use serde::{Deserialize, Serialize};
 use shoal_model::Labels;
+
+/// Compiling a regular expression takes thousands of times its length in memory.
+const PATTERN_BYTES_MAX: usize = 4 << 10;
 
 /// The container of a log, as it was at its last start.
 #[derive(Default, Serialize, Deserialize)]
@@ -39,8 +43,15 @@ struct Names(Option<String>, Option<Regex>);
 
 impl Names {
     fn parse(options: &mut Options, key: &str) -> Result<Self> {
-        let pattern = options
-            .read(&format!("{key}-regex"), "a regular expression", &|text| Regex::new(text).ok());
+        let pattern = options.read(
+            &format!("{key}-regex"),
+            "a regular expression of at most 4 KiB",
+            &|text| {
+                Some(text)
+                    .filter(|it| it.len() <= PATTERN_BYTES_MAX)
+                    .and_then(|it| Regex::new(it).ok())
+            },
+        );
         Ok(Self(options.text(key), pattern?))
     }
 
@@ -53,7 +64,7 @@ impl Names {
 impl Selection {
     pub(super) fn parse(options: &mut Options) -> Result<Self> {
         let tag = options.text("tag");
-        tag.as_deref().map(template).transpose()?;
+        tag.as_deref().map(Tag::parse).transpose()?;
         Ok(Self {
             tag,
             labels: Names::parse(options, "labels")?,
@@ -73,8 +84,7 @@ impl Selection {
             .chain(env.filter(|(name, _)| self.env.has(name)));
         subject.attributes = chosen.map(|(name, value)| (name.into(), value.into())).collect();
         subject.tag = match &self.tag {
-            Some(text) => (template(text)?.execute_to_string(&fields(&subject, config)))
-                .map_err(|err| invalid("tag", &err.to_string()))?,
+            Some(text) => Tag::parse(text)?.fill(&fields(&subject, config))?,
             None => short(&subject.id).to_owned(),
         };
         if subject.tag.contains("<no value>") {
@@ -82,21 +92,6 @@ impl Selection {
         }
         Ok(subject)
     }
-}
-
-fn template(text: &str) -> Result<Template> {
-    fn word(args: &[Value], at: usize) -> String {
-        args.get(at).map(ToString::to_string).unwrap_or_default()
-    }
-    Template::new("tag")
-        .func("lower", |args| Ok(word(args, 0).to_lowercase().into()))
-        .func("upper", |args| Ok(word(args, 0).to_uppercase().into()))
-        .func("split", |args| {
-            Ok(Value::List(word(args, 0).split(&word(args, 1)).map(Value::from).collect()))
-        })
-        // A method in Docker, and a field here.
-        .parse(&text.replace(".ExtraAttributes nil", ".ExtraAttributes"))
-        .map_err(|err| invalid("tag", &err.to_string()))
 }
 
 fn fields(subject: &Subject, config: &ContainerConfig) -> Value {
