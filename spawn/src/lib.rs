@@ -15,8 +15,10 @@
 use std::any::Any;
 use std::marker::PhantomData;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
 use tokio::runtime::Handle;
+use tokio::sync::Notify;
 use tokio::task::{AbortHandle, JoinError};
 
 /// Runs `future` on the current runtime.
@@ -54,6 +56,39 @@ pub fn spawn_blocking_on<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> JoinHandle<T> {
     JoinHandle { task: start_blocking(runtime, Box::new(|| Box::new(work()))), output: PhantomData }
+}
+
+/// Awaits `future`, but polls it on threads where it may block. It can then compute for long between two waits without
+/// holding up other tasks. It occupies no thread while it waits.
+///
+/// These threads end when they are idle, so the future must not start a process that dies with its parent thread.
+///
+/// # Panics
+/// Outside of a runtime, or if the future does.
+pub async fn poll_blocking<T: Send + 'static>(
+    mut future: Pin<Box<dyn Future<Output = T> + Send>>,
+) -> T {
+    let woken = Arc::new(Woken(Notify::new()));
+    loop {
+        let waker = Waker::from(Arc::clone(&woken));
+        let poll = move || (future.as_mut().poll(&mut Context::from_waker(&waker)), future);
+        future = match spawn_blocking(poll).await.map_err(JoinError::try_into_panic) {
+            Ok((Poll::Ready(output), _)) => return output,
+            Ok((Poll::Pending, future)) => future,
+            Err(Ok(panic)) => std::panic::resume_unwind(panic),
+            // The runtime is shutting down, and is about to drop this task too.
+            Err(Err(_)) => return std::future::pending().await,
+        };
+        woken.0.notified().await;
+    }
+}
+
+struct Woken(Notify);
+
+impl Wake for Woken {
+    fn wake(self: Arc<Self>) {
+        self.0.notify_one();
+    }
 }
 
 /// Yields the result of a task. Dropping it leaves the task running.
@@ -159,6 +194,19 @@ mod tests {
         // A result that is itself erased is not mistaken for the box around it.
         let nested = spawn_blocking(|| -> Output { Box::new(7_u8) }).await.unwrap();
         assert_eq!(nested.downcast_ref(), Some(&7_u8));
+    }
+
+    #[tokio::test]
+    async fn a_future_that_is_polled_elsewhere_may_wait_and_block() {
+        let ((ask, asked), (answer, answered)) = (oneshot::channel(), std::sync::mpsc::channel());
+        // The test's runtime has one thread, so this task runs only if the future leaves that thread free.
+        drop(spawn(async move { answer.send(asked.await.unwrap()) }));
+        let future = async move {
+            tokio::task::yield_now().await;
+            ask.send(7).unwrap();
+            answered.recv().unwrap()
+        };
+        assert_eq!(poll_blocking(Box::pin(future)).await, 7);
     }
 
     #[tokio::test]

@@ -33,6 +33,7 @@ mod host_script;
 mod identities;
 mod image_faults;
 mod images;
+mod inputs;
 mod interrupts;
 mod isolation;
 mod kept_socket;

@@ -36,6 +36,10 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tower_service::Service;
 
+/// The largest query and JSON body that are handled on the threads of the runtime.
+const SMALL_QUERY_BYTES_MAX: usize = 512;
+const SMALL_BODY_BYTES_MAX: usize = 16 << 10;
+
 /// Most HTTP connections at a time. Attached clients have left HTTP and do not count.
 const CONNECTIONS_MAX: u64 = 4096;
 /// How long a stopping server waits for a connection that has no request in progress.
@@ -275,7 +279,7 @@ async fn serve_connection(
 }
 
 async fn answer(to: Endpoints, visitor: Option<Visitor>, mut request: Request) -> Response {
-    let Endpoints { mut router, cluster } = to;
+    let Endpoints { router, cluster } = to;
     match ApiVersion::strip(request.uri_mut()) {
         Ok(version) => {
             request.extensions_mut().insert(version);
@@ -289,7 +293,7 @@ async fn answer(to: Endpoints, visitor: Option<Visitor>, mut request: Request) -
             if CLUSTER_PATHS.contains(&first) {
                 cluster.resumed().await;
             }
-            crate::stream::typed_for(version, route(&mut router, request).await)
+            crate::stream::typed_for(version, route(router, request).await)
         }
         Err(err) => err.into_response(),
     }
@@ -308,9 +312,20 @@ fn with_daemon_headers(mut response: Response) -> Response {
     response
 }
 
-async fn route(router: &mut Router, request: Request) -> Response {
-    match router.call(request).await {
-        Ok(response) => response,
-        Err(never) => match never {},
-    }
+/// Parsing and filtering take as long as the request says. A large one therefore leaves the runtime's threads, which also
+/// send the node's heartbeats.
+async fn route(mut router: Router, request: Request) -> Response {
+    let kind = request.headers().get(http::header::CONTENT_TYPE);
+    let is_json =
+        kind.is_some_and(|it| it.as_bytes().to_ascii_lowercase().starts_with(b"application/json"));
+    let length = request.headers().get(http::header::CONTENT_LENGTH);
+    let length = length.and_then(|it| it.to_str().ok()?.parse::<usize>().ok());
+    let is_large = request.uri().query().is_some_and(|query| query.len() > SMALL_QUERY_BYTES_MAX)
+        || (is_json && length.is_none_or(|bytes| bytes > SMALL_BODY_BYTES_MAX));
+    let answering = router.call(request);
+    let Ok(response) = match is_large {
+        true => shoal_spawn::poll_blocking(Box::pin(answering)).await,
+        false => answering.await,
+    };
+    response
 }

@@ -78,14 +78,16 @@ impl Build {
     }
 
     /// `--call=targets` or `--call=outline`, in BuildKit's JSON.
-    pub fn describe(&self, call: &str) -> Result<serde_json::Value> {
-        match call {
+    pub fn describe(self, call: &str) -> BoxFuture<'static, Result<serde_json::Value>> {
+        let call = call.to_owned();
+        let describe = move || match call.as_str() {
             "targets" => Ok(outline::targets(&self.plan)),
             "outline" => outline::outline(&self.plan, &self.options),
             _ => Err(invalid(format!(
                 "`--call={call}` is not supported: use check, outline or targets"
             ))),
-        }
+        };
+        Box::pin(async { blocking("describe the Dockerfile", move || Ok(describe())).await? })
     }
 
     /// The name and the text of its Dockerfile.
@@ -191,13 +193,25 @@ impl Builder {
     }
 
     /// Builds the image. To stop it, use `cancel` and go on polling: the future removes its containers before it ends.
+    ///
+    /// The Dockerfile decides how much a build computes, so no part of it runs on the threads of the caller's runtime.
     pub fn run(
-        &self,
+        self: &Arc<Self>,
         build: Build,
         progress: mpsc::Sender<Progress>,
         cancel: &CancellationToken,
+    ) -> BoxFuture<'static, Result<Built>> {
+        let (builder, cancel) = (Arc::clone(self), cancel.child_token());
+        let running = async move { builder.run_here(build, progress, cancel).await };
+        Box::pin(shoal_spawn::poll_blocking(Box::pin(running)))
+    }
+
+    fn run_here(
+        &self,
+        build: Build,
+        progress: mpsc::Sender<Progress>,
+        cancel: CancellationToken,
     ) -> BoxFuture<'_, Result<Built>> {
-        let cancel = cancel.child_token();
         Box::pin(async move {
             cancel
                 .run_until_cancelled(self.enforce(&build))

@@ -6,8 +6,10 @@ use crate::files::Fetcher;
 use crate::options::BuildOptions;
 use crate::plan::{Plan, predefined};
 use shoal_engine::image::Reference;
+use shoal_engine::image::budget::json_bytes;
 use shoal_engine::image::dockerfile::{Dockerfile, Finding, Keyword, Surroundings, lint};
 use shoal_model::error::chain;
+use shoal_model::spec::Platform;
 use std::sync::Arc;
 
 pub(crate) async fn check(
@@ -20,10 +22,10 @@ pub(crate) async fn check(
         ignored: context.main.rules(fetcher).await?,
         predefined: predefined(options),
         args: options.args.clone(),
+        budget: options.budget.clone(),
         ..Surroundings::default()
     };
-    for from in plan.instructions.iter().filter(|one| one.keyword == Keyword::From) {
-        let Ok(name) = plan.globals.word(&from.args[0]) else { continue };
+    for (line, name, written) in bases(plan).await? {
         let is_replaced = options.context(&name).is_some();
         if name == "scratch"
             || is_replaced
@@ -32,8 +34,6 @@ pub(crate) async fn check(
         {
             continue;
         }
-        let written =
-            from.flag("platform").and_then(|text| plan.globals.word(text).ok()?.parse().ok());
         let platform = written.or(options.platform.clone());
         let local = store.resolve(&name).ok().filter(|image| {
             platform.as_ref().is_none_or(|wanted| wanted.admits(&image.platform()))
@@ -45,10 +45,11 @@ pub(crate) async fn check(
                 let found =
                     store.remote_image(&reference, &platform.unwrap_or_default(), auth).await;
                 let file = &context.dockerfile_name;
-                found.map_err(|err| invalid(format!("{file}:{}: {}", from.line, chain(&err))))?.json
+                found.map_err(|err| invalid(format!("{file}:{line}: {}", chain(&err))))?.json
             }
             (None, _) => continue,
         };
+        options.budget.keep(json_bytes(&config))?;
         around.bases.insert(name, Arc::unwrap_or_clone(config));
     }
     let text = context.dockerfile.clone();
@@ -56,4 +57,18 @@ pub(crate) async fn check(
         Ok(Dockerfile::parse(&text).map_err(Into::into).and_then(|file| Ok(lint(&file, &around)?)))
     })
     .await?
+}
+
+/// The line, the image and the platform of each FROM whose image can be expanded.
+async fn bases(plan: &Plan) -> Result<Vec<(usize, String, Option<Platform>)>> {
+    let froms = plan.instructions.iter().filter(|one| one.keyword == Keyword::From);
+    let (froms, globals) = (froms.cloned().collect::<Vec<_>>(), plan.globals.clone());
+    blocking("check the Dockerfile", move || {
+        let expanded = froms.iter().filter_map(|from| {
+            let platform = from.flag("platform").and_then(|it| globals.word(it).ok()?.parse().ok());
+            Some((from.line, globals.word(&from.args[0]).ok()?, platform))
+        });
+        Ok(expanded.collect())
+    })
+    .await
 }

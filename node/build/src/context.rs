@@ -4,6 +4,7 @@ use crate::client::Archive;
 use crate::error::{Result, blocking, invalid};
 use crate::files::{Fetcher, Origin, Place, Supply, read_rules, read_text, selection};
 use crate::options::{BuildOptions, NamedContext};
+use shoal_engine::image::budget::Budget;
 use shoal_engine::image::tree::{IgnoreRules, Root, normal, path_of};
 use std::collections::BTreeMap;
 use std::io;
@@ -50,20 +51,25 @@ impl Context {
             ContextSource::Remote(url) => Place::Here(fetcher.remote(&url, &lone).await?),
             ContextSource::Directory(directory) => Place::Directory(directory),
         };
+        let budget = options.budget.clone();
         let found = match (&options.dockerfile_directory, &place) {
             (Some(directory), _)
             | (None, Place::Directory(directory) | Place::Remote(directory)) => {
                 let paths = [name.clone(), format!("{name}.dockerignore"), "dockerfile".to_owned()];
                 let files = fetcher.directory(directory, &selection(&paths), &[]).await?;
                 let name = name.clone();
-                blocking("read the Dockerfile", move || read_dockerfile(&files.root, &name)).await?
+                blocking("read the Dockerfile", move || {
+                    read_dockerfile(&files.root, &name, &budget)
+                })
+                .await?
             }
             (None, Place::Here(files)) => {
                 if files.origin == Origin::File {
                     name = lone;
                 }
                 let (root, name) = (Arc::clone(&files.root), name.clone());
-                blocking("read the Dockerfile", move || read_dockerfile(&root, &name)).await?
+                blocking("read the Dockerfile", move || read_dockerfile(&root, &name, &budget))
+                    .await?
             }
         };
         let dockerfile_name = name.trim_start_matches(ADDED_DOCKERFILE).to_owned();
@@ -75,9 +81,11 @@ impl Context {
         }
         if let Place::Here(files) = &place {
             let (root, rules) = (Arc::clone(&files.root), rules.clone());
-            let is_git = files.origin == Origin::Git;
-            blocking("read the build context", move || exclude(&root, &name, rules, is_git))
-                .await?;
+            let (is_git, budget) = (files.origin == Origin::Git, options.budget.clone());
+            blocking("read the build context", move || {
+                exclude(&root, &name, rules, is_git, &budget)
+            })
+            .await?;
         }
         let named = options.contexts.iter().filter_map(|(name, context)| {
             let place = match context {
@@ -96,10 +104,10 @@ impl Context {
     }
 }
 
-fn read_dockerfile(root: &Root, name: &str) -> io::Result<Found> {
+fn read_dockerfile(root: &Root, name: &str, budget: &Budget) -> io::Result<Found> {
     match read_text(root, name)? {
-        Some(text) => Ok(Some((text, read_rules(root, &format!("{name}.dockerignore"))?))),
-        None if name == "Dockerfile" => read_dockerfile(root, "dockerfile"),
+        Some(text) => Ok(Some((text, read_rules(root, &format!("{name}.dockerignore"), budget)?))),
+        None if name == "Dockerfile" => read_dockerfile(root, "dockerfile", budget),
         None => Ok(None),
     }
 }
@@ -110,15 +118,16 @@ fn exclude(
     dockerfile: &str,
     own_rules: Option<IgnoreRules>,
     is_unfiltered: bool,
+    budget: &Budget,
 ) -> io::Result<()> {
     // Docker's clients don't know the rules of a single Dockerfile when they send an archive.
     let is_unfiltered = is_unfiltered || own_rules.is_some();
     let rules = match own_rules {
         Some(rules) => rules,
-        None => read_rules(root, ".dockerignore")?.unwrap_or_default(),
+        None => read_rules(root, ".dockerignore", budget)?.unwrap_or_default(),
     };
     for file in [dockerfile, "dockerfile", ".dockerignore"] {
-        if file.starts_with(ADDED_DOCKERFILE) || rules.excludes(file.as_bytes()) {
+        if file.starts_with(ADDED_DOCKERFILE) || rules.excludes(file.as_bytes())? {
             root.remove(Path::new(file))?;
         }
     }

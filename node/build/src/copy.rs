@@ -52,8 +52,11 @@ pub(crate) async fn copy(
         // The times of a context depend on the machine, and are in no key.
         time: job.plan.epoch.filter(|_| instruction.flag("from").is_none()),
         parents,
-        excluded: IgnoreRules::parse(&instruction.flag_values("exclude").join("\n"))
-            .map_err(failed("read --exclude"))?,
+        excluded: IgnoreRules::parse_within(
+            &instruction.flag_values("exclude").join("\n"),
+            &scope.budget,
+        )
+        .map_err(failed("read --exclude"))?,
         cancel: job.cancel.clone(),
     });
     let (read, rules) = (sources.clone(), Arc::clone(&to));
@@ -152,19 +155,23 @@ async fn gather(
     parents: bool,
 ) -> Result<(Vec<Source>, Vec<Scratch>)> {
     let (mut sources, mut fetched) = (Vec::new(), Vec::new());
-    let mut paths = Vec::new();
+    let (mut words, mut paths) = (Vec::new(), Vec::new());
+    let heredocs = instruction.heredocs.iter().rev().map(|it| (&it.marker, it));
+    let heredocs: std::collections::BTreeMap<_, _> = heredocs.collect();
     for word in &instruction.args {
         let text = scope.word(word)?;
-        let is_heredoc = instruction.heredocs.iter().any(|heredoc| heredoc.marker == *word);
-        paths.extend(
-            (!is_heredoc && !fetch::is_url(&text) && !fetch::is_git(&text)).then_some(text),
-        );
+        if !heredocs.contains_key(word) && !fetch::is_url(&text) && !fetch::is_git(&text) {
+            paths.push(text.clone());
+        }
+        words.push((word, text));
     }
     let mut files = None;
     let is_add = instruction.keyword == Keyword::Add;
-    for word in &instruction.args {
-        let text = scope.word(word)?;
-        if let Some(heredoc) = instruction.heredocs.iter().find(|heredoc| heredoc.marker == *word) {
+    for (word, text) in words {
+        // Each source searches the flags, and may write the same here-document again.
+        scope.budget.spend(instruction.flags.len())?;
+        if let Some(heredoc) = heredocs.get(word) {
+            scope.budget.copy(heredoc.content.len())?;
             let content = if word.contains(['"', '\'']) {
                 heredoc.content.clone()
             } else {
@@ -192,12 +199,9 @@ async fn gather(
             };
             files = Some(Arc::clone(&root));
             let unpack = switch(instruction, "unpack")?.unwrap_or(is_add);
-            sources.extend(
-                blocking("find the sources", move || {
-                    Source::matching(&root, &text, parents, unpack)
-                })
-                .await?,
-            );
+            let budget = scope.budget.clone();
+            let find = move || Source::matching(&root, &text, parents, unpack, &budget);
+            sources.extend(blocking("find the sources", find).await?);
         }
     }
     Ok((sources, fetched))
@@ -318,7 +322,7 @@ impl Destination {
 
     fn write(&self, source: &Source, root: &Root) -> io::Result<()> {
         let node = source.node()?;
-        if !node.is_dir() && self.excluded.excludes(source.name.as_os_str().as_encoded_bytes()) {
+        if !node.is_dir() && self.excluded.excludes(source.name.as_os_str().as_encoded_bytes())? {
             return Ok(());
         }
         let is_archive = source.unpack && fetch::holds_archive(&node)?;

@@ -1,5 +1,6 @@
 //! Why a build failed.
 
+use shoal_engine::image::budget::BudgetError;
 use shoal_engine::image::dockerfile::{InstructionError, SyntaxError};
 use shoal_engine::{EngineError, ErrorKind};
 use std::io;
@@ -59,6 +60,15 @@ impl BuildError {
             Self::At { err, .. } => err.exit_code(),
             Self::Command { code, .. } => Some(*code),
             _ => None,
+        }
+    }
+}
+
+impl From<BudgetError> for BuildError {
+    fn from(err: BudgetError) -> Self {
+        match err {
+            BudgetError::Cancelled => Self::Cancelled,
+            BudgetError::Steps | BudgetError::Bytes => Self::Invalid(err.into()),
         }
     }
 }

@@ -305,8 +305,11 @@ async fn git(
     }
     // SAFETY: the closure only makes system calls.
     unsafe { command.pre_exec(confine) };
-    let mut child =
-        command.spawn().map_err(failed("run `git`: install it on the daemon's machine"))?;
+    // The child is killed when the thread that started it ends, and only the threads of tasks last as long as the daemon.
+    let started = shoal_spawn::spawn(async move { command.spawn() }).await;
+    let mut child = started
+        .unwrap_or_else(|err| Err(err.into()))
+        .map_err(failed("run `git`: install it on the daemon's machine"))?;
     let (output, errors) =
         tokio::join!(start_of(child.stdout.take()), start_of(child.stderr.take()));
     let status = child.wait().await.map_err(failed("wait for `git`"))?;

@@ -5,6 +5,7 @@ use crate::error::{Result, blocking, failed, invalid};
 use crate::fetch;
 use crate::options::BuildOptions;
 use crate::workspace::{Scratch, Workspace, private_dir, set_access};
+use shoal_engine::image::budget::Budget;
 use shoal_engine::image::tree::{Clash, Entry, Extractor, IgnoreRules, Root, normal, read_archive};
 use shoal_engine::image::{Algorithm, ChunkReader, ImageStore};
 use std::collections::{BTreeMap, BTreeSet};
@@ -167,7 +168,8 @@ impl Supply {
                 &fetched.root
             }
         });
-        let rules = blocking(READING, move || read_rules(&root, ".dockerignore")).await?;
+        let budget = fetcher.options.map(|it| it.budget.clone()).unwrap_or_default();
+        let rules = blocking(READING, move || read_rules(&root, ".dockerignore", &budget)).await?;
         Ok(state.rules.insert(rules.unwrap_or_default()).clone())
     }
 
@@ -216,8 +218,12 @@ fn unpack(tar: &mut dyn BufRead, scratch: Scratch) -> io::Result<Files> {
     Ok(Files { root: root.into(), origin: Origin::Archive, _dir: scratch })
 }
 
-pub(crate) fn read_rules(root: &Root, name: &str) -> io::Result<Option<IgnoreRules>> {
-    read_text(root, name)?.map(|text| IgnoreRules::parse(&text)).transpose()
+pub(crate) fn read_rules(
+    root: &Root,
+    name: &str,
+    budget: &Budget,
+) -> io::Result<Option<IgnoreRules>> {
+    read_text(root, name)?.map(|text| IgnoreRules::parse_within(&text, budget)).transpose()
 }
 
 pub(crate) fn read_text(root: &Root, name: &str) -> io::Result<Option<String>> {

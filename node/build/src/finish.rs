@@ -95,7 +95,7 @@ async fn target(job: &Job<'_>) -> Result<Stage> {
     // As in BuildKit, `FROM --platform` does not decide what the result is for.
     let is_other = |wanted: &Platform| !options.is_classic && *wanted != stage.base.platform();
     stage.platform = options.platform.clone().filter(is_other);
-    let unused = job.plan.unused_args(options).join(" ");
+    let unused = job.plan.unused_args(options)?.join(" ");
     if !unused.is_empty() {
         job.tell(
             stage.step,

@@ -2,6 +2,7 @@
 
 use crate::client::{Client, Secrets};
 use crate::materials::Materials;
+use shoal_engine::image::budget::Budget;
 use shoal_engine::image::dockerfile::Variables;
 use shoal_engine::image::{self, Digest, Form, Image, Reference, RegistryAuth};
 use shoal_engine::{HostConfig, OutputChunk};
@@ -59,6 +60,8 @@ pub struct BuildOptions {
     pub secrets: BTreeMap<String, Vec<u8>>,
     /// It is asked for directories and agents, and for the credentials and secrets that are not here.
     pub client: Option<Arc<dyn Client>>,
+    /// For all words and patterns of the build, on all platforms. Cancelling it ends the work on them.
+    pub budget: Budget,
 }
 
 /// The source that a name in `FROM` or `--from` refers to.

@@ -53,7 +53,9 @@ pub(crate) fn outline(plan: &Plan, options: &BuildOptions) -> Result<Value> {
             let values = plan.declare(one, plan.globals.clone(), options)?;
             for name in one.args.iter().filter_map(|word| word.split('=').next()) {
                 if words.contains(name) && seen.insert(format!("arg {name}")) {
+                    options.budget.spend(one.comments.iter().map(|it| 1 + it.len()).sum())?;
                     let (value, text) = (values.get(name), description(one, name));
+                    options.budget.keep(text.len())?;
                     args.push(json!({ "name": name, "value": value, "description": text }));
                 }
             }

@@ -35,6 +35,8 @@ pub(crate) struct StagePlan {
 
 impl Plan {
     pub(crate) fn new(text: &str, options: &BuildOptions) -> Result<Self> {
+        // Each platform has a plan of its own.
+        options.budget.keep(text.len())?;
         let file = Dockerfile::parse(text)?;
         let is_strict = CheckOptions::of(&file, &options.args)?.is_fatal;
         let Dockerfile { escape, syntax, instructions, .. } = file;
@@ -43,7 +45,8 @@ impl Plan {
                 "the frontend `{frontend}` is not supported: only docker/dockerfile is built in"
             )));
         }
-        let globals = Scope { variables: predefined(options), escape };
+        let globals =
+            Scope { variables: predefined(options), escape, budget: options.budget.clone() };
         let mut plan = Self {
             instructions: Vec::new(),
             stages: Vec::new(),
@@ -124,7 +127,8 @@ impl Plan {
         mut scope: Scope,
         options: &BuildOptions,
     ) -> Result<Variables, InstructionError> {
-        let mut declared = Variables::new();
+        let (mut declared, mut bytes) = (Variables::new(), scope.bytes());
+        scope.budget.copy(bytes)?;
         for word in &arg.args {
             let (name, default) = word
                 .split_once('=')
@@ -138,12 +142,15 @@ impl Plan {
                 (None, None) => self.globals.variables.get(name).cloned(),
             };
             if let Some(value) = value {
-                scope.variables.insert(name.to_owned(), value.clone());
+                scope.budget.keep(value.len())?;
+                bytes += value.len();
+                bytes -= scope
+                    .variables
+                    .insert(name.to_owned(), value.clone())
+                    .map_or(0, |old| old.len());
                 declared.insert(name.to_owned(), value);
             }
-            if scope.variables.values().map(String::len).sum::<usize>() as u64
-                > shoal_engine::image::DOCUMENT_BYTES_MAX
-            {
+            if bytes as u64 > shoal_engine::image::DOCUMENT_BYTES_MAX {
                 return Err(InstructionError(
                     "the build arguments exceed the size limit of an image's configuration"
                         .to_owned(),
@@ -180,14 +187,16 @@ impl Plan {
     }
 
     /// The client's arguments that no instruction mentions.
-    pub(crate) fn unused_args<'a>(&self, options: &'a BuildOptions) -> Vec<&'a str> {
+    pub(crate) fn unused_args<'a>(&self, options: &'a BuildOptions) -> Result<Vec<&'a str>> {
+        let bytes: usize = self.instructions.iter().map(|one| one.text.len()).sum();
+        options.budget.copy(bytes.saturating_mul(options.args.len()))?;
         let is_used = |name: &str| {
             is_proxy_arg(name)
                 || name == EPOCH_ARG
                 || name.starts_with("BUILDKIT_")
                 || self.instructions.iter().any(|one| one.text.contains(name))
         };
-        options.args.keys().map(String::as_str).filter(|name| !is_used(name)).collect()
+        Ok(options.args.keys().map(String::as_str).filter(|name| !is_used(name)).collect())
     }
 }
 

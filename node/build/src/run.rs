@@ -62,6 +62,8 @@ pub(crate) async fn run(
         content
     ]);
     let text = format!("RUN {}", command.join(" "));
+    // The history keeps it, with the image's shell in front.
+    scope.budget.keep(text.len())?;
     let Some(miss) = job.reuse(stage, &text, inputs).await? else { return Ok(()) };
     config.cmd = Some(command);
     for variable in lent_env {

@@ -1,6 +1,6 @@
 //! Runs the stages that the target needs, side by side, and the instructions of each in order.
 
-use crate::error::{BuildError, Result, blocking, invalid};
+use crate::error::{BuildError, Result, invalid};
 use crate::job::Job;
 use crate::mounts::Options;
 use crate::options::StepEvent;
@@ -9,8 +9,8 @@ use crate::{copy, run};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use shoal_engine::image::dockerfile::{Dockerfile, Instruction, Keyword, Settings};
 
-/// Most bytes of the options and paths of one instruction, once they are expanded.
-const ARGUMENT_BYTES_MAX: usize = 4 << 20;
+/// The cost of any instruction. It bounds the number of ONBUILD triggers, which each stage can run again.
+const INSTRUCTION_STEPS: usize = 1 << 11;
 
 /// Returns the target, or the first error. No step is running any more by then.
 pub(crate) async fn solve(job: &Job<'_>) -> Result<Stage> {
@@ -137,9 +137,11 @@ async fn from(job: &Job<'_>, index: usize, step: usize) -> Result<Stage> {
         Stage::on(job.image(&name, platform.or(job.options.platform.clone()), step).await?)
     };
     let mut stage = Stage { index, step, ..start };
+    job.options.budget.keep(stage.bytes())?;
     let triggers = stage.settings.list("OnBuild");
     stage.settings.fields.remove("OnBuild");
     for (number, text) in (1..).zip(triggers) {
+        job.options.budget.keep(text.len())?;
         for trigger in Dockerfile::parse(&text)?.instructions {
             job.tell(step, StepEvent::Trigger(trigger.text.clone())).await?;
             carry_out(job, &mut stage, &trigger, '\\')
@@ -156,17 +158,11 @@ async fn carry_out(
     instruction: &Instruction,
     escape: char,
 ) -> Result<()> {
-    let scope = stage.scope(escape);
-    // Each word has a bound of its own, but there can be thousands. The shell expands the command of a RUN.
-    let copies = matches!(instruction.keyword, Keyword::Add | Keyword::Copy);
-    let mut bytes = 0;
-    for word in instruction.flags.iter().chain(instruction.args.iter().filter(|_| copies)) {
-        let forms = [scope.word(word), scope.document(word)];
-        bytes += forms.into_iter().flatten().map(|text| text.len()).max().unwrap_or(0);
-        if bytes > ARGUMENT_BYTES_MAX {
-            return Err(invalid("with their variables, the arguments are longer than 4 MiB"));
-        }
-    }
+    let budget = &job.options.budget;
+    let scope = stage.scope(escape, budget);
+    budget.spend(INSTRUCTION_STEPS)?;
+    // Variables and settings are copied for each instruction, and are part of its cache key.
+    budget.copy(scope.bytes() + stage.settings.bytes())?;
     match instruction.keyword {
         Keyword::Run => return Box::pin(run::run(job, stage, instruction, &scope)).await,
         Keyword::Add | Keyword::Copy => {
@@ -174,13 +170,7 @@ async fn carry_out(
         }
         Keyword::Arg => stage.args.extend(job.plan.declare(instruction, scope, &job.options)?),
         Keyword::Maintainer => stage.author = instruction.args.concat(),
-        _ => {
-            // Patterns in substitutions can take long.
-            let (mut settings, instruction) =
-                (std::mem::take(&mut stage.settings), instruction.clone());
-            let apply = move || Ok(settings.apply(&instruction, &scope).map(|()| settings));
-            stage.settings = blocking("change the settings", apply).await??;
-        }
+        _ => stage.settings.apply(instruction, &scope)?,
     }
     match instruction.keyword {
         Keyword::Workdir => copy::workdir(job, stage, &instruction.text).await,

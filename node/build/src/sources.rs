@@ -1,6 +1,7 @@
 //! The files that a COPY, an ADD or a bind mount reads, and the digest of their content. Everything here blocks.
 
 use crate::job::cancellable;
+use shoal_engine::image::budget::Budget;
 use shoal_engine::image::tree::{
     Entry, Glob, IgnoreRules, Node, Packer, Root, Sink, TarWriter, join, normal, path_of,
 };
@@ -10,6 +11,9 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
+
+/// The cost of looking at a file for a wildcard: a build can do that for eight million files.
+const VISIT_STEPS: usize = 16;
 
 /// A file or directory.
 #[derive(Clone)]
@@ -29,6 +33,7 @@ impl Source {
         pattern: &str,
         parents: bool,
         unpack: bool,
+        budget: &Budget,
     ) -> io::Result<Vec<Self>> {
         // With `--parents`, directories before `/./` are not kept.
         let dropped = pattern
@@ -52,11 +57,19 @@ impl Source {
         let rest = path.strip_prefix(&start).map_err(io::Error::other)?.to_string_lossy();
         let rest = if parents { rest.into_owned() } else { rest.replace("**", "*") };
         let depth = if rest.contains("**") { usize::MAX } else { rest.split('/').count() };
-        let (glob, mut found) = (Glob::for_paths(&rest)?, Vec::new());
+        let (glob, mut found) = (Glob::for_paths(&rest, budget)?, Vec::new());
         if let Some(top) = root.follow(&start)? {
             top.walk(&mut |below, _| {
-                let matches = !below.is_empty() && glob.matches(&String::from_utf8_lossy(below));
-                found.extend(matches.then(|| source(start.join(path_of(below)))));
+                // Each pattern walks the files again, so a visit is not free.
+                budget.spend(VISIT_STEPS)?;
+                let name = String::from_utf8_lossy(below);
+                let matches =
+                    !below.is_empty() && glob.matches(&name, &mut budget.meter_for_file()?)?;
+                if matches {
+                    let path = start.join(path_of(below));
+                    budget.keep(size_of::<Self>() + path.as_os_str().len())?;
+                    found.push(source(path));
+                }
                 Ok(!matches && path_of(below).iter().count() < depth)
             })?;
         }
@@ -84,7 +97,7 @@ impl Source {
         sink: &mut Sink<'_>,
     ) -> io::Result<()> {
         let (top, mut packer) = (self.node()?, Packer::new(sink));
-        if !top.is_dir() && excluded.excludes(self.name.as_os_str().as_bytes()) {
+        if !top.is_dir() && excluded.excludes(self.name.as_os_str().as_bytes())? {
             return Ok(());
         }
         excluded.walk(&top, &mut |path, node| {

@@ -1,6 +1,7 @@
 //! The state of a stage between two instructions.
 
 use serde_json::{Value, json};
+use shoal_engine::image::budget::{Budget, json_bytes};
 use shoal_engine::image::dockerfile::{Scope, Settings, Variables};
 use shoal_engine::image::{Digest, Image, machine_of};
 use shoal_model::Timestamp;
@@ -52,11 +53,19 @@ impl Stage {
     }
 
     /// ENV wins over ARG.
-    pub(crate) fn scope(&self, escape: char) -> Scope {
+    pub(crate) fn scope(&self, escape: char, budget: &Budget) -> Scope {
         Scope {
             variables: self.args.clone().into_iter().chain(self.settings.environment()).collect(),
             escape,
+            budget: budget.clone(),
         }
+    }
+
+    /// About the bytes that a copy takes.
+    pub(crate) fn bytes(&self) -> usize {
+        let args = self.args.iter().map(|(name, value)| name.len() + value.len());
+        let lines = self.history.iter().chain(self.steps.values()).map(json_bytes);
+        self.settings.bytes() + self.author.len() + args.chain(lines).sum::<usize>()
     }
 
     /// Names the content of all files.

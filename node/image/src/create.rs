@@ -85,8 +85,9 @@ impl ImageStore {
         tar: impl AsyncRead + Send + Unpin + 'static,
         import: Import,
     ) -> Result<Image, CreateError> {
-        let mut settings = Settings::default();
-        settings.change(&import.changes)?;
+        let (mut settings, changes) = (Settings::default(), import.changes);
+        let change = move || settings.change(&changes).map(|()| settings);
+        let settings = shoal_spawn::spawn_blocking(change).await??;
         let now = Timestamp::from(std::time::SystemTime::now()).rfc3339();
         let platform = import.platform.unwrap_or_else(Platform::of_this_binary);
         let mut config = machine_of(&platform);

@@ -9,6 +9,7 @@
 mod archive;
 mod assemble;
 mod attestation;
+pub mod budget;
 mod compress;
 mod content;
 mod create;

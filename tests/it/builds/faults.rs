@@ -17,7 +17,7 @@ fn root_malformed_dockerfiles_and_bombs_get_an_error() {
         refused Dockerfile:2 'RUN ["/absent"]'
         refused Dockerfile:3 'USER absent' 'RUN true'
         refused 'bytes' 'ENV A=aaaaaaaa' "$(yes 'ENV A=$A$A$A$A$A$A$A$A' | head -20)"
-        refused 'longer than 4 MiB' 'ARG A=aaaaaaaa' "$(yes 'ARG A=$A$A$A$A' | head -8)" "COPY $(yes '$A' | head -900 | xargs) /"
+        refused 'exceed the budget' 'ARG A=aaaaaaaa' "$(yes 'ARG A=$A$A$A$A' | head -8)" "COPY $(yes '$A' | head -900 | xargs) /"
         refused Dockerfile:2 "COPY --from=$(shoal images -q busybox | cut -c1-11) /bin /b"
         refused 'more than 512 stages' "$(yes 'FROM first' | head -600)"
         yes 'LABEL a=b' | head -100000 >>Dockerfile; fails 'more than 4000 instructions' build -q
@@ -31,6 +31,46 @@ fn root_malformed_dockerfiles_and_bombs_get_an_error() {
         tar cf deep.tar --transform "s,^,$(printf 'd/%.0s' $(seq 1000))," noise
         refused Dockerfile:2 'ADD deep.tar /'
         is '' shoal images -q built; soon nothing_left
+    "#,
+    );
+}
+
+#[test]
+fn root_all_words_of_a_build_share_one_budget() {
+    scene(
+        r#"
+        value="V=$(printf 'a%.0s' $(seq 4700))"; words() { yes '${X:+${V%%*b}}' | head -$1 | xargs; }
+        steps "ARG $value" "COPY $(words 15000) /"
+        fails 'exceed the budget' build -q & first=$!
+        fails 'exceed the budget' build -q; wait $first
+
+        # Each trigger fits, and so does each stage.
+        steps "ENV $value" "ONBUILD LABEL a=\"$(words 5000)\""; shoal build -qt parent .
+        echo 'FROM parent AS a' >Dockerfile; build -q
+        printf '%s\n' 'FROM parent AS b' 'FROM parent' 'COPY --from=a /bin/sh /a' 'COPY --from=b /bin/sh /b' >>Dockerfile
+        fails 'exceed the budget' build -q
+
+        steps "ARG $value"; sed -i "1i ARG $value" Dockerfile; echo "ARG W=\"$(words 15000)\"" >>Dockerfile
+        fails 'exceed the budget' build --call outline
+    "#,
+    );
+}
+
+#[test]
+fn root_the_client_follows_no_link_out_of_a_repository() {
+    scene(
+        r#"
+        export WORD='[classified'; echo "$WORD" >../private; mkdir inside; echo 'FROM busybox' >inside/file
+        refused() { fails 'a link that leads out' "$@"; case $got in *classified*) wrong "$@";; esac; }
+        for target in /proc/self/environ ../private; do
+            ln -s $target Dockerfile; refused build; refused build -f Dockerfile; refused build --check; rm Dockerfile
+            for name in .dockerignore Dockerfile.dockerignore; do
+                steps; ln -s $target $name; refused build; rm $name Dockerfile
+            done
+            echo 'services: {}' >compose.yaml; ln -s $target .env; refused shoal stack config -c compose.yaml; rm .env
+        done
+        ln -s $PWD/inside/file Dockerfile; echo inside >inside/rules; ln -s inside/rules .dockerignore; build -q
+        cp inside/file ../outside; build -qf ../outside; cat ../outside | build -qf /dev/stdin
     "#,
     );
 }

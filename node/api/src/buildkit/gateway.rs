@@ -92,7 +92,7 @@ async fn solve(api: &Api, job: &Arc<Job>, request: &Message) -> Result<Encoded> 
             }
             Some(name) => {
                 let (build, _) = solve::receive(api, job, wish).await?;
-                let report = build.describe(name).map_err(ApiError::from)?;
+                let report = build.describe(name).await.map_err(ApiError::from)?;
                 let report = [("result.json", format!("{report:#}"))];
                 return Ok(message().put(3, message().map(10, report)));
             }

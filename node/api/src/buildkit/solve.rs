@@ -9,6 +9,7 @@ use crate::state::Api;
 use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 use shoal_build::{Build, BuildError, BuildOptions, Built, Context, ContextSource};
+use shoal_engine::image::budget::Budget;
 use shoal_engine::image::dockerfile::Finding;
 use shoal_transport::grpc::{Channel, Result};
 use std::sync::Arc;
@@ -35,6 +36,7 @@ pub(crate) fn complete(
     options.attest.has_files = exports.iter().any(Export::takes_files);
     options.unlisted = names.is_none();
     options.names = names.unwrap_or_default();
+    options.budget = Budget::until(job.cancel.clone());
     options.client = session.map(|session| Arc::new(session) as _);
     Ok(())
 }

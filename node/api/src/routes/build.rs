@@ -93,7 +93,7 @@ async fn build(State(api): State<Api>, params: Params, request: Request) -> ApiR
             let report = async move {
                 let _guard = guard;
                 match params.get("call") {
-                    Some(call) => Ok(description_lines(&preparing.await?.describe(call)?)),
+                    Some(call) => Ok(description_lines(&preparing.await?.describe(call).await?)),
                     None => check_lines(&work.api, &preparing.await?).await,
                 }
             };

@@ -28,7 +28,12 @@ async fn commit(State(api): State<Api>, params: Params, JsonBody(body): JsonBody
         settings.set("Shell", parent.json["config"]["Shell"].clone());
     }
     merge(&mut settings, body)?;
-    settings.change(&image_in::changes(&params)).map_err(|err| ApiError::bad_request(err.0))?;
+    let changes = image_in::changes(&params);
+    let mut settings =
+        shoal_spawn::spawn_blocking(move || settings.change(&changes).map(|()| settings))
+            .await
+            .map_err(|err| ApiError::internal(format!("the commit was aborted: {err}")))?
+            .map_err(|err| ApiError::bad_request(err.0))?;
     settings.fields.retain(|key, value| SETTINGS.contains(&key.as_str()) && is_set(value));
     let (author, comment) = (params.text("author"), params.text("comment"));
     let commit = Commit { name, author, comment, settings, pause: params.flag_or("pause", true) };

@@ -13,6 +13,7 @@ use axum::extract::{Path, State};
 use axum::response::IntoResponse;
 use http::{HeaderMap, Method, StatusCode};
 use serde_json::{Value, json};
+use shoal_engine::image::budget::Budget;
 use shoal_engine::image::tree::Glob;
 use shoal_engine::image::{Image, Reference, Removal, Removed};
 use shoal_engine::{ContainerInfo, ErrorKind, ListFilter};
@@ -84,8 +85,9 @@ async fn list(State(api): State<Api>, params: Params) -> ApiResult {
     let old_filter = params.get("filter").filter(|_| params.version.before(41));
     let patterns =
         filters.get("reference").into_iter().flatten().map(String::as_str).chain(old_filter);
+    let budget = Budget::default();
     let patterns: Vec<_> = patterns
-        .map(Glob::for_paths)
+        .map(|pattern| Glob::for_paths(pattern, &budget))
         .collect::<Result<_, _>>()
         .map_err(|err| ApiError::field("reference", err))?;
     let containers = api.engine.list(ListFilter { all: true, ..ListFilter::default() }).await?;
@@ -99,9 +101,10 @@ async fn list(State(api): State<Api>, params: Params) -> ApiResult {
             && labels_match(&image_out::labels(&image), filters.get("label"));
         for names in [&mut image.repo_tags, &mut image.repo_digests] {
             names.retain(|name| {
-                patterns.is_empty() || patterns.iter().any(|glob| name_matches(glob, name))
+                patterns.is_empty() || patterns.iter().any(|glob| name_matches(glob, name, &budget))
             });
         }
+        budget.check().map_err(|err| ApiError::field("reference", err))?;
         if wanted && (patterns.is_empty() || !is_nameless(&image)) {
             let id = image.id.to_string();
             let users = containers.iter().filter(|container| container.image_id == id).count();
@@ -168,11 +171,11 @@ pub(super) fn shared_bytes(image: &Image, all: &[Image]) -> u64 {
 }
 
 /// A pattern may match the short or the full name, with or without the tag.
-fn name_matches(glob: &Glob, name: &str) -> bool {
+fn name_matches(glob: &Glob, name: &str, budget: &Budget) -> bool {
     Reference::parse(name).is_ok_and(|name| {
         [name.familiar(), name.familiar_name(), name.to_string(), name.repository()]
             .iter()
-            .any(|form| glob.matches(form))
+            .any(|form| glob.matches(form, &mut budget.meter()) == Ok(true))
     })
 }
 
@@ -268,7 +271,11 @@ mod tests {
             ("busy", "busybox:1", false),
         ] {
             assert_eq!(
-                name_matches(&Glob::for_paths(pattern).unwrap(), tag),
+                name_matches(
+                    &Glob::for_paths(pattern, &Budget::default()).unwrap(),
+                    tag,
+                    &Budget::default()
+                ),
                 expected,
                 "{pattern} {tag}"
             );

@@ -19,3 +19,9 @@ pub(super) type Result<T, E = InstructionError> = std::result::Result<T, E>;
 pub(super) fn refuse<T>(reason: impl Into<String>) -> Result<T> {
     Err(InstructionError(reason.into()))
 }
+
+impl From<crate::budget::BudgetError> for InstructionError {
+    fn from(err: crate::budget::BudgetError) -> Self {
+        Self(err.to_string())
+    }
+}

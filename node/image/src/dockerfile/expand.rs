@@ -1,6 +1,7 @@
 //! Replaces variables and removes quotes.
 
 use super::error::{InstructionError, Result, refuse};
+use crate::budget::{Budget, ENTRY_BYTES};
 use crate::tree::Glob;
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::Peekable;
@@ -8,8 +9,6 @@ use std::str::Chars;
 
 /// `ENV A=$A$A` doubles a value with each line.
 const RESULT_BYTES_MAX: usize = 4 << 20;
-/// Comparisons for all patterns of one word.
-const SEARCH_STEPS_MAX: usize = 1 << 26;
 const NESTING_MAX: usize = 32;
 
 /// Values by name.
@@ -20,6 +19,8 @@ pub type Variables = BTreeMap<String, String>;
 pub struct Scope {
     pub variables: Variables,
     pub escape: char,
+    /// Every expansion draws on it.
+    pub budget: Budget,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -36,7 +37,7 @@ impl Scope {
     /// Expands one argument.
     pub fn word(&self, text: &str) -> Result<String> {
         self.expand(text, Mode::Word)
-            .map_err(|err| InstructionError(format!("failed to process \"{text}\": {err}")))
+            .map_err(|err| InstructionError(format!("failed to process \"{text:.200}\": {err}")))
     }
 
     /// Expands a here-document.
@@ -44,25 +45,27 @@ impl Scope {
         self.expand(text, Mode::Document)
     }
 
+    /// About the bytes that a copy takes.
+    pub fn bytes(&self) -> usize {
+        self.variables.iter().map(|(name, value)| 2 * ENTRY_BYTES + name.len() + value.len()).sum()
+    }
+
     /// The variables that an argument uses, up to its first mistake.
     pub(super) fn names_in(&self, text: &str) -> BTreeSet<String> {
         let mut reader = self.reader(text);
-        drop(reader.until("", Mode::Word));
+        if self.budget.spend(text.len()).is_ok() {
+            drop(reader.until("", Mode::Word));
+        }
         reader.names
     }
 
     fn expand(&self, text: &str, mode: Mode) -> Result<String> {
+        self.budget.spend(text.len())?;
         self.reader(text).until("", mode)
     }
 
     fn reader<'a>(&'a self, text: &'a str) -> Reader<'a> {
-        Reader {
-            scope: self,
-            chars: text.chars().peekable(),
-            depth: 0,
-            steps: 0,
-            names: BTreeSet::new(),
-        }
+        Reader { scope: self, chars: text.chars().peekable(), depth: 0, names: BTreeSet::new() }
     }
 }
 
@@ -70,7 +73,6 @@ struct Reader<'a> {
     scope: &'a Scope,
     chars: Peekable<Chars<'a>>,
     depth: usize,
-    steps: usize,
     names: BTreeSet<String>,
 }
 
@@ -128,7 +130,9 @@ impl Reader<'_> {
                 Ok("$".to_owned())
             };
         }
-        let value = self.scope.variables.get(&name).cloned();
+        let value = self.scope.variables.get(&name);
+        self.scope.budget.keep(value.map_or(0, String::len))?;
+        let value = value.cloned();
         self.names.insert(name.clone());
         if !braced || self.take('}') {
             return Ok(value.unwrap_or_default());
@@ -165,35 +169,28 @@ impl Reader<'_> {
     fn edited(&mut self, operator: char, value: &str) -> Result<String> {
         let doubled = self.take(operator);
         let pattern = self.until(if operator == '/' { "/}" } else { "}" }, Mode::Pattern)?;
-        let glob = Glob::parse(&pattern, false).map_err(|err| InstructionError(err.to_string()))?;
-        // From each start, a star may run to the end.
-        let reach = if operator != '#' && pattern.contains('*') { value.len() } else { 1 };
-        let steps = value.len().saturating_mul(reach).saturating_mul(pattern.len() + 1);
-        self.steps = self.steps.saturating_add(steps);
-        if self.steps > SEARCH_STEPS_MAX {
-            return refuse("the value is too long for this pattern");
-        }
-        if operator == '#' {
-            let ends = glob.ends(value);
-            let end = if doubled { ends.last() } else { ends.first() };
-            return Ok(value[end.map_or(0, |end| *end)..].to_owned());
-        }
-        if operator == '%' {
-            let mut starts = (0..=value.len())
-                .filter(|at| value.get(*at..).is_some_and(|end| glob.matches(end)));
-            let start = if doubled { starts.next() } else { starts.next_back() };
-            return Ok(value[..start.unwrap_or(value.len())].to_owned());
-        }
-        self.take('/');
+        let budget = &self.scope.budget;
+        let glob = Glob::parse(&pattern, false, budget)
+            .map_err(|err| InstructionError(err.to_string()))?;
+        let meter = &mut budget.meter();
+        let chosen = |lengths: Vec<usize>| {
+            if doubled { lengths.last() } else { lengths.first() }.copied().unwrap_or(0)
+        };
+        match operator {
+            '#' => return Ok(value[chosen(glob.ends(value, meter)?)..].to_owned()),
+            '%' => {
+                return Ok(value[..value.len() - chosen(glob.suffixes(value, meter)?)].to_owned());
+            }
+            _ => self.take('/'),
+        };
         let replacement = self.until("}", Mode::Word)?;
         let (mut out, mut rest) = (String::new(), value);
-        while let Some(c) = rest.chars().next() {
-            let found = glob.ends(rest).pop().filter(|end| *end > 0);
-            let (passed, after) = rest.split_at(found.unwrap_or(c.len_utf8()));
-            out += if found.is_some() { &replacement } else { passed };
-            rest = after;
+        while let Some(found) = glob.find(rest, meter)? {
+            budget.keep(replacement.len())?;
+            out.extend([&rest[..found.start], &replacement]);
+            rest = &rest[found.end..];
             bounded(&out)?;
-            if found.is_some() && !doubled {
+            if !doubled {
                 break;
             }
         }

@@ -4,6 +4,7 @@ use super::error::{Result, refuse};
 use super::expand::{Scope, Variables};
 use super::parse::{Dockerfile, Instruction, Keyword, first_word};
 use super::settings::Settings;
+use crate::budget::{Budget, json_bytes};
 use crate::tree::{IgnoreRules, normal};
 use serde_json::Value;
 use shoal_model::reference::Reference;
@@ -40,6 +41,8 @@ pub struct Surroundings {
     /// The configurations of base images, by name. On other bases, any variable may be defined.
     pub bases: BTreeMap<String, Value>,
     pub ignored: IgnoreRules,
+    /// The rules draw on it.
+    pub budget: Budget,
 }
 
 /// The value of `# check=`.
@@ -121,8 +124,15 @@ impl CheckOptions {
 }
 
 /// Checks a parsed file, in the order of its lines. Mistakes that fail a build anyway are not reported.
+///
+/// # Errors
+/// `# check=` is invalid, or the budget has ended.
 pub fn lint(file: &Dockerfile, around: &Surroundings) -> Result<Vec<Finding>> {
-    let scope = Scope { variables: around.predefined.clone(), escape: file.escape };
+    let scope = Scope {
+        variables: around.predefined.clone(),
+        escape: file.escape,
+        budget: around.budget.clone(),
+    };
     let in_case = |case: fn(&str) -> String| {
         let words = file.instructions.iter().map(|one| first_word(&one.text).0);
         words.filter(|word| case(word) == *word).count()
@@ -142,6 +152,8 @@ pub fn lint(file: &Dockerfile, around: &Surroundings) -> Result<Vec<Finding>> {
     for instruction in &file.instructions {
         linter.form(instruction);
         linter.meaning(instruction);
+        // The rules ignore mistakes, and so also the end of the budget.
+        around.budget.check()?;
     }
     linter.findings.sort_by_key(|finding| finding.lines);
     Ok(linter.findings)
@@ -179,6 +191,9 @@ impl Stage {
 
 impl<'a> Linter<'a> {
     fn report(&mut self, at: &Instruction, rule: &'static str, detail: String) {
+        if self.around.budget.spend(at.comments.iter().map(|it| 1 + it.len()).sum()).is_err() {
+            return;
+        }
         let own = at.comments.iter().filter_map(|comment| comment.strip_prefix("check="));
         let is_turned = self.options.turns(rule)
             || own
@@ -316,7 +331,7 @@ impl<'a> Linter<'a> {
                 {
                     let path = normal(Path::new(source));
                     let path = &path.to_string_lossy()[1..];
-                    if self.around.ignored.excludes_wholly(path.as_bytes()) {
+                    if self.around.ignored.excludes_wholly(path.as_bytes()) == Ok(true) {
                         let text = format!(
                             "Attempting to {:?} file {path:?} that is excluded by .dockerignore",
                             at.keyword
@@ -331,6 +346,9 @@ impl<'a> Linter<'a> {
 
     fn from(&mut self, at: &Instruction) {
         let globals = self.globals.get_or_insert_with(|| self.stage.scope.clone()).clone();
+        if self.around.budget.keep(self.stage.scope.bytes()).is_err() {
+            return;
+        }
         self.earlier.extend(self.name.take().map(|name| (name, self.stage.clone())));
         self.last_of_kind.clear();
         let (written, platform) = (&at.args[0], at.flag("platform"));
@@ -353,6 +371,10 @@ impl<'a> Linter<'a> {
         }
         let base = globals.word(written).unwrap_or_default();
         let config = self.around.bases.get(&base);
+        let budget = &self.around.budget;
+        if budget.copy(globals.bytes() + config.map_or(0, json_bytes)).is_err() {
+            return;
+        }
         self.stage = self.earlier.get(&base.to_lowercase()).cloned().unwrap_or_else(|| {
             let settings = Settings::new(config.map_or(&Value::Null, |config| &config["config"]));
             let mut variables = settings.environment();
@@ -360,7 +382,7 @@ impl<'a> Linter<'a> {
             Stage {
                 knows_all_variables: config.is_some() || base == "scratch",
                 has_shell: !settings.list("Shell").is_empty(),
-                ..Stage::new(Scope { variables, escape: globals.escape })
+                ..Stage::new(Scope { variables, escape: globals.escape, budget: budget.clone() })
             }
         });
         self.name = at.args.get(2).map(|name| name.to_lowercase());
@@ -480,7 +502,8 @@ impl<'a> Linter<'a> {
 /// The variables of a word that are not defined, each with one that is spelled alike.
 fn undefined(scope: &Scope, word: &str) -> Vec<(String, Option<String>)> {
     let names = scope.names_in(word).into_iter().filter(|name| !scope.variables.contains_key(name));
-    let hinted = names.take(FINDINGS_MAX).map(|name| {
+    let is_paid = |name: &String| scope.budget.spend(scope.variables.len() * name.len()).is_ok();
+    let hinted = names.take(FINDINGS_MAX).take_while(is_paid).map(|name| {
         let hint = scope.variables.keys().find(|known| is_alike(known.as_bytes(), name.as_bytes()));
         (name, hint.cloned())
     });

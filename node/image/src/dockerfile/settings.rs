@@ -3,6 +3,7 @@
 use super::error::{InstructionError, Result, refuse};
 use super::expand::{Scope, Variables};
 use super::parse::{Dockerfile, Instruction, Keyword};
+use crate::budget::{Budget, ENTRY_BYTES, object_bytes};
 use crate::content::DOCUMENT_BYTES_MAX;
 use crate::tree::normal;
 use serde_json::{Map, Value, json};
@@ -27,18 +28,26 @@ impl Settings {
         Self { fields: config.as_object().cloned().unwrap_or_default(), has_own_command: false }
     }
 
-    /// Applies the values of `--change`.
+    /// Applies the values of `--change`, which share one [`Budget`]. That can take a second.
     pub fn change(&mut self, changes: &[String]) -> Result<()> {
+        let budget = Budget::default();
         for change in changes.iter().filter(|change| !change.trim().is_empty()) {
             for instruction in Dockerfile::parse(change).map_err(|err| err.reason)?.instructions {
-                self.apply(&instruction, &Scope { variables: self.environment(), escape: '\\' })?;
+                let (variables, budget) = (self.environment(), budget.clone());
+                self.apply(&instruction, &Scope { variables, escape: '\\', budget })?;
             }
         }
         Ok(())
     }
 
+    /// About the bytes that a copy takes.
+    pub fn bytes(&self) -> usize {
+        object_bytes(&self.fields)
+    }
+
     /// Applies one instruction.
     pub fn apply(&mut self, instruction: &Instruction, scope: &Scope) -> Result<()> {
+        scope.budget.copy(self.bytes())?;
         let (keyword, args) = (instruction.keyword, &instruction.args);
         let word = || scope.word(&args.join(" "));
         match keyword {
@@ -55,7 +64,8 @@ impl Settings {
             Keyword::Env | Keyword::Label => self.set_pairs(instruction, scope)?,
             Keyword::Expose => {
                 let mut left = PORTS_MAX;
-                word()?.split_whitespace().try_for_each(|ports| self.expose(ports, &mut left))?
+                word()?.split_whitespace().try_for_each(|ports| self.expose(ports, &mut left))?;
+                scope.budget.keep((PORTS_MAX - left) * ENTRY_BYTES)?;
             }
             Keyword::Healthcheck => self.set("Healthcheck", healthcheck(instruction)?),
             Keyword::Onbuild => self
@@ -99,7 +109,11 @@ impl Settings {
                 keyword if name.is_empty() => {
                     return refuse(format!("{keyword} names can not be blank"));
                 }
-                Keyword::Env => self.set_variable(&name, &value),
+                Keyword::Env => {
+                    let searched = self.fields.get("Env").and_then(Value::as_array);
+                    scope.budget.spend(searched.map_or(0, Vec::len))?;
+                    self.set_variable(&name, &value);
+                }
                 _ => self.insert("Labels", &name, value.into()),
             }
         }
@@ -166,10 +180,11 @@ impl Settings {
         let Some(Value::Array(list)) = self.fields.get_mut("Env") else {
             return self.set("Env", json!([entry]));
         };
-        match list
-            .iter_mut()
-            .find(|old| old.as_str().and_then(|old| old.split('=').next()) == Some(name))
-        {
+        let is_named = |old: &&mut Value| {
+            let rest = old.as_str().and_then(|old| old.strip_prefix(name));
+            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('='))
+        };
+        match list.iter_mut().find(is_named) {
             Some(old) => *old = entry,
             None => list.push(entry),
         }

@@ -1,6 +1,7 @@
 //! Tables of Dockerfile syntax and its meaning.
 
 use super::{Dockerfile, Instruction, Keyword, Scope, Settings, Surroundings, lint};
+use crate::budget::{Budget, BudgetError};
 use serde_json::{Value, json};
 use std::fs;
 
@@ -82,11 +83,15 @@ fn mistakes_name_their_line() {
 fn variables_are_expanded_with_all_modifiers() {
     let variables =
         [("A", "a/b.c/é.d"), ("E", "")].map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let scope = Scope { variables: variables.into(), escape: '\\' };
+    let scope = Scope { variables: variables.into(), escape: '\\', budget: Budget::default() };
     for (text, expected) in [
         (r#"$E${U}'$A'\$A"\$\x$"$"#, r"$A$A$\x$$"),
         ("${E-1}${E:-2}${U-${U:-3}}${E+4}${E:+5}${E?}", "234"),
         ("${A#*/} ${A##*/} ${A%.*} ${A%%.*} ${A#x}", "b.c/é.d é.d a/b.c/é a/b a/b.c/é.d"),
+        (
+            "${A%é*} ${A%%?} ${A/b*./_} ${A//.*x/_} ${A//*/_} ${A//}",
+            "a/b.c/ a/b.c/é. a/_d a/b.c/é.d _ a/b.c/é.d",
+        ),
         (r"${A/./_} ${A//\//-} ${A//?.}", "a/b_c/é.d a-b.c-é.d a/c/d"),
     ] {
         assert_eq!(scope.word(text).unwrap(), expected);
@@ -95,6 +100,44 @@ fn variables_are_expanded_with_all_modifiers() {
         assert!(scope.word(text).is_err(), "{text}");
     }
     assert_eq!(scope.document("'$E' \"\\n\\$E").unwrap(), "'' \"\\n$E");
+}
+
+fn scope_with(value: String, budget: Budget) -> Scope {
+    Scope { variables: [("V".to_owned(), value)].into(), escape: '\\', budget }
+}
+
+#[test]
+fn patterns_in_substitutions_take_linear_time() {
+    // The square of this length is far beyond the budget.
+    let scope = scope_with("a".repeat(100_000), Budget::default());
+    for text in ["${V%%*b}", "${V%a*b}", "${V##*b}", "${V//*b/c}", "${V//a*b/c}", "${V//b/c}"] {
+        assert_eq!(scope.word(text).unwrap().len(), 100_000, "{text}");
+    }
+}
+
+#[test]
+fn all_words_share_one_budget_that_can_be_cancelled() {
+    let scope = scope_with("a".repeat(4_700), Budget::default());
+    let done = (0..15_000).take_while(|_| scope.word("${X:+${V%%*b}}").is_ok()).count();
+    assert!((1_000..15_000).contains(&done), "{done}");
+    assert!(scope.clone().word("x").is_err());
+
+    let cancel = tokio_util::sync::CancellationToken::new();
+    let scope = scope_with(String::new(), Budget::until(cancel.clone()));
+    cancel.cancel();
+    assert_eq!(scope.document("$V"), Err(BudgetError::Cancelled.into()));
+}
+
+#[test]
+fn changes_and_checks_end_with_the_budget() {
+    let grow = "ENV A=aaaaaaaa\n".to_owned() + &"ENV A=$A$A$A$A\n".repeat(8);
+    let volumes = (0..200).map(|number| format!("VOLUME /{number}$A"));
+    let changes: Vec<_> = [grow].into_iter().chain(volumes).collect();
+    assert!(Settings::default().change(&changes).unwrap_err().0.contains("budget"));
+
+    let words = format!("USER {}\n", "$V".repeat(100_000)).repeat(10);
+    let file = Dockerfile::parse(&format!("FROM a\nARG V={}\n{words}", "a".repeat(256))).unwrap();
+    assert_eq!(lint(&file, &Surroundings::default()), Err(BudgetError::Bytes.into()));
 }
 
 #[test]

@@ -1,9 +1,16 @@
-//! Wildcards, and the rules of `.dockerignore`. Matching never backtracks, so no pattern can make it slow.
+//! Wildcards, and the rules of `.dockerignore`. Matching never backtracks: it takes at most the length of the
+//! pattern times that of the text, and draws on a [`Budget`] for that.
 
 use super::root::{normal, path_of};
 use super::walk::Node;
+use crate::budget::{Budget, BudgetError, ENTRY_BYTES, Meter};
 use std::io;
+use std::ops::Range;
 use std::path::Path;
+use std::sync::Arc;
+
+/// The cost of starting a match, which allocates.
+const CALL_STEPS: usize = 4;
 
 /// A pattern with `*`, `?`, `[a-z]`, `[^a-z]` and `\` to escape.
 #[derive(Debug, Clone)]
@@ -11,6 +18,8 @@ pub struct Glob(Vec<Part>);
 
 #[derive(Debug, Clone)]
 enum Part {
+    /// This character.
+    Literal(char),
     /// One character that is in one of the ranges, or in none.
     One { ranges: Vec<(char, char)>, negated: bool },
     /// Any text without a slash.
@@ -23,11 +32,12 @@ enum Part {
 
 impl Glob {
     /// For paths: only `**` matches a slash.
-    pub fn for_paths(pattern: &str) -> io::Result<Self> {
-        Self::parse(pattern, true)
+    pub fn for_paths(pattern: &str, budget: &Budget) -> io::Result<Self> {
+        Self::parse(pattern, true, budget)
     }
 
-    pub(crate) fn parse(pattern: &str, for_paths: bool) -> io::Result<Self> {
+    pub(crate) fn parse(pattern: &str, for_paths: bool, budget: &Budget) -> io::Result<Self> {
+        budget.keep(pattern.len() * size_of::<Part>())?;
         let bad = || {
             io::Error::new(
                 io::ErrorKind::InvalidInput,
@@ -55,55 +65,118 @@ impl Glob {
                     }
                     Part::One { ranges, negated }
                 }
-                c => {
-                    let c = if c == '\\' { chars.next().ok_or_else(bad)? } else { c };
-                    Part::One { ranges: vec![(c, c)], negated: false }
-                }
+                '\\' => Part::Literal(chars.next().ok_or_else(bad)?),
+                c => Part::Literal(c),
             });
         }
         Ok(Self(parts))
     }
 
     /// Whether all of `text` matches.
-    pub fn matches(&self, text: &str) -> bool {
-        self.ends(text).last() == Some(&text.len())
+    pub fn matches(&self, text: &str, meter: &mut Meter<'_>) -> Result<bool, BudgetError> {
+        Ok(self.ends(text, meter)?.last() == Some(&text.len()))
     }
 
     /// The lengths of the prefixes of `text` that match, in ascending order.
-    pub(crate) fn ends(&self, text: &str) -> Vec<usize> {
-        let mut ends = vec![0];
-        for part in &self.0 {
-            let Some(&first) = ends.first() else { break };
-            if let Part::One { ranges, negated } = part {
-                ends.retain_mut(|end| {
-                    text[*end..].chars().next().is_some_and(|c| {
-                        *end += c.len_utf8();
-                        ranges.iter().any(|(low, high)| (*low..=*high).contains(&c)) != *negated
-                    })
-                });
+    pub(crate) fn ends(
+        &self,
+        text: &str,
+        meter: &mut Meter<'_>,
+    ) -> Result<Vec<usize>, BudgetError> {
+        ends(&self.0, text, meter)
+    }
+
+    /// The lengths of the suffixes of `text` that match, in ascending order. Not for paths.
+    pub(crate) fn suffixes(
+        mut self,
+        text: &str,
+        meter: &mut Meter<'_>,
+    ) -> Result<Vec<usize>, BudgetError> {
+        self.0.reverse();
+        self.ends(&text.chars().rev().collect::<String>(), meter)
+    }
+
+    /// The longest of the first matches that are not empty. Not for paths.
+    pub(crate) fn find(
+        &self,
+        text: &str,
+        meter: &mut Meter<'_>,
+    ) -> Result<Option<Range<usize>>, BudgetError> {
+        let head = self.0.split(|part| matches!(part, Part::Anything)).next().unwrap_or_default();
+        for (start, _) in text.char_indices() {
+            // Once the part before the first star matches, that star covers every later start too.
+            if !ends(head, &text[start..], meter)?.is_empty() {
+                let end = self.ends(&text[start..], meter)?.pop().filter(|end| *end > 0);
+                return Ok(end.map(|end| start..start + end));
+            }
+        }
+        Ok(None)
+    }
+}
+
+impl Part {
+    /// Whether it is a part for a single character that admits `c`.
+    fn admits(&self, c: char) -> bool {
+        match self {
+            Self::Literal(own) => *own == c,
+            Self::One { ranges, negated } => {
+                ranges.iter().any(|(low, high)| (*low..=*high).contains(&c)) != *negated
+            }
+            Self::Name | Self::Anything | Self::Directories => false,
+        }
+    }
+}
+
+fn ends(parts: &[Part], text: &str, meter: &mut Meter<'_>) -> Result<Vec<usize>, BudgetError> {
+    meter.spend(CALL_STEPS)?;
+    let mut ends = vec![0];
+    for part in parts {
+        let Some(&first) = ends.first() else { break };
+        let comparisons = match part {
+            Part::Literal(_) => 1,
+            Part::One { ranges, .. } => 1 + ranges.len(),
+            Part::Name | Part::Anything | Part::Directories => {
+                meter.spend(1 + text.len() - first)?;
+                ends = after_star(part, text, &ends);
                 continue;
             }
-            let mut next = vec![first];
-            for (at, c) in text[first..].char_indices() {
-                let (start, end) = (first + at, first + at + c.len_utf8());
-                let reached = match part {
-                    Part::Name => c != '/' && next.last() == Some(&start),
-                    Part::Directories => c == '/',
-                    _ => true,
-                };
-                if reached || ends.binary_search(&end).is_ok() {
-                    next.push(end);
-                }
-            }
-            ends = next;
-        }
-        ends
+        };
+        meter.spend(ends.len().saturating_mul(comparisons))?;
+        ends.retain_mut(|end| {
+            text[*end..].chars().next().is_some_and(|c| {
+                *end += c.len_utf8();
+                part.admits(c)
+            })
+        });
     }
+    Ok(ends)
+}
+
+/// Where a star can end if it begins at one of `starts`, which ascend.
+fn after_star(star: &Part, text: &str, starts: &[usize]) -> Vec<usize> {
+    let mut starts = starts.iter().copied().peekable();
+    let Some(first) = starts.next() else { return Vec::new() };
+    let mut ends = vec![first];
+    for (at, c) in text[first..].char_indices() {
+        let (start, end) = (first + at, first + at + c.len_utf8());
+        let reached = match star {
+            Part::Name => c != '/' && ends.last() == Some(&start),
+            Part::Directories => c == '/',
+            _ => true,
+        };
+        if starts.next_if_eq(&end).is_some() || reached {
+            ends.push(end);
+        }
+    }
+    ends
 }
 
 /// Patterns that exclude paths, and exceptions (`!`). The last one that matches a path or one of its parents decides.
 #[derive(Debug, Clone, Default)]
-pub struct IgnoreRules(Vec<Rule>);
+pub struct IgnoreRules {
+    rules: Arc<Vec<Rule>>,
+    budget: Budget,
+}
 
 #[derive(Debug, Clone)]
 struct Rule {
@@ -116,8 +189,13 @@ struct Rule {
 type Visit<'a> = dyn FnMut(&[u8], &Node) -> io::Result<()> + 'a;
 
 impl IgnoreRules {
-    /// Reads one pattern per line.
+    /// Reads one pattern per line. The rules get a budget of their own.
     pub fn parse(text: &str) -> io::Result<Self> {
+        Self::parse_within(text, &Budget::default())
+    }
+
+    /// Like [`Self::parse`], but the rules and all their uses draw on `budget`.
+    pub fn parse_within(text: &str, budget: &Budget) -> io::Result<Self> {
         let mut rules = Vec::new();
         let lines =
             text.trim_start_matches('\u{feff}').lines().filter(|line| !line.starts_with('#'));
@@ -137,34 +215,44 @@ impl IgnoreRules {
             let pattern = &pattern.to_string_lossy()[1..];
             let exception =
                 exception.and(pattern.split(['*', '?', '[', '\\']).next()).map(str::to_owned);
+            budget.keep(size_of::<Rule>() + 4 * ENTRY_BYTES)?;
             rules.push(Rule {
                 text: pattern.to_owned(),
-                glob: Glob::for_paths(pattern)?,
+                glob: Glob::for_paths(pattern, budget)?,
                 exception,
             });
         }
-        Ok(Self(rules))
+        Ok(Self { rules: Arc::new(rules), budget: budget.clone() })
     }
 
     /// The rules as clean, relative patterns, with `!` in front of exceptions.
     pub fn patterns(&self) -> Vec<String> {
         let write =
             |rule: &Rule| format!("{}{}", rule.exception.as_ref().map_or("", |_| "!"), rule.text);
-        self.0.iter().filter(|rule| !rule.text.is_empty()).map(write).collect()
+        self.rules.iter().filter(|rule| !rule.text.is_empty()).map(write).collect()
     }
 
-    /// Whether a relative path is excluded.
-    pub fn excludes(&self, path: &[u8]) -> bool {
+    /// Whether the relative path of a file is excluded.
+    pub fn excludes(&self, path: &[u8]) -> Result<bool, BudgetError> {
+        self.decide(path, &mut self.budget.meter_for_file()?)
+    }
+
+    /// Whether a relative path that a Dockerfile names is excluded with all that may be below it.
+    pub fn excludes_wholly(&self, path: &[u8]) -> Result<bool, BudgetError> {
+        self.budget.spend(self.rules.len())?;
+        Ok(self.decide(path, &mut self.budget.meter())? && !self.may_include_below(path))
+    }
+
+    fn decide(&self, path: &[u8], meter: &mut Meter<'_>) -> Result<bool, BudgetError> {
         let path = String::from_utf8_lossy(path);
         let ends_name =
             |end: &usize| *end > 0 && path.as_bytes().get(*end).is_none_or(|next| *next == b'/');
-        let last = self.0.iter().rev().find(|rule| rule.glob.ends(&path).iter().any(ends_name));
-        last.is_some_and(|rule| rule.exception.is_none())
-    }
-
-    /// Whether a relative path is excluded with all that may be below it.
-    pub fn excludes_wholly(&self, path: &[u8]) -> bool {
-        self.excludes(path) && !self.may_include_below(path)
+        for rule in self.rules.iter().rev() {
+            if rule.glob.ends(&path, meter)?.iter().any(ends_name) {
+                return Ok(rule.exception.is_none());
+            }
+        }
+        Ok(false)
     }
 
     /// Visits `top`, what is not excluded below it, and the directories on the way there.
@@ -172,7 +260,7 @@ impl IgnoreRules {
         let mut excluded_above: Vec<(Vec<u8>, Node)> = Vec::new();
         top.walk(&mut |path, node| {
             excluded_above.retain(|(dir, _)| path_of(path).starts_with(path_of(dir)));
-            if self.excludes(path) {
+            if self.excludes(path)? {
                 excluded_above.push((path.to_vec(), Node::new(node.fd.try_clone()?)?));
                 return Ok(self.may_include_below(path));
             }
@@ -184,7 +272,7 @@ impl IgnoreRules {
     /// Whether an exception could match something in an excluded directory.
     fn may_include_below(&self, dir: &[u8]) -> bool {
         let mut starts =
-            self.0.iter().filter_map(|rule| rule.exception.as_deref()).map(str::as_bytes);
+            self.rules.iter().filter_map(|rule| rule.exception.as_deref()).map(str::as_bytes);
         starts.any(|start| start.starts_with(dir) || dir.starts_with(start))
     }
 }
@@ -204,10 +292,28 @@ mod tests {
             (".\n../x\ny/../z", "z", "x y"),
         ] {
             let parsed = IgnoreRules::parse(rules).unwrap();
-            assert!(excluded.split(' ').all(|path| parsed.excludes(path.as_bytes())), "{rules}");
-            assert!(!included.split(' ').any(|path| parsed.excludes(path.as_bytes())), "{rules}");
+            assert!(
+                excluded.split(' ').all(|path| parsed.excludes(path.as_bytes()).unwrap()),
+                "{rules}"
+            );
+            assert!(
+                !included.split(' ').any(|path| parsed.excludes(path.as_bytes()).unwrap()),
+                "{rules}"
+            );
         }
         assert!(IgnoreRules::parse("[a").is_err() && IgnoreRules::parse("!").is_err());
-        assert!(!Glob::for_paths(&("*a".repeat(50) + "b")).unwrap().matches(&"a".repeat(200)));
+        let stars = IgnoreRules::parse(&("*a".repeat(50) + "b")).unwrap();
+        assert_eq!(stars.excludes(&[b'a'; 200]), Ok(false));
+    }
+
+    #[test]
+    fn ordinary_rules_cost_nothing_per_file_and_hostile_ones_run_out() {
+        let path = "directory/".repeat(20) + "file.txt";
+        let ordinary = IgnoreRules::parse(&"**/*.extension\n".repeat(1_000)).unwrap();
+        // Without the free steps of each file, this would be more than the whole budget.
+        assert!((0..200).all(|_| ordinary.excludes(path.as_bytes()) == Ok(false)));
+        let hostile = IgnoreRules::parse(&("**".repeat(500_000) + "x")).unwrap();
+        assert!((0..3).any(|_| hostile.excludes(path.as_bytes()) == Err(BudgetError::Steps)));
+        assert!(IgnoreRules::parse(&"a\n".repeat(2 << 20)).is_err());
     }
 }

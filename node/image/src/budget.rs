@@ -1,0 +1,131 @@
+//! The bound on the work that a Dockerfile and its patterns may ask for.
+//!
+//! Bounds on single words multiply: by the words of an instruction, the instructions, the stages and the platforms. So
+//! everything whose cost the input decides draws on one budget, before it does the work.
+
+use serde_json::Value;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use tokio_util::sync::CancellationToken;
+
+/// A step is about the comparison of one character. All of them take about a second.
+const STEPS_MAX: usize = 1 << 27;
+/// Bytes that may be kept: values of variables, parsed patterns, and the settings of stages. They are never given back.
+const BYTES_MAX: usize = 64 << 20;
+/// Steps that are free for each file that is matched against patterns. Ordinary patterns need a few thousand, so a
+/// context may have any number of files.
+const STEPS_PER_FILE: usize = 1 << 20;
+/// Bytes that one step copies.
+const BYTES_PER_STEP: usize = 8;
+/// The cost of an entry of a list or map on top of its texts.
+pub(crate) const ENTRY_BYTES: usize = 32;
+
+/// Steps and bytes that one build may still use. Clones share them. The default is a full budget that nobody cancels.
+#[derive(Debug, Clone, Default)]
+pub struct Budget(Arc<Spent>);
+
+#[derive(Debug, Default)]
+struct Spent {
+    steps: AtomicUsize,
+    bytes: AtomicUsize,
+    cancel: CancellationToken,
+}
+
+/// Why the work must end. Every later use of the budget fails too.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum BudgetError {
+    #[error(
+        "the instructions, variables and patterns exceed the budget of {STEPS_MAX} steps: use fewer or shorter ones"
+    )]
+    Steps,
+    #[error(
+        "the variables, patterns and stages exceed the budget of {BYTES_MAX} bytes: use fewer or shorter ones"
+    )]
+    Bytes,
+    #[error("the build was cancelled")]
+    Cancelled,
+}
+
+impl From<BudgetError> for io::Error {
+    fn from(err: BudgetError) -> Self {
+        Self::new(io::ErrorKind::InvalidData, err)
+    }
+}
+
+impl Budget {
+    /// A full budget that also ends when `cancel` is cancelled.
+    pub fn until(cancel: CancellationToken) -> Self {
+        Self(Arc::new(Spent { cancel, ..Spent::default() }))
+    }
+
+    /// Fails if the budget is used up or cancelled.
+    pub fn check(&self) -> Result<(), BudgetError> {
+        if self.0.cancel.is_cancelled() {
+            Err(BudgetError::Cancelled)
+        } else if self.0.steps.load(Ordering::Relaxed) > STEPS_MAX {
+            Err(BudgetError::Steps)
+        } else if self.0.bytes.load(Ordering::Relaxed) > BYTES_MAX {
+            Err(BudgetError::Bytes)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Pays for computing.
+    pub fn spend(&self, steps: usize) -> Result<(), BudgetError> {
+        self.0.steps.fetch_add(steps.min(STEPS_MAX + 1), Ordering::Relaxed);
+        self.check()
+    }
+
+    /// Pays for a copy that is dropped again soon.
+    pub fn copy(&self, bytes: usize) -> Result<(), BudgetError> {
+        self.spend(bytes / BYTES_PER_STEP)
+    }
+
+    /// Pays for memory that may stay in use until the end.
+    pub fn keep(&self, bytes: usize) -> Result<(), BudgetError> {
+        self.0.bytes.fetch_add(bytes.min(BYTES_MAX + 1), Ordering::Relaxed);
+        self.check()
+    }
+
+    /// Pays for each step.
+    pub fn meter(&self) -> Meter<'_> {
+        Meter { budget: self, free: 0 }
+    }
+
+    /// Pays only for the steps beyond those that each file gets for free.
+    pub fn meter_for_file(&self) -> Result<Meter<'_>, BudgetError> {
+        self.check().map(|()| Meter { budget: self, free: STEPS_PER_FILE })
+    }
+}
+
+/// Counts the steps of pattern matching.
+#[derive(Debug)]
+pub struct Meter<'a> {
+    budget: &'a Budget,
+    free: usize,
+}
+
+impl Meter<'_> {
+    pub(crate) fn spend(&mut self, steps: usize) -> Result<(), BudgetError> {
+        let due = steps.saturating_sub(self.free);
+        self.free = self.free.saturating_sub(steps);
+        if due == 0 { Ok(()) } else { self.budget.spend(due) }
+    }
+}
+
+/// About the bytes that a copy of `value` takes.
+pub fn json_bytes(value: &Value) -> usize {
+    ENTRY_BYTES
+        + match value {
+            Value::String(text) => text.len(),
+            Value::Array(items) => items.iter().map(json_bytes).sum(),
+            Value::Object(fields) => object_bytes(fields),
+            Value::Null | Value::Bool(_) | Value::Number(_) => 0,
+        }
+}
+
+pub(crate) fn object_bytes(fields: &serde_json::Map<String, Value>) -> usize {
+    fields.iter().map(|(name, value)| ENTRY_BYTES + name.len() + json_bytes(value)).sum()
+}
