@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio_util::sync::CancellationToken;
 
 /// A step is about the comparison of one character. All of them take about a second.
-const STEPS_MAX: usize = 1 << 27;
+pub(crate) const STEPS_MAX: usize = 1 << 27;
 /// Bytes that may be kept: values of variables, parsed patterns, and the settings of stages. They are never given back.
 const BYTES_MAX: usize = 64 << 20;
 /// Steps that are free for each file that is matched against patterns. Ordinary patterns need a few thousand, so a

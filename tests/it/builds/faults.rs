@@ -39,20 +39,35 @@ fn root_malformed_dockerfiles_and_bombs_get_an_error() {
 fn root_all_words_of_a_build_share_one_budget() {
     scene(
         r#"
-        value="V=$(printf 'a%.0s' $(seq 4700))"; words() { yes '${X:+${V%%*b}}' | head -$1 | xargs; }
-        steps "ARG $value" "COPY $(words 15000) /"
+        value="V=$(printf 'a%.0s' $(seq 4700))"; words() { yes "$1" | head -$2 | tr '\n' ' '; }
+        steps "ARG $value" "COPY $(words '${X:+${V%%*b}}' 15000) /"
         fails 'exceed the budget' build -q & first=$!
         fails 'exceed the budget' build -q; wait $first
 
         # Each trigger fits, and so does each stage.
-        steps "ENV $value" "ONBUILD LABEL a=\"$(words 5000)\""; shoal build -qt parent .
+        steps "ENV $value" "ONBUILD LABEL a=\"$(words '${X:+$V}' 5000)\""; shoal build -qt parent .
         echo 'FROM parent AS a' >Dockerfile; build -q
         printf '%s\n' 'FROM parent AS b' 'FROM parent' 'COPY --from=a /bin/sh /a' 'COPY --from=b /bin/sh /b' >>Dockerfile
         fails 'exceed the budget' build -q
 
-        steps "ARG $value"; sed -i "1i ARG $value" Dockerfile; echo "ARG W=\"$(words 15000)\"" >>Dockerfile
+        steps "ARG $value"; sed -i "1i ARG $value" Dockerfile; echo "ARG W=\"$(words '${X:+$V}' 15000)\"" >>Dockerfile
         fails 'exceed the budget' build --call outline
     "#,
+    );
+}
+
+#[test]
+fn root_builds_that_compute_leave_the_daemon_free_and_end_with_their_client_or_sigterm() {
+    host_script::play(
+        r#"
+        # Each of 5,000 long names is compared with 2,000 stars, which takes minutes.
+        mkdir context; (cd context; seq -f %0200g 5000 | xargs touch); root=/var/lib/small
+        printf 'FROM scratch\nCOPY --exclude=%sx . /\n' "$(printf '**%.0s' {1..2000})" >context/Dockerfile
+        begin() { DOCKER_BUILDKIT=0 docker build context >said$1 2>&1 & clients+=($!); soon grep -q COPY said$1; }
+        up --data-root $root
+        begin 1; begin 2; begin 3; is '' docker ps -q
+        kill -0 "${clients[@]}"; kill "${clients[@]}"; soon is '' ls $root/build/tmp
+        begin 4; down; refused '' grep 'Successfully built' said?"#,
     );
 }
 

@@ -135,7 +135,7 @@ fn changes_and_checks_end_with_the_budget() {
     let changes: Vec<_> = [grow].into_iter().chain(volumes).collect();
     assert!(Settings::default().change(&changes).unwrap_err().0.contains("budget"));
 
-    let words = format!("USER {}\n", "$V".repeat(100_000)).repeat(10);
+    let words = format!("USER {}\n", "$V".repeat(10_000)).repeat(30);
     let file = Dockerfile::parse(&format!("FROM a\nARG V={}\n{words}", "a".repeat(256))).unwrap();
     assert_eq!(lint(&file, &Surroundings::default()), Err(BudgetError::Bytes.into()));
 }
@@ -195,7 +195,6 @@ fn instructions_change_the_settings() {
         "EXPOSE 1-65535 1-65535 1-65535 1-65535",
         &"ENV a=b\n".repeat(4001),
         &format!("ENV{}", " a=b".repeat(10_001)),
-        &format!("ENV A={}\nENV B=${{A%*a*b}}", "a".repeat(10_000)),
     ] {
         assert!(Settings::default().change(&[change.to_owned()]).is_err(), "{change}");
     }

@@ -309,11 +309,13 @@ mod tests {
     #[test]
     fn ordinary_rules_cost_nothing_per_file_and_hostile_ones_run_out() {
         let path = "directory/".repeat(20) + "file.txt";
-        let ordinary = IgnoreRules::parse(&"**/*.extension\n".repeat(1_000)).unwrap();
-        // Without the free steps of each file, this would be more than the whole budget.
-        assert!((0..200).all(|_| ordinary.excludes(path.as_bytes()) == Ok(false)));
-        let hostile = IgnoreRules::parse(&("**".repeat(500_000) + "x")).unwrap();
-        assert!((0..3).any(|_| hostile.excludes(path.as_bytes()) == Err(BudgetError::Steps)));
+        let nearly_spent = Budget::default();
+        nearly_spent.spend(crate::budget::STEPS_MAX - 1).unwrap();
+        let excludes = |rules: String| {
+            IgnoreRules::parse_within(&rules, &nearly_spent).unwrap().excludes(path.as_bytes())
+        };
+        assert_eq!(excludes("**/*.extension\n".repeat(1_000)), Ok(false));
+        assert_eq!(excludes("**".repeat(10_000) + "x"), Err(BudgetError::Steps));
         assert!(IgnoreRules::parse(&"a\n".repeat(2 << 20)).is_err());
     }
 }
