@@ -68,11 +68,11 @@ fn root_labels_make_no_task_and_the_tasks_of_an_older_daemon_stay() {
 #[test]
 fn root_a_plan_shows_the_rights_that_a_stack_uses() {
     let script = r#"
-        mkdir -p shop/app; echo key >private; cd shop; echo 'FROM busybox' >app/Dockerfile
+        mkdir -p shop/app; echo key >private; cd shop; ln -s /usr/share out; echo 'FROM busybox' >app/Dockerfile
         cat >compose.yaml <<'END'
 services:
   web:
-    build: {context: app, entitlements: [security.insecure], cache_to: ["type=local,dest=/home/me/cache"]}
+    build: {context: app, entitlements: [security.insecure], cache_to: ["type=local,dest=out/cache"]}
     privileged: true
     network_mode: host
     cap_add: [SYS_ADMIN]
@@ -84,7 +84,7 @@ volumes: {etc: {driver_opts: {type: none, o: bind, device: /etc}}}
 secrets: {key: {file: ../private}}
 END
         shoal stack deploy --plan --resolve-image never -c compose.yaml shop >plan
-        for right in 'entitlement security.insecure' 'writes its cache to /home/me/cache on this machine' 'is privileged' \
+        for right in 'entitlement security.insecure' 'writes its cache to /usr/share/cache on this machine' 'is privileged' \
             'host network' CAP_SYS_ADMIN 'without a seccomp' "read-only: the daemon's socket" 'mounts /etc of its node, writable' \
             '/private on this machine'; do
             has "$right" grep '^  ! ' plan

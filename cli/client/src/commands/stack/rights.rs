@@ -82,7 +82,7 @@ fn of_mount(mount: Mount) -> Option<String> {
 }
 
 fn of_build(args: &BuildArgs) -> Vec<String> {
-    let mut rights = vec![format!("reads the context {}", args.context)];
+    let mut rights = vec![format!("reads the context {}", resolved(&args.context))];
     let mut each = |what: &str, values: &[String]| {
         rights.extend(values.iter().map(|value| format!("{what} {value}")));
     };
@@ -96,9 +96,21 @@ fn of_build(args: &BuildArgs) -> Vec<String> {
     each("also takes the name", args.tag.get(1..).unwrap_or_default());
     for text in &args.cache_to {
         rights.push(match parse::pairs(&parse::fields(text)).remove("dest") {
-            Some(dir) => format!("writes its cache to {dir} on this machine"),
+            Some(dir) => format!("writes its cache to {} on this machine", resolved(&dir)),
             None => format!("exports its cache to {text}"),
         });
     }
     rights
+}
+
+/// The place that a path leads to, since a link in a repository can make any directory look like its own. The last
+/// parts of the path need not exist yet.
+fn resolved(text: &str) -> String {
+    let path = Path::new(text);
+    let real = path.ancestors().find_map(|start| {
+        let mut real = start.canonicalize().ok()?;
+        real.extend(path.strip_prefix(start).ok()?);
+        Some(real)
+    });
+    real.map_or_else(|| text.to_owned(), |real| real.display().to_string())
 }
