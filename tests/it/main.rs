@@ -34,6 +34,7 @@ mod hostile;
 mod identities;
 mod image_faults;
 mod images;
+mod inputs;
 mod interrupts;
 mod isolation;
 mod kept_socket;
