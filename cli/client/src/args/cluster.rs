@@ -43,7 +43,7 @@ pub(crate) enum NodeCommand {
         #[arg(required = true, value_name = "NODE")]
         nodes: Vec<String>,
     },
-    /// Remove nodes from the cluster
+    /// Remove nodes from the cluster; removing a former manager also rotates the join tokens
     #[command(visible_alias = "remove")]
     Rm {
         /// Remove nodes even if they are up
