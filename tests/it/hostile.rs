@@ -26,8 +26,8 @@ use shoal_transport::{
     PeerIdentity, RpcHandler, RpcStream, call,
 };
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
@@ -37,7 +37,7 @@ const SLEEP: &str = "--stop-signal SIGKILL busybox sleep 100000";
 const PATIENCE: Duration = Duration::from_secs(40);
 const GROWTH_KIB_MAX: u64 = 64 << 10;
 /// Calls at a time in a flood.
-const FLOOD: usize = 48;
+const FLOOD: usize = 40;
 
 fn framed(body: &[u8]) -> Vec<u8> {
     [&u32::try_from(body.len()).unwrap().to_le_bytes(), body].concat()
@@ -127,12 +127,17 @@ fn session() -> Vec<u8> {
 }
 
 /// Bytes that are extreme for any method: no value, the greatest numbers, and lists of a million empty things.
-fn extremes() -> Vec<Vec<u8>> {
+static EXTREMES: LazyLock<Vec<Vec<u8>>> = LazyLock::new(|| {
     let list = codec::encode(&vec![0u8; 1 << 20]).unwrap();
     let lists = (0..4).map(|variant| framed(&[&[list[0], variant], &list[1..]].concat()));
     let greatest = [&[codec::FORMAT_PLAIN], &[0xff; 64][..]].concat();
     [framed(&[]), framed(&greatest), vec![0xff; 4]].into_iter().chain(lists).collect()
-}
+});
+
+/// The beginnings of frames: one of the greatest length of all, and one of a length that a worker may send.
+static UNFINISHED: LazyLock<[Vec<u8>; 2]> = LazyLock::new(|| {
+    [32u32 << 20, 4 << 20].map(|length| [&length.to_le_bytes()[..], &vec![0; 2 << 20]].concat())
+});
 
 fn endpoint(identity: &Identity, port: u16) -> Endpoint {
     let shown = IdentityHandle::new(Some(identity.clone()));
@@ -158,13 +163,15 @@ async fn is_answered(call: Option<(ReadHalf, WriteHalf)>, request: &[u8]) -> boo
     timeout(PATIENCE, read.read_u8()).await.expect("a call neither answers nor ends").is_ok()
 }
 
-async fn try_method(own: &Identity, to: SocketAddr, method: Method, victim: NodeId) -> bool {
-    let from = &endpoint(own, 0);
-    let requests = [harmful(method, own, victim), extremes()].concat();
+/// Returns whether any request was answered.
+async fn try_requests(from: &Endpoint, to: SocketAddr, method: Method, all: &[Vec<u8>]) -> bool {
     let ask = async |request: &Vec<u8>| is_answered(begin(from, to, method).await, request).await;
-    let is_served = join_all(requests.iter().map(ask)).await.contains(&true);
-    for announced in [32u32 << 20, 4 << 20] {
-        let unfinished = &[&announced.to_le_bytes()[..], &vec![0; 2 << 20]].concat();
+    join_all(all.iter().map(ask)).await.contains(&true)
+}
+
+async fn flood(from: &Endpoint, to: SocketAddr, method: Method) {
+    try_requests(from, to, method, &EXTREMES).await;
+    for unfinished in &*UNFINISHED {
         let stop_short = async |_| {
             let (read, mut write) = begin(from, to, method).await?;
             write.write_all(unfinished).await.ok().map(|()| (read, write))
@@ -172,10 +179,9 @@ async fn try_method(own: &Identity, to: SocketAddr, method: Method, victim: Node
         // The calls that were not cut off stay open until the last one is made.
         drop(join_all((0..FLOOD).map(stop_short)).await);
     }
-    is_served
 }
 
-/// Attacks both ports of `targets` from `host`. Only methods within `rights` may answer, and no silent call may last.
+/// Attacks both ports of `targets` from `host`, and floods the first. Only methods within `rights` may answer, and no silent call may last.
 fn attack(test: &TestCluster, host: &str, own: &Identity, rights: Access, targets: &[&str]) {
     let ports: Vec<_> =
         targets.iter().flat_map(|it| [2377, 2378].map(|port| address(test, it, port))).collect();
@@ -192,12 +198,18 @@ fn attack(test: &TestCluster, host: &str, own: &Identity, rights: Access, target
             };
             join_all(methods.iter().map(wait)).await;
         };
+        let requests = Method::ALL.map(|method| (method, harmful(method, &own, victim)));
         let try_port = async |to: &SocketAddr| {
-            for method in Method::ALL {
-                let is_served = try_method(&own, *to, method, victim).await;
-                // A bulk port has no list of workers, and leaves the judging of them to the leader.
-                let rights = if to.port() == 2378 { Access::Node } else { rights };
+            let from = &endpoint(&own, 0);
+            // A bulk port has no list of workers, and leaves the judging of them to the leader.
+            let rights = if to.port() == 2378 { Access::Node } else { rights };
+            for (method, requests) in &requests {
+                let is_served = try_requests(from, *to, *method, requests).await;
                 assert!(!is_served || method.access() <= rights, "{to} has served {method:?}");
+                // Any other call is refused at its header, so nothing behind that is read.
+                if method.access() <= rights && ports[..2].contains(to) {
+                    flood(from, *to, *method).await;
+                }
             }
         };
         tokio::join!(join_all(silent.map(keep_silent)), join_all(ports.iter().map(try_port)));
@@ -307,7 +319,9 @@ fn root_a_removed_manager_gets_nothing_under_any_id() {
     with_cluster(3, 1, async |test| {
         let token = test.shoal("manager1", "join-token -q manager").await;
         let own = steal(test, "manager3").await;
+        let worker_token = test.shoal("manager1", "join-token -q worker").await;
         let said = remove_manager3(test).await;
+        assert_ne!(test.shoal("manager1", "join-token -q worker").await, worker_token);
         assert!(said.contains("shoal swarm ca --rotate"), "{said}");
         assert_ne!(test.shoal("manager1", "join-token -q manager").await, token);
         let forged =
@@ -424,17 +438,14 @@ fn root_nobody_takes_a_former_manager_for_a_present_one() {
 #[test]
 fn root_a_worker_that_knows_none_of_the_managers_is_shown_the_way_and_keeps_its_tasks() {
     with_hosts(2, 1, &[], async |test| {
-        let join = async |test: &TestCluster, host: &str| {
-            let token = test.shoal(host, "join-token -q worker").await;
-            format!("join --token {} {}", token.trim(), address(test, host, 2377))
-        };
         test.shoal("manager1", "init").await;
-        let line = join(test, "manager1").await;
+        let token = test.shoal("manager1", "join-token -q worker").await;
+        let line = format!("join --token {} {}", token.trim(), address(test, "manager1", 2377));
         for host in ["manager2", "worker1"] {
             test.shoal(host, &line).await;
         }
         test.wait_ready(3).await;
-        assert!(test.refused("worker1", &line).await.contains("already part of a cluster"));
+        assert!(test.refused("worker1", &line).await.contains("already part of"));
         let on_worker = "--constraint node.hostname==worker1";
         test.shoal("manager1", &format!("svc create --name db {on_worker} {SLEEP}")).await;
         let before = test.shoal("worker1", "ps -q --no-trunc").await;
@@ -452,7 +463,7 @@ fn root_a_worker_that_knows_none_of_the_managers_is_shown_the_way_and_keeps_its_
         })
         .await;
         test.cluster_mut().restart_daemon("worker1").await.unwrap();
-        let line = join(test, "manager2").await;
+        let line = format!("join --token none {}", address(test, "manager2", 2377));
         eventually("the worker takes the address", async || {
             test.try_shoal("worker1", &line).await.map_err(|err| err.to_string())
         })

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 /// Maximum bytes of one frame: 32 MiB. Larger things travel in several frames.
 pub const FRAME_BYTES_MAX: usize = 32 << 20;
 
-/// Maximum bytes of one frame from a worker: 5 MiB. Its longest list of images fits.
+/// Maximum bytes of one frame from a worker: 5 MiB. Its list of images is the longest.
 pub const WORKER_FRAME_BYTES_MAX: usize = 5 << 20;
 
 /// Maximum bytes of one frame from a peer that is not a node: 64 KiB.

@@ -110,7 +110,7 @@ impl EndpointOptions {
             stream_window_bytes: 8 << 20,
             manager: PeerLimits { streams_max: 256, window_bytes: 64 << 20 },
             // A worker only asks here. Pieces come as answers.
-            worker: PeerLimits { streams_max: 256, window_bytes: 1 << 20 },
+            worker: PeerLimits { streams_max: 256, window_bytes: 256 << 10 },
             reset_secret: None,
         }
     }

@@ -307,11 +307,6 @@ impl Identity {
         sha256(self.root_der())
     }
 
-    /// Whether one of its roots has this SHA-256.
-    pub fn trusts(&self, root_digest: [u8; 32]) -> bool {
-        self.roots().any(|root| sha256(root) == root_digest)
-    }
-
     /// When the certificate ends.
     pub fn not_after(&self) -> Timestamp {
         self.0.not_after

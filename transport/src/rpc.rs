@@ -149,6 +149,12 @@ pub trait RpcHandler: Send + Sync + 'static {
     /// the certificate caps them. This is asked for every frame, also on Raft's thread, so it must not block.
     fn rights(&self, caller: &PeerIdentity) -> Access;
 
+    /// False if [`Self::rights`] grants [`Access::Node`] without knowing the key. Such callers share their limits with
+    /// all others at their address.
+    fn knows_workers(&self) -> bool {
+        true
+    }
+
     /// Ends once [`Self::rights`] may answer differently than at the time of this call.
     fn rights_changed(&self) -> BoxFuture<'static, ()> {
         Box::pin(std::future::pending())

@@ -5,7 +5,7 @@ use crate::identity::{Identity, IdentityHandle, PeerIdentity};
 use crate::rpc::{Peer, RpcHandler};
 use crate::strangers::Strangers;
 use crate::stream::{Refused, RpcStream, StreamError, read_header};
-use crate::workers::Workers;
+use crate::workers::{Holder, Workers};
 use futures_util::FutureExt as _;
 use quinn::{Connection, Incoming, RecvStream, SendStream, VarInt};
 use rustls_pki_types::{CertificateDer, UnixTime};
@@ -238,7 +238,11 @@ impl Server {
                 Some(streams(is_greeted, &|| ()).await)
             }
             (Access::Node, Some(identity)) => {
-                let seat = self.workers.enter(identity.public_key_digest, connection.stable_id());
+                let holder = match self.handler.knows_workers() {
+                    true => Holder::Key(identity.public_key_digest),
+                    false => Holder::Address(canonical(connection.remote_address()).ip()),
+                };
+                let seat = self.workers.enter(holder, connection.stable_id());
                 caller.share_budget(&seat.budget);
                 self.worker_limits.apply(connection);
                 seat.evicted.run_until_cancelled(streams(is_greeted, &|| ())).await

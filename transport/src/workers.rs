@@ -1,16 +1,33 @@
-//! Counts each worker's connections by its key, so that more connections do not give it more memory.
+//! Counts each worker's connections, so that more connections do not give it more memory.
 
 use crate::allowance::Budget;
 use shoal_model::node::KeyDigest;
 use std::collections::{BTreeMap, VecDeque};
+use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio_util::sync::CancellationToken;
 
-/// A node has one connection to a port, and a few more while older ones finish their calls.
-const CONNECTIONS_PER_WORKER_MAX: usize = 8;
+/// Who is charged for a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Holder {
+    Key(KeyDigest),
+    /// For a port that does not know the workers' keys. A former manager can make any number of them.
+    Address(IpAddr),
+}
+
+impl Holder {
+    /// A node has one connection to a port, and a few more while older ones finish their calls. Several nodes may be
+    /// behind one address.
+    const fn connections_max(self) -> usize {
+        match self {
+            Self::Key(_) => 8,
+            Self::Address(_) => 32,
+        }
+    }
+}
 
 #[derive(Default)]
-pub(crate) struct Workers(Mutex<BTreeMap<KeyDigest, Account>>);
+pub(crate) struct Workers(Mutex<BTreeMap<Holder, Account>>);
 
 struct Account {
     budget: Budget,
@@ -21,7 +38,7 @@ struct Account {
 /// Frees its place when dropped.
 pub(crate) struct Seat<'a> {
     all: &'a Workers,
-    key: KeyDigest,
+    holder: Holder,
     connection_id: usize,
     pub(crate) budget: Budget,
     pub(crate) evicted: CancellationToken,
@@ -29,21 +46,21 @@ pub(crate) struct Seat<'a> {
 
 impl Workers {
     /// Seats a new connection, and evicts the oldest if the worker has too many.
-    pub(crate) fn enter(&self, key: KeyDigest, connection_id: usize) -> Seat<'_> {
+    pub(crate) fn enter(&self, holder: Holder, connection_id: usize) -> Seat<'_> {
         let mut accounts = self.lock();
         let new = || Account { budget: Budget::of_worker(), connections: VecDeque::new() };
-        let Account { budget, connections } = accounts.entry(key).or_insert_with(new);
+        let Account { budget, connections } = accounts.entry(holder).or_insert_with(new);
         let evicted = CancellationToken::new();
         connections.push_back((connection_id, evicted.clone()));
-        if connections.len() > CONNECTIONS_PER_WORKER_MAX
+        if connections.len() > holder.connections_max()
             && let Some((_, oldest)) = connections.pop_front()
         {
             oldest.cancel();
         }
-        Seat { all: self, key, connection_id, budget: budget.clone(), evicted }
+        Seat { all: self, holder, connection_id, budget: budget.clone(), evicted }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<KeyDigest, Account>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Holder, Account>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -51,10 +68,10 @@ impl Workers {
 impl Drop for Seat<'_> {
     fn drop(&mut self) {
         let mut accounts = self.all.lock();
-        if let Some(account) = accounts.get_mut(&self.key) {
+        if let Some(account) = accounts.get_mut(&self.holder) {
             account.connections.retain(|(id, _)| *id != self.connection_id);
             if account.connections.is_empty() {
-                accounts.remove(&self.key);
+                accounts.remove(&self.holder);
             }
         }
     }

@@ -70,7 +70,7 @@ impl Handler for UpdateNode {
             }
             let mut node = Node::clone(stored);
             node.spec.clone_from(&spec);
-            let noted = note_role(state, stored, spec.role);
+            let noted = note_role(context, state, stored, spec.role);
             Ok((
                 noted
                     .into_iter()
@@ -126,12 +126,18 @@ impl Handler for RemoveNode {
 }
 
 /// Keeps [`Cluster::former_managers`] in step with a node that is given `role`.
-fn note_role(state: &State, node: &Node, role: NodeRole) -> Option<StoreAction> {
+fn note_role(context: &Context, state: &State, node: &Node, role: NodeRole) -> Option<StoreAction> {
     let stored = state.cluster().filter(|_| node.spec.role != role)?;
     let mut cluster = Cluster::clone(stored);
     match role {
         NodeRole::Manager => cluster.former_managers.retain(|former| former.node_id != node.id),
-        NodeRole::Worker => cluster.note_demotion(node),
+        NodeRole::Worker => {
+            cluster.note_demotion(node);
+            // It has been able to read the token. For a member of Raft the role manager changes it, once it is out.
+            if node.manager.is_none() {
+                cluster.manager_secret.secret = context.ids.secret();
+            }
+        }
     }
     (cluster != **stored).then(|| StoreAction::Update(Object::Cluster(Box::new(cluster))))
 }

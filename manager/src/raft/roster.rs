@@ -9,8 +9,8 @@ use super::journal::LogImage;
 use super::types::LogId;
 use super::wire::{self, Members};
 use crate::store::Store;
-use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{StreamExt as _, TryFutureExt as _};
 use openraft::async_runtime::watch::WatchReceiver as _;
 use shoal_model::rpc::Method;
 use shoal_model::session::ManagerPeer;
@@ -43,8 +43,16 @@ pub(crate) struct Roster {
 struct Outside {
     /// The node's list of managers.
     listed: Vec<ManagerPeer>,
-    /// The members according to a newer log, and the last entry of that log.
-    heard: Option<(LogId, Vec<ManagerPeer>)>,
+    heard: Option<Heard>,
+}
+
+/// The members according to a newer log.
+struct Heard {
+    /// The manager that has that log.
+    from: NodeId,
+    /// The last entry of that log.
+    last: LogId,
+    members: Vec<ManagerPeer>,
 }
 
 impl Roster {
@@ -78,9 +86,13 @@ impl Roster {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let own = &metrics.membership_config;
         let reached = metrics.last_applied.max(*own.log_id());
-        outside.heard.take_if(|(last, _)| Some(*last) <= reached);
+        let witnesses = self.witnesses(&outside);
+        // The word of a manager ends with its membership, however far ahead it has claimed to be.
+        outside.heard.take_if(|heard| {
+            Some(heard.last) <= reached || witnesses.iter().all(|it| it.node_id != heard.from)
+        });
         let mut trusted = match &outside.heard {
-            Some((_, members)) => members.clone(),
+            Some(heard) => heard.members.clone(),
             None if own.get_node(&metrics.id).is_none() => outside.listed.clone(),
             None => own.nodes().map(|(_, member)| member.clone()).collect(),
         };
@@ -89,6 +101,15 @@ impl Roster {
             trusted.extend_from_slice(&outside.listed);
         }
         self.trusted.send_if_modified(|old| std::mem::replace(old, trusted) != *old);
+    }
+
+    /// The managers whose word counts: those of the node's list, and those of this member's log once that names it.
+    fn witnesses(&self, outside: &Outside) -> BTreeSet<ManagerPeer> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let own = Some(&metrics.membership_config).filter(|it| it.get_node(&metrics.id).is_some());
+        let members = own.into_iter().flat_map(|own| own.nodes()).map(|(_, member)| member);
+        members.chain(&outside.listed).cloned().collect()
     }
 
     /// The answer to [`Method::RaftMembers`]. Raft's core is asked, because its metrics trail its log.
@@ -107,16 +128,15 @@ impl Roster {
         let mut warned_at: Option<Instant> = None;
         loop {
             self.doubt.notified().await;
-            let mut known: BTreeSet<_> = self.outside().listed.iter().cloned().collect();
-            known.extend(self.trusted.borrow().iter().cloned());
+            let mut known = self.witnesses(&self.outside());
             known.retain(|peer| peer.node_id != own);
             let is_answered = known.is_empty() || self.ask(connector, &known).await;
             if !is_answered && warned_at.is_none_or(|at| at.elapsed() >= WARNING_PERIOD) {
                 warned_at = Some(Instant::now());
                 tracing::warn!(
                     "refusing an unknown manager, because no known one answers to confirm it: if the \
-                     managers were replaced while this node was away, run the command from `shoal \
-                     join-token manager` here"
+                     managers were replaced while this node was away, run `shoal join --token none \
+                     ADDRESS` here, with the address of a present one"
                 );
             }
             tokio::time::sleep(ASK_PAUSE).await;
@@ -126,25 +146,26 @@ impl Roster {
     /// Returns whether any of them has answered.
     async fn ask(&self, connector: &dyn Connector, known: &BTreeSet<ManagerPeer>) -> bool {
         let ask = |peer: &ManagerPeer| {
-            let expect = Expect::exactly(peer);
+            let (from, expect) = (peer.node_id, Expect::exactly(peer));
             call(connector, peer.addr, expect, Method::RaftMembers, &(), ASK_DEADLINE)
+                .map_ok(move |members| (from, members))
         };
         let mut answers: FuturesUnordered<_> = known.iter().map(ask).collect();
         let mut is_answered = false;
         while let Some(answer) = answers.next().await {
-            if let Ok(members) = answer {
+            if let Ok((from, members)) = answer {
                 is_answered = true;
-                self.hear(members);
+                self.hear(from, members);
             }
         }
         is_answered
     }
 
-    fn hear(&self, Members { last, members }: Members) {
+    pub(super) fn hear(&self, from: NodeId, Members { last, members }: Members) {
         let (last, own_last) = (wire::log_id_from_wire(last), last_entry(&self.log));
         let mut outside = self.outside();
-        if last > own_last.max(outside.heard.as_ref().map(|(last, _)| *last)) {
-            outside.heard = last.map(|last| (last, members));
+        if last > own_last.max(outside.heard.as_ref().map(|heard| heard.last)) {
+            outside.heard = last.map(|last| Heard { from, last, members });
             drop(outside);
             self.update();
         }

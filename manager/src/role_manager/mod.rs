@@ -153,7 +153,13 @@ impl RoleManager {
             Step::Forget { node_id, role } => {
                 let action =
                     StoreAction::SetNodeRole { node_id: *node_id, role: *role, manager: None };
-                consensus.propose(vec![action]).await?;
+                // Now that it gets no more entries, it can't learn the new token.
+                let token = self.context.store.view().cluster().map(|stored| {
+                    let mut cluster = Cluster::clone(stored);
+                    cluster.manager_secret.secret = self.context.ids.secret();
+                    StoreAction::Update(Object::Cluster(Box::new(cluster)))
+                });
+                consensus.propose(token.into_iter().chain([action]).collect()).await?;
             }
             Step::Wait { node_id, reason } => {
                 warn!(%node_id, reason, "demotion is waiting");

@@ -8,7 +8,11 @@ use shoal_model::cluster::RootRotation;
 
 /// The cluster, if a rotation can take its next step.
 pub(super) fn due(state: &State) -> Option<&Cluster> {
-    let cluster = state.cluster().filter(|cluster| cluster.root_rotation.is_some())?;
+    let cluster = state.cluster()?;
+    let shuts_out = cluster.former_managers.iter().any(|former| former.is_being_shut_out);
+    if cluster.root_rotation.is_none() && !shuts_out {
+        return None;
+    }
     let trust = Some(cluster.trust());
     let mut descriptions = state.nodes().map(|node| node.description.as_ref());
     descriptions.all(|it| it.is_some_and(|it| it.trust == trust)).then_some(cluster)
@@ -17,6 +21,10 @@ pub(super) fn due(state: &State) -> Option<&Cluster> {
 /// The cluster after that step.
 pub(super) fn advanced(cluster: &Cluster, ids: &dyn IdSource) -> Cluster {
     let mut cluster = cluster.clone();
+    if cluster.root_rotation.is_none() {
+        // Only now has every node dropped the root that they can sign with.
+        cluster.former_managers.retain(|former| !former.is_being_shut_out);
+    }
     if let Some(RootRotation::Announcing(next)) = cluster.root_rotation.take() {
         let former = std::mem::replace(&mut cluster.root_ca, next);
         for service in &mut cluster.spec.external_cas {
@@ -26,8 +34,6 @@ pub(super) fn advanced(cluster: &Cluster, ids: &dyn IdSource) -> Cluster {
         // The digest in a token is public, so an old secret could be joined to the new one.
         cluster.worker_secret.secret = ids.secret();
         cluster.manager_secret.secret = ids.secret();
-    } else {
-        cluster.former_managers.retain(|former| !former.is_being_shut_out);
     }
     cluster
 }

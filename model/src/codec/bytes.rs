@@ -90,7 +90,8 @@ impl Reader for Metered<'_> {
 
     /// bincode calls this for each number, with the number's greatest width. After `None` it calls [`Self::read`].
     fn peek_read(&mut self, width: usize) -> Option<&[u8]> {
-        Self::spend(width * Self::NUMBER_WEIGHT).ok()?;
+        // Single bytes are mostly the elements of a buffer.
+        Self::spend(if width == 1 { 1 } else { width * Self::NUMBER_WEIGHT }).ok()?;
         self.0.get(..width)
     }
 

@@ -38,7 +38,7 @@ async fn calls_are_fast_one_by_one_and_together() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_large_frame_arrives_whole() {
     let manager = Manager::start();
-    let caller = client(Some(manager.cluster.identity(20, NodeRole::Worker)));
+    let caller = client(Some(manager.cluster.identity(20, NodeRole::Manager)));
     let mut stream = caller.open(manager.addr, Expect::AnyManager, Method::Session).await.unwrap();
     let large = "shoal ".repeat(2 << 20);
     let started = Instant::now();

@@ -5,6 +5,8 @@ use super::cluster::{
 };
 use crate::consensus::{Consensus as _, Leadership, ProposeError};
 use crate::raft::types::Proposal;
+use crate::raft::types::{LeaderId, LogId};
+use crate::raft::wire::Members;
 use bytes::Bytes;
 use shoal_model::RaftNodeId;
 use shoal_transport::PeerIdentity;
@@ -350,4 +352,20 @@ async fn unknown_leader_is_refused_until_somebody_confirms_it() {
     // The way out: the user names a manager.
     cluster.handle(3).roster().set_listed(vec![peer(5)]);
     cluster.has(3, [1]).await;
+}
+
+#[tokio::test]
+async fn word_of_a_member_ends_with_its_membership() {
+    let cluster = Cluster::of(3).await;
+    let leader = cluster.handle(cluster.leader().await);
+    let liar = if cluster.leader().await == 3 { 2 } else { 3 };
+    let leader_id = LeaderId { term: u64::MAX, node_id: RaftNodeId(liar) };
+    let last = Some((&LogId { leader_id, index: u64::MAX }).into());
+    let members = [1, 2, 3, 9].map(peer).to_vec();
+    leader.roster().set_listed(Vec::new());
+    leader.roster().hear(peer(liar).node_id, Members { last, members });
+    assert!(leader.roster().admits(&identity(9)));
+    leader.remove_member(RaftNodeId(liar)).await.unwrap();
+    let admits = |id| leader.roster().admits(&identity(id));
+    eventually("the liar and its friend to be refused", || !admits(liar) && !admits(9)).await;
 }

@@ -14,10 +14,14 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
 /// Pieces that one frame of a watch announces.
 const PIECES_PER_FRAME_MAX: usize = 1024;
+
+/// Questions to the leader at a time about callers. They share a connection with this node's session.
+const PERMITS_ASKED_MAX: usize = 16;
 
 /// The images that this node offers now.
 pub(super) struct Counter {
@@ -25,6 +29,7 @@ pub(super) struct Counter {
     stocks: Mutex<BTreeMap<Digest, Weak<Stock>>>,
     uploads: Mutex<Uploads>,
     opened: Instant,
+    permits: Semaphore,
     pub(super) steps: std::sync::OnceLock<StepLookup>,
 }
 
@@ -36,6 +41,7 @@ impl Counter {
             stocks: Mutex::default(),
             uploads,
             opened: Instant::now(),
+            permits: Semaphore::new(PERMITS_ASKED_MAX),
             steps: Default::default(),
         }
     }
@@ -124,6 +130,7 @@ impl Counter {
             }
         };
         let tags = stock.shelf.tags.clone();
+        let _turn = self.permits.acquire().await;
         let (peer, key) = (caller.node_id, caller.public_key_digest);
         if !link.ask::<bool>(ImageRequest::Permit { peer, image, tags, key: Some(key) }).await? {
             return Err(refusal());

@@ -11,6 +11,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use rand::RngExt;
 use rand::rngs::StdRng;
+use shoal_model::NodeRole;
 use shoal_model::node::NodeDescription;
 use shoal_model::rpc::Method;
 use shoal_model::session::{ManagerMessage, NodeMessage};
@@ -53,7 +54,7 @@ impl Search {
     ) -> Open {
         let mut attempts = FuturesUnordered::new();
         let mut unanswered: BTreeSet<SocketAddr> = except.into_iter().collect();
-        let mut round = ROUND_MIN;
+        let (mut round, mut has_warned) = (ROUND_MIN, false);
         loop {
             let next_round = Instant::now() + jittered(round, &mut random);
             let mut refused = BTreeSet::new();
@@ -75,6 +76,9 @@ impl Search {
                             debug!(%addr, err = &err as &dyn std::error::Error, "no session with this manager");
                             if matches!(err, SessionError::Removed) {
                                 self.removed();
+                            }
+                            if is_unknown_manager(&err) && !std::mem::replace(&mut has_warned, true) {
+                                warn!(%addr, "refusing an unknown manager: if it was restored from a backup, run `shoal join --token none {addr}` here");
                             }
                             unanswered.remove(&addr);
                             refused.insert(addr);
@@ -164,6 +168,11 @@ impl Search {
             }
         }
     }
+}
+
+fn is_unknown_manager(err: &SessionError) -> bool {
+    matches!(err, SessionError::Transport(TransportError::WrongPeer { found, .. })
+        if found.role == NodeRole::Manager)
 }
 
 /// Between half of `time` and all of it.

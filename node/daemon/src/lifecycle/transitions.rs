@@ -15,10 +15,12 @@ use shoal_manager::store;
 use shoal_model::cluster::{DEFAULT_DATA_PATH_PORT, UnlockKey};
 use shoal_model::control::CertificateResponse;
 use shoal_model::error::chain;
-use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_model::rpc::{ErrorCode, Method, RpcError};
+use shoal_model::session::{ManagerMessage, ManagerPeer};
 use shoal_model::{ClusterSpec, NodeId, NodeRole};
-use shoal_transport::join::{JoinError, is_foreign, readmit};
+use shoal_transport::join::{AnonymousConnector, JoinError, is_foreign, readmit};
 use shoal_transport::{Expect, Identity, JoinToken, NodeKey};
+use std::net::SocketAddr;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
@@ -150,17 +152,13 @@ pub(super) async fn join(node: &Arc<Context>, options: JoinOptions) -> Result<()
 async fn reconnect(member: &Member, options: &JoinOptions) -> Result<(), RpcError> {
     let is_searching = *member.agent.session_state().borrow() == SessionState::Searching;
     let own = member.ports.identity().current().filter(|_| is_searching);
-    let token = options.token.0.parse::<JoinToken>().ok();
-    let Some((own, _)) = own.zip(token).filter(|(own, token)| own.trusts(token.root_digest)) else {
-        return Err(already_a_member());
-    };
+    let own = own.ok_or_else(already_a_member)?;
     let (calls, known) = (member.ports.calls(), member.managers());
     let mut failure = already_a_member();
     for remote in &options.remote_addrs {
         for addr in address::look_up(remote, CONTROL_PORT).await.map_err(LifecycleError::from)? {
             // The user vouches for this address, as in a first join.
-            let asked = readmit(&*calls, (addr, Expect::AnyManager), &own, JOIN_DEADLINE).await;
-            match asked.map(|(_, response)| response.managers) {
+            match managers_at(&*calls, addr, &own).await {
                 Ok(managers) if managers.iter().all(|it| known.contains(it)) => {}
                 Ok(managers) => {
                     tracing::warn!(%addr, "trusting the managers that this address names");
@@ -176,6 +174,26 @@ async fn reconnect(member: &Member, options: &JoinOptions) -> Result<(), RpcErro
         }
     }
     Err(failure)
+}
+
+/// The managers according to the one at `addr`, which must have this node's root.
+async fn managers_at(
+    calls: &dyn AnonymousConnector,
+    addr: SocketAddr,
+    own: &Identity,
+) -> Result<Vec<ManagerPeer>, JoinError> {
+    let err = match readmit(calls, (addr, Expect::AnyManager), own, JOIN_DEADLINE).await {
+        Ok((_, response)) => return Ok(response.managers),
+        Err(err) => err,
+    };
+    // A leader may need this node's vote first. A manager that does not lead answers any session with its list.
+    let redirect = async {
+        calls.open(addr, Expect::AnyManager, Method::Session).await.ok()?.recv().await.ok()?
+    };
+    match tokio::time::timeout(JOIN_DEADLINE, redirect).await {
+        Ok(Some(ManagerMessage::Managers(managers, _))) => Ok(managers),
+        _ => Err(err),
+    }
 }
 
 async fn try_join(

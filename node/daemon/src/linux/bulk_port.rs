@@ -84,6 +84,10 @@ impl RpcHandler for BulkHandler {
         if is_listed { Access::Manager } else { Access::Node }
     }
 
+    fn knows_workers(&self) -> bool {
+        false
+    }
+
     fn rights_changed(&self) -> BoxFuture<'static, ()> {
         self.control.rights_changed()
     }
