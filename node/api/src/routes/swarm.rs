@@ -120,11 +120,18 @@ async fn join(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult
         return Err(body.error("JoinToken", "a join token is required"));
     }
     body.done()?;
-    // A node that could not return joins again: with the same key it is the same node.
-    if !matches!(api.cluster.local().state, LocalState::Error(_)) {
-        require_no_cluster(&api)?;
+    match api.cluster.local().state {
+        // A node that could not return joins again: with the same key it is the same node.
+        LocalState::Error(_) => api.cluster.join(options).await?,
+        // A member that has lost its managers may be shown the way. Any other gets Docker's refusal.
+        LocalState::Active => {
+            api.cluster.join(options).await.or_else(|_| require_no_cluster(&api))?
+        }
+        LocalState::Inactive | LocalState::Pending | LocalState::Locked => {
+            require_no_cluster(&api)?;
+            api.cluster.join(options).await?;
+        }
     }
-    api.cluster.join(options).await?;
     Ok(StatusCode::OK.into_response())
 }
 

@@ -154,7 +154,6 @@ async fn reconnect(member: &Member, options: &JoinOptions) -> Result<(), RpcErro
     let own = member.ports.identity().current().filter(|_| is_searching);
     let own = own.ok_or_else(already_a_member)?;
     let (calls, known) = (member.ports.calls(), member.managers());
-    let mut failure = already_a_member();
     for remote in &options.remote_addrs {
         for addr in address::look_up(remote, CONTROL_PORT).await.map_err(LifecycleError::from)? {
             // The user vouches for this address, as in a first join.
@@ -166,14 +165,12 @@ async fn reconnect(member: &Member, options: &JoinOptions) -> Result<(), RpcErro
                     return Ok(());
                 }
                 Err(err) => {
-                    let reason = format!(" (and {addr} named no managers: {})", chain(&err));
-                    failure = already_a_member();
-                    failure.message.push_str(&reason);
+                    tracing::warn!(%addr, err = %chain(&err), "this address names no managers")
                 }
             }
         }
     }
-    Err(failure)
+    Err(already_a_member())
 }
 
 /// The managers according to the one at `addr`, which must have this node's root.
