@@ -159,7 +159,13 @@ impl Manager {
                 }
             };
             let store = Store::new();
-            let raft = start_raft(&options, raft_id, ticks.load(), &store).await?;
+            let raft = match start_raft(&options, raft_id, ticks.load(), &store).await {
+                Err(_) if has_another_place(&options, raft_id).await => {
+                    forget(&*options.disk, &options.data_dir)?;
+                    return Self::start(options).await;
+                }
+                started => started?,
+            };
             if let Start::Join(managers) = &options.start {
                 raft.roster().set_listed(managers.clone());
             }
@@ -186,6 +192,14 @@ impl Manager {
             Ok(handle)
         })
     }
+}
+
+/// A manager with a damaged log is demoted and promoted to give it a new one. That may be over before it has had a
+/// worker's certificate, so it has to ask.
+async fn has_another_place(options: &ManagerOptions, own: RaftNodeId) -> bool {
+    let Start::Join(managers) = &options.start else { return false };
+    let asked = place::ask(&*options.connector, managers, options.advertise, Duration::ZERO);
+    asked.await.is_ok_and(|place| place != own)
 }
 
 async fn start_raft(

@@ -1,7 +1,7 @@
 //! The cluster object: settings, certificate authority, join tokens.
 
 use crate::codec::{Added, Setting};
-use crate::{ClusterId, Labels, Meta, Node, NodeId, Timestamp, fence};
+use crate::{ClusterId, Labels, Meta, NodeId, Timestamp, fence};
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -302,12 +302,11 @@ impl Cluster {
         }
     }
 
-    /// Records that `node` is losing the manager role.
-    pub fn note_demotion(&mut self, node: &Node) {
+    /// Records that a node is losing the manager role.
+    pub fn note_demotion(&mut self, node_id: NodeId, name: String) {
         let former = &mut self.former_managers;
-        former.retain(|it| it.node_id != node.id);
-        let name = node.display_name();
-        former.push(FormerManager { node_id: node.id, name, is_being_shut_out: false });
+        former.retain(|it| it.node_id != node_id);
+        former.push(FormerManager { node_id, name, is_being_shut_out: false });
         former.drain(..former.len().saturating_sub(FORMER_MANAGERS_MAX));
     }
 

@@ -108,7 +108,7 @@ pub enum ManagerMessage {
 }
 
 /// A manager's identity and address.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ManagerPeer {
     pub node_id: NodeId,
     /// Its control port.
@@ -118,6 +118,13 @@ pub struct ManagerPeer {
     /// machine.
     #[serde(default, with = "Added::<3, 280>")]
     pub key: Option<KeyDigest>,
+}
+
+/// Leaves out the key, which would fill the lines of the log.
+impl std::fmt::Debug for ManagerPeer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} at {}", self.node_id, self.addr)
+    }
 }
 
 /// A set of assignments or a change of it.

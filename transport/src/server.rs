@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
-use tracing::{debug, warn};
+use tracing::{debug, info, warn};
 
 /// Maximum number of incoming connections.
 const CONNECTIONS_MAX: usize = 16_384;
@@ -333,7 +333,8 @@ impl Server {
         match caller.identity() {
             Some(identity) => {
                 if let Some(total) = self.refusals.count() {
-                    warn!(%addr, node_id = %identity.node_id, reason = %refused, total, "call refused");
+                    // Not a warning: the leader calls each new manager a moment before that one is ready.
+                    info!(%addr, node_id = %identity.node_id, reason = %refused, total, "call refused");
                 }
                 refuse(&mut send, &mut recv, refused);
             }

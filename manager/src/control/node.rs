@@ -132,7 +132,7 @@ fn note_role(context: &Context, state: &State, node: &Node, role: NodeRole) -> O
     match role {
         NodeRole::Manager => cluster.former_managers.retain(|former| former.node_id != node.id),
         NodeRole::Worker => {
-            cluster.note_demotion(node);
+            cluster.note_demotion(node.id, node.display_name());
             // It has been able to read the token. For a member of Raft the role manager changes it, once it is out.
             if node.manager.is_none() {
                 cluster.manager_secret.secret = context.ids.secret();

@@ -171,7 +171,7 @@ impl Recovery {
         next.former_managers.retain(|former| former.node_id != node_id);
         if state.feature_level() >= level::MEMBER_KEYS {
             let others = state.nodes().filter(|node| node.id != node_id && role_now(node) == role);
-            others.for_each(|node| next.note_demotion(node));
+            others.for_each(|node| next.note_demotion(node.id, node.display_name()));
         }
         actions.push(StoreAction::Update(Object::Cluster(Box::new(next))));
         let manager = Some(ManagerStatus { raft_id, addr });
