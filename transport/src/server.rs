@@ -37,8 +37,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A peer that is not a node wants one certificate, or one answer.
 const STRANGER_LIFE: Duration = Duration::from_secs(30);
 
-/// The connection of a peer that has lost rights stays open this long, for the answer that tells it so. No frame is
-/// taken meanwhile that needs those rights.
+/// The connection of a peer that has lost rights stays open this long, so that it can be told, and renew its
+/// certificate. No frame is taken meanwhile that needs those rights.
 const FAREWELL: Duration = Duration::from_millis(200);
 
 /// Streams at a time of a peer that is not known to be a node.
@@ -212,7 +212,7 @@ impl Server {
             tokio::select! {
                 biased;
                 now = changed => if now < rights {
-                    return tokio::time::sleep(FAREWELL).await;
+                    return drop(tokio::time::timeout(FAREWELL, self.streams(connection, caller, &|| ())).await);
                 },
                 () = self.serve_as(rights, connection, caller, &mut is_greeted) => return,
             }

@@ -245,8 +245,9 @@ async fn followers_pass_requests_on_and_the_leader_may_be_demoted() {
     })
     .await;
     let old = hosts[0].identity.current().unwrap();
-    let renewed =
-        join::renew(&hosts[0].endpoint, (hosts[1].addr(), Expect::AnyManager), &old, CALL_MAX)
+    // The demotion closes its connections, and this call makes its own.
+    let (renewed, _) =
+        join::readmit(&hosts[0].endpoint, (hosts[1].addr(), Expect::AnyManager), &old, CALL_MAX)
             .await
             .unwrap();
     assert_eq!(renewed.role(), NodeRole::Worker);
@@ -328,7 +329,7 @@ async fn a_removed_node_gets_no_new_certificate() {
     // Its session is where it hears that it was removed; it gets nothing else.
     assert_eq!(first.manager().rights(identity.peer()), Access::Certificate);
     let refused =
-        join::renew(&worker.endpoint, (first.addr(), Expect::AnyManager), &identity, CALL_MAX)
+        join::readmit(&worker.endpoint, (first.addr(), Expect::AnyManager), &identity, CALL_MAX)
             .await;
     let text = refused.unwrap_err().to_string();
     assert!(text.contains("was removed from the cluster"), "{text}");
