@@ -9,6 +9,7 @@
 //! over any pair of byte streams, [`endpoint::Endpoint`] is the implementation over QUIC.
 //!
 //! [`tunnel`], [`grpc`] and [`buildkit`] run inside other connections. They are here because the client speaks them too.
+//! [`websocket`] is the framing of an attached client of the API.
 #![forbid(unsafe_code)]
 
 pub mod buildkit;
@@ -31,6 +32,7 @@ pub mod stream;
 mod tls;
 pub mod token;
 pub mod tunnel;
+pub mod websocket;
 mod x509;
 
 pub use endpoint::{Endpoint, EndpointOptions};

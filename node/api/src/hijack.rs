@@ -4,7 +4,6 @@ use crate::error::{ApiError, ApiResult};
 use crate::feed::{Feed, Slot};
 use crate::state::Api;
 use crate::stream::{frame, output_type};
-use crate::websocket::{self, Closure, WebSocket};
 use axum::body::Body;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
@@ -18,6 +17,7 @@ use hyper::upgrade::OnUpgrade;
 use nix::sys::socket::{Shutdown, shutdown};
 use serde::{Deserialize, Serialize};
 use shoal_engine::{AttachStreams, Input};
+use shoal_transport::websocket::{self, Closure, WebSocket};
 use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
@@ -55,7 +55,10 @@ impl Client {
 
     /// A client that speaks in the frames of a web socket.
     pub(crate) fn of_websocket(request: Request) -> ApiResult<Self> {
-        let accept = websocket::accept(request.headers())?.parse().ok();
+        let accept = websocket::accept(request.headers()).ok_or_else(|| {
+            ApiError::bad_request("not websocket protocol: expected a handshake of version 13")
+        })?;
+        let accept = accept.parse().ok();
         Ok(Self { accept, ..Self::of(request) })
     }
 

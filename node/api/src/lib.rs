@@ -42,7 +42,6 @@ mod task_list;
 mod time;
 mod upload;
 mod version;
-mod websocket;
 
 pub use door::{TaskDoor, Visits};
 pub use error::ApiError;

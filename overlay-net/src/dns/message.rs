@@ -177,9 +177,10 @@ pub(super) fn judge(question: &[u8], answer: &[u8]) -> Judged {
     }
 }
 
-/// The largest answer by UDP to the client that sent `question`.
-pub(super) fn udp_limit(question: &[u8]) -> usize {
-    Query::parse(question).map_or(UDP_ANSWER_BYTES_MIN, |query| query.udp_limit())
+/// An answer from outside, cut if it is larger than the client that sent `question` accepts by UDP.
+pub(super) fn fit_for_udp(question: &[u8], answer: Vec<u8>) -> Vec<u8> {
+    let limit = Query::parse(question).map_or(UDP_ANSWER_BYTES_MIN, |query| query.udp_limit());
+    cut(&answer).filter(|_| answer.len() > limit).unwrap_or(answer)
 }
 
 /// An answer from outside that is longer than its asker takes: header and question, and the sign to ask by TCP.

@@ -8,6 +8,7 @@
 mod feeder;
 mod local;
 mod message;
+mod offline;
 mod options;
 mod redirect;
 mod server;
@@ -23,6 +24,7 @@ mod zone;
 
 pub use feeder::Names;
 pub use local::{LocalNames, LocalPlace};
+pub use offline::OfflineResolver;
 pub use options::{DnsOptions, RESOLVER, resolv_conf};
 pub use server::{DnsContainer, DnsCounters, DnsError, DnsServer, DnsServerOptions};
 pub use table::{

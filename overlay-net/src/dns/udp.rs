@@ -30,12 +30,7 @@ pub(super) async fn serve(core: Arc<Core>, served: Arc<Served>, socket: UdpSocke
                 async move {
                     let answer =
                         core.ask_outside(&served, &question, Transport::Udp, failure).await;
-                    let limit = message::udp_limit(&question);
-                    let answer = match message::cut(&answer) {
-                        Some(short) if answer.len() > limit => short,
-                        _ => answer,
-                    };
-                    send(&socket, &answer, client);
+                    send(&socket, &message::fit_for_udp(&question, answer), client);
                 }
                 .boxed(),
             );

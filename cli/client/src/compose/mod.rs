@@ -25,3 +25,22 @@ pub(crate) use convert::convert;
 pub(crate) use load::{Input, PROJECT_NAME, load};
 pub(crate) use node::FILE_BYTES_MAX;
 pub(crate) use stack::{Build, Condition, LABEL_STACK, Network, Pull, Secret, Service, Stack};
+
+use std::path::Path;
+
+/// What `shoal stack config` prints for `/compose.yaml`, without variables from the environment, for the fuzzer. `read`
+/// is given the absolute path of each file. The error is the text that the user would see.
+pub fn compose_config(read: &dyn Fn(&Path) -> std::io::Result<Vec<u8>>) -> Result<String, String> {
+    let input = Input {
+        dir: "/".into(),
+        files: &["compose.yaml".into()],
+        env_files: &[],
+        profiles: &[],
+        variables: Default::default(),
+        interpolate: true,
+        read,
+    };
+    load(&input)
+        .and_then(|project| convert(&project, "stack", true).map(|_| project.to_yaml()))
+        .map_err(|err| err.text().unwrap_or_default())
+}

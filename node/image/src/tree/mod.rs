@@ -26,5 +26,6 @@ pub use pattern::{Glob, IgnoreRules};
 pub use read::{is_archive, read_archive};
 pub use root::{Root, normal, path_of};
 pub use tarball::{Entry, Kind, Sink};
+pub use unpack::unpack_layer;
 pub use walk::{Node, Packer, PathBudget, join};
 pub use write::{TarWriter, tar_stream};

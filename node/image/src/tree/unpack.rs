@@ -110,6 +110,11 @@ pub(crate) struct Unpacked {
     pub(crate) lower_links: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
+/// Unpacks a plain tar into the directory `root` as the store unpacks a layer, for the fuzzer.
+pub fn unpack_layer(tar: &[u8], root: &Path, limits: &UnpackLimits) -> Result<(), UnpackError> {
+    unpack(&mut TarReader::new(tar), root, limits).map(drop)
+}
+
 /// Unpacks `tar` into the directory `root`, which must be empty and exclusively ours. The rest of the stream after the
 /// end marker is left unread.
 pub(crate) fn unpack(

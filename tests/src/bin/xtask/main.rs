@@ -2,6 +2,8 @@
 
 mod build_times;
 mod clients;
+mod deny;
+mod fuzz;
 mod suite;
 mod upgrade;
 
@@ -25,14 +27,18 @@ usage: cargo xtask COMMAND
                    five hosts under load go from COMMIT to this checkout and back, and on to a made-up next version
   fast [FILTER…]   the tests that need neither root nor packages
   check            format, lints, documentation, unused dependencies (installs cargo-machete if it is missing)
-  deny             licences, advisories, sources (installs cargo-deny if it is missing)
+  deny             licences, bans, sources, and advisories if they can be fetched (installs cargo-deny if it is missing)
+  fuzz MINUTES [TARGET…]
+                   run each fuzz target of tests/fuzz for MINUTES (installs g++ and bubblewrap if they are missing)
+  fuzz repeat TARGET FILE
+                   run a fuzz target on one input
   bench NAME [ARG…] run a benchmark with the `dist` profile: scheduler, raft, runtime, image; with the whole product, as root:
                    cluster [network], failover, busy, run, dockerfile, images, agents, overlay [traffic|rolling|requests|tables],
                    netstate [SERVICES], spread [shoal|swarm] [MB], updates [shoal|swarm] [REPLICAS], stack,
                    beside PATH [containers|services|failover|OVERLAY PART]… [PAIRS] (in turn with another build of shoal)
   bench build [COMMIT…]
                    time the first build and rebuilds of these commits and of HEAD
-  ci               check, then test: what continuous integration runs
+  ci               deny, check, then test: what continuous integration runs
   guest [CASE…] [-- TEST…]
                    tests on Debian's kernel in a QEMU virtual machine: cgroup v2, and
                    WireGuard in the kernel (downloads the kernel; `--list` shows the cases)
@@ -117,11 +123,13 @@ fn main() -> ExitCode {
         ["soak", numbers @ ..] if numbers.len() <= 2 => soak(numbers),
         ["upgrade", commit, filters @ ..] => upgrade(commit, filters),
         ["check"] => check(),
-        ["deny"] => deny(),
+        ["deny"] => deny::deny(),
+        ["fuzz", "repeat", target, input] => fuzz::repeat(target, input),
+        ["fuzz", minutes, targets @ ..] => fuzz::fuzz(minutes, targets),
         ["bench", "build", commits @ ..] => build_times::measure(commits),
         ["bench", name, args @ ..] => bench(name, args),
         ["guest", args @ ..] => guest(args),
-        ["ci"] => check().and_then(|()| test(&[])),
+        ["ci"] => deny::deny().and_then(|()| check()).and_then(|()| test(&[])),
         _ => {
             eprint!("{USAGE}");
             return ExitCode::from(2);
@@ -183,16 +191,23 @@ fn is_installed(program: &str) -> bool {
     std::env::split_paths(&paths).chain(system).any(|dir| dir.join(program).exists())
 }
 
+/// Installs what all tests need, and `further`.
+fn install_packages(further: &[(&str, &str)]) -> Result<()> {
+    install(&[PACKAGES, &[DOCKER_PACKAGE], further].concat())
+}
+
 /// Installs the missing packages without starting any service that they bring.
-fn install_packages(further: &[(&'static str, &str)]) -> Result<()> {
-    let wanted = PACKAGES.iter().chain([&DOCKER_PACKAGE]).chain(further);
-    let missing: Vec<_> =
-        wanted.filter(|(_, program)| !is_installed(program)).map(|(package, _)| *package).collect();
+fn install(wanted: &[(&str, &str)]) -> Result<()> {
+    let missing: Vec<_> = wanted
+        .iter()
+        .filter(|(_, program)| !is_installed(program))
+        .map(|(package, _)| *package)
+        .collect();
     if missing.is_empty() {
         return Ok(());
     }
-    if !is_installed("apt-get") {
-        bail!("the tests need these Debian packages: {}", missing.join(", "));
+    if !is_installed("apt-get") || !is_root()? {
+        bail!("install these Debian packages first: {}", missing.join(", "));
     }
     run(Command::new("apt-get").args(["update", "-qq"]))?;
     let mut install = Command::new("apt-get");
@@ -200,14 +215,17 @@ fn install_packages(further: &[(&'static str, &str)]) -> Result<()> {
     run(install.args(["install", "-y", "-qq", "--no-install-recommends"]).args(missing))
 }
 
-fn require_root() -> Result<()> {
-    // The tests make namespaces, mounts and cgroups.
+fn is_root() -> Result<bool> {
     let status = std::fs::read_to_string("/proc/self/status").context("failed to read the user")?;
     let uid = status.lines().find_map(|line| line.strip_prefix("Uid:"));
-    match uid.and_then(|line| line.split_whitespace().nth(1)) {
-        Some("0") => Ok(()),
-        _ => bail!("the tests make namespaces and mounts: run as root, or try `cargo xtask fast`"),
+    Ok(uid.and_then(|line| line.split_whitespace().nth(1)) == Some("0"))
+}
+
+fn require_root() -> Result<()> {
+    if !is_root()? {
+        bail!("the tests make namespaces and mounts: run as root, or try `cargo xtask fast`");
     }
+    Ok(())
 }
 
 fn test(filters: &[&str]) -> Result<()> {
@@ -274,13 +292,6 @@ fn check() -> Result<()> {
     run(cargo(&lints).env(UNWIND.0, UNWIND.1))?;
     let mut doc = cargo(&["doc", "--workspace", "--no-deps", "--document-private-items"]);
     run(doc.env(UNWIND.0, UNWIND.1).env("RUSTDOCFLAGS", "-D warnings"))
-}
-
-fn deny() -> Result<()> {
-    if !is_installed("cargo-deny") {
-        run(&mut cargo(&["install", "cargo-deny", "--locked"]))?;
-    }
-    run(&mut cargo(&["deny", "--workspace", "check"]))
 }
 
 fn bench(name: &str, further: &[&str]) -> Result<()> {

@@ -2,7 +2,6 @@
 //!
 //! No I/O. The whole state can be packed, so a connection carries on in `shoal streams`.
 
-use crate::error::{ApiError, ApiResult};
 use base64::Engine as _;
 use bytes::{Buf as _, BufMut as _, BytesMut};
 use http::HeaderMap;
@@ -24,55 +23,52 @@ const PONG: u8 = 10;
 
 /// Why a connection is closed.
 #[derive(Clone, Copy)]
-pub(crate) enum Closure {
+pub enum Closure {
     Normal = 1000,
     ProtocolError = 1002,
     TooBig = 1009,
 }
 
-/// The value of `Sec-WebSocket-Accept` for a request.
-pub(crate) fn accept(headers: &HeaderMap) -> ApiResult<String> {
+/// The value of `Sec-WebSocket-Accept` for a request; `None` if the request is not a handshake of version 13.
+pub fn accept(headers: &HeaderMap) -> Option<String> {
     let says = |name, text: &[u8]| {
         headers.get(name).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(text))
     };
     let key = headers.get(SEC_WEBSOCKET_KEY);
-    let key = key.filter(|_| says(UPGRADE, b"websocket") && says(SEC_WEBSOCKET_VERSION, b"13"));
-    let key = key.ok_or_else(|| {
-        ApiError::bad_request("not websocket protocol: expected a handshake of version 13")
-    })?;
+    let key = key.filter(|_| says(UPGRADE, b"websocket") && says(SEC_WEBSOCKET_VERSION, b"13"))?;
     let text = [key.as_bytes(), KEY_SUFFIX].concat();
     let digest = ring::digest::digest(&ring::digest::SHA1_FOR_LEGACY_USE_ONLY, &text);
-    Ok(base64::engine::general_purpose::STANDARD.encode(digest))
+    Some(base64::engine::general_purpose::STANDARD.encode(digest))
 }
 
 /// One connection.
 #[derive(Default, Serialize, Deserialize)]
-pub(crate) struct WebSocket {
+pub struct WebSocket {
     /// The beginning of the client's next frame.
     received: BytesMut,
     /// Frames for the client.
-    pub(crate) unsent: BytesMut,
+    pub unsent: BytesMut,
     /// The last frame is queued.
-    pub(crate) closed: bool,
+    pub closed: bool,
 }
 
 impl WebSocket {
     /// Queues data for the client.
-    pub(crate) fn send(&mut self, data: &[u8]) {
+    pub fn send(&mut self, data: &[u8]) {
         if !self.closed {
             self.queue(BINARY, data);
         }
     }
 
     /// Queues the last frame.
-    pub(crate) fn close(&mut self, why: Closure) {
+    pub fn close(&mut self, why: Closure) {
         if !std::mem::replace(&mut self.closed, true) {
             self.queue(CLOSE, &(why as u16).to_be_bytes());
         }
     }
 
     /// Takes bytes from the client, queues the answers to control frames, and returns the data.
-    pub(crate) fn receive(&mut self, bytes: &[u8]) -> Vec<u8> {
+    pub fn receive(&mut self, bytes: &[u8]) -> Vec<u8> {
         self.received.extend_from_slice(bytes);
         let mut data = Vec::new();
         while !self.closed

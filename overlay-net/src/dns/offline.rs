@@ -1,0 +1,35 @@
+//! The resolver's decisions without its sockets, for the fuzzer.
+
+use super::message::{self, Asker, Judged, Reply, Transport};
+use super::table::DnsTable;
+use super::zone::Zone;
+use shoal_model::NetworkId;
+
+/// Answers as the resolver does for a container that is in all networks of a table.
+#[derive(Debug)]
+pub struct OfflineResolver {
+    zone: Zone,
+    networks: Vec<NetworkId>,
+}
+
+impl OfflineResolver {
+    /// A resolver with the names of `table`.
+    pub fn new(table: &DnsTable) -> Self {
+        let mut zone = Zone::default();
+        zone.apply(table.complete());
+        Self { zone, networks: table.networks.keys().copied().collect() }
+    }
+
+    /// The answer to the UDP packet `question`, if it gets one. If it is forwarded, the server outside sends `upstream`.
+    pub fn answer(&self, question: &[u8], upstream: &[u8]) -> Option<Vec<u8>> {
+        let asker = Asker { networks: &self.networks, local: None };
+        match message::reply_to(&self.zone, asker, question, Transport::Udp, &mut |_| {}) {
+            Reply::Answer(answer, _) => Some(answer),
+            Reply::Forward { failure } => Some(match message::judge(question, upstream) {
+                Judged::Good { .. } => message::fit_for_udp(question, upstream.to_vec()),
+                Judged::Failed | Judged::Foreign => failure,
+            }),
+            Reply::Nothing => None,
+        }
+    }
+}

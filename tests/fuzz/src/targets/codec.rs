@@ -1,0 +1,74 @@
+//! The codec. The first byte of an input chooses the type of the message that follows.
+
+use super::target::{Target, hex_lines};
+use serde::{Serialize, de::DeserializeOwned};
+use shoal_model::codec::{decode, encode, encode_at};
+use shoal_model::{command, control, images, netstate, reach, rpc, session};
+use std::fmt::Debug;
+
+pub(super) const TARGET: Target = Target { name: "codec", run, seeds, words: "\0 \x01 \x02" };
+
+const TYPES: &[fn(&[u8]) -> bool] = &[
+    round_trip::<command::Command>,
+    round_trip::<control::CertificateResponse>,
+    round_trip::<control::ControlResponse>,
+    round_trip::<control::ForwardedRequest>,
+    round_trip::<control::JoinRequest>,
+    round_trip::<control::LeaveRequest>,
+    round_trip::<control::LogLine>,
+    round_trip::<control::LogsRequest>,
+    round_trip::<control::RaftJoinRequest>,
+    round_trip::<control::RaftJoinResponse>,
+    round_trip::<control::RenewRequest>,
+    round_trip::<control::WatchEvent>,
+    round_trip::<control::WatchRequest>,
+    round_trip::<images::BuiltStep>,
+    round_trip::<images::Guide>,
+    round_trip::<images::ImageRequest>,
+    round_trip::<images::Naming>,
+    round_trip::<images::Needs>,
+    round_trip::<images::Orders>,
+    round_trip::<images::PeerRequest>,
+    round_trip::<images::SecondCopy>,
+    round_trip::<images::TakeImage>,
+    round_trip::<images::Turn>,
+    round_trip::<Vec<(images::Piece, images::PieceHash)>>,
+    round_trip::<netstate::NetFeedMessage>,
+    round_trip::<netstate::NetFeedRequest>,
+    round_trip::<netstate::NetState>,
+    round_trip::<reach::ReachRequest>,
+    round_trip::<rpc::RpcError>,
+    round_trip::<session::ManagerMessage>,
+    round_trip::<session::NodeMessage>,
+];
+
+fn run(input: &[u8]) {
+    if let [kind, bytes @ ..] = input {
+        TYPES[usize::from(*kind) % TYPES.len()](bytes);
+    }
+}
+
+/// Whatever is read can be shown, and can be sent on unchanged. Returns whether the bytes are a `T`.
+fn round_trip<T: Serialize + DeserializeOwned + Debug>(bytes: &[u8]) -> bool {
+    let Ok(value) = decode::<T>(bytes) else { return false };
+    let written = encode(&value).expect("what was read can be written");
+    let again = decode::<T>(&written).expect("what was written can be read");
+    assert_eq!(format!("{again:?}"), format!("{value:?}"));
+    assert_eq!(encode(&again).expect("it was written before"), written);
+    if let Ok(oldest) = encode_at(1, &value) {
+        decode::<T>(&oldest).expect("what was written for an old node can be read");
+    }
+    true
+}
+
+/// The frozen samples, each with every type that reads it.
+fn seeds() -> Vec<Vec<u8>> {
+    let mut seeds = Vec::new();
+    for sample in hex_lines("model/src/codec", "samples.txt") {
+        let before = seeds.len();
+        let kinds = (0..).zip(TYPES).filter(|(_, reads)| reads(&sample));
+        seeds.extend(kinds.map(|(kind, _)| [&[kind], &sample[..]].concat()));
+        assert!(seeds.len() > before, "add the type of {} to `TYPES`", hex::encode(sample));
+    }
+    seeds
+}

@@ -1,0 +1,104 @@
+//! gRPC's framing and protobuf. An input is the body of a call, and its parts travel in separate HTTP/2 frames.
+
+use super::target::{Target, joined, parts};
+use shoal_transport::grpc::{self, Call, Channel, Handler, Status, code};
+use shoal_transport::protobuf::{Message, message};
+use std::sync::Arc;
+use tokio::io::DuplexStream;
+use tokio_util::sync::CancellationToken;
+
+pub(super) const TARGET: Target =
+    Target { name: "grpc", run, seeds, words: "\n~~~\n \0\0\0\0\0 \0\0\0\0\x02 % + & =" };
+
+fn run(input: &[u8]) {
+    let pieces = parts(input);
+    let body = pieces.concat();
+    let (messages, is_whole) = unframed(&body);
+    messages.iter().for_each(|message| walk(message, 3));
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
+    runtime.expect("a runtime").block_on(async {
+        let (count, status) = send(&pieces).await.expect("the server answers");
+        assert_eq!((count, status == "0"), (messages.len(), is_whole));
+        if let [only] = &messages[..] {
+            error_text_arrives(&only.text(2)).await;
+        }
+    });
+}
+
+/// The messages that a server must find in a body, and whether the body holds nothing else.
+fn unframed(mut body: &[u8]) -> (Vec<Message>, bool) {
+    let mut messages = Vec::new();
+    while let Some(([0, length @ ..], rest)) = body.split_first_chunk::<5>()
+        && let Some((bytes, rest)) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)
+        && let Ok(message) = Message::parse(bytes.to_vec().into())
+    {
+        messages.push(message);
+        body = rest;
+    }
+    (messages, body.is_empty())
+}
+
+/// Reads the first fields in every way, and checks that they can be written again.
+fn walk(read: &Message, depth: u8) {
+    for field in 1..4 {
+        let written = message().number(field, read.number(field)).each(field, read.all(field));
+        let again = Message::parse(written.0.into()).expect("what was written can be read");
+        assert!(again.number(field) == read.number(field) && again.all(field).eq(read.all(field)));
+        assert_eq!(again.map(field), read.map(field));
+        if depth > 0 {
+            read.messages(field).iter().flatten().for_each(|inner| walk(inner, depth - 1));
+        }
+    }
+}
+
+/// The client's end of a connection to a new server.
+fn serve(handler: Handler) -> DuplexStream {
+    let (near, far) = tokio::io::duplex(grpc::CHUNK_BYTES);
+    shoal_spawn::spawn(grpc::serve(Box::new(far), handler, CancellationToken::new()));
+    near
+}
+
+/// How many messages the server found, and the status of the call.
+async fn send(pieces: &[&[u8]]) -> Result<(usize, String), h2::Error> {
+    async fn acknowledge_each(mut call: Call) -> grpc::Result<()> {
+        while call.input.next().await?.is_some() {
+            call.output.send(message()).await?;
+        }
+        Ok(())
+    }
+    let connection = serve(Arc::new(|call| Box::pin(acknowledge_each(call))));
+    let (calls, carrying) = h2::client::handshake(connection).await?;
+    shoal_spawn::spawn(carrying);
+    let request = http::Request::post("http://localhost/call").body(()).expect("a request");
+    let (response, mut stream) = calls.ready().await?.send_request(request, false)?;
+    for piece in pieces.iter().filter(|piece| !piece.is_empty()) {
+        stream.send_data(piece.to_vec().into(), false)?;
+    }
+    stream.send_data(Vec::new().into(), true)?;
+    let (mut body, mut bytes) = (response.await?.into_body(), 0);
+    while let Some(chunk) = body.data().await.transpose()? {
+        bytes += chunk.len();
+        body.flow_control().release_capacity(chunk.len())?;
+    }
+    let trailers = body.trailers().await?.unwrap_or_default();
+    Ok((bytes / 5, grpc::header(&trailers, "grpc-status").to_owned()))
+}
+
+async fn error_text_arrives(text: &str) {
+    async fn fail(mut call: Call) -> grpc::Result<()> {
+        Err(Status::new(code::NOT_FOUND, call.input.one().await?.text(1)))
+    }
+    let connection = serve(Arc::new(|call| Box::pin(fail(call))));
+    let (channel, carrying) = Channel::open(Box::new(connection)).await.expect("a connection");
+    shoal_spawn::spawn(carrying);
+    let status = channel.ask("/fail", message().put(1, text)).await.expect_err("a failure");
+    assert!(status.code == code::NOT_FOUND && (text.is_empty() || status.message == text));
+}
+
+fn seeds() -> Vec<Vec<u8>> {
+    let framed = |body: &[u8]| [&[0], &(body.len() as u32).to_be_bytes()[..], body].concat();
+    let status = framed(&Status::invalid("a+b=c & 100% é\n").encode().0);
+    let nested = message().number(1, u64::MAX).map(2, [("key", "value")]).put(3, b"\x0d1234");
+    let nested = framed(&nested.0);
+    vec![joined(&[&status[..3], &status[3..], &nested]), status, nested]
+}

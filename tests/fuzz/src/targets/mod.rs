@@ -1,0 +1,28 @@
+//! The fuzz targets. Each takes any bytes, and panics if the product breaks a rule on them.
+
+mod apply;
+mod certificates;
+mod codec;
+mod compose;
+mod dns;
+mod dockerfile;
+mod grpc;
+mod tar;
+mod target;
+mod templates;
+mod websocket;
+
+pub(crate) use target::Target;
+
+pub(crate) const TARGETS: [Target; 10] = [
+    codec::TARGET,
+    apply::TARGET,
+    tar::TARGET,
+    compose::TARGET,
+    grpc::TARGET,
+    websocket::TARGET,
+    dns::TARGET,
+    certificates::TARGET,
+    dockerfile::TARGET,
+    templates::TARGET,
+];

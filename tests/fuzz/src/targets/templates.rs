@@ -1,0 +1,38 @@
+//! Templates in specs, secrets and configs. An input's two parts are a template and the value of the label `a`.
+
+use super::target::{Target, first_parts, joined};
+use shoal_model::template::{self, FileField};
+use shoal_model::{NodeId, ServiceId, ServiceSpec, TaskId, testing};
+
+pub(super) const TARGET: Target = Target {
+    name: "templates",
+    run,
+    seeds,
+    words: "{{ }} {{- -}} /* */ \" ` é index env secret config .Service.ID .Service.Name \
+            .Service.Labels .Node.ID .Node.Hostname .Node.Platform.OS .Task.ID .Task.Name .Task.Slot",
+};
+
+fn run(input: &[u8]) {
+    let [text, label] = first_parts(input).map(String::from_utf8_lossy);
+    let mut spec = ServiceSpec { name: "web".to_owned(), ..ServiceSpec::default() };
+    spec.labels.insert("a".to_owned(), label.to_string());
+    spec.task.container.env.push(format!("A={text}"));
+    let service = testing::service(ServiceId::from_bits(1), spec);
+    let task = testing::task_of(TaskId::from_bits(1), &service);
+    drop(template::example(&service.spec.task.container));
+    let made = template::remade(&service, &task);
+    drop(made.map(|made| template::for_node(&made, &testing::node(NodeId::from_bits(1)))));
+    drop(template::for_file(text.as_bytes(), &|field| match field {
+        FileField::Task(it) => it.of_task(&service, &task).map(String::into_bytes),
+        _ => Some(label.as_bytes().to_vec()),
+    }));
+}
+
+fn seeds() -> Vec<Vec<u8>> {
+    let templates = [
+        "{{.Service.Name}}-{{ .Task.Slot }}.{{.Node.Hostname}}",
+        r#"{{.Service.Labels.a}}{{index .Service.Labels "a"}}"#,
+        "a {{- env \"A\" -}} b\n{{/* c */}}{{\"{{\"}}{{secret `s`}}{{config \"c\"}}",
+    ];
+    templates.iter().map(|template| joined(&[template, "{{.Node.ID}}"])).collect()
+}
