@@ -13,6 +13,9 @@ pub(crate) const PAX_BYTES_MAX: u64 = 1 << 20;
 /// Maximum number of pieces of one sparse file.
 pub(crate) const SPARSE_PIECES_MAX: usize = 65_536;
 
+/// The largest major or minor number that a header holds in octal digits. Those of Linux are smaller.
+const DEVICE_NUMBER_MAX: u32 = 0o7_777_777;
+
 const BLOCK: usize = 512;
 
 /// Why a stream is not a tar archive that we read.
@@ -287,11 +290,14 @@ impl<R: BufRead> TarReader<R> {
             Some(text) => pax_time(text).ok_or_else(|| self.malformed("mtime"))?,
             None => (signed_number(&old.mtime).ok_or_else(|| self.malformed("mtime"))?, 0),
         };
-        let device = (
-            header.device_major().ok().flatten().unwrap_or(0),
-            header.device_minor().ok().flatten().unwrap_or(0),
-        );
-        let (size, sparse) = self.sparse(header, type_byte, stored, pending)?;
+        let device = match kind {
+            Kind::CharDevice | Kind::BlockDevice => self.device(header)?,
+            _ => (0, 0),
+        };
+        let (size, sparse) = match kind {
+            Kind::File => self.sparse(header, type_byte, stored, pending)?,
+            _ => (0, None),
+        };
         let xattrs = pending.pax.iter().filter_map(|(key, value)| {
             let name = key.strip_prefix(b"SCHILY.xattr.")?;
             Some((name.to_vec(), value.clone()))
@@ -309,6 +315,20 @@ impl<R: BufRead> TarReader<R> {
             xattrs: xattrs.collect(),
             sparse,
         })
+    }
+
+    /// A number that can't be read must not count as zero, because the device 0:0 is a whiteout.
+    fn device(&self, header: &Header) -> Result<(u32, u32), TarError> {
+        let ustar = header.as_ustar().map(|it| (&it.dev_major, &it.dev_minor));
+        let gnu = header.as_gnu().map(|it| (&it.dev_major, &it.dev_minor));
+        let (major, minor) = ustar.or(gnu).ok_or_else(|| self.malformed("device number"))?;
+        let number = |field: &[u8]| {
+            let value = u32::try_from(self.number(field, "device number")?).ok();
+            value
+                .filter(|it| *it <= DEVICE_NUMBER_MAX)
+                .ok_or_else(|| self.malformed("device number"))
+        };
+        Ok((number(major)?, number(minor)?))
     }
 
     fn check_name(&self, name: &[u8]) -> Result<(), TarError> {
@@ -329,6 +349,8 @@ impl<R: BufRead> TarReader<R> {
         Ok(match type_byte {
             // Before ustar a directory was a file whose name ends in a slash.
             0 | b'0' if path.ends_with(b"/") => Kind::Directory,
+            // If such a file were written again, it would be a directory, and its data would be read as further entries.
+            b'7' | b'S' if path.ends_with(b"/") => return Err(self.malformed("path")),
             0 | b'0' | b'7' | b'S' => Kind::File,
             b'1' => Kind::HardLink,
             b'2' => Kind::Symlink,

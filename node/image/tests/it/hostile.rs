@@ -142,6 +142,33 @@ async fn broken_archives_are_refused() {
 }
 
 #[tokio::test]
+async fn a_device_number_is_never_read_as_another() {
+    for major in [*b"garbage\0", *b"11111111", [0x80, 0, 0, 1, 0, 0, 0, 0]] {
+        let mut header = Tar::header(EntryType::Char, 0o600);
+        header.as_gnu_mut().unwrap().dev_major = major;
+        let tar = Tar::new().raw(header, "device", "", b"").finish();
+        refused(tar, UnpackLimits::default(), "malformed device number").await;
+    }
+}
+
+/// A copy between containers reads entries and writes them again. Their data must not turn into headers on the way.
+#[tokio::test]
+async fn only_a_file_has_data() {
+    let hidden = Tar::new().file("hidden", b"x").finish();
+    let tar = Tar::new().raw(Tar::header(EntryType::Continuous, 0o644), "dir/", "", &hidden);
+    refused(tar.finish(), UnpackLimits::default(), "malformed path").await;
+
+    let tar = Tar::new().pax(&[("GNU.sparse.size", b"7")]).dir("dir").finish();
+    let mut found = Vec::new();
+    shoal_image::tree::read_archive(&mut &tar[..], &mut |entry, _| {
+        found.push((entry.size, entry.sparse));
+        Ok(())
+    })
+    .unwrap();
+    assert_eq!(found, [(0, None)]);
+}
+
+#[tokio::test]
 async fn a_layer_that_is_not_the_configured_one_is_refused() {
     let fixture = Fixture::new();
     let good = Tar::new().file("f", b"good").finish();
