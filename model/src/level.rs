@@ -44,6 +44,9 @@ pub const DEFAULT_DEADLINE: u32 = 3;
 /// From this level on, a volume remembers the slots that have used it.
 pub const VOLUME_USERS: u32 = 3;
 
+/// From this level on, `apply` also keeps the store's invariants when a node or a network is written as a whole.
+pub const WHOLE_OBJECT_RULES: u32 = 3;
+
 /// The level does not rise while any node has this label, whatever its value.
 pub const HOLD_LABEL: &str = "shoal.hold-feature-level";
 

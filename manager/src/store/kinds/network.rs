@@ -5,7 +5,7 @@ use crate::store::state::State;
 use crate::store::table::{Indexed, Name};
 use shoal_model::Network;
 use shoal_model::command::{ObjectKey, Rejection};
-use shoal_model::level::OWN_INGRESS;
+use shoal_model::level::{OWN_INGRESS, WHOLE_OBJECT_RULES};
 use shoal_model::network::INGRESS_NETWORK;
 
 impl Indexed for Network {
@@ -19,8 +19,15 @@ impl Rules for Network {
         (self.subnets != before.subnets).then_some("the subnets of a network can't change")
     }
 
-    fn check(&self, state: &State, _before: Option<&Self>) -> Result<(), Rejection> {
+    fn check(&self, state: &State, before: Option<&Self>) -> Result<(), Rejection> {
         let key = ObjectKey::Network(self.id);
+        // These two decide in which networks a running task must have an address.
+        let kind = |network: &Self| (network.spec.ingress, network.spec.internal);
+        if state.feature_level() >= WHOLE_OBJECT_RULES
+            && before.is_some_and(|before| kind(before) != kind(self))
+        {
+            return Err(invalid(key, "whether a network is ingress or internal can't change"));
+        }
         let name = &self.spec.name;
         let renamed = self.spec.ingress && state.feature_level() >= OWN_INGRESS;
         if !renamed && self.spec.ingress != (name == INGRESS_NETWORK) {

@@ -8,6 +8,7 @@ use crate::store::table::{Indexed, Name};
 use crate::store::tasks::holds_node;
 use crate::store::transaction::Transaction;
 use shoal_model::command::{ObjectKey, Rejection};
+use shoal_model::level::WHOLE_OBJECT_RULES;
 use shoal_model::network::MeshAddress;
 use shoal_model::node::ManagerStatus;
 use shoal_model::{Cluster, Node, NodeDescription, NodeId, NodeRole, NodeStatus};
@@ -43,10 +44,13 @@ impl Rules for Node {
             .then_some("a node's key is its identity and can't change")
     }
 
-    fn check(&self, state: &State, _before: Option<&Self>) -> Result<(), Rejection> {
+    fn check(&self, state: &State, before: Option<&Self>) -> Result<(), Rejection> {
         let key = ObjectKey::Node(self.id);
         if let Some(manager) = &self.manager {
             check_raft_id(state, self.id, manager)?;
+        }
+        if state.feature_level() >= WHOLE_OBJECT_RULES {
+            check_allocations(state, self, before)?;
         }
         within(key, bounds::node_spec_bytes(&self.spec), NODE_SPEC_BYTES_MAX)
     }
@@ -116,21 +120,38 @@ impl Transaction<'_> {
         node_id: NodeId,
         mesh: MeshAddress,
     ) -> Result<(), Rejection> {
-        for address in [IpAddr::from(mesh.ipv4), IpAddr::from(mesh.ipv6)] {
-            if let Some(holder) = self.state.mesh_holder(address)
-                && holder != node_id
-            {
-                return Err(invalid(
-                    ObjectKey::Node(node_id),
-                    format!("node `{holder}` has the address {address} in the mesh"),
-                ));
-            }
-        }
+        check_mesh(self.state, node_id, mesh)?;
         self.change(node_id, |node: &mut Node| {
             node.mesh.get_or_insert(mesh);
         });
         Ok(())
     }
+}
+
+/// A Raft id or a mesh address that is new to the node must be one that the cluster could have given to it.
+fn check_allocations(state: &State, node: &Node, before: Option<&Node>) -> Result<(), Rejection> {
+    let raft_id = |node: &Node| node.manager.as_ref().map(|manager| manager.raft_id.0);
+    if raft_id(node) != before.and_then(raft_id)
+        && state.cluster().is_some_and(|cluster| raft_id(node) > Some(cluster.last_raft_id))
+    {
+        return Err(invalid(ObjectKey::Node(node.id), "its Raft id was never allocated"));
+    }
+    let new_mesh = node.mesh.filter(|_| node.mesh != before.and_then(|before| before.mesh));
+    new_mesh.map_or(Ok(()), |mesh| check_mesh(state, node.id, mesh))
+}
+
+fn check_mesh(state: &State, node_id: NodeId, mesh: MeshAddress) -> Result<(), Rejection> {
+    for address in [IpAddr::from(mesh.ipv4), IpAddr::from(mesh.ipv6)] {
+        if let Some(holder) = state.mesh_holder(address)
+            && holder != node_id
+        {
+            return Err(invalid(
+                ObjectKey::Node(node_id),
+                format!("node `{holder}` has the address {address} in the mesh"),
+            ));
+        }
+    }
+    Ok(())
 }
 
 fn check_raft_id(state: &State, node_id: NodeId, manager: &ManagerStatus) -> Result<(), Rejection> {

@@ -51,7 +51,8 @@ pub(super) fn check_references(
 ) -> Result<(), Rejection> {
     for used in service.spec.task.container.secrets.iter().filter(|_| !service.pending_delete) {
         let key = ObjectKey::Secret(used.id);
-        let secret = state.secret(used.id).ok_or(Rejection::NotFound(key))?;
+        let secret = state.secret_by_name(used.kind, &used.name).filter(|it| it.id == used.id);
+        let secret = secret.ok_or(Rejection::NotFound(key))?;
         let mut earlier = before.into_iter().flat_map(Service::specs);
         let is_kept = earlier.any(|spec| spec.task.revision_of(used.id) == Some(used.revision));
         if !is_kept && used.revision < secret.newest.number {

@@ -2,6 +2,7 @@
 
 mod fixture;
 mod golden;
+mod invariants;
 mod laws;
 mod networks;
 mod rules;
