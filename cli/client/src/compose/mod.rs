@@ -39,6 +39,7 @@ pub fn compose_config(read: &dyn Fn(&Path) -> std::io::Result<Vec<u8>>) -> Resul
         variables: Default::default(),
         interpolate: true,
         read,
+        check_link: &|_, _| Ok(()),
     };
     load(&input)
         .and_then(|project| convert(&project, "stack", true).map(|_| project.to_yaml()))

@@ -35,6 +35,8 @@ SHELL ["sh", \
 fn run(input: &[u8]) {
     let [text, ignored] = first_parts(input).map(String::from_utf8_lossy);
     let ignored = IgnoreRules::parse(&ignored).unwrap_or_default();
+    let path = "a/é/b.o".as_bytes();
+    assert_ne!((ignored.excludes_wholly(path), ignored.excludes(path)), (Ok(true), Ok(false)));
     let Ok(file) = Dockerfile::parse(&text) else { return };
     let around = Surroundings { ignored, ..Surroundings::default() };
     drop(CheckOptions::of(&file, &around.args));
@@ -45,7 +47,8 @@ fn run(input: &[u8]) {
     for instruction in &file.instructions {
         let lines = 1..=text.split('\n').count();
         assert!(lines.contains(&instruction.line) && instruction.line <= instruction.last_line);
-        let scope = Scope { variables: settings.environment(), escape: file.escape };
+        let budget = around.budget.clone();
+        let scope = Scope { variables: settings.environment(), escape: file.escape, budget };
         if instruction.keyword == Keyword::Copy {
             instruction.args.iter().for_each(|word| drop(scope.word(word)));
         }

@@ -19,9 +19,17 @@ fn run(input: &[u8]) {
     spec.task.container.env.push(format!("A={text}"));
     let service = testing::service(ServiceId::from_bits(1), spec);
     let task = testing::task_of(TaskId::from_bits(1), &service);
-    drop(template::example(&service.spec.task.container));
-    let made = template::remade(&service, &task);
-    drop(made.map(|made| template::for_node(&made, &testing::node(NodeId::from_bits(1)))));
+    let node = testing::ready_node(NodeId::from_bits(1));
+    let container = &service.spec.task.container;
+    let is_valid = template::example(container, false).is_ok();
+    let made = template::remade(&service, &task, None).and_then(|made| {
+        let made = made.unwrap_or_else(|| container.clone());
+        Ok(template::for_node(&made, &node)?.unwrap_or(made))
+    });
+    if let (true, Ok(added)) = (is_valid, template::added_bytes(&service.spec)) {
+        let bytes = made.expect("an accepted spec can be expanded").env[0].len();
+        assert!(bytes <= container.env[0].len() + added.unwrap_or(0), "more than was announced");
+    }
     drop(template::for_file(text.as_bytes(), &|field| match field {
         FileField::Task(it) => it.of_task(&service, &task).map(String::into_bytes),
         _ => Some(label.as_bytes().to_vec()),
