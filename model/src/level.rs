@@ -53,6 +53,9 @@ pub const ALL_DAEMONS: u32 = 3;
 /// From this level on, Raft's membership holds the members' keys, and a member can be asked for it.
 pub const MEMBER_KEYS: u32 = 3;
 
+/// From this level on, `apply` also keeps the store's invariants when a node or a network is written as a whole.
+pub const WHOLE_OBJECT_RULES: u32 = 3;
+
 /// The level does not rise while any node has this label, whatever its value.
 pub const HOLD_LABEL: &str = "shoal.hold-feature-level";
 

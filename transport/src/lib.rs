@@ -9,6 +9,7 @@
 //! over any pair of byte streams, [`endpoint::Endpoint`] is the implementation over QUIC.
 //!
 //! [`tunnel`], [`grpc`] and [`buildkit`] run inside other connections. They are here because the client speaks them too.
+//! [`websocket`] is the framing of an attached client of the API.
 #![forbid(unsafe_code)]
 
 pub mod allowance;
@@ -33,6 +34,7 @@ pub mod stream;
 mod tls;
 pub mod token;
 pub mod tunnel;
+pub mod websocket;
 mod workers;
 mod x509;
 
