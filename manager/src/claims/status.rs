@@ -49,7 +49,7 @@ pub(super) fn bounded(reported: TaskStatus, task: &Task, now: Timestamp) -> Opti
         restarts,
         exits: exits.into_iter().skip(older_exits).map(exit).collect(),
         container: container
-            .map(|it @ ContainerStatus { container_id: _, pid: _, exit_code: _ }| it),
+            .inspect(|ContainerStatus { container_id: _, pid: _, exit_code: _ }| ()),
         ports: ports.into_iter().take(task.ports.len() + EXTRA_PORTS_MAX).map(port).collect(),
         // Only the scheduler refuses.
         refusals: Vec::new(),

@@ -160,11 +160,7 @@ impl RaftHandle {
         let snapshot_interval = Arc::new(options.snapshot_interval_entries.into());
         let entries_kept = Arc::default();
         let cancel = CancellationToken::new();
-        let roster = Arc::new(Roster::new(raft.clone(), log.shared_image(), options.store.clone()));
-        let key = options.connector.own_identity().current().map(|it| it.peer().public_key_digest);
-        let (asking, connector, own) = (Arc::clone(&roster), options.connector, options.node_id);
-        let doubts = async move { asking.resolve_doubts(&*connector, own).await };
-        drop(executor.spawn(cancel.clone().run_until_cancelled_owned(doubts)));
+        let roster = start_roster(&options, &raft, &log, &executor, cancel.clone());
         let watcher = Watcher {
             roster: Arc::clone(&roster),
             raft: raft.clone(),
@@ -180,25 +176,22 @@ impl RaftHandle {
             cancel: cancel.clone(),
         };
         drop(executor.spawn(watcher.run()));
-        let old_snapshots_kept = Arc::clone(&files.old_kept);
-        let server =
-            Server { own_id: options.raft_id, raft: raft.clone(), files, contacts, roster };
         let inner = Inner {
+            old_snapshots_kept: Arc::clone(&files.old_kept),
+            server: Server { own_id: options.raft_id, raft: raft.clone(), files, contacts, roster },
             raft,
             own_id: options.raft_id,
-            own: ManagerPeer { node_id: options.node_id, addr: options.advertise, key },
+            own: own_peer(&options),
             timing: options.timing,
             store: options.store,
             log: log.shared_image(),
             clock: options.clock,
             executor,
-            server,
             syncs,
             stop,
             leadership,
             snapshot_interval,
             entries_kept,
-            old_snapshots_kept,
             cancel,
             intake: Intake::default(),
             reads: ReadRounds::default(),
@@ -609,6 +602,26 @@ impl RaftHandle {
             sleep(LEASE_RETRY).await;
         }
     }
+}
+
+fn own_peer(options: &RaftOptions) -> ManagerPeer {
+    let key = options.connector.own_identity().current().map(|it| it.peer().public_key_digest);
+    ManagerPeer { node_id: options.node_id, addr: options.advertise, key }
+}
+
+fn start_roster(
+    options: &RaftOptions,
+    raft: &Raft,
+    log: &LogStore,
+    executor: &Executor,
+    cancel: CancellationToken,
+) -> Arc<Roster> {
+    let roster = Arc::new(Roster::new(raft.clone(), log.shared_image(), options.store.clone()));
+    let (asking, connector) = (Arc::clone(&roster), Arc::clone(&options.connector));
+    let own = options.node_id;
+    let doubts = async move { asking.resolve_doubts(&*connector, own).await };
+    drop(executor.spawn(cancel.run_until_cancelled_owned(doubts)));
+    roster
 }
 
 async fn start_library(
