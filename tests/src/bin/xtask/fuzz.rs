@@ -29,6 +29,8 @@ pub(crate) fn fuzz(minutes: &str, chosen: &[&str]) -> Result<()> {
         let mut command = fuzzer.command(&target)?;
         command.arg(format!("-max_total_time={}", u32::from(minutes) * 60));
         command.args(["-dict=dictionary", "-exact_artifact_path=finding", "-print_final_stats=1"]);
+        // By default inputs grow so slowly that a slow target never sees a large one.
+        command.arg("-len_control=0");
         if run(command.args(["corpus", "seeds"])).is_err() {
             let input = fuzzer.dir.join(&target).join("finding");
             let input = input.display();
