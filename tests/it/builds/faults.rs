@@ -23,8 +23,6 @@ fn root_malformed_dockerfiles_and_bombs_get_an_error() {
         yes 'LABEL a=b' | head -100000 >>Dockerfile; fails 'more than 4000 instructions' build -q
         head -c 5000000 /dev/zero >Dockerfile; fails 'larger than' build -q
         head -c 3000 /bin/sh >Dockerfile; fails 'parse error on line' build -q
-        truncate -s 200G huge; tar cSf huge.tar huge; rm huge
-        refused 'bytes in one file' 'ADD huge.tar /'
         head -c 300000 /dev/urandom >noise; tar cz noise | head -c 200000 >cut.tgz
         refused Dockerfile:2 'ADD cut.tgz /'
         tar c Dockerfile noise | head -c 100000 >../cut.tar; fails '' shoal build -t built - <../cut.tar
@@ -91,14 +89,17 @@ fn root_the_client_follows_no_link_out_of_a_repository() {
 }
 
 #[test]
-fn root_a_sparse_file_of_20_gib_stays_sparse() {
+fn root_a_sparse_file_of_292_gib_stays_sparse() {
     scene(
         r#"
-        truncate -s 20G holes; echo end >>holes; tar cSf holes.tar holes
-        steps 'COPY holes /a' 'ADD holes.tar /' 'RUN busybox truncate -s 20G /made' 'FROM busybox' 'COPY --from=first /a /holes /made /'
+        truncate -s 292G holes; echo end >>holes; tar cSf holes.tar holes
+        steps 'COPY holes /a' 'ADD holes.tar /' 'RUN busybox truncate -s 292G /made' 'FROM busybox' 'COPY --from=first /a /holes /made /'
         build
-        is '21474836484 21474836484 21474836480 end' within 'stat -c %s /a /holes /made; tail -c 4 /a'
+        is '313532612612 313532612612 313532612608 end' within 'stat -c %s /a /holes /made; tail -c 4 /a'
         test $(du -sm $(shoal info -f '{{.DockerRootDir}}')/images | cut -f1) -lt 50
+        # Holes in a cache mount must not push it out of the cache.
+        steps 'RUN --mount=type=cache,dst=/c busybox truncate -s 292G /c/holes'; build
+        steps 'RUN --mount=type=cache,dst=/c test -e /c/holes'; build
     "#,
     );
 }

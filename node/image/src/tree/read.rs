@@ -16,7 +16,7 @@ pub fn read_archive(source: &mut dyn BufRead, sink: &mut Sink<'_>) -> io::Result
         bytes = bytes.saturating_add(entry.stored_bytes());
         for (count, limit, what) in [
             (entries, LAYER_ENTRIES_MAX, "entries"),
-            (entry.size, LAYER_FILE_BYTES_MAX, "bytes in one file"),
+            (entry.stored_bytes(), LAYER_FILE_BYTES_MAX, "bytes in one file"),
             (bytes, LAYER_BYTES_MAX, "bytes"),
         ] {
             if count > limit {

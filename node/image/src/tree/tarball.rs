@@ -2,18 +2,29 @@
 //!
 //! The `tar` crate parses the header block; the loop around it is here because a hostile archive must meet a bound
 //! before it meets the allocator. Nothing in this module touches the file system.
+//!
+//! Programs that write archives for Docker were tested with Go's `archive/tar`. This reader must take whatever that
+//! one takes, within the bounds below, and find the same files in it.
 
 use std::io::{self, BufRead};
+use std::ops::Range;
 use tar::{GnuExtSparseHeader, Header};
 
 /// Maximum bytes of a path or of a link target.
 pub(crate) const PATH_BYTES_MAX: usize = 4095;
-/// Maximum bytes of one PAX header, attributes included.
+/// Maximum bytes of one PAX header, attributes included, or of one GNU header with a long name.
 pub(crate) const PAX_BYTES_MAX: u64 = 1 << 20;
-/// Maximum number of pieces of one sparse file.
-pub(crate) const SPARSE_PIECES_MAX: usize = 65_536;
+/// Maximum number of pieces of one sparse file. Go reads maps of up to 1 MiB, and no more pieces fit into those.
+const SPARSE_PIECES_MAX: usize = 1 << 18;
 
 const BLOCK: usize = 512;
+/// Places of fields in a header block.
+const CHECKSUM: Range<usize> = 148..156;
+const MAGIC: Range<usize> = 257..265;
+const DEVICE_MAJOR: Range<usize> = 329..337;
+const DEVICE_MINOR: Range<usize> = 337..345;
+const PREFIX: Range<usize> = 345..500;
+const GNU_MAGIC: &[u8] = b"ustar  \0";
 
 /// Why a stream is not a tar archive that we read.
 #[derive(Debug, thiserror::Error)]
@@ -122,9 +133,31 @@ struct Pending {
 }
 
 impl Pending {
+    /// The last record with this key. An empty one leaves the header's own field in force.
     fn pax(&self, key: &str) -> Option<&[u8]> {
         let found = self.pax.iter().rev().find(|(k, _)| k == key.as_bytes());
-        found.map(|(_, value)| value.as_slice())
+        found.map(|(_, value)| value.as_slice()).filter(|value| !value.is_empty())
+    }
+
+    /// Whether the records describe a sparse file in a known version. Otherwise its data is taken as it is stored.
+    fn is_sparse(&self) -> bool {
+        match (self.pax("GNU.sparse.major"), self.pax("GNU.sparse.minor")) {
+            (Some(b"0"), Some(b"0" | b"1")) | (Some(b"1"), Some(b"0")) => true,
+            (None, None) => self.pax("GNU.sparse.map").or(self.pax("GNU.sparse.offset")).is_some(),
+            _ => false,
+        }
+    }
+
+    /// The path and the link target of the entry with this header.
+    fn names(&self, header: &Header) -> (Vec<u8>, Vec<u8>) {
+        let path = (self.pax("GNU.sparse.name").filter(|_| self.is_sparse()))
+            .or(self.long_name.as_deref())
+            .or(self.pax("path"));
+        let link = self.long_link.as_deref().or(self.pax("linkpath"));
+        (
+            path.map_or_else(|| header_path(header.as_bytes()), <[u8]>::to_vec),
+            link.unwrap_or(until_nul(&header.as_old().linkname)).to_vec(),
+        )
     }
 }
 
@@ -155,18 +188,19 @@ impl<R: BufRead> TarReader<R> {
             let Some(header) = self.read_header()? else {
                 return Ok(None);
             };
-            let size = self.number(&header.as_old().size, "size")?;
-            let kind = header.entry_type().as_byte();
-            match kind {
-                b'L' => pending.long_name = Some(self.read_name(size)?),
-                b'K' => pending.long_link = Some(self.read_name(size)?),
+            match header.as_old().linkflag[0] {
+                b'L' => pending.long_name = self.read_name(&header)?,
+                b'K' => pending.long_link = self.read_name(&header)?,
                 b'x' => {
-                    let bytes = self.read_meta(size, PAX_BYTES_MAX, "extended header")?;
+                    let bytes = self.read_meta(&header, "extended header")?;
                     pending.pax = self.parse_pax(&bytes)?;
                 }
-                b'g' => drop(self.read_meta(size, PAX_BYTES_MAX, "global header")?),
+                b'g' => {
+                    self.read_meta(&header, "global header")?;
+                    pending = Pending::default();
+                }
                 _ => {
-                    let entry = self.finish_entry(&header, kind, size, &pending)?;
+                    let entry = self.finish_entry(&header, &pending)?;
                     self.entry += 1;
                     return Ok(Some(entry));
                 }
@@ -175,11 +209,15 @@ impl<R: BufRead> TarReader<R> {
     }
 
     fn skip_data(&mut self) -> Result<(), TarError> {
-        let mut left = self.remaining.saturating_add(self.padding);
+        let padding = self.padding;
+        let mut left = self.remaining.saturating_add(padding);
         (self.remaining, self.padding) = (0, 0);
         while left > 0 {
             let buffer = self.source.fill_buf().map_err(TarError::Read)?;
-            if buffer.is_empty() {
+            // Docker's own client ends some archives right after the data of the last file.
+            if buffer.is_empty() && left <= padding {
+                break;
+            } else if buffer.is_empty() {
                 return Err(TarError::Read(io::ErrorKind::UnexpectedEof.into()));
             }
             let count = usize::try_from(left).unwrap_or(usize::MAX).min(buffer.len());
@@ -199,23 +237,22 @@ impl<R: BufRead> TarReader<R> {
         if block.iter().all(|b| *b == 0) {
             return Ok(None);
         }
-        let sum: u64 = (block.iter().enumerate())
-            .map(|(at, b)| if (148..156).contains(&at) { 32 } else { u64::from(*b) })
-            .sum();
-        if self.number(&header.as_old().cksum, "checksum")? != sum {
+        let written = block[CHECKSUM].to_vec();
+        block[CHECKSUM].fill(b' ');
+        let unsigned: i64 = block.iter().map(|byte| i64::from(*byte)).sum();
+        // Sun's tar, and programs that imitate it, add the bytes as signed numbers.
+        let signed: i64 = block.iter().map(|byte| i64::from(byte.cast_signed())).sum();
+        let written = signed_number(&written).ok_or_else(|| self.malformed("checksum"))?;
+        if written != unsigned && written != signed {
             return Err(TarError::Checksum { entry: self.entry });
         }
         Ok(Some(header))
     }
 
-    fn read_meta(
-        &mut self,
-        size: u64,
-        limit: u64,
-        field: &'static str,
-    ) -> Result<Vec<u8>, TarError> {
-        if size > limit {
-            return Err(TarError::TooLarge { entry: self.entry, field, limit });
+    fn read_meta(&mut self, header: &Header, field: &'static str) -> Result<Vec<u8>, TarError> {
+        let size = self.number(&header.as_old().size, "size")?;
+        if size > PAX_BYTES_MAX {
+            return Err(TarError::TooLarge { entry: self.entry, field, limit: PAX_BYTES_MAX });
         }
         let mut bytes = vec![0; usize::try_from(size).unwrap_or(usize::MAX)];
         self.source.read_exact(&mut bytes).map_err(TarError::Read)?;
@@ -223,12 +260,9 @@ impl<R: BufRead> TarReader<R> {
         Ok(bytes)
     }
 
-    fn read_name(&mut self, size: u64) -> Result<Vec<u8>, TarError> {
-        let mut name = self.read_meta(size, PATH_BYTES_MAX as u64 + 1, "path")?;
-        while name.last() == Some(&0) {
-            name.pop();
-        }
-        Ok(name)
+    fn read_name(&mut self, header: &Header) -> Result<Option<Vec<u8>>, TarError> {
+        let name = until_nul(&self.read_meta(header, "path")?).to_vec();
+        Ok((!name.is_empty()).then_some(name))
     }
 
     fn parse_pax(&self, bytes: &[u8]) -> Result<Pairs, TarError> {
@@ -248,50 +282,42 @@ impl<R: BufRead> TarReader<R> {
         Ok(records)
     }
 
-    fn finish_entry(
-        &mut self,
-        header: &Header,
-        type_byte: u8,
-        header_size: u64,
-        pending: &Pending,
-    ) -> Result<Entry, TarError> {
-        let old = header.as_old();
-        let path = pending.pax("GNU.sparse.name").or(pending.pax("path"));
-        let path = path.map(<[u8]>::to_vec).or_else(|| pending.long_name.clone());
-        let path = path.unwrap_or_else(|| header.path_bytes().into_owned());
-        let link = pending.pax("linkpath").map(<[u8]>::to_vec);
-        let link = link.or_else(|| pending.long_link.clone());
-        let link =
-            link.unwrap_or_else(|| header.link_name_bytes().unwrap_or_default().into_owned());
+    fn finish_entry(&mut self, header: &Header, pending: &Pending) -> Result<Entry, TarError> {
+        let (old, block) = (header.as_old(), header.as_bytes());
+        let (type_byte, (path, link)) = (old.linkflag[0], pending.names(header));
         for name in [&path, &link] {
             self.check_name(name)?;
         }
         let kind = self.kind(type_byte, &path)?;
-        let stored = match pending.pax("size") {
-            _ if kind != Kind::File => 0,
-            Some(size) => decimal(size).ok_or_else(|| self.malformed("size"))?,
-            None => header_size,
+        let number = |field: &'static str, bytes: &[u8]| {
+            let value = pending.pax(field).map_or_else(|| signed_number(bytes), signed_decimal);
+            value.ok_or_else(|| self.malformed(field))
+        };
+        // The kernel takes the low 32 bits of what Go passes to it, so -2 is the usual id of `nobody`.
+        let (uid, gid) = (number("uid", &old.uid)? as u32, number("gid", &old.gid)? as u32);
+        // A directory that has the type of a file may also have data, which is skipped.
+        let stored = match kind == Kind::File || type_byte == b'0' {
+            true => {
+                u64::try_from(number("size", &old.size)?).map_err(|_| self.malformed("size"))?
+            }
+            false => 0,
         };
         self.remaining = stored;
         self.padding = padding(stored);
-        let id = |field: &'static str, bytes: &[u8]| -> Result<u32, TarError> {
-            let value = match pending.pax(field) {
-                Some(value) => decimal(value).ok_or_else(|| self.malformed(field))?,
-                None => self.number(bytes, field)?,
-            };
-            u32::try_from(value).map_err(|_| self.malformed(field))
-        };
-        let (uid, gid) = (id("uid", &old.uid)?, id("gid", &old.gid)?);
-        let mode = u32::try_from(self.number(&old.mode, "mode")? & 0o7777).unwrap_or(0);
+        let mode = signed_number(&old.mode).ok_or_else(|| self.malformed("mode"))? as u32 & 0o7777;
         let mtime = match pending.pax("mtime") {
             Some(text) => pax_time(text).ok_or_else(|| self.malformed("mtime"))?,
             None => (signed_number(&old.mtime).ok_or_else(|| self.malformed("mtime"))?, 0),
         };
-        let device = (
-            header.device_major().ok().flatten().unwrap_or(0),
-            header.device_minor().ok().flatten().unwrap_or(0),
-        );
-        let (size, sparse) = self.sparse(header, type_byte, stored, pending)?;
+        let has_device = block[MAGIC].starts_with(b"ustar\0") || block[MAGIC] == *GNU_MAGIC;
+        let device = |field: Range<usize>| {
+            signed_number(&block[field]).filter(|_| has_device).unwrap_or(0) as u32
+        };
+        let device = (device(DEVICE_MAJOR), device(DEVICE_MINOR));
+        let (size, sparse) = match kind {
+            Kind::File => self.sparse(header, stored, pending)?,
+            _ => (0, None),
+        };
         let xattrs = pending.pax.iter().filter_map(|(key, value)| {
             let name = key.strip_prefix(b"SCHILY.xattr.")?;
             Some((name.to_vec(), value.clone()))
@@ -351,14 +377,13 @@ impl<R: BufRead> TarReader<R> {
     fn sparse(
         &mut self,
         header: &Header,
-        type_byte: u8,
         stored: u64,
         pending: &Pending,
     ) -> Result<(u64, Option<Vec<(u64, u64)>>), TarError> {
-        let (size, pieces) = if type_byte == b'S' {
+        let (size, pieces) = if header.as_old().linkflag == *b"S" {
             self.gnu_sparse(header)?
-        } else if pending.pax.iter().any(|(key, _)| key.starts_with(b"GNU.sparse.")) {
-            self.pax_sparse(pending)?
+        } else if pending.is_sparse() {
+            self.pax_sparse(stored, pending)?
         } else {
             return Ok((stored, None));
         };
@@ -382,32 +407,33 @@ impl<R: BufRead> TarReader<R> {
         let gnu = header.as_gnu().ok_or_else(|| self.malformed("sparse map"))?;
         let size = self.number(&gnu.realsize, "sparse size")?;
         let mut pieces = Vec::new();
-        let mut take = |reader: &Self, piece: &tar::GnuSparseHeader| -> Result<(), TarError> {
-            if !piece.is_empty() {
+        let mut take = |reader: &Self, list: &[tar::GnuSparseHeader]| -> Result<(), TarError> {
+            for piece in list.iter().take_while(|piece| piece.offset[0] != 0) {
                 let offset = reader.number(&piece.offset, "sparse map")?;
                 pieces.push((offset, reader.number(&piece.numbytes, "sparse map")?));
             }
             reader.bound_pieces(pieces.len())
         };
-        for piece in &gnu.sparse {
-            take(self, piece)?;
-        }
-        let mut more = gnu.is_extended();
-        while more {
+        take(self, &gnu.sparse)?;
+        let mut more = gnu.isextended;
+        while more != [0] {
             let mut block = GnuExtSparseHeader::new();
             self.source.read_exact(block.as_mut_bytes()).map_err(TarError::Read)?;
-            for piece in block.sparse() {
-                take(self, piece)?;
-            }
-            more = block.is_extended();
+            take(self, block.sparse())?;
+            more = block.isextended;
         }
         pieces.retain(|(_, length)| *length > 0);
         Ok((size, pieces))
     }
 
-    fn pax_sparse(&mut self, pending: &Pending) -> Result<(u64, Vec<(u64, u64)>), TarError> {
-        let size = pending.pax("GNU.sparse.realsize").or(pending.pax("GNU.sparse.size"));
-        let size = size.and_then(decimal).ok_or_else(|| self.malformed("sparse size"))?;
+    fn pax_sparse(
+        &mut self,
+        stored: u64,
+        pending: &Pending,
+    ) -> Result<(u64, Vec<(u64, u64)>), TarError> {
+        let size = pending.pax("GNU.sparse.size").or(pending.pax("GNU.sparse.realsize"));
+        let size =
+            size.map_or(Some(stored), decimal).ok_or_else(|| self.malformed("sparse size"))?;
         let numbers = if pending.pax("GNU.sparse.major") == Some(b"1") {
             self.read_sparse_map()?
         } else if let Some(map) = pending.pax("GNU.sparse.map") {
@@ -517,11 +543,35 @@ pub(super) fn padding(size: u64) -> u64 {
     (BLOCK as u64 - size % BLOCK as u64) % BLOCK as u64
 }
 
-fn decimal(text: &[u8]) -> Option<u64> {
-    if text.is_empty() || !text.iter().all(u8::is_ascii_digit) {
-        return None;
+fn until_nul(field: &[u8]) -> &[u8] {
+    field.split(|byte| *byte == 0).next().unwrap_or(field)
+}
+
+/// The path in a header block, with the prefix that its format has.
+fn header_path(block: &[u8; BLOCK]) -> Vec<u8> {
+    let (name, field) = (until_nul(&block[..100]), &block[PREFIX]);
+    let is_time = |time: &[u8]| time[0] == 0 || signed_number(time).is_some();
+    let prefix = match &block[MAGIC] {
+        // GNU keeps two times in the place of the prefix, but Go before 1.8 wrote a prefix all the same.
+        GNU_MAGIC if field[..24].chunks(12).all(is_time) || !until_nul(field).is_ascii() => &[],
+        GNU_MAGIC => field,
+        magic if !magic.starts_with(b"ustar\0") => &[],
+        // Schily's star keeps two times in the end of it.
+        _ if block.ends_with(b"tar\0") => &field[..131],
+        _ => field,
+    };
+    match until_nul(prefix) {
+        [] => name.to_vec(),
+        prefix => [prefix, b"/", name].concat(),
     }
+}
+
+fn signed_decimal(text: &[u8]) -> Option<i64> {
     std::str::from_utf8(text).ok()?.parse().ok()
+}
+
+fn decimal(text: &[u8]) -> Option<u64> {
+    u64::try_from(signed_decimal(text)?).ok()
 }
 
 /// An octal field, blank meaning zero, or GNU's big-endian two's complement behind a set high bit.
@@ -535,8 +585,8 @@ fn signed_number(field: &[u8]) -> Option<i64> {
         }
         return i64::try_from(value).ok();
     }
-    let text = field.split(|b| *b == 0).next()?;
-    let text = std::str::from_utf8(text).ok()?.trim();
+    let start = field.iter().take_while(|byte| matches!(byte, 0 | b' ')).count();
+    let text = std::str::from_utf8(until_nul(&field[start..])).ok()?.trim();
     if text.is_empty() {
         return Some(0);
     }

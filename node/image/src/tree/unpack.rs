@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 
 /// Maximum number of entries of one layer.
 pub const LAYER_ENTRIES_MAX: u64 = 4_000_000;
-/// Maximum bytes of one file in a layer, holes included: 128 GiB.
+/// Maximum bytes of one file in a layer, without its holes: 128 GiB.
 pub const LAYER_FILE_BYTES_MAX: u64 = 128 << 30;
 /// Maximum bytes of one layer's tar: 512 GiB.
 pub const LAYER_BYTES_MAX: u64 = 512 << 30;
@@ -34,7 +34,7 @@ const WRITE_BACK_BYTES_MIN: u64 = 128 << 10;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UnpackLimits {
     pub entries_max: u64,
-    /// Maximum bytes of one file, holes included.
+    /// Maximum bytes of one file, without its holes.
     pub file_bytes_max: u64,
     /// Maximum bytes of the tar.
     pub total_bytes_max: u64,
@@ -162,10 +162,10 @@ impl Unpacker {
         if path.is_empty() {
             return self.root_entry(entry).map_err(fail);
         }
-        if entry.size > limits.file_bytes_max {
+        if entry.stored_bytes() > limits.file_bytes_max {
             return Err(UnpackError::FileTooLarge {
                 path: lossy(&entry.path),
-                size: entry.size,
+                size: entry.stored_bytes(),
                 limit: limits.file_bytes_max,
             });
         }
@@ -185,7 +185,7 @@ impl Unpacker {
                 let file = self.replace(&dir, name, |dir| create(dir, name)).map_err(fail)?;
                 let file = File::from(file);
                 self.done.bytes += write_file(tar, &file, entry)?;
-                if entry.size >= WRITE_BACK_BYTES_MIN {
+                if entry.stored_bytes() >= WRITE_BACK_BYTES_MIN {
                     start_write_back(&file);
                 }
                 return Ok(());

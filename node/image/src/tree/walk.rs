@@ -1,6 +1,6 @@
 //! Reads a tree that may change meanwhile. Each name is resolved once, to a descriptor, and never through a link.
 
-use super::tarball::{Entry, Kind, SPARSE_PIECES_MAX, Sink};
+use super::tarball::{Entry, Kind, Sink};
 use super::xattr;
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, openat, readlinkat};
@@ -18,6 +18,8 @@ use std::path::PathBuf;
 const DEPTH_MAX: usize = 256;
 /// Smaller holes are packed as zeros: they depend on the file system, and not every reader knows sparse entries.
 const HOLE_BYTES_MIN: i64 = 64 << 20;
+/// Pieces of a sparse file that are packed. The last one takes in all further holes.
+const PIECES_MAX: usize = 65_536;
 /// Memory for the paths that one operation remembers.
 const KEPT_PATHS_BYTES_MAX: usize = 256 << 20;
 const BUFFER_BYTES: u64 = 128 << 10;
@@ -213,7 +215,7 @@ fn pieces(file: &File, size: i64) -> io::Result<Vec<(u64, u64)>> {
             start => start?.min(size - 1),
         };
         // The writer adds one piece to mark the end.
-        let is_last = pieces.len() + 2 == SPARSE_PIECES_MAX;
+        let is_last = pieces.len() + 2 == PIECES_MAX;
         end = if is_last {
             size
         } else {

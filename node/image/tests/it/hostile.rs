@@ -119,11 +119,14 @@ async fn huge_headers_are_refused_before_memory_is_taken() {
 }
 
 #[tokio::test]
-async fn a_sparse_file_of_exabytes_is_refused() {
+async fn bounds_count_the_data_of_a_sparse_file() {
     let tar = Tar::new()
-        .pax(&[("GNU.sparse.size", b"9000000000000000000"), ("GNU.sparse.map", b"0,1")])
-        .file("sparse", b"x");
-    refused(tar.finish(), UnpackLimits::default(), "has 9000000000000000000 bytes").await;
+        .pax(&[("GNU.sparse.size", b"292000000000"), ("GNU.sparse.map", b"0,2")])
+        .file("sparse", b"xy")
+        .finish();
+    Fixture::new().unpack(tar.clone()).await.unwrap();
+    refused(tar, UnpackLimits { file_bytes_max: 1, ..UnpackLimits::default() }, "has 2 bytes")
+        .await;
 }
 
 #[tokio::test]

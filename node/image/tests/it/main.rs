@@ -5,6 +5,7 @@
 
 mod archives;
 mod crash;
+mod dialects;
 mod fixture;
 mod forgery;
 mod hostile;
