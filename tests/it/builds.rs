@@ -5,6 +5,7 @@ mod cache;
 mod client;
 mod faults;
 mod platforms;
+mod semantics;
 
 use crate::flags::{play, play_with_restart};
 use crate::harness::with_hosts;

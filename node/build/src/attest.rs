@@ -142,7 +142,7 @@ async fn scan(
     config.env =
         variables.iter().map(|(name, value)| format!("BUILDKIT_SCAN_{name}={value}")).collect();
     let root = Arc::new(job.engine.mount_image(&stage.files, None).await?);
-    let source = Source { root, path: "/".into(), name: "source".into(), unpack: false };
+    let source = Source::new(root, "/".into(), "source".into());
     let mount = |kind, target: &str, writable| Mount {
         kind,
         target: target.to_owned(),
@@ -154,7 +154,7 @@ async fn scan(
         mount(MountKind::Bind(source), SCAN_SOURCE, false),
         mount(MountKind::Tmpfs { bytes: 0 }, "/tmp", true),
     ];
-    let _mounted = Mounted::prepare(job, mounts, &mut config.host).await?;
+    let _mounted = Mounted::prepare(job, stage, mounts, &mut config.host).await?;
     let scratch = job.workspace.scratch().await?;
     let (out, dir) = (scratch.0.join("out"), scratch.0.join("out"));
     let make = move || private_dir(&dir).and_then(|()| set_access(&dir, (0, 0), 0o777));

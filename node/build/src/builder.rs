@@ -227,6 +227,7 @@ impl Builder {
                 slots: plan.stages.iter().map(|_| Slot::default()).collect(),
                 containers: Semaphore::new(RUNS_AT_ONCE_MAX),
                 leases: Mutex::default(),
+                emptied_mounts: Mutex::default(),
                 options,
                 context,
                 plan,

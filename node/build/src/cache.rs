@@ -118,6 +118,19 @@ impl Cache {
         self.dir.join("mounts").join(key.hex())
     }
 
+    /// Removes the directory of a cache mount, if it has one. No step may be using it.
+    pub(crate) async fn remove_mount_dir(&self, key: &Digest) -> Result<()> {
+        let (dir, tmp) = (self.mount_dir(key), self.dir.join("tmp").join(key.hex()));
+        blocking("remove a cache mount", move || {
+            if dir.exists() {
+                // A crash must not leave half of a cache in place.
+                private_dir(&tmp).and_then(|()| std::fs::rename(dir, tmp.join("old")))?;
+            }
+            remove_tree(&tmp)
+        })
+        .await
+    }
+
     pub(crate) async fn measure_mount(&self, key: &Digest) -> Result<()> {
         let bytes = shoal_engine::tree_bytes(self.mount_dir(key)).await?;
         self.records.lock().await.entry(key.clone()).and_modify(|record| record.bytes = bytes);
@@ -161,14 +174,7 @@ impl Cache {
             let too_large = options.keep_bytes.is_none_or(|keep| bytes > keep);
             if records.len() > CACHE_RECORDS_MAX || (too_large && (options.select)(&entry)) {
                 if entry.is_mount {
-                    // A crash must not leave half of a cache in place.
-                    let (dir, tmp) =
-                        (self.mount_dir(&entry.id), self.dir.join("tmp").join(entry.id.hex()));
-                    blocking("remove a cache mount", move || {
-                        private_dir(&tmp).and_then(|()| std::fs::rename(dir, tmp.join("old")))?;
-                        remove_tree(&tmp)
-                    })
-                    .await?;
+                    self.remove_mount_dir(&entry.id).await?;
                 }
                 records.remove(&entry.id);
                 bytes = bytes.saturating_sub(entry.own_bytes());

@@ -20,7 +20,7 @@ pub(crate) async fn check(
     let store = fetcher.store;
     let mut around = Surroundings {
         ignored: context.main.rules(fetcher).await?,
-        predefined: predefined(options),
+        predefined: predefined(options, &plan.instructions),
         args: options.args.clone(),
         budget: options.budget.clone(),
         ..Surroundings::default()

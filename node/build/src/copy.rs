@@ -38,8 +38,9 @@ pub(crate) async fn copy(
     scope: &Scope,
 ) -> Result<()> {
     let mut instruction = written.clone();
-    for flag in &mut instruction.flags {
-        *flag = scope.document(flag)?;
+    // A pattern keeps its backslashes and dollar signs.
+    for flag in instruction.flags.iter_mut().filter(|flag| !flag.starts_with("exclude=")) {
+        *flag = scope.word(flag)?;
     }
     let target = scope.word(&instruction.args.pop().unwrap_or_default())?;
     let parents = switch(&instruction, "parents")? == Some(true);
@@ -130,8 +131,7 @@ async fn edit(
     let scratch = job.workspace.scratch().await?;
     let root = job.engine.mount_image(below, Some(&scratch.0)).await?;
     blocking("write the files", move || write(&root)).await?;
-    let mut changes = job.engine.changes_in(&scratch.0.join("upper"), below).await?;
-    changes.stubs.clear();
+    let changes = job.engine.changes_in(&scratch.0.join("upper"), below).await?;
     job.record(stage, miss, Some(changes)).await
 }
 
@@ -181,7 +181,7 @@ async fn gather(
             tokio::fs::write(scratch.0.join(LONE_FILE), content)
                 .await
                 .map_err(failed("write a here-document"))?;
-            sources.push(lone_file(&scratch, &heredoc.name, 0o644)?);
+            sources.push(lone_file(&scratch, Path::new(&heredoc.name), 0o644)?);
             fetched.push(scratch);
         } else if fetch::is_url(&text) || fetch::is_git(&text) {
             if !is_add {
@@ -229,12 +229,7 @@ async fn remote(
             return Err(mismatch(&checkout.commit));
         }
         job.options.attest.materials.add_commit(url, &checkout.commit, false);
-        return Ok(Source {
-            root: Arc::new(checkout.root),
-            path: "/".into(),
-            name: PathBuf::new(),
-            unpack: false,
-        });
+        return Ok(Source::new(Arc::new(checkout.root), "/".into(), PathBuf::new()));
     }
     let wanted = checksum
         .map(str::parse::<Digest>)
@@ -253,26 +248,20 @@ async fn remote(
         return Err(mismatch(&found.to_string()));
     }
     job.options.attest.materials.add_download(url, &found, false);
-    let path = url.split(['?', '#']).next().and_then(|url| url.splitn(4, '/').nth(3));
-    let name = path.and_then(|path| Path::new(path).file_name()?.to_str()).unwrap_or("download");
     Ok(Source {
         unpack: switch(instruction, "unpack")? == Some(true),
-        ..lone_file(scratch, name, 0o600)?
+        has_lasting_time: true,
+        ..lone_file(scratch, &fetch::file_name(url), 0o600)?
     })
 }
 
 /// The name on the host of a download or here-document. The Dockerfile has no say in it.
 const LONE_FILE: &str = "file";
 
-fn lone_file(scratch: &Scratch, name: &str, mode: u32) -> Result<Source> {
+fn lone_file(scratch: &Scratch, name: &Path, mode: u32) -> Result<Source> {
     let root =
         set_access(&scratch.0.join(LONE_FILE), (0, 0), mode).and_then(|()| Root::open(&scratch.0));
-    Ok(Source {
-        root: Arc::new(root.map_err(failed("open a source"))?),
-        path: LONE_FILE.into(),
-        name: name.into(),
-        unpack: false,
-    })
+    Ok(Source::new(Arc::new(root.map_err(failed("open a source"))?), LONE_FILE.into(), name.into()))
 }
 
 impl Destination {

@@ -13,7 +13,8 @@ use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use shoal_engine::image::tree::{Node, Root, is_archive, path_of};
 use shoal_engine::image::{
-    Algorithm, Digest, Hasher, ImageStore, LAYER_FILE_BYTES_MAX, mask_credentials, remove_tree,
+    Algorithm, Digest, Download, Hasher, ImageStore, LAYER_FILE_BYTES_MAX, mask_credentials,
+    remove_tree,
 };
 use shoal_spawn::AbortOnDropHandle;
 use std::io::{self, BufReader};
@@ -55,7 +56,15 @@ pub(crate) fn switch(name: &str, text: &str) -> Result<bool> {
     shoal_engine::parse_bool(text).ok_or_else(wrong)
 }
 
-/// Writes the body of a URL to a new file, and returns its digest. The names of the secrets are BuildKit's.
+/// The name that ADD gives the file at a URL.
+pub(crate) fn file_name(url: &str) -> PathBuf {
+    let path = url.split(['?', '#']).next().and_then(|url| url.splitn(4, '/').nth(3));
+    let path: Vec<u8> = percent_encoding::percent_decode_str(path.unwrap_or_default()).collect();
+    path_of(&path).file_name().unwrap_or("__unnamed__".as_ref()).into()
+}
+
+/// Writes the body of a URL to a new file, and returns its digest. The file has the time of `Last-Modified`, or else of
+/// 1970. The names of the secrets are BuildKit's.
 pub(crate) async fn download(
     store: &ImageStore,
     secrets: Secrets<'_>,
@@ -72,7 +81,8 @@ pub(crate) async fn download(
         authorization = token.map(|token| format!("Bearer {token}"));
     }
     let work = async {
-        let mut body = store.download_url(url, authorization).await.map_err(io::Error::other)?;
+        let Download { mut body, modified } =
+            store.download_url(url, authorization).await.map_err(io::Error::other)?;
         let (mut file, mut hasher, mut bytes) =
             (tokio::fs::File::create_new(to).await?, Hasher::new(algorithm), 0);
         while let Some(chunk) = body.try_next().await? {
@@ -83,7 +93,9 @@ pub(crate) async fn download(
             hasher.update(&chunk);
             file.write_all(&chunk).await?;
         }
-        file.flush().await.map(|()| hasher.finish())
+        file.flush().await?;
+        file.into_std().await.set_modified(modified.unwrap_or(std::time::UNIX_EPOCH))?;
+        Ok::<_, io::Error>(hasher.finish())
     };
     work.await.map_err(failed(&format!("download `{}`", mask_credentials(url))))
 }

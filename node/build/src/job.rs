@@ -21,13 +21,14 @@ use shoal_engine::{EngineError, EngineHandle};
 use shoal_model::Timestamp;
 use shoal_model::error::chain;
 use shoal_model::spec::Platform;
+use std::collections::BTreeSet;
 use std::io::{self, BufRead, Read};
 use std::sync::Arc;
 use tokio::sync::{Mutex, Notify, OnceCell, Semaphore, SetOnce, mpsc};
 use tokio_util::sync::CancellationToken;
 
 /// A part of every key. It changes when the same inputs give another result.
-const KEY_VERSION: u32 = 3;
+const KEY_VERSION: u32 = 4;
 /// The shortest prefix of an id that names an image in a Dockerfile.
 const ID_DIGITS_MIN: usize = 12;
 
@@ -49,6 +50,8 @@ pub(crate) struct Job<'a> {
     /// One permit for each container that may run.
     pub(crate) containers: Semaphore,
     pub(crate) leases: Mutex<Vec<ImageLease>>,
+    /// The keys of the cache mounts that `--no-cache` has emptied so far.
+    pub(crate) emptied_mounts: Mutex<BTreeSet<Digest>>,
 }
 
 /// A stage runs only once another one wants it.
@@ -289,6 +292,12 @@ impl Job<'_> {
         Ok(image)
     }
 
+    /// Whether `--no-cache` or `--no-cache-filter` applies to the stage.
+    pub(crate) fn ignores_cache(&self, stage: &Stage) -> bool {
+        let is_named = |name: &String| self.plan.named(name) == Some(stage.index);
+        self.options.no_cache || self.options.no_cache_stages.iter().any(is_named)
+    }
+
     /// Advances the stage from the cache if it can. `inputs` is all that decides the result, apart from the files so far.
     pub(crate) async fn reuse(
         &self,
@@ -310,8 +319,7 @@ impl Job<'_> {
         let key =
             sha256(json!([KEY_VERSION, stage.base.machine(), self.plan.epoch, inputs]).to_string());
         let miss = Miss { key, text: text.to_owned() };
-        let is_named = |name: &String| self.plan.named(name) == Some(stage.index);
-        if self.options.no_cache || self.options.no_cache_stages.iter().any(is_named) {
+        if self.ignores_cache(stage) {
             return Ok(Some(miss));
         }
         let known = self.cache.touch(&miss.key, None).await;

@@ -19,6 +19,7 @@ mod finish;
 mod import;
 mod job;
 mod materials;
+mod mount_spec;
 mod mounts;
 mod options;
 mod outline;

@@ -4,15 +4,19 @@ use crate::agent;
 use crate::cache::Record;
 use crate::error::{Result, blocking, failed, invalid};
 use crate::job::Job;
+use crate::mount_spec::{MountSpec, MountType};
 use crate::options::StepEvent;
-use crate::sources::Source;
+use crate::sources::{Source, digest};
 use crate::stage::Stage;
 use crate::workspace::{Scratch, private_dir, set_access};
 use shoal_engine::HostConfig;
-use shoal_engine::image::tree::{copy_tree, normal};
+use shoal_engine::image::tree::{IgnoreRules, copy_tree, normal};
 use shoal_engine::image::{Digest, sha256};
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+
+/// BuildKit's build argument that keeps the cache mounts of projects apart.
+const NAMESPACE_ARG: &str = "BUILDKIT_CACHE_MOUNT_NS";
 
 pub(crate) struct Mount {
     pub(crate) kind: MountKind,
@@ -26,8 +30,10 @@ pub(crate) enum MountKind {
     /// A copy, so that writes are discarded.
     Bind(Source),
     Cache {
+        /// Names the directory. It covers the content of the seed, so that another seed gives another directory.
         key: Digest,
         exclusive: bool,
+        /// The files that a new directory starts with.
         seed: Option<Source>,
     },
     Tmpfs {
@@ -39,164 +45,44 @@ pub(crate) enum MountKind {
     Script(String),
 }
 
-/// The options of one mount. Options that are never read are refused.
-pub(crate) struct Options(BTreeMap<String, String>);
-
-impl Options {
-    pub(crate) fn parse(text: &str) -> Self {
-        let pairs = text.split(',').map(|field| field.split_once('=').unwrap_or((field, "true")));
-        Self(pairs.map(|(key, value)| (key.to_ascii_lowercase(), value.to_owned())).collect())
-    }
-
-    pub(crate) fn take(&mut self, names: &[&str]) -> Option<String> {
-        names.iter().find_map(|name| self.0.remove(*name))
-    }
-
-    fn value<T>(&mut self, names: &[&str], parse: fn(&str) -> Option<T>) -> Result<Option<T>> {
-        let read = |text: String| {
-            parse(&text).ok_or_else(|| {
-                invalid(format!("invalid value `{text}` for the mount option `{}`", names[0]))
-            })
-        };
-        self.take(names).map(read).transpose()
-    }
-
-    pub(crate) fn switch(&mut self, names: &[&str]) -> Result<Option<bool>> {
-        self.value(names, |text| text.to_ascii_lowercase().parse().ok())
-    }
-
-    fn access(&mut self, mode: u32) -> Result<((u32, u32), u32)> {
-        let mut id =
-            |name| self.value(&[name], |text| text.parse().ok()).map(Option::unwrap_or_default);
-        let owner = (id("uid")?, id("gid")?);
-        Ok((
-            owner,
-            self.value(&["mode"], |text| u32::from_str_radix(text, 8).ok())?.unwrap_or(mode),
-        ))
-    }
-
-    async fn source(&mut self, job: &Job<'_>, stage: &Stage) -> Result<Source> {
-        let paths = [self.take(&["source", "src"]).unwrap_or_default()];
-        let root = job.files(self.take(&["from"]).as_deref(), &paths, stage).await?;
-        Ok(Source {
-            root,
-            path: normal(Path::new(&paths[0])),
-            name: "source".into(),
-            unpack: false,
-        })
-    }
-
-    /// A secret or an agent. `None`: there is nothing to mount.
-    async fn lent(
-        &mut self,
-        job: &Job<'_>,
-        stage: &Stage,
-        is_secret: bool,
-        target: &mut Option<String>,
-        env: &mut Vec<String>,
-    ) -> Result<Option<MountKind>> {
-        let by_target =
-            target.as_deref().filter(|_| is_secret).and_then(|path| path.rsplit('/').next());
-        let id = self
-            .take(&["id", "source", "src"])
-            .unwrap_or_else(|| by_target.unwrap_or("default").to_owned());
-        let required = self.switch(&["required"])? == Some(true);
-        let client = job.options.client.as_ref();
-        if !is_secret {
-            if let Some(client) = client
-                && job.unless_cancelled(client.has_agent(&id)).await?
-            {
-                let socket = target.get_or_insert(format!("/run/buildkit/ssh_agent.{}", env.len()));
-                // The first agent stays the step's default.
-                env.insert(0, format!("SSH_AUTH_SOCK={socket}"));
-                return Ok(Some(MountKind::Agent(id)));
-            }
-        } else if let Some(secret) =
-            job.unless_cancelled(job.options.all_secrets().get(&id)).await??
-        {
-            if let Some(name) = self.take(&["env"]) {
-                let text = std::str::from_utf8(&secret).ok().filter(|text| !text.contains('\0'));
-                let binary = || invalid(format!("secret `{id}` is not text: mount it as a file"));
-                env.push(format!("{name}={}", text.ok_or_else(binary)?));
-                if target.is_none() {
-                    return self.refuse_rest().map(|()| None);
-                }
-            }
-            target.get_or_insert_with(|| stage.settings.absolute(&format!("/run/secrets/{id}")));
-            return Ok(Some(MountKind::Secret(secret)));
-        }
-        let kind = if is_secret { "secret" } else { "ssh" };
-        let text = format!("{kind} `{id}` was not found: pass it with `--{kind}`");
-        match required {
-            true => Err(invalid(text)),
-            false => job.tell(stage.step, StepEvent::Warning(text)).await.map(|()| None),
-        }
-    }
-
-    fn refuse_rest(&self) -> Result<()> {
-        let refuse = |key| invalid(format!("the option `{key}` is not supported in this mount"));
-        self.0.keys().next().map_or(Ok(()), |key| Err(refuse(key)))
-    }
-}
-
 impl Mount {
-    /// Adds the mount's variables to `env`. `None`: it is only a variable, or optional and not given.
-    pub(crate) async fn parse(
+    /// Finds the mount's source, and adds its variables to `env`. Returns the digest of the files that it brings too.
+    /// `None`: it is only a variable, or optional and not given.
+    pub(crate) async fn resolve(
         job: &Job<'_>,
         stage: &Stage,
-        text: &str,
+        mut spec: MountSpec,
         env: &mut Vec<String>,
-    ) -> Result<Option<Self>> {
-        let mut options = Options::parse(text);
-        let kind = options.take(&["type"]).unwrap_or_else(|| "bind".to_owned());
-        let mut target = options
-            .take(&["target", "dst", "destination"])
-            .map(|path| stage.settings.absolute(&path));
-        let read_only = options.switch(&["ro", "readonly"])?;
-        let writable = options.switch(&["rw", "readwrite"])?.or(read_only.map(|on| !on));
-        let (kind, (owner, mode)) = match kind.as_str() {
-            "bind" => (MountKind::Bind(options.source(job, stage).await?), Default::default()),
-            "tmpfs" => {
-                let bytes = options.value(&["size"], shoal_engine::parse_size)?.unwrap_or(0);
-                (MountKind::Tmpfs { bytes }, Default::default())
+    ) -> Result<Option<(Self, Option<Digest>)>> {
+        let (kind, mode, content) = match spec.kind {
+            MountType::Bind => {
+                let (source, content) = source(job, stage, &spec).await?;
+                (Some(MountKind::Bind(source)), 0, Some(content))
             }
-            "cache" => {
-                let (id, access) =
-                    (options.take(&["id"]).or(target.clone()), options.access(0o755)?);
-                let sharing = options.value(&["sharing"], |text| {
-                    ["shared", "private", "locked"].contains(&text).then_some(text != "shared")
-                })?;
-                let key = sha256(serde_json::json!(["mount", id, access, options.0]).to_string());
-                let seed = if options.0.contains_key("from") {
-                    Some(options.source(job, stage).await?)
-                } else {
-                    None
+            MountType::Cache => {
+                let (seed, content) = match spec.from.as_str() {
+                    "" => (None, None),
+                    _ => Some(source(job, stage, &spec).await?).unzip(),
                 };
-                (MountKind::Cache { key, exclusive: sharing == Some(true), seed }, access)
+                let key = cache_key(job, &spec, content.as_ref());
+                (Some(MountKind::Cache { key, exclusive: spec.exclusive, seed }), 0o755, content)
             }
-            "secret" | "ssh" => {
-                let is_secret = kind == "secret";
-                let access = options.access(if is_secret { 0o400 } else { 0o600 })?;
-                match options.lent(job, stage, is_secret, &mut target, env).await? {
-                    Some(kind) => (kind, access),
-                    None => return Ok(None),
-                }
-            }
-            _ => {
-                return Err(invalid(format!(
-                    "unsupported mount type `{kind}`: use bind, cache, tmpfs, secret or ssh"
-                )));
-            }
+            MountType::Tmpfs => (Some(MountKind::Tmpfs { bytes: spec.bytes }), 0, None),
+            MountType::Secret => (secret(job, stage, &mut spec, env).await?, 0o400, None),
+            MountType::Ssh => (ssh_agent(job, stage, &mut spec, env).await?, 0o600, None),
         };
-        options.refuse_rest()?;
+        let Some(kind) = kind else { return Ok(None) };
+        let target = stage.settings.absolute(&spec.target);
         // A colon would start the options of a bind.
-        let target = target.filter(|path| path != "/" && !path.contains(':'));
-        let target = target.ok_or_else(|| {
-            invalid(format!("the mount `{text}` needs a target other than `/`, without a colon"))
-        })?;
+        if target == "/" || target.contains(':') {
+            return Err(invalid(format!(
+                "invalid mount target `{target}`: name a target other than `/`, without a colon"
+            )));
+        }
         let writable =
-            writable.unwrap_or(matches!(kind, MountKind::Cache { .. } | MountKind::Tmpfs { .. }));
-        Ok(Some(Self { kind, target, writable, owner, mode }))
+            spec.writable.unwrap_or(matches!(spec.kind, MountType::Cache | MountType::Tmpfs));
+        let (owner, mode) = (spec.owner, spec.mode.unwrap_or(mode));
+        Ok(Some((Self { kind, target, writable, owner, mode }, content)))
     }
 
     /// Makes a lasting source at `fresh` and moves it to `dir`, unless that exists. Blocks.
@@ -230,10 +116,98 @@ impl Mount {
     }
 }
 
+/// The files that `from` and `source` name, with their digest. A name alone must never stand for them in a key.
+async fn source(job: &Job<'_>, stage: &Stage, spec: &MountSpec) -> Result<(Source, Digest)> {
+    let from = Some(spec.from.as_str()).filter(|from| !from.is_empty());
+    let root = job.files(from, std::slice::from_ref(&spec.source), stage).await?;
+    let source = Source::new(root, normal(Path::new(&spec.source)), "source".into());
+    let cancel = job.cancel.clone();
+    blocking("read the mounted files", move || {
+        let content = digest(std::slice::from_ref(&source), &IgnoreRules::default(), &cancel)?;
+        Ok((source, content))
+    })
+    .await
+}
+
+fn cache_key(job: &Job<'_>, spec: &MountSpec, seed: Option<&Digest>) -> Digest {
+    let id =
+        if spec.id.is_empty() { normal(Path::new(&spec.target)) } else { spec.id.clone().into() };
+    let namespace = job.options.args.get(NAMESPACE_ARG).map_or("", String::as_str);
+    let access = (spec.owner, spec.mode.unwrap_or(0o755));
+    sha256(serde_json::json!(["mount", namespace, id, access, seed]).to_string())
+}
+
+/// Gives the mount its default target, or its variable to `env`. `None`: there is nothing to mount.
+async fn secret(
+    job: &Job<'_>,
+    stage: &Stage,
+    spec: &mut MountSpec,
+    env: &mut Vec<String>,
+) -> Result<Option<MountKind>> {
+    let last_name =
+        |path: &str| path.trim_end_matches('/').rsplit('/').next().unwrap_or(path).to_owned();
+    let names = [spec.source.clone(), spec.id.clone(), last_name(&spec.target)];
+    let id = names.into_iter().find(|name| !name.is_empty());
+    let id = id.ok_or_else(|| invalid("a secret mount needs an `id` or a `target`"))?;
+    let secret = job.unless_cancelled(job.options.all_secrets().get(&id)).await??;
+    if secret.is_none() {
+        report_missing(job, stage, spec, ("secret", &id)).await?;
+    }
+    if !spec.env.is_empty() {
+        let text = std::str::from_utf8(secret.as_deref().unwrap_or_default()).ok();
+        let binary = || invalid(format!("secret `{id}` is not text: mount it as a file"));
+        env.push(format!(
+            "{}={}",
+            spec.env,
+            text.filter(|text| !text.contains('\0')).ok_or_else(binary)?
+        ));
+    } else if spec.target.is_empty() {
+        spec.target = format!("/run/secrets/{}", last_name(&id));
+    }
+    Ok(secret.filter(|_| !spec.target.is_empty()).map(MountKind::Secret))
+}
+
+/// Gives the mount its default target, and `env` the path of the socket. `None`: the client lends no such agent.
+async fn ssh_agent(
+    job: &Job<'_>,
+    stage: &Stage,
+    spec: &mut MountSpec,
+    env: &mut Vec<String>,
+) -> Result<Option<MountKind>> {
+    let id = if spec.id.is_empty() { "default" } else { &spec.id }.to_owned();
+    let is_lent = match &job.options.client {
+        Some(client) => job.unless_cancelled(client.has_agent(&id)).await?,
+        None => false,
+    };
+    if !is_lent {
+        return report_missing(job, stage, spec, ("ssh", &id)).await.map(|()| None);
+    }
+    if spec.target.is_empty() {
+        spec.target = format!("/run/buildkit/ssh_agent.{}", env.len());
+    }
+    // The first agent stays the step's default.
+    env.insert(0, format!("SSH_AUTH_SOCK={}", stage.settings.absolute(&spec.target)));
+    Ok(Some(MountKind::Agent(id)))
+}
+
+/// Fails if the mount is required, and otherwise warns.
+async fn report_missing(
+    job: &Job<'_>,
+    stage: &Stage,
+    spec: &MountSpec,
+    (flag, id): (&str, &str),
+) -> Result<()> {
+    let text = format!("{flag} `{id}` was not found: pass it with `--{flag}`");
+    if spec.required {
+        Err(invalid(text))
+    } else {
+        job.tell(stage.step, StepEvent::Warning(text)).await
+    }
+}
+
 /// The host resources held by the mounts of one RUN.
 #[derive(Default)]
 pub(crate) struct Mounted {
-    pub(crate) targets: Vec<PathBuf>,
     /// Whether each cache is needed exclusively.
     pub(crate) caches: BTreeMap<Digest, bool>,
     locks: Vec<Box<dyn Send + Sync>>,
@@ -244,15 +218,15 @@ impl Mounted {
     /// Makes the sources, and adds the mounts to `host`.
     pub(crate) async fn prepare(
         job: &Job<'_>,
+        stage: &Stage,
         mounts: Vec<Mount>,
         host: &mut HostConfig,
     ) -> Result<Self> {
         host.owns_binds = host.binds.is_empty() && host.mounts.is_empty();
         let mut mounted = Self::default();
-        mounted.lock_caches(job, &mounts).await?;
+        mounted.lock_caches(job, stage, &mounts).await?;
         for mount in mounts {
             let (target, access) = (mount.target.clone(), if mount.writable { "rw" } else { "ro" });
-            mounted.targets.push(target.clone().into());
             let (scratch, lasting) = match &mount.kind {
                 MountKind::Tmpfs { bytes } => {
                     let size = if *bytes > 0 { format!(",size={bytes}") } else { String::new() };
@@ -289,7 +263,7 @@ impl Mounted {
     }
 
     /// Locks in the order of keys, so that two steps never wait for each other.
-    async fn lock_caches(&mut self, job: &Job<'_>, mounts: &[Mount]) -> Result<()> {
+    async fn lock_caches(&mut self, job: &Job<'_>, stage: &Stage, mounts: &[Mount]) -> Result<()> {
         let mut locks = BTreeMap::new();
         for mount in mounts {
             if let MountKind::Cache { key, exclusive, .. } = &mount.kind {
@@ -297,6 +271,17 @@ impl Mounted {
                 let new = Record::new(&format!("cached mount {}", mount.target));
                 locks
                     .extend(job.cache.touch(key, Some(new)).await.map(|record| (key, record.lock)));
+            }
+        }
+        if job.ignores_cache(stage) {
+            // Later steps of this build find what earlier ones have left.
+            let mut emptied = job.unless_cancelled(job.emptied_mounts.lock()).await?;
+            for (key, lock) in &locks {
+                if emptied.insert((*key).clone()) {
+                    // A step of another build keeps its files until it ends.
+                    let _alone = job.unless_cancelled(lock.write()).await?;
+                    job.cache.remove_mount_dir(key).await?;
+                }
             }
         }
         for (key, lock) in locks {

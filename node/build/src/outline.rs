@@ -1,12 +1,13 @@
 //! A Dockerfile's targets and inputs: `--call=targets` and `--call=outline`. Nothing here does I/O.
 
 use crate::error::Result;
-use crate::mounts::Options;
+use crate::mount_spec::written;
 use crate::options::BuildOptions;
 use crate::plan::Plan;
 use crate::solve::sources;
 use serde_json::{Value, json};
 use shoal_engine::image::dockerfile::{Instruction, Keyword};
+use shoal_engine::parse_bool;
 use std::collections::BTreeSet;
 
 pub(crate) fn targets(plan: &Plan) -> Value {
@@ -61,16 +62,16 @@ pub(crate) fn outline(plan: &Plan, options: &BuildOptions) -> Result<Value> {
             }
         }
         for text in one.flag_values("mount") {
-            let mut mount = Options::parse(text);
-            let kind = mount.take(&["type"]).unwrap_or_default();
-            let path = mount.take(&["target", "dst", "destination"]).unwrap_or_default();
+            let kind = written(text, &["type"]).unwrap_or_default().to_ascii_lowercase();
+            let path = written(text, &["target", "dst", "destination"]).unwrap_or_default();
             let (list, usual) = match kind.as_str() {
                 "secret" => (&mut secrets, path.rsplit('/').next().unwrap_or_default()),
                 "ssh" => (&mut agents, "default"),
                 _ => continue,
             };
-            let name = mount.take(&["id", "source", "src"]).unwrap_or_else(|| usual.to_owned());
-            let required = mount.switch(&["required"])? == Some(true);
+            let name = written(text, &["id", "source", "src"]).unwrap_or_else(|| usual.to_owned());
+            let required =
+                written(text, &["required"]).and_then(|text| parse_bool(&text)) == Some(true);
             if seen.insert(format!("{kind} {name}")) {
                 list.push(json!({ "name": name, "required": required }));
             }

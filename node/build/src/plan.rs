@@ -45,8 +45,11 @@ impl Plan {
                 "the frontend `{frontend}` is not supported: only docker/dockerfile is built in"
             )));
         }
-        let globals =
-            Scope { variables: predefined(options), escape, budget: options.budget.clone() };
+        let globals = Scope {
+            variables: predefined(options, &instructions),
+            escape,
+            budget: options.budget.clone(),
+        };
         let mut plan = Self {
             instructions: Vec::new(),
             stages: Vec::new(),
@@ -200,6 +203,16 @@ impl Plan {
     }
 }
 
+/// The client's proxy arguments, each in both cases: programs disagree on which one they read.
+pub(crate) fn proxy_variables(options: &BuildOptions) -> Variables {
+    let given = options.args.iter().filter(|(name, value)| is_proxy_arg(name) && !value.is_empty());
+    given
+        .flat_map(|(name, value)| {
+            [name.to_uppercase(), name.to_lowercase()].map(|name| (name, value.clone()))
+        })
+        .collect()
+}
+
 pub(crate) fn is_proxy_arg(name: &str) -> bool {
     PROXY_ARGS.iter().any(|known| known.eq_ignore_ascii_case(name))
 }
@@ -209,7 +222,8 @@ fn is_stage_name(name: &str) -> bool {
         && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
 }
 
-pub(crate) fn predefined(options: &BuildOptions) -> Variables {
+/// The global arguments that need no ARG. The client's values replace them.
+pub(crate) fn predefined(options: &BuildOptions, instructions: &[Instruction]) -> Variables {
     let (own, mut variables) = (Platform::of_this_binary(), Variables::new());
     for (prefix, platform) in
         [("BUILD", &own), ("TARGET", options.platform.as_ref().unwrap_or(&own))]
@@ -218,15 +232,20 @@ pub(crate) fn predefined(options: &BuildOptions) -> Variables {
         for (suffix, value) in [
             ("PLATFORM", name.as_str()),
             ("OS", platform.os.as_str()),
+            ("OSVERSION", ""),
             ("ARCH", architecture),
             ("VARIANT", variant),
         ] {
             variables.insert(format!("{prefix}{suffix}"), value.to_owned());
         }
     }
-    variables.insert(
-        "TARGETSTAGE".to_owned(),
-        options.target.as_deref().unwrap_or("default").to_owned(),
-    );
+    let last = instructions.iter().rfind(|one| one.keyword == Keyword::From);
+    let target = options.target.clone().or_else(|| Some(last?.args.get(2)?.to_lowercase()));
+    variables.insert("TARGETSTAGE".to_owned(), target.unwrap_or_else(|| "default".to_owned()));
+    for (name, value) in &mut variables {
+        if let Some(given) = options.args.get(name) {
+            value.clone_from(given);
+        }
+    }
     variables
 }

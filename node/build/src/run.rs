@@ -1,17 +1,16 @@
 //! RUN: an ordinary container on the stage's layers. Its writes become the next layer.
 
-use crate::error::{BuildError, Result, blocking, invalid};
+use crate::error::{BuildError, Result, invalid};
 use crate::job::{Job, Miss};
+use crate::mount_spec::MountSpec;
 use crate::mounts::{Mount, MountKind, Mounted};
 use crate::options::{KeepContainers, StepEvent};
-use crate::plan::is_proxy_arg;
-use crate::sources::digest;
+use crate::plan::proxy_variables;
 use crate::stage::Stage;
 use crate::workspace::remove_container;
 use serde_json::json;
 use shoal_engine::image::Role;
 use shoal_engine::image::dockerfile::{Instruction, Scope};
-use shoal_engine::image::tree::IgnoreRules;
 use shoal_engine::{AttachOptions, ContainerConfig, NetworkMode, WaitCondition};
 use shoal_model::ContainerId;
 use shoal_model::error::chain;
@@ -31,24 +30,23 @@ pub(crate) async fn run(
     instruction: &Instruction,
     scope: &Scope,
 ) -> Result<()> {
-    let (mut mounts, mut mount_texts, mut bound) = (Vec::new(), Vec::new(), Vec::new());
-    let mut lent_env = Vec::new();
+    let (mut mounts, mut contents, mut lent_env) = (Vec::<Mount>::new(), Vec::new(), Vec::new());
     for text in instruction.flag_values("mount") {
-        let text = scope.document(text)?;
-        let Some(mount) = Mount::parse(job, stage, &text, &mut lent_env).await? else { continue };
-        if let MountKind::Bind(source) = &mount.kind {
-            bound.push(source.clone());
-        }
+        let spec = MountSpec::parse(text, scope)?;
+        let Some((mount, content)) = Mount::resolve(job, stage, spec, &mut lent_env).await? else {
+            continue;
+        };
+        // A later mount on the same target would hide the earlier one.
+        scope.budget.spend(mounts.len())?;
+        mounts.retain(|earlier| earlier.target != mount.target);
+        contents.push((mount.target.clone(), content));
         mounts.push(mount);
-        mount_texts.push(text);
     }
-    let cancel = job.cancel.clone();
-    let content = blocking("read the mounted files", move || {
-        digest(&bound, &IgnoreRules::default(), &cancel)
-    })
-    .await?;
     let command = command(stage, instruction, &mut mounts);
     let mut config = container_config(job, stage, instruction, scope)?;
+    // As in BuildKit, their addresses may change without a new run.
+    let added_hosts: Vec<_> =
+        config.host.extra_hosts.iter().map(|entry| entry.split(':').next()).collect();
     let inputs = json!([
         "run",
         command,
@@ -58,8 +56,10 @@ pub(crate) async fn run(
         config.user,
         config.hostname,
         config.working_dir,
-        mount_texts,
-        content
+        contents,
+        config.host.network_mode == NetworkMode::None,
+        config.host.network_mode == NetworkMode::Host,
+        added_hosts,
     ]);
     let text = format!("RUN {}", command.join(" "));
     // The history keeps it, with the image's shell in front.
@@ -77,12 +77,12 @@ pub(crate) async fn run(
             job.create(stage.base.machine(), &stage.base.layers, None, Role::Step).await?;
     }
     config.image = stage.files.id.to_string();
-    let mounted = Mounted::prepare(job, mounts, &mut config.host).await?;
+    let mounted = Mounted::prepare(job, stage, mounts, &mut config.host).await?;
     let _permit = job.unless_cancelled(job.containers.acquire()).await?;
     let note = job.workspace.container_note().await?;
     let name = note.0.file_name().map(|name| name.display().to_string());
     let id = job.engine.create(name, config).await?.id;
-    let outcome = execute(job, stage, id, miss, &mounted).await;
+    let outcome = execute(job, stage, id, miss).await;
     let keep = match &outcome {
         Ok(()) => job.options.keep == KeepContainers::All,
         Err(err) => job.options.keep != KeepContainers::None && err.exit_code().is_some(),
@@ -106,6 +106,7 @@ fn command(stage: &Stage, instruction: &Instruction, mounts: &mut Vec<Mount>) ->
         [only] if line.strip_prefix("<<") == Some(&only.name.replace(['-', ' '], "")) => {
             only.content.clone()
         }
+        [] if instruction.args.is_empty() => String::new(),
         _ => return stage.settings.command(instruction),
     };
     if !script.starts_with("#!") {
@@ -164,19 +165,11 @@ fn container_config(
     }
     // The daemon's default driver may send the output to another machine.
     "json-file".clone_into(&mut host.log.driver);
-    let proxies = job
-        .options
-        .args
-        .iter()
-        .filter(|(name, _)| is_proxy_arg(name) && !scope.variables.contains_key(*name));
+    let mut variables = proxy_variables(&job.options);
+    variables.extend(scope.variables.clone());
     let hostname = job.options.args.get("BUILDKIT_SANDBOX_HOSTNAME");
     Ok(ContainerConfig {
-        env: scope
-            .variables
-            .iter()
-            .chain(proxies)
-            .map(|(name, value)| format!("{name}={value}"))
-            .collect(),
+        env: variables.iter().map(|(name, value)| format!("{name}={value}")).collect(),
         hostname: hostname.map_or(HOSTNAME, String::as_str).to_owned(),
         user: stage.settings.text("User").to_owned(),
         working_dir: stage.settings.absolute(""),
@@ -185,17 +178,10 @@ fn container_config(
     })
 }
 
-async fn execute(
-    job: &Job<'_>,
-    stage: &mut Stage,
-    id: ContainerId,
-    miss: Miss,
-    mounted: &Mounted,
-) -> Result<()> {
+async fn execute(job: &Job<'_>, stage: &mut Stage, id: ContainerId, miss: Miss) -> Result<()> {
     follow(job, stage, id).await?;
     let info = job.engine.inspect(&id.to_string()).await?;
-    let mut changes = job.engine.changes_in(&info.upper_dir, &stage.files).await?;
-    changes.stubs.extend(mounted.targets.iter().flat_map(|target| changes.old.real_path(target)));
+    let changes = job.engine.changes_of(&info, &stage.files).await?;
     job.record(stage, miss, Some(changes)).await
 }
 

@@ -2,12 +2,12 @@
 
 use crate::error::{BuildError, Result, invalid};
 use crate::job::Job;
-use crate::mounts::Options;
+use crate::mount_spec::written;
 use crate::options::StepEvent;
 use crate::stage::Stage;
 use crate::{copy, run};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use shoal_engine::image::dockerfile::{Dockerfile, Instruction, Keyword, Settings};
+use shoal_engine::image::dockerfile::{Dockerfile, Instruction, Keyword};
 
 /// The cost of any instruction. It bounds the number of ONBUILD triggers, which each stage can run again.
 const INSTRUCTION_STEPS: usize = 1 << 11;
@@ -95,7 +95,7 @@ fn want_sources(job: &Job<'_>, user: usize, instructions: &[Instruction]) {
 /// The stages, images and contexts that an instruction copies or mounts from.
 pub(crate) fn sources(instruction: &Instruction) -> Vec<String> {
     let mounts = instruction.flag_values("mount").into_iter();
-    let mounted = mounts.filter_map(|text| Options::parse(text).take(&["from"]));
+    let mounted = mounts.filter_map(|text| written(text, &["from"]));
     mounted.chain(instruction.flag("from").map(str::to_owned)).collect()
 }
 
@@ -125,7 +125,7 @@ async fn from(job: &Job<'_>, index: usize, step: usize) -> Result<Stage> {
     let start = if let Some(earlier) = earlier {
         let stage = job.stage(earlier).await?.clone();
         announce(job, step).await?;
-        Stage { settings: Settings::new(&stage.settings.fields.into()), ..stage }
+        stage.child()
     } else {
         let platform = instruction.flag("platform").map(|text| globals.word(text)).transpose()?;
         let platform = platform
@@ -134,7 +134,13 @@ async fn from(job: &Job<'_>, index: usize, step: usize) -> Result<Stage> {
             })
             .transpose()?;
         announce(job, step).await?;
-        Stage::on(job.image(&name, platform.or(job.options.platform.clone()), step).await?)
+        let mut stage =
+            Stage::on(job.image(&name, platform.or(job.options.platform.clone()), step).await?);
+        // BuildKit's empty image has a working directory.
+        if name == "scratch" {
+            stage.settings.set("WorkingDir", "/".into());
+        }
+        stage
     };
     let mut stage = Stage { index, step, ..start };
     job.options.budget.keep(stage.bytes())?;
@@ -170,6 +176,12 @@ async fn carry_out(
         }
         Keyword::Arg => stage.args.extend(job.plan.declare(instruction, scope, &job.options)?),
         Keyword::Maintainer => stage.author = instruction.args.concat(),
+        Keyword::Env => {
+            stage.settings.apply(instruction, &scope)?;
+            for name in instruction.args.iter().step_by(2) {
+                stage.args.remove(&scope.word(name)?);
+            }
+        }
         _ => stage.settings.apply(instruction, &scope)?,
     }
     match instruction.keyword {

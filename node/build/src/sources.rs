@@ -24,9 +24,15 @@ pub(crate) struct Source {
     pub(crate) name: PathBuf,
     /// Unpack it if it is an archive.
     pub(crate) unpack: bool,
+    /// Its time is the same on every machine, and so belongs to its digest. That holds for a download.
+    pub(crate) has_lasting_time: bool,
 }
 
 impl Source {
+    pub(crate) fn new(root: Arc<Root>, path: PathBuf, name: PathBuf) -> Self {
+        Self { root, path, name, unpack: false, has_lasting_time: false }
+    }
+
     /// The files that a path with wildcards matches. `..` ends at the root.
     pub(crate) fn matching(
         root: &Arc<Root>,
@@ -45,7 +51,7 @@ impl Source {
             } else {
                 path.file_name().unwrap_or_default().into()
             };
-            Self { root: Arc::clone(root), path, name, unpack }
+            Self { unpack, ..Self::new(Arc::clone(root), path, name) }
         };
         let path = normal(Path::new(pattern));
         let is_literal =
@@ -106,7 +112,7 @@ impl Source {
     }
 }
 
-/// Covers names, content, owners, modes and attributes, but no times.
+/// Covers names, content, owners, modes and attributes, but only lasting times.
 pub(crate) fn digest(
     sources: &[Source],
     excluded: &IgnoreRules,
@@ -114,8 +120,10 @@ pub(crate) fn digest(
 ) -> io::Result<Digest> {
     let mut tar = TarWriter(Hasher::new(Algorithm::Sha256));
     for source in sources {
-        let mut sink =
-            |entry, data: &mut dyn BufRead| tar.put(Entry { mtime: (0, 0), ..entry }, data);
+        let mut sink = |entry: Entry, data: &mut dyn BufRead| {
+            let mtime = if source.has_lasting_time { entry.mtime } else { (0, 0) };
+            tar.put(Entry { mtime, ..entry }, data)
+        };
         source.pack(&source.name, excluded, &mut cancellable(cancel, &mut sink))?;
     }
     Ok(tar.0.finish())

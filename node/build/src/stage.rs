@@ -24,6 +24,7 @@ pub(crate) struct Stage {
     /// An image with the layers so far. Its settings mean nothing.
     pub(crate) files: Image,
     pub(crate) settings: Settings,
+    /// The values of ARG that no later ENV has replaced. They hide variables of the settings, and stay out of the image.
     pub(crate) args: Variables,
     pub(crate) author: String,
     pub(crate) history: Vec<Value>,
@@ -52,10 +53,17 @@ impl Stage {
         }
     }
 
-    /// ENV wins over ARG.
+    /// The start of a stage that is built on this one. There, the settings' variables win over inherited arguments.
+    pub(crate) fn child(mut self) -> Self {
+        let environment = self.settings.environment();
+        self.args.retain(|name, _| !environment.contains_key(name));
+        Self { settings: Settings::new(&self.settings.fields.into()), ..self }
+    }
+
+    /// Of an ARG and an ENV with the same name, the later one counts.
     pub(crate) fn scope(&self, escape: char, budget: &Budget) -> Scope {
         Scope {
-            variables: self.args.clone().into_iter().chain(self.settings.environment()).collect(),
+            variables: self.settings.environment().into_iter().chain(self.args.clone()).collect(),
             escape,
             budget: budget.clone(),
         }

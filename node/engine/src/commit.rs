@@ -40,11 +40,10 @@ pub(crate) fn into_stream(mut tar: mpsc::Receiver<io::Result<Bytes>>) -> TarStre
 }
 
 impl EngineHandle {
-    /// The paths in which a container differs from its image.
+    /// The paths in which a container differs from its image, without its mount points.
     pub async fn diff(&self, name: &str) -> Result<Vec<(String, Change)>> {
         let info = self.controllable(name, "read files of").await?.info();
-        let changes =
-            self.changes_in(&info.upper_dir, &self.engine.env.image(&info.image_id)?).await?;
+        let changes = self.changes_of(&info, &self.engine.env.image(&info.image_id)?).await?;
         blocking("container changes", move || {
             let (mut found, mut budget) = (Vec::new(), PathBudget::default());
             let listed = changes.changes(&mut |path, change, _| {
@@ -76,7 +75,7 @@ impl EngineHandle {
             .image_store()
             .lease(&parent, "a commit")
             .map_err(|err| resolve_error(&info.image_id, err))?;
-        let changes = self.changes_in(&info.upper_dir, &parent).await?;
+        let changes = self.changes_of(&info, &parent).await?;
         let is_running = || entry.info().state.status == ContainerStatus::Running;
         let frozen = commit.pause
             && is_running()
@@ -170,12 +169,14 @@ impl EngineHandle {
 
     /// The changes that an upper directory makes to an image.
     pub async fn changes_in(&self, upper: &Path, image: &Image) -> Result<Comparison> {
-        compare(
-            self.engine.env.lower(image).await?,
-            upper.to_owned(),
-            STUBS.map(PathBuf::from).into(),
-        )
-        .await
+        compare(self.engine.env.lower(image).await?, upper.to_owned(), Vec::new()).await
+    }
+
+    /// The changes that a container has made to its image. Mount points that were made for it are not among them.
+    pub async fn changes_of(&self, container: &ContainerInfo, image: &Image) -> Result<Comparison> {
+        let targets = container.mounts.iter().map(|mount| mount.target.as_str());
+        let stubs = STUBS.into_iter().chain(targets).map(PathBuf::from).collect();
+        compare(self.engine.env.lower(image).await?, container.upper_dir.clone(), stubs).await
     }
 
     /// The numbers of `user[:group]` in an image.
@@ -192,6 +193,8 @@ async fn compare(lower: Vec<PathBuf>, upper: PathBuf, stubs: Vec<PathBuf>) -> Re
         let mut layers = Layers { lower, upper: None };
         let old = layers.mount()?;
         layers.lower.insert(0, upper.clone());
+        // A mount point is made where the links on its way lead, such as `/var/run`.
+        let stubs = stubs.iter().flat_map(|stub| old.real_path(stub)).collect();
         Ok(Comparison {
             old,
             upper: Some(upper),

@@ -214,7 +214,7 @@ async fn import(api: &Api, source: &str, params: &Params, request: Request) -> A
     } else {
         let url =
             if source.contains("://") { source.to_owned() } else { format!("http://{source}") };
-        let body = api.engine.image_store().download_url(&url, None).await.map_err(|err| {
+        let file = api.engine.image_store().download_url(&url, None).await.map_err(|err| {
             let status = match &err {
                 RequestError::Status { status, .. } if status.is_client_error() => *status,
                 RequestError::Invalid(_) => StatusCode::BAD_REQUEST,
@@ -222,7 +222,7 @@ async fn import(api: &Api, source: &str, params: &Params, request: Request) -> A
             };
             ApiError::new(status, format!("failed to download `{shown}`: {}", chain(&err)))
         })?;
-        Box::new(StreamReader::new(body))
+        Box::new(StreamReader::new(file.body))
     };
     let image = api.engine.image_import(tar, import).await?;
     Ok(json_lines(api, stream::iter([Ok(json!({ "status": image.id.to_string() }))])))

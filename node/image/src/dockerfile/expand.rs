@@ -29,20 +29,18 @@ enum Mode {
     /// Like a word, but escapes stay for the matcher.
     Pattern,
     DoubleQuoted,
-    /// Quotes are ordinary characters.
-    Document,
 }
 
 impl Scope {
     /// Expands one argument.
     pub fn word(&self, text: &str) -> Result<String> {
-        self.expand(text, Mode::Word)
+        self.expand(self.reader(text), text)
             .map_err(|err| InstructionError(format!("failed to process \"{text:.200}\": {err}")))
     }
 
-    /// Expands a here-document.
+    /// Expands a here-document. Quotes are ordinary characters in it, and the escape character is always a backslash.
     pub fn document(&self, text: &str) -> Result<String> {
-        self.expand(text, Mode::Document)
+        self.expand(Reader { escape: '\\', has_quotes: false, ..self.reader(text) }, text)
     }
 
     /// About the bytes that a copy takes.
@@ -59,41 +57,44 @@ impl Scope {
         reader.names
     }
 
-    fn expand(&self, text: &str, mode: Mode) -> Result<String> {
+    fn expand(&self, mut reader: Reader<'_>, text: &str) -> Result<String> {
         self.budget.spend(text.len())?;
-        self.reader(text).until("", mode)
+        reader.until("", Mode::Word)
     }
 
     fn reader<'a>(&'a self, text: &'a str) -> Reader<'a> {
-        Reader { scope: self, chars: text.chars().peekable(), depth: 0, names: BTreeSet::new() }
+        let (chars, escape) = (text.chars().peekable(), self.escape);
+        Reader { scope: self, chars, escape, has_quotes: true, depth: 0, names: BTreeSet::new() }
     }
 }
 
 struct Reader<'a> {
     scope: &'a Scope,
     chars: Peekable<Chars<'a>>,
+    escape: char,
+    has_quotes: bool,
     depth: usize,
     names: BTreeSet<String>,
 }
 
 impl Reader<'_> {
     fn until(&mut self, stops: &str, mode: Mode) -> Result<String> {
-        let (mut out, escape) = (String::new(), self.scope.escape);
+        let (mut out, escape) = (String::new(), self.escape);
         while let Some(c) = self.chars.next_if(|c| !stops.contains(*c)) {
             match (c, mode) {
                 ('$', _) => out += &self.variable()?,
-                ('\'', Mode::Word | Mode::Pattern) => {
+                ('\'', Mode::Word | Mode::Pattern) if self.has_quotes => {
                     out.extend(std::iter::from_fn(|| self.chars.next_if(|c| *c != '\'')));
                     self.close('\'', "single-quote")?;
                 }
-                ('"', Mode::Word | Mode::Pattern) => {
+                ('"', Mode::Word | Mode::Pattern) if self.has_quotes => {
                     out += &self.until("\"", Mode::DoubleQuoted)?;
                     self.close('"', "double-quote")?;
                 }
                 _ if c != escape => out.push(c),
                 (_, Mode::Word) => out.extend(self.chars.next()),
                 (_, Mode::Pattern) => out.extend(['\\', self.chars.next().unwrap_or(c)]),
-                (_, Mode::DoubleQuoted | Mode::Document) => {
+                (_, Mode::DoubleQuoted) => {
                     let is_special =
                         |next: &char| ['$', escape].contains(next) || stops.contains(*next);
                     out.push(self.chars.next_if(is_special).unwrap_or(c));
@@ -117,12 +118,21 @@ impl Reader<'_> {
         }
     }
 
+    /// Reads the name of a variable. As in a shell, a number and each of `@*#?-$!` is a name of its own.
+    fn name(&mut self) -> String {
+        if let Some(special) = self.chars.next_if(|c| "@*#?-$!".contains(*c)) {
+            return special.into();
+        }
+        let is_number = self.chars.peek().is_some_and(char::is_ascii_digit);
+        let belongs =
+            |c: &char| c.is_ascii_digit() || (!is_number && (c.is_alphanumeric() || *c == '_'));
+        std::iter::from_fn(|| self.chars.next_if(belongs)).collect()
+    }
+
     /// Reads what follows a `$`.
     fn variable(&mut self) -> Result<String> {
         let braced = self.take('{');
-        let name: String =
-            std::iter::from_fn(|| self.chars.next_if(|c| c.is_alphanumeric() || *c == '_'))
-                .collect();
+        let name = self.name();
         if name.is_empty() {
             return if braced {
                 refuse("syntax error: bad substitution")

@@ -229,7 +229,7 @@ impl Instruction {
             if word == "--" {
                 break;
             }
-            flags.push(unquote(&word[2..]));
+            flags.push(unquote(&word[2..], escape));
         }
         if keyword == K::Healthcheck && !rest.is_empty() {
             let (kind, command) = first_word(rest);
@@ -285,7 +285,9 @@ impl Instruction {
             let Some(rest) = rest else { continue };
             let strips_tabs = rest.starts_with('-');
             let name = Some(&rest[usize::from(strips_tabs)..]).filter(|name| !name.is_empty());
-            let Some(name) = name.or_else(|| words.next()).map(unquote) else { continue };
+            let Some(name) = name.or_else(|| words.next()).map(|name| unquote(name, '\\')) else {
+                continue;
+            };
             let mut content = String::new();
             loop {
                 let Some((_, line)) = lines.next() else {
@@ -322,7 +324,7 @@ impl Instruction {
             }
         }
         let needs = match (keyword, self.args.as_slice()) {
-            (K::Cmd | K::Entrypoint, _) | (K::From, [_]) => return Ok(()),
+            (K::Cmd | K::Entrypoint | K::Run, _) | (K::From, [_]) => return Ok(()),
             (K::From, [_, word, _]) if word.eq_ignore_ascii_case("as") => return Ok(()),
             (K::From, _) => "either one or three arguments: FROM IMAGE [AS NAME]",
             (K::Add | K::Copy, [] | [_]) => "at least two arguments: sources and a destination",
@@ -342,9 +344,9 @@ impl Instruction {
         pairs.filter(|pair| pair.0 == name).map(|pair| pair.1).collect()
     }
 
-    /// The value of a flag that is given at most once.
+    /// The value of a flag that is given at most once. An empty value counts as none, as in `--chown=$UNSET`.
     pub fn flag(&self, name: &str) -> Option<&str> {
-        self.flag_values(name).pop()
+        self.flag_values(name).pop().filter(|value| !value.is_empty())
     }
 
     /// The arguments followed by the here-documents, as a shell would read them.
@@ -407,11 +409,11 @@ fn words(text: &str, escape: char) -> Vec<&str> {
     text.split(is_gap).filter(|word| !word.is_empty()).collect()
 }
 
-fn unquote(word: &str) -> String {
+fn unquote(word: &str, escape: char) -> String {
     let (mut plain, mut quote, mut chars) = (String::new(), None, word.chars());
     while let Some(c) = chars.next() {
         match c {
-            '\\' => plain.extend(chars.next()),
+            _ if c == escape => plain.extend(chars.next()),
             _ if quote == Some(c) => quote = None,
             '"' | '\'' if quote.is_none() => quote = Some(c),
             _ => plain.push(c),

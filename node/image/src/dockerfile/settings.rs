@@ -193,10 +193,11 @@ impl Settings {
     fn expose(&mut self, text: &str, left: &mut usize) -> Result<()> {
         // Old Dockerfiles name a host port too. It never had an effect.
         let own = text.rsplit(':').next().unwrap_or(text).to_ascii_lowercase();
-        let (ports, protocol) = own.split_once('/').unwrap_or((&own, "tcp"));
+        let (ports, protocol) = own.split_once('/').unwrap_or((&own, ""));
+        let protocol = if protocol.is_empty() { "tcp" } else { protocol };
         let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
         match (first.parse::<u16>(), last.parse::<u16>(), protocol) {
-            (Ok(first @ 1..), Ok(last), "tcp" | "udp" | "sctp") if first <= last => {
+            (Ok(first), Ok(last), "tcp" | "udp" | "sctp") if first <= last => {
                 let Some(rest) = left.checked_sub((first..=last).len()) else {
                     return refuse(format!("more than {PORTS_MAX} ports are exposed"));
                 };

@@ -86,6 +86,7 @@ fn variables_are_expanded_with_all_modifiers() {
     let scope = Scope { variables: variables.into(), escape: '\\', budget: Budget::default() };
     for (text, expected) in [
         (r#"$E${U}'$A'\$A"\$\x$"$"#, r"$A$A$\x$$"),
+        ("a$$b$@${*}$1c${#:-d}", "abcd"),
         ("${E-1}${E:-2}${U-${U:-3}}${E+4}${E:+5}${E?}", "234"),
         ("${A#*/} ${A##*/} ${A%.*} ${A%%.*} ${A#x}", "b.c/é.d é.d a/b.c/é a/b a/b.c/é.d"),
         (
@@ -99,7 +100,7 @@ fn variables_are_expanded_with_all_modifiers() {
     for text in ["${A", "${}", "'a", "\"a", "${E:?}", "${A^}", &"${U:-".repeat(100_000)] {
         assert!(scope.word(text).is_err(), "{text}");
     }
-    assert_eq!(scope.document("'$E' \"\\n\\$E").unwrap(), "'' \"\\n$E");
+    assert_eq!(scope.document(r#"'$E' "\\n\n\$E ${U:-"x"}"#).unwrap(), r#"'' "\nn$E "x""#);
 }
 
 fn scope_with(value: String, budget: Budget) -> Scope {
@@ -165,7 +166,7 @@ fn instructions_change_the_settings() {
         ("ENV A the rest", json!({"Env": ["A=the rest"]})),
         ("WORKDIR /a\nWORKDIR b/./c", json!({"WorkingDir": "/a/b/c"})),
         (
-            "EXPOSE 80-81 53/udp",
+            "EXPOSE 80-81/ 53/udp",
             json!({"ExposedPorts": {"80/tcp": {}, "81/tcp": {}, "53/udp": {}}}),
         ),
         ("VOLUME [\"/a\", \"/b\"]", json!({"Volumes": {"/a": {}, "/b": {}}})),
@@ -186,7 +187,7 @@ fn instructions_change_the_settings() {
         "ENV",
         "ENV =x",
         "EXPOSE x",
-        "EXPOSE 0",
+        "EXPOSE 65536",
         "VOLUME",
         "LABEL a",
         "USER",

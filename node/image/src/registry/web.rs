@@ -14,12 +14,17 @@ use serde_json::Value;
 use shoal_model::digest::Digest;
 use shoal_model::reference::Reference;
 use std::io;
+use std::time::SystemTime;
 
 /// Pages of a catalogue or of a list of tags.
 const PAGES_MAX: usize = 1000;
 
-/// The body of a file on a web server.
-pub type Download = BoxStream<'static, io::Result<Bytes>>;
+/// A file on a web server.
+pub struct Download {
+    pub body: BoxStream<'static, io::Result<Bytes>>,
+    /// Its `Last-Modified`, if the server sent a valid one.
+    pub modified: Option<SystemTime>,
+}
 
 /// A repository that a search found.
 #[derive(Debug, Default)]
@@ -52,11 +57,14 @@ impl ImageStore {
         let connector = Connector::new(Trust::Authorities(Vec::new()), proxies);
         let session = Session::new(connector, String::new(), "", auth);
         session.authorization.send_replace(authorization);
-        let body = session.get_url(url, &[]).await?.into_body();
-        Ok(stream::try_unfold(body, |mut body| async {
+        let response = session.get_url(url, &[]).await?;
+        let modified = response.headers().get(header::LAST_MODIFIED);
+        let modified =
+            modified.and_then(|time| httpdate::parse_http_date(time.to_str().ok()?).ok());
+        let body = stream::try_unfold(response.into_body(), |mut body| async {
             Ok(next_chunk(&mut body).await?.map(|chunk| (chunk, body)))
-        })
-        .boxed())
+        });
+        Ok(Download { body: body.boxed(), modified })
     }
 
     /// Searches the registry of `place`. One without a search service is asked for its catalogue.

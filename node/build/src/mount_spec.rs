@@ -1,0 +1,101 @@
+//! The value of `RUN --mount`, read as BuildKit reads it. Nothing here does I/O.
+
+use crate::error::{Result, invalid};
+use shoal_engine::image::dockerfile::Scope;
+use shoal_engine::{parse_bool, parse_size};
+
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(crate) enum MountType {
+    #[default]
+    Bind,
+    Cache,
+    Tmpfs,
+    Secret,
+    Ssh,
+}
+
+/// The options of one mount. An empty text is a missing option. Those that its type has no use for have no effect.
+#[derive(Default)]
+pub(crate) struct MountSpec {
+    pub(crate) kind: MountType,
+    pub(crate) from: String,
+    pub(crate) source: String,
+    pub(crate) target: String,
+    pub(crate) id: String,
+    /// The variable that gets a secret.
+    pub(crate) env: String,
+    pub(crate) writable: Option<bool>,
+    /// Only one step at a time may use the cache.
+    pub(crate) exclusive: bool,
+    pub(crate) required: bool,
+    /// The size of a tmpfs; zero: the kernel's default.
+    pub(crate) bytes: u64,
+    pub(crate) owner: (u32, u32),
+    pub(crate) mode: Option<u32>,
+}
+
+impl MountSpec {
+    /// Expands each value by itself, so that a variable can't add options. Of a repeated option, the last counts.
+    pub(crate) fn parse(text: &str, scope: &Scope) -> Result<Self> {
+        let mut spec = Self::default();
+        for (key, value) in options(text) {
+            let value = scope.word(&value)?;
+            spec.set(&key, &value).ok_or_else(|| {
+                invalid(format!(
+                    "invalid mount option `{key}={value}`: use type=bind|cache|tmpfs|secret|ssh, from, source, target, \
+                     id, env, ro, rw, required, sharing=shared|private|locked, size, mode, uid or gid"
+                ))
+            })?;
+        }
+        Ok(spec)
+    }
+
+    /// `None`: the key is unknown, or the value does not fit it.
+    fn set(&mut self, key: &str, value: &str) -> Option<()> {
+        let word = value.to_ascii_lowercase();
+        match (key, word.as_str()) {
+            ("type", "bind") => self.kind = MountType::Bind,
+            ("type", "cache") => self.kind = MountType::Cache,
+            ("type", "tmpfs") => self.kind = MountType::Tmpfs,
+            ("type", "secret") => self.kind = MountType::Secret,
+            ("type", "ssh") => self.kind = MountType::Ssh,
+            ("from", _) => value.clone_into(&mut self.from),
+            ("source" | "src", _) => value.clone_into(&mut self.source),
+            ("target" | "dst" | "destination", _) => value.clone_into(&mut self.target),
+            ("id", _) => value.clone_into(&mut self.id),
+            ("env", _) => value.clone_into(&mut self.env),
+            ("ro" | "readonly", _) => self.writable = Some(!parse_bool(&word)?),
+            ("rw" | "readwrite", _) => self.writable = Some(parse_bool(&word)?),
+            ("required", _) => self.required = parse_bool(&word)?,
+            ("sharing", "shared") => self.exclusive = false,
+            ("sharing", "private" | "locked") => self.exclusive = true,
+            ("size", _) => self.bytes = parse_size(value)?,
+            ("mode", _) => self.mode = Some(u32::from_str_radix(value, 8).ok()?),
+            ("uid", _) => self.owner.0 = value.parse().ok()?,
+            ("gid", _) => self.owner.1 = value.parse().ok()?,
+            _ => return None,
+        }
+        Some(())
+    }
+}
+
+/// The value of an option with one of these keys, with its variables as they are written.
+pub(crate) fn written(text: &str, keys: &[&str]) -> Option<String> {
+    let found = options(text).filter(|(key, _)| keys.contains(&key.as_str())).last();
+    found.map(|(_, value)| value).filter(|value| !value.is_empty())
+}
+
+/// The fields of a line of CSV, each as a key in lower case and a value. Without `=` the value is `true`.
+fn options(text: &str) -> impl Iterator<Item = (String, String)> {
+    let mut quoted = false;
+    let is_gap = move |letter| {
+        quoted ^= letter == '"';
+        letter == ',' && !quoted
+    };
+    text.split(is_gap).map(|field| {
+        let inside = field.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+        let field = inside.map_or_else(|| field.to_owned(), |inside| inside.replace("\"\"", "\""));
+        let (key, value) = field.split_once('=').unwrap_or((&field, "true"));
+        (key.to_ascii_lowercase(), value.to_owned())
+    })
+}
