@@ -96,6 +96,12 @@ fn root_buildx_runs_buildkit_in_a_container() {
 }
 
 #[test]
+#[ignore = "needs BuildKit: run by `cargo xtask clients`"]
+fn root_shoal_builds_what_buildkit_builds() {
+    play("same_builds");
+}
+
+#[test]
 fn root_shoal_prints_what_docker_prints() {
     play("same_output");
 }

@@ -221,7 +221,13 @@ fn long(filters: &[&str]) -> Result<()> {
     install_packages(LONG_PACKAGES)?;
     let mut command = Suite::build()?.multi_host();
     command.args(["--test-threads=1", "--ignored", "--nocapture", "--skip", "soak::"]);
-    run(command.args(["--skip", "upgrade::", "--skip", "scenes::root_libraries"]).args(filters))
+    // The scenes among them need the programs of `clients`.
+    for name in
+        ["upgrade::", "scenes::root_libraries", "scenes::root_buildx", "scenes::root_shoal_builds"]
+    {
+        command.args(["--skip", name]);
+    }
+    run(command.args(filters))
 }
 
 fn clients(filters: &[&str]) -> Result<()> {
