@@ -219,9 +219,7 @@ async fn login(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResul
         }
         Some(reason) => Err(ApiError::new(
             StatusCode::UNAUTHORIZED,
-            format!(
-                "login to `{registry}` failed: unauthorized: {reason}; check the user name and password"
-            ),
+            format!("login to `{registry}` failed: {reason}; check the user name and password"),
         )),
     }
 }

@@ -154,7 +154,13 @@ impl Session {
             (response, _) = self.follow(url, call, Some(&fresh)).await?;
             self.authorization.send_replace(Some(fresh));
         }
-        successful(response).await
+        let lacks_password =
+            self.auth.is_none() && challenge(response.headers(), "basic").is_some();
+        let mut outcome = successful(response).await;
+        if lacks_password && let Err(RequestError::Status { message, .. }) = &mut outcome {
+            message.push_str(": no basic auth credentials");
+        }
+        outcome
     }
 
     async fn answer_challenge(
@@ -163,10 +169,7 @@ impl Session {
         headers: &header::HeaderMap,
     ) -> Result<Option<String>, RequestError> {
         let own = self.auth.as_ref().and_then(RegistryAuth::authorization);
-        let bearer = (headers.get_all(header::WWW_AUTHENTICATE).iter())
-            .flat_map(|value| value.to_str())
-            .flat_map(|text| http_auth::ChallengeParser::new(text).flatten())
-            .find(|challenge| challenge.scheme.eq_ignore_ascii_case("bearer"));
+        let bearer = challenge(headers, "bearer");
         let Some(bearer) = bearer.filter(|_| !matches!(self.auth, Some(RegistryAuth::Bearer(_))))
         else {
             return Ok(own);
@@ -312,7 +315,17 @@ pub(super) async fn read_body(
     Ok(bytes.into())
 }
 
-/// Turns a failure into an error with the server's words: `{"errors": [{"message": …}]}` in the distribution spec.
+fn challenge<'h>(
+    headers: &'h header::HeaderMap,
+    scheme: &str,
+) -> Option<http_auth::ChallengeRef<'h>> {
+    (headers.get_all(header::WWW_AUTHENTICATE).iter())
+        .flat_map(|value| value.to_str())
+        .flat_map(|text| http_auth::ChallengeParser::new(text).flatten())
+        .find(|challenge| challenge.scheme.eq_ignore_ascii_case(scheme))
+}
+
+/// Turns a failure into an error with the server's words.
 async fn successful(response: Response<Incoming>) -> Result<Response<Incoming>, RequestError> {
     let status = response.status();
     if status.is_success() {
@@ -322,15 +335,52 @@ async fn successful(response: Response<Incoming>) -> Result<Response<Incoming>, 
     let retry_after =
         seconds.and_then(|text| text.to_str().ok()?.parse().ok()).map(Duration::from_secs);
     let body = read_body(response, MESSAGE_BYTES_MAX).await.unwrap_or_default();
-    let json: Value = serde_json::from_slice(&body).unwrap_or_default();
-    let text = String::from_utf8_lossy(&body);
-    let message = match json["errors"][0]["message"].as_str().unwrap_or(text.trim()) {
-        "" => status.canonical_reason().unwrap_or_default(),
-        message => message,
+    Err(RequestError::Status { status, message: error_message(status, &body), retry_after })
+}
+
+/// The body of an error in the distribution spec, or that of a token server.
+#[derive(Default, serde::Deserialize)]
+#[serde(default)]
+struct ErrorBody {
+    errors: Vec<ErrorEntry>,
+    details: Option<String>,
+}
+
+#[derive(Default, serde::Deserialize)]
+#[serde(default)]
+struct ErrorEntry {
+    code: Option<String>,
+    message: Option<String>,
+}
+
+/// `code: message` for each error, as Docker writes it. Programs search for these words, so the status supplies those
+/// that the server has left out.
+fn error_message(status: StatusCode, body: &[u8]) -> String {
+    let (usual_code, usual_message) = match status {
+        StatusCode::UNAUTHORIZED => ("unauthorized", "authentication required"),
+        StatusCode::FORBIDDEN => ("denied", "requested access to the resource is denied"),
+        StatusCode::TOO_MANY_REQUESTS => ("toomanyrequests", "too many requests"),
+        _ => ("", status.canonical_reason().unwrap_or_default()),
     };
+    let ErrorBody { errors, details } = serde_json::from_slice(body).unwrap_or_default();
+    let mut parts = Vec::new();
+    for ErrorEntry { code, message } in errors {
+        parts.extend(code.map(|code| code.to_lowercase().replace('_', " ")));
+        parts.extend(message);
+    }
+    if parts.is_empty() {
+        parts.push(details.unwrap_or_else(|| String::from_utf8_lossy(body).trim().to_owned()));
+    }
+    if !parts.iter().any(|part| part == usual_code) {
+        parts.insert(0, usual_code.to_owned());
+    }
+    parts.retain(|part| !part.is_empty());
+    parts.dedup();
+    if parts.iter().all(|part| part == usual_code) {
+        parts.push(usual_message.to_owned());
+    }
     // The text ends up on a terminal.
-    let message = message.chars().filter(|c| !c.is_control()).take(MESSAGE_CHARS_MAX).collect();
-    Err(RequestError::Status { status, message, retry_after })
+    parts.join(": ").chars().filter(|c| !c.is_control()).take(MESSAGE_CHARS_MAX).collect()
 }
 
 fn is_https(url: &Uri) -> bool {
@@ -367,6 +417,29 @@ pub(super) fn parse_url(text: &str) -> Result<Uri, RequestError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn errors_have_the_words_of_docker() {
+        let one =
+            |code, message| format!(r#"{{"errors":[{{"code":"{code}","message":"{message}"}}]}}"#);
+        for (status, body, expected) in [
+            (
+                401,
+                &*one("UNAUTHORIZED", "authentication required"),
+                "unauthorized: authentication required",
+            ),
+            (401, "", "unauthorized: authentication required"),
+            (401, r#"{"details":"wrong password"}"#, "unauthorized: wrong password"),
+            (403, "", "denied: requested access to the resource is denied"),
+            (429, &one("TOOMANYREQUESTS", "pull rate limit"), "toomanyrequests: pull rate limit"),
+            (429, "slow\x1b down\n", "toomanyrequests: slow down"),
+            (400, &one("MANIFEST_INVALID", "manifest invalid"), "manifest invalid"),
+            (502, "", "Bad Gateway"),
+        ] {
+            let status = StatusCode::from_u16(status).unwrap();
+            assert_eq!(error_message(status, body.as_bytes()), expected);
+        }
+    }
 
     #[test]
     fn locations_are_resolved_against_the_request() {

@@ -331,6 +331,8 @@ async fn credentials_open_a_closed_registry() {
     for password in [None, Some("wrong")] {
         let text = chain(&with(password).await.unwrap_err());
         assert!(text.contains("pull access denied"), "{text}");
+        assert!(text.contains("unauthorized: authentication required"), "{text}");
+        assert_eq!(text.contains("no basic auth credentials"), password.is_none(), "{text}");
         assert!(!text.contains("wrong"), "{text}");
     }
     with(Some("myPassword")).await.unwrap();
