@@ -184,6 +184,11 @@ fn root_probes_stay_inside_the_container() {
             ("endless", "http:80", "nc -ll -p 80 -e busybox yes HTTP/1.1 100 Continue"),
             ("grpc", "grpc:9000/shop", "sleep 600"),
             ("redirect", "http:80/cgi-bin/go", &redirect),
+            (
+                "stream",
+                "http:80",
+                "nc -ll -p 80 -e sh -c 'echo HTTP/1.1 200 OK; echo; exec cat /dev/zero'",
+            ),
         ] {
             let flags = format!(
                 "--name {name} --constraint node.role==worker --readiness {check} {READINESS}"
@@ -194,8 +199,9 @@ fn root_probes_stay_inside_the_container() {
             "endless.1 Starting not ready: no HTTP response",
             "grpc.1 Starting not ready: connection refused",
             "redirect.1 Running",
+            "stream.1 Starting not ready: the HTTP response has more than 16 MiB",
         ];
-        shows(test, "endless grpc redirect", &rows).await;
+        shows(test, "endless grpc redirect stream", &rows).await;
 
         let inside =
             Space::of_container(test, "worker1", &container_on(test, "worker1", "grpc").await);

@@ -2,22 +2,24 @@
 //!
 //! The container's answers are hostile: they are read up to a bound, and a redirect is never followed.
 
+mod http1;
+
 use crate::runtime::Finding;
 use bytes::Bytes;
 use shoal_engine::EngineHandle;
 use shoal_model::error::{chain, printable};
 use shoal_model::probe::{Check, ProbeKind};
 use std::time::Duration;
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// Most bytes of an answer that are read.
+/// Most bytes of a gRPC answer's headers, and of what is read before a connection is closed.
 const ANSWER_BYTES_MAX: u32 = 16 << 10;
 /// Characters of a container's own words in a reason.
 const QUOTE_CHARS_MAX: usize = 200;
-/// The rest of an HTTP response is read for this long: unread bytes make a reset, which servers log as an error.
-const REST_TIME_MAX: Duration = Duration::from_millis(100);
+/// How long a server gets to close its side of a connection. The result of the probe does not wait for that.
+const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
 const USER_AGENT: &str = "shoal-probe";
 
 pub(crate) async fn run(
@@ -38,21 +40,32 @@ pub(crate) async fn run(
     };
     let late = || Finding::Failed(format!("no answer in {limit:?}"));
     let (as_client, mut left) = (kind == ProbeKind::Readiness, limit);
-    let stream = match engine.connect_within(container, port, as_client, &mut left).await {
+    let mut stream = match engine.connect_within(container, port, as_client, &mut left).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(err)) if err.kind() == std::io::ErrorKind::TimedOut => return late(),
         Ok(Err(err)) => return Finding::Failed(err.kind().to_string()),
         Err(err) => return Finding::Unknown(chain(&err)),
     };
-    let asked = async {
-        let outcome = match check {
-            Check::Http { path, .. } => http(stream, port, path).await,
-            Check::Grpc { service, .. } => grpc(stream, port, service).await,
-            Check::Command(_) | Check::Tcp { .. } => Ok(()),
-        };
-        outcome.map_or_else(Finding::Failed, |()| Finding::Passed)
+    let outcome = match check {
+        Check::Http { path, .. } => {
+            let request = format!(
+                "GET {path} HTTP/1.1\r\nHost: localhost:{port}\r\nUser-Agent: {USER_AGENT}\r\n\
+                 Accept: */*\r\nConnection: close\r\n\r\n"
+            );
+            let asked = http1::ask(&mut stream, &request, left).await;
+            asked.map(|outcome| outcome.map_err(|failure| failure.to_string()))
+        }
+        Check::Grpc { service, .. } => timeout(left, grpc(&mut stream, port, service)).await.ok(),
+        Check::Command(_) | Check::Tcp { .. } => Some(Ok(())),
     };
-    timeout(left, asked).await.unwrap_or_else(|_| late())
+    shoal_spawn::spawn(timeout(CLOSE_TIME_MAX, close(stream)));
+    outcome.map_or_else(late, |outcome| outcome.map_or_else(Finding::Failed, |()| Finding::Passed))
+}
+
+/// Closing a socket with unread bytes sends a reset, which servers log as an error. So the server closes last.
+async fn close(mut stream: TcpStream) -> std::io::Result<u64> {
+    stream.shutdown().await?;
+    tokio::io::copy(&mut stream.take(ANSWER_BYTES_MAX.into()), &mut tokio::io::sink()).await
 }
 
 fn of_command(exit_code: i32, output: &str) -> Finding {
@@ -65,43 +78,8 @@ fn of_command(exit_code: i32, output: &str) -> Finding {
     }
 }
 
-/// Passes with a status from 200 to 399.
-async fn http(mut stream: TcpStream, port: u16, path: &str) -> Result<(), String> {
-    let broken = |err: std::io::Error| err.kind().to_string();
-    let request = format!(
-        "GET {path} HTTP/1.1\r\nHost: localhost:{port}\r\nUser-Agent: {USER_AGENT}\r\n\
-         Accept: */*\r\nConnection: close\r\n\r\n"
-    );
-    stream.write_all(request.as_bytes()).await.map_err(broken)?;
-    let mut answer = BufReader::new(stream.take(ANSWER_BYTES_MAX.into()));
-    let mut is_interim = false;
-    let status = loop {
-        let mut line = Vec::new();
-        if answer.read_until(b'\n', &mut line).await.map_err(broken)? == 0 {
-            return Err("no HTTP response".to_owned());
-        }
-        match status_of(&line) {
-            Some(100..200) => is_interim = true,
-            Some(status) => break status,
-            None if is_interim => {}
-            None => return Err("the answer is not HTTP".to_owned()),
-        }
-    };
-    shoal_spawn::spawn(async move {
-        drop(
-            timeout(REST_TIME_MAX, tokio::io::copy_buf(&mut answer, &mut tokio::io::sink())).await,
-        );
-    });
-    if (200..400).contains(&status) { Ok(()) } else { Err(format!("HTTP status {status}")) }
-}
-
-fn status_of(line: &[u8]) -> Option<u16> {
-    let digits = line.strip_prefix(b"HTTP/1.")?.get(2..5)?;
-    std::str::from_utf8(digits).ok()?.parse().ok()
-}
-
 /// Passes if `grpc.health.v1.Health/Check` answers `SERVING`.
-async fn grpc(stream: TcpStream, port: u16, service: &str) -> Result<(), String> {
+async fn grpc(stream: &mut TcpStream, port: u16, service: &str) -> Result<(), String> {
     let broken = |err: h2::Error| format!("gRPC: {}", printable(&err.to_string(), QUOTE_CHARS_MAX));
     let mut options = h2::client::Builder::new();
     options.max_header_list_size(ANSWER_BYTES_MAX).enable_push(false);
