@@ -4,6 +4,7 @@ use crate::config::{ContainerConfig, ContainerPort};
 use crate::error::{EngineError, Result};
 use shoal_image::Image;
 use shoal_model::spec::Healthcheck;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 /// The program and its arguments.
@@ -19,9 +20,7 @@ pub(crate) fn merge(config: &mut ContainerConfig, image: &Image) -> Result<()> {
         fill(&mut config.user, from.user().as_deref());
         fill(&mut config.working_dir, from.working_dir().as_deref());
         fill(&mut config.stop_signal, from.stop_signal().as_deref());
-        for port in from.exposed_ports().iter().flatten() {
-            config.exposed_ports.insert(port.parse::<ContainerPort>()?);
-        }
+        config.exposed_ports.extend(exposed_ports(image)?);
         merge_env(&mut config.env, from.env().as_deref().unwrap_or_default());
         for (key, value) in from.labels().iter().flatten() {
             config.labels.entry(key.clone()).or_insert_with(|| value.clone());
@@ -47,6 +46,12 @@ pub(crate) fn merge(config: &mut ContainerConfig, image: &Image) -> Result<()> {
     let dir: PathBuf = Path::new(&config.working_dir).components().collect();
     config.working_dir = dir.to_string_lossy().into_owned();
     Ok(())
+}
+
+/// The ports that the image exposes.
+pub(crate) fn exposed_ports(image: &Image) -> Result<BTreeSet<ContainerPort>> {
+    let ports = image.config.config().iter().flat_map(|from| from.exposed_ports().iter().flatten());
+    ports.map(|port| port.parse()).collect()
 }
 
 /// The command line of a merged configuration.

@@ -111,7 +111,8 @@ async fn await_others(env: &Env, record: &ContainerRecord) {
             others.extend(resolve(env, name).await);
         }
     }
-    for mut other in others {
+    // A name that is looked up only now can be the container's own.
+    for mut other in others.into_iter().filter(|other| other.id != record.id) {
         // If it is gone or does not run afterwards, the start says so.
         drop(
             other

@@ -9,6 +9,7 @@ use crate::env::Env;
 use crate::error::{EngineError, ErrorKind, Result, chain};
 use crate::info::{MountPoint, MountPointKind};
 use crate::mounts::{self, MountWish};
+use crate::network::NetworkWish;
 use crate::rootfs::Layers;
 use crate::volume::{EnsureVolume, RemoveVolume, UnuseVolumes, UseVolumes};
 use crate::{etc_files, merge, supervisor};
@@ -32,12 +33,13 @@ pub(crate) async fn create(
     mut config: ContainerConfig,
 ) -> Result<Made> {
     let image = find_image(env, &config.image)?;
+    check_exposed_ports(&config, &image)?;
     merge::merge(&mut config, &image)?;
     config.host.log = config.host.log.with_defaults(&env.options);
     let command = merge::command(&config)?;
     check(&config)?;
-    let network_mode = network_mode(env, &mut config).await?;
     let mut warnings = warnings(&config);
+    let network_mode = network_mode(env, &mut config).await?;
     warnings.extend(env.policy().admit(&mut config)?);
     resolve_namespaces(env, &mut config.host).await?;
     let inherited = inherited_mounts(env, &config).await?;
@@ -241,6 +243,12 @@ fn check_conflicts(config: &ContainerConfig) -> Result<()> {
             "conflicting options: port publishing and the container type network mode",
         ));
     }
+    if matches!(host.network_mode, NetworkMode::Container(_)) && !config.hostname.is_empty() {
+        return Err(EngineError::invalid(
+            "hostname",
+            "conflicting options: hostname and the network mode",
+        ));
+    }
     for key in host.sysctls.keys() {
         check_sysctl(key, host)?;
     }
@@ -258,6 +266,23 @@ fn check_conflicts(config: &ContainerConfig) -> Result<()> {
     Ok(())
 }
 
+/// A container in another one's network exposes no ports. Those of its image are no error, because `inspect` shows
+/// them, and what it shows can be sent to `create` again.
+fn check_exposed_ports(config: &ContainerConfig, image: &Image) -> Result<()> {
+    // Port bindings have an error of their own.
+    let host = &config.host;
+    if !matches!(host.network_mode, NetworkMode::Container(_)) || !host.port_bindings.is_empty() {
+        return Ok(());
+    }
+    if config.exposed_ports.is_subset(&merge::exposed_ports(image)?) {
+        return Ok(());
+    }
+    Err(EngineError::invalid(
+        "exposed ports",
+        "conflicting options: port exposing and the container type network mode",
+    ))
+}
+
 /// A container that the configuration names. Clients take "not found" for a missing image, and pull it.
 async fn other_container(env: &Env, field: &str, name: &str) -> Result<supervisor::Entry> {
     let found = supervisor::resolve(env, name).await;
@@ -267,11 +292,21 @@ async fn other_container(env: &Env, field: &str, name: &str) -> Result<superviso
     })
 }
 
+/// The id of the container whose namespace is joined. If there is none yet, the name stays, and each start looks for it.
+async fn joined_container(env: &Env, field: &str, name: &str) -> Result<String> {
+    if name.is_empty() {
+        return Err(EngineError::invalid(field, "invalid container format container:<name|id>"));
+    }
+    match supervisor::resolve(env, name).await {
+        Err(EngineError::NoSuch { .. }) => Ok(name.to_owned()),
+        found => Ok(found?.id.to_string()),
+    }
+}
+
 async fn resolve_network(env: &Env, mode: &NetworkMode) -> Result<NetworkMode> {
     match mode {
         NetworkMode::Container(name) => {
-            let entry = other_container(env, "network mode", name).await?;
-            Ok(NetworkMode::Container(entry.id.to_string()))
+            Ok(NetworkMode::Container(joined_container(env, "network mode", name).await?))
         }
         other => Ok(other.clone()),
     }
@@ -281,7 +316,7 @@ async fn resolve_network(env: &Env, mode: &NetworkMode) -> Result<NetworkMode> {
 async fn resolve_namespaces(env: &Env, host: &mut HostConfig) -> Result<()> {
     for (field, mode) in [("PID mode", &mut host.pid_mode), ("IPC mode", &mut host.ipc_mode)] {
         if let NamespaceMode::Container(name) = mode {
-            *name = other_container(env, field, name).await?.id.to_string();
+            *name = joined_container(env, field, name).await?;
         }
     }
     Ok(())
@@ -397,10 +432,22 @@ async fn copy_up(env: &Arc<Env>, image: &Image, points: &[MountPoint]) -> Result
         .await
 }
 
+/// Settings that Docker takes, although they have no effect without networks of the container's own.
 fn warnings(config: &ContainerConfig) -> Vec<String> {
-    let mut warnings = Vec::new();
-    if config.host.network_mode == NetworkMode::Host && !config.host.port_bindings.is_empty() {
-        warnings.push("Published ports are discarded when using host network mode".to_owned());
+    let (mut warnings, mode) = (Vec::new(), &config.host.network_mode);
+    if matches!(mode, NetworkMode::Bridge | NetworkMode::Named(_)) {
+        return warnings;
+    }
+    let any = |is_set: fn(&NetworkWish) -> bool| config.networks.iter().any(is_set);
+    for (is_set, what) in [
+        (!config.host.port_bindings.is_empty() || config.host.publish_all_ports, "Published ports"),
+        (any(|wish| wish.mac.is_some()), "MAC addresses"),
+        (any(|wish| !wish.link_local.is_empty()), "Link-local addresses"),
+        (any(|wish| !wish.links.is_empty()), "Links"),
+        (any(|wish| !wish.driver_options.is_empty()), "Driver options"),
+    ] {
+        warnings
+            .extend(is_set.then(|| format!("{what} are discarded when using {mode} network mode")));
     }
     warnings
 }

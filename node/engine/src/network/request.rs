@@ -55,7 +55,7 @@ pub(crate) fn settle(
     overlay: &Overlay,
     config: &mut ContainerConfig,
 ) -> Result<()> {
-    let mut given = std::mem::take(&mut config.networks);
+    let given = std::mem::take(&mut config.networks);
     let mode = &mut config.host.network_mode;
     let predefined = |text: &str| {
         find_local(networks, overlay, text).ok().flatten().filter(|network| network.is_predefined())
@@ -66,9 +66,14 @@ pub(crate) fn settle(
         *mode = NetworkMode::parse(&network.name);
     }
     if !matches!(mode, NetworkMode::Bridge | NetworkMode::Named(_)) {
-        given
-            .retain(|wish| wish.network != "default" && NetworkMode::parse(&wish.network) != *mode);
-        return check_conflicts(config, &given);
+        let is_of_mode = |wish: &NetworkWish| {
+            wish.network == "default" || NetworkMode::parse(&wish.network) == *mode
+        };
+        let (own, others): (Vec<_>, Vec<_>) = given.into_iter().partition(is_of_mode);
+        if let Some(reason) = own.iter().find_map(predefined_objection) {
+            return Err(invalid_endpoint(&mode.to_string(), reason));
+        }
+        return check_conflicts(config, &others);
     }
     if !config.endpoints.is_empty() {
         let resolved = given.into_iter().map(|wish| resolve(networks, overlay, wish));
@@ -140,11 +145,26 @@ pub(crate) fn resolve(
         None => cluster_objection(&wish),
     };
     match objection {
-        Some(reason) => Err(EngineError::invalid(
-            format!("config for network {}", wish.network),
-            format!("invalid endpoint settings: {reason}"),
-        )),
+        Some(reason) => Err(invalid_endpoint(&wish.network, &reason)),
         None => Ok(wish),
+    }
+}
+
+fn invalid_endpoint(network: &str, reason: &str) -> EngineError {
+    EngineError::invalid(
+        format!("config for network {network}"),
+        format!("invalid endpoint settings: {reason}"),
+    )
+}
+
+/// The settings that only a user-defined network can grant.
+fn predefined_objection(wish: &NetworkWish) -> Option<&'static str> {
+    if wish.ipv4.is_some() || wish.ipv6.is_some() {
+        Some("user specified IP address is supported on user defined networks only")
+    } else if !wish.aliases.is_empty() {
+        Some("network-scoped aliases are only supported for user-defined networks")
+    } else {
+        None
     }
 }
 
@@ -168,10 +188,8 @@ fn local_objection(network: &Network, wish: &NetworkWish) -> Option<String> {
             "cannot connect container to {0} network: it must be created with `--network {0}`, and no other",
             network.name
         )
-    } else if network.is_predefined() && fixed.next().is_some() {
-        "user specified IP address is supported on user defined networks only".to_owned()
-    } else if network.is_predefined() && !wish.aliases.is_empty() {
-        "network-scoped aliases are only supported for user-defined networks".to_owned()
+    } else if let Some(reason) = predefined_objection(wish).filter(|_| network.is_predefined()) {
+        reason.to_owned()
     } else if let Some(address) = fixed.find(|address| {
         !network.id.is_empty() && !network.pools.iter().any(|pool| pool.subnet.contains(address))
     }) {
