@@ -31,7 +31,7 @@ pub struct DaemonOptions {
 pub struct Host {
     /// Its name, also its host name.
     pub name: String,
-    /// Its address on the switch.
+    /// Its address on the switch. With 0.0.0.0, its daemon chooses the address to advertise.
     pub address: Ipv4Addr,
     /// Its files: `data`, `run`, `daemon.log`.
     pub dir: PathBuf,
@@ -320,11 +320,13 @@ impl Host {
             ("--data-root", self.dir.join("data").into_os_string()),
             ("--run-root", self.dir.join("run").into_os_string()),
             ("--socket", self.socket().into_os_string()),
-            ("--advertise-addr", self.address.to_string().into()),
             ("--cgroup-parent", self.cgroup_parent.clone().into()),
         ];
         for (name, value) in pairs {
             argv.extend([name.into(), value]);
+        }
+        if !self.address.is_unspecified() {
+            argv.extend(["--advertise-addr".into(), self.address.to_string().into()]);
         }
         argv.extend(options.args.iter().map(Into::into));
         let mut command = self.enter(true, argv);

@@ -17,7 +17,7 @@ use crate::stream::RpcStream;
 use crate::tls;
 use async_trait::async_trait;
 use futures_util::FutureExt as _;
-use nix::sys::socket::{setsockopt, sockopt};
+use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrIn6, setsockopt, sockopt};
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{
     ClientConfig, ConnectionError, ConnectionId, ConnectionIdGenerator, EndpointConfig,
@@ -30,6 +30,7 @@ use shoal_model::Opaque;
 use shoal_model::rpc::{Access, Method};
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
+use std::os::fd::AsRawFd as _;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::task::JoinHandle;
@@ -185,7 +186,7 @@ impl Endpoint {
             None => None,
         };
         let bind = |err| BindError::Bind { addr, err };
-        let socket = UdpSocket::bind(addr).map_err(bind)?;
+        let socket = bind_socket(addr).map_err(bind)?;
         enlarge_receive_buffer(&socket).map_err(bind)?;
         let quic =
             quinn::Endpoint::new(endpoint_config(&secret)?, server, socket, Arc::new(TokioRuntime))
@@ -260,10 +261,11 @@ impl Endpoint {
     /// # Errors
     /// No socket can be had.
     pub fn move_away(&self) -> io::Result<u16> {
-        let socket = UdpSocket::bind((self.0.local_addr.ip(), 0))?;
+        let any_port = SocketAddr::new(self.0.local_addr.ip(), 0);
+        let socket = bind_socket(any_port)?;
         enlarge_receive_buffer(&socket)?;
         // quinn keeps the socket before the last one open.
-        self.0.quic.rebind(UdpSocket::bind((self.0.local_addr.ip(), 0))?)?;
+        self.0.quic.rebind(bind_socket(any_port)?)?;
         self.0.quic.rebind(socket)?;
         Ok(self.0.quic.local_addr()?.port())
     }
@@ -382,6 +384,16 @@ impl Endpoint {
         config.transport_config(Arc::clone(&self.0.transport));
         Ok(config)
     }
+}
+
+/// A socket at `[::]` serves IPv4 too, whatever the sysctl `net.ipv6.bindv6only` says.
+fn bind_socket(addr: SocketAddr) -> io::Result<UdpSocket> {
+    let SocketAddr::V6(addr) = addr else { return UdpSocket::bind(addr) };
+    let fd =
+        socket::socket(AddressFamily::Inet6, SockType::Datagram, SockFlag::SOCK_CLOEXEC, None)?;
+    setsockopt(&fd, sockopt::Ipv6V6Only, &false)?;
+    socket::bind(fd.as_raw_fd(), &SockaddrIn6::from(addr))?;
+    Ok(fd.into())
 }
 
 /// Beyond the system's limit with the privilege for that, else up to it.

@@ -1,11 +1,11 @@
 //! Shares a bounded number of places among peers that are not known to be nodes.
 //!
 //! An address may use any free place, since many machines can sit behind one. Once places run out, the address that
-//! holds the most gives one up.
+//! holds the most gives one up. All addresses of an IPv6 /64 count as one, because one machine can use them all.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -39,7 +39,7 @@ pub(crate) struct Place<'a> {
 
 impl Strangers {
     pub(crate) fn enter(&self, ip: IpAddr) -> Place<'_> {
-        let mut table = self.lock();
+        let (ip, mut table) = (origin(ip), self.lock());
         table.tickets += 1;
         let (ticket, evicted) = (table.tickets, CancellationToken::new());
         table.peers.insert(ticket, Stranger { ip, first_call: None, evicted: evicted.clone() });
@@ -52,7 +52,7 @@ impl Strangers {
 
     /// Whether `ip` may have one more of `places`. The second half is kept for addresses that hold few.
     pub(crate) fn has_room_for(&self, ip: IpAddr, places: usize) -> bool {
-        let peers = &self.lock().peers;
+        let (ip, peers) = (origin(ip), &self.lock().peers);
         let held = || peers.values().filter(|peer| peer.ip == ip).count();
         peers.len() < places / 2 || (peers.len() < places && held() < places / 64)
     }
@@ -81,6 +81,13 @@ impl Strangers {
     }
 }
 
+fn origin(ip: IpAddr) -> IpAddr {
+    match ip {
+        IpAddr::V4(_) => ip,
+        IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64).into(),
+    }
+}
+
 impl Place<'_> {
     pub(crate) fn note_call(&self) {
         if let Some(peer) = self.all.lock().peers.get_mut(&self.ticket) {
@@ -101,6 +108,15 @@ mod tests {
 
     fn ip(host: u8) -> IpAddr {
         IpAddr::from([10, 0, 0, host])
+    }
+
+    #[test]
+    fn the_addresses_of_one_ipv6_network_count_as_one() {
+        let strangers = Strangers::default();
+        let ip = |network, host| IpAddr::from([0xfd00, 0, 0, network, 0, 0, 0, host]);
+        let _places: Vec<_> = (0..64).map(|host| strangers.enter(ip(1, host))).collect();
+        assert!(!strangers.has_room_for(ip(1, 99), 128));
+        assert!(strangers.has_room_for(ip(2, 1), 128));
     }
 
     #[test]

@@ -175,12 +175,17 @@ fn without_halves(mut networks: Vec<IpNet>) -> Vec<IpNet> {
     networks
 }
 
-/// Whether a machine can have the address outside of the mesh.
+/// Whether a machine can have the address outside of the mesh. A link-local IPv6 address means another machine on each
+/// link, and an IPv4 address in IPv6's form would escape every comparison with its plain form.
 fn is_of_machine(state: &State, ip: IpAddr) -> bool {
-    let ip = ip.to_canonical();
-    !ip.is_multicast() && ip != Ipv4Addr::BROADCAST && state.mesh_holder(ip).is_none()
+    let is_ambiguous =
+        matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local() || ip.to_ipv4_mapped().is_some());
+    !is_ambiguous
+        && !ip.is_multicast()
+        && ip != Ipv4Addr::BROADCAST
+        && state.mesh_holder(ip).is_none()
 }
 
 fn is_of_container(state: &State, ip: IpAddr) -> bool {
-    state.networks().any(|network| network.subnets.contains(ip.to_canonical()))
+    state.networks().any(|network| network.subnets.contains(ip))
 }

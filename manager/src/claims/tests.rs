@@ -62,3 +62,23 @@ async fn a_budget_is_spent_for_one_node_and_lane_and_comes_back_with_time() {
     let per_second = usize::try_from(WRITE_BYTES_PER_S / 4_096).unwrap();
     assert!(writes(NODE, Lane::Tasks).abs_diff(per_second) <= 1);
 }
+
+#[test]
+fn ipv6_addresses_are_kept_unless_they_name_no_single_machine() {
+    for (text, is_kept) in
+        [("fd99::73", true), ("fe80::1", false), ("ff02::1", false), ("::ffff:0.0.0.0", false)]
+    {
+        let ip: std::net::IpAddr = text.parse().unwrap();
+        let reported = shoal_model::NodeDescription {
+            control_addr: Some((ip, 2377).into()),
+            bulk_addr: Some((ip, 2378).into()),
+            data_path_addr: Some(ip),
+            local_addresses: vec![ip],
+            ..Default::default()
+        };
+        let it = super::description::bounded(reported, &State::new());
+        let sockets = it.control_addr.iter().chain(&it.bulk_addr).count();
+        let kept = sockets + it.data_path_addr.iter().chain(&it.local_addresses).count();
+        assert_eq!(kept, if is_kept { 4 } else { 0 }, "{text}");
+    }
+}

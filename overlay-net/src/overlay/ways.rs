@@ -5,12 +5,13 @@ use crate::mesh::MESH_MTU;
 use crate::probe::Narrow;
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::IpMtu;
+use nix::{getsockopt_impl, sockopt_impl};
 use shoal_model::NodeId;
 use shoal_model::netstate::NetNode;
 use shoal_model::network::MTU_MIN;
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -52,12 +53,18 @@ impl Ways {
     }
 }
 
-/// The largest packet that the machine's device for this address takes. It has no answer for addresses of IPv6.
+sockopt_impl!(
+    /// The MTU of a connected IPv6 socket's route.
+    Ipv6Mtu, GetOnly, libc::IPPROTO_IPV6, libc::IPV6_MTU, libc::c_int
+);
+
+/// The largest packet that the machine's device for this address takes.
 fn first_hop(at: SocketAddr) -> io::Result<u32> {
-    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
+    let socket = UdpSocket::bind(if at.is_ipv6() { "[::]:0" } else { "0.0.0.0:0" })?;
     // Sends nothing: only the route is chosen.
     socket.connect(at)?;
-    u32::try_from(getsockopt(&socket, IpMtu)?).map_err(io::Error::other)
+    let mtu = if at.is_ipv6() { getsockopt(&socket, Ipv6Mtu) } else { getsockopt(&socket, IpMtu) };
+    u32::try_from(mtu?).map_err(io::Error::other)
 }
 
 #[cfg(test)]
@@ -68,6 +75,7 @@ mod tests {
     fn the_loopback_device_takes_more_than_the_mesh() {
         let at = "127.0.0.1:9".parse().unwrap();
         assert!(first_hop(at).unwrap() > 1_500);
+        assert!(first_hop("[::1]:9".parse().unwrap()).unwrap() > 1_500);
         assert_eq!(Ways::default().first_hop(at, Instant::now()), MESH_MTU);
     }
 }

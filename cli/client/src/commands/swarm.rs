@@ -19,9 +19,6 @@ use std::collections::HashMap;
 const LABEL_MESH_POOL: &str = "shoal.mesh-pool";
 const LABEL_KEY_ROTATION: &str = "shoal.key-rotation";
 
-/// Port of the control channel when an address has none.
-const CONTROL_PORT: u16 = 2377;
-
 pub(super) async fn dispatch(client: &Client, command: SwarmGroup) -> Result<()> {
     match command {
         SwarmGroup::Membership(SwarmCommand::Init(args)) => init(client, args).await,
@@ -93,15 +90,12 @@ fn with_availability(mut request: Value, availability: Option<Availability>) -> 
 }
 
 pub(crate) async fn join(client: &Client, args: JoinArgs) -> Result<()> {
-    let has_port = args.remote.parse::<std::net::SocketAddr>().is_ok()
-        || (!args.remote.contains("]:") && args.remote.matches(':').count() == 1);
-    let remote = if has_port { args.remote } else { format!("{}:{CONTROL_PORT}", args.remote) };
     let role = if args.token.split('-').count() >= 4 { "the swarm" } else { "a swarm" };
     let request = SwarmJoinRequest {
         listen_addr: args.listen_addr,
         advertise_addr: args.advertise_addr,
         data_path_addr: args.data_path_addr,
-        remote_addrs: Some(vec![remote]),
+        remote_addrs: Some(vec![args.remote]),
         join_token: Some(args.token),
     };
     let request = with_availability(json!(request), args.availability);

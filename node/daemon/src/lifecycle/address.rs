@@ -1,8 +1,9 @@
 //! Addresses that users write, and the one that others reach this machine at.
 
 use crate::options::NodeOptions;
+use nix::ifaddrs::InterfaceAddress;
 use nix::net::if_::InterfaceFlags;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::path::Path;
 
 /// Port of the control channel when none is given.
@@ -17,8 +18,10 @@ pub(crate) enum AddressError {
         "`{text}` can't be the data path's address: name one address or interface, without a port"
     )]
     DataPath { text: String },
-    #[error("network interface `{name}` has no IPv4 address")]
+    #[error("network interface `{name}` has no address that other machines can reach")]
     NoAddress { name: String },
+    #[error("`{ip}` is valid on one link only: advertise a global or unique local address")]
+    LinkLocal { ip: Ipv6Addr },
     #[error(
         "could not choose an IP address to advertise: this machine has no default route and {found}: set \
          --advertise-addr"
@@ -34,13 +37,15 @@ pub(crate) enum AddressError {
     Interfaces(#[source] nix::errno::Errno),
 }
 
-/// Listen and advertise addresses: the request's, else the daemon's, else the default route's, else the only one.
+/// Listen and advertise addresses: the request's, else the daemon's, else that of a route, else the only one.
+/// `managers` are the addresses that the node joins through.
 pub(super) fn choose(
     options: &NodeOptions,
     listen: &str,
     advertise: &str,
+    managers: &[SocketAddr],
 ) -> Result<(SocketAddr, SocketAddr), AddressError> {
-    let listen = match listen {
+    let mut listen = match listen {
         "" => options.listen,
         text => parse(text, CONTROL_PORT)?,
     };
@@ -48,11 +53,25 @@ pub(super) fn choose(
         ("", Some(ip)) => SocketAddr::new(ip, listen.port()),
         ("", None) if !listen.ip().is_unspecified() => listen,
         ("", None) => {
-            SocketAddr::new(default_route().map_or_else(only_address, Ok)?, listen.port())
+            SocketAddr::new(routed_address(managers).map_or_else(only_address, Ok)?, listen.port())
         }
         (text, _) => parse(text, listen.port())?,
     };
+    if let IpAddr::V6(ip) = advertise.ip()
+        && ip.is_unicast_link_local()
+    {
+        return Err(AddressError::LinkLocal { ip });
+    }
+    // Docker's client sends 0.0.0.0 to mean any address. A cluster on IPv4 still opens no port on IPv6, where its
+    // user may have no firewall.
+    if listen.ip().is_unspecified() && (advertise.is_ipv6() || are_ipv6(managers)) {
+        listen.set_ip(Ipv6Addr::UNSPECIFIED.into());
+    }
     Ok((listen, advertise))
+}
+
+fn are_ipv6(managers: &[SocketAddr]) -> bool {
+    !managers.is_empty() && managers.iter().all(SocketAddr::is_ipv6)
 }
 
 /// The address for traffic between containers, if the user has named one.
@@ -67,30 +86,39 @@ pub(super) fn data_path(text: &str) -> Result<Option<IpAddr>, AddressError> {
     }
 }
 
-/// `IP[:PORT]` or `INTERFACE[:PORT]`.
+/// `IP[:PORT]`, where an IPv6 address may be in brackets, and must be before a port.
+fn literal(text: &str, default_port: u16) -> Option<SocketAddr> {
+    let bare = || Some(SocketAddr::new(text.parse().ok()?, default_port));
+    let with_port = || format!("{text}:{default_port}").parse().ok();
+    let mut address: SocketAddr = text.parse().ok().or_else(bare).or_else(with_port)?;
+    address.set_ip(address.ip().to_canonical());
+    Some(address)
+}
+
+/// `IP[:PORT]` or `INTERFACE[:PORT]`. An interface stands for its IPv4 address, or for an IPv6 address if it has none.
 pub(crate) fn parse(text: &str, default_port: u16) -> Result<SocketAddr, AddressError> {
-    if let Ok(address) = text.parse::<SocketAddr>() {
+    if let Some(address) = literal(text, default_port) {
         return Ok(address);
-    }
-    if let Ok(ip) = text.parse::<IpAddr>() {
-        return Ok(SocketAddr::new(ip, default_port));
     }
     let unknown = || AddressError::Unknown { text: text.to_owned() };
     let (name, port) = match text.rsplit_once(':') {
         Some((name, port)) => (name, port.parse().map_err(|_| unknown())?),
         None => (text, default_port),
     };
-    let mut known = false;
-    for interface in nix::ifaddrs::getifaddrs().map_err(AddressError::Interfaces)? {
-        if interface.interface_name != name {
-            continue;
-        }
-        known = true;
-        if let Some(address) = interface.address.as_ref().and_then(|a| a.as_sockaddr_in()) {
-            return Ok(SocketAddr::new(IpAddr::V4(address.ip()), port));
-        }
+    let all = nix::ifaddrs::getifaddrs().map_err(AddressError::Interfaces)?;
+    let named: Vec<_> = all.filter(|interface| interface.interface_name == name).collect();
+    match named.iter().filter_map(ip_of).min_by_key(IpAddr::is_ipv6) {
+        Some(ip) => Ok(SocketAddr::new(ip, port)),
+        None if named.is_empty() => Err(unknown()),
+        None => Err(AddressError::NoAddress { name: name.to_owned() }),
     }
-    Err(if known { AddressError::NoAddress { name: name.to_owned() } } else { unknown() })
+}
+
+/// Leaves out the link-local IPv6 address that every interface has.
+fn ip_of(interface: &InterfaceAddress) -> Option<IpAddr> {
+    let address = interface.address.as_ref()?;
+    let ipv6 = address.as_sockaddr_in6().map(|it| it.ip()).filter(|ip| !ip.is_unicast_link_local());
+    address.as_sockaddr_in().map(|it| IpAddr::V4(it.ip())).or(ipv6.map(IpAddr::V6))
 }
 
 /// `HOST[:PORT]`, looked up.
@@ -98,18 +126,10 @@ pub(crate) async fn look_up(
     text: &str,
     default_port: u16,
 ) -> Result<Vec<SocketAddr>, AddressError> {
-    let has_port = text.parse::<SocketAddr>().is_ok()
-        || text
-            .rsplit_once(':')
-            .is_some_and(|(host, port)| !host.contains(':') && port.parse::<u16>().is_ok());
-    let full = match (has_port, text.parse::<IpAddr>()) {
-        (true, _) => text.to_owned(),
-        (false, Ok(ip)) => SocketAddr::new(ip, default_port).to_string(),
-        (false, Err(_)) => format!("{text}:{default_port}"),
-    };
-    if let Ok(address) = full.parse() {
+    if let Some(address) = literal(text, default_port) {
         return Ok(vec![address]);
     }
+    let full = if text.contains(':') { text.to_owned() } else { format!("{text}:{default_port}") };
     let failed = |err| AddressError::LookUp { text: text.to_owned(), err };
     let found = shoal_spawn::spawn_blocking(move || full.to_socket_addrs())
         .await
@@ -118,35 +138,50 @@ pub(crate) async fn look_up(
     Ok(found.collect())
 }
 
-/// The address of this machine on the default route: that of a socket that is connected outwards. Nothing is sent.
-fn default_route() -> Option<IpAddr> {
-    const ANYWHERE: (Ipv4Addr, u16) = (Ipv4Addr::new(192, 0, 2, 1), 9);
-    let found = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))
-        .and_then(|socket| socket.connect(ANYWHERE).and_then(|()| socket.local_addr()));
-    found.map(|address| address.ip()).ok()
+/// The address of this machine on its route to managers that have only IPv6, or else on a default route.
+fn routed_address(managers: &[SocketAddr]) -> Option<IpAddr> {
+    let anywhere: [IpAddr; 2] =
+        [Ipv4Addr::new(192, 0, 2, 1).into(), Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into()];
+    let [ipv4, ipv6] = anywhere.map(|ip| SocketAddr::new(ip, 9));
+    let first = (!are_ipv6(managers)).then_some(ipv4);
+    let others = managers.iter().copied().filter(SocketAddr::is_ipv6).chain([ipv6]);
+    first.into_iter().chain(others).find_map(source_towards)
 }
 
-/// The machine's one IPv4 address. Those of bridges count only if there is no other: they mostly serve containers.
+/// Connecting a UDP socket only chooses the route. Nothing is sent.
+fn source_towards(peer: SocketAddr) -> Option<IpAddr> {
+    let socket = UdpSocket::bind(if peer.is_ipv6() { "[::]:0" } else { "0.0.0.0:0" }).ok()?;
+    let ip = socket.connect(peer).and_then(|()| socket.local_addr()).ok()?.ip();
+    let is_usable = match ip {
+        IpAddr::V4(ip) => !ip.is_unspecified(),
+        IpAddr::V6(ip) => !ip.is_unicast_link_local(),
+    };
+    is_usable.then_some(ip)
+}
+
+/// The machine's one IPv4 address, or else its one IPv6 address. Those of bridges count only if there is no other: they
+/// mostly serve containers.
 fn only_address() -> Result<IpAddr, AddressError> {
     let interfaces = nix::ifaddrs::getifaddrs().map_err(AddressError::Interfaces)?;
     let found = interfaces.filter_map(|interface| {
-        let ip = interface.address?.as_sockaddr_in()?.ip();
+        let ip = ip_of(&interface)?;
         let usable = interface.flags.contains(InterfaceFlags::IFF_RUNNING);
-        (usable && !ip.is_loopback() && !ip.is_link_local())
-            .then_some((interface.interface_name, ip))
+        let is_link_local = matches!(ip, IpAddr::V4(ip) if ip.is_link_local());
+        (usable && !ip.is_loopback() && !is_link_local).then_some((interface.interface_name, ip))
     });
     let is_bridge = |name: &str| Path::new("/sys/class/net").join(name).join("bridge").exists();
     only_of(found.collect(), is_bridge)
 }
 
 fn only_of(
-    found: Vec<(String, Ipv4Addr)>,
+    mut found: Vec<(String, IpAddr)>,
     is_bridge: fn(&str) -> bool,
 ) -> Result<IpAddr, AddressError> {
-    let (bridges, others): (Vec<_>, Vec<_>) =
-        found.into_iter().partition(|(name, _)| is_bridge(name));
-    match if others.is_empty() { &bridges[..] } else { &others[..] } {
-        [(_, ip)] => Ok(IpAddr::V4(*ip)),
+    let rank = |(name, ip): &(String, IpAddr)| (is_bridge(name), ip.is_ipv6());
+    let best = found.iter().map(rank).min();
+    found.retain(|it| Some(rank(it)) == best);
+    match &found[..] {
+        [(_, ip)] => Ok(*ip),
         [] => Err(AddressError::NoDefaultRoute { found: "no address".to_owned() }),
         several => {
             let named: Vec<_> =
@@ -165,12 +200,17 @@ mod tests {
     fn without_a_default_route_only_a_single_address_is_chosen() {
         for (names, expected) in [
             ("br0 eth0 br1", "10.0.0.2"),
+            ("six eth0", "10.0.0.2"),
+            ("br0 six", "fd00::2"),
             ("br0", "10.0.0.1"),
             ("eth0 eth1", "multiple addresses (10.0.0.1 on eth0, 10.0.0.2 on eth1)"),
             ("", "no address"),
         ] {
             let found = names.split_whitespace().zip(1..);
-            let found = found.map(|(name, last)| (name.to_owned(), Ipv4Addr::new(10, 0, 0, last)));
+            let found = found.map(|(name, last): (&str, u8)| {
+                let start = if name == "six" { "fd00::" } else { "10.0.0." };
+                (name.to_owned(), format!("{start}{last}").parse().unwrap())
+            });
             match only_of(found.collect(), |name| name.starts_with("br")) {
                 Ok(ip) => assert_eq!(ip.to_string(), expected),
                 Err(err) => {
@@ -185,6 +225,10 @@ mod tests {
         assert_eq!(parse("10.0.0.1", 2377).unwrap().to_string(), "10.0.0.1:2377");
         assert_eq!(parse("10.0.0.1:99", 2377).unwrap().port(), 99);
         assert_eq!(parse("lo:99", 2377).unwrap().to_string(), "127.0.0.1:99");
+        for text in ["fd99::73", "[fd99::73]", "[fd99::73]:2377"] {
+            assert_eq!(parse(text, 2377).unwrap().to_string(), "[fd99::73]:2377");
+        }
+        assert_eq!(parse("::ffff:10.0.0.1", 2377).unwrap().to_string(), "10.0.0.1:2377");
         let error = parse("nothing7", 2377).unwrap_err().to_string();
         assert_eq!(error, "`nothing7` is neither an IP address nor a network interface");
     }

@@ -124,8 +124,9 @@ fn check_options(node: &Context, member: &Member, options: &InitOptions) -> Resu
     if options.advertise_addr.is_empty() {
         return Ok(());
     }
-    let (_, wanted) = address::choose(&node.options, &options.listen_addr, &options.advertise_addr)
-        .map_err(LifecycleError::Address)?;
+    let (_, wanted) =
+        address::choose(&node.options, &options.listen_addr, &options.advertise_addr, &[])
+            .map_err(LifecycleError::Address)?;
     if wanted != member.advertise {
         return invalid(format!(
             "`AdvertiseAddr`: {wanted}: the other nodes expect this manager at {}: use that address, or leave it out",

@@ -19,6 +19,7 @@ use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::{ClusterSpec, NodeId, NodeRole};
 use shoal_transport::join::{JoinError, is_foreign, readmit};
 use shoal_transport::{Expect, Identity, JoinToken, NodeKey};
+use std::net::SocketAddr;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,7 +56,7 @@ async fn try_restore(
     options: &InitOptions,
 ) -> Result<NodeId, LifecycleError> {
     let (listen, advertise) =
-        address::choose(&node.options, &options.listen_addr, &options.advertise_addr)?;
+        address::choose(&node.options, &options.listen_addr, &options.advertise_addr, &[])?;
     let data_path_addr = address::data_path(&options.data_path_addr)?;
     let key = node.files.identity.load_or_make_key()?;
     let (plan, identity) = recovery::plan(node, state, &key, advertise).await?;
@@ -97,7 +98,7 @@ async fn undo(node: &Context) -> Result<(), LifecycleError> {
 
 async fn try_init(node: &Arc<Context>, options: InitOptions) -> Result<NodeId, LifecycleError> {
     let (listen, advertise) =
-        address::choose(&node.options, &options.listen_addr, &options.advertise_addr)?;
+        address::choose(&node.options, &options.listen_addr, &options.advertise_addr, &[])?;
     let data_path_addr = address::data_path(&options.data_path_addr)?;
     let key = node.files.identity.load_or_make_key()?;
     let data_path_port = options.spec.data_path_port.or(Some(DEFAULT_DATA_PATH_PORT));
@@ -184,19 +185,20 @@ async fn try_join(
     stranded: bool,
 ) -> Result<(), LifecycleError> {
     let token: JoinToken = options.token.0.parse()?;
+    let managers = look_up_managers(options).await?;
     let (listen, advertise) =
-        address::choose(&node.options, &options.listen_addr, &options.advertise_addr)?;
+        address::choose(&node.options, &options.listen_addr, &options.advertise_addr, &managers)?;
     let data_path_addr = address::data_path(&options.data_path_addr)?;
     let key = node.files.identity.load_or_make_key()?;
     // The ports come first, so that a node that can't have them does not use up the token.
     let ports = match member::open_ports(node, listen, &key, None) {
         Ok(ports) => ports,
         Err(err) => {
-            refuse_foreign_token(node, &token, options).await?;
+            refuse_foreign_token(node, &token, &managers).await?;
             return Err(err.into());
         }
     };
-    let (identity, response) = ask_to_join(&*ports, &token, &key, options).await?;
+    let (identity, response) = ask_to_join(&*ports, &token, &key, &managers, options).await?;
     let node_id = identity.node_id();
     if !response.managers.iter().any(|peer| peer.node_id == node_id) {
         // The node is not in this cluster's Raft, so any log on its disk is from another membership.
@@ -220,18 +222,28 @@ async fn try_join(
     member::start(node, ports, &identity, record).await
 }
 
+/// The addresses to join through. A name that can't be looked up is an error only if no other address is left.
+async fn look_up_managers(options: &JoinOptions) -> Result<Vec<SocketAddr>, LifecycleError> {
+    let (mut managers, mut failure) = (Vec::new(), LifecycleError::NoRemote);
+    for remote in &options.remote_addrs {
+        match address::look_up(remote, CONTROL_PORT).await {
+            Ok(found) => managers.extend(found),
+            Err(err) => failure = err.into(),
+        }
+    }
+    if managers.is_empty() { Err(failure) } else { Ok(managers) }
+}
+
 /// A token of another cluster is reported before a port that is in use, as in Docker.
 async fn refuse_foreign_token(
     node: &Context,
     token: &JoinToken,
-    options: &JoinOptions,
+    managers: &[SocketAddr],
 ) -> Result<(), LifecycleError> {
-    for remote in &options.remote_addrs {
-        for addr in address::look_up(remote, CONTROL_PORT).await? {
-            let Some(caller) = node.machine.spare_caller(addr) else { continue };
-            if is_foreign(&*caller, addr, token).await {
-                return Err(LifecycleError::Join { addr, err: Box::new(JoinError::ForeignToken) });
-            }
+    for &addr in managers {
+        let Some(caller) = node.machine.spare_caller(addr) else { continue };
+        if is_foreign(&*caller, addr, token).await {
+            return Err(LifecycleError::Join { addr, err: Box::new(JoinError::ForeignToken) });
         }
     }
     Ok(())
@@ -241,22 +253,15 @@ async fn ask_to_join(
     ports: &dyn Ports,
     token: &JoinToken,
     key: &NodeKey,
+    managers: &[SocketAddr],
     options: &JoinOptions,
 ) -> Result<(Identity, CertificateResponse), LifecycleError> {
-    let calls = ports.calls();
+    let (calls, availability) = (ports.calls(), options.availability);
     let mut failure = LifecycleError::NoRemote;
-    for remote in &options.remote_addrs {
-        for addr in address::look_up(remote, CONTROL_PORT).await? {
-            let availability = options.availability;
-            match shoal_transport::join(&*calls, addr, token, key, availability, JOIN_DEADLINE)
-                .await
-            {
-                Ok(joined) => return Ok(joined),
-                Err(err) => {
-                    let err = Box::new(err);
-                    failure = LifecycleError::Join { addr, err };
-                }
-            }
+    for &addr in managers {
+        match shoal_transport::join(&*calls, addr, token, key, availability, JOIN_DEADLINE).await {
+            Ok(joined) => return Ok(joined),
+            Err(err) => failure = LifecycleError::Join { addr, err: Box::new(err) },
         }
     }
     Err(failure)
@@ -334,7 +339,7 @@ async fn come_back(
 /// Rebuilds the record of addresses from the daemon's options: identity is never the address, so a wrong guess is
 /// reported to the managers as a new address. The agent remembers the managers by itself.
 fn rebuild_record(node: &Context, damage: &RecordError) -> Result<NodeRecord, LifecycleError> {
-    let (listen, advertise) = address::choose(&node.options, "", "")?;
+    let (listen, advertise) = address::choose(&node.options, "", "", &[])?;
     tracing::error!(
         err = %chain(damage),
         %listen,
