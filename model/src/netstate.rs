@@ -19,6 +19,9 @@ pub const NET_CHANGES_PER_MESSAGE_MAX: usize = 2_000;
 /// Lower ports belong to services such as DNS. A worker's report never closes one of them to other nodes' containers.
 pub const GUARDED_PORT_MIN: u16 = 1_024;
 
+/// The label of a service or container with the name of its stack.
+pub const STACK_LABEL: &str = "com.docker.stack.namespace";
+
 /// From the node to the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NetFeedRequest {
@@ -129,7 +132,8 @@ impl NetRecord {
                 let networks = service.networks.iter();
                 let ports = service.ports.iter();
                 let ports = ports.map(|port| blocks(port) * size_of::<IpNet>() + REST_BYTES);
-                networks.map(|network| names(&network.aliases) + REST_BYTES).chain(ports).sum()
+                let networks = networks.map(|network| names(&network.aliases) + REST_BYTES);
+                networks.chain(ports).sum::<usize>() + service.stack.len()
             }
             Self::Endpoint(endpoint) => {
                 let endpoints = endpoint.endpoints.iter();
@@ -212,6 +216,9 @@ pub struct NetService {
     pub ports: Vec<PortConfig>,
     /// A node's behaviour when it has no managers.
     pub on_partition: OnPartition,
+    /// The value of its [`STACK_LABEL`]; empty if it belongs to no stack.
+    #[serde(default, with = "Added::<3, 380>")]
+    pub stack: String,
 }
 
 /// A task or a container in networks.
@@ -231,6 +238,9 @@ pub struct NetEndpoint {
     /// connections if nothing else of its service does.
     #[serde(default, with = "Added::<3, 201>")]
     pub last_resort: bool,
+    /// The host name that a task answers to in its networks, at most 64 bytes; empty if it has none.
+    #[serde(default, with = "Added::<3, 381>")]
+    pub hostname: String,
 }
 
 /// A node's complete view of the networks.

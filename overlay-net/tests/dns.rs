@@ -244,7 +244,7 @@ fn root_names_outlive_the_daemon_and_come_back_with_a_new_netd() {
         let container = scene.described("box", DnsOptions::default());
         let netd = scene.netd().await;
         let names = Names::new(netd.clone());
-        names.open(container.clone()).await.unwrap();
+        names.open((container.clone(), None)).await.unwrap();
         let first = state(Ipv4Addr::new(10, 0, 0, 2));
         names.update(&first, &outlook).await.unwrap();
         assert_eq!(scene.dig("box", "web A +short"), "10.0.0.2");
@@ -255,7 +255,7 @@ fn root_names_outlive_the_daemon_and_come_back_with_a_new_netd() {
         let netd = scene.netd().await;
         assert_eq!(scene.dig("box", "web A +short"), "10.0.0.2");
         let names = Names::new(netd.clone());
-        names.reconcile(vec![container]).await.unwrap();
+        names.reconcile(vec![(container, None)]).await.unwrap();
         let second = state(Ipv4Addr::new(10, 0, 0, 77));
         names.update(&second, &outlook).await.unwrap();
         assert_eq!(scene.dig("box", "web A +short"), "10.0.0.77");

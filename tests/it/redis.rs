@@ -27,11 +27,14 @@ const WRITES: usize = 2_000;
 /// A client that receives nothing for this long starts over.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
-/// Debian's programs with the libraries that they load.
 pub(crate) fn image_root() -> Vec<u8> {
+    root_of(&["/usr/bin/redis-server", "/usr/bin/redis-cli"])
+}
+
+/// A root file system of Debian's programs, with the libraries that they load.
+pub(crate) fn root_of(programs: &[&str]) -> Vec<u8> {
     let mut tar = tar::Builder::new(Vec::new());
-    let mut files =
-        vec![PathBuf::from("/usr/bin/redis-server"), PathBuf::from("/usr/bin/redis-cli")];
+    let mut files: Vec<_> = programs.iter().map(PathBuf::from).collect();
     for program in files.clone() {
         let output = std::process::Command::new("ldd").arg(&program).output().unwrap();
         let shown = String::from_utf8(output.stdout).unwrap();

@@ -10,11 +10,11 @@
 //!   the nodes behind them know all nodes.
 //! * The addresses of every daemon belong to all nodes.
 
-use super::records::{has_ingress, record};
+use super::records::{has_ingress, is_named_by_node, record};
 use crate::store::{Change, Entity, State};
 use shoal_model::command::ObjectKey;
 use shoal_model::netstate::{EndpointId, NetEndpoint, NetKey, NetRecord, NetState};
-use shoal_model::{NetworkId, Node, NodeId, NodeState, Service, ServiceId};
+use shoal_model::{NetworkId, Node, NodeId, NodeState, ServiceId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -329,7 +329,7 @@ pub fn dirty(state: &State, change: &Change, dirty: &mut BTreeSet<NetKey>) {
         }
         ObjectKey::Service(id) => {
             dirty.insert(NetKey::Service(id));
-            if serves_ports(&change.before) != serves_ports(&change.after) {
+            if for_endpoints(&change.before) != for_endpoints(&change.after) {
                 dirty_tasks(state, id, dirty);
             }
         }
@@ -379,11 +379,11 @@ fn is_down(entity: &Option<Entity>) -> Option<bool> {
     }
 }
 
-fn serves_ports(entity: &Option<Entity>) -> bool {
-    let serves = |service: &Service| has_ingress(service);
+/// The properties of a service that the records of its tasks depend on.
+fn for_endpoints(entity: &Option<Entity>) -> Option<(bool, bool)> {
     match entity {
-        Some(Entity::Service(service)) => serves(service),
-        _ => false,
+        Some(Entity::Service(service)) => Some((has_ingress(service), is_named_by_node(service))),
+        _ => None,
     }
 }
 

@@ -3,7 +3,7 @@
 use crate::store::{State, role_now};
 use shoal_model::netstate::{
     EndpointId, GUARDED_PORT_MIN, NetDaemon, NetEndpoint, NetKey, NetLease, NetNetwork, NetNode,
-    NetRecord, NetService,
+    NetRecord, NetService, STACK_LABEL,
 };
 use shoal_model::node::MACHINE_ADDRESSES_MAX;
 use shoal_model::spec::PublishMode;
@@ -13,6 +13,9 @@ use shoal_model::{
 };
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
+
+/// The longest host name that Linux takes.
+const HOSTNAME_BYTES_MAX: usize = 64;
 
 /// Whether `task` takes new connections: it runs, is healthy, and is to stay, on a node that was not lost.
 pub fn in_rotation(state: &State, task: &Task) -> bool {
@@ -141,6 +144,7 @@ fn service(service: &Service) -> Option<NetService> {
         vips: service.vips.clone(),
         ports: service.ports.iter().filter(|port| is_ingress(port)).cloned().collect(),
         on_partition: spec.effective_on_partition(),
+        stack: spec.labels.get(STACK_LABEL).cloned().unwrap_or_default(),
     })
 }
 
@@ -158,7 +162,25 @@ fn task(state: &State, task: &Task) -> Option<NetEndpoint> {
         endpoints: task.endpoints.clone(),
         in_rotation: in_rotation(state, task),
         last_resort: served_when_last_heard(task) && is_lost(state, node_id),
+        hostname: hostname(state, task, node_id).unwrap_or_default().to_owned(),
     })
+}
+
+/// The task's host name, if other containers are to find it by that name.
+fn hostname<'t>(state: &State, task: &'t Task, node_id: NodeId) -> Option<&'t str> {
+    let name = task.spec.container.hostname.as_str();
+    // Its replacement may need its peers to become ready, so they must not be sent to the lost node until then.
+    let is_replaced = task.desired > TaskState::Running && is_lost(state, node_id);
+    // A worker that calls itself `api.example.com` must not get the traffic for that server.
+    let may_be_forged = name.contains('.')
+        && state.service(task.service_id).is_none_or(|service| is_named_by_node(service));
+    (!is_replaced && !may_be_forged && name.len() <= HOSTNAME_BYTES_MAX).then_some(name)
+}
+
+/// Whether the host names of the service's tasks contain text that their nodes have reported.
+pub(super) fn is_named_by_node(service: &Service) -> bool {
+    let template = &service.spec.task.container.hostname;
+    template.contains(".Node.Hostname") || template.contains(".Node.Platform")
 }
 
 fn attachment(state: &State, attachment: &Attachment) -> NetEndpoint {
@@ -170,5 +192,6 @@ fn attachment(state: &State, attachment: &Attachment) -> NetEndpoint {
         endpoints: attachment.endpoints.clone(),
         in_rotation: !is_lost(state, attachment.node_id),
         last_resort: state.node(attachment.node_id).is_some() && is_lost(state, attachment.node_id),
+        hostname: String::new(),
     }
 }

@@ -7,17 +7,25 @@ use crate::probe::Outlook;
 use shoal_model::ContainerId;
 use shoal_model::netstate::NetState;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Maximum number of times a push is restarted because netd was replaced.
 const PUSHES_MAX: usize = 5;
 
+/// The earliest netds close the connection at an unknown request. After this many in a row, none is sent any more.
+const HANG_UPS_MAX: usize = 3;
+
+/// A container that gets a resolver, and the name of its stack if it has one.
+pub type Resolver = (DnsContainer, Option<String>);
+
 /// The names of this node's containers, as netd answers them. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Names {
     netd: Netd,
-    containers: Arc<Mutex<BTreeMap<ContainerId, DnsContainer>>>,
+    containers: Arc<Mutex<BTreeMap<ContainerId, Resolver>>>,
     told: Arc<tokio::sync::Mutex<Told>>,
+    hang_ups: Arc<AtomicUsize>,
 }
 
 /// The state that netd has received.
@@ -31,7 +39,7 @@ struct Told {
 impl Names {
     /// Nothing is sent to netd yet.
     pub fn new(netd: Netd) -> Self {
-        Self { netd, containers: Arc::default(), told: Arc::default() }
+        Self { netd, containers: Arc::default(), told: Arc::default(), hang_ups: Arc::default() }
     }
 
     /// Makes netd answer from `state`. Sends the differences or, to a new netd, everything, including containers.
@@ -51,6 +59,10 @@ impl Names {
                 true => table.complete(),
                 false => DnsUpdate { complete: false, changes: told.table.changes_to(&table) },
             };
+            let services = table.services_since((!is_new).then_some(&told.table));
+            if !services.changes.is_empty() {
+                self.tell_if_known(NetdRequest::DnsServices(services)).await?;
+            }
             if is_new || !update.changes.is_empty() {
                 self.netd.tell(NetdRequest::DnsTable(update)).await?;
             }
@@ -70,10 +82,10 @@ impl Names {
     ///
     /// # Errors
     /// When netd can't open it; the container has none then.
-    pub async fn open(&self, container: DnsContainer) -> Result<(), NetdError> {
-        let id = container.id;
-        self.containers().insert(id, container.clone());
-        let opened = self.netd.tell(NetdRequest::DnsOpen(container)).await;
+    pub async fn open(&self, resolver: Resolver) -> Result<(), NetdError> {
+        let id = resolver.0.id;
+        self.containers().insert(id, resolver.clone());
+        let opened = self.tell_open(resolver).await;
         if opened.is_err() {
             self.containers().remove(&id);
         }
@@ -93,8 +105,8 @@ impl Names {
     ///
     /// # Errors
     /// When netd does not answer.
-    pub async fn reconcile(&self, running: Vec<DnsContainer>) -> Result<(), NetdError> {
-        *self.containers() = running.into_iter().map(|one| (one.id, one)).collect();
+    pub async fn reconcile(&self, running: Vec<Resolver>) -> Result<(), NetdError> {
+        *self.containers() = running.into_iter().map(|one| (one.0.id, one)).collect();
         let NetdReply::DnsContainers(open) = self.netd.call(NetdRequest::DnsContainers).await?
         else {
             return Err(NetdError::Confused);
@@ -122,12 +134,12 @@ impl Names {
     /// wait for it.
     async fn open_all(&self) -> Result<(), NetdError> {
         let all: Vec<_> = self.containers().values().cloned().collect();
-        for container in all {
-            let id = container.id;
+        for resolver in all {
+            let id = resolver.0.id;
             if !self.containers().contains_key(&id) {
                 continue;
             }
-            match self.netd.tell(NetdRequest::DnsOpen(container)).await {
+            match self.tell_open(resolver).await {
                 Ok(()) => {}
                 Err(NetdError::Refused(err)) => {
                     tracing::warn!(container_id = %id, %err, "a container has no resolver");
@@ -142,7 +154,38 @@ impl Names {
         Ok(())
     }
 
-    fn containers(&self) -> MutexGuard<'_, BTreeMap<ContainerId, DnsContainer>> {
+    async fn tell_open(&self, (container, stack): Resolver) -> Result<(), NetdError> {
+        if let Some(stack) = stack {
+            self.tell_if_known(NetdRequest::DnsStack(container.id, stack)).await?;
+        }
+        self.netd.tell(NetdRequest::DnsOpen(container)).await
+    }
+
+    /// Sends a request that an older netd does not know. Such a netd must go on answering all other names.
+    async fn tell_if_known(&self, request: NetdRequest) -> Result<(), NetdError> {
+        if self.hang_ups.load(Ordering::Relaxed) >= HANG_UPS_MAX {
+            return Ok(());
+        }
+        match self.netd.tell(request).await {
+            Ok(()) => self.hang_ups.store(0, Ordering::Relaxed),
+            // If netd has really exited, the next one is told everything again.
+            Err(NetdError::Lost) => {
+                if self.hang_ups.fetch_add(1, Ordering::Relaxed) + 1 == HANG_UPS_MAX {
+                    tracing::warn!(
+                        "netd is too old for host names and stacks: end the `shoal netd` process, \
+                         and restart the daemon"
+                    );
+                }
+            }
+            Err(NetdError::Refused(err)) => {
+                tracing::warn!(%err, "netd does not answer by host names and stacks");
+            }
+            Err(err) => return Err(err),
+        }
+        Ok(())
+    }
+
+    fn containers(&self) -> MutexGuard<'_, BTreeMap<ContainerId, Resolver>> {
         // Each change is one insertion or removal, so that the map is whole even if a holder panicked.
         self.containers.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -46,6 +46,7 @@ pub(super) enum Reply {
 pub(super) struct Asker<'a> {
     pub(super) networks: &'a [NetworkId],
     pub(super) local: Option<&'a LocalNames>,
+    pub(super) stack: Option<&'a str>,
 }
 
 /// Decides about a container's packet. `shuffle` brings addresses into an order of chance.
@@ -104,7 +105,7 @@ fn look_up(
     query: &Query<'_>,
     shuffle: &mut dyn FnMut(&mut [Addresses]),
 ) -> Found<Vec<Record>> {
-    let Asker { networks, local } = asker;
+    let Asker { networks, local, stack } = asker;
     if let Some(address) = query.reverse_address() {
         if let Some(name) = local.and_then(|local| zone.local.name_of(local, address)) {
             return Found::Here(Record::pointer(&name).into_iter().collect());
@@ -121,7 +122,7 @@ fn look_up(
             addresses.into_iter().take(ADDRESSES_MAX).map(Record::address).collect(),
         );
     }
-    match zone.addresses(networks, &query.name) {
+    match zone.addresses(networks, stack, &query.name) {
         Found::Here(mut addresses) => {
             shuffle(&mut addresses);
             addresses.truncate(ADDRESSES_MAX);

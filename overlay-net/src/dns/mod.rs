@@ -21,10 +21,11 @@ mod upstream;
 mod wire;
 mod zone;
 
-pub use feeder::Names;
+pub use feeder::{Names, Resolver};
 pub use local::{LocalNames, LocalPlace};
 pub use options::{DnsOptions, RESOLVER, resolv_conf};
 pub use server::{DnsContainer, DnsCounters, DnsError, DnsServer, DnsServerOptions};
 pub use table::{
-    Addresses, DnsChange, DnsKey, DnsMember, DnsNames, DnsNetwork, DnsTable, DnsUpdate, NameOwner,
+    Addresses, DnsChange, DnsKey, DnsMember, DnsNames, DnsNetwork, DnsService, DnsServiceUpdate,
+    DnsTable, DnsUpdate, NameOwner,
 };

@@ -4,7 +4,7 @@ use super::local::LocalNames;
 use super::message::{self, Asker, Outcome, Reply, Transport};
 use super::options::DnsOptions;
 use super::sockets;
-use super::table::DnsUpdate;
+use super::table::{DnsServiceUpdate, DnsUpdate};
 use super::upstream::{HostResolvers, Upstreams};
 use super::zone::Zone;
 use super::{tcp, udp};
@@ -136,7 +136,8 @@ impl Core {
         let zone = self.zone.read().unwrap_or_else(PoisonError::into_inner);
         let Sources { cluster, local } = &view.sources;
         let networks = cluster.as_ref().map_or(&[][..], |container| &container.networks);
-        let asker = Asker { networks, local: local.as_ref() };
+        let stack = zone.stacks.get(&served.id).map(String::as_str);
+        let asker = Asker { networks, local: local.as_ref(), stack };
         let reply = message::reply_to(&zone, asker, packet, transport, &mut |addresses| {
             addresses.shuffle(&mut rand::rng());
         });
@@ -222,8 +223,21 @@ impl DnsServer {
 
     /// Updates the table, immediately and atomically.
     pub fn set_table(&self, update: DnsUpdate) {
-        let mut zone = self.core.zone.write().unwrap_or_else(PoisonError::into_inner);
-        zone.apply(update);
+        self.zone_mut().apply(update);
+    }
+
+    /// Updates the stacks and host names of services, immediately and atomically.
+    pub fn set_services(&self, update: DnsServiceUpdate) {
+        self.zone_mut().apply_services(update);
+    }
+
+    /// Makes a container prefer the names of this stack, until it is closed.
+    pub fn set_stack(&self, id: ContainerId, stack: String) {
+        self.zone_mut().stacks.insert(id, stack);
+    }
+
+    fn zone_mut(&self) -> std::sync::RwLockWriteGuard<'_, Zone> {
+        self.core.zone.write().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Gives a container its resolver, or changes networks and settings of the one that it has.
@@ -243,12 +257,7 @@ impl DnsServer {
         id: ContainerId,
         names: Option<LocalNames>,
     ) -> Result<(), DnsError> {
-        self.core
-            .zone
-            .write()
-            .unwrap_or_else(PoisonError::into_inner)
-            .local
-            .set(id, names.as_ref());
+        self.zone_mut().local.set(id, names.as_ref());
         self.change(id, &|sources| sources.local.clone_from(&names)).await
     }
 
@@ -319,6 +328,7 @@ impl DnsServer {
         if let Err(err) = self.change(id, &|sources| sources.cluster = None).await {
             tracing::debug!(container_id = %id, %err, "a container's namespace is gone");
         }
+        self.zone_mut().stacks.remove(&id);
     }
 
     /// The containers that have a resolver for networks of the cluster.

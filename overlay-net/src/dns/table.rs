@@ -83,11 +83,31 @@ pub struct DnsMember {
     pub in_rotation: bool,
 }
 
+/// What counts for a service's names in all of its networks. It is not part of [`DnsNames`], whose bytes are frozen.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct DnsService {
+    /// The name of its stack; empty if it has none.
+    pub stack: String,
+    /// The host names of those tasks that have one, in lower case.
+    pub hostnames: BTreeMap<EndpointId, String>,
+}
+
+/// A change of [`DnsTable::services`].
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct DnsServiceUpdate {
+    /// It replaces everything known before.
+    pub complete: bool,
+    /// Each adds, replaces or (`None`) removes a service.
+    pub changes: Vec<(ServiceId, Option<DnsService>)>,
+}
+
 /// All names that a node's containers may see.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct DnsTable {
     pub networks: BTreeMap<NetworkId, DnsNetwork>,
     pub names: BTreeMap<DnsKey, DnsNames>,
+    /// Only the services that have a stack or host names. A [`DnsUpdate`] does not carry them.
+    pub services: BTreeMap<ServiceId, DnsService>,
 }
 
 /// One change of a table.
@@ -147,6 +167,12 @@ impl DnsTable {
         members: &[&NetEndpoint],
         outlook: &Outlook<'_>,
     ) {
+        let named = members.iter().filter(|member| !member.hostname.is_empty());
+        let hostnames = named.map(|member| (member.id, member.hostname.to_lowercase())).collect();
+        let known = DnsService { stack: service.stack.clone(), hostnames };
+        if known != DnsService::default() {
+            self.services.insert(service.id, known);
+        }
         let rotation = outlook.rotation(service.on_partition, members.iter().copied());
         let rotation: BTreeSet<_> = rotation.iter().map(|member| member.id).collect();
         for attachment in &service.networks {
@@ -207,6 +233,14 @@ impl DnsTable {
         let names =
             differences(&self.names, &newer.names).map(|(key, names)| DnsChange::Names(key, names));
         networks.chain(names).collect()
+    }
+
+    /// The update that turns the services of `older` into those of `self`; without `older`, it is complete.
+    pub fn services_since(&self, older: Option<&Self>) -> DnsServiceUpdate {
+        let none = BTreeMap::new();
+        let before = older.map_or(&none, |older| &older.services);
+        let changes = differences(before, &self.services).collect();
+        DnsServiceUpdate { complete: older.is_none(), changes }
     }
 
     /// Takes an update.

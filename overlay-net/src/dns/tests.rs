@@ -41,6 +41,16 @@ container pair n2 backend 10.0.0.31 web-debug
 task open 1 n1 10.0.3.3
 container keys n1 vault 10.0.2.7
 task db 1 n3 10.0.0.25 out
+service shop_db backend vip=10.0.0.40 sql
+service blog_db backend vip=10.0.0.41 sql
+service wiki_db front dnsrr sql
+task shop_db 1 n1 10.0.0.42 host=member-1
+task shop_db 2 n2 10.0.0.43 out host=Member-2
+task shop_db 1 n3 10.0.0.44 out host=member-1
+task blog_db 1 n1 10.0.0.45 host=member-1
+task blog_db 3 n1 10.0.0.46 host=web
+task blog_db 4 n1 10.0.0.47 host=agent
+task blog_db 5 n1 10.0.0.48 host=web.backend
 ";
 
 fn node(text: &str) -> NodeId {
@@ -78,8 +88,9 @@ fn state(text: &str) -> NetState {
                     service: Some((service_id(service), slot)),
                     name,
                     endpoints: vec![end(&state, network_id, ipv4, &[])],
-                    in_rotation: rest != ["out"],
+                    in_rotation: !rest.contains(&"out"),
                     last_resort: false,
+                    hostname: rest.iter().filter_map(|word| word.strip_prefix("host=")).collect(),
                 };
                 state.endpoints.insert(endpoint.id, endpoint);
             }
@@ -92,6 +103,7 @@ fn state(text: &str) -> NetState {
                     endpoints: vec![end(&state, network_id(network), ipv4, aliases)],
                     in_rotation: true,
                     last_resort: false,
+                    hostname: String::new(),
                 };
                 state.endpoints.insert(endpoint.id, endpoint);
             }
@@ -143,6 +155,7 @@ fn add_service(state: &mut NetState, name: &str, network: &str, mode: &str, alia
         vips: vip.into_iter().collect(),
         ports: Vec::new(),
         on_partition: OnPartition::Stop,
+        stack: name.split_once('_').unwrap_or_default().0.to_owned(),
     };
     state.services.insert(service.id, service);
 }
@@ -163,9 +176,10 @@ struct View<'v> {
     leased: bool,
     /// The networks of the container that asks.
     networks: &'v [&'v str],
+    stack: Option<&'v str>,
 }
 
-const BACKEND: View<'_> = View { suspects: &[], leased: true, networks: &["backend"] };
+const BACKEND: View<'_> = View { suspects: &[], leased: true, networks: &["backend"], stack: None };
 
 impl<'v> View<'v> {
     fn within(self, networks: &'v [&'v str]) -> Self {
@@ -180,7 +194,9 @@ impl<'v> View<'v> {
         let suspects: BTreeSet<_> = self.suspects.iter().map(|name| node(name)).collect();
         let outlook = Outlook { node_id: node("n1"), suspects: &suspects, leased: self.leased };
         let mut zone = Zone::default();
-        zone.apply(DnsTable::of(state, &outlook).complete());
+        let table = DnsTable::of(state, &outlook);
+        zone.apply_services(table.services_since(None));
+        zone.apply(table.complete());
         zone
     }
 
@@ -189,7 +205,7 @@ impl<'v> View<'v> {
         let zone = self.zone(&state(STATE));
         reply_to(
             &zone,
-            super::message::Asker { networks: &networks, local: None },
+            super::message::Asker { networks: &networks, local: None, stack: self.stack },
             packet,
             transport,
             &mut |addresses| addresses.sort(),
@@ -267,6 +283,32 @@ fn shown(reply: &Reply) -> String {
         }
     });
     words.collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn a_host_name_leads_to_its_task_before_it_is_ready_and_displaces_no_other_name() {
+    BACKEND.check("member-2 A", "10.0.0.43");
+    BACKEND.check("member-2.backend A", "10.0.0.43");
+    BACKEND.check("member-1 A", "10.0.0.42 10.0.0.45");
+    BACKEND.within(&["front"]).check("member-2 A", "outside");
+    let blog = View { stack: Some("blog"), ..BACKEND.within(&["backend", "front"]) };
+    blog.check("web A", "10.0.0.2");
+    blog.check("web.backend A", "10.0.0.2");
+    blog.check("agent A", "10.0.1.5 10.0.1.6");
+}
+
+#[test]
+fn a_name_of_the_own_stack_hides_those_of_others_in_every_network() {
+    let of = |stack| View { stack: Some(stack), ..BACKEND.within(&["backend", "front"]) };
+    of("shop").check("sql A", "10.0.0.40");
+    of("shop").check("sql.backend A", "10.0.0.40");
+    of("shop").check("tasks.sql A", "10.0.0.42");
+    of("shop").check("member-1 A", "10.0.0.42");
+    of("shop").check("3.sql A", "outside");
+    of("shop").check("blog_db A", "10.0.0.41");
+    of("wiki").check("sql A", "nothing");
+    of("wiki").check("sql.backend A", "10.0.0.40 10.0.0.41");
+    of("other").check("sql A", "10.0.0.40 10.0.0.41");
 }
 
 #[test]
@@ -425,7 +467,7 @@ fn what_is_no_question_gets_no_answer_and_what_is_not_served_is_refused() {
     // The upper bits of BADVERS (16) precede the version, where the library does not look.
     let reply = reply_to(
         &Zone::default(),
-        super::message::Asker { networks: &[], local: None },
+        super::message::Asker { networks: &[], local: None, stack: None },
         &newer,
         Transport::Udp,
         &mut |_| {},
@@ -452,7 +494,7 @@ fn an_answer_that_does_not_fit_is_cut_and_is_whole_by_tcp() {
         let networks = [network_id("backend")];
         match reply_to(
             &zone,
-            super::message::Asker { networks: &networks, local: None },
+            super::message::Asker { networks: &networks, local: None, stack: None },
             &packet,
             transport,
             &mut |_| {},
@@ -489,7 +531,7 @@ fn part(keep: &[bool]) -> NetState {
     all
 }
 
-const QUESTIONS: [&str; 12] = [
+const QUESTIONS: [&str; 13] = [
     "web A",
     "www A",
     "db A",
@@ -498,6 +540,7 @@ const QUESTIONS: [&str; 12] = [
     "box A",
     "toolbox AAAA",
     "agent A",
+    "member-1 A",
     "2.0.0.10.in-addr.arpa PTR",
     "10.0.0.10.in-addr.arpa PTR",
     "99.0.0.10.in-addr.arpa PTR",
@@ -520,17 +563,20 @@ proptest! {
             prop_assert!(now.changes_to(&now).is_empty());
             let update = super::DnsUpdate { complete: false, changes: last.changes_to(&now) };
             table.apply(update.clone());
+            table.services.clone_from(&now.services);
+            zone.apply_services(now.services_since(Some(&last)));
             zone.apply(update);
             prop_assert_eq!(&table, &now);
             let mut fresh = Zone::default();
             fresh.apply(now.complete());
+            fresh.apply_services(now.services_since(None));
             let networks = ["backend", "front", "vault"].map(network_id);
             for question in QUESTIONS {
                 let (name, kind) = question.split_once(' ').unwrap();
                 let packet = packet(name, kind, None);
                 let ask = |zone: &Zone| {
                     let sort = &mut |addresses: &mut [super::Addresses]| addresses.sort();
-                    shown_code(&reply_to(zone, super::message::Asker { networks: &networks, local: None }, &packet, Transport::Udp, sort))
+                    shown_code(&reply_to(zone, super::message::Asker { networks: &networks, local: None, stack: None }, &packet, Transport::Udp, sort))
                 };
                 prop_assert_eq!(ask(&zone), ask(&fresh), "{}", question);
             }

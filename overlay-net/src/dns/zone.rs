@@ -1,9 +1,10 @@
 //! A table made ready for questions: which addresses a name has for a container, and which name an address has.
 
 use super::table::{
-    Addresses, DnsChange, DnsKey, DnsMember, DnsNames, DnsNetwork, DnsUpdate, NameOwner,
+    Addresses, DnsChange, DnsKey, DnsMember, DnsNames, DnsNetwork, DnsService, DnsServiceUpdate,
+    DnsUpdate, NameOwner,
 };
-use shoal_model::NetworkId;
+use shoal_model::{ContainerId, NetworkId};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 
@@ -23,7 +24,20 @@ pub(super) enum Found<T> {
 pub(super) struct Zone {
     /// The names that the engine gave.
     pub(super) local: super::local::LocalZone,
+    /// The stack of each container that belongs to one.
+    pub(super) stacks: BTreeMap<ContainerId, String>,
     networks: BTreeMap<NetworkId, Network>,
+    services: BTreeMap<NameOwner, DnsService>,
+    by_hostname: HashMap<String, BTreeSet<NameOwner>>,
+}
+
+/// One search for a name.
+struct Search<'z> {
+    zone: &'z Zone,
+    /// The networks to search, in order.
+    networks: Vec<&'z Network>,
+    /// The stack of the container that asks.
+    stack: Option<&'z str>,
 }
 
 #[derive(Debug, Default)]
@@ -53,29 +67,49 @@ impl Zone {
         self.networks.retain(|_, network| network.info.is_some() || !network.owners.is_empty());
     }
 
-    /// Resolves `name` for a container in `networks`. The name is in lower case and without the final dot.
-    ///
-    /// The networks are searched in order, first for the whole name, then for `NAME.NETWORK`.
-    pub(super) fn addresses(&self, networks: &[NetworkId], name: &str) -> Found<Vec<Addresses>> {
-        let whole = networks.iter().filter_map(|id| self.networks.get(id)?.addresses(name));
-        let qualified = name
-            .match_indices('.')
-            .filter_map(|(dot, _)| self.qualified(networks, &name[..dot], &name[dot + 1..]));
-        match whole.chain(qualified).next() {
-            Some(addresses) => Found::Here(addresses),
-            None => Found::NotOurs,
+    /// Takes an update of the services' stacks and host names.
+    pub(super) fn apply_services(&mut self, update: DnsServiceUpdate) {
+        if update.complete {
+            self.services.clear();
+            self.by_hostname.clear();
+        }
+        for (id, service) in update.changes {
+            let owner = NameOwner::Service(id);
+            if let Some(old) = self.services.remove(&owner) {
+                forget(&mut self.by_hostname, old.hostnames.into_values(), owner);
+            }
+            let Some(service) = service else { continue };
+            for name in service.hostnames.values() {
+                self.by_hostname.entry(name.clone()).or_default().insert(owner);
+            }
+            self.services.insert(owner, service);
         }
     }
 
-    fn qualified(
+    /// Resolves `name` for a container of `stack` in `networks`. The name is in lower case and without the final dot.
+    ///
+    /// The networks are searched in order, first for the whole name, then for `NAME.NETWORK`. Host names count only
+    /// after that, so that they never displace the name of a service or a container.
+    pub(super) fn addresses(
         &self,
         networks: &[NetworkId],
+        stack: Option<&str>,
         name: &str,
-        domain: &str,
-    ) -> Option<Vec<Addresses>> {
-        let mut known = networks.iter().filter_map(|id| self.networks.get(id));
-        let is_it = |network: &&Network| network.info.as_ref().is_some_and(|i| i.name == domain);
-        known.find(is_it)?.addresses(name)
+    ) -> Found<Vec<Addresses>> {
+        let known = networks.iter().filter_map(|id| self.networks.get(id));
+        let known: Vec<_> = known.filter(|network| network.info.is_some()).collect();
+        let search = |networks| Search { zone: self, networks, stack };
+        let qualified = name.match_indices('.').filter_map(|(dot, _)| {
+            let is_it = |info: &DnsNetwork| info.name == name[dot + 1..];
+            let network = known.iter().find(|network| network.info.as_ref().is_some_and(is_it))?;
+            Some((search(vec![*network]), &name[..dot]))
+        });
+        let mut searches = vec![(search(known.clone()), name)];
+        searches.extend(qualified);
+        let found = searches.iter().find_map(|(search, name)| search.name(name));
+        found
+            .or_else(|| searches.iter().find_map(|(search, name)| search.hostname(name)))
+            .map_or(Found::NotOurs, Found::Here)
     }
 
     /// The name of `address`: `NAME.NETWORK`.
@@ -94,48 +128,70 @@ impl Zone {
     }
 }
 
-impl Network {
-    fn set(&mut self, owner: NameOwner, names: Option<DnsNames>) {
-        if let Some(old) = self.owners.remove(&owner) {
-            forget(&mut self.by_name, all_names(&old).map(str::to_owned), owner);
-            forget(&mut self.by_address, all_addresses(&old), owner);
-        }
-        if let Some(names) = names {
-            for name in all_names(&names) {
-                self.by_name.entry(name.to_owned()).or_default().insert(owner);
-            }
-            for address in all_addresses(&names) {
-                self.by_address.entry(address).or_default().insert(owner);
-            }
-            self.owners.insert(owner, names);
-        }
+impl<'z> Search<'z> {
+    /// The addresses of a name in the first network that has it.
+    fn name(&self, name: &str) -> Option<Vec<Addresses>> {
+        self.networks.iter().find_map(|network| {
+            self.exact(network, name)
+                .or_else(|| self.tasks(network, name))
+                .or_else(|| self.slot(network, name))
+                .or_else(|| self.member(network, name))
+        })
     }
 
-    /// The addresses of a name of this network; `None`: there is no such name.
-    fn addresses(&self, name: &str) -> Option<Vec<Addresses>> {
-        self.info.as_ref()?;
-        self.exact(name)
-            .or_else(|| self.tasks(name))
-            .or_else(|| self.slot(name))
-            .or_else(|| self.member(name))
+    /// The tasks with this host name. Peers look for each other before they are ready, so tasks out of rotation count
+    /// too, unless one in rotation has the same name.
+    fn hostname(&self, name: &str) -> Option<Vec<Addresses>> {
+        self.networks.iter().find_map(|network| {
+            let mut tasks = Vec::new();
+            for (owner, names) in self.visible(network, |_| self.zone.by_hostname.get(name)) {
+                let hostnames = &self.zone.services.get(owner)?.hostnames;
+                let has_it =
+                    |task: &&DnsMember| hostnames.get(&task.id).is_some_and(|it| it == name);
+                tasks.extend(names.members.iter().filter(has_it));
+            }
+            some(in_rotation(tasks.iter().copied()))
+                .or_else(|| some(tasks.iter().map(|task| task.addresses)))
+        })
     }
 
-    fn owners_of(&self, name: &str) -> impl Iterator<Item = (&NameOwner, &DnsNames)> {
-        let owners = self.by_name.get(name).into_iter().flatten();
-        owners.filter_map(|owner| self.owners.get_key_value(owner))
+    /// The owners of a name in `network`. If the asker's own stack has the name in any of the networks, others don't
+    /// count: `db` must never lead to the database of another stack. `holders` gives all owners of the name.
+    fn visible(
+        &self,
+        network: &'z Network,
+        holders: impl Fn(&'z Network) -> Option<&'z BTreeSet<NameOwner>>,
+    ) -> Vec<(&'z NameOwner, &'z DnsNames)> {
+        let present = |network: &'z Network| {
+            let owners = holders(network).into_iter().flatten();
+            owners.filter_map(move |owner| network.owners.get_key_value(owner))
+        };
+        let is_own = |owner: &NameOwner| {
+            self.zone.services.get(owner).is_some_and(|it| Some(it.stack.as_str()) == self.stack)
+        };
+        let has_own = self.networks.iter().flat_map(|it| present(it)).any(|(it, _)| is_own(it));
+        present(network).filter(|(owner, _)| !has_own || is_own(owner)).collect()
+    }
+
+    fn owners_of(
+        &self,
+        network: &'z Network,
+        name: &str,
+    ) -> impl Iterator<Item = (&'z NameOwner, &'z DnsNames)> {
+        self.visible(network, |network| network.by_name.get(name)).into_iter()
     }
 
     /// Services that have `name` as their name or alias.
-    fn services(&self, name: &str) -> impl Iterator<Item = &DnsNames> {
-        self.owners_of(name).filter_map(move |(owner, names)| {
+    fn services(&self, network: &'z Network, name: &str) -> impl Iterator<Item = &'z DnsNames> {
+        self.owners_of(network, name).filter_map(move |(owner, names)| {
             let is_service = matches!(owner, NameOwner::Service(_));
             (is_service && names_owner(names, name)).then_some(names)
         })
     }
 
     /// A name, an alias of a service, a container or a task.
-    fn exact(&self, name: &str) -> Option<Vec<Addresses>> {
-        let mut owners = self.owners_of(name).peekable();
+    fn exact(&self, network: &'z Network, name: &str) -> Option<Vec<Addresses>> {
+        let mut owners = self.owners_of(network, name).peekable();
         owners.peek()?;
         let mut found = Vec::new();
         for (_, names) in owners {
@@ -151,30 +207,48 @@ impl Network {
     }
 
     /// `tasks.SERVICE`.
-    fn tasks(&self, name: &str) -> Option<Vec<Addresses>> {
-        let mut services = self.services(name.strip_prefix("tasks.")?).peekable();
+    fn tasks(&self, network: &'z Network, name: &str) -> Option<Vec<Addresses>> {
+        let mut services = self.services(network, name.strip_prefix("tasks.")?).peekable();
         services.peek()?;
         Some(services.flat_map(|names| in_rotation(&names.members)).collect())
     }
 
     /// `SLOT.SERVICE`. A task answers to its own name even out of rotation: the client wants this specific task.
-    fn slot(&self, name: &str) -> Option<Vec<Addresses>> {
+    fn slot(&self, network: &'z Network, name: &str) -> Option<Vec<Addresses>> {
         let (slot, service) = name.split_once('.')?;
         let slot = decimal(slot)?;
-        let members = self.services(service).flat_map(|names| &names.members);
+        let members = self.services(network, service).flat_map(|names| &names.members);
         some(latest(members.filter(|member| member.slot == slot)).map(|member| member.addresses))
     }
 
     /// `SERVICE.SLOT` (or the node's id for a global service), or the same with the task's id behind it.
-    fn member(&self, name: &str) -> Option<Vec<Addresses>> {
+    fn member(&self, network: &'z Network, name: &str) -> Option<Vec<Addresses>> {
         let (front, last) = name.rsplit_once('.')?;
-        let stable = self.services(front).flat_map(|names| &names.members);
+        let stable = self.services(network, front).flat_map(|names| &names.members);
         let stable = stable.filter(|member| member.name == name);
         let owner = front.rsplit_once('.').map(|(service, _)| service);
-        let full = owner.into_iter().flat_map(|service| self.services(service));
+        let full = owner.into_iter().flat_map(|service| self.services(network, service));
         let full = full.flat_map(|names| &names.members);
         let full = full.filter(|member| member.name == front && is_task(member, last));
         some(latest(stable).chain(full).map(|member| member.addresses))
+    }
+}
+
+impl Network {
+    fn set(&mut self, owner: NameOwner, names: Option<DnsNames>) {
+        if let Some(old) = self.owners.remove(&owner) {
+            forget(&mut self.by_name, all_names(&old).map(str::to_owned), owner);
+            forget(&mut self.by_address, all_addresses(&old), owner);
+        }
+        if let Some(names) = names {
+            for name in all_names(&names) {
+                self.by_name.entry(name.to_owned()).or_default().insert(owner);
+            }
+            for address in all_addresses(&names) {
+                self.by_address.entry(address).or_default().insert(owner);
+            }
+            self.owners.insert(owner, names);
+        }
     }
 
     fn name_of(&self, address: IpAddr) -> Option<String> {

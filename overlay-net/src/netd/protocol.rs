@@ -6,7 +6,7 @@
 #[cfg(test)]
 mod frozen;
 
-use crate::dns::{DnsContainer, DnsCounters, DnsUpdate, LocalNames};
+use crate::dns::{DnsContainer, DnsCounters, DnsServiceUpdate, DnsUpdate, LocalNames};
 use crate::ports::{HostPort, PortClaims};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -84,6 +84,10 @@ pub enum NetdRequest {
     Local(ContainerId, LocalNeeds),
     /// The engine needs nothing for any container except these.
     LocalOnly(Vec<ContainerId>),
+    /// The stacks and host names of services. It comes before the [`Self::DnsTable`] with their other names.
+    DnsServices(DnsServiceUpdate),
+    /// The stack of a container. It comes before its [`Self::DnsOpen`], and holds until its [`Self::DnsClose`].
+    DnsStack(ContainerId, String),
 }
 
 /// The services that netd provides to a container independently of any cluster. The default is none.

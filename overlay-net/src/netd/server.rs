@@ -254,6 +254,14 @@ impl Core {
                 self.dns.set_table(update);
                 NetdReply::Done
             }
+            NetdRequest::DnsServices(update) => {
+                self.dns.set_services(update);
+                NetdReply::Done
+            }
+            NetdRequest::DnsStack(container, stack) => {
+                self.dns.set_stack(container, stack);
+                NetdReply::Done
+            }
             NetdRequest::DnsOpen(container) => match self.dns.open_container(container).await {
                 Ok(()) => NetdReply::Done,
                 Err(err) => refused(&err, None),
@@ -287,6 +295,7 @@ impl Core {
         }
         *self.ports.lock().await = Claims::default();
         self.dns.set_table(DnsTable::default().complete());
+        self.dns.set_services(DnsTable::default().services_since(None));
         for container in self.dns.containers().await {
             self.dns.close_container(container.id).await;
         }

@@ -57,6 +57,8 @@ pub struct OverlayAttach {
     /// Its way out is here; else it leaves by an interface of another kind.
     pub way_out: bool,
     pub dns: DnsOptions,
+    /// The stack whose names it prefers.
+    pub stack: Option<String>,
     /// MTU of its interfaces in bytes; `None`: the network's, or what the path allows.
     pub mtu: Option<u32>,
 }

@@ -463,14 +463,15 @@ pub(super) fn netlink() -> Result<rtnetlink::Handle, OverlayError> {
     })
 }
 
-fn resolver(spec: &OverlayAttach) -> DnsContainer {
+fn resolver(spec: &OverlayAttach) -> crate::dns::Resolver {
     let endpoints = spec.endpoints.iter();
-    DnsContainer {
+    let container = DnsContainer {
         id: spec.container,
         netns: spec.netns.clone(),
         networks: endpoints.map(|endpoint| endpoint.network_id).collect(),
         options: spec.dns.clone(),
-    }
+    };
+    (container, spec.stack.clone())
 }
 
 fn interface_name(spec: &OverlayAttach, index: usize) -> String {

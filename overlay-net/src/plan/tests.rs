@@ -78,6 +78,7 @@ fn service(number: u8, network: u8, sticky_s: Option<u32>) -> NetRecord {
             ..PortConfig::default()
         }],
         on_partition: OnPartition::Keep,
+        stack: String::new(),
     })
 }
 
@@ -90,6 +91,7 @@ fn task(number: u8, service: u8, node: u8, in_rotation: bool) -> NetRecord {
         endpoints: vec![endpoint(1, number)],
         in_rotation,
         last_resort: false,
+        hostname: String::new(),
     })
 }
 

@@ -455,6 +455,7 @@ pub(crate) fn service(id: u8, number: u8, ports: Vec<PortConfig>) -> NetService 
         }],
         ports,
         on_partition: OnPartition::Keep,
+        stack: String::new(),
     }
 }
 
@@ -480,6 +481,7 @@ pub(crate) fn task(id: u8, of: &NetService, host: u8, endpoints: &[Endpoint]) ->
         endpoints: endpoints.to_vec(),
         in_rotation: true,
         last_resort: false,
+        hostname: String::new(),
     }
 }
 

@@ -279,6 +279,7 @@ pub(crate) fn state(vip: Ipv4Addr) -> NetState {
         vips: vec![ServiceVip { network_id: BACKEND, ipv4: vip, ipv6: subnets.ipv6_of(vip) }],
         ports: Vec::new(),
         on_partition: OnPartition::Keep,
+        stack: String::new(),
     };
     state.services.insert(service.id, service);
     for slot in 1..=Scene::TASKS as u8 {
@@ -296,6 +297,7 @@ pub(crate) fn state(vip: Ipv4Addr) -> NetState {
             }],
             in_rotation: true,
             last_resort: false,
+            hostname: String::new(),
         };
         state.endpoints.insert(endpoint.id, endpoint);
     }

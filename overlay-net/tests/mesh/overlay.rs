@@ -152,6 +152,7 @@ fn state(scene: &Scene) -> NetState {
         vips: vec![ServiceVip { network_id: NETWORK, ipv4, ipv6: None }],
         ports: Vec::new(),
         on_partition: OnPartition::Stop,
+        stack: String::new(),
     }));
     for record in scene.hosts.iter().flat_map(records_of) {
         state.put(record);
@@ -183,6 +184,7 @@ fn records_of(host: &Host) -> [NetRecord; 3] {
             endpoints: vec![Endpoint { network_id: NETWORK, ipv4, ipv6: None, aliases: vec![] }],
             in_rotation: true,
             last_resort: false,
+            hostname: String::new(),
         }),
     ]
 }

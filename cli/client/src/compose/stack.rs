@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use shoal_model::secret::SecretKind;
 
 /// The label with the name of the stack, on each of its objects.
-pub(crate) const LABEL_STACK: &str = "com.docker.stack.namespace";
+pub(crate) const LABEL_STACK: &str = shoal_model::netstate::STACK_LABEL;
 /// The label of a service with its image as the file has it.
 pub(crate) const LABEL_IMAGE: &str = "com.docker.stack.image";
 

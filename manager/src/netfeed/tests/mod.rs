@@ -177,6 +177,27 @@ fn a_node_is_told_of_its_own_networks_only() {
 }
 
 #[test]
+fn a_host_name_is_sent_unless_a_node_may_have_forged_it_or_its_task_was_replaced() {
+    let mut scene = Scene::with_two_networks();
+    let told = |scene: &mut Scene, task| {
+        scene.settle(1);
+        scene.assert_told(1);
+        scene.told(1).endpoints[&task_key(task)].hostname.clone()
+    };
+    scene.world.set_hostname(1, "db.example.com");
+    assert!(scene.world.add_task(8, 1, 1));
+    assert_eq!(told(&mut scene, 8), "db.example.com");
+    scene.world.set_hostname(1, "member");
+    assert!(scene.world.add_task(9, 1, 1));
+    scene.world.set_hostname(1, "{{.Node.Hostname}}");
+    assert_eq!([told(&mut scene, 8), told(&mut scene, 9)], ["", "member"]);
+    scene.world.ok(vec![world::set_state(1, NodeState::Down, 1)]);
+    assert_eq!(told(&mut scene, 9), "member");
+    assert!(scene.world.want(9, TaskState::Shutdown));
+    assert_eq!(told(&mut scene, 9), "");
+}
+
+#[test]
 fn every_node_learns_every_daemon_but_a_workers_ports_only_where_the_leader_sees_it() {
     use shoal_model::command::StoreAction;
     let mut scene = Scene::with_two_networks();
@@ -546,6 +567,7 @@ fn updates_with_long_records_come_in_messages_that_a_frame_takes() {
             vips: Vec::new(),
             ports: Vec::new(),
             on_partition: OnPartition::Keep,
+            stack: String::new(),
         })))
     };
     let mut update =

@@ -83,6 +83,13 @@ impl World {
         self.apply(vec![StoreAction::Update(Object::Service(Box::new(service)))])
     }
 
+    pub(super) fn set_hostname(&mut self, number: u128, hostname: &str) {
+        let view = self.store.view();
+        let mut service = Service::clone(view.service(ServiceId::from_bits(number)).unwrap());
+        hostname.clone_into(&mut service.spec.task.container.hostname);
+        self.ok(vec![StoreAction::Update(Object::Service(Box::new(service)))]);
+    }
+
     pub(super) fn retire_service(&mut self, number: u128) -> bool {
         let view = self.store.view();
         let Some(service) = view.service(ServiceId::from_bits(number)) else {

@@ -211,6 +211,7 @@ fn view() -> NetworkView {
         endpoints: vec![place(last)],
         in_rotation: true,
         last_resort: false,
+        hostname: String::new(),
     };
     NetworkView {
         network: network(),

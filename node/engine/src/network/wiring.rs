@@ -10,6 +10,7 @@ use crate::error::{EngineError, Result, chain};
 use crate::info::{Endpoint, NetworkSettings};
 use ipnet::IpNet;
 use shoal_model::ContainerId;
+use shoal_model::netstate::STACK_LABEL;
 use shoal_overlay_net::local::{AttachSpec, ContainerRules, Inside, PortRequest};
 use shoal_overlay_net::netd::LocalNeeds;
 use shoal_overlay_net::{LocalNetError, OverlayAttach};
@@ -194,6 +195,7 @@ impl Wiring<'_> {
             interfaces,
             way_out,
             dns: self.dns(),
+            stack: self.config.labels.get(STACK_LABEL).filter(|it| !it.is_empty()).cloned(),
             mtu: None,
         })
     }

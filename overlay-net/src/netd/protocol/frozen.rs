@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::dns::{
-    Addresses, DnsChange, DnsKey, DnsMember, DnsNames, DnsNetwork, DnsOptions, NameOwner,
+    Addresses, DnsChange, DnsKey, DnsMember, DnsNames, DnsNetwork, DnsOptions, DnsService,
+    NameOwner,
 };
 use shoal_model::netstate::EndpointId;
 use shoal_model::network::Subnets;
@@ -89,6 +90,13 @@ fn resolver_messages_keep_their_bytes() {
         &[&[5, 64], &[b'0'; 64], &[1, b'/', 0, 1, 0, 10, 0, 0, 1, 1, 1, b's', 0]],
     );
     check(NetdRequest::DnsClose(id), &[&[6, 64], &[b'0'; 64]]);
+    check(NetdRequest::DnsStack(id, "s".into()), &[&[15, 64], &[b'0'; 64], b"\x01s"]);
+    let hostnames = [(EndpointId::Task(Default::default()), "h".into())].into();
+    let changes = vec![(Default::default(), Some(DnsService { stack: "s".into(), hostnames }))];
+    check(
+        NetdRequest::DnsServices(DnsServiceUpdate { complete: true, changes }),
+        &[&[14, 1, 1], ZERO_ID, b"\x01\x01s\x01\0", ZERO_ID, b"\x01h"],
+    );
     check(NetdRequest::DnsContainers, &[&[7]]);
     check(NetdRequest::DnsCounters, &[&[8]]);
     check(NetdReply::DnsContainers(vec![]), &[&[3, 0]]);

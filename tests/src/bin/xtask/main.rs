@@ -66,6 +66,7 @@ const PACKAGES: &[(&str, &str)] = &[
     ("e2fsprogs", "mkfs.ext4"),
     ("nginx", "nginx"),
     ("redis-server", "redis-server"),
+    ("etcd-server", "etcd"),
     ("postgresql", "pg_ctlcluster"),
     ("socat", "socat"),
     ("procps", "sysctl"),
