@@ -49,7 +49,7 @@ task shop_db 2 n2 10.0.0.43 out host=Member-2
 task shop_db 1 n3 10.0.0.44 out host=member-1
 task blog_db 1 n1 10.0.0.45 host=member-1
 task blog_db 3 n1 10.0.0.46 host=web
-task blog_db 4 n1 10.0.0.47 host=agent
+task blog_db 4 n1 10.0.0.47 host=wiki_db
 task blog_db 5 n1 10.0.0.48 host=web.backend
 ";
 
@@ -294,7 +294,7 @@ fn a_host_name_leads_to_its_task_before_it_is_ready_and_displaces_no_other_name(
     let blog = View { stack: Some("blog"), ..BACKEND.within(&["backend", "front"]) };
     blog.check("web A", "10.0.0.2");
     blog.check("web.backend A", "10.0.0.2");
-    blog.check("agent A", "10.0.1.5 10.0.1.6");
+    blog.check("wiki_db A", "nothing");
 }
 
 #[test]
