@@ -438,7 +438,7 @@ pub(crate) struct UpdateArgs {
     /// Add a constraint
     #[arg(long)]
     pub(crate) constraint_add: Vec<String>,
-    /// Remove a constraint
+    /// Remove a constraint, or all those with a key
     #[arg(long)]
     pub(crate) constraint_rm: Vec<String>,
     /// Add a placement preference
@@ -450,7 +450,7 @@ pub(crate) struct UpdateArgs {
     /// Add or update a mount
     #[arg(long)]
     pub(crate) mount_add: Vec<String>,
-    /// Remove a mount by its target path
+    /// Remove a mount by its target or source
     #[arg(long)]
     pub(crate) mount_rm: Vec<String>,
     /// Add a network, or change its aliases
@@ -462,7 +462,7 @@ pub(crate) struct UpdateArgs {
     /// Add or update a published port
     #[arg(long)]
     pub(crate) publish_add: Vec<String>,
-    /// Remove published ports by their target: 80, 80-90, 53/udp, or mode=host,target=80
+    /// Remove ports by their target, or else their published port: 80, 80-90, 8080:80, 53/udp
     #[arg(long)]
     pub(crate) publish_rm: Vec<String>,
     /// Add a Linux capability
@@ -498,7 +498,7 @@ pub(crate) struct UpdateArgs {
     /// Add a custom host-to-IP mapping: HOST:IP
     #[arg(long)]
     pub(crate) host_add: Vec<String>,
-    /// Remove a custom host-to-IP mapping: HOST or HOST:IP
+    /// Remove a custom host-to-IP mapping: HOST, IP or HOST:IP
     #[arg(long)]
     pub(crate) host_rm: Vec<String>,
     /// Add or update a kernel parameter
@@ -516,7 +516,7 @@ pub(crate) struct UpdateArgs {
     /// Add or update a device
     #[arg(long)]
     pub(crate) device_add: Vec<String>,
-    /// Remove a device by its path on the node, or its name
+    /// Remove a device by one of its paths, or its name
     #[arg(long)]
     pub(crate) device_rm: Vec<String>,
     /// Add or update a generic resource: KIND=COUNT
@@ -528,13 +528,13 @@ pub(crate) struct UpdateArgs {
     /// Add a secret
     #[arg(long)]
     pub(crate) secret_add: Vec<String>,
-    /// Remove a secret by its name
+    /// Remove a secret by its name, id or target
     #[arg(long)]
     pub(crate) secret_rm: Vec<String>,
     /// Add a config
     #[arg(long)]
     pub(crate) config_add: Vec<String>,
-    /// Remove a config by its name
+    /// Remove a config by its name, id or target
     #[arg(long)]
     pub(crate) config_rm: Vec<String>,
     /// Name or ID

@@ -216,10 +216,12 @@ async fn update(client: &Client, args: NodeUpdateArgs) -> Result<()> {
             });
         }
         let labels = spec.labels.get_or_insert_default();
-        if let Some(key) = args.label_rm.iter().find(|key| !labels.contains_key(*key)) {
+        let key_of = |text: &String| text.split('=').next().unwrap_or(text).to_owned();
+        // Docker's client refuses this too, in these words.
+        if let Some(key) = args.label_rm.iter().map(key_of).find(|key| !labels.contains_key(key)) {
             return Err(CliError::Refused(format!("key {key} doesn't exist in node's labels")));
         }
-        labels.retain(|key, _| !args.label_rm.contains(key));
+        crate::spec::removal::Flag("--label-rm", &args.label_rm).remove_pairs(labels)?;
         labels.extend(parse::pairs(&args.label_add));
         Ok(true)
     })

@@ -10,6 +10,7 @@ use crate::json::{number, text};
 use crate::render::list::{self, Column};
 use crate::render::{self, human};
 use crate::spec::parse;
+use crate::spec::removal::Flag;
 use crate::spec::secret::FileChanges;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use hyper::Method;
@@ -69,13 +70,12 @@ pub(super) async fn dispatch(
     }
 }
 
-/// Finds what `--secret` or `--config`, or their `-add` and `-rm`, name.
-pub(super) async fn resolve<'a>(
+/// Finds what `--secret` or `--config`, or their `-add`, name.
+pub(super) async fn resolve(
     client: &Client,
     kind: SecretKind,
     add: &[String],
-    remove: &'a [String],
-) -> Result<FileChanges<'a>> {
+) -> Result<FileChanges> {
     let mut added = Vec::new();
     for flag in add {
         let (source, file) = crate::spec::secret::file(kind, flag)?;
@@ -83,7 +83,7 @@ pub(super) async fn resolve<'a>(
         let (id, name) = (format!("{}ID", kind.field()), format!("{}Name", kind.field()));
         added.push(json!({ "File": file, id: found["ID"], name: found["Spec"]["Name"] }));
     }
-    Ok(FileChanges { kind, added, removed: remove })
+    Ok(FileChanges { kind, added })
 }
 
 async fn find(client: &Client, kind: SecretKind, name: &str) -> Result<Value> {
@@ -96,12 +96,11 @@ async fn update(client: &Client, kind: SecretKind, args: &UpdateArgs) -> Result<
         let mut found = find(client, kind, &args.name).await?;
         let mut spec = found["Spec"].take();
         spec["Data"] = json!(data);
-        if let Some(labels) = spec["Labels"].as_object_mut() {
-            labels.retain(|key, _| !args.label_rm.contains(key));
-        }
-        for (key, value) in with_on_change(&args.label_add, args.on_change.as_ref()) {
-            spec["Labels"][key] = value.into();
-        }
+        let old = crate::json::fields(&spec["Labels"]);
+        let mut labels = old.map(|(key, value)| (key.clone(), text(value).to_owned())).collect();
+        Flag("--label-rm", &args.label_rm).remove_pairs(&mut labels)?;
+        labels.extend(with_on_change(&args.label_add, args.on_change.as_ref()));
+        spec["Labels"] = labels.into_iter().collect();
         let version = number(&found["Version"]["Index"]);
         let path = format!("/{kind}s/{}/update?version={version}", text(&found["ID"]));
         Attempt::of(version, client.own(Method::POST, &path).body(&spec).send().await)

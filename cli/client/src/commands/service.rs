@@ -94,8 +94,8 @@ async fn inspect_one(client: &Client, name: &str) -> Result<Service> {
 
 async fn create(client: &Client, args: CreateArgs) -> Result<()> {
     let mut spec = spec::service::create(&args)?;
-    secret::resolve(client, SecretKind::Secret, &args.secrets, &[]).await?.apply(&mut spec)?;
-    secret::resolve(client, SecretKind::Config, &args.configs, &[]).await?.apply(&mut spec)?;
+    secret::resolve(client, SecretKind::Secret, &args.secrets).await?.apply(&mut spec)?;
+    secret::resolve(client, SecretKind::Config, &args.configs).await?.apply(&mut spec)?;
     let auth = match args.flags.with_registry_auth {
         true => registry::credentials(&args.image)?,
         false => None,
@@ -311,10 +311,8 @@ async fn update(client: &Client, args: UpdateArgs) -> Result<()> {
     let how = Sending { rollback: args.rollback, with_auth: args.flags.with_registry_auth };
     // Do the slow work before reading the service, which must not change between the read and the update.
     let ids = network_ids(client, &args).await?;
-    let secrets =
-        secret::resolve(client, SecretKind::Secret, &args.secret_add, &args.secret_rm).await?;
-    let configs =
-        secret::resolve(client, SecretKind::Config, &args.config_add, &args.config_rm).await?;
+    let secrets = secret::resolve(client, SecretKind::Secret, &args.secret_add).await?;
+    let configs = secret::resolve(client, SecretKind::Config, &args.config_add).await?;
     let pin = match &args.image {
         Some(image) if !args.flags.no_resolve_image => {
             let own = registry::credentials(image).unwrap_or_default();

@@ -40,23 +40,22 @@ pub(crate) fn update(spec: &mut ServiceSpec, args: &UpdateArgs, ids: &NetworkIds
 
 /// The networks that the flags of an update name.
 pub(crate) fn named_networks(args: &UpdateArgs) -> Result<Vec<String>> {
-    let added = args.network_add.iter().map(|text| {
-        let named = network::attachment("--network-add", text)?;
-        Ok(named.target.unwrap_or_default())
-    });
-    let mut names = added.collect::<Result<Vec<_>>>()?;
-    names.extend(args.network_rm.iter().cloned());
-    Ok(names)
+    let named = |flag, texts: &[String]| -> Result<Vec<String>> {
+        texts
+            .iter()
+            .map(|text| Ok(network::attachment(flag, text)?.target.unwrap_or_default()))
+            .collect()
+    };
+    Ok([named("--network-add", &args.network_add)?, named("--network-rm", &args.network_rm)?]
+        .concat())
 }
 
 fn change_networks(spec: &mut ServiceSpec, args: &UpdateArgs, ids: &NetworkIds) -> Result<()> {
-    if args.network_add.is_empty() && args.network_rm.is_empty() {
+    if args.network_add.is_empty() {
         return Ok(());
     }
     let id_of = |name: &str| ids.get(name).cloned().unwrap_or_else(|| name.to_owned());
     let networks = spec.task_template.get_or_insert_default().networks.get_or_insert_default();
-    let gone: Vec<String> = args.network_rm.iter().map(|name| id_of(name)).collect();
-    networks.retain(|known| !known.target.as_ref().is_some_and(|id| gone.contains(id)));
     for text in &args.network_add {
         let mut added = network::attachment("--network-add", text)?;
         added.target = added.target.map(|name| id_of(&name));
@@ -69,7 +68,7 @@ fn change_networks(spec: &mut ServiceSpec, args: &UpdateArgs, ids: &NetworkIds) 
 }
 
 /// The key that identifies a port in a label.
-fn port_key(port: &EndpointPortConfig) -> String {
+pub(super) fn port_key(port: &EndpointPortConfig) -> String {
     let protocol = port.protocol.as_ref().map(ToString::to_string);
     format!(
         "{}:{}/{}",
@@ -103,33 +102,26 @@ fn add_ports(spec: &mut ServiceSpec, added: Vec<ServicePort>) {
 }
 
 fn change_ports(spec: &mut ServiceSpec, args: &UpdateArgs) -> Result<()> {
-    if args.publish_add.is_empty() && args.publish_rm.is_empty() {
-        return Ok(());
-    }
-    let gone = published(&args.publish_rm)?;
     let added = published(&args.publish_add)?;
-    let ports = spec.endpoint_spec.get_or_insert_default().ports.get_or_insert_default();
-    let stays = |port: &EndpointPortConfig| {
-        let is_meant = |other: &ServicePort| {
-            other.port.target_port == port.target_port
-                && other.port.protocol == port.protocol
-                && other.port.publish_mode == port.publish_mode
-        };
-        // A target may be published at several ports.
-        let is_replaced =
-            added.iter().any(|new| is_meant(new) && port_key(&new.port) == port_key(port));
-        !is_replaced && !gone.iter().any(is_meant)
-    };
-    let (kept, dropped): (Vec<_>, Vec<_>) = std::mem::take(ports).into_iter().partition(stays);
-    *ports = kept;
+    // A target may be published at several ports, so only the same pair is replaced.
+    drop_ports(spec, |port| {
+        let same_mode = added.iter().filter(|new| new.port.publish_mode == port.publish_mode);
+        same_mode.map(|new| port_key(&new.port)).any(|key| key == port_key(port))
+    });
+    add_ports(spec, added);
+    Ok(())
+}
+
+/// Removes ports, with the labels about them.
+pub(super) fn drop_ports(spec: &mut ServiceSpec, goes: impl Fn(&EndpointPortConfig) -> bool) {
+    let Some(ports) = spec.endpoint_spec.as_mut().and_then(|it| it.ports.as_mut()) else { return };
+    let dropped: Vec<_> = ports.extract_if(.., |port| goes(port)).collect();
     if let Some(labels) = &mut spec.labels {
         for port in &dropped {
             let about = format!("{LABEL_PUBLISH}{}.", port_key(port));
             labels.retain(|label, _| !label.starts_with(&about));
         }
     }
-    add_ports(spec, added);
-    Ok(())
 }
 
 /// The flags that mean the same in `create` and `update`.
@@ -275,7 +267,6 @@ mod tests {
             updated(spec, "--publish-add published=54,target=53,protocol=udp,allow=10.0.0.0/8");
         assert_eq!(ports(&spec), "*:53-54->53/udp");
         assert_eq!(labels(&spec)[0].0, "shoal.publish.54:53/udp.allow");
-        assert_eq!(ports(&updated(spec.clone(), "--publish-rm 53")), "*:53-54->53/udp");
         assert_eq!(ports(&updated(spec, "--publish-rm 53/udp")), "");
     }
 }

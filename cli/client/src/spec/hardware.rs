@@ -65,8 +65,8 @@ pub(crate) fn secure(privileges: &mut TaskSpecContainerSpecPrivileges, option: &
     Some(())
 }
 
-/// Adds and removes devices. A device is known by its path on the node.
-pub(super) fn change_devices(spec: &mut ServiceSpec, add: &[String], remove: &[String]) {
+/// Each device replaces one with the same path on the node.
+pub(super) fn add_devices(spec: &mut ServiceSpec, add: &[String]) {
     fn key(text: &str) -> &str {
         match Device::parse(text) {
             Some(Device::Node { host_path, .. }) => host_path,
@@ -75,19 +75,15 @@ pub(super) fn change_devices(spec: &mut ServiceSpec, add: &[String], remove: &[S
     }
     let labels = spec.labels.get_or_insert_default();
     let before = labels.remove(LABEL_DEVICES).unwrap_or_default();
-    let stays = |text: &&str| add.iter().chain(remove).all(|other| key(other) != key(text));
+    let stays = |text: &&str| add.iter().all(|other| key(other) != key(text));
     let after: Vec<&str> =
         before.split_terminator(',').filter(stays).chain(add.iter().map(String::as_str)).collect();
     labels.extend((!after.is_empty()).then(|| (LABEL_DEVICES.to_owned(), after.join(","))));
 }
 
-/// Adds `KIND=COUNT` and removes `KIND`.
-pub(super) fn change_generic_resources(
-    spec: &mut ServiceSpec,
-    add: &[String],
-    remove: &[String],
-) -> Result<()> {
-    if add.is_empty() && remove.is_empty() {
+/// Adds `KIND=COUNT`.
+pub(super) fn add_generic_resources(spec: &mut ServiceSpec, add: &[String]) -> Result<()> {
+    if add.is_empty() {
         return Ok(());
     }
     let resources = spec.task_template.get_or_insert_default().resources.get_or_insert_default();
@@ -96,7 +92,6 @@ pub(super) fn change_generic_resources(
     let is_of = |entry: &GenericResourcesInner, kind: &str| {
         entry.discrete_resource_spec.as_ref().is_some_and(|it| it.kind.as_deref() == Some(kind))
     };
-    all.retain(|entry| !remove.iter().any(|kind| is_of(entry, kind)));
     for text in add {
         let read = text.split_once('=').and_then(|(kind, count)| Some((kind, count.parse().ok()?)));
         let (kind, count) =

@@ -7,6 +7,7 @@ pub(crate) mod mode;
 pub(crate) mod mount;
 pub(crate) mod network;
 pub(crate) mod parse;
+pub(crate) mod removal;
 pub(crate) mod resources;
 pub(crate) mod secret;
 pub(crate) mod service;

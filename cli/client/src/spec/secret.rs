@@ -2,18 +2,16 @@
 
 use super::parse;
 use crate::error::{CliError, Result};
-use crate::json::{items, text};
+use crate::json::items;
 use bollard_stubs::models::ServiceSpec;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use shoal_model::secret::SecretKind;
 
-/// The references of one kind that a command adds and removes.
-pub(crate) struct FileChanges<'a> {
+/// The references of one kind that a command adds.
+pub(crate) struct FileChanges {
     pub(crate) kind: SecretKind,
     pub(crate) added: Vec<Value>,
-    /// By name.
-    pub(crate) removed: &'a [String],
 }
 
 /// `NAME` or `source=NAME,target=PATH,uid=N,gid=N,mode=OCTAL`: the source, and the API's `File`.
@@ -42,7 +40,7 @@ pub(crate) fn file(kind: SecretKind, flag: &str) -> Result<(String, Value)> {
     Ok((source, file))
 }
 
-impl FileChanges<'_> {
+impl FileChanges {
     pub(crate) fn apply(&self, spec: &mut ServiceSpec) -> Result<()> {
         let container =
             spec.task_template.get_or_insert_default().container_spec.get_or_insert_default();
@@ -53,10 +51,8 @@ impl FileChanges<'_> {
     }
 
     fn change<T: Serialize + DeserializeOwned>(&self, list: &mut T) -> Result<()> {
-        let (before, name) = (json!(list), format!("{}Name", self.kind.field()));
-        let stays = |used: &&Value| {
-            self.removed.iter().all(|gone| gone != text(&used[&name])) && !self.added.contains(used)
-        };
+        let before = json!(list);
+        let stays = |used: &&Value| !self.added.contains(used);
         let after = items(&before).iter().filter(stays).chain(&self.added).cloned().collect();
         *list = serde_json::from_value(after).map_err(|err| CliError::Protocol(err.to_string()))?;
         Ok(())

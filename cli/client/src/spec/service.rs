@@ -1,7 +1,7 @@
 //! From the flags of `service create` and `service update` to a spec.
 
 use super::endpoint::{self, NetworkIds};
-use super::{hardware, mode, parse};
+use super::{hardware, mode, parse, removal};
 use crate::args::container::HealthFlags;
 use crate::args::service::{CreateArgs, OnPartition, ProbeFlags, SpecFlags, UpdateArgs};
 use crate::error::{CliError, Result};
@@ -49,8 +49,8 @@ pub(crate) fn create(args: &CreateArgs) -> Result<ServiceSpec> {
         ..ServiceSpec::default()
     };
     endpoint::create(&mut spec, args)?;
-    hardware::change_devices(&mut spec, &args.devices, &[]);
-    hardware::change_generic_resources(&mut spec, &args.generic_resources, &[])?;
+    hardware::add_devices(&mut spec, &args.devices);
+    hardware::add_generic_resources(&mut spec, &args.generic_resources)?;
     apply_flags(&mut spec, &args.flags)?;
     Ok(spec)
 }
@@ -110,16 +110,15 @@ fn preferences(texts: &[String]) -> Result<Vec<TaskSpecPlacementPreferences>> {
 
 /// The changed spec of a service. `ids` has every network that the flags name.
 pub(crate) fn update(spec: &mut ServiceSpec, args: &UpdateArgs, ids: &NetworkIds) -> Result<()> {
-    change_pairs(spec.labels.get_or_insert_default(), &args.label_add, &args.label_rm);
+    removal::apply(spec, args, ids)?;
+    spec.labels.get_or_insert_default().extend(parse::pairs(&args.label_add));
     let task = spec.task_template.get_or_insert_default();
     if args.force {
         task.force_update = Some(task.force_update.unwrap_or(0) + 1);
     }
     let placement = task.placement.get_or_insert_default();
-    change_list(&mut placement.constraints, &args.constraint_add, &args.constraint_rm);
+    add_to_list(&mut placement.constraints, &args.constraint_add);
     let prefs = placement.preferences.get_or_insert_default();
-    let removed = preferences(&args.placement_pref_rm)?;
-    prefs.retain(|pref| !removed.contains(pref));
     prefs.extend(preferences(&args.placement_pref_add)?);
     let container = task.container_spec.get_or_insert_default();
     if let Some(image) = &args.image {
@@ -129,7 +128,7 @@ pub(crate) fn update(spec: &mut ServiceSpec, args: &UpdateArgs, ids: &NetworkIds
         container.args = some_unless_empty(parse::words("--args", words)?);
     }
     let labels = container.labels.get_or_insert_default();
-    change_pairs(labels, &args.container_label_add, &args.container_label_rm);
+    labels.extend(parse::pairs(&args.container_label_add));
     change_environment(container, args)?;
     change_rights(container, args);
     change_names(container, args)?;
@@ -142,36 +141,19 @@ pub(crate) fn update(spec: &mut ServiceSpec, args: &UpdateArgs, ids: &NetworkIds
         limits.retain(|limit| !same(&limit.name, new.name.as_deref().unwrap_or_default()));
         limits.push(new);
     }
-    limits.retain(|limit| !args.ulimit_rm.iter().any(|gone| same(&limit.name, gone)));
     let mounts = container.mounts.get_or_insert_default();
     let added: Vec<_> =
         args.mount_add.iter().map(|mount| super::mount::mount(mount)).collect::<Result<_>>()?;
-    mounts.retain(|mount| {
-        let target = mount.target.as_deref().unwrap_or_default();
-        !args.mount_rm.iter().any(|gone| gone == target)
-            && !added.iter().any(|new| new.target == mount.target)
-    });
+    mounts.retain(|mount| !added.iter().any(|new| new.target == mount.target));
     mounts.extend(added);
     endpoint::update(spec, args, ids)?;
-    hardware::change_devices(spec, &args.device_add, &args.device_rm);
-    hardware::change_generic_resources(
-        spec,
-        &args.generic_resource_add,
-        &args.generic_resource_rm,
-    )?;
+    hardware::add_devices(spec, &args.device_add);
+    hardware::add_generic_resources(spec, &args.generic_resource_add)?;
     apply_flags(spec, &args.flags)
 }
 
-fn change_pairs(map: &mut HashMap<String, String>, add: &[String], remove: &[String]) {
-    for key in remove {
-        map.remove(key);
-    }
-    map.extend(parse::pairs(add));
-}
-
-fn change_list(list: &mut Option<Vec<String>>, add: &[String], remove: &[String]) {
+fn add_to_list(list: &mut Option<Vec<String>>, add: &[String]) {
     let list = list.get_or_insert_default();
-    list.retain(|item| !remove.contains(item));
     for item in add {
         if !list.contains(item) {
             list.push(item.clone());
@@ -226,34 +208,19 @@ fn change_rights(container: &mut TaskSpecContainerSpec, args: &UpdateArgs) {
     if !args.cap_add.is_empty() || !args.cap_drop.is_empty() {
         change_capabilities(container, args);
     }
-    change_list(&mut container.groups, &args.group_add, &args.group_rm);
+    add_to_list(&mut container.groups, &args.group_add);
     let sysctls = container.sysctls.get_or_insert_default();
-    change_pairs(sysctls, &args.sysctl_add, &args.sysctl_rm);
+    sysctls.extend(parse::pairs(&args.sysctl_add));
 }
 
 /// Name servers and the lines of /etc/hosts.
 fn change_names(container: &mut TaskSpecContainerSpec, args: &UpdateArgs) -> Result<()> {
     let dns = container.dns_config.get_or_insert_default();
-    change_list(&mut dns.nameservers, &args.dns_add, &args.dns_rm);
-    change_list(&mut dns.options, &args.dns_option_add, &args.dns_option_rm);
-    change_list(&mut dns.search, &args.dns_search_add, &args.dns_search_rm);
-    let hosts = container.hosts.get_or_insert_default();
-    for gone in &args.host_rm {
-        let (name, address) = gone.split_once([':', '=']).unwrap_or((gone.as_str(), ""));
-        // A line may have several names.
-        hosts.retain_mut(|line| {
-            let mut words: Vec<&str> = line.split_whitespace().collect();
-            if !words.contains(&name) || (!address.is_empty() && words[0] != address) {
-                return true;
-            }
-            words.retain(|word| *word != name);
-            let has_names = words.len() > 1;
-            *line = words.join(" ");
-            has_names
-        });
-    }
+    add_to_list(&mut dns.nameservers, &args.dns_add);
+    add_to_list(&mut dns.options, &args.dns_option_add);
+    add_to_list(&mut dns.search, &args.dns_search_add);
     let lines = args.host_add.iter().map(|host| host_line(host));
-    change_list(&mut container.hosts, &lines.collect::<Result<Vec<_>>>()?, &[]);
+    add_to_list(&mut container.hosts, &lines.collect::<Result<Vec<_>>>()?);
     Ok(())
 }
 
@@ -262,10 +229,7 @@ fn change_environment(container: &mut TaskSpecContainerSpec, args: &UpdateArgs) 
     let name = |variable: &str| variable.split('=').next().unwrap_or_default().to_owned();
     let replaced: Vec<String> = added.iter().map(|variable| name(variable)).collect();
     let env = container.env.get_or_insert_default();
-    env.retain(|variable| {
-        let name = name(variable);
-        !args.env_rm.contains(&name) && !replaced.contains(&name)
-    });
+    env.retain(|variable| !replaced.contains(&name(variable)));
     env.extend(added);
     Ok(())
 }

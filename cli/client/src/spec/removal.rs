@@ -1,0 +1,334 @@
+//! The `-rm` flags. Each takes whatever names its thing, also the value of its `-add` flag, and fails if that matches
+//! nothing. Removals come before additions.
+
+use super::endpoint::{self, NetworkIds};
+use super::hardware::LABEL_DEVICES;
+use super::{network, parse};
+use crate::args::service::UpdateArgs;
+use crate::error::{CliError, Result};
+use bollard_stubs::models::{EndpointPortConfig, ServiceSpec, TaskSpec, TaskSpecContainerSpec};
+use shoal_model::device::Device;
+use std::collections::{BTreeSet, HashMap};
+
+/// The names of a thing. An error shows the first, so that one holds no value.
+type Names = Vec<String>;
+
+/// Removes what the `-rm` flags of an update name. `ids` has every network that they name.
+pub(super) fn apply(spec: &mut ServiceSpec, args: &UpdateArgs, ids: &NetworkIds) -> Result<()> {
+    let labels = spec.labels.get_or_insert_default();
+    if !args.device_rm.is_empty() {
+        let all = labels.remove(LABEL_DEVICES).unwrap_or_default();
+        let mut all = Some(all.split_terminator(',').collect());
+        Flag("--device-rm", &args.device_rm).remove(&mut all, |text| device_names(text))?;
+        let left = all.filter(|all| !all.is_empty());
+        labels.extend(left.map(|all| (LABEL_DEVICES.to_owned(), all.join(","))));
+    }
+    Flag("--label-rm", &args.label_rm).remove_pairs(labels)?;
+    ports(spec, &args.publish_rm)?;
+    let task = spec.task_template.get_or_insert_default();
+    placement(task, args)?;
+    let id_of = |text: &str| {
+        let name = network::attachment("--network-rm", text)?.target.unwrap_or_default();
+        Ok(ids.get(&name).cloned().unwrap_or(name))
+    };
+    Flag("--network-rm", &args.network_rm)
+        .remove_as(&mut task.networks, id_of, |it| Vec::from_iter(it.target.clone()))?;
+    let container = task.container_spec.get_or_insert_default();
+    files(container, args)?;
+    settings(container, args)?;
+    hosts(container, &args.host_rm)
+}
+
+/// The name of a flag, and its values.
+#[derive(Clone, Copy)]
+pub(crate) struct Flag<'a>(pub(crate) &'static str, pub(crate) &'a [String]);
+
+impl Flag<'_> {
+    /// Takes `KEY` or `KEY=VALUE`.
+    pub(crate) fn remove_pairs(self, map: &mut HashMap<String, String>) -> Result<()> {
+        let mut pairs = Some(BTreeSet::from_iter(map.drain()).into_iter().collect());
+        self.remove(&mut pairs, |(key, value)| vec![key.clone(), format!("{key}={value}")])?;
+        map.extend(pairs.into_iter().flatten());
+        Ok(())
+    }
+
+    fn remove<T>(self, list: &mut Option<Vec<T>>, names: impl Fn(&T) -> Names) -> Result<()> {
+        self.remove_as(list, |text| Ok(text.to_owned()), names)
+    }
+
+    /// `spelled` writes a value of the flag as `names` would. A value removes all things that have it as their first
+    /// name. If there are none, it is tried as their second name, and so on.
+    fn remove_as<T>(
+        self,
+        list: &mut Option<Vec<T>>,
+        spelled: impl Fn(&str) -> Result<String>,
+        names: impl Fn(&T) -> Names,
+    ) -> Result<()> {
+        let all: Vec<Names> = list.iter().flatten().map(names).collect();
+        let mut gone = vec![false; all.len()];
+        for text in self.1 {
+            let name = spelled(text)?;
+            let rank = |names: &Names| names.iter().position(|it| *it == name && !it.is_empty());
+            match all.iter().filter_map(rank).min() {
+                None => self.matches_nothing(text, all.iter().filter_map(|names| names.first()))?,
+                best => gone.iter_mut().zip(&all).for_each(|(gone, it)| *gone |= rank(it) == best),
+            }
+        }
+        let mut gone = gone.into_iter();
+        list.iter_mut().for_each(|list| list.retain(|_| gone.next() != Some(true)));
+        Ok(())
+    }
+
+    fn matches_nothing<'a>(
+        self,
+        text: &str,
+        present: impl Iterator<Item = &'a String>,
+    ) -> Result<()> {
+        let present: Vec<_> = present.map(|name| format!("`{}`", name.escape_debug())).collect();
+        let present = if present.is_empty() { "none".to_owned() } else { present.join(", ") };
+        let message = format!("{} `{text}` matches nothing; present: {present}", self.0);
+        // Docker's client says nothing, and scripts that call `docker` rely on its success.
+        if crate::program::program_name() == "docker" {
+            eprintln!("WARNING: {message}");
+            return Ok(());
+        }
+        Err(CliError::Refused(message))
+    }
+}
+
+/// `NAME=VALUE` is named by `NAME`, and by all of it.
+fn key_and_whole(text: &str, separator: char) -> Names {
+    vec![text.split(separator).next().unwrap_or(text).to_owned(), text.to_owned()]
+}
+
+fn device_names(text: &str) -> Names {
+    match Device::parse(text) {
+        Some(Device::Node { host_path, container_path, .. }) => {
+            vec![
+                host_path.into(),
+                text.into(),
+                format!("{host_path}:{container_path}"),
+                container_path.into(),
+            ]
+        }
+        Some(Device::Cdi(_)) | None => vec![text.to_owned()],
+    }
+}
+
+fn placement(task: &mut TaskSpec, args: &UpdateArgs) -> Result<()> {
+    let placement = task.placement.get_or_insert_default();
+    let compact = |text: &str| text.replace(' ', "");
+    Flag("--constraint-rm", &args.constraint_rm).remove_as(
+        &mut placement.constraints,
+        |text| Ok(compact(text)),
+        |text| vec![compact(text), compact(text.split(['=', '!']).next().unwrap_or(text))],
+    )?;
+    Flag("--placement-pref-rm", &args.placement_pref_rm).remove(
+        &mut placement.preferences,
+        |it| {
+            let label =
+                it.spread.as_ref().and_then(|it| it.spread_descriptor.clone()).unwrap_or_default();
+            vec![format!("spread={label}"), label]
+        },
+    )?;
+    let reserved = task.resources.as_mut().and_then(|it| it.reservations.as_mut());
+    let mut none = None;
+    let generic = reserved.map_or(&mut none, |it| &mut it.generic_resources);
+    Flag("--generic-resource-rm", &args.generic_resource_rm).remove(generic, |it| {
+        let (discrete, named) = (it.discrete_resource_spec.clone(), it.named_resource_spec.clone());
+        let discrete = discrete.and_then(|it| Some(format!("{}={}", it.kind?, it.value?)));
+        let named = named.and_then(|it| Some(format!("{}={}", it.kind?, it.value?)));
+        key_and_whole(&discrete.or(named).unwrap_or_default(), '=')
+    })
+}
+
+/// Mounts, secrets and configs.
+fn files(container: &mut TaskSpecContainerSpec, args: &UpdateArgs) -> Result<()> {
+    use shoal_model::secret::SecretKind::{self, Config, Secret};
+    let path = |text: &str| text.trim_end_matches('/').to_owned();
+    let target = |text: &str| match text.contains('=') && !text.starts_with('/') {
+        true => Ok(path(&super::mount::mount(text)?.target.unwrap_or_default())),
+        false => Ok(path(text)),
+    };
+    Flag("--mount-rm", &args.mount_rm).remove_as(&mut container.mounts, target, |it| {
+        [&it.target, &it.source].map(|text| path(text.as_deref().unwrap_or_default())).into()
+    })?;
+    // With a target, it names only that use of the secret.
+    let spelled = |kind: SecretKind, text: &str| {
+        let (source, file) = super::secret::file(kind, text)?;
+        let target = kind.path_of(crate::json::text(&file["Name"]));
+        Ok(if text.contains("target=") { format!("{source} {target}") } else { source })
+    };
+    let names = |kind: SecretKind, [name, id, target]: [Option<&String>; 3]| {
+        let [name, id, target] = [name, id, target].map(|it| it.cloned().unwrap_or_default());
+        let path = kind.path_of(&target);
+        vec![name.clone(), id, format!("{name} {path}"), target, path]
+    };
+    Flag("--secret-rm", &args.secret_rm).remove_as(
+        &mut container.secrets,
+        |it| spelled(Secret, it),
+        |it| {
+            let target = it.file.as_ref().and_then(|file| file.name.as_ref());
+            names(Secret, [it.secret_name.as_ref(), it.secret_id.as_ref(), target])
+        },
+    )?;
+    Flag("--config-rm", &args.config_rm).remove_as(
+        &mut container.configs,
+        |it| spelled(Config, it),
+        |it| {
+            let target = it.file.as_ref().and_then(|file| file.name.as_ref());
+            names(Config, [it.config_name.as_ref(), it.config_id.as_ref(), target])
+        },
+    )
+}
+
+fn settings(container: &mut TaskSpecContainerSpec, args: &UpdateArgs) -> Result<()> {
+    let itself = |text: &String| vec![text.clone()];
+    Flag("--env-rm", &args.env_rm).remove(&mut container.env, |it| key_and_whole(it, '='))?;
+    Flag("--group-rm", &args.group_rm).remove(&mut container.groups, itself)?;
+    Flag("--container-label-rm", &args.container_label_rm)
+        .remove_pairs(container.labels.get_or_insert_default())?;
+    Flag("--sysctl-rm", &args.sysctl_rm).remove_pairs(container.sysctls.get_or_insert_default())?;
+    let name = |text: &str| Ok(text.split('=').next().unwrap_or(text).to_lowercase());
+    Flag("--ulimit-rm", &args.ulimit_rm).remove_as(&mut container.ulimits, name, |it| {
+        it.name.iter().map(|name| name.to_lowercase()).collect()
+    })?;
+    let dns = container.dns_config.get_or_insert_default();
+    Flag("--dns-rm", &args.dns_rm).remove(&mut dns.nameservers, itself)?;
+    Flag("--dns-search-rm", &args.dns_search_rm).remove(&mut dns.search, itself)?;
+    Flag("--dns-option-rm", &args.dns_option_rm)
+        .remove(&mut dns.options, |it| key_and_whole(it, ':'))
+}
+
+/// A line of /etc/hosts may have several names, and goes with its last one.
+fn hosts(container: &mut TaskSpecContainerSpec, given: &[String]) -> Result<()> {
+    if given.is_empty() {
+        return Ok(());
+    }
+    let mut entries = Vec::new();
+    for (number, line) in container.hosts.iter().flatten().enumerate() {
+        let mut words = line.split_whitespace();
+        let address = words.next().unwrap_or_default();
+        entries.extend(words.map(|name| (number, address, name)));
+    }
+    let mut entries = Some(entries);
+    Flag("--host-rm", given).remove(&mut entries, |&(_, address, name)| {
+        vec![name.into(), format!("{name}:{address}"), format!("{name}={address}"), address.into()]
+    })?;
+    let entries = entries.unwrap_or_default();
+    let lines = entries.chunk_by(|a, b| a.0 == b.0).map(|line| {
+        line.iter().fold(String::new(), |text, (_, address, name)| {
+            format!("{} {name}", if text.is_empty() { address } else { text.as_str() })
+        })
+    });
+    container.hosts = Some(lines.collect());
+    Ok(())
+}
+
+/// A single number is a target, as in Docker, or else a published port. The protocol and the mode that are assumed
+/// for a value without them count only where they tell two ports apart.
+fn ports(spec: &mut ServiceSpec, given: &[String]) -> Result<()> {
+    let present = spec.endpoint_spec.as_ref().and_then(|it| it.ports.clone()).unwrap_or_default();
+    let mut gone = Vec::new();
+    for text in given {
+        let has_protocol = text.contains('/') || text.contains("protocol=");
+        let before = gone.len();
+        for wanted in parse::service_ports(text)?.into_iter().map(|it| it.port) {
+            let rank = |port: &EndpointPortConfig| {
+                let is_target = wanted.target_port == port.target_port
+                    && wanted.published_port.is_none_or(|it| Some(it) == port.published_port);
+                let is_published =
+                    !text.contains(['=', ':']) && wanted.target_port == port.published_port;
+                let other_protocol = wanted.protocol != port.protocol;
+                let other_mode = wanted.publish_mode != port.publish_mode;
+                let conflicts =
+                    (other_protocol && has_protocol) || (other_mode && text.contains("mode="));
+                ((is_target || is_published) && !conflicts).then_some((
+                    !is_target,
+                    other_protocol,
+                    other_mode,
+                ))
+            };
+            let best = present.iter().filter_map(rank).min();
+            gone.extend(present.iter().filter(|port| best.is_some() && rank(port) == best));
+        }
+        if gone.len() == before {
+            let keys: Vec<_> = present.iter().map(endpoint::port_key).collect();
+            Flag("--publish-rm", given).matches_nothing(text, keys.iter())?;
+        }
+    }
+    endpoint::drop_ports(spec, |port| gone.contains(&port));
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::args::service::ServiceCommand;
+    use crate::args::{Cli, Command};
+    use crate::spec::{endpoint::NetworkIds, service};
+    use clap::Parser as _;
+
+    fn command(words: &str) -> ServiceCommand {
+        let cli = Cli::try_parse_from(format!("shoal svc {words} x").split_whitespace()).unwrap();
+        let Command::Service(command) = cli.command else { panic!("{words}") };
+        command
+    }
+
+    /// The spec of a service that was created with `flags`, after an update.
+    fn updated(flags: &str, update: &str) -> Result<bollard_stubs::models::ServiceSpec, String> {
+        let (ServiceCommand::Create(create), ServiceCommand::Update(update)) =
+            (command(&format!("create {flags}")), command(&format!("update {update}")))
+        else {
+            panic!("{flags}");
+        };
+        let mut spec = service::create(&create).unwrap();
+        service::update(&mut spec, &update, &NetworkIds::new()).map_err(|err| err.to_string())?;
+        Ok(spec)
+    }
+
+    #[test]
+    fn a_flag_takes_every_name_of_its_thing_and_refuses_others() {
+        for (flag, stays, goes, names, wrong) in [
+            ("env", "B=1", "A=1", "A", "A=2"),
+            ("label", "b=1", "a=1", "a", "c"),
+            ("container-label", "b=1", "a=1", "a", "c"),
+            ("sysctl", "net.b=1", "net.a=1", "net.a", "net.c"),
+            ("ulimit", "nproc=1", "nofile=1:2", "NOFILE", "core"),
+            ("constraint", "node.id==b", "node.role==worker", "node.role", "node.role==manager"),
+            (
+                "placement-pref",
+                "spread=node.labels.b",
+                "spread=node.labels.a",
+                "node.labels.a",
+                "a",
+            ),
+            ("mount", "src=w,dst=/b", "src=v,dst=/a", "/a /a/ v", "/c"),
+            ("network", "b", "name=a,alias=c", "a", "c"),
+            ("publish", "81:90", "8080:80", "80 8080 80/tcp target=80", "80/udp"),
+            ("publish", "8081:80", "8080:80", "8080", "8082:80"),
+            ("publish", "81:90", "mode=host,target=53,protocol=udp", "53 53/udp", "53/tcp"),
+            ("dns", "10.0.0.2", "10.0.0.1", "", "10.0.0.3"),
+            ("dns-option", "rotate", "ndots:2", "ndots", "ndots:3"),
+            ("dns-search", "b", "a", "", "c"),
+            ("group", "b", "a", "", "c"),
+            ("host", "b:10.0.0.2", "a:10.0.0.1", "a 10.0.0.1", "a:10.0.0.2"),
+            ("device", "/dev/c", "/dev/a:/dev/b:r", "/dev/a /dev/b", "/dev/d"),
+            ("generic-resource", "seat=1", "gpu=2", "gpu", "tpu"),
+        ] {
+            let expected = updated(&format!("--{flag} {stays}"), "");
+            let both = format!("--{flag} {stays} --{flag} {goes}");
+            for name in names.split_whitespace().chain([goes]) {
+                assert_eq!(
+                    updated(&both, &format!("--{flag}-rm {name}")),
+                    expected,
+                    "{flag} {name}"
+                );
+            }
+            let refusal = updated(&both, &format!("--{flag}-rm {wrong}")).unwrap_err();
+            assert!(
+                refusal.starts_with(&format!("--{flag}-rm `{wrong}` matches nothing")),
+                "{refusal}"
+            );
+        }
+    }
+}
