@@ -11,10 +11,25 @@ pub struct MountOptions {
     pub submounts: Submounts,
     /// Create a bind's source if it is missing.
     pub create_source: bool,
-    /// `exec` or `noexec`, for a tmpfs.
+    /// For a tmpfs, such as `exec` or `uid=1`; see [`is_tmpfs_flag`].
     pub tmpfs_flags: Vec<String>,
     /// A hint for other systems than Linux.
     pub consistency: String,
+}
+
+/// Whether `text` is an option of mount(8) for a tmpfs that a mount may have.
+pub fn is_tmpfs_flag(text: &str) -> bool {
+    const SWITCHES: [&str; 7] =
+        ["exec", "suid", "dev", "atime", "diratime", "relatime", "strictatime"];
+    let is_number = |text: &str| text.parse::<u32>().is_ok() && !text.starts_with('+');
+    match text.split_once('=') {
+        Some(("uid" | "gid", id)) => is_number(id),
+        Some(("size" | "nr_inodes" | "nr_blocks", amount)) => {
+            is_number(amount.strip_suffix(['k', 'K', 'm', 'M', 'g', 'G', '%']).unwrap_or(amount))
+        }
+        Some(_) => false,
+        None => SWITCHES.contains(&text.strip_prefix("no").unwrap_or(text)),
+    }
 }
 
 /// The treatment of mounts below a bind's source.

@@ -163,6 +163,10 @@ impl DaemonOptions {
             self.log.push_str(",shoal=debug");
         }
         let engine = &mut self.engine;
+        engine.api_socket = self.hosts.iter().find_map(|host| match host {
+            Host::Unix(path) => std::path::absolute(path).ok(),
+            _ => None,
+        });
         for (key, root) in
             [("data-root", &mut engine.data_root), ("exec-root", &mut engine.run_root)]
         {

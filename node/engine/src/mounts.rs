@@ -5,6 +5,7 @@ use crate::error::{EngineError, Result};
 use crate::info::{MountPoint, MountPointKind};
 use crate::mount_config::{ContainerMount, MountSource, Submounts};
 use shoal_model::Labels;
+use shoal_model::mount::is_tmpfs_flag;
 use shoal_model::spec::MountKind;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,6 +15,9 @@ const VOLUME_NAME_CHARS_MAX: usize = 255;
 
 /// Propagations of a bind, see mount(2).
 const PROPAGATIONS: [&str; 6] = ["private", "rprivate", "shared", "rshared", "slave", "rslave"];
+
+/// Where programs that drive Docker expect its socket.
+const DOCKER_SOCKETS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
 
 /// A volume that a mount wants.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -67,6 +71,16 @@ pub(crate) fn wishes(
         found.entry(point.target.clone()).or_insert_with(|| wish(point));
     }
     Ok(found.into_values().collect())
+}
+
+/// Gives a bind of Docker's socket the daemon's own, if the machine has no such file. A directory of that name is left
+/// over from a bind whose source was created.
+pub(crate) fn redirect_docker_socket(point: &mut MountPoint, own: &Path) {
+    let source = Path::new(&point.source);
+    let is_socket = DOCKER_SOCKETS.iter().any(|it| source == Path::new(it));
+    if point.kind == MountPointKind::Bind && is_socket && (!source.exists() || source.is_dir()) {
+        (point.source, point.create_source) = (own.to_string_lossy().into_owned(), false);
+    }
 }
 
 /// Whether a bind may contain mounts of the engine.
@@ -275,9 +289,7 @@ fn from_mount(mount: &ContainerMount) -> Result<MountWish> {
 fn check_mount(mount: &ContainerMount) -> Result<(), String> {
     use MountSource::{Common, Image};
     let options = &mount.options;
-    if let Some(flag) =
-        options.tmpfs_flags.iter().find(|flag| !matches!(flag.as_str(), "exec" | "noexec"))
-    {
+    if let Some(flag) = options.tmpfs_flags.iter().find(|flag| !is_tmpfs_flag(flag)) {
         return Err(format!("invalid option: {flag}"));
     }
     Err(match &mount.kind {

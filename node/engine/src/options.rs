@@ -13,6 +13,8 @@ pub struct EngineOptions {
     pub data_root: PathBuf,
     /// Things that a reboot may take: namespaces, sockets.
     pub run_root: PathBuf,
+    /// The daemon's unix socket, which a bind of a missing `/var/run/docker.sock` gets.
+    pub api_socket: Option<PathBuf>,
     /// The program that is run as `EXE shim --bundle DIR`.
     pub exe: PathBuf,
     /// Parent of the containers' cgroups: `/shoal`.
@@ -46,6 +48,7 @@ impl EngineOptions {
         Self {
             data_root: data_root.into(),
             run_root: run_root.into(),
+            api_socket: None,
             exe: exe.into(),
             cgroup_parent: "/shoal".to_owned(),
             instance: InstanceTag::derive("0"),

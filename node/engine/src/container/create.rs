@@ -317,6 +317,9 @@ async fn mount_points(
 ) -> Result<Vec<MountPoint>> {
     let mut points = Vec::with_capacity(wishes.len());
     for MountWish { mut point, volume } in wishes {
+        if let Some(socket) = &env.options.api_socket {
+            mounts::redirect_docker_socket(&mut point, socket);
+        }
         match point.kind {
             MountPointKind::Bind => start::check_source(&point, id_map)?,
             MountPointKind::Image if point.source.is_empty() => {
