@@ -3,7 +3,7 @@
 use crate::store::State;
 use shoal_model::secret::{SecretKind, SecretRef};
 use shoal_model::template::{self, FileField, Placeholder, TooLarge};
-use shoal_model::{ContainerSpec, Service, ServiceMode, ServiceSpec, Task, codec};
+use shoal_model::{ContainerSpec, Labels, Service, ServiceMode, ServiceSpec, Task, codec};
 use std::collections::BTreeMap;
 
 /// Bytes of the specs of all tasks of a service with placeholders: 32 MiB. Each task has its own copy in memory.
@@ -12,7 +12,7 @@ pub(crate) const OWN_SPECS_BYTES_MAX: u64 = 32 << 20;
 /// The same without placeholders: 256 MiB. The tasks share one copy in memory, but not in the log or on their nodes.
 const SHARED_SPECS_BYTES_MAX: u64 = 256 << 20;
 
-/// Bytes of the templated secrets and configs of all tasks of a service, templates and results together: 64 MiB.
+/// Bytes of the templated secrets and configs of all tasks of a service, templates, steps and results together: 64 MiB.
 pub(crate) const TEMPLATED_FILES_BYTES_MAX: u64 = 64 << 20;
 
 /// The container that `task` gets from the service's present spec, before it is assigned. `None`: that spec's own.
@@ -74,14 +74,17 @@ impl<'a> FileValues<'a> {
     pub(crate) fn fill(
         &self,
         data: &[u8],
+        labels: &Labels,
         of_task: impl Fn(Placeholder<'_>) -> Option<String>,
+        spent: &mut u64,
     ) -> Result<Vec<u8>, String> {
-        template::for_file(data, &|field| match field {
+        let value = |field: FileField<'_>| match field {
             FileField::File(kind, target) => {
                 self.files.get(&(kind, kind.path_of(target))).map(|data| data.to_vec())
             }
             FileField::Env(name) => Some(self.variables.get(name).copied().unwrap_or("").into()),
             FileField::Task(placeholder) => of_task(placeholder).map(String::into_bytes),
-        })
+        };
+        template::for_file(data, labels, &value, spent)
     }
 }

@@ -14,6 +14,7 @@ pub mod device;
 pub mod digest;
 pub mod error;
 pub mod fence;
+mod go_template;
 pub mod history;
 pub mod id;
 pub mod images;

@@ -283,6 +283,15 @@ pub struct MeshAddress {
     pub ipv6: Ipv6Addr,
 }
 
+/// Maximum length of an alias, which is a DNS name.
+pub const ALIAS_CHARS_MAX: usize = 253;
+
+/// Whether the resolvers can answer for `name`.
+pub fn is_alias(name: &str) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
+    name.bytes().all(is_plain) && (1..=ALIAS_CHARS_MAX).contains(&name.len())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

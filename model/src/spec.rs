@@ -509,6 +509,25 @@ impl RestartPolicy {
     pub fn attempts_max(&self) -> Option<u64> {
         self.max_attempts.filter(|&attempts| attempts > 0)
     }
+
+    /// A warning for the user if the limit on restarts can never be reached.
+    pub fn unreachable_limit(&self) -> Option<String> {
+        let (attempts, counted) = (self.attempts_max()?, Self::ATTEMPTS_COUNTED_MAX);
+        let [delay, window] =
+            [self.delay_ns, self.window_ns].map(|ns| Duration::from_nanos(ns.unwrap_or(0)));
+        let needed = delay.saturating_mul(u32::try_from(attempts).unwrap_or(u32::MAX));
+        let why = if attempts > counted as u64 {
+            format!("at most {counted} are counted")
+        } else if !window.is_zero() && needed >= window {
+            format!(
+                "with a delay of {delay:?} they take {needed:?}, but only those within the window \
+                 of {window:?} count"
+            )
+        } else {
+            return None;
+        };
+        Some(format!("the limit of {attempts} restarts is never reached, so they go on: {why}"))
+    }
 }
 
 impl ContainerSpec {

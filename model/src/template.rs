@@ -2,11 +2,16 @@
 //!
 //! A short spec can name a long value many times. So every public function expands a whole spec or file under one
 //! budget, and none expands a single text.
+//!
+//! A text of placeholders alone is filled in piece by piece, some of them only when its task has a node. Any other
+//! text, and every file, is run as a template of Go.
 
+use crate::go_template::Program;
 use crate::id::ID_TEXT_LEN;
 use crate::secret::{SecretKind, TASK_FILES_BYTES_MAX};
 use crate::spec::{Mount, MountKind};
-use crate::{ContainerSpec, Node, Service, ServiceSpec, Task};
+use crate::{ContainerSpec, Labels, Node, Service, ServiceMode, ServiceSpec, Task};
+use gotmpl::Value;
 use std::fmt;
 
 const OPEN: &str = "{{";
@@ -24,6 +29,16 @@ const NODE_TEXT_BYTES: usize = 64;
 
 /// The digits of the highest slot.
 const SLOT_BYTES: usize = 6;
+
+/// The budget of one templated file. A secret that it includes is paid for three times: read, passed on and written.
+const FILE_BUDGET_BYTES: usize = 4 * TASK_FILES_BYTES_MAX;
+
+/// The budget of a template in a spec, on top of [`TEXT_BUDGET_FACTOR`] times its text and the labels that it can read.
+const TEXT_BUDGET_BYTES: usize = 8 << 10;
+const TEXT_BUDGET_FACTOR: usize = 8;
+
+/// The functions that a templated file has beyond those of a spec.
+const FILE_FUNCTIONS: [&str; 3] = ["env", "secret", "config"];
 
 type Values<'a> = dyn Fn(Placeholder<'_>) -> Option<String> + 'a;
 
@@ -62,7 +77,7 @@ pub enum FileField<'a> {
     File(SecretKind, &'a str),
 }
 
-/// The values of a spec's placeholders exceed their budget.
+/// The values of a spec's placeholders exceed their budget, or a template fails with the values of one task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TooLarge;
 
@@ -70,8 +85,8 @@ impl fmt::Display for TooLarge {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "its placeholders expand to more than {VALUES_BYTES_MAX} bytes: shorten the labels that \
-             they name, or move large values into a config"
+            "a template fails, or its placeholders expand to more than {VALUES_BYTES_MAX} bytes: \
+             shorten the labels that they name, or move large values into a config"
         )
     }
 }
@@ -196,15 +211,38 @@ type Piece<'a> = (&'a str, Option<(Placeholder<'a>, &'a str)>);
 struct Budget(usize);
 
 impl Budget {
-    /// Replaces the placeholders for which `value` has a value. A text with an unknown one stays as it is: it was
-    /// refused when the service was created, unless it came from a label.
+    /// Runs a text that is more than placeholders. Those of `.Node` stay as they are, for [`for_node`].
+    ///
+    /// It takes all that it could spend, so that [`added_bytes`] holds whichever branch a task takes.
+    fn run(&mut self, text: &str, labels: &Labels, value: &Values<'_>) -> Result<String, String> {
+        let labels = readable(labels, text.as_bytes());
+        let mut allowed =
+            TEXT_BUDGET_BYTES + TEXT_BUDGET_FACTOR * (text.len() + labels_bytes(labels));
+        self.0 = self.0.checked_sub(allowed).ok_or_else(|| TooLarge.to_string())?;
+        let fields = fields(labels, &|name, it| match it.is_of_node() {
+            true => Some([OPEN, name, CLOSE].concat()),
+            false => value(it),
+        });
+        let made = Program::parse(text.as_bytes(), &[])
+            .and_then(|program| program.run(&fields, &|_, _| None, &mut allowed));
+        made.map(|made| String::from_utf8_lossy(&made).into_owned()).map_err(|err| err.to_string())
+    }
+
+    /// Replaces the placeholders for which `value` has a value. A text that is more than placeholders is run if there
+    /// are `labels`. Otherwise it stays as it is: it is the result of an earlier round.
     fn fill<'a>(
         &mut self,
         texts: impl Iterator<Item = &'a mut String>,
         value: &Values<'_>,
+        labels: Option<&Labels>,
     ) -> Result<(), TooLarge> {
         for text in texts.filter(|text| text.contains(OPEN)) {
-            let Ok(pieces) = pieces(text) else { continue };
+            let Ok(pieces) = pieces(text) else {
+                if let Some(labels) = labels {
+                    *text = self.run(text, labels, value).map_err(|_| TooLarge)?;
+                }
+                continue;
+            };
             let mut expanded = String::new();
             for (plain, placeholder) in pieces {
                 expanded.push_str(plain);
@@ -240,9 +278,9 @@ pub fn remade(
     }
     let (mut made, mut budget) = (spec.clone(), Budget(VALUES_BYTES_MAX));
     let of_task = |it: Placeholder<'_>| it.of_task(service, task);
-    budget.fill(texts_mut(&mut made), &of_task)?;
-    budget.fill(volume_texts_mut(&mut made, false), &of_task)?;
-    budget.fill(volume_texts_mut(&mut made, true), &|it| it.of_node(node?))?;
+    budget.fill(texts_mut(&mut made), &of_task, Some(&service.spec.labels))?;
+    budget.fill(volume_texts_mut(&mut made, false), &of_task, None)?;
+    budget.fill(volume_texts_mut(&mut made, true), &|it| it.of_node(node?), None)?;
     Ok(Some(made))
 }
 
@@ -255,7 +293,7 @@ pub fn for_node(spec: &ContainerSpec, node: &Node) -> Result<Option<ContainerSpe
         return Ok(None);
     }
     let mut made = spec.clone();
-    Budget(NODE_VALUES_BYTES_MAX).fill(texts_mut(&mut made), &|it| it.of_node(node))?;
+    Budget(NODE_VALUES_BYTES_MAX).fill(texts_mut(&mut made), &|it| it.of_node(node), None)?;
     Ok(Some(made))
 }
 
@@ -271,88 +309,129 @@ pub fn added_bytes(spec: &ServiceSpec) -> Result<Option<usize>, TooLarge> {
     // The value of a label can bring placeholders of `.Node` along, which the second round fills in.
     for of_node in [false, true] {
         let value = |it: Placeholder<'_>| (it.is_of_node() == of_node).then(|| it.longest(spec));
-        budget.fill(texts_mut(&mut made), &value)?;
-        budget.fill(volume_texts_mut(&mut made, false), &value)?;
+        budget.fill(texts_mut(&mut made), &value, (!of_node).then_some(&spec.labels))?;
+        budget.fill(volume_texts_mut(&mut made, false), &value, None)?;
     }
     Ok(Some(VALUES_BYTES_MAX - budget.0))
 }
 
-/// The data of a secret or config with the values of its placeholders. As in Go, `{{- ` and ` -}}` trim the text
-/// beside them, `{{/* … */}}` is a comment, and `{{"{{"}}` is literal text.
+/// Checks the syntax of a templated secret or config.
+///
+/// # Errors
+/// The line and what is wrong there. The data is never quoted.
+pub fn check_file(data: &[u8]) -> Result<(), String> {
+    Program::parse(data, &FILE_FUNCTIONS).map(drop).map_err(|err| err.to_string())
+}
+
+/// The data of a secret or config, run as a template of Go with Swarm's functions. `labels` are those of the service.
+///
+/// `spent` grows by the cost of the run in bytes, also if it fails: its template, its steps, its values and its result.
 ///
 /// # Errors
 /// The line and what is wrong there. The data is never quoted.
 pub fn for_file(
     data: &[u8],
+    labels: &Labels,
     value: &dyn Fn(FileField<'_>) -> Option<Vec<u8>>,
+    spent: &mut u64,
 ) -> Result<Vec<u8>, String> {
-    let text = std::str::from_utf8(data).map_err(|_| "a template must be UTF-8 text")?;
-    let (mut out, mut rest) = (Vec::new(), text);
-    while let Some((mut before, from)) = rest.split_once(OPEN) {
-        let refuse = |why: &str| {
-            let line = text[..text.len() - from.len()].lines().count();
-            format!("line {line} of the template: {why}")
-        };
-        let (mut inner, after) = from.split_once(CLOSE).ok_or_else(|| refuse("`}}` is missing"))?;
-        rest = after;
-        if let Some(shorter) = inner.strip_prefix("- ") {
-            (inner, before) = (shorter, before.trim_ascii_end());
-        }
-        if let Some(shorter) = inner.strip_suffix(" -") {
-            (inner, rest) = (shorter, rest.trim_ascii_start());
-        }
-        out.extend(before.as_bytes());
-        out.extend(action(inner.trim(), value).map_err(refuse)?);
-        if out.len() > TASK_FILES_BYTES_MAX {
-            return Err(refuse("the result is too large"));
-        }
-    }
-    out.extend(rest.as_bytes());
-    Ok(out)
-}
-
-fn action(
-    text: &str,
-    value: &dyn Fn(FileField<'_>) -> Option<Vec<u8>>,
-) -> Result<Vec<u8>, &'static str> {
-    let argument = |function: &str| {
-        let quoted = text.strip_prefix(function)?.trim_start();
-        let inner = ['"', '`'].into_iter().find_map(|it| quoted.strip_prefix(it)?.strip_suffix(it));
-        inner.filter(|inner| !inner.contains(['"', '`', '\\']))
+    let labels = readable(labels, data);
+    let fields = fields(labels, &|_, it| String::from_utf8(value(FileField::Task(it))?).ok());
+    let lookup = |function: &str, name: &str| {
+        let kinds = [SecretKind::Secret, SecretKind::Config];
+        let kind = kinds.into_iter().find(|kind| kind.as_str() == function);
+        value(kind.map_or(FileField::Env(name), |kind| FileField::File(kind, name)))
     };
-    let is_comment = text.starts_with("/*") && text.ends_with("*/");
-    if let Some(literal) = argument("").or(is_comment.then_some("")) {
-        return Ok(literal.into());
-    }
-    let file = |kind: SecretKind| Some(FileField::File(kind, argument(kind.as_str())?));
-    let field = argument("env")
-        .map(FileField::Env)
-        .or_else(|| file(SecretKind::Secret))
-        .or_else(|| file(SecretKind::Config))
-        .or_else(|| Placeholder::parse(text).map(FileField::Task))
-        .ok_or(
-            "use env, secret or config with a quoted name, or a field of .Service, .Node or .Task",
-        )?;
-    value(field).ok_or("the service has no secret or config with that target")
+    let mut left = FILE_BUDGET_BYTES;
+    let made = Program::parse(data, &FILE_FUNCTIONS)
+        .and_then(|program| program.run(&fields, &lookup, &mut left));
+    *spent += (data.len() + labels_bytes(labels) + FILE_BUDGET_BYTES - left) as u64;
+    made.map_err(|err| err.to_string())
 }
 
-/// The spec with an example for each placeholder, for validating the expanded texts.
+/// The labels, unless `template` never names them: they can be large, and each run copies them.
+fn readable<'a>(labels: &'a Labels, template: &[u8]) -> &'a Labels {
+    const NAME: &[u8] = b"Labels";
+    static NONE: Labels = Labels::new();
+    if template.windows(NAME.len()).any(|it| it == NAME) { labels } else { &NONE }
+}
+
+fn labels_bytes(labels: &Labels) -> usize {
+    labels.iter().map(|(key, value)| size_of::<Value>() + key.len() + value.len()).sum()
+}
+
+/// The dot of a template. `value` gets each placeholder with its name.
+fn fields(labels: &Labels, value: &dyn Fn(&str, Placeholder<'_>) -> Option<String>) -> Value {
+    fn object<'a>(fields: impl IntoIterator<Item = (&'a str, Value)>) -> Value {
+        Value::Map(std::sync::Arc::new(fields.into_iter().map(|(k, v)| (k.into(), v)).collect()))
+    }
+    let field = |name: &'static str| {
+        let text = Placeholder::parse(name).and_then(|it| value(name, it)).unwrap_or_default();
+        (name.rsplit('.').next().unwrap_or(name), Value::from(text))
+    };
+    let labels = object(labels.iter().map(|(key, text)| (key.as_str(), text.as_str().into())));
+    let platform = object([".Node.Platform.OS", ".Node.Platform.Architecture"].map(field));
+    object([
+        ("Service", object([field(".Service.ID"), field(".Service.Name"), ("Labels", labels)])),
+        ("Node", object([field(".Node.ID"), field(".Node.Hostname"), ("Platform", platform)])),
+        ("Task", object([".Task.ID", ".Task.Name", ".Task.Slot"].map(field))),
+    ])
+}
+
+/// `text` with its braces escaped, if it can only be a template for another program: it is not valid here, and names
+/// none of `.Service`, `.Node` and `.Task`.
+pub fn escape_foreign(text: &str) -> Option<String> {
+    let is_foreign = text.contains(OPEN)
+        && ![".Service", ".Node", ".Task"].iter().any(|own| text.contains(own))
+        && Budget(usize::MAX).run(text, &Labels::new(), &|_| None).is_err();
+    is_foreign.then(|| text.replace(OPEN, r#"{{"{{"}}"#))
+}
+
+/// The container with an example for each placeholder, for validating the expanded texts.
 ///
 /// # Errors
-/// Describes the first placeholder that is unknown, or that refers to the node in a volume although the service is
-/// not global.
-pub fn example(spec: &ContainerSpec, is_global: bool) -> Result<Option<ContainerSpec>, String> {
+/// Describes the first text that is not a valid template, or that uses `.Node` where it is not known yet.
+pub fn example(service: &ServiceSpec) -> Result<Option<ContainerSpec>, String> {
+    let (spec, is_global) = (&service.task.container, service.mode == ServiceMode::Global);
     spec.mounts.iter().try_for_each(|mount| check_volume(mount, is_global))?;
     if !has_placeholders(spec) {
         return Ok(None);
     }
-    texts(spec).try_for_each(|text| pieces(text).map(drop)).map_err(|err| err.to_string())?;
     let (mut example, mut budget) = (spec.clone(), Budget(VALUES_BYTES_MAX));
+    // A template may take a part of a value, so its examples have a real length.
+    let lifelike = |it: Placeholder<'_>| {
+        let text = it.longest(service);
+        let is_name = it == Placeholder::TaskName;
+        Some(if is_name { text.split_at(text.len() - ID_TEXT_LEN + 1).0.to_owned() } else { text })
+    };
+    for text in texts_mut(&mut example) {
+        let Err(unknown) = pieces(text) else { continue };
+        let made = budget.run(text, &service.labels, &lifelike);
+        let made = made.map_err(|why| format!("{unknown} ({why})"))?;
+        check_use_of_node(text, &made)?;
+        *text = made;
+    }
     let one = |_: Placeholder<'_>| Some("1".to_owned());
-    budget.fill(texts_mut(&mut example), &one).map_err(|err| err.to_string())?;
+    budget.fill(texts_mut(&mut example), &one, None).map_err(|err| err.to_string())?;
     let of_node = |it: Placeholder<'_>| one(it).filter(|_| it.is_of_node());
-    budget.fill(volume_texts_mut(&mut example, false), &of_node).map_err(|err| err.to_string())?;
+    let settings = volume_texts_mut(&mut example, false);
+    budget.fill(settings, &of_node, None).map_err(|err| err.to_string())?;
     Ok(Some(example))
+}
+
+/// A template runs before its task has a node, so it can only print the fields of `.Node`, for [`for_node`] to find in
+/// what it has `made`. A condition or a function would silently get the placeholder in place of the value.
+fn check_use_of_node(text: &str, made: &str) -> Result<(), String> {
+    let actions = text.split(OPEN).skip(1).filter_map(|it| it.split(CLOSE).next());
+    let is_plain = |action: &str| {
+        Placeholder::parse(action.trim_matches(['-', ' '])).is_some() && pieces(made).is_ok()
+    };
+    if actions.filter(|action| action.contains(".Node")).all(is_plain) {
+        return Ok(());
+    }
+    Err("a field of .Node can only stand alone, as in {{.Node.Hostname}}: use a templated config \
+         for conditions and functions"
+        .to_owned())
 }
 
 /// An option may hold a password, so an error quotes only its key.
@@ -465,9 +544,12 @@ mod tests {
             FileField::File(..) => None,
         };
         let text = b"a \n{{- env \"B\" -}} {{secret `c`}}{{/* d */}} {{\"{{\"}} {{.Task.Slot}}";
-        assert_eq!(for_file(text, &value).unwrap(), b"aBc {{ {{3}}");
-        for text in ["\n{{hunter2", "\n{{hunter2}}", "\n{{config \"hunter2\"}}"] {
-            let why = for_file(text.as_bytes(), &value).unwrap_err();
+        let fill = |text: &[u8]| for_file(text, &[("a".into(), "b".into())].into(), &value, &mut 0);
+        assert_eq!(fill(text).unwrap(), b"aBc {{ {{3}}");
+        let labels = br#"{{range $k, $v := .Service.Labels}}{{$k}}={{$v}}{{end}}{{index .Service.Labels "c"}}"#;
+        assert_eq!(fill(labels).unwrap(), b"a=b");
+        for text in ["\n{{hunter2", "\n{{hunter2}}", "\n{{config \"hunter2\"}}", "\n{{.hunter2}}"] {
+            let why = fill(text.as_bytes()).unwrap_err();
             assert!(why.starts_with("line 2 ") && !why.contains("hunter2"), "{why}");
         }
     }
@@ -487,12 +569,36 @@ mod tests {
         service.spec.task.container = with(":/export/{{.Task.Slot}}");
         let task = Task { slot: 3, ..crate::testing::task(crate::TaskId::from_bits(1)) };
         assert_eq!(remade(&service, &task, None), Ok(Some(with(":/export/3"))));
-        assert!(example(&with("{{.Task.Slot}}"), false).unwrap_err().contains("share a volume"));
-        assert!(!example(&with("pass{{word"), false).unwrap_err().contains("word"));
-        assert!(example(&with("{{.Task.Slots}}"), false).unwrap_err().contains("not a valid"));
-        assert!(
-            example(&with("{{.Node.ID}}"), false).unwrap_err().contains("can't depend on .Node")
-        );
+        let mut refusal = |device: &str| {
+            service.spec.task.container = with(device);
+            example(&service.spec).unwrap_err()
+        };
+        assert!(refusal("{{.Task.Slot}}").contains("share a volume"));
+        assert!(!refusal("pass{{word").contains("word"));
+        assert!(refusal("{{.Task.Slots}}").contains("not a valid"));
+        assert!(refusal("{{.Node.ID}}").contains("can't depend on .Node"));
+    }
+
+    #[test]
+    fn a_variable_can_be_a_template_of_go_that_only_prints_the_node() {
+        let task = Task { slot: 3, ..crate::testing::task(crate::TaskId::from_bits(1)) };
+        let expand = |text: &str| {
+            let mut spec = ServiceSpec::default();
+            spec.task.container.env = vec![text.to_owned()];
+            example(&spec)?;
+            let added = added_bytes(&spec).unwrap().unwrap();
+            let service = crate::testing::service(crate::ServiceId::from_bits(1), spec);
+            let made = remade(&service, &task, None).map_err(|err| err.to_string())?;
+            let made = made.unwrap().env.remove(0);
+            assert!(made.len() <= added);
+            Ok::<_, String>(made)
+        };
+        let choice = r#"A={{if eq .Task.Slot "3"}}{{.Node.ID}}{{end}}"#;
+        assert_eq!(expand(choice).unwrap(), "A={{.Node.ID}}");
+        assert_eq!(expand(&escape_foreign("A={{.Mine}}").unwrap()).unwrap(), "A={{.Mine}}");
+        assert_eq!(escape_foreign(r#"A={{"{{"}}"#).or(escape_foreign("{{.Task.Slots}}")), None);
+        assert!(expand(r#"A={{if eq .Node.ID "a"}}{{end}}"#).unwrap_err().contains("stand alone"));
+        assert!(expand(r#"A={{if eq .Task.Slot "3"}}{{range 9999}}x{{end}}{{end}}"#).is_err());
     }
 
     #[test]
@@ -526,7 +632,7 @@ mod tests {
             let expected =
                 expected.map(str::to_owned).map_err(|it| UnknownPlaceholder(it.to_owned()));
             let mut made = text.to_owned();
-            Budget(100).fill([&mut made].into_iter(), &value).unwrap();
+            Budget(100).fill([&mut made].into_iter(), &value, None).unwrap();
             assert_eq!(pieces(text).map(|_| made), expected, "{text}");
         };
         check("A=b", Ok("A=b"));

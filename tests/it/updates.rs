@@ -103,16 +103,6 @@ fn root_update_that_fits_nowhere_stops_nothing_and_is_explained() {
     });
 }
 
-#[test]
-fn root_restart_limit_that_can_never_be_reached_is_refused() {
-    with_cluster(1, 0, async |test| {
-        let policy = "--restart-max-attempts 2 --restart-delay 2s --restart-window 2s";
-        let said =
-            test.refused("manager1", &format!("svc create -d --name web {policy} {SLEEP}")).await;
-        assert!(said.contains("raise --restart-window above 4s"), "{said}");
-    });
-}
-
 fn replaces_the_only_task(options: &str) {
     with_cluster(1, 0, async |test| {
         test.shoal("manager1", &format!("svc create -d --name web {options} {SLEEP}")).await;

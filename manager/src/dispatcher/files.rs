@@ -32,7 +32,7 @@ pub(super) fn of_tasks<'a>(
         .collect()
 }
 
-/// `templated_bytes` counts the templates and their results for the task's service.
+/// `templated_bytes` counts the cost of the templates of the task's service.
 fn of_task(state: &State, task: &Task, templated_bytes: &mut u64) -> TaskFiles {
     // A template can only read files that the task has anyway.
     let values = FileValues::new(&task.spec.container, |used| {
@@ -47,10 +47,8 @@ fn of_task(state: &State, task: &Task, templated_bytes: &mut u64) -> TaskFiles {
         if *templated_bytes > 2 * TEMPLATED_FILES_BYTES_MAX {
             return Err("the templates of the service's tasks are too large together".to_owned());
         }
-        let filled = values.fill(template, of_task);
-        let made = filled.as_ref().map_or(TASK_FILES_BYTES_MAX, Vec::len);
-        *templated_bytes += (template.len() + made) as u64;
-        filled
+        let service = state.service(task.service_id).ok_or("its service was removed")?;
+        values.fill(template, &service.spec.labels, of_task, templated_bytes)
     };
     let mut bytes = 0;
     let files = task.spec.container.secrets.iter().map(|used| {

@@ -117,6 +117,13 @@ impl Fields {
         }
     }
 
+    /// Takes a field that Docker accepts and that has no effect here, with a warning if it is set.
+    pub(crate) fn disregard(&mut self, name: &str, why: &str) {
+        if self.take(name).is_some_and(|value| !is_zero(&value)) {
+            self.warn(format!("`{}` has no effect: {why}", self.path_of(name)));
+        }
+    }
+
     /// Where a field of this object is, in the client's words.
     pub(crate) fn path_of(&self, name: &str) -> String {
         if self.path.is_empty() { name.to_owned() } else { format!("{}.{name}", self.path) }

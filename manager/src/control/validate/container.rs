@@ -6,14 +6,14 @@ use shoal_model::container::{
 };
 use shoal_model::device::Device;
 use shoal_model::spec::{DnsConfig, Healthcheck, Ulimit};
-use shoal_model::{ContainerSpec, template};
+use shoal_model::{ContainerSpec, ServiceSpec, template};
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
 const FIELD: &str = "TaskTemplate.ContainerSpec";
 
 /// Maximum length of a host name, see sethostname(2).
-const HOSTNAME_CHARS_MAX: usize = 63;
+const HOSTNAME_CHARS_MAX: usize = 64;
 
 /// The range that the kernel accepts; see proc(5).
 const OOM_SCORE_ADJ: RangeInclusive<i64> = -1000..=1000;
@@ -21,10 +21,10 @@ const OOM_SCORE_ADJ: RangeInclusive<i64> = -1000..=1000;
 /// Shortest time between two health probes, in nanoseconds: 1 ms.
 const PROBE_NS_MIN: u64 = 1_000_000;
 
-pub(super) fn container(spec: &ContainerSpec, is_global: bool) -> Result<(), Invalid> {
+pub(super) fn container(service: &ServiceSpec) -> Result<(), Invalid> {
     // Expanded placeholders are validated like literal values.
-    match template::example(spec, is_global) {
-        Ok(None) => checked(spec),
+    match template::example(service) {
+        Ok(None) => checked(&service.task.container),
         Ok(Some(example)) => checked(&example),
         Err(why) => Err(Invalid::new(FIELD, why)),
     }
@@ -89,12 +89,11 @@ fn env(env: &[String]) -> Result<(), Invalid> {
 }
 
 fn hostname(name: &str) -> Result<(), Invalid> {
-    let inner = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_');
-    let well_formed = name.bytes().all(inner) && !name.starts_with(['-', '.']);
+    // As in Docker, it need not be a DNS name. It is written into /etc/hosts, where a space would end it.
+    let well_formed = !name.contains(|it: char| it.is_whitespace() || it.is_control());
     ensure(well_formed && name.len() <= HOSTNAME_CHARS_MAX, &field("Hostname"), || {
         format!(
-            "`{}` is not a valid host name: use at most {HOSTNAME_CHARS_MAX} letters, digits, \
-             `-` and `.`",
+            "`{}` is not a valid host name: use at most {HOSTNAME_CHARS_MAX} bytes, without spaces",
             name.escape_debug()
         )
     })
@@ -103,12 +102,12 @@ fn hostname(name: &str) -> Result<(), Invalid> {
 fn healthcheck(check: &Healthcheck) -> Result<(), Invalid> {
     let name = |part: &str| field(&format!("Healthcheck.{part}"));
     list_bound(&name("Test"), &check.test)?;
+    // As in Docker, further words are ignored after `NONE`, and are arguments of the shell after its line.
     let known = match check.test.split_first() {
         None => true,
         Some((kind, rest)) => match kind.as_str() {
-            "NONE" => rest.is_empty(),
-            "CMD" => !rest.is_empty(),
-            "CMD-SHELL" => rest.len() == 1,
+            "NONE" => true,
+            "CMD" | "CMD-SHELL" => !rest.is_empty(),
             _ => false,
         },
     };

@@ -80,16 +80,20 @@ fn kind(field: &str, kind: &MountKind) -> Result<(), Invalid> {
 
 fn absolute(field: &str, path: &str) -> Result<(), Invalid> {
     no_nul(field, path)?;
-    let climbs = Path::new(path).components().any(|part| part == Component::ParentDir);
-    ensure(path.starts_with('/') && !climbs, field, || {
-        format!(
-            "`{}` is not an absolute path without `..`: it must start with `/`",
-            path.escape_debug()
-        )
+    ensure(path.starts_with('/'), field, || {
+        format!("`{}` is not an absolute path: it must start with `/`", path.escape_debug())
     })
 }
 
+/// The path that the engine makes of a target.
 fn normal(path: &str) -> String {
-    let parts: Vec<_> = path.split('/').filter(|part| !part.is_empty() && *part != ".").collect();
+    let mut parts = Vec::new();
+    for part in path.split('/') {
+        match part {
+            "" | "." => {}
+            ".." => drop(parts.pop()),
+            part => parts.push(part),
+        }
+    }
     format!("/{}", parts.join("/"))
 }

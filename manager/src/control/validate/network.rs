@@ -2,8 +2,8 @@
 
 use super::{Invalid, ensure, labels, list_bound, names, no_nul};
 use shoal_model::network::{
-    AttachmentWish, ENDPOINT_INTERFACE_NAME, INGRESS_NETWORK, MTU_MAX, MTU_MIN, NetworkSpec,
-    endpoint_sysctls,
+    ALIAS_CHARS_MAX, AttachmentWish, ENDPOINT_INTERFACE_NAME, INGRESS_NETWORK, MTU_MAX, MTU_MIN,
+    NetworkSpec, endpoint_sysctls, is_alias,
 };
 use shoal_model::spec::NodeNetwork;
 use shoal_model::{Labels, ServiceSpec};
@@ -17,9 +17,6 @@ pub const NETWORKS_PER_CONTAINER_MAX: usize = 32;
 
 /// Maximum number of aliases in one network.
 const ALIASES_MAX: usize = 100;
-
-/// Maximum length of an alias, which is a DNS name.
-const ALIAS_CHARS_MAX: usize = 253;
 
 /// Maximum length of a container's name.
 const CONTAINER_NAME_CHARS_MAX: usize = 255;
@@ -133,11 +130,7 @@ fn aliases(field: &str, aliases: &[String]) -> Result<(), Invalid> {
     })?;
     for alias in aliases {
         no_nul(field, alias)?;
-        let plain = alias
-            .bytes()
-            .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.'));
-        let sized = (1..=ALIAS_CHARS_MAX).contains(&alias.len());
-        ensure(plain && sized, field, || {
+        ensure(is_alias(alias), field, || {
             format!(
                 "`{}` is not a valid DNS name: use at most {ALIAS_CHARS_MAX} letters, digits, \
                  `-`, `_` and `.`",

@@ -32,7 +32,7 @@ pub(crate) fn secret(spec: &SecretSpec, data: &[u8]) -> Result<(), Invalid> {
         format!("{kind} data must be larger than 0 and less than {} bytes", kind.bytes_max())
     })?;
     if spec.templated {
-        template::for_file(data, &|_| Some(Vec::new())).map_err(|why| Invalid::new("Data", why))?;
+        template::check_file(data).map_err(|why| Invalid::new("Data", why))?;
     }
     Ok(())
 }
@@ -81,16 +81,17 @@ pub(crate) fn task_files(
         Some(newer.unwrap_or(state.secret(used.id)?.revision(used.revision)).data.0.as_slice())
     };
     let values = FileValues::new(container, data_of);
-    let (mut bytes, mut templated_bytes) = (0, 0);
+    let longest = |it: template::Placeholder<'_>| Some(it.longest(spec));
+    let (count, mut bytes, mut templated_bytes) = (task_count(state, spec), 0, 0);
     for used in &container.secrets {
         let Some((secret, data)) = state.secret(used.id).zip(data_of(used)) else { continue };
         let mut size = data.len();
         if secret.spec.templated {
-            let filled = values.fill(data, |it| Some(it.longest(spec))).map_err(|why| {
+            let filled = values.fill(data, &spec.labels, longest, &mut templated_bytes);
+            let filled = filled.map_err(|why| {
                 let place = format!("{} `{}` in service `{name}`", used.kind, used.name);
                 Invalid::new(FIELD, format!("{place}: {why}"))
             })?;
-            templated_bytes += (size + filled.len()) as u64;
             size = size.max(filled.len());
         }
         bytes += size;
@@ -99,12 +100,17 @@ pub(crate) fn task_files(
                 "the secrets and configs of `{name}` have over {TASK_FILES_BYTES_MAX} bytes: use a volume"
             )
         })?;
-    }
-    let count = task_count(state, spec);
-    ensure(templated_bytes.saturating_mul(count) <= TEMPLATED_FILES_BYTES_MAX, FIELD, || {
-        format!(
-            "the templated secrets and configs of the {count} tasks of `{name}` have over \
+        // A service without tasks counts as one, since this check runs its templates too.
+        ensure(
+            templated_bytes.saturating_mul(count.max(1)) <= TEMPLATED_FILES_BYTES_MAX,
+            FIELD,
+            || {
+                format!(
+                    "the templated secrets and configs of the {count} tasks of `{name}` have over \
              {TEMPLATED_FILES_BYTES_MAX} bytes: move the large parts into files that are not templates"
-        )
-    })
+                )
+            },
+        )?;
+    }
+    Ok(())
 }

@@ -10,7 +10,6 @@ use shoal_model::spec::{FailureAction, Placement, RestartPolicy, UpdateConfig};
 use shoal_model::{Resources, ServiceMode, ServiceSpec, TaskSpec};
 use shoal_scheduler::constraint;
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 /// Least CPU that can be limited or reserved, in billionths: a thousandth.
 const NANO_CPUS_MIN: i64 = 1_000_000;
@@ -37,23 +36,13 @@ const PERMILLE_MAX: u32 = 1_000;
 pub fn service(spec: &ServiceSpec, down_limit_ms_min: u64) -> Result<(), Invalid> {
     names::service_name(&spec.name)?;
     labels("Labels", &spec.labels)?;
-    match spec.mode {
-        ServiceMode::Replicated { replicas } => {
-            ensure(replicas <= REPLICAS_MAX, "Mode.Replicated.Replicas", || {
-                format!("{replicas}: at most {REPLICAS_MAX} replicas are allowed")
-            })?;
-        }
-        ServiceMode::Global => {
-            let limit = spec.task.placement.max_replicas_per_node;
-            ensure(limit <= 1, "TaskTemplate.Placement.MaxReplicas", || {
-                format!(
-                    "a limit of {limit} can never be reached, because a global service runs 1 task per node: remove \
-                     --replicas-max-per-node"
-                )
-            })?;
-        }
+    if let ServiceMode::Replicated { replicas } = spec.mode {
+        ensure(replicas <= REPLICAS_MAX, "Mode.Replicated.Replicas", || {
+            format!("{replicas}: at most {REPLICAS_MAX} replicas are allowed")
+        })?;
     }
-    task(&spec.task, spec.mode == ServiceMode::Global)?;
+    container::container(spec)?;
+    task(&spec.task)?;
     network::task_networks(spec)?;
     update_config("UpdateConfig", &spec.update)?;
     update_config("RollbackConfig", &spec.rollback)?;
@@ -125,8 +114,7 @@ fn deadline(spec: &ServiceSpec) -> Result<(), Invalid> {
     duration(FIELD, ms.saturating_mul(1_000_000))
 }
 
-fn task(spec: &TaskSpec, is_global: bool) -> Result<(), Invalid> {
-    container::container(&spec.container, is_global)?;
+fn task(spec: &TaskSpec) -> Result<(), Invalid> {
     resources(&spec.resources)?;
     restart(&spec.restart)?;
     spec.probes().try_for_each(|(kind, own)| probe(kind, own))?;
@@ -204,25 +192,7 @@ fn amount(field: &str, amount: &Resources) -> Result<(), Invalid> {
 
 fn restart(policy: &RestartPolicy) -> Result<(), Invalid> {
     duration("TaskTemplate.RestartPolicy.Delay", policy.delay_ns.unwrap_or(0))?;
-    duration("TaskTemplate.RestartPolicy.Window", policy.window_ns.unwrap_or(0))?;
-    let Some(attempts) = policy.attempts_max() else {
-        return Ok(());
-    };
-    let field = "TaskTemplate.RestartPolicy.MaxAttempts";
-    let counted = RestartPolicy::ATTEMPTS_COUNTED_MAX as u64;
-    ensure(attempts <= counted, field, || {
-        format!("{attempts}: at most {counted} restarts are counted; use 0 for no limit")
-    })?;
-    let delay = Duration::from_nanos(policy.delay_ns.unwrap_or(0));
-    let window = Duration::from_nanos(policy.window_ns.unwrap_or(0));
-    let needed = delay.saturating_mul(u32::try_from(attempts).unwrap_or(u32::MAX));
-    ensure(window.is_zero() || needed < window, field, || {
-        format!(
-            "a limit of {attempts} can never be reached: with a delay of {delay:?} that many restarts take \
-             {needed:?}, but only those within {window:?} count; raise --restart-window above {needed:?}, or lower \
-             --restart-delay or --restart-max-attempts"
-        )
-    })
+    duration("TaskTemplate.RestartPolicy.Window", policy.window_ns.unwrap_or(0))
 }
 
 fn placement(placement: &Placement) -> Result<(), Invalid> {
@@ -240,12 +210,6 @@ fn update_config(field: &str, config: &UpdateConfig) -> Result<(), Invalid> {
     duration(&format!("{field}.Delay"), config.delay_ns)?;
     duration(&format!("{field}.Monitor"), config.monitor_ns)?;
     let share = config.max_failure_permille;
-    let rolls_back = config.failure_action == FailureAction::Rollback;
-    ensure(share != PERMILLE_MAX || !rolls_back, &format!("{field}.FailureAction"), || {
-        "`rollback` can never happen, because a ratio of 1 tolerates every failure: lower \
-         --update-max-failure-ratio"
-            .to_owned()
-    })?;
     ensure(share <= PERMILLE_MAX, &format!("{field}.MaxFailureRatio"), || {
         format!("{share} thousandths: use a ratio from 0 to 1")
     })

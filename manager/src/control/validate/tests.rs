@@ -152,7 +152,7 @@ fn mounts_are_checked() {
     check("", set(vec![mount("/a", tmpfs())]));
     let field = "`TaskTemplate.ContainerSpec.Mounts";
     check(&format!("{field}[0].Target`: `a` is not"), set(vec![mount("a", tmpfs())]));
-    check(&format!("{field}[0].Target`: `/a/../..`"), set(vec![mount("/a/../..", tmpfs())]));
+    check(&format!("{field}[0].Target`: `/` is"), set(vec![mount("/a/../..", tmpfs())]));
     check(&format!("{field}[0].Target`: `/` is"), set(vec![mount("/./", tmpfs())]));
     check(
         &format!("{field}[1].Target`: `/a/` is mounted twice"),
@@ -291,28 +291,4 @@ fn address_pools_are_checked() {
     check("`SubnetSize`: 30: must be between 8 and 29", &|s| s.subnet_prefix_len = 30);
     check("`MeshPool`: 10.255.0.0/25", &|s| s.mesh_pool = "10.255.0.0/25".parse().unwrap());
     check("`KeyRotation`: 60", &|s| s.key_rotation_s = 60);
-}
-
-#[test]
-fn settings_that_can_never_take_effect_are_refused() {
-    let restart = |attempts, window_s: u64| {
-        move |s: &mut ServiceSpec| {
-            s.task.restart.max_attempts = Some(attempts);
-            s.task.restart.delay_ns = Some(2_000_000_000);
-            s.task.restart.window_ns = Some(window_s * 1_000_000_000);
-        }
-    };
-    check("`TaskTemplate.RestartPolicy.MaxAttempts`: a limit of 2", restart(2, 4));
-    check("`TaskTemplate.RestartPolicy.MaxAttempts`: 1001", restart(1_001, 0));
-    check("", restart(2, 5));
-    check("", restart(2, 0));
-    check("", restart(0, 1));
-    check("`TaskTemplate.Placement.MaxReplicas`: a limit of 2", |s| {
-        s.mode = ServiceMode::Global;
-        s.task.placement.max_replicas_per_node = 2;
-    });
-    check("`UpdateConfig.FailureAction`", |s| {
-        s.update.failure_action = shoal_model::spec::FailureAction::Rollback;
-        s.update.max_failure_permille = 1_000;
-    });
 }

@@ -12,12 +12,11 @@ pub(crate) fn healthcheck(fields: &mut Fields, name: &str) -> ApiResult<Option<H
     let Some(mut inner) = fields.object(name)? else {
         return Ok(None);
     };
-    let test = inner.strings("Test")?;
-    if let Some(first) = test.first()
-        && !matches!(first.as_str(), "" | "NONE" | "CMD" | "CMD-SHELL")
-    {
-        let reason = format!("`{first}`: the first word must be NONE, CMD or CMD-SHELL");
-        return Err(inner.error("Test", reason));
+    let mut test = inner.strings("Test")?;
+    if test.first().is_some_and(|it| !matches!(it.as_str(), "" | "NONE" | "CMD" | "CMD-SHELL")) {
+        // Docker runs the container without a check too.
+        inner.warn("the health check is off: its first word must be NONE, CMD or CMD-SHELL");
+        test = vec!["NONE".to_owned()];
     }
     let mut amount = |name: &str| {
         let bound = if name == "Retries" { "negative" } else { "less than 1ms" };

@@ -19,6 +19,7 @@ mod mount;
 pub(crate) mod network_in;
 pub(crate) mod network_out;
 pub(crate) mod node;
+mod oddities;
 mod probes;
 mod schedule;
 pub(crate) mod secret;

@@ -171,7 +171,8 @@ pub(crate) fn write(mount: &ContainerMount) -> Value {
             (volume, name.as_str(), options)
         }
         MountSource::Common(MountKind::Tmpfs { size_bytes, mode }) => {
-            let flags: Vec<_> = more.tmpfs_flags.chunks(1).collect();
+            let flags: Vec<_> =
+                more.tmpfs_flags.iter().map(|it| Vec::from_iter(it.splitn(2, '='))).collect();
             (tmpfs, "", json!({ "SizeBytes": size_bytes, "Mode": mode, "Options": flags }))
         }
         MountSource::Image(name) => (image, name.as_str(), json!({ "Subpath": more.subpath })),

@@ -74,7 +74,7 @@ fn scope(body: &mut Fields) -> ApiResult<()> {
     }
 }
 
-/// Reads the options that have a meaning; one without is refused by name.
+/// Reads the options that have a meaning; as in Docker, any other is kept.
 fn mtu(body: &Fields, options: &Labels) -> ApiResult<Option<u32>> {
     let mut mtu = None;
     for (key, value) in options {
@@ -88,12 +88,12 @@ fn mtu(body: &Fields, options: &Labels) -> ApiResult<Option<u32>> {
             mtu = Some(number);
         } else if key == OPTION_ENCRYPTED {
             if !matches!(value.as_str(), "" | "1" | "true") {
-                let reason =
-                    format!("`{value}`: traffic between hosts is always encrypted; leave it out");
-                return Err(body.error(&field, reason));
+                body.warn(format!(
+                    "`{field}` has no effect: traffic between hosts is always encrypted"
+                ));
             }
         } else {
-            return Err(body.error(&field, "unknown option for driver `overlay`"));
+            body.warn(format!("`{field}` has no effect: the driver `overlay` has no such option"));
         }
     }
     Ok(mtu)
@@ -109,7 +109,7 @@ pub(super) fn ipam_driver(fields: &mut Fields) -> ApiResult<()> {
 
 fn ipam(mut fields: Fields) -> ApiResult<Vec<IpamConfig>> {
     ipam_driver(&mut fields)?;
-    fields.refuse(&[("Options", "the address allocator has no options")])?;
+    fields.disregard("Options", "the address allocator has no options");
     let configs =
         fields.objects("Config")?.into_iter().map(ipam_config).collect::<ApiResult<Vec<_>>>()?;
     fields.done()?;
@@ -188,11 +188,6 @@ pub(crate) fn named_networks(fields: &mut Fields, name: &str) -> ApiResult<Vec<N
             }
             if named.target == "none" {
                 let reason = "network none cannot be used with services: use an internal network";
-                return Err(entry.error("Target", reason));
-            }
-            let has_settings = !named.aliases.is_empty() || !named.options.is_empty();
-            if has_settings && NodeNetwork::named(&named.target).is_some() {
-                let reason = format!("network `{}` has no aliases or options", named.target);
                 return Err(entry.error("Target", reason));
             }
             entry.done()?;

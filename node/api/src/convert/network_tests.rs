@@ -102,14 +102,6 @@ fn what_a_network_can_not_be_is_refused_by_name() {
             "invalid `Options.mtu`: `100`: expected a number from 1280 to 65000",
         ),
         (
-            with("Options", json!({"encrypted": "false"})),
-            "invalid `Options.encrypted`: `false`: traffic between hosts is always encrypted; leave it out",
-        ),
-        (
-            with("Options", json!({"vxlan": "1"})),
-            "invalid `Options.vxlan`: unknown option for driver `overlay`",
-        ),
-        (
             with("IPAM", json!({"Driver": "other"})),
             "invalid `IPAM.Driver`: `other`: only `default` is supported",
         ),

@@ -3,7 +3,7 @@
 //! Reads the output of [`super::service_out`] back to the same spec, so that a client may read, modify and write.
 
 use super::network_in::{self, NamedNetwork};
-use super::{common, hardware, secret};
+use super::{common, hardware, oddities, secret};
 use crate::error::ApiResult;
 use crate::fields::Fields;
 use shoal_model::network::NetworkSpec;
@@ -59,12 +59,26 @@ pub(crate) const ENDPOINT_MODES: [(&str, EndpointMode); 2] =
 pub(crate) struct ReadSpec {
     spec: ServiceSpec,
     networks: Vec<NamedNetwork>,
+    /// Its mode is `Replicated`, without a number.
+    lacks_replicas: bool,
 }
 
 impl ReadSpec {
     /// It names networks, so the cluster's are needed.
     pub(crate) fn names_networks(&self) -> bool {
         !self.networks.is_empty()
+    }
+
+    /// The name of the service; empty if it has none.
+    pub(crate) fn name(&self) -> &str {
+        &self.spec.name
+    }
+
+    /// Keeps the replicas of the service that the spec updates, unless the spec has a number of its own.
+    pub(crate) fn keep_replicas_of(&mut self, stored: &ServiceSpec) {
+        if self.lacks_replicas && stored.mode_name() == self.spec.mode_name() {
+            self.spec.mode = stored.mode.clone();
+        }
     }
 
     /// The spec with its networks found among those of the cluster.
@@ -97,9 +111,9 @@ pub(crate) fn service_spec(mut body: Fields) -> ApiResult<ReadSpec> {
     if networks.is_empty() {
         networks = old_place;
     }
-    let (mode, job) = mode(body.object_or_empty("Mode")?)?;
+    let (mode, job, lacks_replicas) = mode(body.object_or_empty("Mode")?)?;
     let rollback = body.object("RollbackConfig")?;
-    let spec = ServiceSpec {
+    let mut spec = ServiceSpec {
         name: body.string("Name")?,
         labels,
         task,
@@ -122,8 +136,9 @@ pub(crate) fn service_spec(mut body: Fields) -> ApiResult<ReadSpec> {
         #[cfg(feature = "next-version")]
         owner: body.string("Owner")?,
     };
+    oddities::settle(&mut spec, &mut networks).into_iter().for_each(|text| body.warn(text));
     body.done()?;
-    Ok(ReadSpec { spec, networks })
+    Ok(ReadSpec { spec, networks, lacks_replicas })
 }
 
 fn take_sticky(body: &Fields, labels: &mut Labels) -> ApiResult<Option<u32>> {
@@ -226,14 +241,16 @@ fn take_update_deadline(body: &Fields, labels: &mut Labels) -> ApiResult<Option<
     take_ms(body, labels, LABEL_UPDATE_DEADLINE)
 }
 
-fn mode(mut fields: Fields) -> ApiResult<(ServiceMode, Option<Job>)> {
-    let mut chosen = None;
+/// The flag says that the mode is `Replicated`, without a number.
+fn mode(mut fields: Fields) -> ApiResult<(ServiceMode, Option<Job>, bool)> {
+    let (mut chosen, mut lacks_replicas) = (None, false);
     for name in ["Replicated", "Global", "ReplicatedJob", "GlobalJob"] {
         let Some(mut inner) = fields.object(name)? else { continue };
         let mode = match name {
             "Replicated" => {
-                let replicas = inner.opt_int("Replicas")?.unwrap_or(1);
-                (ServiceMode::Replicated { replicas }, None)
+                let replicas = inner.opt_int("Replicas")?;
+                lacks_replicas = replicas.is_none();
+                (ServiceMode::Replicated { replicas: replicas.unwrap_or(1) }, None)
             }
             "ReplicatedJob" => {
                 let max_concurrent = inner.opt_int("MaxConcurrent")?.unwrap_or(1);
@@ -249,7 +266,8 @@ fn mode(mut fields: Fields) -> ApiResult<(ServiceMode, Option<Job>)> {
         }
     }
     fields.done()?;
-    Ok(chosen.unwrap_or_default())
+    let (mode, job) = chosen.unwrap_or_default();
+    Ok((mode, job, lacks_replicas))
 }
 
 fn task_spec(mut fields: Fields) -> ApiResult<(TaskSpec, Vec<NamedNetwork>)> {
@@ -372,7 +390,7 @@ fn privileges(mut fields: Fields) -> ApiResult<(bool, Vec<String>)> {
         options.push("label=disable".to_owned());
     }
     selinux.refuse_rest("SELinux is not supported")?;
-    fields.refuse(&[("CredentialSpec", "it only applies to Windows")])?;
+    fields.disregard("CredentialSpec", "it only applies to Windows");
     fields.done()?;
     Ok((no_new_privileges, options))
 }
@@ -470,13 +488,10 @@ fn update_config(fields: Option<Fields>, default: UpdateConfig) -> ApiResult<Upd
 
 fn max_failure_permille(fields: &mut Fields) -> ApiResult<u32> {
     let ratio = fields.opt_f64("MaxFailureRatio")?.unwrap_or(0.0);
-    let permille = (ratio * 1000.0).round();
-    let fits = (0.0..=1.0).contains(&ratio) && (ratio * 1000.0 - permille).abs() < 1e-3;
-    if !fits {
-        let reason = "expected a ratio from 0 to 1 with at most three decimals";
-        return Err(fields.error("MaxFailureRatio", reason));
+    if !(0.0..=1.0).contains(&ratio) {
+        return Err(fields.error("MaxFailureRatio", "expected a ratio from 0 to 1"));
     }
-    Ok(permille as u32)
+    Ok((ratio * 1000.0).round() as u32)
 }
 
 fn endpoint_spec(mut fields: Fields) -> ApiResult<EndpointSpec> {

@@ -294,8 +294,8 @@ fn what_is_not_understood_is_refused_by_name() {
             "invalid `TaskTemplate.ContainerSpec.Mounts[0].Target`: `d` is not an absolute path",
         ),
         (
-            with(&["UpdateConfig"], json!({"MaxFailureRatio": 0.12345})),
-            "invalid `UpdateConfig.MaxFailureRatio`: expected a ratio from 0 to 1 with at most three decimals",
+            with(&["UpdateConfig"], json!({"MaxFailureRatio": 1.5})),
+            "invalid `UpdateConfig.MaxFailureRatio`: expected a ratio from 0 to 1",
         ),
         (
             with(&["Labels"], json!({"shoal.on-partition": "panic"})),

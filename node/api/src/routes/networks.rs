@@ -220,6 +220,7 @@ fn not_found(name: &str) -> ApiError {
 }
 
 async fn create(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult {
+    let warnings = body.warnings();
     let (id, warning) = match local_network::driver(&mut body)? {
         Driver::Overlay => create_in_cluster(&api, network_in::network_spec(body)?).await?,
         driver => match local_network::request(driver, body)? {
@@ -239,7 +240,8 @@ async fn create(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResu
             }
         },
     };
-    let answer = json!({ "Id": id, "Warning": warning });
+    warnings.extend(Vec::from_iter((!warning.is_empty()).then_some(warning)));
+    let answer = json!({ "Id": id, "Warning": warnings.take().join("; ") });
     Ok((StatusCode::CREATED, Json(answer)).into_response())
 }
 

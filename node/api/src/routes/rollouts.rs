@@ -2,7 +2,7 @@
 
 use super::services::{complete, generated_name, network_names};
 use crate::cluster::{self, ask};
-use crate::convert::{network_in, secret, service_in, service_out, spec_diff};
+use crate::convert::{local_network, network_in, secret, service_in, service_out, spec_diff};
 use crate::error::{ApiError, ApiResult};
 use crate::fields::Fields;
 use crate::json::Json;
@@ -15,6 +15,7 @@ use axum::extract::{Path, State};
 use axum::response::IntoResponse;
 use http::StatusCode;
 use serde_json::{Value, json};
+use shoal_engine::Driver;
 use shoal_model::control::request::{
     CreateNetwork, CreateSecret, CreateService, GetService, ListSecrets, PlanChanges, SteerService,
 };
@@ -41,7 +42,7 @@ async fn plan(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult
     let mut request = PlanChanges::default();
     let mut networks = network_names(&api).await?;
     for fields in body.objects("Networks")? {
-        let spec = Box::new(network_in::network_spec(fields)?);
+        let spec = Box::new(read_network(fields)?);
         if networks.iter().all(|(_, known)| known.name != spec.name) {
             let id = NetworkId::from_bits(rand::random());
             networks.push((id, NetworkSpec::clone(&spec)));
@@ -49,9 +50,13 @@ async fn plan(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult
         }
     }
     let secrets = read_secrets(&api, &mut body, &mut request).await?;
+    let present = cluster::services(&api).await?;
     for fields in body.objects("Services")? {
-        let spec = service_in::service_spec(fields)?.resolve(&networks)?;
-        let mut spec = Box::new(complete(&api, spec).await?);
+        let mut read = service_in::service_spec(fields)?;
+        if let Some(stored) = present.iter().find(|it| it.service.spec.name == read.name()) {
+            read.keep_replicas_of(&stored.service.spec);
+        }
+        let mut spec = Box::new(complete(&api, read.resolve(&networks)?).await?);
         for used in spec.task.container.secrets.iter_mut().filter(|it| it.id == SecretId::MIN) {
             let missing = || ApiError::not_found(format!("{} not found: {}", used.kind, used.name));
             used.id = *secrets.get(&(used.kind, used.name.clone())).ok_or_else(missing)?;
@@ -80,6 +85,17 @@ async fn plan(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult
     let mut plans: Vec<_> = plans.iter().map(|plan| write_plan(plan, &networks)).collect();
     plans.sort_by_cached_key(|plan| plan["Name"].as_str().map(str::to_owned));
     Ok(Json(json!({ "Services": plans, "Warnings": warnings.take() })).into_response())
+}
+
+/// A network of the cluster. It is an overlay unless it names another driver.
+fn read_network(mut fields: Fields) -> ApiResult<NetworkSpec> {
+    if !fields.has("Driver") {
+        return network_in::network_spec(fields);
+    }
+    match local_network::driver(&mut fields)? {
+        Driver::Overlay => network_in::network_spec(fields),
+        driver => local_network::for_cluster(local_network::request(driver, fields)?.0),
+    }
 }
 
 fn service_ids(body: &mut Fields, field: &'static str) -> ApiResult<Vec<ServiceId>> {

@@ -93,7 +93,7 @@ async fn create(State(api): State<Api>, headers: HeaderMap, JsonBody(body): Json
     let registry_auth = registry_auth(&headers)?;
     cluster::require_manager(&api)?;
     let warnings = body.warnings();
-    let mut spec = Box::new(read_spec(&api, body).await?);
+    let mut spec = Box::new(read_spec(&api, body, None).await?);
     spec.registry_auth = registry_auth;
     let id = ServiceId::from_bits(rand::random());
     if spec.name.is_empty() {
@@ -114,9 +114,16 @@ pub(super) async fn network_names(api: &Api) -> ApiResult<Vec<(NetworkId, Networ
     Ok(views.map(|view| (view.network.id, view.network.spec)).collect())
 }
 
-/// Reads a spec and finds the networks that it names.
-async fn read_spec(api: &Api, body: Fields) -> ApiResult<ServiceSpec> {
-    let read = service_in::service_spec(body)?;
+/// Reads a spec and finds the networks that it names. `stored` is the spec that it updates.
+async fn read_spec(
+    api: &Api,
+    body: Fields,
+    stored: Option<&ServiceSpec>,
+) -> ApiResult<ServiceSpec> {
+    let mut read = service_in::service_spec(body)?;
+    if let Some(stored) = stored {
+        read.keep_replicas_of(stored);
+    }
     let known = if read.names_networks() { network_names(api).await? } else { Vec::new() };
     complete(api, read.resolve(&known)?).await
 }
@@ -196,8 +203,8 @@ async fn update(
     };
     cluster::require_manager(&api)?;
     let warnings = body.warnings();
-    let mut spec = Box::new(read_spec(&api, body).await?);
     let stored = cluster::service(&api, &id).await?.service;
+    let mut spec = Box::new(read_spec(&api, body, Some(&stored.spec)).await?);
     let id = stored.id;
     // A spec that was read and written back has none: they are never shown.
     let kept = match auth_from_previous {
