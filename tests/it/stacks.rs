@@ -86,6 +86,53 @@ fn root_new_versions_roll_roll_back_or_arrive_in_place() {
 }
 
 #[test]
+fn root_a_file_that_docker_runs_is_deployed_with_warnings() {
+    let script = r#"
+        cat >odd.yaml <<'END'
+services:
+  db:
+    image: busybox
+    command: [
+      sleep, "1000",
+    ]
+    stop_signal: SIGKILL
+    container_name: shop-db
+    environment: {A: '{{if eq .Task.Slot "1"}}first{{end}}'}
+    configs: [choice]
+    tmpfs: ["/t:uid=1"]
+    volumes: ["/var/run/docker.sock:/socket"]
+    deploy:
+      restart_policy: {delay: 30s, max_attempts: 15, window: 15s}
+  idle: {image: busybox, links: [db, "db:other"], deploy: {placement: {constraints: [node.id==none]}}}
+configs:
+  choice: {template_driver: golang, content: '{{if env "A"}}yes{{end}}'}
+END
+        shoal stack deploy -d -c odd.yaml s 2>said
+        is 1 grep -c 'odd.yaml:8: `container_name`' said
+        is 'WARNING: odd.yaml:14: `restart_policy`' sh -c 'grep "never reached" said | cut -d: -f1-4'
+        soon is yes within s_db cat /choice
+        is first within s_db sh -c 'echo $A'
+        is 1 within s_db stat -c %u /t
+        within s_db test -S /socket
+        for name in shop-db other; do soon within s_db nslookup -type=a $name; done
+
+        replicas() { shoal svc inspect -f '{{.Spec.Mode.Replicated.Replicas}}' s_idle; }
+        shoal svc scale -d s_idle=3
+        sed -i 's/idle: {/idle: {user: "1", /' odd.yaml
+        shoal stack deploy -d -c odd.yaml s
+        is 3 replicas
+        sed -i 's/deploy: {placement/deploy: {replicas: 1, placement/' odd.yaml
+        shoal stack deploy -d -c odd.yaml s
+        is 1 replicas
+
+        fails '--env-rm `B` matches nothing; present: `A`' shoal svc update -d --env-rm B s_db
+        shoal svc update -d --config-rm /choice --restart-window 1s s_db 2>said
+        grep 'never reached' said
+        shoal config rm s_choice"#;
+    with_cluster(1, 0, async |test| play(test, script).await);
+}
+
+#[test]
 fn root_a_worker_mounts_an_image_that_only_the_manager_has() {
     let script = r#"
         mkdir -p site/www; echo hello >site/www/page

@@ -63,7 +63,7 @@ is 'shop_db shop_migrate shop_web' shoal stack services --format '{{.Name}}' sho
 echo x | shoal secret create other_key -
 fails 'compose.yaml:20: `other_key` exists, but does not belong to stack `other`' shoal stack deploy -c compose.yaml other
 echo 'networks: {default: {internal: true}}' >extra.yaml
-fails '`internal` of network `shop_default` can' deploy -c extra.yaml
+fails 'network `shop_default` exists and is not `internal`' deploy -c extra.yaml
 
 shoal stack rm shop
 is other_key shoal secret ls --format '{{.Name}}'

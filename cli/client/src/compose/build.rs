@@ -1,6 +1,6 @@
 //! The key `build` of a service, as arguments of `shoal build`.
 
-use super::fields::{Fields, Read};
+use super::fields::{Fields, Read, Section, each};
 use super::mounts::Declared;
 use super::node::{Files, Node, joined};
 use super::stack::Build;
@@ -8,7 +8,6 @@ use super::{container, read};
 use crate::error::Result;
 use crate::json::{fields, items, shown, text};
 use serde_json::Value;
-use std::collections::BTreeMap;
 
 /// Each key and its flag. A list or a mapping repeats the flag.
 const FLAGS: &[(&str, &str, Read)] = &[
@@ -19,20 +18,17 @@ const FLAGS: &[(&str, &str, Read)] = &[
     ("network", "network", read::text),
     ("extra_hosts", "add-host", read::texts),
     ("shm_size", "shm-size", read::bytes),
-    ("isolation", "isolation", |node| read::word(node, &["default"])),
     ("cache_from", "cache-from", read::texts),
     ("cache_to", "cache-to", read::texts),
     ("no_cache", "no-cache", read::flag),
+    ("no_cache_filter", "no-cache-filter", |node| read::text(node).or_else(|_| read::texts(node))),
     ("pull", "pull", read::flag),
     ("additional_contexts", "build-context", contexts),
     ("ssh", "ssh", agents),
     ("ulimits", "ulimit", ulimits),
     ("platforms", "platform", read::texts),
     ("entitlements", "allow", |node| {
-        node.items()?
-            .iter()
-            .map(|it| read::word(it, &["security.insecure", "network.host"]))
-            .collect()
+        read::list(node, |it| read::word(it, &["security.insecure", "network.host"]))
     }),
     ("provenance", "provenance", read::text),
     ("sbom", "sbom", read::text),
@@ -42,12 +38,12 @@ const FLAGS: &[(&str, &str, Read)] = &[
 pub(super) fn build(
     node: &Node,
     image: &str,
-    secrets: &BTreeMap<&str, Declared<'_>>,
+    secrets: &Section<'_, Declared<'_>>,
     files: Option<&Files<'_>>,
 ) -> Result<Build> {
     let mut keys = Fields::of(node)?;
     let mut words = vec![format!("--tag={image}")];
-    for (flag, value) in fields(&keys.object(FLAGS)?) {
+    for (flag, value) in fields(&keys.object(FLAGS)) {
         match value {
             Value::Bool(on) => words.extend(on.then(|| format!("--{flag}"))),
             Value::Array(all) => {
@@ -60,30 +56,28 @@ pub(super) fn build(
         }
     }
     let context =
-        keys.text("context")?.map_or_else(|| node.source.dir.display().to_string(), str::to_owned);
-    let (file, inline) = (keys.text("dockerfile")?, keys.take("dockerfile_inline"));
+        keys.text("context").map_or_else(|| node.source.dir.display().to_string(), str::to_owned);
+    let (file, inline) = (keys.text("dockerfile"), keys.take("dockerfile_inline"));
     if let Some(inline) = inline.filter(|_| file.is_some() || !context.starts_with('/')) {
-        return Err(
-            inline.error("it can't be combined with `dockerfile`, or with a remote context")
-        );
+        inline.refuse("it can't be combined with `dockerfile`, or with a remote context");
     }
     words.extend(file.map(|file| match context.starts_with('/') {
         true => format!("--file={}", joined(context.as_ref(), file.as_ref()).display()),
         false => format!("--file={file}"),
     }));
     words.push(context);
-    let mut given = Vec::new();
-    for node in keys.items("secrets")? {
+    let given = each(keys.items("secrets"), |node| {
         let mut keys = Fields::of(node)?;
         let source = keys.required("source", node)?.text()?;
-        let id = keys.text("target")?.unwrap_or(source).to_owned();
-        keys.done()?;
-        let secret = secrets
-            .get(source)
-            .ok_or_else(|| node.error(format!("no secret `{source}` under `secrets`")))?;
-        given.push((id, files.map(|files| secret.data(files)).transpose()?.unwrap_or_default()));
-    }
-    keys.done()?;
+        let id = keys.text("target").unwrap_or(source).to_owned();
+        keys.disregard("uid gid mode", "the Dockerfile's `--mount` sets it");
+        keys.done();
+        let secret = secrets.find(source, node)?;
+        Ok((id, files.map(|files| secret.data(files)).transpose()?.unwrap_or_default()))
+    });
+    keys.disregard("isolation", "it only applies to Windows");
+    keys.disregard("privileged", "use `entitlements: [security.insecure]`");
+    keys.done();
     let dockerfile = inline.map(Node::text).transpose()?.map(str::to_owned);
     Ok(Build { words, dockerfile, secrets: given })
 }

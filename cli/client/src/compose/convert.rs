@@ -1,15 +1,17 @@
 //! From the merged files to a stack. The specs are those that `docker stack deploy` makes of the same file, so that
 //! either client can take over from the other without replacing a task.
 
-use super::fields::{Fields, all_of};
+use super::aliases::{self, Aliases};
+use super::fields::{Fields, Section};
 use super::load::{Project, top_level};
-use super::mounts::{self, Declared};
+use super::mounts::{self, Declared, Volumes};
 use super::node::{Body, Node};
+use super::report::{Report, suggestion};
 use super::stack::{
     Condition, Dependency, LABEL_IMAGE, Namespace, Network, Pull, Secret, Service, Stack,
 };
 use super::{build, container, deploy, networks, read};
-use crate::error::{CliError, Result};
+use crate::error::Result;
 use crate::json::{items, text};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
@@ -19,62 +21,87 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const SERVICES_MAX: usize = 1_000;
 
+/// Keys of a service that have no effect here, and why.
+const DISREGARDED: &[(&str, &str)] = &[
+    ("external_links", "what shares a network with the service is reached by its own name"),
+    ("mac_address", "each task gets its own address"),
+    (
+        "cpu_count cpu_percent cpu_shares cpu_rt_period cpu_rt_runtime cpuset blkio_config \
+         oom_kill_disable storage_opt cgroup_parent",
+        "services have only the limits of `deploy.resources`",
+    ),
+    ("device_cgroup_rules", "name each device under `devices`"),
+    (
+        "pid ipc uts cgroup cgroupns_mode userns_mode",
+        "a task has the namespaces of a plain container",
+    ),
+    ("post_start pre_start pre_stop", "services run no hooks: use the entrypoint, or a job"),
+    ("domainname", "put the full name into `hostname`"),
+    ("credential_spec isolation", "it only applies to Windows"),
+    ("annotations models pull_refresh_after", "services have no such setting"),
+];
+
+/// Keys of a service without which it would have other data, and the way out.
+const REFUSED: &[(&str, &str)] = &[
+    ("volumes_from", "name a volume, and mount it in both services"),
+    ("provider", "there are no plugins: run the service from an image"),
+];
+
+/// The keys of a service that are read elsewhere, or that don't concern a deployment: all ports are open within a
+/// network, and `attach` and `develop` are for `compose up` and `compose watch`.
+const NOT_READ_HERE: &str =
+    "container_name links env_file label_file extends profiles expose attach develop";
+
 /// The stack `name`. Without `with_data`, the data of secrets and configs is not read, and is left out.
+///
+/// # Errors
+/// All that is wrong with the files, each on a line that begins with `FILE:LINE`.
 pub(crate) fn convert(project: &Project<'_>, name: &str, with_data: bool) -> Result<Stack> {
-    let (stack, mut top) = (Namespace(name), top_level(&project.root)?);
-    let mut errors = Vec::new();
+    project.report.verdict(stack(project, Namespace(name), with_data))
+}
+
+fn stack(project: &Project<'_>, stack: Namespace<'_>, with_data: bool) -> Result<Stack> {
+    let mut top = top_level(&project.root)?;
+    let written = top.entries("services");
+    if let Some((_, node)) = written.get(SERVICES_MAX) {
+        return Err(node.error(format!("a stack has at most {SERVICES_MAX} services")));
+    }
+    let declared = |key, node| Declared::of(key, node, stack);
     let mut context = Context {
         project,
         stack,
         with_data,
-        networks: each(top.entries("networks")?, &mut errors, &|key, node| {
+        aliases: aliases::of_services(&written),
+        networks: Section::of("network", top.entries("networks"), |key, node| {
             networks::network(key, node, stack)
         }),
-        volumes: each(top.entries("volumes")?, &mut errors, &|key, node| {
+        volumes: Section::of("volume", top.entries("volumes"), |key, node| {
             mounts::volume(key, node, stack)
         }),
-        secrets: each(top.entries("secrets")?, &mut errors, &|key, node| {
-            Declared::of(key, node, stack)
-        }),
-        configs: each(top.entries("configs")?, &mut errors, &|key, node| {
-            Declared::of(key, node, stack)
-        }),
+        secrets: Section::of("secret", top.entries("secrets"), declared),
+        configs: Section::of("config", top.entries("configs"), declared),
     };
-    let written = top.entries("services")?;
-    errors.extend(top.done().err());
-    if let Some((_, node)) = written.get(SERVICES_MAX) {
-        errors.push(node.error(format!("a stack has at most {SERVICES_MAX} services")));
-    }
-    all_of(std::mem::take(&mut errors))?;
+    top.done();
     let usual = networks::network(networks::DEFAULT, &project.root.with(Body::Null), stack)?;
-    context.networks.entry(networks::DEFAULT).or_insert(usual);
-    let services = each(written, &mut errors, &|key, node| context.service(key, node));
-    all_of(errors)?;
-    let services = in_order(services.into_values().collect())?;
-    let attached = services.iter().flat_map(|it| items(&it.spec["TaskTemplate"]["Networks"]));
-    let mut targets: BTreeSet<_> = attached.map(|network| text(&network["Target"])).collect();
-    let used = context.networks.values().filter(|network| targets.remove(network.name.as_str()));
-    let networks = used.cloned().collect();
-    let mut secrets = context.files(SecretKind::Secret)?;
-    secrets.extend(context.files(SecretKind::Config)?);
-    let disabled = project.disabled.keys().map(|key| stack.scoped(key)).collect();
-    Ok(Stack { name: name.to_owned(), networks, secrets, services, disabled })
-}
-
-/// Converts every entry, so that one run names all mistakes.
-fn each<'a, T>(
-    entries: Vec<(&'a str, &'a Node)>,
-    errors: &mut Vec<CliError>,
-    convert: &dyn Fn(&'a str, &'a Node) -> Result<T>,
-) -> BTreeMap<&'a str, T> {
-    let mut all = BTreeMap::new();
-    for (key, node) in entries {
-        match convert(key, node) {
-            Ok(one) => drop(all.insert(key, one)),
-            Err(error) => errors.push(error),
+    context.networks.add_unless_present(networks::DEFAULT, usual);
+    let (mut services, mut private) = (BTreeMap::new(), Vec::new());
+    for (key, node) in written.into_iter().take_while(|_| !project.report.is_full()) {
+        private.extend(networks::private(key, node, stack));
+        let Some(service) = node.reported(context.service(key, node)) else { continue };
+        if let Some((_, other)) = services.insert(service.name.clone(), (node, service)) {
+            node.refuse(format!("the service at {} is called `{}` too", other.place, other.name));
         }
     }
-    all
+    let services = in_order(services.into_values().collect());
+    let attached = services.iter().flat_map(|it| items(&it.spec["TaskTemplate"]["Networks"]));
+    let mut targets: BTreeSet<_> = attached.map(|network| text(&network["Target"])).collect();
+    let all = context.networks.iter().map(|(_, network)| network).chain(&private);
+    let networks = all.filter(|network| targets.remove(network.name.as_str())).cloned().collect();
+    let mut secrets = context.files(SecretKind::Secret);
+    secrets.extend(context.files(SecretKind::Config));
+    let disabled = project.disabled.keys().map(|key| stack.service(key)).collect();
+    let warnings = project.warnings();
+    Ok(Stack { name: stack.0.to_owned(), networks, secrets, services, disabled, warnings })
 }
 
 /// The objects that services refer to, by their keys in the file.
@@ -82,41 +109,39 @@ struct Context<'a> {
     project: &'a Project<'a>,
     stack: Namespace<'a>,
     with_data: bool,
-    networks: BTreeMap<&'a str, Network>,
-    volumes: BTreeMap<&'a str, (String, Value)>,
-    secrets: BTreeMap<&'a str, Declared<'a>>,
-    configs: BTreeMap<&'a str, Declared<'a>>,
+    aliases: Aliases<'a>,
+    networks: Section<'a, Network>,
+    volumes: Volumes<'a>,
+    secrets: Section<'a, Declared<'a>>,
+    configs: Section<'a, Declared<'a>>,
 }
 
 impl Context<'_> {
     fn service(&self, key: &str, node: &Node) -> Result<Service> {
-        let (mut fields, name) = (Fields::of(node)?, self.stack.scoped(key));
-        let (named, build) = (fields.take("image"), fields.take("build"));
-        let image = match (named, build) {
-            (Some(image), _) => image.text()?.to_owned(),
-            (None, Some(_)) => format!("{}-{key}", self.stack.0).to_lowercase(),
-            (None, None) => return Err(node.error("a service needs `image` or `build`")),
-        };
-        check_name_or_id(&image)
-            .map_err(|err| named.unwrap_or(node).error(format!("`{image}`: {err}")))?;
-        let mut container = container::container(&mut fields, &self.project.files)?;
-        if let Some(entrypoint) =
-            node.get("entrypoint").filter(|_| items(&container["Command"]).is_empty())
-        {
-            return Err(entrypoint.error("an empty entrypoint needs a `command`"));
+        let (mut fields, name) = (Fields::of(node)?, self.stack.service(key));
+        if name != self.stack.scoped(key) {
+            node.warn(format!(
+                "the service is called `{name}`, and keeps this name in its networks"
+            ));
         }
+        let (named, build) = (fields.take("image"), fields.take("build"));
+        let image = node.reported(self.image(key, node)).unwrap_or_default();
+        let mut container = container::container(&mut fields, &self.project.files);
         container["Image"] = json!(image);
         container["Labels"] = self.stack.labelled(container["Labels"].take());
-        container["Mounts"] = mounts::mounts(&mut fields, &self.volumes, &self.project.files)?;
-        container["Secrets"] = mounts::references(&mut fields, SecretKind::Secret, &self.secrets)?;
-        container["Configs"] = mounts::references(&mut fields, SecretKind::Config, &self.configs)?;
-        let mut spec = deploy::deployment(&mut fields)?;
+        container["Mounts"] = mounts::mounts(&mut fields, &self.volumes, &self.project.files);
+        container["Secrets"] = mounts::references(&mut fields, SecretKind::Secret, &self.secrets);
+        container["Configs"] = mounts::references(&mut fields, SecretKind::Config, &self.configs);
+        let mut spec = deploy::deployment(&mut fields);
         spec["Name"] = json!(name);
         spec["Labels"] = self.stack.labelled(spec["Labels"].take());
         spec["Labels"][LABEL_IMAGE] = json!(image);
+        let aliases = self.aliases.get(key).map_or(&[][..], Vec::as_slice);
+        let (attached, reach) =
+            networks::attachments(&mut fields, key, aliases, &self.networks, self.stack);
         spec["EndpointSpec"]["Ports"] =
-            networks::ports(fields.items("ports")?, &mut spec["Labels"])?;
-        spec["TaskTemplate"]["Networks"] = networks::attachments(&mut fields, key, &self.networks)?;
+            networks::ports(fields.items("ports"), reach, &mut spec["Labels"]);
+        spec["TaskTemplate"]["Networks"] = attached;
         spec["TaskTemplate"]["ContainerSpec"] = container;
         for (key, part) in spec.as_object_mut().into_iter().flatten() {
             // `{"Global": {}}` says something.
@@ -125,90 +150,117 @@ impl Context<'_> {
             }
         }
         self.project.files.spend(spec.to_string().len()).map_err(|err| node.error(err))?;
+        let pull = fields.with("pull_policy", |node| pull(node, build.is_some()));
+        let pull = if named.is_none() { Some(Pull::Build) } else { pull };
         let files = Some(&self.project.files).filter(|_| self.with_data);
         let build =
-            build.map(|build| build::build(build, &image, &self.secrets, files)).transpose()?;
-        let pull =
-            fields.take("pull_policy").map(|node| pull(node, build.is_some())).transpose()?;
-        let pull = if named.is_none() { Some(Pull::Build) } else { pull };
-        let dependencies = self.dependencies(&mut fields)?;
-        // All ports are open within a network, and the other two are for `compose up` and `compose watch`.
-        for key in ["expose", "attach", "develop"] {
-            fields.take(key);
-        }
-        fields.done()?;
+            build.and_then(|it| it.reported(build::build(it, &image, &self.secrets, files)));
+        let dependencies = fields.entries("depends_on").into_iter();
+        let dependencies =
+            dependencies.filter_map(|(key, it)| it.reported(self.dependency(key, it))?).collect();
+        finish(fields);
         Ok(Service { name, place: node.place(), spec, dependencies, build, pull })
     }
 
-    fn dependencies(&self, service: &mut Fields<'_>) -> Result<Vec<Dependency>> {
-        let mut all = Vec::new();
-        for (key, node) in service.entries("depends_on")? {
-            let mut fields = Fields::of(node)?;
-            let condition = fields.take("condition").map_or(Ok(Condition::Started), condition)?;
-            let required = fields.read("required", read::flag)? != false;
-            let restart = fields.read("restart", read::flag)? == true;
-            fields.done()?;
-            let Some(other) = self.project.root.get("services").and_then(|all| all.get(key)) else {
-                match (required, self.project.disabled.contains_key(key)) {
-                    (false, _) => continue,
-                    (true, true) => {
-                        return Err(
-                            node.error("no chosen profile enables that service: use --profile")
-                        );
-                    }
-                    (true, false) => return Err(node.error("no such service under `services`")),
-                }
-            };
-            let mode = other.get("deploy").and_then(|deploy| deploy.text_at("mode"));
-            if condition == Condition::Completed && !mode.is_some_and(|mode| mode.ends_with("-job"))
-            {
-                return Err(
-                    node.error("only a job completes: give it `deploy.mode: replicated-job`")
-                );
+    fn image(&self, key: &str, service: &Node) -> Result<String> {
+        let named = service.get("image");
+        let image = match (named, service.get("build")) {
+            (Some(image), _) => image.text()?.to_owned(),
+            (None, Some(_)) => format!("{}-{key}", self.stack.0).to_lowercase(),
+            (None, None) => return Err(service.error("a service needs `image` or `build`")),
+        };
+        check_name_or_id(&image)
+            .map_err(|err| named.unwrap_or(service).error(format!("`{image}`: {err}")))?;
+        Ok(image)
+    }
+
+    /// `None` if there is nothing to wait for.
+    fn dependency(&self, key: &str, node: &Node) -> Result<Option<Dependency>> {
+        let mut fields = Fields::of(node)?;
+        let mut condition = fields.with("condition", condition).unwrap_or(Condition::Started);
+        let required = fields.read("required", read::flag) != false;
+        let restart = fields.read("restart", read::flag) == true;
+        fields.done();
+        let services = self.project.root.get("services").ok_or(Report::KNOWN)?;
+        let Some(other) = services.get(key) else {
+            if required && self.project.disabled.contains_key(key) {
+                return Err(node.error("no chosen profile enables that service: use --profile"));
             }
-            all.push(Dependency { service: self.stack.scoped(key), condition, required, restart });
+            if required {
+                let hint = suggestion(key, services.entries()?.into_iter().map(|(key, _)| key));
+                node.disregard(&format!("no such service under `services`{hint}"));
+            }
+            return Ok(None);
+        };
+        let mode = other.get("deploy").and_then(|deploy| deploy.text_at("mode"));
+        if condition == Condition::Completed && !mode.is_some_and(|mode| mode.ends_with("-job")) {
+            node.warn("only a job completes, so this waits until it is ready: give it `deploy.mode: replicated-job`");
+            condition = Condition::Healthy;
         }
-        Ok(all)
+        Ok(Some(Dependency { service: self.stack.service(key), condition, required, restart }))
     }
 
     /// The secrets or configs of the stack. Those that only builds and disabled services use stay out of the cluster.
-    fn files(&self, kind: SecretKind) -> Result<Vec<Secret>> {
+    fn files(&self, kind: SecretKind) -> Vec<Secret> {
         let enabled = self.project.root.get("services").map(Node::children).unwrap_or_default();
         let builds = enabled.iter().filter_map(|service| service.get("build"));
         let disabled =
             self.project.disabled.values().flat_map(|it| [Some(it), it.get("build")]).flatten();
         let others = sources(kind, builds.chain(disabled).collect());
         let used = sources(kind, enabled);
-        let mut all = Vec::new();
-        for (key, declared) in
-            if kind == SecretKind::Secret { &self.secrets } else { &self.configs }
-        {
-            let (name, mut spec) = (declared.name.clone(), declared.spec.clone());
+        let section = if kind == SecretKind::Secret { &self.secrets } else { &self.configs };
+        let mut all = Vec::<Secret>::new();
+        for (key, declared) in section.iter().take_while(|_| !self.project.report.is_full()) {
+            let (name, mut spec, node) =
+                (declared.name.clone(), declared.spec.clone(), declared.node);
             if !used.contains(key) && (others.contains(key) || spec.is_none()) {
                 continue;
             }
             if let Some(spec) = spec.as_mut().filter(|_| self.with_data) {
-                let data = declared.data(&self.project.files)?;
-                if !(1..kind.bytes_max()).contains(&data.len()) {
-                    let (bytes, most) = (data.len(), kind.bytes_max() - 1);
-                    return Err(declared
-                        .node
-                        .error(format!("it has {bytes} bytes: a {kind} has 1 to {most}")));
+                let data = self.data(kind, declared);
+                if data.is_err() && !used.contains(key) && !self.project.files.is_spent() {
+                    node.disregard(
+                        "no service uses it, and its data is missing, empty or too large",
+                    );
+                    continue;
                 }
+                let Some(data) = node.reported(data) else { continue };
                 spec["Data"] = BASE64_STANDARD.encode(data).into();
             }
-            if all
-                .iter()
-                .any(|it: &Secret| it.name == name && (it.spec.is_some() || spec.is_some()))
-            {
-                return Err(declared
-                    .node
-                    .error(format!("another {kind} has the name `{name}` too")));
+            if all.iter().any(|it| it.name == name && (it.spec.is_some() || spec.is_some())) {
+                node.refuse(format!("another {kind} has the name `{name}` too"));
             }
-            all.push(Secret { kind, name, place: declared.node.place(), spec });
+            all.push(Secret { kind, name, place: node.place(), spec });
         }
-        Ok(all)
+        all
     }
+
+    fn data(&self, kind: SecretKind, declared: &Declared<'_>) -> Result<Vec<u8>> {
+        let data = declared.data(&self.project.files)?;
+        let (bytes, most) = (data.len(), kind.bytes_max() - 1);
+        let wrong =
+            || declared.node.error(format!("it has {bytes} bytes: a {kind} has 1 to {most}"));
+        (1..=most).contains(&bytes).then_some(data).ok_or_else(wrong)
+    }
+}
+
+/// Reads the keys of a service that become no part of its spec.
+fn finish(mut service: Fields<'_>) {
+    for (keys, why) in DISREGARDED {
+        service.disregard(keys, why);
+    }
+    for (key, way_out) in REFUSED {
+        service.take(key).inspect(|node| node.refuse(format!("not supported: {way_out}")));
+    }
+    service.with("runtime", |node| match node.text()? {
+        "" | "runc" | "crun" | "io.containerd.runc.v2" => Ok(node.disregard("Shoal has its own")),
+        "nvidia" => Ok(node.disregard("ask for GPUs with `gpus: all`")),
+        _ => Err(node.error("not supported: the task would run without that sandbox; remove it")),
+    });
+    for key in NOT_READ_HERE.split(' ') {
+        service.take(key);
+    }
+    service.done();
 }
 
 /// The keys of the secrets or configs that these services or builds name.
@@ -218,23 +270,28 @@ fn sources(kind: SecretKind, users: Vec<&Node>) -> BTreeSet<&str> {
 }
 
 fn condition(node: &Node) -> Result<Condition> {
-    match node.text()? {
-        "service_started" => Ok(Condition::Started),
-        "service_healthy" => Ok(Condition::Healthy),
-        "service_completed_successfully" => Ok(Condition::Completed),
-        _ => Err(read::expected(
-            node,
-            "service_started, service_healthy or service_completed_successfully",
-        )),
-    }
+    let words = ["service_started", "service_healthy", "service_completed_successfully"];
+    Ok(match text(&read::word(node, &words)?) {
+        "service_healthy" => Condition::Healthy,
+        "service_completed_successfully" => Condition::Completed,
+        _ => Condition::Started,
+    })
 }
 
 fn pull(node: &Node, has_build: bool) -> Result<Pull> {
+    let taken_as = |pull, word: &str| {
+        node.warn(format!("`{}` is taken as `{word}`", node.as_text().unwrap_or_default()));
+        Ok(pull)
+    };
     match node.text()? {
         "always" => Ok(Pull::Always),
         "missing" | "if_not_present" => Ok(Pull::Missing),
         "build" if has_build => Ok(Pull::Build),
-        _ => Err(read::expected(node, "always, missing, or build (which needs a `build` section)")),
+        "never" if has_build => taken_as(Pull::Build, "build"),
+        "never" | "build" => taken_as(Pull::Missing, "missing"),
+        "refresh" | "daily" | "weekly" => taken_as(Pull::Always, "always"),
+        every if every.starts_with("every_") => taken_as(Pull::Always, "always"),
+        _ => Err(read::expected(node, "always, missing or build")),
     }
 }
 
@@ -247,22 +304,27 @@ fn drop_empty(value: &mut Value) {
     }
 }
 
-/// Puts each service after those that it depends on.
-fn in_order(mut left: Vec<Service>) -> Result<Vec<Service>> {
-    let (mut ordered, mut placed) = (Vec::new(), BTreeSet::new());
-    while let Some(first) = left.first() {
-        let is_ready = |it: &Service| it.dependencies.iter().all(|on| placed.contains(&on.service));
-        if !left.iter().any(is_ready) {
-            let names: Vec<_> = left.iter().map(|service| service.name.as_str()).collect();
-            let (place, names) = (&first.place, names.join(", "));
-            return Err(CliError::Refused(format!(
-                "{place}: `depends_on`: a dependency cycle blocks {names}"
-            )));
+/// Puts each service after those that it depends on. Swarm has no order, so a cycle is cut and not refused.
+fn in_order(mut left: Vec<(&Node, Service)>) -> Vec<Service> {
+    let mut ordered = Vec::new();
+    while !left.is_empty() {
+        let waiting: BTreeMap<_, _> =
+            left.iter().enumerate().map(|(at, (_, it))| (it.name.clone(), at)).collect();
+        let awaited = |service: &Service| {
+            service.dependencies.iter().find_map(|on| waiting.get(&on.service).copied())
+        };
+        if left.iter().all(|(_, it)| awaited(it).is_some()) {
+            // Every service waits for another, so this many steps end inside a cycle.
+            let at = (0..left.len()).fold(0, |at, _| awaited(&left[at].1).unwrap_or(at));
+            let (node, service) = &mut left[at];
+            node.get("depends_on")
+                .unwrap_or(node)
+                .warn("it is part of a cycle, so this service waits for none of the others");
+            service.dependencies.retain(|on| !waiting.contains_key(&on.service));
         }
         let ready: Vec<_>;
-        (ready, left) = left.into_iter().partition(is_ready);
-        placed.extend(ready.iter().map(|service| service.name.clone()));
-        ordered.extend(ready);
+        (ready, left) = left.into_iter().partition(|(_, it)| awaited(it).is_none());
+        ordered.extend(ready.into_iter().map(|(_, service)| service));
     }
-    Ok(ordered)
+    ordered
 }

@@ -1,7 +1,8 @@
 //! Makes one tree of many files: variables, `extends`, merging, `include`, profiles and env files.
 
-use super::fields::{Fields, all_of};
+use super::fields::{Fields, each};
 use super::node::{Body, Entries, Files, Node, Source, Variables, joined, unreadable};
+use super::report::{Report, suggestion};
 use super::variables::Interpolation;
 use super::{merge, read, short, yaml};
 use crate::error::{CliError, Result};
@@ -41,30 +42,41 @@ pub(crate) struct Project<'a> {
     /// The services that no chosen profile enables.
     pub(super) disabled: Entries,
     pub(super) files: Files<'a>,
-    pub(crate) warnings: Vec<String>,
+    pub(super) report: Rc<Report>,
 }
 
 impl Project<'_> {
+    /// The warnings so far, each beginning with `FILE:LINE`. The conversion adds its own.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        self.report.warnings()
+    }
+
     /// The `name` of the files, unless [`PROJECT_NAME`] is set.
     pub(crate) fn implied_name(&self) -> Option<String> {
         let is_unset = !self.root.source.variables.contains_key(PROJECT_NAME);
         self.root.text_at("name").filter(|_| is_unset).map(str::to_owned)
     }
 
-    /// One file that means the same.
-    pub(crate) fn to_yaml(&self) -> String {
-        yaml::write(&self.root, self.root.source.interpolated)
+    /// One file that means the same, unless the files have errors.
+    pub(crate) fn to_yaml(&self) -> Result<String> {
+        self.report.verdict(Ok(yaml::write(&self.root, self.root.source.interpolated)))
     }
 }
 
+/// Fails only if there is no tree to go on with. Other errors wait in the project, for those of the conversion.
 pub(crate) fn load<'a>(input: &Input<'a>) -> Result<Project<'a>> {
+    let report = Rc::new(Report::default());
+    merged(input, report.clone()).or_else(|error| report.verdict(Err(error)))
+}
+
+fn merged<'a>(input: &Input<'a>, report: Rc<Report>) -> Result<Project<'a>> {
     let named = |path: &PathBuf| Named {
         path: if path == Path::new(STDIN) { path.clone() } else { joined(&input.dir, path) },
         by: None,
     };
     let (files, env_files): (Vec<_>, Vec<_>) =
         (input.files.iter().map(named).collect(), input.env_files.iter().map(named).collect());
-    let fill = Interpolation { files: Files::new(input.read), unset: Default::default() };
+    let fill = Interpolation::new(Files::new(input.read), report.clone());
     let mut loader = Loader { input, fill, including: Vec::new(), bases: BTreeMap::new() };
     let mut root = loader.project(&files, None, &env_files, &input.variables)?;
     let from_variable = root.source.variables.get("COMPOSE_PROFILES").cloned().unwrap_or_default();
@@ -73,16 +85,12 @@ pub(crate) fn load<'a>(input: &Input<'a>) -> Result<Project<'a>> {
         given => given.iter().map(String::as_str).collect(),
     };
     let services = root.section("services")?;
-    imply_jobs(services)?;
-    let disabled = take_disabled(services, &profiles)?;
+    imply_jobs(services);
+    let disabled = take_disabled(services, &profiles);
     if input.interpolate {
-        let errors = services.values_mut().filter_map(|service| loader.environment(service).err());
-        all_of(errors.collect())?;
+        services.values_mut().try_for_each(|service| loader.environment(service))?;
     }
-    let Interpolation { files, unset } = loader.fill;
-    let warnings =
-        unset.iter().map(|name| format!("the variable {name} is not set, and is left blank"));
-    Ok(Project { root, disabled, files, warnings: warnings.collect() })
+    Ok(Project { root, disabled, files: loader.fill.files, report })
 }
 
 /// A file, and the node that names it unless the command line does.
@@ -130,7 +138,10 @@ impl Loader<'_, '_> {
                 let written = self.fill.files.copy(&document)?;
                 let services = document.section("services")?.iter_mut();
                 for (name, service) in services.filter(|(_, service)| !service.is_null()) {
-                    *service = self.extended(&written, name, &mut Vec::new())?;
+                    match self.extended(&written, name, &mut Vec::new()) {
+                        Err(error) if self.fill.files.is_spent() => return Err(error),
+                        extended => service.change(|it| extended.map(|extended| *it = extended)),
+                    }
                 }
                 self.includes(&mut document)?;
                 match &mut merged {
@@ -198,6 +209,7 @@ impl Loader<'_, '_> {
             dir: dir.to_owned(),
             variables: variables.clone(),
             interpolated: self.input.interpolate,
+            report: self.fill.report.clone(),
         };
         let mut documents = yaml::parse(&text, source, &self.fill.files)?;
         documents.retain(|document| !document.is_null());
@@ -205,7 +217,7 @@ impl Loader<'_, '_> {
             if self.input.interpolate {
                 self.fill.tree(document)?;
             }
-            short::expand(document)?;
+            short::expand(document);
         }
         Ok(documents)
     }
@@ -225,10 +237,12 @@ impl Loader<'_, '_> {
         let mut fields = Fields::of(&extends)?;
         let wanted = fields.required("service", &extends)?.text()?;
         let other = fields.take("file").map(|file| self.base(file)).transpose()?;
-        fields.done()?;
+        fields.done();
         let home = other.as_deref().unwrap_or(document);
         if home.get("services").and_then(|services| services.get(wanted)).is_none() {
-            return Err(extends.error(format!("{} has no service `{wanted}`", home.source.name)));
+            let known = home.get("services").and_then(|it| it.entries().ok()).unwrap_or_default();
+            let (file, hint) = (&home.source.name, suggestion(wanted, known.iter().map(|it| it.0)));
+            return Err(extends.error(format!("{file} has no service `{wanted}`{hint}")));
         }
         let mut merged = service.with(self.extended(home, wanted, chain)?.body);
         merged.tag = service.tag.take();
@@ -269,9 +283,9 @@ impl Loader<'_, '_> {
         let files = fields.required("path", include)?.items()?.iter().map(Named::by);
         let files = files.collect::<Result<Vec<_>>>()?;
         let env_files =
-            fields.items("env_file")?.iter().map(Named::by).collect::<Result<Vec<_>>>()?;
+            fields.items("env_file").iter().map(Named::by).collect::<Result<Vec<_>>>()?;
         let dir = fields.take("project_directory").map(Node::path).transpose()?;
-        fields.done()?;
+        fields.done();
         if let Some(again) = files.iter().find(|file| self.including.contains(&file.path)) {
             return Err(include.error(format!("{} includes itself", self.name_of(&again.path))));
         }
@@ -281,18 +295,19 @@ impl Loader<'_, '_> {
         let included = self.project(&files, dir, &env_files, &include.source.variables)?;
         let mut fields = top_level(&included)?;
         for section in SECTIONS {
-            for (name, node) in fields.entries(section)? {
+            for (name, node) in fields.entries(section) {
                 let own = root.section(section)?;
                 // Two files may well include the same third.
                 if let Some(own) =
                     own.get(name).filter(|own| yaml::write(own, false) != yaml::write(node, false))
                 {
-                    return Err(node.error(format!("it conflicts with the one at {}", own.place())));
+                    node.refuse(format!("it conflicts with the one at {}", own.place()));
                 }
                 own.insert(name.to_owned(), self.fill.files.copy(node)?);
             }
         }
-        fields.done()
+        fields.done();
+        Ok(())
     }
 
     /// Moves `env_file` and `label_file` into the service, and gives bare variables their values.
@@ -300,8 +315,10 @@ impl Loader<'_, '_> {
         for (key, section) in [("env_file", "environment"), ("label_file", "labels")] {
             let Some(files) = service.remove(key) else { continue };
             let mut found = Variables::new();
-            files.items()?.iter().try_for_each(|file| self.env_file(file, &mut found))?;
-            let entries = service.section(section)?;
+            let listed = files.reported(files.items()).unwrap_or_default();
+            each(listed, |file| self.env_file(file, &mut found));
+            // The conversion names a section of the wrong shape.
+            let Ok(entries) = service.section(section) else { continue };
             for (name, value) in found {
                 entries.entry(name).or_insert_with(|| files.with_text(value));
             }
@@ -312,7 +329,8 @@ impl Loader<'_, '_> {
     }
 
     fn fill_bare(&self, variables: &mut Node) -> Result<()> {
-        for (name, node) in variables.entries_mut()?.iter_mut().filter(|(_, node)| node.is_null()) {
+        let Body::Map(variables) = &mut variables.body else { return Ok(()) };
+        for (name, node) in variables.iter_mut().filter(|(_, node)| node.is_null()) {
             if let Some(value) = node.source.variables.get(name) {
                 self.fill.files.spend(value.len()).map_err(|err| node.error(err))?;
                 node.body = Body::Text(value.clone());
@@ -324,9 +342,9 @@ impl Loader<'_, '_> {
     fn env_file(&mut self, file: &Node, found: &mut Variables) -> Result<()> {
         let mut fields = Fields::of(file)?;
         let path = fields.required("path", file)?.path()?;
-        let is_optional = fields.read("required", read::flag)? == false;
-        let raw = fields.read("format", |node| read::word(node, &["raw"]))? == "raw";
-        fields.done()?;
+        let is_optional = fields.read("required", read::flag) == false;
+        let raw = fields.read("format", |node| read::word(node, &["raw"])) == "raw";
+        fields.done();
         match self.fill.files.text(&path) {
             Err(err) if is_optional && is_absent(&err) => Ok(()),
             text => {
@@ -349,16 +367,19 @@ fn is_absent(err: &io::Error) -> bool {
 /// The keys of a file. The specification ignores `version`, and the command line names the stack.
 pub(super) fn top_level(root: &Node) -> Result<Fields<'_>> {
     let mut fields = Fields::of(root)?;
-    fields.text("version")?;
-    fields.text("name")?;
+    fields.text("version");
+    fields.text("name");
+    // Loading has moved it into the other sections.
+    fields.take("include");
+    fields.disregard("models", "Shoal runs no models");
     Ok(fields)
 }
 
 /// A service that others wait for to complete is a job. As in Compose, it is not restarted unless it says so.
-fn imply_jobs(services: &mut Entries) -> Result<()> {
+fn imply_jobs(services: &mut Entries) {
     let mut awaited = Vec::new();
     for dependencies in services.values().filter_map(|service| service.get("depends_on")) {
-        for (name, dependency) in dependencies.entries()? {
+        for (name, dependency) in dependencies.entries().unwrap_or_default() {
             if dependency.text_at("condition") == Some("service_completed_successfully") {
                 awaited.push(name.to_owned());
             }
@@ -368,23 +389,25 @@ fn imply_jobs(services: &mut Entries) -> Result<()> {
         let Some(service) = services.get_mut(&name) else { continue };
         if service.get("deploy").and_then(|deploy| deploy.get("mode")).is_none() {
             let (mode, never) = (service.with_text("replicated-job"), service.with_text("no"));
-            service.section("deploy")?.insert("mode".to_owned(), mode);
-            service.entries_mut()?.entry("restart".to_owned()).or_insert(never);
+            service.change(|service| {
+                service.section("deploy")?.insert("mode".to_owned(), mode);
+                service.entries_mut()?.entry("restart".to_owned()).or_insert(never);
+                Ok(())
+            });
         }
     }
-    Ok(())
 }
 
-fn take_disabled(services: &mut Entries, chosen: &[&str]) -> Result<Entries> {
+fn take_disabled(services: &mut Entries, chosen: &[&str]) -> Entries {
     let mut disabled = Entries::new();
     for (name, mut service) in std::mem::take(services) {
         let profiles = service.remove("profiles");
-        let profiles = profiles.as_ref().map_or(Ok(&[][..]), Node::items)?;
-        let mut is_enabled = profiles.is_empty() || chosen.contains(&"*");
-        for profile in profiles {
-            is_enabled |= chosen.contains(&profile.text()?);
-        }
+        let profiles = profiles.as_ref().and_then(|it| it.reported(it.items()));
+        let profiles = each(profiles.unwrap_or_default(), Node::text);
+        let is_enabled = profiles.is_empty()
+            || chosen.contains(&"*")
+            || profiles.iter().any(|profile| chosen.contains(profile));
         if is_enabled { &mut *services } else { &mut disabled }.insert(name, service);
     }
-    Ok(disabled)
+    disabled
 }

@@ -1,19 +1,25 @@
 //! From files of the Compose Specification to the objects of a stack.
 //!
-//! Pure: files and variables come in through [`Input`], and nothing here knows the cluster. Every key is honoured, or
-//! refused with its file and line. `load` makes one tree of all files, and `convert` makes specs of that tree.
+//! Pure: files and variables come in through [`Input`], and nothing here knows the cluster. `load` makes one tree of
+//! all files, and `convert` makes specs of that tree.
+//!
+//! What Docker runs is not refused: a key that has no effect here gets a warning with its file and line. It is an error
+//! only if the service would have less protection or other data without it. One run reports all errors.
 
+mod aliases;
 mod build;
 mod container;
 mod convert;
 mod deploy;
 mod fields;
+mod indent;
 mod load;
 mod merge;
 mod mounts;
 mod networks;
 mod node;
 mod read;
+mod report;
 mod short;
 mod stack;
 #[cfg(test)]

@@ -1,8 +1,9 @@
 //! Networks, a service's place in them, and its published ports.
 
-use super::fields::Fields;
+use super::fields::{Fields, Section, each};
 use super::node::Node;
 use super::read;
+use super::report::suggestion;
 use super::stack::{Namespace, Network};
 use crate::error::Result;
 use crate::json::{number, text};
@@ -17,24 +18,46 @@ pub(super) const DEFAULT: &str = "default";
 /// A range is written out port by port.
 const PORTS_MAX: usize = 1_024;
 
+/// Options of a bridge that keep traffic out, each with the value that keeps nothing out. An overlay lacks them.
+const BRIDGE_PROTECTIONS: [(&str, &str); 3] = [
+    ("com.docker.network.bridge.enable_icc", "true"),
+    ("com.docker.network.bridge.enable_ip_masquerade", "true"),
+    ("com.docker.network.bridge.host_binding_ipv4", "0.0.0.0"),
+];
+
+/// How the ports of a service can be published, which its networks decide.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reach {
+    Cluster,
+    /// Only on the node of a task, which is in that node's `bridge`.
+    OwnNode,
+    /// A task listens on the ports of its node by itself.
+    HostNetwork,
+    Nowhere,
+}
+
 /// The name of a network, volume, secret or config in the cluster, and whether it is external.
-pub(super) fn identity(
-    fields: &mut Fields<'_>,
-    key: &str,
+pub(super) fn identity<'a>(
+    fields: &mut Fields<'a>,
+    key: &'a str,
     stack: Namespace<'_>,
 ) -> Result<(String, bool)> {
-    let mut name = fields.take("name").map(Node::name).transpose()?;
+    // As in Docker, the empty text of a variable that is not set counts as absent.
+    let name_in =
+        |fields: &mut Fields<'a>| fields.with("name", Node::name).filter(|it| !it.is_empty());
+    let mut name = name_in(fields);
     let is_external = match fields.take("external") {
         None => false,
         Some(node) if node.as_text().is_some() => read::flag(node)? == true,
         Some(node) => {
             let mut old_form = Fields::of(node)?;
-            let inner = old_form.take("name").map(Node::name).transpose()?;
+            let inner = name_in(&mut old_form);
             if name.zip(inner).is_some_and(|(name, inner)| name != inner) {
                 return Err(node.error("`external.name` conflicts with `name`: use only `name`"));
             }
             name = name.or(inner);
-            old_form.done().map(|()| true)?
+            old_form.done();
+            true
         }
     };
     let name = name.or(is_external.then_some(key));
@@ -44,9 +67,20 @@ pub(super) fn identity(
 pub(super) fn network(key: &str, node: &Node, stack: Namespace<'_>) -> Result<Network> {
     let mut fields = Fields::of(node)?;
     let (name, is_external) = identity(&mut fields, key, stack)?;
-    fields.read("driver", |node| read::word(node, &["overlay"]))?;
     if is_external {
-        return fields.done().map(|()| Network { name, place: node.place(), spec: None });
+        let keys = "driver driver_opts internal attachable enable_ipv4 enable_ipv6 labels ipam";
+        fields.disregard(keys, "the network is external");
+        fields.done();
+        return Ok(Network { name, place: node.place(), spec: None });
+    }
+    let driver = fields.with("driver", driver).unwrap_or("overlay");
+    if driver == "overlay" {
+        for (key, open) in BRIDGE_PROTECTIONS {
+            let option = node.get("driver_opts").and_then(|options| options.get(key));
+            if let Some(option) = option.filter(|it| it.as_text() != Some(open)) {
+                option.refuse("an overlay lacks this protection: use `internal`, or give each port an address");
+            }
+        }
     }
     let mut spec = fields.rest(&[
         ("driver_opts", "Options", read::pairs),
@@ -56,96 +90,148 @@ pub(super) fn network(key: &str, node: &Node, stack: Namespace<'_>) -> Result<Ne
         ("enable_ipv6", "EnableIPv6", read::flag),
         ("labels", "Labels", read::pairs),
         ("ipam", "IPAM", ipam),
-    ])?;
+    ]);
     spec["Labels"] = stack.labelled(spec["Labels"].take());
-    (spec["Name"], spec["Driver"]) = (json!(name), json!("overlay"));
+    (spec["Name"], spec["Driver"]) = (json!(name), json!(driver));
+    if driver != "overlay" {
+        spec["Scope"] = "swarm".into();
+    }
     Ok(Network { name, place: node.place(), spec: Some(spec) })
+}
+
+fn driver(node: &Node) -> Result<&str> {
+    match node.text()? {
+        "" => Ok("overlay"),
+        "bridge" => {
+            node.warn(
+                "the network is an overlay, so that services on different nodes reach each other",
+            );
+            Ok("overlay")
+        }
+        name => read::word(node, &["overlay", "macvlan", "ipvlan"]).map(|_| name),
+    }
 }
 
 fn ipam(node: &Node) -> Result<Value> {
     fn subnet(node: &Node) -> Result<Value> {
-        Fields::of(node)?.rest(&[
+        let mut fields = Fields::of(node)?;
+        fields.disregard("aux_addresses", "keep addresses free with `ip_range`");
+        Ok(fields.rest(&[
             ("subnet", "Subnet", read::text),
             ("ip_range", "IPRange", read::text),
             ("gateway", "Gateway", read::text),
-        ])
+        ]))
     }
-    Fields::of(node)?.rest(&[
+    let mut fields = Fields::of(node)?;
+    fields.disregard("options", "the address allocator has no options");
+    Ok(fields.rest(&[
         ("driver", "Driver", |node| read::word(node, &["default"])),
-        ("config", "Config", |node| node.items()?.iter().map(subnet).collect()),
-    ])
+        ("config", "Config", |node| read::list(node, subnet)),
+    ]))
 }
 
-/// The `Networks` of the service `name`, in Docker's order.
+fn private_name(service: &str, stack: Namespace<'_>) -> String {
+    format!("{}_none", stack.service(service))
+}
+
+/// The network of a service with `network_mode: none`. A task needs one, so it gets an internal one of its own.
+pub(super) fn private(key: &str, service: &Node, stack: Namespace<'_>) -> Option<Network> {
+    let mode = service.get("network_mode").filter(|mode| mode.as_text() == Some("none"))?;
+    let settings = mode.with_texts(&[("name", &private_name(key, stack)), ("internal", "true")]);
+    mode.reported(network(key, &settings, stack))
+}
+
+/// The `Networks` of the service `name`, in Docker's order. `aliases` has further names, each with the key of its network.
 pub(super) fn attachments(
     service: &mut Fields<'_>,
     name: &str,
-    known: &BTreeMap<&str, Network>,
-) -> Result<Value> {
-    let wanted = service.entries("networks")?;
-    if let Some(mode) = service.take("network_mode") {
-        if !wanted.is_empty() {
-            return Err(mode.error("it can't be combined with `networks`"));
+    aliases: &[(&str, &str)],
+    known: &Section<'_, Network>,
+    stack: Namespace<'_>,
+) -> (Value, Reach) {
+    let wanted = service.entries("networks");
+    let mode = service.with("network_mode", |node| network_mode(node, !wanted.is_empty()));
+    let mut all = match mode.flatten() {
+        Some("none") => return (json!([{ "Target": private_name(name, stack) }]), Reach::Nowhere),
+        Some(own) => vec![(own, "", Value::Null)],
+        None if wanted.is_empty() => {
+            let usual = known.iter().filter(|(key, _)| *key == DEFAULT);
+            usual.map(|(key, network)| (network.name.as_str(), key, Value::Null)).collect()
         }
-        return Ok(json!([{ "Target": read::word(mode, &["host", "bridge"])? }]));
-    }
-    let mut all = Vec::new();
-    for (key, node) in wanted {
-        let network =
-            known.get(key).ok_or_else(|| node.error("no such network under `networks`"))?;
-        let settings = Fields::of(node)?.rest(&[
-            ("aliases", "Aliases", read::texts),
-            ("driver_opts", "DriverOpts", read::pairs),
-        ])?;
-        all.push((network, settings));
-    }
-    if all.is_empty() {
-        all.extend(known.get(DEFAULT).map(|network| (network, json!({}))));
-    }
-    all.sort_by_key(|(network, _)| &network.name);
-    let attached = all.into_iter().map(|(network, mut settings)| {
-        if NodeNetwork::named(&network.name).is_none() {
-            let aliases = crate::json::items(&settings["Aliases"]);
-            settings["Aliases"] = aliases.iter().cloned().chain([json!(name)]).collect();
+        None => {
+            let one = |&(key, node): &(_, &Node)| {
+                let settings = node.reported(attachment(node));
+                Some((node.reported(known.find(key, node))?.name.as_str(), key, settings?))
+            };
+            wanted.iter().filter_map(one).collect()
         }
-        settings["Target"] = json!(network.name);
+    };
+    all.sort_by_key(|(network, ..)| *network);
+    let reach = match all.iter().find_map(|(network, ..)| NodeNetwork::named(network)) {
+        Some(NodeNetwork::Host) => Reach::HostNetwork,
+        Some(NodeNetwork::Bridge) => Reach::OwnNode,
+        None => Reach::Cluster,
+    };
+    let attached = all.into_iter().map(|(network, key, mut settings)| {
+        if NodeNetwork::named(network).is_none() {
+            let further = aliases.iter().filter(|it| it.0 == key).map(|it| it.1);
+            let own = crate::json::items(&settings["Aliases"]).iter().cloned();
+            settings["Aliases"] =
+                own.chain([name].into_iter().chain(further).map(Value::from)).collect();
+        }
+        settings["Target"] = json!(network);
         settings
     });
-    Ok(attached.collect())
+    (attached.collect(), reach)
 }
 
-/// The `Ports` of a service, in Docker's order. Addresses become `labels`.
-pub(super) fn ports(nodes: &[Node], labels: &mut Value) -> Result<Value> {
-    // No address means all of them.
-    let mut all = BTreeMap::<_, (Value, Vec<Option<IpAddr>>)>::new();
-    let mut total = 0;
-    for node in nodes {
-        let Written { address, published, targets, settings } = written(node)?;
-        let count = published.len().max(targets.len());
-        if *published.start() != 0 && targets.len() != 1 && targets.len() != published.len() {
-            return Err(node.error("give as many published ports as targets, or one target"));
+/// `host`, `bridge` or `none`, if the mode has an effect.
+fn network_mode(node: &Node, has_networks: bool) -> Result<Option<&str>> {
+    match node.text()? {
+        "" | "default" => {}
+        // This is how traffic is forced through a VPN or a proxy.
+        shared if shared.starts_with("service:") || shared.starts_with("container:") => {
+            return Err(node.error(
+                "not supported: a task has a network namespace of its own, so its traffic would \
+                 bypass the other container; run both programs in one image, or use `networks`",
+            ));
         }
-        total += count;
-        if total > PORTS_MAX {
-            return Err(node.error(format!("a service has at most {PORTS_MAX} ports")));
+        "none" if has_networks => return Err(node.error("it can't be combined with `networks`")),
+        _ if has_networks => node.disregard("the service has `networks`"),
+        "none" => {
+            node.warn("the service gets an internal network that only its own tasks are in");
+            return Ok(Some("none"));
         }
-        if address.is_some() && settings["PublishMode"] == "host" {
-            return Err(node.error("a port of mode `host` is open on all addresses of its node"));
-        }
-        for (published, target) in published.cycle().zip(targets.cycle()).take(count) {
-            let key = (published, target, text(&settings["Protocol"]).to_owned());
-            let (port, addresses) = all.entry(key).or_default();
-            if addresses.first().is_some_and(|other| other.is_some() != address.is_some()) {
-                return Err(node.error(format!(
-                    "{published}:{target} is published both on one address and on all: \
-                     remove one, or replace the ports of an earlier file with `ports: !override`"
-                )));
-            }
-            *port = settings.clone();
-            (port["PublishedPort"], port["TargetPort"]) = (published.into(), target.into());
-            addresses.push(address);
-        }
+        own @ ("host" | "bridge") => return Ok(Some(own)),
+        other => match suggestion(other, ["host", "bridge", "none"]).as_str() {
+            "" => node.disregard("name other networks under `networks`"),
+            hint => return Err(node.error(format!("`{other}` is unknown{hint}"))),
+        },
     }
+    Ok(None)
+}
+
+fn attachment(node: &Node) -> Result<Value> {
+    let mut fields = Fields::of(node)?;
+    fields.disregard(
+        "ipv4_address ipv6_address link_local_ips mac_address",
+        "each task gets its own address: use the name of the service",
+    );
+    fields.disregard("interface_name priority gw_priority", "services have no such setting");
+    Ok(fields
+        .rest(&[("aliases", "Aliases", read::texts), ("driver_opts", "DriverOpts", read::pairs)]))
+}
+
+/// Each port with its addresses, by its numbers and its protocol. No address means all of them.
+type Ports = BTreeMap<(u16, u16, String), (Value, Vec<Option<IpAddr>>)>;
+
+/// The `Ports` of a service, in Docker's order. Addresses become `labels`.
+pub(super) fn ports(nodes: &[Node], reach: Reach, labels: &mut Value) -> Value {
+    let mut all = Ports::new();
+    each(nodes, |node| match within_reach(node, written(node)?, reach)? {
+        Some(written) => add_ports(&mut all, node, written),
+        None => Ok(()),
+    });
     for (port, addresses) in all.values() {
         let addresses = addresses.iter().map(|address| Some(address.as_ref()?.to_string()));
         if let Some(addresses) = addresses.collect::<Option<Vec<_>>>() {
@@ -155,7 +241,72 @@ pub(super) fn ports(nodes: &[Node], labels: &mut Value) -> Result<Value> {
             labels[label] = addresses.join(",").into();
         }
     }
-    Ok(all.into_values().map(|(port, _)| port).collect())
+    all.into_values().map(|(port, _)| port).collect()
+}
+
+/// The item in a mode that the service's networks allow; `None` if there is none.
+fn within_reach(node: &Node, mut port: Written, reach: Reach) -> Result<Option<Written>> {
+    let (is_local, has_address) = (port.settings["PublishMode"] == "host", port.address.is_some());
+    let mode = match (reach, is_local, has_address) {
+        (Reach::Cluster, false, _)
+        | (Reach::Cluster | Reach::OwnNode | Reach::HostNetwork, true, false) => {
+            return Ok(Some(port));
+        }
+        (Reach::Cluster, true, true) => {
+            node.warn("every node publishes it on that address: mode `host` would open it on all addresses");
+            "ingress"
+        }
+        (Reach::OwnNode, false, false) => {
+            node.warn(
+                "only the node of a task publishes it, since the task is in that node's `bridge`",
+            );
+            "host"
+        }
+        (Reach::OwnNode, _, true) => {
+            return Err(node.error(
+                "in the network `bridge` it would be open on all addresses: remove `network_mode`",
+            ));
+        }
+        (Reach::HostNetwork, ..) => {
+            node.disregard(
+                "in the network `host`, a task listens on the ports of its node by itself",
+            );
+            return Ok(None);
+        }
+        (Reach::Nowhere, ..) => {
+            node.disregard("the service has `network_mode: none`");
+            return Ok(None);
+        }
+    };
+    port.settings["PublishMode"] = mode.into();
+    Ok(Some(port))
+}
+
+fn add_ports(all: &mut Ports, node: &Node, written: Written) -> Result<()> {
+    let Written { address, published, targets, settings } = written;
+    let count = published.len().max(targets.len());
+    if *published.start() != 0 && targets.len() != 1 && targets.len() != published.len() {
+        return Err(node.error("give as many published ports as targets, or one target"));
+    }
+    if all.values().map(|(_, addresses)| addresses.len()).sum::<usize>() + count > PORTS_MAX {
+        return Err(node.error(format!(
+            "a service has at most {PORTS_MAX} ports: use `network_mode: host` for more"
+        )));
+    }
+    for (published, target) in published.cycle().zip(targets.cycle()).take(count) {
+        let key = (published, target, text(&settings["Protocol"]).to_owned());
+        let (port, addresses) = all.entry(key).or_default();
+        if addresses.first().is_some_and(|other| other.is_some() != address.is_some()) {
+            return Err(node.error(format!(
+                "{published}:{target} is published both on one address and on all: \
+                 remove one, or replace the ports of an earlier file with `ports: !override`"
+            )));
+        }
+        *port = settings.clone();
+        (port["PublishedPort"], port["TargetPort"]) = (published.into(), target.into());
+        addresses.push(address);
+    }
+    Ok(())
 }
 
 /// One item of `ports`.
@@ -179,17 +330,17 @@ fn written(node: &Node) -> Result<Written> {
         None => {
             let mut fields = Fields::of(node)?;
             let parts = (
-                fields.text("host_ip")?,
-                fields.text("published")?,
+                fields.text("host_ip"),
+                fields.text("published"),
                 fields.required("target", node)?.text()?,
-                fields.text("protocol")?.unwrap_or("tcp"),
+                fields.text("protocol").filter(|it| !it.is_empty()).unwrap_or("tcp"),
             );
             // A hint for readers.
-            fields.text("app_protocol")?;
+            fields.text("app_protocol");
             let more = fields.rest(&[
                 ("mode", "PublishMode", |node| read::word(node, &["ingress", "host"])),
                 ("name", "Name", |node| node.name().map(Value::from)),
-            ])?;
+            ]);
             crate::json::fields(&more).for_each(|(key, value)| settings[key] = value.clone());
             parts
         }

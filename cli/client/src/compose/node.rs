@@ -1,5 +1,6 @@
 //! A value of a Compose file that knows where it was written, and the bounds on all of them together.
 
+use super::report::Report;
 use crate::error::{CliError, Result};
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -29,6 +30,8 @@ pub(super) struct Source {
     pub(super) variables: Rc<Variables>,
     /// Its variables are filled in.
     pub(super) interpolated: bool,
+    /// The same for all files of a project.
+    pub(super) report: Rc<Report>,
 }
 
 #[derive(Debug, Clone)]
@@ -57,6 +60,8 @@ pub(super) enum Body {
     Text(String),
     List(Vec<Node>),
     Map(Entries),
+    /// A value whose mistake is in the report.
+    Wrong,
 }
 
 impl Node {
@@ -86,11 +91,45 @@ impl Node {
         format!("{}:{}", self.source.name, self.line)
     }
 
-    pub(super) fn error(&self, problem: impl Display) -> CliError {
-        CliError::Refused(match &*self.key {
+    fn message(&self, problem: impl Display) -> String {
+        match &*self.key {
             "" => format!("{}: {problem}", self.place()),
             key => format!("{}: `{}`: {problem}", self.place(), key.escape_debug()),
-        })
+        }
+    }
+
+    pub(super) fn error(&self, problem: impl Display) -> CliError {
+        match self.body {
+            Body::Wrong => Report::KNOWN,
+            _ => CliError::Refused(self.message(problem)),
+        }
+    }
+
+    /// The value of `result`. An error goes into the report, at the line of this node.
+    pub(super) fn reported<T>(&self, result: Result<T>) -> Option<T> {
+        result.map_err(|err| self.source.report.error(&self.source.name, self.line, &err)).ok()
+    }
+
+    /// Reports an error and goes on.
+    pub(super) fn refuse(&self, problem: impl Display) {
+        self.reported::<()>(Err(self.error(problem)));
+    }
+
+    /// Changes the node. If that fails, the error is reported, and later readers of the node say nothing more.
+    pub(super) fn change(&mut self, change: impl FnOnce(&mut Self) -> Result<()>) {
+        let result = change(self);
+        if self.reported(result).is_none() {
+            self.body = Body::Wrong;
+        }
+    }
+
+    pub(super) fn warn(&self, text: impl Display) {
+        self.source.report.warn(&self.source.name, self.line, self.message(text));
+    }
+
+    /// Warns that the node has no effect.
+    pub(super) fn disregard(&self, why: &str) {
+        self.warn(format!("it has no effect: {why}"));
     }
 
     pub(super) fn is_null(&self) -> bool {
@@ -240,13 +279,17 @@ impl<'a> Files<'a> {
 
     pub(super) fn spend(&self, bytes: usize) -> io::Result<()> {
         self.spent.set(self.spent.get().saturating_add(bytes));
-        if self.spent.get() > TOTAL_BYTES_MAX {
+        if self.is_spent() {
             let most = TOTAL_BYTES_MAX >> 20;
             return Err(io::Error::other(format!(
                 "aliases, variables, `extends` and `include` expand to more than {most} MiB"
             )));
         }
         Ok(())
+    }
+
+    pub(super) fn is_spent(&self) -> bool {
+        self.spent.get() > TOTAL_BYTES_MAX
     }
 
     pub(super) fn copy(&self, node: &Node) -> Result<Node> {

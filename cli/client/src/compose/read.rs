@@ -1,6 +1,8 @@
 //! The kinds of values in a Compose file, each turned into its form in the API.
 
+use super::fields::each;
 use super::node::{Body, Node};
+use super::report::suggestion;
 use crate::error::{CliError, Result};
 use crate::spec::parse;
 use serde_json::{Value, json};
@@ -18,14 +20,19 @@ pub(super) fn text(node: &Node) -> Result<Value> {
 }
 
 pub(super) fn texts(node: &Node) -> Result<Value> {
-    node.items()?.iter().map(text).collect()
+    list(node, text)
+}
+
+/// A list of what `read` makes of each item. Wrong items are reported.
+pub(super) fn list(node: &Node, read: fn(&Node) -> Result<Value>) -> Result<Value> {
+    Ok(each(node.items()?, read).into())
 }
 
 /// A mapping of texts. An absent value is empty.
 pub(super) fn pairs(node: &Node) -> Result<Value> {
     let mut pairs = json!({});
     for (key, value) in node.entries()? {
-        pairs[key] = if value.is_null() { "".into() } else { text(value)? };
+        pairs[key] = if value.is_null() { "".into() } else { value.reported(text(value)).into() };
     }
     Ok(pairs)
 }
@@ -36,10 +43,14 @@ pub(super) fn words(node: &Node) -> Result<Value> {
     shlex::split(line).map(Value::from).ok_or_else(|| node.error("a quote is never closed"))
 }
 
+/// One of `words`. As in Docker, the empty text of a variable that is not set counts as absent.
 pub(super) fn word(node: &Node, words: &[&str]) -> Result<Value> {
     match node.text()? {
+        "" => Ok(Value::Null),
         text if words.contains(&text) => Ok(text.into()),
-        _ => Err(expected(node, &words.join(" or "))),
+        text => {
+            Err(expected(node, &(words.join(" or ") + &suggestion(text, words.iter().copied()))))
+        }
     }
 }
 

@@ -2,7 +2,9 @@
 //!
 //! A value of the wrong shape is left as it is: the conversion names it.
 
+use super::fields::each;
 use super::node::{Body, Entries, Node};
+use super::report::suggestion;
 use crate::error::Result;
 
 type Rewrite = fn(&mut Node) -> Result<()>;
@@ -49,15 +51,15 @@ const REWRITES: &[(&str, Rewrite)] = &[
     ("include.*.env_file", list),
 ];
 
-pub(super) fn expand(document: &mut Node) -> Result<()> {
-    REWRITES.iter().try_for_each(|(path, rewrite)| visit(document, path, *rewrite))
+pub(super) fn expand(document: &mut Node) {
+    REWRITES.iter().for_each(|(path, rewrite)| visit(document, path, *rewrite));
 }
 
-fn visit(node: &mut Node, path: &str, rewrite: Rewrite) -> Result<()> {
+fn visit(node: &mut Node, path: &str, rewrite: Rewrite) {
     match path.split_once('.').unwrap_or((path, "")) {
-        ("", _) => rewrite(node),
-        ("*", rest) => node.children_mut().into_iter().try_for_each(|it| visit(it, rest, rewrite)),
-        (key, rest) => node.get_mut(key).map_or(Ok(()), |it| visit(it, rest, rewrite)),
+        ("", _) => node.change(rewrite),
+        ("*", rest) => node.children_mut().into_iter().for_each(|it| visit(it, rest, rewrite)),
+        (key, rest) => node.get_mut(key).into_iter().for_each(|it| visit(it, rest, rewrite)),
     }
 }
 
@@ -65,11 +67,15 @@ fn visit(node: &mut Node, path: &str, rewrite: Rewrite) -> Result<()> {
 fn pairs(node: &mut Node) -> Result<()> {
     let Body::List(items) = &node.body else { return Ok(()) };
     let mut entries = Entries::new();
-    for item in items {
-        let (key, value) = match item.text()?.split_once('=') {
+    for (item, text) in each(items, |item| Ok((item, item.text()?))) {
+        let (key, value) = match text.split_once('=') {
             Some((key, value)) => (key, item.with_text(value)),
-            None => (item.text()?, item.with(Body::Null)),
+            None => (text, item.with(Body::Null)),
         };
+        if key.is_empty() {
+            item.disregard("the item has no name");
+            continue;
+        }
         entries.insert(key.to_owned(), Node { key: key.into(), ..value });
     }
     node.body = Body::Map(entries);
@@ -162,7 +168,14 @@ fn volume(node: &mut Node) -> Result<()> {
                 "private" | "rprivate" | "shared" | "rshared" | "slave" | "rslave" => {
                     (long.section("bind")?, "propagation", node.with_text(option))
                 }
-                _ => return Err(node.error(format!("the option `{option}` is not supported"))),
+                "z" | "Z" => (long.section("bind")?, "selinux", node.with_text(option)),
+                // Swarm ignores it too.
+                _ => {
+                    let hint =
+                        suggestion(option, ["ro", "nocopy", "rshared", "rslave", "rprivate"]);
+                    node.warn(format!("the option `{option}` is unknown, and has no effect{hint}"));
+                    continue;
+                }
             };
             entries.insert(key.to_owned(), value);
         }

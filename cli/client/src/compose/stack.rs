@@ -18,6 +18,8 @@ pub(crate) struct Stack {
     pub(crate) services: Vec<Service>,
     /// The names of the services that no chosen profile enables.
     pub(crate) disabled: Vec<String>,
+    /// What the user was told about the files.
+    pub(crate) warnings: Vec<String>,
 }
 
 #[derive(Debug, Clone)]
@@ -101,6 +103,11 @@ pub(super) struct Namespace<'a>(pub(super) &'a str);
 impl Namespace<'_> {
     pub(super) fn scoped(self, key: &str) -> String {
         format!("{}_{key}", self.0)
+    }
+
+    /// The name of a service is one label of a DNS name, which the keys of Compose need not be.
+    pub(super) fn service(self, key: &str) -> String {
+        self.scoped(key.replace('.', "-").trim_end_matches(['-', '_']))
     }
 
     /// `labels`, which may be null, with that of the stack.

@@ -139,14 +139,12 @@ fn run(disk: &Disk, command: &str, with_real_files: bool) -> Result<String> {
         check_link: &|_, _| Ok(()),
     })
     .and_then(|project| {
-        let warnings: String =
-            project.warnings.iter().map(|it| format!("warning: {it}\n")).collect();
-        Ok(warnings
-            + &if words[0] == "deploy" {
-                shown(&convert(&project, "s", true)?)
-            } else {
-                project.to_yaml()
-            })
+        let result = match words[0] {
+            "deploy" => shown(&convert(&project, "s", true)?),
+            _ => project.to_yaml()?,
+        };
+        Ok(project.warnings().iter().map(|it| format!("warning: {it}\n")).collect::<String>()
+            + &result)
     })
 }
 

@@ -1,39 +1,74 @@
 //! Variables: `${NAME:-default}` and its relatives, and files of `NAME=VALUE` lines.
 
 use super::node::{Body, Files, Node, Variables};
+use super::report::Report;
 use crate::error::{CliError, Result};
 use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::rc::Rc;
 
 const NESTING_MAX: usize = 32;
 
 /// Fills in variables, and remembers those that had no value.
 pub(super) struct Interpolation<'a> {
     pub(super) files: Files<'a>,
-    pub(super) unset: BTreeSet<String>,
+    pub(super) report: Rc<Report>,
+    /// Those of the text that is being filled in.
+    unset: Vec<String>,
+    /// Each is named once.
+    warned: BTreeSet<String>,
 }
 
 type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
-/// The error has no place yet.
-type Filled = std::result::Result<String, String>;
+type Filled = std::result::Result<String, Problem>;
 
-impl Interpolation<'_> {
-    /// Fills in all values below `node`. Keys stay as they are.
+/// An error that has no place yet.
+#[derive(thiserror::Error, Debug)]
+enum Problem {
+    #[error("{0}")]
+    Syntax(&'static str),
+    #[error("{0}")]
+    Value(String),
+}
+
+impl<'a> Interpolation<'a> {
+    pub(super) fn new(files: Files<'a>, report: Rc<Report>) -> Self {
+        Self { files, report, unset: Vec::new(), warned: BTreeSet::new() }
+    }
+
+    /// Fills in all values below `node`. Keys stay as they are. It fails only if the files have grown too large.
     pub(super) fn tree(&mut self, node: &mut Node) -> Result<()> {
         if let Some(text) = node.as_text().filter(|text| text.contains('$')) {
             let filled = self.text(text, &|name| node.source.variables.get(name).cloned(), 0);
-            node.body = Body::Text(filled.map_err(|problem| node.error(problem))?);
+            self.warn_of_unset(&node.source.name, node.line);
+            match filled.map_err(|problem| node.error(problem)) {
+                Err(error) if self.files.is_spent() => return Err(error),
+                filled => node.body = node.reported(filled).map_or(Body::Wrong, Body::Text),
+            }
         }
         node.children_mut().into_iter().try_for_each(|child| self.tree(child))
     }
 
+    fn warn_of_unset(&mut self, file: &str, line: usize) {
+        for name in std::mem::take(&mut self.unset) {
+            let text = format!("{file}:{line}: the variable {name} is not set, and is left blank");
+            if self.warned.insert(name) {
+                self.report.warn(file, line, text);
+            }
+        }
+    }
+
     fn text(&mut self, mut rest: &str, lookup: Lookup<'_>, depth: usize) -> Filled {
         if depth > NESTING_MAX {
-            return Err(format!("variables are nested more than {NESTING_MAX} levels deep"));
+            return Err(Problem::Value(format!(
+                "variables are nested more than {NESTING_MAX} levels deep"
+            )));
         }
         let mut out = String::new();
         while let Some((before, after)) = rest.split_once('$') {
             let (value, length) = if let Some(inner) = after.strip_prefix('{') {
-                let end = closing(inner).ok_or("`${` has no `}`: write `$$` for a dollar sign")?;
+                let end = closing(inner)
+                    .ok_or(Problem::Syntax("`${` has no `}`: write `$$` for a dollar sign"))?;
                 (self.expression(&inner[..end], lookup, depth)?, end + 2)
             } else {
                 match name_of(after) {
@@ -41,7 +76,7 @@ impl Interpolation<'_> {
                     name => (self.expression(name, lookup, depth)?, name.len()),
                 }
             };
-            self.files.spend(value.len()).map_err(|err| err.to_string())?;
+            self.files.spend(value.len()).map_err(|err| Problem::Value(err.to_string()))?;
             out.extend([before, &value]);
             rest = &after[length..];
         }
@@ -67,11 +102,12 @@ impl Interpolation<'_> {
             (Some(("?", word)), None) => {
                 let why = self.text(word, lookup, depth + 1)?;
                 let text = format!("required variable {name} is missing a value: {why}");
-                Err(text.trim_end_matches([':', ' ']).to_owned())
+                Err(Problem::Value(text.trim_end_matches([':', ' ']).to_owned()))
             }
-            _ => Err("expected ${NAME}, ${NAME:-default}, ${NAME:?error} or ${NAME:+other}: \
-                      write `$$` for a dollar sign"
-                .to_owned()),
+            _ => Err(Problem::Syntax(
+                "expected ${NAME}, ${NAME:-default}, ${NAME:?error} or ${NAME:+other}: \
+                      write `$$` for a dollar sign",
+            )),
         }
     }
 
@@ -86,7 +122,8 @@ impl Interpolation<'_> {
         let mut lines = text.lines().zip(1..);
         while let Some((line, number)) = lines.next() {
             // No message quotes the line: it may hold a password.
-            let error = |problem: &str| CliError::Refused(format!("{name}:{number}: {problem}"));
+            let placed = |problem: &dyn Display| format!("{name}:{number}: {problem}");
+            let report = self.report.clone();
             let line = line.trim_start();
             if line.is_empty() || line.starts_with('#') {
                 continue;
@@ -97,20 +134,38 @@ impl Interpolation<'_> {
                 None => (line.trim(), None),
             };
             if key.is_empty() || key.contains(char::is_whitespace) {
-                return Err(error("expected NAME=VALUE"));
+                report.warn(name, number, placed(&"the line is skipped: expected NAME=VALUE"));
+                continue;
             }
             let value = match value {
                 None => outer.get(key).cloned(),
                 Some(value) if raw => Some(value.to_owned()),
                 Some(value) => {
-                    let template = unquoted(value, &mut lines.by_ref().map(|(line, _)| line));
+                    let mut after = lines.clone();
+                    let template = unquoted(value, &mut after.by_ref().map(|(line, _)| line));
+                    // A quote that is never closed has read the rest of the file, and each line may have one.
+                    let cost = if template.is_ok() { 0 } else { text.len() };
+                    self.files.spend(cost).map_err(|err| CliError::Refused(placed(&err)))?;
                     let lookup = |name: &str| outer.get(name).or_else(|| found.get(name)).cloned();
-                    let filled = self.text(&template.map_err(error)?, &lookup, 0);
-                    Some(filled.map_err(|problem| error(&problem))?)
+                    let filled = template.map_err(Problem::Syntax);
+                    match filled.and_then(|template| self.text(&template, &lookup, 0)) {
+                        Ok(filled) => {
+                            lines = after;
+                            Some(filled)
+                        }
+                        // `docker stack` takes every value as it is written.
+                        Err(Problem::Syntax(why)) => {
+                            let text = format!("the value is taken as it is written: {why}");
+                            report.warn(name, number, placed(&text));
+                            Some(value.to_owned())
+                        }
+                        Err(problem) => return Err(CliError::Refused(placed(&problem))),
+                    }
                 }
             };
+            self.warn_of_unset(name, number);
             let cost = size_of::<Node>() + value.as_ref().map_or(0, String::len);
-            self.files.spend(cost).map_err(|err| error(&err.to_string()))?;
+            self.files.spend(cost).map_err(|err| CliError::Refused(placed(&err)))?;
             found.extend(value.map(|value| (key.to_owned(), value)));
         }
         Ok(())

@@ -1,6 +1,8 @@
 //! Reads and writes YAML. Anchors and merge keys end here.
 
+use super::indent::indented;
 use super::node::{Body, Entries, Files, Node, Source, Tag};
+use super::report::suggestion;
 use crate::error::Result;
 use saphyr_parser::{Event, Parser, ScalarStyle};
 use std::collections::BTreeMap;
@@ -21,7 +23,9 @@ pub(super) fn parse(text: &str, source: Source, files: &Files<'_>) -> Result<Vec
     let top = Node { source: source.into(), line: 1, key: "".into(), tag: None, body: Body::Null };
     let (mut open, mut anchors) = (Vec::<Open>::new(), BTreeMap::<usize, Node>::new());
     let mut documents = Vec::new();
-    for event in Parser::new_from_str(text) {
+    let is_valid = Parser::new_from_str(text).all(|event| event.is_ok());
+    let repaired = (!is_valid).then(|| indented(text));
+    for event in Parser::new_from_str(repaired.as_deref().unwrap_or(text)) {
         let (event, span) = event
             .map_err(|err| Node { line: err.marker().line(), ..top.clone() }.error(err.info()))?;
         let mut node = place(open.last(), &top, span.start.line());
@@ -33,7 +37,7 @@ pub(super) fn parse(text: &str, source: Source, files: &Files<'_>) -> Result<Vec
                 if open.len() >= DEPTH_MAX {
                     return Err(too_deep(&node));
                 }
-                node.tag = tag_of(&node, tag.as_deref())?;
+                node.tag = node.reported(tag_of(&node, tag.as_deref())).flatten();
                 if matches!(event, Event::MappingStart(..)) {
                     node.body = Body::Map(Entries::new());
                 }
@@ -50,7 +54,7 @@ pub(super) fn parse(text: &str, source: Source, files: &Files<'_>) -> Result<Vec
                 ended.anchor
             }
             Event::Scalar(text, style, anchor, tag) => {
-                node.tag = tag_of(&node, tag.as_deref())?;
+                node.tag = node.reported(tag_of(&node, tag.as_deref())).flatten();
                 let is_text =
                     style != ScalarStyle::Plain || tag.is_some_and(|it| it.suffix == "str");
                 node.body = match &*text {
@@ -96,8 +100,16 @@ fn tag_of(node: &Node, tag: Option<&saphyr_parser::Tag>) -> Result<Option<Tag>> 
     match (tag.is_yaml_core_schema(), tag.suffix.as_str()) {
         (false, "reset") => Ok(Some(Tag::Reset)),
         (false, "override") => Ok(Some(Tag::Override)),
-        (true, "str" | "int" | "float" | "bool" | "null" | "seq" | "map" | "merge") => Ok(None),
-        (_, other) => Err(node.error(format!("unknown tag `!{other}`: use !reset or !override"))),
+        (true, "binary") => Err(node.error("`!!binary` is not supported: write the text itself")),
+        (true, _) => Ok(None),
+        // Without the tag that was meant, the value would be merged with the one that it was to replace.
+        (false, other) => match suggestion(other, ["reset", "override"]).as_str() {
+            "" => {
+                node.warn(format!("the tag `!{other}` has no effect"));
+                Ok(None)
+            }
+            hint => Err(node.error(format!("unknown tag `!{other}`{hint}"))),
+        },
     }
 }
 
@@ -113,7 +125,7 @@ fn mapping(items: Vec<Node>) -> Result<Entries> {
         }
         let name = key.as_text().ok_or_else(|| key.error("a key must be text"))?;
         if let Some(first) = entries.get(name) {
-            return Err(value.error(format!("it is already set in line {}", first.line)));
+            value.refuse(format!("it is already set in line {}", first.line));
         }
         entries.insert(name.to_owned(), value);
     }
@@ -156,7 +168,7 @@ fn write_block(out: &mut String, node: &Node, indent: usize, escape: bool) {
 
 fn one_line(node: &Node, escape: bool) -> Option<String> {
     match &node.body {
-        Body::Null => Some("null".to_owned()),
+        Body::Null | Body::Wrong => Some("null".to_owned()),
         Body::Plain(text) | Body::Text(text) => {
             let text = if escape { text.replace('$', "$$") } else { text.clone() };
             Some(quoted(&text, matches!(node.body, Body::Plain(_))))

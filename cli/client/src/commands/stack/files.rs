@@ -1,5 +1,6 @@
 //! Gives the user's files and variables to the conversion.
 
+use super::objects::warn;
 use crate::args::stack::{ConfigArgs, FileFlags};
 use crate::commands::print;
 use crate::compose::{self, FILE_BYTES_MAX, Input, PROJECT_NAME, Stack};
@@ -21,8 +22,9 @@ pub(super) fn stack(flags: &FileFlags, name: &str) -> Result<(Stack, BTreeSet<Pa
     let mut input = Input { read: &read_and_note, ..input(flags)? };
     input.variables.entry(PROJECT_NAME.to_owned()).or_insert_with(|| name.to_owned());
     let project = compose::load(&input)?;
-    warn(&project.warnings);
-    let stack = compose::convert(&project, name, true)?;
+    let stack = compose::convert(&project, name, true);
+    project.warnings().iter().for_each(warn);
+    let stack = stack?;
     let first = input.dir.join(flags.compose_file.first().cloned().unwrap_or_default());
     let folder = real(&first.with_file_name(""));
     let named: Vec<_> =
@@ -52,15 +54,10 @@ pub(crate) fn config(args: &ConfigArgs) -> Result<()> {
         input.variables.insert(PROJECT_NAME.to_owned(), name);
         project = compose::load(&input)?;
     }
-    warn(&project.warnings);
-    if !args.skip_interpolation {
-        compose::convert(&project, UNNAMED, false)?;
-    }
-    print(&project.to_yaml())
-}
-
-fn warn(warnings: &[String]) {
-    warnings.iter().for_each(|warning| eprintln!("WARNING: {warning}"));
+    let converted = (!args.skip_interpolation).then(|| compose::convert(&project, UNNAMED, false));
+    project.warnings().iter().for_each(warn);
+    converted.transpose()?;
+    print(&project.to_yaml()?)
 }
 
 fn input(flags: &FileFlags) -> Result<Input<'_>> {

@@ -65,6 +65,18 @@ pub(super) fn own<'a>(
     }
 }
 
+pub(super) fn warn(text: impl std::fmt::Display) {
+    eprintln!("WARNING: {text}");
+}
+
+/// Prints the daemon's `warnings` about the object at `place`, apart from those that the files have `told` already.
+pub(super) fn warn_of(place: &str, warnings: &Value, told: &[String]) {
+    let is_new =
+        |warning: &&str| !warning.is_empty() && !told.iter().any(|it| it.ends_with(warning));
+    let all = warnings.as_array().map_or(std::slice::from_ref(warnings), Vec::as_slice);
+    all.iter().map(text).filter(is_new).for_each(|warning| warn(format!("{place}: {warning}")));
+}
+
 /// Scripts that call `docker` expect that it does not wait.
 pub(super) fn detaches(flag: Option<bool>) -> bool {
     flag.unwrap_or_else(|| crate::program::program_name() == "docker")

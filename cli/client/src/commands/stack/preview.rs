@@ -1,6 +1,6 @@
 //! Has the managers try a deployment on a copy of their store: for `--plan`, and before every real one.
 
-use super::objects::{id_of, name_of};
+use super::objects::{id_of, name_of, warn_of};
 use super::renewal::{owes_restart, succeed};
 use super::support::Support;
 use crate::client::Client;
@@ -51,7 +51,8 @@ impl Outcome {
 
 impl Preview<'_> {
     pub(super) async fn show(&self) -> Result<()> {
-        let answer = self.trial(usize::MAX).await?;
+        let mut answer = self.trial(usize::MAX).await?;
+        warn_of("the plan", &answer["Warnings"].take(), self.support.told);
         print(&self.support.planned().1)?;
         plan::report(&answer)
     }

@@ -13,7 +13,7 @@ use crate::commands::tasks::{self, TaskWithHistory};
 use crate::commands::{CALLS_AT_ONCE_MAX, print, registry, spread};
 use crate::compose::{Condition, Service};
 use crate::error::{CliError, INTERRUPTED, Result};
-use crate::json::{items, number, text};
+use crate::json::{number, text};
 use crate::render::list;
 use bollard_stubs::models::TaskState;
 use futures_util::{StreamExt, stream};
@@ -209,7 +209,7 @@ impl<'a> Rollout<'a> {
             let entry = &mut self.entries[index];
             match answer {
                 Ok(sent) => {
-                    items(&sent.warnings).iter().for_each(|warning| eprintln!("{}", text(warning)));
+                    objects::warn_of(&entry.service.place, &sent.warnings, self.support.told);
                     (entry.id, entry.is_renewed, entry.stage) =
                         (sent.id, sent.is_renewed, Stage::Sent);
                     entry.reasons = Reasons::new();

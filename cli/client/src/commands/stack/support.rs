@@ -1,6 +1,6 @@
 //! The networks, secrets and configs of a stack: finds the missing or changed ones, and creates or updates them.
 
-use super::objects::{id_of, list, name_of, own};
+use super::objects::{id_of, list, name_of, own, stack_of, warn, warn_of};
 use crate::client::Client;
 use crate::commands::print;
 use crate::compose::{Network, Secret, Stack};
@@ -17,8 +17,10 @@ const STAND_IN: &str = "dGhlIG5ldyB2ZXJzaW9u";
 
 /// How the cluster differs from the files.
 pub(super) struct Support<'a> {
-    /// Only the missing ones.
-    networks: Vec<&'a Value>,
+    /// Only the missing ones, each with its place in the files.
+    networks: Vec<(&'a Value, &'a str)>,
+    /// The warnings about the files.
+    pub(super) told: &'a [String],
     secrets: Vec<Compared<'a>>,
 }
 
@@ -33,10 +35,11 @@ struct Compared<'a> {
 impl<'a> Support<'a> {
     /// Changes nothing.
     pub(super) async fn compare(client: &Client, stack: &'a Stack) -> Result<Self> {
-        let mut support = Self { networks: Vec::new(), secrets: Vec::new() };
-        let all = list(client, "networks", json!({})).await?;
+        let mut support = Self { networks: Vec::new(), told: &stack.warnings, secrets: Vec::new() };
+        let (all, mut errors) = (list(client, "networks", json!({})).await?, Vec::new());
         for network in &stack.networks {
-            support.networks.extend(missing(network, &all, &stack.name)?);
+            let spec = missing(network, &all, &stack.name).map_err(|err| errors.push(err));
+            support.networks.extend(spec.ok().flatten().map(|spec| (spec, network.place.as_str())));
         }
         for kind in KINDS {
             let wanted: Vec<_> =
@@ -47,17 +50,22 @@ impl<'a> Support<'a> {
             let names: Vec<_> = wanted.iter().map(|secret| &secret.name).collect();
             let all = list(client, &format!("{kind}s"), json!({ "names": names })).await?;
             for secret in wanted {
-                support.secrets.push(Compared::of(client, secret, &all, &stack.name).await?);
+                match Compared::of(client, secret, &all, &stack.name).await {
+                    Err(refusal @ CliError::Refused(_)) => errors.push(refusal),
+                    compared => support.secrets.push(compared?),
+                }
             }
         }
-        Ok(support)
+        let lines: Vec<_> = errors.iter().filter_map(CliError::text).collect();
+        if lines.is_empty() { Ok(support) } else { Err(CliError::Refused(lines.join("\n"))) }
     }
 
     /// The changes that [`Self::apply`] would make: as part of a plan request, and as lines for the user.
     pub(super) fn planned(&self) -> (Value, String) {
-        let mut request = json!({ "Networks": self.networks });
+        let networks: Vec<_> = self.networks.iter().map(|(spec, _)| *spec).collect();
+        let mut request = json!({ "Networks": networks });
         let mut lines: String =
-            self.networks.iter().map(|it| format!("network {}: create\n", name_of(it))).collect();
+            networks.iter().map(|it| format!("network {}: create\n", name_of(it))).collect();
         for kind in KINDS {
             let mut specs = Vec::new();
             for secret in self.secrets.iter().filter(|it| it.wanted.kind == kind && it.is_changed())
@@ -87,10 +95,11 @@ impl<'a> Support<'a> {
 
     /// New versions don't roll the services `spared`: each gets them with its own update, in its turn.
     pub(super) async fn apply(&mut self, client: &Client, spared: &[String]) -> Result<()> {
-        for spec in self.networks.drain(..) {
+        for (spec, place) in self.networks.drain(..) {
             print(&format!("Creating network {}\n", name_of(spec)))?;
-            let created = client.post(&["networks", "create"]).body(spec).send().await;
-            created.map_err(failed("create network", name_of(spec)))?;
+            let created = client.post(&["networks", "create"]).body(spec).json::<Value>().await;
+            let created = created.map_err(failed("create network", name_of(spec)))?;
+            warn_of(place, &created["Warning"], self.told);
         }
         for secret in &mut self.secrets {
             let Secret { kind, name, spec: Some(spec), .. } = secret.wanted else { continue };
@@ -201,7 +210,23 @@ fn missing<'a>(network: &'a Network, all: &[Value], stack: &str) -> Result<Optio
         let exists = NodeNetwork::named(name).is_some() || all.iter().any(is_it);
         return if exists { Ok(None) } else { Err(absent(place, "network", name)) };
     };
-    let Some(found) = own(all, name, stack, place)? else { return Ok(Some(spec)) };
+    let Some(found) = all.iter().find(|it| name_of(it) == name) else { return Ok(Some(spec)) };
+    // Projects of Compose share a network by giving it the same `name`. A generated name is never shared on purpose.
+    if stack_of(found) != stack
+        && found["Scope"] == "swarm"
+        && !name.starts_with(&format!("{stack}_"))
+    {
+        warn(format!(
+            "{place}: network `{name}` does not belong to this stack, and is shared: mark it `external`"
+        ));
+    } else {
+        own(all, name, stack, place)?;
+    }
+    if spec["Internal"] == true && found["Internal"] != true {
+        return Err(CliError::Refused(format!(
+            "{place}: network `{name}` exists and is not `internal`: give the network another name, or remove the stack"
+        )));
+    }
     let has_subnet = |wanted: &Value| {
         let is_like = |it: &Value| {
             fields(wanted).all(|(key, value)| *value == *it.get(key).unwrap_or(&it["Subnet"]))
@@ -215,12 +240,12 @@ fn missing<'a>(network: &'a Network, all: &[Value], stack: &str) -> Result<Optio
         ("enable_ipv6", spec["EnableIPv6"].is_null() || switch("EnableIPv6")),
         ("driver_opts", fields(&spec["Options"]).eq(fields(&found["Options"]))),
         ("ipam", items(&spec["IPAM"]["Config"]).iter().all(has_subnet)),
-        ("labels", spec["Labels"] == found["Labels"]),
+        ("labels", spec["Labels"] == found["Labels"] || stack_of(found) != stack),
     ] {
         if !is_same {
-            return Err(CliError::Refused(format!(
-                "{place}: `{key}` of network `{name}` can't change: give the network another name, or remove the stack"
-            )));
+            warn(format!(
+                "{place}: `{key}` of network `{name}` can't change, and stays: give the network another name, or remove the stack"
+            ));
         }
     }
     Ok(None)

@@ -1,0 +1,109 @@
+//! The further names that `container_name` and `links` give a service in its networks.
+
+use super::fields::each;
+use super::networks::DEFAULT;
+use super::node::Node;
+use super::report::suggestion;
+use crate::error::Result;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Keys of services, by the key of a network and a name in it.
+type Names<'a> = BTreeMap<(&'a str, &'a str), &'a str>;
+
+/// The aliases, each with the key of its network, by the key of their service.
+pub(super) type Aliases<'a> = BTreeMap<&'a str, Vec<(&'a str, &'a str)>>;
+
+/// An alias is seen by a whole network. So it must not be a name of another service there, or clients would reach
+/// both in turn.
+pub(super) fn of_services<'a>(services: &[(&'a str, &'a Node)]) -> Aliases<'a> {
+    let networks = services.iter().map(|(key, node)| (*key, networks_of(node))).collect();
+    let mut all = Assigned { networks, names: Names::new(), aliases: Aliases::new() };
+    for &(key, service) in services {
+        for &network in &all.networks[key] {
+            let own = service.get("networks").and_then(|it| it.get(network)?.get("aliases"));
+            let own = own.map(Node::children).unwrap_or_default();
+            let own = own.into_iter().filter_map(Node::as_text).chain([key]);
+            all.names.extend(own.map(|name| ((network, name), key)));
+        }
+    }
+    for &(key, service) in services {
+        each(service.get("container_name"), |node| all.container_name(key, node));
+    }
+    for &(key, service) in services {
+        let links = service.get("links").and_then(|links| links.reported(links.items()));
+        each(links.unwrap_or_default(), |node| all.link(key, node));
+    }
+    all.aliases
+}
+
+fn networks_of(service: &Node) -> BTreeSet<&str> {
+    let named = service.get("networks").and_then(|it| it.entries().ok()).unwrap_or_default();
+    match (named.is_empty(), service.text_at("network_mode")) {
+        (false, _) => named.into_iter().map(|(key, _)| key).collect(),
+        (true, Some("host" | "bridge" | "none")) => BTreeSet::new(),
+        (true, _) => [DEFAULT].into(),
+    }
+}
+
+struct Assigned<'a> {
+    /// The keys of its networks, by the key of a service.
+    networks: BTreeMap<&'a str, BTreeSet<&'a str>>,
+    names: Names<'a>,
+    aliases: Aliases<'a>,
+}
+
+impl<'a> Assigned<'a> {
+    fn container_name(&mut self, service: &'a str, node: &'a Node) -> Result<()> {
+        const WHY: &str = "tasks are named after their service";
+        let (name, networks) = (node.name()?, self.networks[service].clone());
+        if networks.is_empty() || name.is_empty() {
+            node.disregard(WHY);
+        } else if let Some(other) = self.add(service, name, &networks) {
+            node.disregard(&format!("{WHY}, and `{name}` is a name of the service `{other}`"));
+        } else {
+            node.warn(format!("{WHY}: `{name}` is only an alias in its networks"));
+        }
+        Ok(())
+    }
+
+    /// `SERVICE[:ALIAS]`. Services that share a network reach each other anyway.
+    fn link(&mut self, from: &str, node: &'a Node) -> Result<()> {
+        let text = node.name()?;
+        let (target, alias) = text.split_once(':').unwrap_or((text, text));
+        let Some((&target, theirs)) = self.networks.get_key_value(target) else {
+            let hint = suggestion(target, self.networks.keys().copied());
+            node.disregard(&format!("no service `{target}` is deployed{hint}"));
+            return Ok(());
+        };
+        let shared = theirs & &self.networks[from];
+        if shared.is_empty() {
+            node.disregard(&format!("`{from}` and `{target}` share no network"));
+        }
+        match self.add(target, alias, &shared) {
+            None => Ok(()),
+            Some(other) => Err(node.error(format!(
+                "`{alias}` would lead to both `{target}` and `{other}`, since a whole network sees \
+                 an alias: choose another, or separate the networks"
+            ))),
+        }
+    }
+
+    /// Adds nothing, and returns the other service, if one has that name.
+    fn add(
+        &mut self,
+        service: &'a str,
+        name: &'a str,
+        networks: &BTreeSet<&'a str>,
+    ) -> Option<&'a str> {
+        let mut owners = networks.iter().filter_map(|network| self.names.get(&(*network, name)));
+        if let Some(other) = owners.find(|owner| **owner != service) {
+            return Some(other);
+        }
+        for &network in networks {
+            if self.names.insert((network, name), service).is_none() {
+                self.aliases.entry(service).or_default().push((network, name));
+            }
+        }
+        None
+    }
+}

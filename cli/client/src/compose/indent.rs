@@ -1,0 +1,102 @@
+//! Go's YAML reader ignores indentation inside brackets and quotes, which YAML itself does not. Files are tested with
+//! that reader, so one that is not valid gets a second try with those lines indented.
+
+/// A deeper value is not repaired, so that a file can't grow much.
+const MARGIN_MAX: usize = 64;
+
+/// `text` with the same lines and values, and every line that continues a bracket or a quote deeper than its key.
+pub(super) fn indented(text: &str) -> String {
+    let (mut out, mut flow, mut margin) = (String::new(), Flow::default(), 0);
+    // Lines deeper than this column continue a block scalar or a plain one, where brackets and quotes mean nothing.
+    let mut scalar_column = None;
+    for line in text.split_inclusive('\n') {
+        let content = line.trim_start_matches([' ', '\t']);
+        let is_blank = content.trim().is_empty();
+        if flow.is_open() && !is_blank {
+            flow.scan(content);
+            out.extend([&" ".repeat(margin), content]);
+        } else if is_blank || scalar_column.is_some_and(|it| line.len() - content.len() > it) {
+            out.push_str(line);
+        } else {
+            let (column, value) = value_of(line);
+            (scalar_column, margin) = (None, MARGIN_MAX.min(column + 2));
+            match value.chars().next() {
+                Some('[' | '{' | '"' | '\'') => flow = Flow::of(value),
+                None | Some('#') => {}
+                Some(_) => scalar_column = Some(column),
+            }
+            // Go also takes a tab between a key and its value.
+            out.extend([&line[..line.len() - value.len()].replace(":\t", ": "), value]);
+        }
+    }
+    out
+}
+
+/// The column of the key or dash that the line's value belongs to, and that value, up to the end of the line.
+fn value_of(line: &str) -> (usize, &str) {
+    let column_of = |rest: &str| line.len() - rest.len();
+    let mut rest = line.trim_start();
+    let mut column = column_of(rest);
+    while let Some(item) = rest.strip_prefix('-').filter(|it| it.starts_with(char::is_whitespace)) {
+        (column, rest) = (column_of(rest), item.trim_start());
+    }
+    if let Some(value) = after_key(without_properties(rest)) {
+        (column, rest) = (column_of(rest), value.trim_start());
+    }
+    (column, without_properties(rest))
+}
+
+/// Skips an anchor and a tag.
+fn without_properties(mut text: &str) -> &str {
+    while text.starts_with(['&', '!']) {
+        text = text.trim_start_matches(|it: char| !it.is_whitespace()).trim_start();
+    }
+    text
+}
+
+fn after_key(text: &str) -> Option<&str> {
+    let first = text.chars().next().filter(|first| !"[{#".contains(*first))?;
+    if matches!(first, '"' | '\'') {
+        return text[1..].split_once(first)?.1.trim_start().strip_prefix(':');
+    }
+    let colons = text.split(" #").next()?.match_indices(':');
+    colons.map(|(at, _)| &text[at + 1..]).find(|rest| rest.starts_with(char::is_whitespace))
+}
+
+/// The brackets and the quote that are open.
+#[derive(Default)]
+struct Flow {
+    depth: usize,
+    quote: Option<char>,
+    /// The last letter is part of a plain scalar, so a quote after it is one too.
+    in_plain: bool,
+}
+
+impl Flow {
+    fn of(first_line: &str) -> Self {
+        let mut flow = Self::default();
+        flow.scan(first_line);
+        flow
+    }
+
+    fn is_open(&self) -> bool {
+        self.depth > 0 || self.quote.is_some()
+    }
+
+    fn scan(&mut self, line: &str) {
+        let (mut letters, mut after_space) = (line.chars(), true);
+        while let Some(letter) = letters.next() {
+            match (self.quote, letter) {
+                (Some('"'), '\\') => drop(letters.next()),
+                (Some(quote), _) => self.quote = Some(quote).filter(|quote| *quote != letter),
+                (None, '#') if after_space => return,
+                (None, '"' | '\'') if !self.in_plain => self.quote = Some(letter),
+                (None, '[' | '{') => (self.depth, self.in_plain) = (self.depth + 1, false),
+                (None, ']' | '}') => self.depth = self.depth.saturating_sub(1),
+                (None, ',' | ':') => self.in_plain = false,
+                (None, _) => self.in_plain |= !letter.is_whitespace(),
+            }
+            after_space = letter.is_whitespace();
+        }
+    }
+}
