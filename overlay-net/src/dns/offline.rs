@@ -22,7 +22,7 @@ impl OfflineResolver {
 
     /// The answer to the UDP packet `question`, if it gets one. If it is forwarded, the server outside sends `upstream`.
     pub fn answer(&self, question: &[u8], upstream: &[u8]) -> Option<Vec<u8>> {
-        let asker = Asker { networks: &self.networks, local: None };
+        let asker = Asker { stack: None, networks: &self.networks, local: None };
         match message::reply_to(&self.zone, asker, question, Transport::Udp, &mut |_| {}) {
             Reply::Answer(answer, _) => Some(answer),
             Reply::Forward { failure } => Some(match message::judge(question, upstream) {

@@ -1,19 +1,25 @@
 //! From files of the Compose Specification to the objects of a stack.
 //!
-//! Pure: files and variables come in through [`Input`], and nothing here knows the cluster. Every key is honoured, or
-//! refused with its file and line. `load` makes one tree of all files, and `convert` makes specs of that tree.
+//! Pure: files and variables come in through [`Input`], and nothing here knows the cluster. `load` makes one tree of
+//! all files, and `convert` makes specs of that tree.
+//!
+//! What Docker runs is not refused: a key that has no effect here gets a warning with its file and line. It is an error
+//! only if the service would have less protection or other data without it. One run reports all errors.
 
+mod aliases;
 mod build;
 mod container;
 mod convert;
 mod deploy;
 mod fields;
+mod indent;
 mod load;
 mod merge;
 mod mounts;
 mod networks;
 mod node;
 mod read;
+mod report;
 mod short;
 mod stack;
 #[cfg(test)]
@@ -42,6 +48,6 @@ pub fn compose_config(read: &dyn Fn(&Path) -> std::io::Result<Vec<u8>>) -> Resul
         check_link: &|_, _| Ok(()),
     };
     load(&input)
-        .and_then(|project| convert(&project, "stack", true).map(|_| project.to_yaml()))
+        .and_then(|project| convert(&project, "stack", true).and_then(|_| project.to_yaml()))
         .map_err(|err| err.text().unwrap_or_default())
 }

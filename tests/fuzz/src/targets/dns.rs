@@ -62,7 +62,11 @@ fn table() -> DnsTable {
     let network = DnsNetwork { name: "back".to_owned(), nameless: false, internal: false, subnets };
     let network_id = NetworkId::from_bits(1);
     let key = DnsKey { network_id, owner: NameOwner::Service(ServiceId::from_bits(1)) };
-    DnsTable { networks: [(network_id, network)].into(), names: [(key, names)].into() }
+    DnsTable {
+        networks: [(network_id, network)].into(),
+        names: [(key, names)].into(),
+        ..DnsTable::default()
+    }
 }
 
 fn seeds() -> Vec<Vec<u8>> {

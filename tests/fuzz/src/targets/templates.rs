@@ -8,7 +8,7 @@ pub(super) const TARGET: Target = Target {
     name: "templates",
     run,
     seeds,
-    words: "{{ }} {{- -}} /* */ \" ` é index env secret config .Service.ID .Service.Name \
+    words: "{{ }} {{- -}} /* */ \" ` é if else end range with printf eq len | index env secret config .Service.ID .Service.Name \
             .Service.Labels .Node.ID .Node.Hostname .Node.Platform.OS .Task.ID .Task.Name .Task.Slot",
 };
 
@@ -21,7 +21,7 @@ fn run(input: &[u8]) {
     let task = testing::task_of(TaskId::from_bits(1), &service);
     let node = testing::ready_node(NodeId::from_bits(1));
     let container = &service.spec.task.container;
-    let is_valid = template::example(container, false).is_ok();
+    let is_valid = template::example(&service.spec).is_ok();
     let made = template::remade(&service, &task, None).and_then(|made| {
         let made = made.unwrap_or_else(|| container.clone());
         Ok(template::for_node(&made, &node)?.unwrap_or(made))
@@ -30,10 +30,11 @@ fn run(input: &[u8]) {
         let bytes = made.expect("an accepted spec can be expanded").env[0].len();
         assert!(bytes <= container.env[0].len() + added.unwrap_or(0), "more than was announced");
     }
-    drop(template::for_file(text.as_bytes(), &|field| match field {
+    let value = |field: FileField<'_>| match field {
         FileField::Task(it) => it.of_task(&service, &task).map(String::into_bytes),
         _ => Some(label.as_bytes().to_vec()),
-    }));
+    };
+    drop(template::for_file(text.as_bytes(), &service.spec.labels, &value, &mut 0));
 }
 
 fn seeds() -> Vec<Vec<u8>> {

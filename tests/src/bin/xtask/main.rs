@@ -4,6 +4,7 @@ mod build_times;
 mod clients;
 mod deny;
 mod fuzz;
+mod stacks;
 mod suite;
 mod upgrade;
 
@@ -25,6 +26,8 @@ usage: cargo xtask COMMAND
                    random faults on four hosts, for 15 minutes by default; a failure keeps the seed and the logs
   upgrade COMMIT [FILTER…]
                    five hosts under load go from COMMIT to this checkout and back, and on to a made-up next version
+  stacks SHOAL DIR count the stack and Compose files below DIR that the program SHOAL takes, beside Docker's tools
+                   (docs/measurements.md)
   fast [FILTER…]   the tests that need neither root nor packages
   check            format, lints, documentation, unused dependencies (installs cargo-machete if it is missing)
   deny             licences, bans, sources, and advisories if they can be fetched (installs cargo-deny if it is missing)
@@ -123,6 +126,7 @@ fn main() -> ExitCode {
         ["escape"] => test(&["escape::"]),
         ["soak", numbers @ ..] if numbers.len() <= 2 => soak(numbers),
         ["upgrade", commit, filters @ ..] => upgrade(commit, filters),
+        ["stacks", shoal, dir] => stacks::measure(shoal, dir),
         ["check"] => check(),
         ["deny"] => deny::deny(),
         ["fuzz", "repeat", target, input] => fuzz::repeat(target, input),
