@@ -28,8 +28,12 @@ pub(super) fn deployment(service: &mut Fields<'_>) -> Value {
     if spec["Mode"].get("ReplicatedJob").or(spec["Mode"].get("GlobalJob")).is_some() {
         deploy.disregard("update_config rollback_config", "changing a job runs it again");
     }
-    for (key, name) in [("update_config", "UpdateConfig"), ("rollback_config", "RollbackConfig")] {
-        if let Some(config) = deploy.with(key, update_config) {
+    let configs: [(_, _, Read); 2] = [
+        ("update_config", "UpdateConfig", update_config),
+        ("rollback_config", "RollbackConfig", rollback_config),
+    ];
+    for (key, name, read) in configs {
+        if let Some(config) = deploy.with(key, read) {
             spec[name] = config;
         }
     }
@@ -104,6 +108,15 @@ fn update_config(node: &Node) -> Result<Value> {
     ]);
     // The API would read an absent one as "all at once".
     config["Parallelism"] = config["Parallelism"].as_u64().unwrap_or(1).into();
+    Ok(config)
+}
+
+fn rollback_config(node: &Node) -> Result<Value> {
+    let mut config = update_config(node)?;
+    if let Some(action) = config.get_mut("FailureAction").filter(|it| *it == "rollback") {
+        node.warn("a rollback can't be rolled back: it pauses if it fails");
+        *action = "pause".into();
+    }
     Ok(config)
 }
 
