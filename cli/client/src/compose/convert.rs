@@ -252,10 +252,18 @@ fn finish(mut service: Fields<'_>) {
     for (key, way_out) in REFUSED {
         service.take(key).inspect(|node| node.refuse(format!("not supported: {way_out}")));
     }
-    service.with("runtime", |node| match node.text()? {
-        "" | "runc" | "crun" | "io.containerd.runc.v2" => Ok(node.disregard("Shoal has its own")),
-        "nvidia" => Ok(node.disregard("ask for GPUs with `gpus: all`")),
-        _ => Err(node.error("not supported: the task would run without that sandbox; remove it")),
+    service.with("runtime", |node| {
+        let why = match node.text()? {
+            "" | "runc" | "crun" | "io.containerd.runc.v2" => "Shoal has its own",
+            "nvidia" => "ask for GPUs with `gpus: all`",
+            _ => {
+                return Err(
+                    node.error("not supported: the task would run without that sandbox; remove it")
+                );
+            }
+        };
+        node.disregard(why);
+        Ok(())
     });
     for key in NOT_READ_HERE.split(' ') {
         service.take(key);
