@@ -2,7 +2,7 @@
 //!
 //! Bytes are `1 | value`, or `2 | sections | value` if an added field differs from its default. The positions in a
 //! value never change: an enum gains variants at its end, and a struct gains fields as [`Added`] or [`Setting`]. See
-//! docs/upgrades.md.
+//! docs/guides/upgrades.md.
 
 mod added;
 mod bytes;

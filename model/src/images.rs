@@ -1,4 +1,4 @@
-//! Images in a cluster: reports to the leader, and requests between nodes. See docs/images-in-a-cluster.md.
+//! Images in a cluster: reports to the leader, and requests between nodes. See docs/explanations/images-in-a-cluster.md.
 //!
 //! An image is known by the digest that its name is pinned to: that of a manifest or of an index.
 

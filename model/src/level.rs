@@ -1,4 +1,4 @@
-//! Feature levels: a cluster uses only what all of its nodes support. See docs/upgrades.md.
+//! Feature levels: a cluster uses only what all of its nodes support. See docs/guides/upgrades.md.
 
 use crate::node::{Node, NodeState};
 

@@ -1,4 +1,4 @@
-//! The kinds of objects in the store. `docs/raft-and-store.md` describes how to add one.
+//! The kinds of objects in the store. `docs/explanations/raft-and-store.md` describes how to add one.
 
 use crate::Meta;
 use serde::{Deserialize, Serialize};

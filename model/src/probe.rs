@@ -1,4 +1,4 @@
-//! Readiness and liveness probes of tasks. See docs/probes.md.
+//! Readiness and liveness probes of tasks. See docs/guides/probes.md.
 
 use serde::{Deserialize, Serialize};
 use std::time::Duration;

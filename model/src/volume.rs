@@ -95,7 +95,7 @@ impl Volume {
 /// The volumes of which a slot must use one, with the reason. `None`: the slot may get a new, empty volume.
 ///
 /// `volumes` are all volumes of one name in the cluster, and `service` is the name of the slot's service. The slot must
-/// not be bound to any of them. See docs/task-model.md, "Volumes".
+/// not be bound to any of them. See docs/explanations/task-model.md, "Volumes".
 pub fn claimed<'a>(
     volumes: impl Iterator<Item = &'a Volume> + Clone,
     slot: SlotKey,

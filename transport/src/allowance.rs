@@ -1,4 +1,4 @@
-//! Bounds the memory and the time that a peer's frames may take. See docs/limits.md.
+//! Bounds the memory and the time that a peer's frames may take. See docs/reference/limits.md.
 
 use shoal_model::rpc::Access;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -99,7 +99,7 @@ impl Notes {
         (!self.0.is_empty()).then(|| {
             format!(
                 "parts of its report are too large or invalid, and were left out ({}): check the \
-                 machine and the settings of its daemon against docs/limits.md",
+                 machine and the settings of its daemon against docs/reference/limits.md",
                 self.0.join(", ")
             )
         })

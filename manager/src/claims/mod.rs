@@ -2,7 +2,7 @@
 //!
 //! Each message is taken apart field by field, without `..`, so a new field does not compile until it has a rule here.
 //! A bad part is clipped or left out and the rest is kept, because an honest node with an unusual report must not lose
-//! its session or its tasks. See docs/security.md.
+//! its session or its tasks. See docs/explanations/security.md.
 //!
 //! Requests to join, to leave and of the network feed hold no text or list that is kept. Their handlers take them apart
 //! in the same way.

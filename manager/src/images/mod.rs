@@ -1,4 +1,4 @@
-//! Tracks which node has which image, and tells nodes where to get one. See docs/images-in-a-cluster.md.
+//! Tracks which node has which image, and tells nodes where to get one. See docs/explanations/images-in-a-cluster.md.
 //!
 //! It works on the leader and keeps nothing durable: a node's list lives as long as the stream that brought it. No byte
 //! of an image passes through here. A node's word is never trusted for more than its own role allows.

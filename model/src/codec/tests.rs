@@ -139,7 +139,7 @@ fn committed_bytes_are_read_and_written_unchanged() {
         assert_eq!(
             again(&bytes),
             Some(bytes),
-            "a position in `{name}` moved: see docs/upgrades.md"
+            "a position in `{name}` moved: see docs/guides/upgrades.md"
         );
     }
 }

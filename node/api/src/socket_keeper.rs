@@ -2,7 +2,7 @@
 //!
 //! A bind mount refers to one inode, and no process can bind a socket to an existing inode. A container that has the
 //! socket mounted therefore reaches the next daemon only if the socket stays open. The keeper serves no request.
-//! Its protocol and file names are frozen; docs/shim-and-netd.md has them.
+//! Its protocol and file names are frozen; docs/explanations/shim-and-netd.md has them.
 
 use crate::refusal::Refusals;
 use futures_util::StreamExt as _;

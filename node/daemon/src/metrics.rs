@@ -1,4 +1,4 @@
-//! The daemon's numbers for monitoring. docs/metrics.md lists them.
+//! The daemon's numbers for monitoring. docs/reference/metrics.md lists them.
 
 use crate::lifecycle::Lifecycle;
 use crate::linux::DiskWatch;

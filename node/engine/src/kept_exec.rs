@@ -1,6 +1,6 @@
 //! Execs that outlive their daemon. `shoal streams` waits for them, and later daemons find them in `execs/`.
 //!
-//! That directory is shared between versions, so it is frozen (docs/shim-and-netd.md).
+//! That directory is shared between versions, so it is frozen (docs/explanations/shim-and-netd.md).
 
 use crate::config::TerminalSize;
 use crate::disk::{self, Durability};

@@ -1,6 +1,6 @@
 //! The protocol between client and shim: frames of `u32 LE length | version (1) | bincode` on a unix stream socket.
 //!
-//! It is frozen, because a shim outlives many daemons. docs/shim-and-netd.md says how it can grow.
+//! It is frozen, because a shim outlives many daemons. docs/explanations/shim-and-netd.md says how it can grow.
 //!
 //! A connection carries requests and answers in turn. `Wait`, `Exec` and `Attach` take their connection over: `Wait`
 //! answers when the container ends, `Exec` answers twice (started, ended), and after `Attach` both sides send raw

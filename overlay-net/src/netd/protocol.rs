@@ -1,7 +1,7 @@
 //! The protocol between the daemon and `shoal netd`.
 //!
 //! A frame is `u32 LE length | FRAMING_VERSION | bincode`. The framing, [`Hello`] and [`Welcome`] are frozen, so any
-//! two versions can compare their protocols. docs/shim-and-netd.md says how the rest can grow.
+//! two versions can compare their protocols. docs/explanations/shim-and-netd.md says how the rest can grow.
 
 #[cfg(test)]
 mod frozen;

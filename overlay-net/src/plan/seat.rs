@@ -1,4 +1,4 @@
-//! Separates members of one cluster that share a network namespace. See docs/overlay.md.
+//! Separates members of one cluster that share a network namespace. See docs/explanations/overlay.md.
 
 use shoal_model::ClusterId;
 

@@ -1,4 +1,4 @@
-//! Attacks on the boundary between a container and its host; docs/security.md lists them.
+//! Attacks on the boundary between a container and its host; docs/explanations/security.md lists them.
 //!
 //! An attack that succeeds must not harm this machine: global settings are opened but never written, and modes are
 //! changed only to what they already are.

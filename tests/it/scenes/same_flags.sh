@@ -1,4 +1,4 @@
-# Every flag in the help of Docker's client is in ours, but for those of docs/client.md's "What is missing".
+# Every flag in the help of Docker's client is in ours, but for those of docs/reference/client.md's "What is missing".
 absent='cpu-count|cpu-percent|io-max.*|disable-content-trust|kernel-memory|checkpoint.*|pause|kubernetes|kubeconfig'
 absent+='|default-stack-orchestrator|availability|group|.*-bytes|scope|secret|sharing|topology-.*|type'
 has_flags() {

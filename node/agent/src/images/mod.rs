@@ -1,4 +1,4 @@
-//! Images in a cluster, as one node sees them. See docs/images-in-a-cluster.md.
+//! Images in a cluster, as one node sees them. See docs/explanations/images-in-a-cluster.md.
 //!
 //! * `board`, `uploads`, `policy`: every decision, pure.
 //! * `transfer` and `sources` get an image, `serve` and `stock` give it, `keeper` reports to the leader and cleans up.

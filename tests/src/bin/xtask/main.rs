@@ -21,13 +21,13 @@ usage: cargo xtask COMMAND
   clients [FILTER…]
                    the scenes of tests/it/scenes with today's Docker client, Compose and libraries (needs Go, or
                    ready programs in SHOAL_DOCKER, SHOAL_BUILDX and SHOAL_COMPOSE)
-  escape           attack the container boundary (docs/security.md); also part of `test`
+  escape           attack the container boundary (docs/explanations/security.md); also part of `test`
   soak [MINUTES] [SEED]
                    random faults on four hosts, for 15 minutes by default; a failure keeps the seed and the logs
   upgrade COMMIT [FILTER…]
                    five hosts under load go from COMMIT to this checkout and back, and on to a made-up next version
   stacks SHOAL DIR count the stack and Compose files below DIR that the program SHOAL takes, beside Docker's tools
-                   (docs/measurements.md)
+                   (docs/reference/measurements.md)
   fast [FILTER…]   the tests that need neither root nor packages
   check            format, lints, documentation, unused dependencies (installs cargo-machete if it is missing)
   deny             licences, bans, sources, and advisories if they can be fetched (installs cargo-deny if it is missing)
