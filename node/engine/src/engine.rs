@@ -1,21 +1,21 @@
 //! The engine's start and end.
 
 use crate::actors::Arbiters;
+use crate::config::policy::Policy;
 use crate::container::boot::StartAtBoot;
 use crate::container::recover::{self, Found};
+use crate::container::supervisor::{Adopt, Supervisor};
 use crate::disk;
 use crate::env::Env;
 use crate::error::{EngineError, ErrorKind, Result, chain};
-use crate::event_bus::EventBus;
+use crate::event::bus::EventBus;
 use crate::host::{self, HostFacts};
 use crate::images::ImageActor;
 use crate::info::ContainerStatus;
 use crate::network::Networks;
 use crate::network::overlay::Overlay;
 use crate::options::EngineOptions;
-use crate::policy::Policy;
-use crate::sources::Sources;
-use crate::supervisor::{Adopt, Supervisor};
+use crate::volume::sources::Sources;
 use crate::volume::{VolumeActor, VolumeDir};
 use actix::Addr;
 use shoal_image::{ImageStore, ImageStoreOptions};
@@ -70,7 +70,7 @@ impl Engine {
             supervisor: OnceLock::new(),
             containers_dir,
             closing: false.into(),
-            base_layer: crate::base_layer::ensure(&options.data_root),
+            base_layer: crate::images::base_layer::ensure(&options.data_root),
             accounts: Mutex::new(BTreeMap::new()),
             options,
         });
@@ -129,7 +129,7 @@ impl Engine {
 
     /// Counts containers by state: in all, running, paused, stopped.
     pub(crate) async fn counts(&self) -> Result<[usize; 4]> {
-        let entries = self.supervisor.send(crate::supervisor::All).await?;
+        let entries = self.supervisor.send(crate::container::supervisor::All).await?;
         let mut counts = [entries.len(), 0, 0, 0];
         for entry in entries {
             match entry.info().state.status {

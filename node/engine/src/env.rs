@@ -1,18 +1,18 @@
 //! Resources available to every actor: the stores, the networks, the other actors.
 
+use crate::config::policy::Policy;
+use crate::container::supervisor::Supervisor;
 use crate::disk::blocking;
 use crate::error::{EngineError, ErrorKind, Result, chain};
 use crate::event::Event;
-use crate::event_bus::{self, EventBus};
+use crate::event::bus::{self, EventBus};
+use crate::images::rootfs::Layers;
 use crate::network::Networks;
 use crate::network::overlay::Overlay;
+use crate::oci::user::Accounts;
 use crate::options::EngineOptions;
-use crate::policy::Policy;
-use crate::rootfs::Layers;
-use crate::sources::Sources;
-use crate::supervisor::Supervisor;
-use crate::user::Accounts;
 use crate::volume::VolumeActor;
+use crate::volume::sources::Sources;
 use actix::Addr;
 use shoal_image::{Image, ImageStore};
 use std::collections::BTreeMap;
@@ -59,7 +59,7 @@ impl Env {
 
     /// Notifies the listeners.
     pub(crate) async fn publish(&self, event: Event) {
-        event_bus::publish(&self.events, event).await;
+        bus::publish(&self.events, event).await;
     }
 
     /// The image with that id; containers keep theirs by a lease.
@@ -80,7 +80,7 @@ impl Env {
         })
     }
 
-    /// The read-only layers of a container's root: the image's `lower` ones, and [`crate::base_layer`] below them.
+    /// The read-only layers of a container's root: the image's `lower` ones, and [`crate::images::base_layer`] below them.
     pub(crate) fn root_layers(&self, mut lower: Vec<PathBuf>) -> Vec<PathBuf> {
         lower.extend(self.base_layer.clone());
         lower
@@ -101,7 +101,7 @@ impl Env {
             lower.insert(0, upper);
         }
         let accounts = blocking("account lookup", move || {
-            crate::rootfs::accounts(&Layers { lower, upper: None }.mount()?)
+            crate::images::rootfs::accounts(&Layers { lower, upper: None }.mount()?)
         })
         .await?;
         let accounts = Arc::new(accounts);

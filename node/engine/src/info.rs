@@ -177,7 +177,7 @@ pub struct MountPoint {
     #[serde(default)]
     pub subpath: String,
     #[serde(default)]
-    pub submounts: crate::mount_config::Submounts,
+    pub submounts: crate::config::mount::Submounts,
     /// The volume is a file system that is mounted on `source` only while it is in use.
     #[serde(default)]
     pub has_device: bool,

@@ -279,7 +279,7 @@ impl ContainerActor {
 
     /// Publishes an event before this actor does anything else, so events stay in order.
     pub(crate) fn tell(&self, event: Event, ctx: &mut Context<Self>) {
-        ctx.wait(crate::event_bus::publish(&self.env.events, event).into_actor(self));
+        ctx.wait(crate::event::bus::publish(&self.env.events, event).into_actor(self));
     }
 
     /// A run has begun: watch for its end, probe its health.

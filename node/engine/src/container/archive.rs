@@ -4,12 +4,12 @@ mod place;
 mod stopped;
 
 use self::stopped::Access;
-use crate::commit::{TarStream, into_stream};
 use crate::error::{EngineError, Result};
 use crate::handle::EngineHandle;
+use crate::handle::commit::{TarStream, into_stream};
+use crate::images::rootfs::Root;
 use crate::info::ContainerInfo;
 use crate::requests::{ArchivePutOptions, PathStat};
-use crate::rootfs::Root;
 use nix::sys::statfs;
 use place::Place;
 use shoal_image::ChunkReader;
@@ -156,7 +156,9 @@ fn unpack(
     options: ArchivePutOptions,
 ) -> Result<()> {
     let owner = match options.copy_uid_gid && !info.config.user.is_empty() {
-        true => Some(crate::rootfs::accounts(&place.root)?.resolve(&info.config.user, &[])?),
+        true => {
+            Some(crate::images::rootfs::accounts(&place.root)?.resolve(&info.config.user, &[])?)
+        }
         false => None,
     };
     let clash = if options.no_overwrite_dir_non_dir { Clash::Refuse } else { Clash::Replace };

@@ -4,13 +4,13 @@ use super::first_process::FirstProcess;
 use super::record::ContainerRecord;
 use crate::actors::message;
 use crate::config::{ContainerConfig, NetworkMode};
+use crate::container::supervisor::{Entry, resolve};
 use crate::env::Env;
 use crate::error::{EngineError, Result};
 use crate::event::{Event, EventType};
 use crate::network::lease::Linked;
 use crate::network::{Lease, Link, NetworkWish, Wiring, hosts, request};
 use crate::oci::NetworkNamespace;
-use crate::supervisor::{Entry, resolve};
 use shoal_model::ContainerId;
 use std::sync::Arc;
 
@@ -86,7 +86,7 @@ pub(super) async fn make_network(
     lease.links = links(env, record, true).await?;
     wiring(env, record).begin(lease).await?;
     let path = lease.netns.clone().unwrap_or_default();
-    crate::userns::own_network(&record.config.host, &path).await?;
+    crate::oci::userns::own_network(&record.config.host, &path).await?;
     Ok(NetworkNamespace::Path(path))
 }
 

@@ -3,16 +3,18 @@
 use super::actor::ContainerParts;
 use super::record::{ContainerDir, ContainerRecord, StateRecord};
 use super::start;
+use crate::config::merge;
 use crate::config::{ContainerConfig, HostConfig, NamespaceMode, NetworkMode, RestartPolicy};
+use crate::container::supervisor;
 use crate::disk::{self, Durability, blocking};
 use crate::env::Env;
 use crate::error::{EngineError, ErrorKind, Result, chain};
+use crate::images::rootfs::Layers;
 use crate::info::{MountPoint, MountPointKind};
-use crate::mounts::{self, MountWish};
 use crate::network::NetworkWish;
-use crate::rootfs::Layers;
+use crate::network::etc_files;
+use crate::volume::mounts::{self, MountWish};
 use crate::volume::{EnsureVolume, RemoveVolume, UnuseVolumes, UseVolumes};
-use crate::{etc_files, merge, supervisor};
 use shoal_image::Image;
 use shoal_model::ContainerId;
 use shoal_model::container::SysctlNamespace;
@@ -160,7 +162,7 @@ fn check(config: &ContainerConfig) -> Result<()> {
     check_health(config)?;
     host.log.check()?;
     if !config.stop_signal.is_empty() {
-        crate::signal::parse(&config.stop_signal)?;
+        crate::config::signal::parse(&config.stop_signal)?;
     }
     if host.auto_remove && host.restart_policy != RestartPolicy::No {
         return Err(EngineError::invalid(
@@ -427,7 +429,7 @@ async fn copy_up(env: &Arc<Env>, image: &Image, points: &[MountPoint]) -> Result
                             empty.insert(Layers { lower: lower.clone(), upper: None }.mount()?)
                         }
                     };
-                    crate::copy::copy_up(root, Path::new(&point.target), to)
+                    crate::volume::copy::copy_up(root, Path::new(&point.target), to)
                 })?;
             }
             Ok(())

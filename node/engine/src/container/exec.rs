@@ -4,15 +4,15 @@ use super::actor::ContainerActor;
 use super::record::{ContainerDir, ContainerRecord};
 use crate::actors::message;
 use crate::config::{ContainerConfig, TerminalSize};
+use crate::container::exec_output::{self, ExecPipe, Exited};
+use crate::container::kept_exec::{EXIT_KILLED, ExecDir, ExecRecord, KeptExec};
+use crate::container::stdio::{AttachStreams, ExecOutput, Input, Output};
 use crate::env::Env;
 use crate::error::{EngineError, Result, chain};
-use crate::exec_output::{self, ExecPipe, Exited};
+use crate::images::rootfs::Layers;
 use crate::info::{ContainerStatus, ExecId, ExecInfo};
-use crate::kept_exec::{EXIT_KILLED, ExecDir, ExecRecord, KeptExec};
+use crate::oci::user::Identity;
 use crate::requests::ExecConfig;
-use crate::rootfs::Layers;
-use crate::stdio::{AttachStreams, ExecOutput, Input, Output};
-use crate::user::Identity;
 use actix::{
     ActorFutureExt as _, Addr, AsyncContext as _, Context, Handler, ResponseActFuture,
     ResponseFuture, WrapFuture as _,

@@ -6,13 +6,13 @@ use super::start::runtime_error;
 use super::streams;
 use crate::actors::message;
 use crate::config::{Fencing, RestartPolicy};
+use crate::container::stdio::AttachStreams;
+use crate::container::supervisor::Forget;
 use crate::disk::{self, Durability, blocking};
 use crate::error::{EngineError, Result, chain};
 use crate::info::ContainerStatus;
 use crate::limits;
 use crate::requests::{AttachOptions, ContainerUpdate};
-use crate::stdio::AttachStreams;
-use crate::supervisor::Forget;
 use crate::volume::{RemoveVolume, UnuseVolumes};
 use actix::{
     ActorFutureExt as _, AsyncContext as _, AtomicResponse, Context, Handler, ResponseFuture,

@@ -1,13 +1,13 @@
 //! Container output: where it is stored and how it is read back.
 
 use super::record::{ContainerDir, ContainerRecord};
+use crate::container::stdio::{Log, unreadable_log};
 use crate::error::{EngineError, Result};
 use crate::info::ContainerInfo;
 use crate::logging::queue::Queue;
 use crate::logging::subject::Subject;
 use crate::options::EngineOptions;
 use crate::requests::LogOptions;
-use crate::stdio::{Log, unreadable_log};
 use shoal_runtime::LogConfig;
 use shoal_runtime::logs;
 use std::path::PathBuf;

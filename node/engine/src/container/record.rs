@@ -1,10 +1,10 @@
 //! A container's data on disk: a record that is made once, and a state that changes.
 
+use crate::config::merge::Command;
 use crate::config::{ContainerConfig, NetworkMode, RestartPolicy};
 use crate::disk::{self, Durability};
 use crate::error::Result;
 use crate::info::{ContainerStatus, MountPoint, MountPointKind};
-use crate::merge::Command;
 use crate::network::Lease;
 use serde::{Deserialize, Serialize};
 use shoal_model::{ContainerId, Timestamp};
@@ -187,10 +187,10 @@ impl ContainerDir {
         ] {
             disk::create_dir_all(&path, mode)?;
         }
-        if let Some(bytes) = crate::quota::layer_bytes(&record.config.host)? {
-            crate::quota::limit(&[&self.upper(), &self.work()], bytes)?;
+        if let Some(bytes) = crate::host::quota::layer_bytes(&record.config.host)? {
+            crate::host::quota::limit(&[&self.upper(), &self.work()], bytes)?;
         }
-        crate::base_layer::name_writable_layer(&self.0, record.id)?;
+        crate::images::base_layer::name_writable_layer(&self.0, record.id)?;
         disk::write_record(&self.record_path(), record, record.durability())
     }
 

@@ -8,12 +8,12 @@ use crate::config::{IpcSharing, NamespaceMode, NetworkMode};
 use crate::disk::{self, Durability, blocking};
 use crate::env::Env;
 use crate::error::{EngineError, ErrorKind, Result, chain};
+use crate::images::rootfs::Layers;
 use crate::info::{MountPoint, MountPointKind};
 use crate::network::Lease;
+use crate::oci::mounts::SHARED_MEMORY;
+use crate::oci::user::Identity;
 use crate::oci::{self, Joined, NetworkNamespace};
-use crate::oci_mounts::SHARED_MEMORY;
-use crate::rootfs::Layers;
-use crate::user::Identity;
 use nix::fcntl::{AT_FDCWD, OFlag, OpenHow, ResolveFlag, openat2};
 use oci_spec::runtime::{LinuxNamespaceType, Spec};
 use shoal_model::{ContainerId, Timestamp};
@@ -196,14 +196,15 @@ async fn prepare(input: &StartInput) -> Result<Prepared> {
     for point in record.mounts.iter() {
         check_source(point, record.config.host.id_map.as_ref())?;
         // The engine chose `rslave` for these, whatever the host's mounts are.
-        if point.propagation != "rslave" || !crate::mounts::overlaps(point, &env.options.data_root)
+        if point.propagation != "rslave"
+            || !crate::volume::mounts::overlaps(point, &env.options.data_root)
         {
-            crate::host_mounts::check_propagation(Path::new(&point.source), &point.propagation)?;
+            crate::host::mounts::check_propagation(Path::new(&point.source), &point.propagation)?;
         }
     }
     let (names, hostname) = match &record.network_mode {
         NetworkMode::Container(name) => {
-            let theirs = crate::supervisor::resolve(env, name).await?.id;
+            let theirs = crate::container::supervisor::resolve(env, name).await?.id;
             let theirs = ContainerDir::new(&env.containers_dir, &theirs);
             let path = theirs.hostname();
             let text = std::fs::read_to_string(&path).map_err(EngineError::disk("read", &path))?;
@@ -271,7 +272,7 @@ async fn joined_namespaces(
         (LinuxNamespaceType::Ipc, &host.ipc_mode, "ipc"),
     ] {
         let NamespaceMode::Container(name) = mode else { continue };
-        let other = crate::supervisor::resolve(env, name).await?.info();
+        let other = crate::container::supervisor::resolve(env, name).await?.info();
         let (id, theirs) = (other.id, &other.config.host);
         let refuse = |kind, why: &str| {
             let message =
@@ -318,7 +319,7 @@ fn spec(
     let (policy, host) = (env.policy(), &record.config.host);
     oci::build(&oci::Inputs {
         config: &policy.complete(&lease.with_link_environment(&record.config)),
-        devices: crate::cdi::edits(&host.device_requests, &policy.cdi_spec_dirs())?,
+        devices: crate::oci::cdi::edits(&host.device_requests, &policy.cdi_spec_dirs())?,
         command: &record.command(),
         identity: &prepared.identity,
         hostname: &prepared.hostname,
@@ -361,7 +362,7 @@ async fn write_bundle(
         let hostname = hostname(&record);
         let wiring = wiring(&env, &record);
         let (hosts, resolv) = (wiring.hosts(&lease)?, wiring.resolv_conf(&lease));
-        crate::etc_files::update_resolv_conf(&dir.resolv_conf(), &resolv)
+        crate::network::etc_files::update_resolv_conf(&dir.resolv_conf(), &resolv)
             .map_err(EngineError::disk("write", dir.resolv_conf()))?;
         for (path, text) in [(dir.hosts(), hosts), (dir.hostname(), format!("{hostname}\n"))] {
             // Written in place: a running container may have the file bind-mounted.

@@ -1,8 +1,8 @@
 //! Attached clients: to a running container, or to one that is about to start.
 
+use crate::container::stdio::{AttachStreams, Input, Output};
 use crate::error::{EngineError, Result, chain};
 use crate::requests::AttachOptions;
-use crate::stdio::{AttachStreams, Input, Output};
 use shoal_runtime::{AttachOutput, ShimHandle, StreamFd};
 use std::sync::Mutex;
 use tokio::sync::oneshot;

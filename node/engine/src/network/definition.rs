@@ -4,7 +4,7 @@ use super::catalogue::Catalogue;
 use super::object::{Driver, ENABLE_IPV4, ENABLE_IPV6, Network, Pool};
 use super::subnets::{Subnets, addresses, is_link_local, overlap};
 use crate::error::{EngineError, ErrorKind, Result};
-use crate::network_options::NetworkOptions;
+use crate::network::options::NetworkOptions;
 
 /// A request for a local network.
 #[derive(Debug, Clone, Default)]

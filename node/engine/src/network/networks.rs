@@ -10,7 +10,7 @@ use super::object::Network;
 use super::subnets::{self, Subnets};
 use crate::disk::{self, Durability, blocking};
 use crate::error::{EngineError, ErrorKind, Result, chain};
-use crate::network_options::NetworkOptions;
+use crate::network::options::NetworkOptions;
 use crate::options::EngineOptions;
 use shoal_model::ContainerId;
 use shoal_overlay_net::local::{HostPolicy, HostPorts, Turn};
@@ -210,8 +210,10 @@ impl Networks {
             .await
             .map_err(failed("list the host's routes"))?;
         let mut used: Vec<_> = subnets::host_addresses()?.into_iter().map(|(_, net)| net).collect();
-        let servers = crate::etc_files::read_host_resolv_conf(&self.resolv_conf);
-        used.extend(crate::etc_files::nameservers(&servers).into_iter().map(ipnet::IpNet::from));
+        let servers = crate::network::etc_files::read_host_resolv_conf(&self.resolv_conf);
+        used.extend(
+            crate::network::etc_files::nameservers(&servers).into_iter().map(ipnet::IpNet::from),
+        );
         used.extend(self.catalogue().pools().map(|pool| pool.subnet));
         // That id is random, and stays.
         Ok(Subnets {

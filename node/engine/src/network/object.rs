@@ -2,7 +2,7 @@
 
 use super::wish::DEFAULT_NETWORK;
 use crate::error::{EngineError, Result};
-use crate::network_options::BRIDGE_MTU_DEFAULT;
+use crate::network::options::BRIDGE_MTU_DEFAULT;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use shoal_model::{Labels, Timestamp};

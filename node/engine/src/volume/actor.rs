@@ -4,10 +4,10 @@ use super::{VolumeDir, VolumeRecord};
 use crate::actors::{AbortOnPanic, MAILBOX_CAPACITY, message};
 use crate::disk::blocking;
 use crate::error::{EngineError, ErrorKind, Result};
+use crate::event::bus::{self, EventBus};
 use crate::event::{Event, EventType};
-use crate::event_bus::{self, EventBus};
 use crate::info::VolumeInfo;
-use crate::mounts::{VolumeWish, check_volume_name};
+use crate::volume::mounts::{VolumeWish, check_volume_name};
 use actix::{Actor, ActorFutureExt as _, Addr, AtomicResponse, Context, Handler, WrapFuture as _};
 use shoal_model::ContainerId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -92,7 +92,7 @@ impl Handler<EnsureVolume> for VolumeActor {
             let made = record.clone();
             blocking("volume creation", move || dir.create(&made)).await?;
             let event = Event::new(EventType::Volume, "create", &record.name, record.created);
-            event_bus::publish(&events, event.with("driver", "local")).await;
+            bus::publish(&events, event.with("driver", "local")).await;
             Ok(record)
         };
         AtomicResponse::new(Box::pin(work.into_actor(self).map(|made: Result<_>, actor, _| {
@@ -205,7 +205,7 @@ impl Handler<RemoveVolume> for VolumeActor {
             let gone = name.clone();
             blocking("volume removal", move || dir.remove(&gone)).await?;
             let event = Event::new(EventType::Volume, "destroy", &name, crate::clock::now());
-            event_bus::publish(&events, event.with("driver", "local")).await;
+            bus::publish(&events, event.with("driver", "local")).await;
             Ok(name)
         };
         AtomicResponse::new(Box::pin(work.into_actor(self).map(

@@ -1,8 +1,11 @@
 //! Volumes: directories with a name, a record, and a list of users.
 
 mod actor;
+pub(crate) mod copy;
 mod fill;
+pub(crate) mod mounts;
 mod options;
+pub(crate) mod sources;
 
 pub(crate) use actor::{
     EnsureVolume, GetVolume, ListVolumes, RemoveVolume, UnuseVolumes, UseVolumes, VolumeActor,
@@ -86,10 +89,10 @@ impl VolumeDir {
         let half = self.0.join(".new");
         disk::remove_dir_all(&half)?;
         let made = (|| {
-            let size = record.options.get("size").map(|size| crate::quota::parse_size(size));
+            let size = record.options.get("size").map(|size| crate::host::quota::parse_size(size));
             if let Some(bytes) = size.transpose()?.filter(|bytes| *bytes > 0) {
                 disk::create_dir_all(&half, 0o755)?;
-                crate::quota::limit(&[&half], bytes)?;
+                crate::host::quota::limit(&[&half], bytes)?;
             }
             disk::create_dir_all(&half.join("_data"), 0o755)?;
             let file = if has_device(&record.options) { DEVICE_RECORD_FILE } else { RECORD_FILE };
@@ -108,10 +111,10 @@ impl VolumeDir {
     pub(crate) fn remove(&self, name: &str) -> Result<()> {
         let path = self.0.join(name);
         // The files of a mounted device are not ours to delete.
-        if crate::host_mounts::is_mounted(&self.data(name))? {
-            crate::host_mounts::unmount(&self.data(name))?;
+        if crate::host::mounts::is_mounted(&self.data(name))? {
+            crate::host::mounts::unmount(&self.data(name))?;
         }
-        if let Some(point) = crate::host_mounts::mounts_in(&path)?.last() {
+        if let Some(point) = crate::host::mounts::mounts_in(&path)?.last() {
             let point = point.display();
             return Err(EngineError::conflict(format!(
                 "remove {name}: volume is in use - unmount `{point}` first"

@@ -3,11 +3,11 @@
 use super::stopped;
 use super::stopped::Access;
 use crate::container::record::ContainerDir;
+use crate::container::supervisor::Entry;
 use crate::env::Env;
 use crate::error::{EngineError, Result};
+use crate::images::rootfs::Root;
 use crate::info::ContainerInfo;
-use crate::rootfs::Root;
-use crate::supervisor::Entry;
 use shoal_image::tree::normal;
 use shoal_runtime::Bundle;
 use std::os::unix::ffi::OsStrExt as _;

@@ -4,11 +4,11 @@
 //! sees these mounts, and they end with the descriptor, even if the daemon is killed. Every mount point is resolved
 //! once, inside the root, and used by descriptor.
 
+use crate::config::mount::Submounts;
 use crate::container::start::check_source;
 use crate::error::{EngineError, Result};
+use crate::images::rootfs::{Layers, Root, attach, mount_overlay, mount_writable, owned};
 use crate::info::{ContainerInfo, MountPointKind};
-use crate::mount_config::Submounts;
-use crate::rootfs::{Layers, Root, attach, mount_overlay, mount_writable, owned};
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};

@@ -1,10 +1,15 @@
 //! The daemon's defaults, checked and applied to containers; and the checks of a new container's host settings.
 
+use crate::config::defaults::ContainerDefaults;
 use crate::config::{ContainerConfig, HostConfig, IpcSharing, NamespaceMode, NetworkMode};
-use crate::defaults::ContainerDefaults;
 use crate::error::{EngineError, Result};
+use crate::host::quota;
 use crate::limits::{self, Limit};
-use crate::{cdi, devices, mounts, oci, quota, userns};
+use crate::oci;
+use crate::oci::cdi;
+use crate::oci::devices;
+use crate::oci::userns;
+use crate::volume::mounts;
 use shoal_model::ContainerId;
 use shoal_runtime::IdMap;
 use std::path::{Path, PathBuf};

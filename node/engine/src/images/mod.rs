@@ -1,10 +1,13 @@
 //! Images: an actor that tracks which pulls are under way, and one actor per pull, so that an image asked for twice at
 //! once is fetched once.
 
+pub(crate) mod base_layer;
+pub(crate) mod rootfs;
+
 use crate::actors::{AbortOnPanic, MAILBOX_CAPACITY, message};
 use crate::error::{EngineError, ErrorKind, Result, chain};
+use crate::event::bus::{self, EventBus};
 use crate::event::{Event, EventType};
-use crate::event_bus::{self, EventBus};
 use actix::{
     Actor, ActorContext as _, ActorFutureExt as _, Addr, AsyncContext as _, Context, Handler,
     ResponseFuture, WrapFuture as _,
@@ -144,7 +147,7 @@ impl Actor for PullActor {
                     let name = reference.familiar();
                     let event = Event::new(EventType::Image, "pull", &name, crate::clock::now())
                         .with("name", &name);
-                    event_bus::publish(&events, event).await;
+                    bus::publish(&events, event).await;
                     Ok(image)
                 }
                 Err(err) => {

@@ -3,12 +3,12 @@
 //! That directory is shared between versions, so it is frozen (docs/explanations/shim-and-netd.md).
 
 use crate::config::TerminalSize;
+use crate::container::exec_output::Exited;
+use crate::container::stdio::Output;
 use crate::disk::{self, Durability};
 use crate::error::{EngineError, Result};
-use crate::exec_output::Exited;
 use crate::info::ExecId;
 use crate::requests::ExecConfig;
-use crate::stdio::Output;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
@@ -133,7 +133,7 @@ impl KeptExecs {
         Box::pin(async move {
             let _running = running;
             if detached && let Some(terminal) = &terminal {
-                crate::exec_output::discard(terminal.try_clone()?, exited);
+                crate::container::exec_output::discard(terminal.try_clone()?, exited);
             }
             let terminal = Arc::new(terminal);
             let serving = shoal_spawn::spawn(serve(listener, Arc::clone(&terminal)));

@@ -6,12 +6,12 @@
 use crate::config::{HostConfig, IpcSharing};
 use crate::disk::{self, blocking};
 use crate::error::{EngineError, Result, chain};
+use crate::event::bus::{self, EventBus};
 use crate::event::{Event, EventType};
-use crate::event_bus::{self, EventBus};
-use crate::host_mounts::{is_mounted, unmount};
+use crate::host::mounts::{is_mounted, unmount};
 use crate::images::resolve_error;
+use crate::images::rootfs::{self, Layers};
 use crate::info::{MountPoint, MountPointKind};
-use crate::rootfs::{self, Layers};
 use crate::volume::{self, GetVolume, ListVolumes, VolumeActor};
 use actix::Addr;
 use nix::mount::{MsFlags, mount};
@@ -113,7 +113,7 @@ impl Sources {
                 .with("destination", &point.target)
                 .with("read/write", point.writable.to_string())
                 .with("propagation", &point.propagation);
-            event_bus::publish(&self.events, event).await;
+            bus::publish(&self.events, event).await;
         }
     }
 
@@ -121,7 +121,7 @@ impl Sources {
         let Some((held, points)) = self.book().runs.remove(&id) else { return };
         self.release(held).await;
         for point in points.iter().filter(|point| point.kind == MountPointKind::Volume) {
-            event_bus::publish(&self.events, volume_event("unmount", point, id)).await;
+            bus::publish(&self.events, volume_event("unmount", point, id)).await;
         }
     }
 

@@ -35,7 +35,7 @@ pub(crate) fn select(
     filter: &ListFilter,
     images: &ImageStore,
 ) -> Result<Vec<Arc<ContainerInfo>>> {
-    crate::filters::check_keys(&filter.filters, LIST_FILTER_KEYS)?;
+    crate::handle::filters::check_keys(&filter.filters, LIST_FILTER_KEYS)?;
     for (key, values) in &filter.filters {
         values.iter().try_for_each(|value| check_value(key, value))?;
     }

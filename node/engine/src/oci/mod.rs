@@ -1,12 +1,19 @@
 //! From a merged configuration to the OCI description that the runtime runs.
 
-use crate::cdi::Edits;
+pub(crate) mod cdi;
+pub(crate) mod devices;
+pub(crate) mod mounts;
+pub(crate) mod user;
+pub(crate) mod userns;
+pub(crate) mod yaml;
+
+use crate::config::merge::Command;
+use crate::config::security::Security;
 use crate::config::{ContainerConfig, NamespaceMode, NetworkMode};
 use crate::error::{EngineError, Result};
 use crate::info::MountPoint;
-use crate::merge::Command;
-use crate::security::Security;
-use crate::user::Identity;
+use crate::oci::cdi::Edits;
+use crate::oci::user::Identity;
 use oci_spec::runtime::{
     BoxBuilder, Capability, Hooks, LinuxNamespaceType, PosixRlimit, PosixRlimitBuilder,
     PosixRlimitType, Process, Spec, User,
@@ -60,8 +67,8 @@ pub(crate) fn build(inputs: &Inputs<'_>) -> Result<Spec> {
     spec.set_process(Some(process(inputs, &capabilities, spec.process().clone())?));
     let (host, devices) = (&config.host, &inputs.devices);
     let security = Security::of(host)?;
-    let mut mounts = crate::oci_mounts::system(host, &security, inputs.joined.memory.as_deref());
-    crate::oci_mounts::add_own(
+    let mut mounts = crate::oci::mounts::system(host, &security, inputs.joined.memory.as_deref());
+    crate::oci::mounts::add_own(
         &mut mounts,
         host,
         &inputs.etc_files,
@@ -89,7 +96,7 @@ pub(crate) fn build(inputs: &Inputs<'_>) -> Result<Spec> {
     };
     linux.set_namespaces(Some(namespaces(inputs)));
     let mut resources = crate::limits::resources(host)?;
-    let (nodes, rules) = crate::devices::devices(host, devices.nodes.clone())?;
+    let (nodes, rules) = crate::oci::devices::devices(host, devices.nodes.clone())?;
     resources.set_devices(Some(rules));
     linux.set_resources(Some(resources));
     linux.set_devices((!nodes.is_empty()).then_some(nodes));

@@ -1,9 +1,9 @@
 //! Reads mounts in all the forms in which users write them.
 
 use crate::config::ContainerConfig;
+use crate::config::mount::{ContainerMount, MountSource, Submounts};
 use crate::error::{EngineError, Result};
 use crate::info::{MountPoint, MountPointKind};
-use crate::mount_config::{ContainerMount, MountSource, Submounts};
 use shoal_model::Labels;
 use shoal_model::mount::is_tmpfs_flag;
 use shoal_model::spec::MountKind;

@@ -2,7 +2,7 @@
 //! container's own root. Paths are resolved by the kernel inside that root, so that no link leads out of it.
 
 use crate::error::{EngineError, Result};
-use crate::user::Accounts;
+use crate::oci::user::Accounts;
 use nix::errno::Errno;
 use nix::fcntl::{AT_FDCWD, OFlag, openat};
 use nix::mount::{MsFlags, mount};

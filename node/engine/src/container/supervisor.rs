@@ -4,10 +4,10 @@ use crate::actors::{AbortOnPanic, Arbiters, MAILBOX_CAPACITY, message};
 use crate::config::ContainerConfig;
 use crate::container::actor::{ContainerActor, ContainerParts, Snapshot};
 use crate::container::create::{self, Made};
+use crate::container::names;
 use crate::env::Env;
 use crate::error::{EngineError, Result};
 use crate::info::{ContainerInfo, ExecId};
-use crate::names;
 use crate::requests::Created;
 use actix::{
     Actor, ActorFutureExt as _, Addr, AsyncContext as _, Context, Handler, ResponseActFuture,
@@ -205,7 +205,7 @@ impl Handler<Create> for Supervisor {
                     // Only now: a listener may ask for the container at once.
                     let event = actor.register(parts).info().event("create");
                     ctx.spawn(
-                        crate::event_bus::publish(&actor.env.events, event).into_actor(actor),
+                        crate::event::bus::publish(&actor.env.events, event).into_actor(actor),
                     );
                     Ok(Created { id, warnings })
                 }

@@ -1,6 +1,15 @@
 //! The container configuration that a user requests. Docker's fields in the engine's own types; the API converts at its
 //! edge.
 
+pub(crate) mod defaults;
+pub(crate) mod merge;
+pub(crate) mod mount;
+pub(crate) mod owner;
+pub(crate) mod policy;
+pub(crate) mod security;
+pub(crate) mod signal;
+pub(crate) mod size;
+
 use serde::{Deserialize, Serialize};
 use shoal_model::Labels;
 use shoal_model::network::Endpoint;
@@ -11,10 +20,10 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 use std::str::FromStr;
 
+use crate::config::mount::ContainerMount;
+use crate::config::owner::Owner;
 use crate::error::EngineError;
-use crate::mount_config::ContainerMount;
 use crate::network::{Link, Mac, NetworkWish};
-use crate::owner::Owner;
 
 /// A port of a container: `80/tcp`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -385,7 +394,7 @@ impl HostConfig {
 impl ContainerConfig {
     /// The signal that asks the program to stop.
     pub(crate) fn stop_signal_number(&self) -> i32 {
-        crate::signal::parse(&self.stop_signal).unwrap_or(libc::SIGTERM)
+        crate::config::signal::parse(&self.stop_signal).unwrap_or(libc::SIGTERM)
     }
 }
 

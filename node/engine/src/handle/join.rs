@@ -1,10 +1,10 @@
 //! The engine's interface for cluster networks: the node joining or leaving.
 
+use crate::container::supervisor::All;
 use crate::error::{Result, chain};
 use crate::handle::EngineHandle;
 use crate::network::overlay::Joined;
 use crate::network::{Attacher, Lease, Wiring};
-use crate::supervisor::All;
 use futures_util::future::BoxFuture;
 use shoal_overlay_net::{OverlayAttach, OverlayHandle};
 use std::sync::Arc;

@@ -1,5 +1,7 @@
 //! Events, in Docker's terms.
 
+pub(crate) mod bus;
+
 use crate::config::ContainerConfig;
 use shoal_model::reference::split_tag;
 use shoal_model::{ContainerId, Timestamp};

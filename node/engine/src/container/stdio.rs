@@ -2,8 +2,8 @@
 //!
 //! All state is in fields, never in a future. Any call can be cancelled, and the stream can move to another process.
 
+use crate::container::exec_output::{ExecPipe, Exited};
 use crate::error::{EngineError, Result, chain};
-use crate::exec_output::{ExecPipe, Exited};
 use crate::info::ExecId;
 use crate::requests::{LogEntry, OutputChunk, StdStream};
 use bytes::BytesMut;

@@ -1,12 +1,12 @@
 //! The engine's interface for networks.
 
 use crate::container::networks::ChangeNetworks;
+use crate::container::supervisor::All;
 use crate::error::{EngineError, Result};
 use crate::event::{Event, EventType};
 use crate::handle::EngineHandle;
 use crate::info::{Endpoint, NetworkInfo};
 use crate::network::{Network, NetworkCreate, NetworkWish, request};
-use crate::supervisor::All;
 use shoal_model::ContainerId;
 use std::collections::BTreeMap;
 use std::sync::Arc;

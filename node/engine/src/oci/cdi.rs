@@ -3,9 +3,9 @@
 //! The files are read at each start that requests a device. Nothing in an image selects a device or reaches a hook.
 
 use crate::config::DeviceRequest;
-use crate::devices;
 use crate::error::{EngineError, Result};
-use crate::yaml::{self, text};
+use crate::oci::devices;
+use crate::oci::yaml::{self, text};
 use oci_spec::runtime::{Hook, LinuxDevice, LinuxDeviceType, Mount};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,5 +1,17 @@
 //! The engine's single entry point: startup and all container operations.
 
+pub(crate) mod commit;
+pub(crate) mod filters;
+pub(crate) mod halt;
+pub(crate) mod handover;
+pub(crate) mod inside;
+pub(crate) mod join;
+pub(crate) mod list;
+pub(crate) mod networks;
+pub(crate) mod objects;
+pub(crate) mod observe;
+
+use crate::config::signal;
 use crate::config::{ContainerConfig, Fencing, TerminalSize};
 use crate::container::actor::Snapshot;
 use crate::container::exec::{CreateExec, InspectExec, ResizeExec, StartExec};
@@ -7,6 +19,10 @@ use crate::container::lifecycle::{
     self, Attach, Freeze, GetShim, Purpose, Remove, Rename, Renew, Signal, Start, Update,
 };
 use crate::container::logs;
+use crate::container::stdio::{AttachStreams, Log, Output};
+use crate::container::supervisor::{
+    All, Create, Entry, FindExec, FreeName, NoteExec, ReserveName, Resolve,
+};
 use crate::engine::Engine;
 use crate::error::{EngineError, Result, chain};
 use crate::event::EventType;
@@ -16,9 +32,6 @@ use crate::requests::{
     AttachOptions, ContainerUpdate, Created, ExecConfig, ListFilter, LogEntry, LogOptions, Pruned,
     RemoveOptions, WaitCondition, WaitResult,
 };
-use crate::stdio::{AttachStreams, Log, Output};
-use crate::supervisor::{All, Create, Entry, FindExec, FreeName, NoteExec, ReserveName, Resolve};
-use crate::{list, signal};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, StreamExt as _};
 use shoal_model::ContainerId;
@@ -448,7 +461,7 @@ impl EngineHandle {
     }
 
     /// The daemon's present defaults for containers.
-    pub fn policy(&self) -> Arc<crate::policy::Policy> {
+    pub fn policy(&self) -> Arc<crate::config::policy::Policy> {
         self.engine.env.policy()
     }
 
@@ -458,9 +471,12 @@ impl EngineHandle {
     /// A bad value; nothing changes then.
     pub fn set_container_defaults(
         &self,
-        defaults: crate::defaults::ContainerDefaults,
+        defaults: crate::config::defaults::ContainerDefaults,
     ) -> Result<()> {
-        self.engine.env.policy.send_replace(Arc::new(crate::policy::Policy::load(defaults)?));
+        self.engine
+            .env
+            .policy
+            .send_replace(Arc::new(crate::config::policy::Policy::load(defaults)?));
         Ok(())
     }
 
@@ -477,7 +493,7 @@ impl EngineHandle {
     /// # Errors
     /// A bad filter.
     pub async fn prune_containers(&self, filters: BTreeMap<String, Vec<String>>) -> Result<Pruned> {
-        let until = crate::filters::prune_filters(&filters)?;
+        let until = crate::handle::filters::prune_filters(&filters)?;
         let labels: BTreeMap<_, _> =
             filters.into_iter().filter(|(key, _)| key.starts_with("label")).collect();
         let all = ListFilter { all: true, limit: 0, filters: labels };
@@ -490,7 +506,7 @@ impl EngineHandle {
             if !ended || until.is_some_and(|until| info.created > until) {
                 continue;
             }
-            let size = crate::tree_size::tree_bytes(info.upper_dir).await?;
+            let size = crate::host::tree_size::tree_bytes(info.upper_dir).await?;
             match self.remove(&info.id.to_string(), RemoveOptions::default()).await {
                 Ok(()) => {
                     pruned.removed.push(info.id.to_string());

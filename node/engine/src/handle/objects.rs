@@ -1,17 +1,17 @@
 //! The rest of the engine's interface: images, volumes, events, facts.
 
+use crate::container::quarantine;
 use crate::error::{EngineError, ErrorKind, Result, chain};
 use crate::event::Event;
-use crate::event_bus;
-use crate::filters::{Filters, check_keys};
+use crate::event::bus;
 use crate::handle::EngineHandle;
+use crate::handle::filters::{Filters, check_keys};
+use crate::handle::list::{NamePatterns, labels_match};
 use crate::host;
 use crate::images::{self, Pull, PullRequest, image_error, image_event};
 use crate::info::{EngineInfo, VolumeInfo};
-use crate::list::{NamePatterns, labels_match};
-use crate::mounts::VolumeWish;
 use crate::requests::{EventFilter, Pruned, VolumeCreate};
-use crate::trouble;
+use crate::volume::mounts::VolumeWish;
 use crate::volume::{EnsureVolume, GetVolume, ListVolumes, RemoveVolume};
 use futures_util::stream::BoxStream;
 use shoal_image::{
@@ -228,7 +228,7 @@ impl EngineHandle {
         for info in self
             .engine
             .supervisor
-            .send(crate::supervisor::All)
+            .send(crate::container::supervisor::All)
             .await?
             .iter()
             .map(|entry| entry.info())
@@ -317,7 +317,7 @@ impl EngineHandle {
         check_keys(&filters, &["name", "label", "dangling", "driver"])?;
         let names = filters.get("name").map_or(&[][..], Vec::as_slice);
         let patterns = NamePatterns::parse(names)?;
-        let dangling = crate::filters::switch(&filters, "dangling")?;
+        let dangling = crate::handle::filters::switch(&filters, "dangling")?;
         let mut volumes = self.engine.env.volumes.send(ListVolumes).await?;
         volumes.retain(|volume| {
             filters.iter().all(|(key, values)| match key.as_str() {
@@ -348,7 +348,7 @@ impl EngineHandle {
     /// An invalid filter. As in Docker, that includes `until`, because a volume's last use is not recorded.
     pub async fn volume_prune(&self, filters: Filters, keep: &BTreeSet<String>) -> Result<Pruned> {
         check_keys(&filters, &["label", "label!", "all"])?;
-        let every = crate::filters::switch(&filters, "all")? == Some(true);
+        let every = crate::handle::filters::switch(&filters, "all")? == Some(true);
         let mut pruned = Pruned::default();
         for volume in self.engine.env.volumes.send(ListVolumes).await? {
             let wanted = filters
@@ -362,7 +362,7 @@ impl EngineHandle {
             if !volume.used_by.is_empty() || !(every || volume.anonymous) || !wanted {
                 continue;
             }
-            let size = crate::tree_size::tree_bytes(volume.mountpoint).await?;
+            let size = crate::host::tree_size::tree_bytes(volume.mountpoint).await?;
             match self.volume_remove(&volume.name, true).await {
                 Ok(()) => {
                     pruned.removed.push(volume.name);
@@ -396,7 +396,7 @@ impl EngineHandle {
     /// # Errors
     /// A bad filter.
     pub async fn events(&self, filter: EventFilter) -> Result<BoxStream<'static, Result<Event>>> {
-        event_bus::listen(&self.engine.env.events, filter).await
+        bus::listen(&self.engine.env.events, filter).await
     }
 
     /// Counts and facts of the machine.
@@ -413,7 +413,7 @@ impl EngineHandle {
             containers_paused: paused,
             containers_stopped: stopped,
             images: self.image_list().len(),
-            event_listeners: self.engine.env.events.send(event_bus::CountListeners).await?,
+            event_listeners: self.engine.env.events.send(bus::CountListeners).await?,
             kernel_version: facts.kernel_version.clone(),
             operating_system: facts.operating_system.clone(),
             os_version: facts.os_version.clone(),
@@ -428,7 +428,7 @@ impl EngineHandle {
             data_root: options.data_root.clone(),
             ipv4_forwarding: host::forwards_ipv4(),
             warnings: [
-                trouble::read(&options.data_root, self.image_store()).await?,
+                quarantine::read(&options.data_root, self.image_store()).await?,
                 self.engine.env.networks.firewall_warnings().await,
             ]
             .concat(),

@@ -4,10 +4,10 @@
 //! containers back.
 
 use crate::container::lifecycle::Halt;
+use crate::container::supervisor::{All, Entry};
 use crate::error::{Result, chain};
 use crate::handle::EngineHandle;
 use crate::info::ContainerStatus;
-use crate::supervisor::{All, Entry};
 use futures_util::future::{BoxFuture, join_all};
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -1,5 +1,10 @@
 //! Facts about the machine.
 
+pub(crate) mod mounts;
+pub(crate) mod processes;
+pub(crate) mod quota;
+pub(crate) mod tree_size;
+
 use crate::error::{EngineError, Result};
 use crate::info::InterfaceStats;
 use std::fs;

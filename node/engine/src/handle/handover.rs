@@ -1,11 +1,11 @@
 //! Frees streams and execs from a stopping engine, so that another process can carry them on.
 
 use crate::container::exec::ReleaseExecs;
+use crate::container::kept_exec::KeptExec;
 use crate::container::lifecycle::WatchEnd;
+use crate::container::stdio::Log;
+use crate::container::supervisor::All;
 use crate::handle::EngineHandle;
-use crate::kept_exec::KeptExec;
-use crate::stdio::Log;
-use crate::supervisor::All;
 use shoal_model::ContainerId;
 use shoal_runtime::EndWatch;
 

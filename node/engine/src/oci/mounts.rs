@@ -1,9 +1,9 @@
 //! A container's mounts in the runtime's terms.
 
+use crate::config::mount::Submounts;
+use crate::config::security::Security;
 use crate::config::{HostConfig, IpcSharing};
 use crate::info::{MountPoint, MountPointKind};
-use crate::mount_config::Submounts;
-use crate::security::Security;
 use oci_spec::runtime::Mount;
 use shoal_runtime::{IdMap, spec as base};
 use std::path::{Path, PathBuf};
