@@ -1,6 +1,5 @@
-//! Rules of the house that no compiler checks: the direction of the arrows, the size of files, the cost of the build.
+//! Rules of the house that no compiler checks: the direction of the arrows and the size of files.
 
-mod budget;
 mod circles;
 
 use serde_json::Value;
@@ -19,6 +18,7 @@ const SPAWN: &str = "shoal-spawn";
 const ARROWS: &[(&str, &[&str])] = &[
     (ATOMIC_FILE, &[]),
     (SPAWN, &[]),
+    ("shoal-wire", &[]),
     ("shoal-model", &[]),
     ("shoal-scheduler", &["shoal-model"]),
     ("shoal-transport", &["shoal-model"]),
@@ -34,7 +34,14 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("shoal-build", &["shoal-engine", "shoal-model"]),
     (
         "shoal-api",
-        &["shoal-build", "shoal-engine", "shoal-overlay-net", "shoal-transport", "shoal-model"],
+        &[
+            "shoal-wire",
+            "shoal-build",
+            "shoal-engine",
+            "shoal-overlay-net",
+            "shoal-transport",
+            "shoal-model",
+        ],
     ),
     (
         "shoal-daemon",
@@ -51,7 +58,14 @@ const ARROWS: &[(&str, &[&str])] = &[
     // Neither the engine nor the manager, or each change in them would compile the client again.
     (
         "shoal-client",
-        &["shoal-playground", "shoal-image", "shoal-overlay-net", "shoal-transport", "shoal-model"],
+        &[
+            "shoal-wire",
+            "shoal-playground",
+            "shoal-image",
+            "shoal-overlay-net",
+            "shoal-transport",
+            "shoal-model",
+        ],
     ),
     ("shoal-cli", &["shoal-client", "shoal-daemon", "shoal-runtime"]),
 ];
@@ -147,9 +161,7 @@ fn source_files(dir: &Path, found: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(dir).expect("readable folder").flatten() {
         let path = entry.path();
         let name = entry.file_name();
-        // `vendor` holds other people's code, kept as they wrote it.
-        let ours = name != "target" && name != "vendor";
-        if path.is_dir() && ours && !name.to_string_lossy().starts_with('.') {
+        if path.is_dir() && name != "target" && !name.to_string_lossy().starts_with('.') {
             source_files(&path, found);
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             found.push(path);

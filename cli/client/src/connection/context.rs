@@ -69,7 +69,7 @@ impl Context {
 
 /// The folder of one part of a context: `meta` or `tls`.
 pub(crate) fn dir(part: &str, name: &str) -> PathBuf {
-    config::dir().join(format!("contexts/{part}/{:x}", Sha256::digest(name)))
+    config::dir().join(format!("contexts/{part}/{}", hex::encode(Sha256::digest(name))))
 }
 
 pub(crate) fn exists(name: &str) -> bool {

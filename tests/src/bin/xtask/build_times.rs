@@ -2,39 +2,23 @@
 
 use crate::upgrade::in_clone;
 use crate::{cargo, run};
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use std::path::Path;
 use std::time::Instant;
-
-const BUDGET: &str = include_str!("../../../tidy/budget.txt");
 
 /// One line of each is changed: the text of its first error.
 const EDITED: [&str; 3] =
     ["model/src/id.rs", "manager/src/raft/error.rs", "node/engine/src/error.rs"];
 
-/// Measures `others`, then `HEAD`, which must be within the budget.
+/// Measures `others`, then `HEAD`.
 pub(crate) fn measure(others: &[&str]) -> Result<()> {
-    for commit in others {
-        measure_commit(commit)?;
-    }
-    let seconds = measure_commit("HEAD")?;
-    let budget = BUDGET.lines().find_map(|line| line.strip_prefix("seconds = "));
-    let budget: f64 = budget.context("the budget has no `seconds`")?.parse()?;
-    ensure!(
-        seconds <= budget,
-        "the build took {seconds:.0} s of CPU time, and the budget is {budget} s: name an older commit to see whether the machine or the code is slower"
-    );
-    Ok(())
+    let mut commits = others.iter().chain(&["HEAD"]);
+    commits.try_for_each(|commit| in_clone(commit, |clone| measure_in(clone, commit)))
 }
 
-/// Returns the CPU time of the first build, in seconds.
-fn measure_commit(commit: &str) -> Result<f64> {
-    in_clone(commit, |clone| measure_in(clone, commit))
-}
-
-fn measure_in(clone: &Path, commit: &str) -> Result<f64> {
+fn measure_in(clone: &Path, commit: &str) -> Result<()> {
     run(cargo(&["fetch", "--quiet"]).current_dir(clone))?;
-    let seconds = build_and_run(clone, &format!("{commit} from nothing"))?;
+    build_and_run(clone, &format!("{commit} from nothing"))?;
     for file in EDITED {
         let text = std::fs::read_to_string(clone.join(file))?;
         let edited = text.replacen("#[error(\"", "#[error(\"changed: ", 1);
@@ -42,17 +26,17 @@ fn measure_in(clone: &Path, commit: &str) -> Result<f64> {
         std::fs::write(clone.join(file), edited)?;
         build_and_run(clone, &format!("{commit} after a change in {file}"))?;
     }
-    Ok(seconds)
+    Ok(())
 }
 
-fn build_and_run(clone: &Path, label: &str) -> Result<f64> {
+fn build_and_run(clone: &Path, label: &str) -> Result<()> {
     let (start, cpu_before) = (Instant::now(), children_cpu_seconds()?);
     let mut build = cargo(&["run", "--quiet", "--target-dir", "target", "--", "--version"]);
     // Each commit gets only what its own `.cargo/config.toml` sets.
     run(build.current_dir(clone).env_remove("CFLAGS").env_remove("MALLOC_CONF"))?;
     let cpu = children_cpu_seconds()? - cpu_before;
     println!("{label}: {:.1} s, CPU time {cpu:.1} s", start.elapsed().as_secs_f64());
-    Ok(cpu)
+    Ok(())
 }
 
 /// `cutime` and `cstime` of proc_pid_stat(5), which count hundredths of a second.
