@@ -3,6 +3,7 @@
 use crate::actors::Arbiters;
 use crate::config::policy::Policy;
 use crate::container::boot::StartAtBoot;
+use crate::container::directory::Directory;
 use crate::container::recover::{self, Found};
 use crate::container::supervisor::{Adopt, Supervisor};
 use crate::disk;
@@ -67,7 +68,7 @@ impl Engine {
             images: images.clone(),
             networks,
             overlay: Overlay::open(&options)?,
-            supervisor: OnceLock::new(),
+            directory: OnceLock::new(),
             containers_dir,
             closing: false.into(),
             base_layer: crate::images::base_layer::ensure(&options.data_root),
@@ -76,7 +77,8 @@ impl Engine {
         });
         let supervisor =
             arbiters.start_shared(Supervisor::new(Arc::clone(&env), Arc::clone(&arbiters)));
-        if env.supervisor.set(supervisor.clone()).is_err() {
+        let (find, forget) = (supervisor.clone().recipient(), supervisor.clone().recipient());
+        if env.directory.set(Directory { find, forget }).is_err() {
             return Err(EngineError::ShuttingDown);
         }
         let engine = Self {

@@ -1,7 +1,8 @@
 //! Resources available to every actor: the stores, the networks, the other actors.
 
 use crate::config::policy::Policy;
-use crate::container::supervisor::Supervisor;
+use crate::container::directory::{Directory, FindPeer, Forget, Peer};
+use crate::container::record::{ContainerDir, ContainerRecord};
 use crate::disk::blocking;
 use crate::error::{EngineError, ErrorKind, Result, chain};
 use crate::event::Event;
@@ -9,12 +10,13 @@ use crate::event::bus::{self, EventBus};
 use crate::images::rootfs::Layers;
 use crate::network::Networks;
 use crate::network::overlay::Overlay;
-use crate::oci::user::Accounts;
+use crate::oci::user::{Accounts, Identity};
 use crate::options::EngineOptions;
 use crate::volume::VolumeActor;
 use crate::volume::sources::Sources;
 use actix::Addr;
 use shoal_image::{Image, ImageStore};
+use shoal_model::ContainerId;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -32,7 +34,8 @@ pub(crate) struct Env {
     pub(crate) overlay: Overlay,
     pub(crate) volumes: Addr<VolumeActor>,
     pub(crate) events: Addr<EventBus>,
-    pub(crate) supervisor: OnceLock<Addr<Supervisor>>,
+    /// Set as soon as the supervisor runs, which itself needs this `Env`.
+    pub(crate) directory: OnceLock<Directory>,
     pub(crate) sources: Sources,
     pub(crate) policy: tokio::sync::watch::Sender<Arc<Policy>>,
     pub(crate) containers_dir: PathBuf,
@@ -43,9 +46,18 @@ pub(crate) struct Env {
 }
 
 impl Env {
-    /// The supervisor; set once at the start.
-    pub(crate) fn supervisor(&self) -> Result<&Addr<Supervisor>> {
-        self.supervisor.get().ok_or(EngineError::ShuttingDown)
+    /// Finds a container by id, name or unique prefix.
+    pub(crate) async fn find_container(&self, name: &str) -> Result<Peer> {
+        self.directory()?.find.send(FindPeer(name.to_owned())).await?
+    }
+
+    /// Frees the id and the name of a removed container.
+    pub(crate) async fn forget_container(&self, id: ContainerId) -> Result<()> {
+        Ok(self.directory()?.forget.send(Forget(id)).await?)
+    }
+
+    fn directory(&self) -> Result<&Directory> {
+        self.directory.get().ok_or(EngineError::ShuttingDown)
     }
 
     pub(crate) fn is_closing(&self) -> bool {
@@ -84,6 +96,20 @@ impl Env {
     pub(crate) fn root_layers(&self, mut lower: Vec<PathBuf>) -> Vec<PathBuf> {
         lower.extend(self.base_layer.clone());
         lower
+    }
+
+    /// The identity of an exec or a probe. An empty `user` means the container's user.
+    pub(crate) async fn identity(
+        &self,
+        record: &ContainerRecord,
+        dir: &ContainerDir,
+        user: &str,
+    ) -> Result<Identity> {
+        let lower = self.lower(&self.image(&record.image_id)?).await?;
+        let layers = Layers { lower, upper: Some((dir.upper(), dir.work())) };
+        let accounts = self.accounts(&record.image_id, layers).await?;
+        let user = if user.is_empty() { &record.config.user } else { user };
+        accounts.resolve(user, &record.config.host.group_add)
     }
 
     /// The account files of a container. The image's are cached; if the container has written below /etc, they are

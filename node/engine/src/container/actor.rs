@@ -1,88 +1,55 @@
 //! The actor of one container: its state, and what happens when its process ends.
 
-use super::exec::Execs;
+use super::directory::Snapshot;
+use super::exec_table::Execs;
+use super::health::{self, GetProbeSite, ProbeDone, ProbeSite};
+use super::kept_exec::ExecDir;
 use super::record::{ContainerDir, ContainerRecord, Phase, StateRecord};
 use super::restart::{self, Backoff};
 use super::start::{self, Ended, Started};
+use super::state::{Run, State, StopRequest};
 use super::streams::PendingAttach;
-use super::{connect, health, logs};
-use crate::actors::{AbortOnPanic, MAILBOX_CAPACITY, message};
+use super::{connect, logs, removal};
+use crate::actors::{AbortOnPanic, MAILBOX_CAPACITY};
+use crate::config::RestartPolicy;
 use crate::disk::{Durability, blocking};
 use crate::env::Env;
 use crate::error::{EngineError, Result, chain};
 use crate::event::Event;
-use crate::info::{
-    ContainerInfo, ContainerState, ContainerStatus, Health, HealthProbe, HealthStatus,
-    NetworkSettings,
-};
+use crate::info::{ContainerInfo, ContainerState, Health, HealthStatus};
 use actix::{
     Actor, ActorContext as _, ActorFutureExt as _, AsyncContext as _, Context, Handler,
-    SpawnHandle, WrapFuture as _,
+    ResponseActFuture, WrapFuture as _,
 };
 use futures_util::FutureExt as _;
 use shoal_image::ImageLease;
 use shoal_runtime::{ShimError, ShimHandle};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::watch;
 
 /// Exit code of a container whose shim has vanished.
 const EXIT_LOST: i32 = 255;
 
-const WAIT_RETRY_PAUSE: std::time::Duration = std::time::Duration::from_secs(1);
+const WAIT_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// A container with `--rm` is there for at least this long after its start, unless a client has stopped it or waited for
 /// it. SDKs ask for its log and exit code only after the start has returned, and rely on Docker being slower than they are.
-const AUTO_REMOVE_AFTER_MIN: std::time::Duration = std::time::Duration::from_millis(500);
-
-/// A view of a container that can be read at any time without querying its actor.
-#[derive(Debug, Clone)]
-pub(crate) struct Snapshot {
-    pub(crate) info: Arc<ContainerInfo>,
-    /// Runs that have ended since the engine started.
-    pub(crate) exits: u64,
-    /// How the last of them ended. The next run may have begun before a waiting client looks.
-    pub(crate) last_exit_code: i32,
-    /// It was removed.
-    pub(crate) gone: bool,
-    pub(crate) has_execs: bool,
-    /// Notified when a client waits for the container, and so will get its exit code.
-    pub(crate) awaited: Arc<tokio::sync::Notify>,
-    /// Held by a start, and by a copy into the stopped container. A second overlay mount of the writable layer
-    /// would delete the work directory of the first.
-    pub(crate) layer_lock: Arc<tokio::sync::Mutex<()>>,
-}
-
-/// A run of the container.
-pub(crate) struct Run {
-    pub(crate) shim: ShimHandle,
-    pub(crate) number: u64,
-    /// An earlier engine began it.
-    adopted: bool,
-    prober: Option<tokio::task::AbortHandle>,
-    /// Kept from the first probe on, so that the container can't stop its probes by spoiling its `/etc/passwd`.
-    pub(super) probe_site: Option<health::ProbeSite>,
-}
+const AUTO_REMOVE_AFTER_MIN: Duration = Duration::from_millis(500);
 
 /// One container.
 pub(crate) struct ContainerActor {
-    pub(crate) env: Arc<Env>,
-    pub(crate) dir: ContainerDir,
-    pub(crate) record: Arc<ContainerRecord>,
-    pub(crate) state: StateRecord,
-    pub(crate) run: Option<Run>,
-    pub(crate) health: Option<Health>,
-    pub(crate) execs: Execs,
-    pub(crate) attachers: Vec<PendingAttach>,
-    pub(crate) removing: bool,
-    pub(crate) dead: bool,
-    /// Waits for its restart.
-    pub(crate) restart_timer: Option<SpawnHandle>,
-    pub(crate) backoff: Backoff,
-    /// The user wants it stopped: no restart.
-    pub(crate) stopping: bool,
-    /// The user restarts it: the end of this run does not remove it.
-    pub(crate) restarting: bool,
-    pub(crate) lease: Option<ImageLease>,
+    pub(super) env: Arc<Env>,
+    pub(super) dir: ContainerDir,
+    pub(super) record: Arc<ContainerRecord>,
+    pub(super) state: State,
+    /// What is kept on disk about the last run. [`Self::state_record`] adds the phase.
+    pub(super) stored: StateRecord,
+    health: Option<Health>,
+    pub(super) execs: Execs,
+    pub(super) attachers: Vec<PendingAttach>,
+    pub(super) backoff: Backoff,
+    lease: Option<ImageLease>,
     exits: u64,
     runs: u64,
     publisher: watch::Sender<Snapshot>,
@@ -96,7 +63,7 @@ pub(crate) struct ContainerParts {
     pub(crate) dir: ContainerDir,
     pub(crate) record: Arc<ContainerRecord>,
     pub(crate) state: StateRecord,
-    /// Its shim, when it runs already.
+    /// The shim of a container that is already running.
     pub(crate) shim: Option<ShimHandle>,
     pub(crate) lease: Option<ImageLease>,
 }
@@ -105,52 +72,72 @@ impl ContainerActor {
     pub(crate) fn new(
         parts: ContainerParts,
     ) -> (Self, watch::Receiver<Snapshot>, watch::Receiver<bool>) {
-        let ContainerParts { env, dir, record, state, shim, lease } = parts;
-        let health = health::command(&record.config).map(|_| health::fresh());
-        let run =
-            shim.map(|shim| Run { shim, number: 1, adopted: true, prober: None, probe_site: None });
+        let ContainerParts { env, dir, record, state: mut stored, shim, lease } = parts;
+        stored.decides_boot = record.restart_policy() != RestartPolicy::No;
+        let state = match shim {
+            Some(shim) => State::running(Run::new(shim, 1, true), stored.phase == Phase::Paused),
+            None => State::stopped(stored.started_at.is_some()),
+        };
+        let is_running = state.run().is_some();
+        let health =
+            health::command(&record.config).filter(|_| is_running).map(|_| health::fresh());
         let execs = Execs::load(&dir);
-        let mut actor = Self {
+        let info = describe(&env, &dir, &record, &state, &stored, health.as_ref(), &execs);
+        if !info.network.endpoints.is_empty() {
+            connect::notify_linked(&env, record.id);
+        }
+        let (publisher, snapshots) = watch::channel(Snapshot {
+            info: Arc::new(info),
+            exits: 0,
+            last_exit_code: if is_running { 0 } else { stored.exit_code },
+            gone: false,
+            has_execs: execs.ids().next().is_some(),
+            awaited: Arc::default(),
+            layer_lock: Arc::default(),
+        });
+        let (ended, has_ended) = watch::channel(!is_running);
+        let actor = Self {
             env,
             dir,
             record,
             state,
-            health: run.as_ref().and(health),
-            runs: u64::from(run.is_some()),
-            ended: watch::Sender::new(run.is_none()),
-            run,
+            stored,
+            health,
             execs,
             attachers: Vec::new(),
-            removing: false,
-            dead: false,
-            restart_timer: None,
             backoff: Backoff::default(),
-            stopping: false,
-            restarting: false,
             lease,
             exits: 0,
-            publisher: watch::Sender::new(Snapshot {
-                info: Arc::new(placeholder()),
-                exits: 0,
-                last_exit_code: 0,
-                gone: false,
-                has_execs: false,
-                awaited: Arc::default(),
-                layer_lock: Arc::default(),
-            }),
+            runs: u64::from(is_running),
+            publisher,
+            ended,
             _guard: AbortOnPanic::default(),
         };
-        actor.publish();
-        let snapshots = actor.publisher.subscribe();
-        let ended = actor.ended.subscribe();
-        (actor, snapshots, ended)
+        (actor, snapshots, has_ended)
+    }
+
+    /// `Created` or `Exited`, whichever the container is when it does not run.
+    pub(super) fn stopped_state(&self) -> State {
+        State::stopped(self.stored.started_at.is_some())
+    }
+
+    /// The present state in its form on disk.
+    pub(super) fn state_record(&self) -> StateRecord {
+        let phase = self.state.phase(self.stored.started_at.is_some());
+        StateRecord { phase, ..self.stored.clone() }
+    }
+
+    /// Returns the work of writing the present state to disk.
+    pub(super) fn save(&self, durability: Durability) -> impl Future<Output = Result<()>> + use<> {
+        let (dir, state) = (self.dir.clone(), self.state_record());
+        blocking("state record", move || dir.write_state(&state, durability))
     }
 
     /// Makes the present state visible.
     pub(crate) fn publish(&mut self) {
-        self.state.decides_boot = self.record.restart_policy() != crate::config::RestartPolicy::No;
+        self.stored.decides_boot = self.record.restart_policy() != RestartPolicy::No;
         let before = self.publisher.send_replace(self.snapshot());
-        self.tell_linked(&before);
+        self.notify_linked(&before);
     }
 
     /// Publishes state and events in one step: an observer that sees one also sees the other.
@@ -158,26 +145,27 @@ impl ContainerActor {
         let mut snapshot = self.snapshot();
         self.publisher.send_modify(|shown| {
             std::mem::swap(shown, &mut snapshot);
-            events.into_iter().for_each(|event| self.tell(event, ctx));
+            events.into_iter().for_each(|event| self.emit(event, ctx));
         });
-        self.tell_linked(&snapshot);
+        self.notify_linked(&snapshot);
     }
 
-    fn tell_linked(&self, before: &Snapshot) {
+    fn notify_linked(&self, before: &Snapshot) {
         if before.info.network.endpoints != self.publisher.borrow().info.network.endpoints {
-            connect::tell_linked(&self.env, self.record.id);
+            connect::notify_linked(&self.env, self.record.id);
         }
     }
 
     fn snapshot(&self) -> Snapshot {
         let layer_lock = Arc::clone(&self.publisher.borrow().layer_lock);
-        let last_exit_code = match self.run {
+        let last_exit_code = match self.state.run() {
             Some(_) => self.publisher.borrow().last_exit_code,
-            None => self.state.exit_code,
+            None => self.stored.exit_code,
         };
+        let Self { env, dir, record, state, stored, health, execs, .. } = self;
         Snapshot {
             last_exit_code,
-            info: Arc::new(self.info()),
+            info: Arc::new(describe(env, dir, record, state, stored, health.as_ref(), execs)),
             exits: self.exits,
             gone: false,
             awaited: Arc::clone(&self.publisher.borrow().awaited),
@@ -186,125 +174,52 @@ impl ContainerActor {
         }
     }
 
-    /// The container is no more.
-    pub(crate) fn publish_gone(&mut self) {
-        self.publisher.send_modify(|snapshot| snapshot.gone = true);
-    }
-
-    pub(crate) fn status(&self) -> ContainerStatus {
-        if self.removing {
-            ContainerStatus::Removing
-        } else if self.dead {
-            ContainerStatus::Dead
-        } else if self.restart_timer.is_some() {
-            ContainerStatus::Restarting
-        } else {
-            self.state.status()
-        }
-    }
-
-    /// Why the container can only be killed and removed, with the way out.
-    pub(crate) fn trouble(&self) -> Option<String> {
-        let unreadable = self.record.unreadable.clone();
-        let Some(run) = &self.run else {
-            let advice = "use the version of Shoal that created the container, or remove it";
-            return unreadable.map(|reason| format!("{reason}; {advice}"));
-        };
-        let reason = unreadable.or_else(|| run.shim.trouble().borrow().clone())?;
-        Some(ShimError::Uncontrollable { reason }.to_string())
-    }
-
     /// Publishes each loss and return of control, until the run's shim handle is dropped.
-    fn follow_trouble(
+    fn follow_faults(
         &self,
         mut changes: watch::Receiver<Option<String>>,
         ctx: &mut Context<Self>,
     ) {
-        if let Some(err) = self.trouble() {
+        if let Some(err) = fault(&self.record, &self.state) {
             tracing::error!(container_id = %self.record.id, err, "a container can't be controlled");
         }
         let changed = async move { changes.changed().await.map(|()| changes) };
         ctx.spawn(changed.into_actor(self).map(|changes, actor, ctx| {
-            if let (Ok(changes), Some(_)) = (changes, &actor.run) {
+            if let (Ok(changes), Some(_)) = (changes, actor.state.run()) {
                 actor.publish();
-                actor.follow_trouble(changes, ctx);
+                actor.follow_faults(changes, ctx);
             }
         }));
     }
 
-    fn info(&self) -> ContainerInfo {
-        let trouble = self.trouble();
-        let record = &self.record;
-        let state = &self.state;
-        let network =
-            self.run.as_ref().map(|_| connect::wiring(&self.env, record).shown(&state.lease));
-        ContainerInfo {
-            id: record.id,
-            name: record.name.clone(),
-            created: record.created,
-            image_id: record.image_id.clone(),
-            config: Arc::clone(&record.config),
-            path: record.path.clone(),
-            args: record.args.clone(),
-            state: ContainerState {
-                status: self.status(),
-                pid: self.run.as_ref().map_or(0, |run| run.shim.pid()),
-                exit_code: state.exit_code,
-                uncontrollable: trouble.is_some(),
-                error: trouble.unwrap_or_else(|| state.error.clone()),
-                oom_killed: state.oom_killed,
-                interrupted: state.interrupted,
-                fenced: state.fenced,
-                started_at: state.started_at,
-                finished_at: state.finished_at,
-                health: self.health.clone(),
-            },
-            restart_count: state.restart_count,
-            mounts: Arc::clone(&record.mounts),
-            network: network.unwrap_or_default(),
-            network_mode: record.network_mode.clone(),
-            log_path: logs::path(&self.env.options, record, &self.dir),
-            hostname_path: self.dir.hostname(),
-            hosts_path: self.dir.hosts(),
-            resolv_conf_path: self.dir.resolv_conf(),
-            exec_ids: self.execs.unfinished(),
-            upper_dir: self.dir.upper(),
-        }
-    }
-
     /// An event about this container, with Docker's attributes.
     pub(crate) fn event(&self, action: &str) -> Event {
-        container_event(&self.record, action)
+        self.record.event(action)
     }
 
     /// Publishes an event before this actor does anything else, so events stay in order.
-    pub(crate) fn tell(&self, event: Event, ctx: &mut Context<Self>) {
+    pub(crate) fn emit(&self, event: Event, ctx: &mut Context<Self>) {
         ctx.wait(crate::event::bus::publish(&self.env.events, event).into_actor(self));
     }
 
-    /// A run has begun: watch for its end, probe its health.
+    /// Takes over a run that has begun: watches for its end, probes its health, and announces it.
     pub(crate) fn started_run(&mut self, started: Started, ctx: &mut Context<Self>) {
         self.runs += 1;
-        self.state = started.state;
-        self.run = Some(Run {
-            shim: started.shim,
-            number: self.runs,
-            adopted: false,
-            prober: None,
-            probe_site: None,
-        });
+        self.stored = started.state;
+        self.state = State::Running(Run::new(started.shim, self.runs, false));
         self.health = health::command(&self.record.config).map(|_| health::fresh());
         self.ended.send_replace(false);
         self.follow_run(ctx);
         self.publish();
+        self.emit(self.event("start"), ctx);
     }
 
     fn follow_run(&mut self, ctx: &mut Context<Self>) {
-        let Some(run) = &self.run else {
+        let Some(run) = self.state.run() else {
             return;
         };
         let shim = run.shim.clone();
-        self.follow_trouble(shim.trouble(), ctx);
+        self.follow_faults(shim.fault(), ctx);
         let waiting = shoal_spawn::spawn_on(&self.env.runtime, wait_for_end(shim, self.record.id));
         ctx.spawn(waiting.into_actor(self).map(|exit, actor, ctx| {
             let ended = match exit {
@@ -337,15 +252,15 @@ impl ContainerActor {
     }
 
     fn start_prober(&mut self, ctx: &mut Context<Self>) {
-        let site = Handler::handle(self, health::GetProbeSite, ctx);
+        let site = Handler::handle(self, GetProbeSite, ctx);
         ctx.spawn(site.map(|site, actor, ctx| {
-            let started = actor.state.started_at.unwrap_or_default();
-            let (Some(run), Ok(Some(site))) = (&mut actor.run, site) else {
+            let started = actor.stored.started_at.unwrap_or_default();
+            let (Some(run), Ok(Some(site))) = (actor.state.run_mut(), site) else {
                 return;
             };
             let prober = health::Prober {
                 site,
-                actor: ctx.address(),
+                actor: ctx.address().recipient(),
                 run: run.number,
                 started,
                 at_once: run.adopted,
@@ -357,7 +272,7 @@ impl ContainerActor {
 
     /// The process has exited: release its resources, then decide the next step.
     fn end_run(&mut self, ended: Ended, ctx: &mut Context<Self>) {
-        let Some(run) = self.run.take() else {
+        let Some(run) = self.state.end_run() else {
             return;
         };
         if let Some(prober) = run.prober {
@@ -365,31 +280,30 @@ impl ContainerActor {
         }
         self.ended.send_replace(true);
         self.execs.forget_unstarted();
-        let lease = std::mem::take(&mut self.state.lease);
-        let ran = self.state.started_at.map_or_else(Default::default, |at| ended.at.since(at));
+        let lease = std::mem::take(&mut self.stored.lease);
+        let ran = self.stored.started_at.map_or_else(Default::default, |at| ended.at.since(at));
         if let Some(health) = &mut self.health {
             health.status = HealthStatus::Unhealthy;
         }
-        self.state.phase = Phase::Exited;
-        self.state.exit_code = ended.code;
-        self.state.oom_killed = ended.oom_killed;
-        self.state.interrupted =
-            ended.fenced || ended.lost || self.state.was_halted(run.adopted, ended.at);
-        self.state.finished_at = Some(ended.at);
-        self.state.fenced = ended.fenced;
+        self.stored.exit_code = ended.code;
+        self.stored.oom_killed = ended.oom_killed;
+        self.stored.interrupted =
+            ended.fenced || ended.lost || self.stored.was_halted(run.adopted, ended.at);
+        self.stored.finished_at = Some(ended.at);
+        self.stored.fenced = ended.fenced;
         if ended.fenced {
-            "stopped because its lease was not renewed".clone_into(&mut self.state.error);
+            "stopped because its lease was not renewed".clone_into(&mut self.stored.error);
         }
-        let again = !self.stopping
-            && !self.removing
+        let was_stopped = run.stop != StopRequest::None;
+        let again = !was_stopped
             && !self.env.is_closing()
-            && restart::wanted(self.record.restart_policy(), ended.code, self.state.restart_count);
+            && restart::wanted(self.record.restart_policy(), ended.code, self.stored.restart_count);
         let (env, id) = (Arc::clone(&self.env), self.record.id);
-        let (dir, state) = (self.dir.clone(), self.state.clone());
-        let stays = std::mem::take(&mut self.restarting) || again;
+        let (dir, state) = (self.dir.clone(), self.state_record());
+        let stays = run.stop == StopRequest::Restart || again;
         let auto_remove = self.record.config.host.auto_remove && !stays;
         let (events, record) = (self.end_events(&ended), Arc::clone(&self.record));
-        let has_finished = !self.stopping && (ended.code == 0 || record.config.fencing.is_some());
+        let has_finished = !was_stopped && (ended.code == 0 || record.config.fencing.is_some());
         let work = shoal_spawn::spawn_on(&self.env.runtime, async move {
             let durability = if again { Durability::Cached } else { Durability::Synced };
             let recording = async {
@@ -413,25 +327,24 @@ impl ContainerActor {
         ctx.wait(work.into_actor(self).map(move |_, actor, ctx| {
             actor.exits += 1;
             if again {
-                let pause = actor.backoff.after(ran);
-                actor.restart_timer =
-                    Some(ctx.run_later(pause, |actor, ctx| actor.restart_by_policy(ctx)));
+                actor.schedule_restart(ran, ctx);
             }
             actor.publish_with(events, ctx);
             if auto_remove {
-                actor.remove_self_soon(AUTO_REMOVE_AFTER_MIN.saturating_sub(ran), ctx);
+                let stay = if was_stopped { Duration::ZERO } else { AUTO_REMOVE_AFTER_MIN };
+                actor.remove_self_soon(stay.saturating_sub(ran), ctx);
             }
         }));
     }
 
-    fn remove_self_soon(&mut self, pause: std::time::Duration, ctx: &mut Context<Self>) {
+    fn remove_self_soon(&mut self, pause: Duration, ctx: &mut Context<Self>) {
         let awaited = Arc::clone(&self.publisher.borrow().awaited);
-        if self.stopping || pause.is_zero() || awaited.notified().now_or_never().is_some() {
+        if pause.is_zero() || awaited.notified().now_or_never().is_some() {
             return self.remove_self(ctx);
         }
         let (runs, seen) = (self.runs, async move { awaited.notified().await });
         ctx.spawn(tokio::time::timeout(pause, seen).into_actor(self).map(move |_, actor, ctx| {
-            if actor.runs == runs && !actor.removing {
+            if actor.runs == runs && !matches!(actor.state, State::Removing) {
                 actor.remove_self(ctx);
             }
         }));
@@ -442,7 +355,7 @@ impl ContainerActor {
         if ended.oom_killed {
             events.push(self.event("oom"));
         }
-        let ran = self.state.started_at.map_or_else(Default::default, |at| ended.at.since(at));
+        let ran = self.stored.started_at.map_or_else(Default::default, |at| ended.at.since(at));
         events.push(
             self.event("die")
                 .with("exitCode", ended.code.to_string())
@@ -452,79 +365,107 @@ impl ContainerActor {
     }
 
     pub(crate) fn remove_self(&mut self, ctx: &mut Context<Self>) {
-        self.removing = true;
-        self.publish();
-        let removal = super::lifecycle::removal(self, true);
+        let removal = self.begin_removal(true);
         ctx.wait(removal.into_actor(self).map(|removed, actor, ctx| actor.removed(removed, ctx)));
     }
 
-    /// The directory is gone, or could not be removed.
+    /// Runs the removal on the daemon's runtime, so that a client that goes away does not stop it half-way.
+    pub(super) fn begin_removal(
+        &mut self,
+        volumes: bool,
+    ) -> impl Future<Output = Result<()>> + use<> {
+        self.state = State::Removing;
+        self.publish();
+        self.attachers.clear();
+        let (env, record) = (Arc::clone(&self.env), Arc::clone(&self.record));
+        let work = removal::remove(env, record, self.dir.clone(), self.lease.take(), volumes);
+        let work = shoal_spawn::spawn_on(&self.env.runtime, work);
+        async move { work.await.map_err(|_| EngineError::WorkLost { what: "container removal" })? }
+    }
+
+    /// Ends the actor after a removal, or marks the container as dead if the removal failed.
     pub(crate) fn removed(&mut self, removed: Result<()>, ctx: &mut Context<Self>) {
         match removed {
             Ok(()) => {
-                self.publish_gone();
+                self.publisher.send_modify(|snapshot| snapshot.gone = true);
                 ctx.stop();
             }
             Err(err) => {
                 tracing::error!(container_id = %self.record.id, err = chain(&err), "a container could not be removed");
-                self.removing = false;
-                self.dead = true;
-                self.state.error = chain(&err);
+                self.state = State::Dead;
+                self.stored.error = chain(&err);
                 self.publish();
             }
         }
     }
 
+    /// `ran` is the length of the last run, which decides the pause.
+    fn schedule_restart(&mut self, ran: Duration, ctx: &mut Context<Self>) {
+        let timer = ctx.run_later(self.backoff.after(ran), Self::restart_by_policy);
+        self.state = State::Restarting(timer);
+    }
+
     fn restart_by_policy(&mut self, ctx: &mut Context<Self>) {
-        self.restart_timer = None;
-        self.state.restart_count += 1;
+        self.stored.restart_count += 1;
         let work = self.begin_start();
         ctx.wait(work.into_actor(self).map(|started, actor, ctx| {
             let code = match started {
-                Ok(started) => {
-                    actor.started_run(started, ctx);
-                    return actor.tell(actor.event("start"), ctx);
-                }
+                Ok(started) => return actor.started_run(started, ctx),
                 Err(err) => actor.failed_start(&err),
             };
             actor.exits += 1;
-            if restart::wanted(actor.record.restart_policy(), code, actor.state.restart_count)
-                && !actor.stopping
-            {
-                let pause = actor.backoff.after(std::time::Duration::ZERO);
-                actor.restart_timer =
-                    Some(ctx.run_later(pause, |actor, ctx| actor.restart_by_policy(ctx)));
+            if restart::wanted(actor.record.restart_policy(), code, actor.stored.restart_count) {
+                actor.schedule_restart(Duration::ZERO, ctx);
             }
             actor.publish();
         }));
     }
 
-    /// Takes a failed start's error into the state; gives the exit code.
+    /// Records the error of a failed start, and returns its exit code.
     pub(crate) fn failed_start(&mut self, err: &EngineError) -> i32 {
         let code = match err {
             EngineError::Start { exit_code, .. } => *exit_code,
             _ => start::EXIT_NOT_MADE,
         };
-        self.state.phase =
-            if self.state.started_at.is_some() { Phase::Exited } else { Phase::Created };
-        self.state.exit_code = code;
-        self.state.error = chain(err);
-        self.state.lease = Default::default();
+        self.stored.exit_code = code;
+        self.stored.error = chain(err);
+        self.stored.lease = Default::default();
         code
     }
 
     /// Runs the steps of a start on the daemon's runtime: a client that goes away does not stop them half-way.
     pub(crate) fn begin_start(&mut self) -> impl Future<Output = Result<Started>> + use<> {
+        self.state = self.stopped_state();
         let input = start::StartInput {
             env: Arc::clone(&self.env),
             record: Arc::clone(&self.record),
             dir: self.dir.clone(),
-            state: self.state.clone(),
+            state: self.state_record(),
             attachers: std::mem::take(&mut self.attachers),
             layer_lock: Arc::clone(&self.publisher.borrow().layer_lock),
         };
         let work = shoal_spawn::spawn_on(&self.env.runtime, start::start(input));
         async move { work.await.map_err(|_| EngineError::WorkLost { what: "container start" })? }
+    }
+
+    /// Waits for the execs that an earlier engine left running.
+    fn follow_kept_execs(&self, ctx: &mut Context<Self>) {
+        for id in self.execs.unfinished() {
+            let dir = ExecDir::of(self.dir.path());
+            let ended = async move { (dir.wait(&id).await, id) };
+            ctx.spawn(
+                ended.into_actor(self).map(|(code, id), actor, ctx| actor.end_exec(&id, code, ctx)),
+            );
+        }
+    }
+
+    pub(super) fn end_exec(&mut self, id: &str, code: i32, ctx: &mut Context<Self>) {
+        self.execs.end(id, code);
+        self.publish();
+        self.emit(
+            self.event("exec_die").with("execID", id).with("exitCode", code.to_string()),
+            ctx,
+        );
     }
 }
 
@@ -571,25 +512,13 @@ impl Actor for ContainerActor {
     }
 }
 
-/// An event about a container.
-pub(crate) fn container_event(record: &ContainerRecord, action: &str) -> Event {
-    Event::of_container(record.id, &record.name, &record.config, action)
-}
-
-/// A probe has ended. The answer is the status now; nothing when the run is over.
-pub(crate) struct ProbeDone {
-    pub(crate) run: u64,
-    pub(crate) probe: HealthProbe,
-}
-message!(ProbeDone => Option<HealthStatus>);
-
 impl Handler<ProbeDone> for ContainerActor {
     type Result = Option<HealthStatus>;
 
     fn handle(&mut self, message: ProbeDone, ctx: &mut Self::Context) -> Self::Result {
-        self.run.as_ref().filter(|run| run.number == message.run)?;
+        self.state.run().filter(|run| run.number == message.run)?;
         let check = self.record.config.healthcheck.clone()?;
-        let since_start = crate::clock::now().since(self.state.started_at.unwrap_or_default());
+        let since_start = crate::clock::now().since(self.stored.started_at.unwrap_or_default());
         let health = self.health.as_mut()?;
         let changed = health::record(health, &check, message.probe, since_start);
         let status = health.status;
@@ -600,38 +529,83 @@ impl Handler<ProbeDone> for ContainerActor {
     }
 }
 
-/// Stands in until the actor has published for the first time.
-fn placeholder() -> ContainerInfo {
+impl Handler<GetProbeSite> for ContainerActor {
+    type Result = ResponseActFuture<Self, Result<Option<ProbeSite>>>;
+
+    fn handle(&mut self, _: GetProbeSite, _: &mut Self::Context) -> Self::Result {
+        if let Some(site) = self.state.run().and_then(|run| run.probe_site.clone()) {
+            return Box::pin(actix::fut::ready(Ok(Some(site))));
+        }
+        let (env, record, dir) =
+            (Arc::clone(&self.env), Arc::clone(&self.record), self.dir.clone());
+        let identity = async move { env.identity(&record, &dir, "").await };
+        Box::pin(identity.into_actor(self).map(|identity, actor, _| {
+            let identity = identity?;
+            let config = Arc::new(actor.record.config_with_hostname());
+            let config =
+                actor.env.policy().complete(&actor.stored.lease.with_link_environment(&config));
+            Ok(actor.state.run_mut().map(|run| {
+                run.probe_site
+                    .insert(ProbeSite { shim: run.shim.clone(), config, identity })
+                    .clone()
+            }))
+        }))
+    }
+}
+
+/// Why the container can only be killed and removed, with the way out.
+pub(super) fn fault(record: &ContainerRecord, state: &State) -> Option<String> {
+    let unreadable = record.unreadable.clone();
+    let Some(run) = state.run() else {
+        let advice = "use the version of Shoal that created the container, or remove it";
+        return unreadable.map(|reason| format!("{reason}; {advice}"));
+    };
+    let reason = unreadable.or_else(|| run.shim.fault().borrow().clone())?;
+    Some(ShimError::Uncontrollable { reason }.to_string())
+}
+
+/// A container as clients see it.
+fn describe(
+    env: &Env,
+    dir: &ContainerDir,
+    record: &ContainerRecord,
+    state: &State,
+    stored: &StateRecord,
+    health: Option<&Health>,
+    execs: &Execs,
+) -> ContainerInfo {
+    let fault = fault(record, state);
+    let network = state.run().map(|_| connect::wiring(env, record).shown(&stored.lease));
     ContainerInfo {
-        id: shoal_model::ContainerId::from_bytes([0; 32]),
-        name: String::new(),
-        created: shoal_model::Timestamp::default(),
-        image_id: String::new(),
-        config: Arc::default(),
-        path: String::new(),
-        args: Vec::new(),
+        id: record.id,
+        name: record.name.clone(),
+        created: record.created,
+        image_id: record.image_id.clone(),
+        config: Arc::clone(&record.config),
+        path: record.path.clone(),
+        args: record.args.clone(),
         state: ContainerState {
-            status: ContainerStatus::Created,
-            pid: 0,
-            exit_code: 0,
-            error: String::new(),
-            uncontrollable: false,
-            oom_killed: false,
-            interrupted: false,
-            fenced: false,
-            started_at: None,
-            finished_at: None,
-            health: None,
+            status: state.status(),
+            pid: state.run().map_or(0, |run| run.shim.pid()),
+            exit_code: stored.exit_code,
+            uncontrollable: fault.is_some(),
+            error: fault.unwrap_or_else(|| stored.error.clone()),
+            oom_killed: stored.oom_killed,
+            interrupted: stored.interrupted,
+            fenced: stored.fenced,
+            started_at: stored.started_at,
+            finished_at: stored.finished_at,
+            health: health.cloned(),
         },
-        restart_count: 0,
-        mounts: Arc::default(),
-        network: NetworkSettings::default(),
-        network_mode: crate::config::NetworkMode::default(),
-        log_path: None,
-        hostname_path: Default::default(),
-        hosts_path: Default::default(),
-        resolv_conf_path: Default::default(),
-        exec_ids: Vec::new(),
-        upper_dir: Default::default(),
+        restart_count: stored.restart_count,
+        mounts: Arc::clone(&record.mounts),
+        network: network.unwrap_or_default(),
+        network_mode: record.network_mode.clone(),
+        log_path: logs::path(&env.options, record, dir),
+        hostname_path: dir.hostname(),
+        hosts_path: dir.hosts(),
+        resolv_conf_path: dir.resolv_conf(),
+        exec_ids: execs.unfinished(),
+        upper_dir: dir.upper(),
     }
 }

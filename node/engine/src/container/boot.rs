@@ -7,10 +7,10 @@
 use super::actor::ContainerActor;
 use super::connect::linked_container;
 use super::record::ContainerRecord;
+use super::state::State;
 use crate::actors::message;
 use crate::config::{NamespaceMode, NetworkMode};
-use crate::container::supervisor::resolve;
-use crate::disk::{Durability, blocking};
+use crate::disk::Durability;
 use crate::env::Env;
 use crate::error::{EngineError, ErrorKind, chain};
 use crate::info::ContainerStatus;
@@ -27,19 +27,18 @@ impl Handler<StartAtBoot> for ContainerActor {
 
     fn handle(&mut self, _: StartAtBoot, ctx: &mut Self::Context) -> Self::Result {
         // A user may have been faster.
-        if !matches!(self.status(), ContainerStatus::Created | ContainerStatus::Exited) {
+        if !matches!(self.state.status(), ContainerStatus::Created | ContainerStatus::Exited) {
             return;
         }
-        self.stopping = false;
-        self.state.stopped_by_user = false;
-        self.state.restart_count = 0;
+        self.stored.stopped_by_user = false;
+        self.stored.restart_count = 0;
         self.start_after(Duration::ZERO, ctx);
     }
 }
 
 impl ContainerActor {
-    /// The cluster may be the only thing that the start lacks.
-    fn may_pass(&self, err: &EngineError) -> bool {
+    /// Whether a start failed only because the cluster is not available yet.
+    fn is_temporary(&self, err: &EngineError) -> bool {
         match err {
             EngineError::Attach { kind, .. } => *kind == ErrorKind::Unavailable,
             EngineError::NoOverlay { .. } => self.env.overlay.is_expected(),
@@ -59,34 +58,28 @@ impl ContainerActor {
             await_others(&env, &record).await;
         };
         let waiting = waiting.into_actor(self);
-        self.restart_timer = Some(ctx.spawn(waiting.map(|(), actor, ctx| actor.start_now(ctx))));
+        self.state =
+            State::Restarting(ctx.spawn(waiting.map(|(), actor, ctx| actor.start_now(ctx))));
         self.publish();
     }
 
     fn start_now(&mut self, ctx: &mut Context<Self>) {
-        self.restart_timer = None;
         let work = self.begin_start();
         ctx.wait(work.into_actor(self).map(|started, actor, ctx| {
             let err = match started {
-                Ok(started) => {
-                    actor.started_run(started, ctx);
-                    return actor.tell(actor.event("start"), ctx);
-                }
+                Ok(started) => return actor.started_run(started, ctx),
                 Err(err) => err,
             };
             actor.failed_start(&err);
             let id = actor.record.id;
-            if actor.may_pass(&err) && !actor.stopping {
+            if actor.is_temporary(&err) {
                 tracing::info!(container_id = %id, err = chain(&err), "a container is waiting for its cluster");
                 let pause = actor.backoff.after(Duration::ZERO);
                 return actor.start_after(pause, ctx);
             }
             tracing::warn!(container_id = %id, err = chain(&err), "failed to restart a container");
             actor.publish();
-            let (dir, state) = (actor.dir.clone(), actor.state.clone());
-            let saving = blocking("state record", move || {
-                dir.write_state(&state, Durability::Cached)
-            });
+            let saving = actor.save(Durability::Cached);
             ctx.wait(saving.into_actor(actor).map(move |saved, _, _| {
                 if let Err(err) = saved {
                     tracing::error!(container_id = %id, err = chain(&err), "a failed start was not recorded");
@@ -104,11 +97,11 @@ async fn await_others(env: &Env, record: &ContainerRecord) {
         others.extend(linked_container(env, link).await);
     }
     if let NetworkMode::Container(name) = &record.network_mode {
-        others.extend(resolve(env, name).await);
+        others.extend(env.find_container(name).await);
     }
     for mode in [&host.pid_mode, &host.ipc_mode] {
         if let NamespaceMode::Container(name) = mode {
-            others.extend(resolve(env, name).await);
+            others.extend(env.find_container(name).await);
         }
     }
     // A name that is looked up only now can be the container's own.

@@ -1,10 +1,9 @@
 //! The network of a container that starts or ends, as far as it involves other containers and listeners.
 
+use super::directory::{Peer, Rewire};
 use super::first_process::FirstProcess;
 use super::record::ContainerRecord;
-use crate::actors::message;
 use crate::config::{ContainerConfig, NetworkMode};
-use crate::container::supervisor::{Entry, resolve};
 use crate::env::Env;
 use crate::error::{EngineError, Result};
 use crate::event::{Event, EventType};
@@ -13,10 +12,6 @@ use crate::network::{Lease, Link, NetworkWish, Wiring, hosts, request};
 use crate::oci::NetworkNamespace;
 use shoal_model::ContainerId;
 use std::sync::Arc;
-
-/// The container has another name, or one that it links to has other addresses.
-pub(crate) struct Rewire;
-message!(Rewire => Result<()>);
 
 pub(crate) fn wiring<'a>(env: &'a Env, record: &'a ContainerRecord) -> Wiring<'a> {
     Wiring {
@@ -70,7 +65,7 @@ pub(super) async fn make_network(
         _ if record.config.network_disabled => {}
         NetworkMode::Host => return Ok(NetworkNamespace::Host),
         NetworkMode::Container(name) => {
-            let other = resolve(env, name).await?.info();
+            let other = env.find_container(name).await?.info();
             let Some(process) = FirstProcess::open(&env.containers_dir, &other)? else {
                 return Err(EngineError::conflict(format!(
                     "cannot join the network namespace of a non running container: {}",
@@ -123,26 +118,27 @@ pub(super) async fn links(
     Ok(found)
 }
 
-pub(super) async fn linked_container(env: &Env, link: &Link) -> Result<Entry> {
+pub(super) async fn linked_container(env: &Env, link: &Link) -> Result<Peer> {
     if let Some(id) = link.id
-        && let Ok(entry) = resolve(env, &id.to_string()).await
+        && let Ok(entry) = env.find_container(&id.to_string()).await
     {
         return Ok(entry);
     }
     // Clients take "not found" for a missing image, and pull it.
-    resolve(env, &link.name).await.map_err(|err| {
+    env.find_container(&link.name).await.map_err(|err| {
         EngineError::invalid("link", format!("could not get container for {}: {err}", link.name))
     })
 }
 
 /// Lets the containers that link to this one follow its published state.
-pub(super) fn tell_linked(env: &Arc<Env>, id: ContainerId) {
+pub(super) fn notify_linked(env: &Arc<Env>, id: ContainerId) {
     for parent in env.networks.linked_to(id) {
         let shared = Arc::clone(env);
         shoal_spawn::spawn_on(&env.runtime, async move {
-            let told =
-                async { resolve(&shared, &parent.to_string()).await?.address.send(Rewire).await? };
-            if let Err(err) = told.await {
+            let sent = async {
+                shared.find_container(&parent.to_string()).await?.rewire.send(Rewire).await?
+            };
+            if let Err(err) = sent.await {
                 tracing::debug!(container_id = %parent, %err, "a link was not brought up to date");
             }
         });
@@ -158,7 +154,7 @@ pub(super) async fn apply(
 ) -> Result<()> {
     let mut applied = wiring(env, record).apply(old, new).await;
     if let Err(EngineError::PortTaken { holder, .. }) = &mut applied
-        && let Ok(entry) = resolve(env, holder.trim_matches('`')).await
+        && let Ok(entry) = env.find_container(holder.trim_matches('`')).await
     {
         *holder = format!("container {} ({})", entry.info().name, entry.id);
     }

@@ -1,11 +1,11 @@
 //! Making a container: everything that is wrong with a request is found here, and nothing half-made stays.
 
 use super::actor::ContainerParts;
+use super::directory::Peer;
 use super::record::{ContainerDir, ContainerRecord, StateRecord};
 use super::start;
 use crate::config::merge;
 use crate::config::{ContainerConfig, HostConfig, NamespaceMode, NetworkMode, RestartPolicy};
-use crate::container::supervisor;
 use crate::disk::{self, Durability, blocking};
 use crate::env::Env;
 use crate::error::{EngineError, ErrorKind, Result, chain};
@@ -13,7 +13,7 @@ use crate::images::rootfs::Layers;
 use crate::info::{MountPoint, MountPointKind};
 use crate::network::NetworkWish;
 use crate::network::etc_files;
-use crate::volume::mounts::{self, MountWish};
+use crate::volume::mounts::{self, MountRequest};
 use crate::volume::{EnsureVolume, RemoveVolume, UnuseVolumes, UseVolumes};
 use shoal_image::Image;
 use shoal_model::ContainerId;
@@ -45,7 +45,7 @@ pub(crate) async fn create(
     warnings.extend(env.policy().admit(&mut config)?);
     resolve_namespaces(env, &mut config.host).await?;
     let inherited = inherited_mounts(env, &config).await?;
-    let wishes = mounts::wishes(&config, inherited, &env.options.data_root)?;
+    let requests = mounts::requests(&config, inherited, &env.options.data_root)?;
     let lease = env
         .images
         .lease(&image, &id.to_string())
@@ -53,7 +53,7 @@ pub(crate) async fn create(
     let mut made_volumes = Vec::new();
     let made = async {
         let points =
-            mount_points(env, id, wishes, config.host.id_map.as_ref(), &mut made_volumes).await?;
+            mount_points(env, id, requests, config.host.id_map.as_ref(), &mut made_volumes).await?;
         copy_up(env, &image, &points).await?;
         let record = ContainerRecord {
             id,
@@ -286,8 +286,8 @@ fn check_exposed_ports(config: &ContainerConfig, image: &Image) -> Result<()> {
 }
 
 /// A container that the configuration names. Clients take "not found" for a missing image, and pull it.
-async fn other_container(env: &Env, field: &str, name: &str) -> Result<supervisor::Entry> {
-    let found = supervisor::resolve(env, name).await;
+async fn other_container(env: &Env, field: &str, name: &str) -> Result<Peer> {
+    let found = env.find_container(name).await;
     found.map_err(|err| match err {
         EngineError::NoSuch { .. } => EngineError::invalid(field, err.to_string()),
         other => other,
@@ -299,7 +299,7 @@ async fn joined_container(env: &Env, field: &str, name: &str) -> Result<String> 
     if name.is_empty() {
         return Err(EngineError::invalid(field, "invalid container format container:<name|id>"));
     }
-    match supervisor::resolve(env, name).await {
+    match env.find_container(name).await {
         Err(EngineError::NoSuch { .. }) => Ok(name.to_owned()),
         found => Ok(found?.id.to_string()),
     }
@@ -348,12 +348,12 @@ async fn inherited_mounts(env: &Env, config: &ContainerConfig) -> Result<Vec<Mou
 async fn mount_points(
     env: &Env,
     id: ContainerId,
-    wishes: Vec<MountWish>,
+    requests: Vec<MountRequest>,
     id_map: Option<&shoal_runtime::IdMap>,
     made: &mut Vec<String>,
 ) -> Result<Vec<MountPoint>> {
     let mut points = Vec::with_capacity(wishes.len());
-    for MountWish { mut point, volume } in wishes {
+    for MountRequest { mut point, volume } in requests {
         if let Some(socket) = &env.options.api_socket {
             mounts::redirect_docker_socket(&mut point, socket);
         }

@@ -1,166 +1,24 @@
 //! Additional processes in a container.
 
 use super::actor::ContainerActor;
+use super::exec_table::{ExecPhase, Process};
 use super::record::{ContainerDir, ContainerRecord};
 use crate::actors::message;
-use crate::config::{ContainerConfig, TerminalSize};
+use crate::config::TerminalSize;
 use crate::container::exec_output::{self, ExecPipe, Exited};
-use crate::container::kept_exec::{EXIT_KILLED, ExecDir, ExecRecord, KeptExec};
+use crate::container::kept_exec::{EXIT_KILLED, ExecDir, KeptExec};
 use crate::container::stdio::{AttachStreams, ExecOutput, Input, Output};
 use crate::env::Env;
 use crate::error::{EngineError, Result, chain};
-use crate::images::rootfs::Layers;
 use crate::info::{ContainerStatus, ExecId, ExecInfo};
-use crate::oci::user::Identity;
 use crate::requests::ExecConfig;
 use actix::{
-    ActorFutureExt as _, Addr, AsyncContext as _, Context, Handler, ResponseActFuture,
-    ResponseFuture, WrapFuture as _,
+    ActorFutureExt as _, Addr, AsyncContext as _, Handler, ResponseActFuture, ResponseFuture,
+    WrapFuture as _,
 };
-use shoal_runtime::{ExecHandle, ExecSpec, ExecStdio, ShimError, StreamFd};
-use std::collections::BTreeMap;
+use shoal_runtime::{ExecHandle, ExecSpec, ExecStdio, ShimError};
 use std::sync::Arc;
 use tokio::sync::{Mutex, oneshot};
-
-/// Exec instances of one container that are remembered; the oldest ended ones go first.
-const EXECS_KEPT_MAX: usize = 256;
-
-/// One exec instance.
-struct Exec {
-    config: Arc<ExecConfig>,
-    order: u64,
-    phase: ExecPhase,
-}
-
-enum ExecPhase {
-    Created,
-    Starting,
-    Running {
-        pid: u32,
-        process: Process,
-    },
-    /// Runs in the care of `shoal streams`.
-    Kept {
-        pid: u32,
-    },
-    Ended {
-        pid: u32,
-        code: i32,
-    },
-}
-
-struct Process {
-    /// Locked by the task that waits for the exit, until `release` is dropped.
-    handle: Arc<Mutex<Option<ExecHandle>>>,
-    release: oneshot::Sender<()>,
-    terminal: Option<StreamFd>,
-    detached: bool,
-}
-
-/// The exec instances of one container.
-#[derive(Default)]
-pub(crate) struct Execs {
-    known: BTreeMap<ExecId, Exec>,
-    made: u64,
-}
-
-impl Execs {
-    /// Loads the execs that an earlier engine recorded when it stopped.
-    pub(crate) fn load(dir: &ContainerDir) -> Self {
-        let table = ExecDir::of(dir.path()).load().unwrap_or_else(|err| {
-            tracing::warn!(err = chain(&err), "a container's earlier execs are unknown");
-            Vec::new()
-        });
-        let mut execs = Self::default();
-        for ExecRecord { id, config, pid, code } in table {
-            execs.made += 1;
-            let phase = code.map_or(ExecPhase::Kept { pid }, |code| ExecPhase::Ended { pid, code });
-            execs.known.insert(id, Exec { config: Arc::new(config), order: execs.made, phase });
-        }
-        execs
-    }
-
-    /// The execs that were started, oldest first.
-    fn table(&self) -> Vec<ExecRecord> {
-        let mut table = BTreeMap::new();
-        for (id, exec) in &self.known {
-            let (pid, code) = match exec.phase {
-                ExecPhase::Created | ExecPhase::Starting => continue,
-                ExecPhase::Running { pid, .. } | ExecPhase::Kept { pid } => (pid, None),
-                ExecPhase::Ended { pid, code } => (pid, Some(code)),
-            };
-            // The environment may hold secrets, and is never shown.
-            let config = ExecConfig { env: Vec::new(), ..(*exec.config).clone() };
-            table.insert(exec.order, ExecRecord { id: id.clone(), config, pid, code });
-        }
-        table.into_values().collect()
-    }
-
-    pub(crate) fn ids(&self) -> impl Iterator<Item = &ExecId> {
-        self.known.keys()
-    }
-
-    /// The execs that have not ended.
-    pub(crate) fn unfinished(&self) -> Vec<ExecId> {
-        let open =
-            self.known.iter().filter(|(_, exec)| !matches!(exec.phase, ExecPhase::Ended { .. }));
-        open.map(|(id, _)| id.clone()).collect()
-    }
-
-    /// An exec belongs to one run of its container.
-    pub(crate) fn forget_unstarted(&mut self) {
-        self.known.retain(|_, exec| !matches!(exec.phase, ExecPhase::Created));
-    }
-
-    fn get(&mut self, id: &str) -> Result<&mut Exec> {
-        self.known
-            .get_mut(id)
-            .ok_or_else(|| EngineError::NoSuch { object: "exec instance", name: id.to_owned() })
-    }
-
-    fn insert(&mut self, config: ExecConfig) -> Result<ExecId> {
-        if self.known.len() >= EXECS_KEPT_MAX {
-            let ended =
-                |exec: &Exec| matches!(exec.phase, ExecPhase::Ended { .. } | ExecPhase::Created);
-            let oldest = self
-                .known
-                .iter()
-                .filter(|(_, exec)| ended(exec))
-                .min_by_key(|(_, exec)| exec.order)
-                .map(|(id, _)| id.clone())
-                .ok_or_else(|| {
-                    EngineError::conflict(format!(
-                        "the container is already running {EXECS_KEPT_MAX} exec instances"
-                    ))
-                })?;
-            self.known.remove(&oldest);
-        }
-        let id = crate::clock::hex_id();
-        self.made += 1;
-        let exec = Exec { config: Arc::new(config), order: self.made, phase: ExecPhase::Created };
-        self.known.insert(id.clone(), exec);
-        Ok(id)
-    }
-}
-
-/// The identity of an exec'ed process. An empty `user` means the container's user.
-pub(crate) async fn identity(
-    env: &Env,
-    record: &ContainerRecord,
-    dir: &ContainerDir,
-    user: &str,
-) -> Result<Identity> {
-    let image = env.image(&record.image_id)?;
-    let layers = Layers { lower: env.lower(&image).await?, upper: Some((dir.upper(), dir.work())) };
-    let accounts = env.accounts(&record.image_id, layers).await?;
-    let user = if user.is_empty() { &record.config.user } else { user };
-    accounts.resolve(user, &record.config.host.group_add)
-}
-
-/// The settings that an additional process inherits.
-pub(crate) fn with_hostname(record: &ContainerRecord) -> ContainerConfig {
-    ContainerConfig { hostname: super::start::hostname(record), ..(*record.config).clone() }
-}
 
 /// As in Docker's events: a space follows the program, even without arguments.
 fn command_line(config: &ExecConfig) -> String {
@@ -184,7 +42,7 @@ impl Handler<CreateExec> for ContainerActor {
             }
             shim?;
             if !config.user.is_empty() {
-                identity(&env, &record, &dir, &config.user).await?;
+                env.identity(&record, &dir, &config.user).await?;
             }
             Ok(config)
         };
@@ -193,7 +51,7 @@ impl Handler<CreateExec> for ContainerActor {
             let event = actor.event(&format!("exec_create: {}", command_line(&config)));
             let id = actor.execs.insert(config)?;
             actor.publish();
-            actor.tell(event.with("execID", &id), ctx);
+            actor.emit(event.with("execID", &id), ctx);
             Ok(id)
         }))
     }
@@ -228,7 +86,7 @@ impl Handler<StartExec> for ContainerActor {
                 }
             },
         };
-        self.tell(
+        self.emit(
             self.event(&format!("exec_start: {}", command_line(&config))).with("execID", &id),
             ctx,
         );
@@ -236,7 +94,7 @@ impl Handler<StartExec> for ContainerActor {
         let (env, record, dir) =
             (Arc::clone(&self.env), Arc::clone(&self.record), self.dir.clone());
         let record = ContainerRecord {
-            config: self.state.lease.with_link_environment(&record.config),
+            config: self.stored.lease.with_link_environment(&record.config),
             ..(*record).clone()
         };
         let address = ctx.address();
@@ -266,8 +124,8 @@ async fn begin(
     shim: shoal_runtime::ShimHandle,
     detach: bool,
 ) -> Result<ExecHandle> {
-    let identity = identity(env, record, dir, &config.user).await?;
-    let container = env.policy().complete(&Arc::new(with_hostname(record)));
+    let identity = env.identity(record, dir, &config.user).await?;
+    let container = env.policy().complete(&Arc::new(record.config_with_hostname()));
     let mut process = crate::oci::exec_process(&container, config, &identity)?;
     if let Some(size) = config.console_size {
         let console =
@@ -355,7 +213,7 @@ fn streams(
 impl ContainerActor {
     fn shim_for_exec(&self) -> Result<shoal_runtime::ShimHandle> {
         let id = self.record.id;
-        Err(EngineError::conflict(match (self.status(), &self.run) {
+        Err(EngineError::conflict(match (self.state.status(), self.state.run()) {
             (ContainerStatus::Paused, _) => {
                 format!(
                     "Container {} is paused, unpause the container before exec",
@@ -368,14 +226,6 @@ impl ContainerActor {
             (_, None) => format!("container {id} is not running"),
             (_, Some(run)) => return Ok(run.shim.clone()),
         }))
-    }
-
-    pub(crate) fn follow_kept_execs(&self, ctx: &mut Context<Self>) {
-        for id in self.execs.unfinished() {
-            let dir = ExecDir::of(self.dir.path());
-            let ended = async move { ExecEnded { code: dir.wait(&id).await, id } };
-            ctx.spawn(ended.into_actor(self).map(|ended, actor, ctx| actor.handle(ended, ctx)));
-        }
     }
 }
 
@@ -442,17 +292,7 @@ impl Handler<ExecEnded> for ContainerActor {
     type Result = ();
 
     fn handle(&mut self, message: ExecEnded, ctx: &mut Self::Context) {
-        let ExecEnded { id, code } = message;
-        if let Ok(exec) = self.execs.get(&id) {
-            let pid = match exec.phase {
-                ExecPhase::Running { pid, .. } | ExecPhase::Kept { pid } => pid,
-                ExecPhase::Created | ExecPhase::Starting | ExecPhase::Ended { .. } => 0,
-            };
-            exec.phase = ExecPhase::Ended { pid, code };
-        }
-        self.publish();
-        let event = self.event("exec_die").with("execID", &id).with("exitCode", code.to_string());
-        self.tell(event, ctx);
+        self.end_exec(&message.id, message.code, ctx);
     }
 }
 

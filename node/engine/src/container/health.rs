@@ -1,6 +1,5 @@
 //! Health checks with Docker's rules.
 
-use super::actor::{ContainerActor, ProbeDone};
 use crate::HEALTH_PROBES_KEPT_MAX;
 use crate::actors::message;
 use crate::config::ContainerConfig;
@@ -9,7 +8,7 @@ use crate::error::Result;
 use crate::info::{Health, HealthProbe, HealthStatus};
 use crate::oci::user::Identity;
 use crate::requests::ExecConfig;
-use actix::{ActorFutureExt as _, Addr, Handler, ResponseActFuture, WrapFuture as _};
+use actix::Recipient;
 use shoal_model::Timestamp;
 use shoal_model::spec::Healthcheck;
 use shoal_runtime::{ExecSpec, ExecStdio, ShimHandle};
@@ -90,34 +89,17 @@ pub(crate) struct ProbeSite {
 pub(crate) struct GetProbeSite;
 message!(GetProbeSite => Result<Option<ProbeSite>>);
 
-impl Handler<GetProbeSite> for ContainerActor {
-    type Result = ResponseActFuture<Self, Result<Option<ProbeSite>>>;
-
-    fn handle(&mut self, _: GetProbeSite, _: &mut Self::Context) -> Self::Result {
-        if let Some(site) = self.run.as_ref().and_then(|run| run.probe_site.clone()) {
-            return Box::pin(actix::fut::ready(Ok(Some(site))));
-        }
-        let (env, record, dir) =
-            (Arc::clone(&self.env), Arc::clone(&self.record), self.dir.clone());
-        let identity = async move { super::exec::identity(&env, &record, &dir, "").await };
-        Box::pin(identity.into_actor(self).map(|identity, actor, _| {
-            let identity = identity?;
-            let config = Arc::new(super::exec::with_hostname(&actor.record));
-            let config =
-                actor.env.policy().complete(&actor.state.lease.with_link_environment(&config));
-            Ok(actor.run.as_mut().map(|run| {
-                run.probe_site
-                    .insert(ProbeSite { shim: run.shim.clone(), config, identity })
-                    .clone()
-            }))
-        }))
-    }
+/// Reports the result of a probe. The answer is the new status, or `None` if that run is over.
+pub(crate) struct ProbeDone {
+    pub(crate) run: u64,
+    pub(crate) probe: HealthProbe,
 }
+message!(ProbeDone => Option<HealthStatus>);
 
 /// Inputs of the probing loop.
 pub(crate) struct Prober {
     pub(crate) site: ProbeSite,
-    pub(crate) actor: Addr<ContainerActor>,
+    pub(crate) actor: Recipient<ProbeDone>,
     pub(crate) run: u64,
     pub(crate) started: Timestamp,
     /// The container was already running when this engine started. Its health state is lost, so probe at once.
@@ -162,12 +144,12 @@ pub(crate) async fn run_probe(
     limit: Duration,
 ) -> Option<HealthProbe> {
     let start = crate::clock::now();
-    let trouble = site.shim.trouble();
+    let fault = site.shim.fault();
     let (exit_code, output) = match probe_process(site, cmd, limit).await {
         Ok(result) => result,
         Err(reason) => {
-            let troubled = trouble.has_changed().unwrap_or(false) || trouble.borrow().is_some();
-            if troubled || site.shim.is_paused().await.unwrap_or(true) {
+            let is_faulty = fault.has_changed().unwrap_or(false) || fault.borrow().is_some();
+            if is_faulty || site.shim.is_paused().await.unwrap_or(true) {
                 return None;
             }
             (PROBE_FAILED, reason)

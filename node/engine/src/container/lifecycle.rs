@@ -1,19 +1,17 @@
 //! User operations on a container: start, signal, freeze, rename, update, remove.
 
-use super::actor::ContainerActor;
-use super::record::{Phase, StateRecord};
+use super::actor::{ContainerActor, fault};
 use super::start::runtime_error;
+use super::state::{State, StopRequest};
 use super::streams;
 use crate::actors::message;
 use crate::config::{Fencing, RestartPolicy};
 use crate::container::stdio::AttachStreams;
-use crate::container::supervisor::Forget;
 use crate::disk::{self, Durability, blocking};
 use crate::error::{EngineError, Result, chain};
 use crate::info::ContainerStatus;
 use crate::limits;
 use crate::requests::{AttachOptions, ContainerUpdate};
-use crate::volume::{RemoveVolume, UnuseVolumes};
 use actix::{
     ActorFutureExt as _, AsyncContext as _, AtomicResponse, Context, Handler, ResponseFuture,
     WrapFuture as _,
@@ -32,26 +30,18 @@ fn now<T: 'static>(actor: &ContainerActor, value: T) -> Atomic<T> {
 impl ContainerActor {
     /// The shim, or an error that says what can't be done without it.
     pub(crate) fn shim(&self, what: &str) -> Result<ShimHandle> {
-        self.run.as_ref().map(|run| run.shim.clone()).ok_or_else(|| {
+        self.state.run().map(|run| run.shim.clone()).ok_or_else(|| {
             EngineError::conflict(format!("{what}: container {} is not running", self.record.id))
         })
     }
 
+    /// Returns whether an automatic start was pending.
     fn cancel_restart(&mut self, ctx: &mut Context<Self>) -> bool {
-        match self.restart_timer.take() {
-            Some(timer) => {
-                ctx.cancel_future(timer);
-                self.publish();
-                true
-            }
-            None => false,
-        }
-    }
-
-    /// Writes the state in the background of the current message.
-    fn save(&self, durability: Durability) -> impl Future<Output = Result<()>> + use<> {
-        let (dir, state): (_, StateRecord) = (self.dir.clone(), self.state.clone());
-        blocking("state record", move || dir.write_state(&state, durability))
+        let State::Restarting(timer) = self.state else { return false };
+        ctx.cancel_future(timer);
+        self.state = self.stopped_state();
+        self.publish();
+        true
     }
 
     /// Writes the state before this actor does anything else: a later state must not be overwritten by this one.
@@ -83,9 +73,9 @@ message!(Start => Result<()>);
 impl Handler<Start> for ContainerActor {
     type Result = Atomic<Result<()>>;
 
-    fn handle(&mut self, _: Start, ctx: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, _: Start, _: &mut Self::Context) -> Self::Result {
         let name = self.record.name.clone();
-        let refused = match self.status() {
+        let refused = match self.state.status() {
             ContainerStatus::Running | ContainerStatus::Restarting => {
                 Some(EngineError::NotModified { name, state: "running" })
             }
@@ -100,17 +90,14 @@ impl Handler<Start> for ContainerActor {
         if let Some(err) = refused {
             return now(self, Err(err));
         }
-        self.cancel_restart(ctx);
-        self.stopping = false;
-        self.state.stopped_by_user = false;
-        self.state.restart_count = 0;
+        self.stored.stopped_by_user = false;
+        self.stored.restart_count = 0;
         self.backoff = Default::default();
         let work = self.begin_start();
         AtomicResponse::new(Box::pin(work.into_actor(self).then(|started, actor, ctx| {
             let (answer, saving) = match started {
                 Ok(started) => {
                     actor.started_run(started, ctx);
-                    actor.tell(actor.event("start"), ctx);
                     (Ok(()), None)
                 }
                 Err(err) => {
@@ -162,7 +149,7 @@ impl Handler<Signal> for ContainerActor {
     fn handle(&mut self, message: Signal, ctx: &mut Self::Context) -> Self::Result {
         let Signal { number, purpose } = message;
         if number != libc::SIGKILL
-            && let Some(reason) = self.trouble()
+            && let Some(reason) = fault(&self.record, &self.state)
         {
             let action = if purpose == Purpose::Kill { "signal" } else { "stop" };
             let err = EngineError::Runtime { action, id: self.record.id, reason };
@@ -171,10 +158,7 @@ impl Handler<Signal> for ContainerActor {
         let stops = purpose != Purpose::Kill
             || number == libc::SIGKILL
             || number == self.record.config.stop_signal_number();
-        if stops {
-            self.stopping = true;
-            self.state.stopped_by_user = true;
-        }
+        self.stored.stopped_by_user |= stops;
         let waited_for_restart = stops && self.cancel_restart(ctx);
         let shim = match self.shim("cannot kill container") {
             Ok(shim) => shim,
@@ -184,13 +168,21 @@ impl Handler<Signal> for ContainerActor {
             }
             Err(err) => return Box::pin(std::future::ready(Err(err))),
         };
-        self.restarting |= purpose == Purpose::Restart;
-        let was_paused = self.state.phase == Phase::Paused;
+        let request = match purpose {
+            Purpose::Restart => StopRequest::Restart,
+            Purpose::Kill if !stops => StopRequest::None,
+            Purpose::Kill | Purpose::Stop => StopRequest::Stop,
+        };
+        let is_stopping = self.state.run_mut().is_some_and(|run| {
+            run.stop = run.stop.max(request);
+            run.stop != StopRequest::None
+        });
+        let was_paused = matches!(self.state, State::Paused(_));
         let id = self.record.id;
         // Before the signal: an engine that finds the container ended must know that the user wanted that.
-        let noted = (self.stopping && self.record.restart_policy() != RestartPolicy::No)
+        let noted = (is_stopping && self.record.restart_policy() != RestartPolicy::No)
             .then(|| self.save_first(ctx));
-        self.tell(self.event("kill").with("signal", number.to_string()), ctx);
+        self.emit(self.event("kill").with("signal", number.to_string()), ctx);
         let work = shoal_spawn::spawn_on(&self.env.runtime, async move {
             // Only logged: a full disk must not keep a container from being stopped.
             if let Some(noted) = noted
@@ -216,7 +208,6 @@ impl Handler<Signal> for ContainerActor {
     }
 }
 
-/// The signal that asks a container to stop.
 /// Freezes or thaws.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Freeze {
@@ -233,14 +224,13 @@ impl Handler<Freeze> for ContainerActor {
     fn handle(&mut self, message: Freeze, _: &mut Self::Context) -> Self::Result {
         let freeze = message != Freeze::Off;
         let name = &self.record.name;
-        let shim = match (self.shim("cannot pause"), self.state.phase, freeze) {
-            (Err(err), _, true) => Err(err),
-            (Ok(_), Phase::Paused, true) => {
+        let shim = match (&self.state, freeze) {
+            (State::Paused(_), true) => {
                 Err(EngineError::conflict(format!("container {name} is already paused")))
             }
-            (Ok(shim), Phase::Paused, false) => Ok(shim),
-            (_, _, false) => Err(EngineError::conflict(format!("Container {name} is not paused"))),
-            (Ok(shim), _, true) => Ok(shim),
+            (State::Paused(run), false) => Ok(run.shim.clone()),
+            (_, false) => Err(EngineError::conflict(format!("Container {name} is not paused"))),
+            (_, true) => self.shim("cannot pause"),
         };
         let shim = match shim {
             Ok(shim) => shim,
@@ -257,9 +247,11 @@ impl Handler<Freeze> for ContainerActor {
         AtomicResponse::new(Box::pin(work.into_actor(self).then(move |done, actor, ctx| {
             let done = done.unwrap_or(Err(EngineError::WorkLost { what: "pause" }));
             let saving = done.is_ok().then(|| {
-                actor.state.phase = if freeze { Phase::Paused } else { Phase::Running };
+                if let Some(run) = actor.state.end_run() {
+                    actor.state = State::running(run, freeze);
+                }
                 actor.publish();
-                actor.tell(actor.event(if freeze { "pause" } else { "unpause" }), ctx);
+                actor.emit(actor.event(if freeze { "pause" } else { "unpause" }), ctx);
                 (message != Freeze::Briefly).then(|| actor.save(Durability::Cached))
             });
             async move {
@@ -286,7 +278,7 @@ impl Handler<Rename> for ContainerActor {
         let mut record = (*self.record).clone();
         record.name = message.0;
         change_record(self, record, move |actor, ctx| {
-            actor.tell(actor.event("rename").with("oldName", format!("/{old}")), ctx);
+            actor.emit(actor.event("rename").with("oldName", format!("/{old}")), ctx);
         })
     }
 }
@@ -331,7 +323,7 @@ impl Handler<Update> for ContainerActor {
             return now(self, Err(err));
         }
         let (env, path) = (Arc::clone(&self.env), self.dir.record_path());
-        let shim = self.run.as_ref().map(|run| run.shim.clone());
+        let shim = self.state.run().map(|run| run.shim.clone());
         let work = shoal_spawn::spawn_on(&self.env.runtime, async move {
             let host = &mut Arc::make_mut(&mut record.config).host;
             host.restart_policy = restart_policy.unwrap_or(host.restart_policy);
@@ -355,7 +347,7 @@ impl Handler<Update> for ContainerActor {
                 written.map_err(|_| EngineError::WorkLost { what: "update" })??;
             actor.record = Arc::new(record);
             actor.publish();
-            actor.tell(actor.event("update"), ctx);
+            actor.emit(actor.event("update"), ctx);
             Ok(warnings)
         })))
     }
@@ -375,7 +367,7 @@ impl Handler<Renew> for ContainerActor {
         let mut record = (*self.record).clone();
         record.config = Arc::new(config);
         self.record = Arc::new(record);
-        let Some(run) = &self.run else {
+        let Some(run) = self.state.run() else {
             return Box::pin(std::future::ready(Ok(())));
         };
         let (shim, id) = (run.shim.clone(), self.record.id);
@@ -400,7 +392,7 @@ impl Handler<Attach> for ContainerActor {
     fn handle(&mut self, message: Attach, ctx: &mut Self::Context) -> Self::Result {
         let options = message.0;
         let tty = self.record.config.tty;
-        let obstacle = match self.status() {
+        let obstacle = match self.state.status() {
             ContainerStatus::Paused => Some("paused, unpause the container before attach"),
             ContainerStatus::Restarting => Some("restarting, wait until the container is running"),
             _ => None,
@@ -409,9 +401,9 @@ impl Handler<Attach> for ContainerActor {
             let err = EngineError::conflict(format!("container {} is {obstacle}", self.record.id));
             return Box::pin(std::future::ready(Err(err)));
         }
-        self.tell(self.event("attach"), ctx);
+        self.emit(self.event("attach"), ctx);
         self.attachers.retain(streams::PendingAttach::is_awaited);
-        match &self.run {
+        match self.state.run() {
             Some(run) => {
                 let shim = run.shim.clone();
                 let work = shoal_spawn::spawn_on(&self.env.runtime, async move {
@@ -457,8 +449,8 @@ impl Handler<Halt> for ContainerActor {
     fn handle(&mut self, _: Halt, _: &mut Self::Context) -> Self::Result {
         let (shim, id) = (self.shim("stop"), self.record.id);
         // Before the signal: it may be the next engine that sees the end.
-        let saving = (shim.is_ok() && self.state.halted_at.is_none()).then(|| {
-            self.state.halted_at = Some(crate::clock::now());
+        let saving = (shim.is_ok() && self.stored.halted_at.is_none()).then(|| {
+            self.stored.halted_at = Some(crate::clock::now());
             self.save(Durability::Cached)
         });
         let work = async move {
@@ -481,7 +473,7 @@ impl Handler<WatchEnd> for ContainerActor {
     type Result = Atomic<Option<EndWatch>>;
 
     fn handle(&mut self, _: WatchEnd, _: &mut Self::Context) -> Self::Result {
-        let shim = self.run.as_ref().map(|run| run.shim.clone());
+        let shim = self.state.run().map(|run| run.shim.clone());
         AtomicResponse::new(Box::pin(async move { shim?.watch_end().await }.into_actor(self)))
     }
 }
@@ -496,32 +488,25 @@ impl Handler<Remove> for ContainerActor {
     type Result = Atomic<Result<()>>;
 
     fn handle(&mut self, message: Remove, _: &mut Self::Context) -> Self::Result {
-        if self.removing {
-            return now(
-                self,
-                Err(EngineError::conflict(format!(
-                    "removal of container {} is already in progress",
-                    self.record.name
-                ))),
-            );
+        let (name, status) = (&self.record.name, self.state.status());
+        let is_active = |advice| {
+            format!(
+                "cannot remove container \"/{name}\": container is {status}: {advice} the container \
+                 before removing or force remove"
+            )
+        };
+        let refusal = match self.state {
+            State::Removing => Some(format!("removal of container {name} is already in progress")),
+            State::Paused(_) => Some(is_active("unpause and then stop")),
+            State::Running(_) | State::Restarting(_) => Some(is_active("stop")),
+            State::Created | State::Exited | State::Dead => None,
+        };
+        if let Some(refusal) = refusal {
+            return now(self, Err(EngineError::conflict(refusal)));
         }
-        if self.run.is_some() || self.restart_timer.is_some() {
-            let status = self.status();
-            let advice =
-                if status == ContainerStatus::Paused { "unpause and then stop" } else { "stop" };
-            return now(
-                self,
-                Err(EngineError::conflict(format!(
-                    "cannot remove container \"/{}\": container is {status}: {advice} the container before removing or force remove",
-                    self.record.name
-                ))),
-            );
-        }
-        self.removing = true;
-        self.publish();
-        // It was about to remove itself, with its anonymous volumes.
-        let due = self.record.config.host.auto_remove && self.state.phase == Phase::Exited;
-        let work = removal(self, message.volumes || due);
+        // A container with `--rm` that has run was about to remove itself, with its anonymous volumes.
+        let due = self.record.config.host.auto_remove && self.stored.started_at.is_some();
+        let work = self.begin_removal(message.volumes || due);
         AtomicResponse::new(Box::pin(work.into_actor(self).map(|removed, actor, ctx| {
             let answer = match &removed {
                 Ok(()) => Ok(()),
@@ -534,58 +519,4 @@ impl Handler<Remove> for ContainerActor {
             answer
         })))
     }
-}
-
-/// Begins the name of the directory of a container that is removed with its anonymous volumes.
-pub(crate) const REMOVING_WITH_VOLUMES: &str = ".removing-v-";
-
-/// Makes the container invisible by one rename, frees its name, and deletes its data behind that.
-pub(crate) fn removal(
-    actor: &mut ContainerActor,
-    volumes: bool,
-) -> impl Future<Output = Result<()>> + use<> {
-    let env = Arc::clone(&actor.env);
-    let record = Arc::clone(&actor.record);
-    let dir = actor.dir.clone();
-    let event = actor.event("destroy");
-    let lease = actor.lease.take();
-    actor.attachers.clear();
-    let work = shoal_spawn::spawn_on(&env.runtime.clone(), async move {
-        // The name records, for an engine that finds it later, whether to remove the anonymous volumes too.
-        let prefix = if volumes { REMOVING_WITH_VOLUMES } else { ".removing-" };
-        let hidden = env.containers_dir.join(format!("{prefix}{}", record.id));
-        let (from, to) = (dir.path().to_owned(), hidden.clone());
-        blocking("container removal", move || {
-            std::fs::rename(&from, &to).map_err(EngineError::disk("remove", from))
-        })
-        .await?;
-        if let Some(lease) = lease {
-            lease.release().await;
-        }
-        env.sources.forget(record.id);
-        env.volumes.send(UnuseVolumes(record.id)).await?;
-        if volumes {
-            for name in record.anonymous_volumes() {
-                match env.volumes.send(RemoveVolume(name)).await? {
-                    // Another container may have it by --volumes-from.
-                    Ok(()) | Err(EngineError::Conflict { .. } | EngineError::NoSuch { .. }) => {}
-                    Err(err) => {
-                        tracing::warn!(container_id = %record.id, err = chain(&err), "an anonymous volume was not removed")
-                    }
-                }
-            }
-        }
-        env.supervisor()?.send(Forget(record.id)).await?;
-        env.publish(event).await;
-        shoal_spawn::spawn_on(&env.runtime.clone(), async move {
-            if let Err(err) =
-                blocking("container removal", move || disk::remove_dir_all(&hidden)).await
-            {
-                // The next start of the engine tries again.
-                tracing::warn!(container_id = %record.id, err = chain(&err), "failed to delete a removed container's files");
-            }
-        });
-        Ok(())
-    });
-    async move { work.await.map_err(|_| EngineError::WorkLost { what: "container removal" })? }
 }

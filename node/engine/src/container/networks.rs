@@ -4,7 +4,8 @@
 //! are undone. Of one that does not run, only the wishes change.
 
 use super::actor::ContainerActor;
-use super::connect::{self, Rewire, wiring};
+use super::connect::{self, wiring};
+use super::directory::Rewire;
 use super::record::{ContainerDir, ContainerRecord, StateRecord};
 use crate::actors::message;
 use crate::config::{ContainerConfig, NetworkMode};
@@ -74,7 +75,7 @@ fn forbidden(message: String) -> EngineError {
 impl ContainerActor {
     fn changeable(&self) -> Result<()> {
         let name = &self.record.name;
-        if matches!(self.status(), ContainerStatus::Removing | ContainerStatus::Dead) {
+        if matches!(self.state.status(), ContainerStatus::Removing | ContainerStatus::Dead) {
             return Err(EngineError::conflict(format!(
                 "container {name} is marked for removal and its networks can't change"
             )));
@@ -92,9 +93,9 @@ impl ContainerActor {
             env: Arc::clone(&self.env),
             dir: self.dir.clone(),
             before: Arc::clone(&self.record),
-            state: self.state.clone(),
+            state: self.state_record(),
             record: (*self.record).clone(),
-            lease: self.run.as_ref().map(|_| self.state.lease.clone()),
+            lease: self.state.run().map(|_| self.stored.lease.clone()),
             force: false,
         }
     }
@@ -105,7 +106,7 @@ impl ContainerActor {
         AtomicResponse::new(Box::pin(work.into_actor(self).map(|changed, actor, _| {
             let (record, lease) =
                 changed.map_err(|_| EngineError::WorkLost { what: "change of networks" })??;
-            (actor.record, actor.state.lease) = (Arc::new(record), lease);
+            (actor.record, actor.stored.lease) = (Arc::new(record), lease);
             actor.publish();
             Ok(())
         })))
@@ -222,17 +223,17 @@ impl Change {
         let (old, back) = (&self.state.lease, wiring(&self.env, &self.before));
         back.set_changing(true);
         if let Err(err) = self.rewire(&mut new).await {
-            back.complain(back.apply(&new, &mut old.clone()).await);
+            back.log_failure(back.apply(&new, &mut old.clone()).await);
             back.set_changing(false);
-            back.vacate(&new, old);
+            back.release_unused(&new, old);
             if new.asked || old.asked {
-                back.complain(self.tell_managers(&self.before).await);
+                back.log_failure(self.sync_with_managers(&self.before).await);
             }
             return Err(err);
         }
         back.set_changing(false);
-        back.vacate(old, &new);
-        back.complain(self.write_files(&new).await);
+        back.release_unused(old, &new);
+        back.log_failure(self.write_files(&new).await);
         connect::announce(&self.env, self.record.id, old, &new).await;
         Ok((self.record, new))
     }
@@ -241,14 +242,14 @@ impl Change {
         let (old, wiring) = (&self.state.lease, wiring(&self.env, &self.record));
         new.links = connect::links(&self.env, &self.record, false).await?;
         if new.netns.is_some() {
-            wiring.seat(new).await?;
+            wiring.allocate(new).await?;
         }
         connect::apply(&self.env, &self.record, old, new).await?;
         if new.overlay().count() < old.overlay().count() {
-            match self.tell_managers(&self.record).await {
+            match self.sync_with_managers(&self.record).await {
                 // The address stays allocated until the container exits.
-                told if self.force => wiring.complain(told),
-                told => told?,
+                synced if self.force => wiring.log_failure(synced),
+                synced => synced?,
             }
             new.asked = self.record.config.needs_managers();
         }
@@ -263,13 +264,13 @@ impl Change {
         if !self.record.config.networks.iter().any(is_new) {
             return Ok(());
         }
-        let asked = self.tell_managers(&self.record).await;
+        let asked = self.sync_with_managers(&self.record).await;
         self.env.overlay.returns.add(self.record.id).await?;
         asked
     }
 
     /// The managers are to know these wishes, or nothing of the container.
-    async fn tell_managers(&self, record: &ContainerRecord) -> Result<()> {
+    async fn sync_with_managers(&self, record: &ContainerRecord) -> Result<()> {
         let overlay = &self.env.overlay;
         let wishes: Vec<_> =
             record.config.networks.iter().filter_map(NetworkWish::for_managers).collect();

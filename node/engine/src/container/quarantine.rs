@@ -1,44 +1,40 @@
-//! Warnings for `info` about state that the engine could not recover from disk, so nothing is lost silently.
+//! The directory for containers that could not be recovered. Nothing in it is ever used or deleted by the engine.
 
-use crate::container::recover::unrecovered;
-use crate::disk;
-use crate::error::Result;
-use shoal_image::ImageStore;
+use crate::disk::{self, Durability};
+use crate::error::{EngineError, Result};
 use std::path::Path;
 
-/// Names of the directory and of the files beside the containers in it.
-pub(crate) const QUARANTINE_DIR: &str = "quarantine";
-pub(crate) const REASON_SUFFIX: &str = ".reason";
+const QUARANTINE_DIR: &str = "quarantine";
+/// Ends the name of the file that says why a container is there.
+const REASON_SUFFIX: &str = ".reason";
 
-/// Warnings that persist until an operator deals with them. Blocks.
-pub(crate) fn warnings(data_root: &Path, images: &ImageStore) -> Vec<String> {
-    let mut warnings = Vec::new();
-    match images.damaged_lists() {
-        Ok(lists) => warnings.extend(lists.iter().map(|path| {
-            format!(
-                "WARNING: the list of images was damaged and has been rebuilt; image names may \
-                 be missing. Remove `{}` once you have checked your images",
-                path.display()
-            )
-        })),
-        Err(err) => tracing::warn!(%err, "failed to inspect the image store"),
-    }
-    for (container, reason) in unrecovered(data_root) {
-        warnings.push(format!(
-            "WARNING: container {container} could not be recovered ({reason}). The daemon will \
-             retry on its next start, and quarantines the container after three attempts"
-        ));
-    }
-    match put_aside(&data_root.join(QUARANTINE_DIR)) {
-        Ok(found) => warnings.extend(found),
-        Err(err) => tracing::warn!(%err, "failed to inspect the quarantine"),
-    }
-    warnings
+/// Puts a directory that can't be recovered where nothing touches it, with the reason beside.
+pub(super) fn add(data_root: &Path, name: &str, path: &Path, reason: &str) -> Result<()> {
+    let dir = data_root.join(QUARANTINE_DIR);
+    disk::create_dir_all(&dir, 0o700)?;
+    let target = dir.join(name);
+    disk::remove_dir_all(&target)?;
+    std::fs::rename(path, &target).map_err(EngineError::disk("set aside", path))?;
+    let reason = if reason.is_empty() {
+        "the daemon exited three times while recovering this container"
+    } else {
+        reason
+    };
+    disk::write_file(
+        &dir.join(format!("{name}{REASON_SUFFIX}")),
+        reason.as_bytes(),
+        0o600,
+        Durability::Synced,
+    )?;
+    tracing::error!(container_id = name, reason, quarantine = %target.display(), "a container was quarantined");
+    Ok(())
 }
 
-fn put_aside(dir: &Path) -> std::io::Result<Vec<String>> {
+/// One warning for each container in quarantine.
+pub(super) fn warnings(data_root: &Path) -> std::io::Result<Vec<String>> {
+    let dir = data_root.join(QUARANTINE_DIR);
     let mut found = Vec::new();
-    let entries = match std::fs::read_dir(dir) {
+    let entries = match std::fs::read_dir(&dir) {
         Err(err) if err.kind() == std::io::ErrorKind::NotFound => return Ok(found),
         entries => entries?,
     };
@@ -58,10 +54,4 @@ fn put_aside(dir: &Path) -> std::io::Result<Vec<String>> {
     }
     found.sort();
     Ok(found)
-}
-
-/// The warnings, read on a blocking thread.
-pub(crate) async fn read(data_root: &Path, images: &ImageStore) -> Result<Vec<String>> {
-    let (data_root, images) = (data_root.to_owned(), images.clone());
-    disk::blocking("check for damaged files", move || Ok(warnings(&data_root, &images))).await
 }

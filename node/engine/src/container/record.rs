@@ -4,7 +4,8 @@ use crate::config::merge::Command;
 use crate::config::{ContainerConfig, NetworkMode, RestartPolicy};
 use crate::disk::{self, Durability};
 use crate::error::Result;
-use crate::info::{ContainerStatus, MountPoint, MountPointKind};
+use crate::event::Event;
+use crate::info::{MountPoint, MountPointKind};
 use crate::network::Lease;
 use serde::{Deserialize, Serialize};
 use shoal_model::{ContainerId, Timestamp};
@@ -34,6 +35,21 @@ impl ContainerRecord {
         Command { path: self.path.clone(), args: self.args.clone() }
     }
 
+    /// An event about this container, with Docker's attributes.
+    pub(crate) fn event(&self, action: &str) -> Event {
+        Event::of_container(self.id, &self.name, &self.config, action)
+    }
+
+    /// The host name inside the container. The default is its short id.
+    pub(crate) fn hostname(&self) -> String {
+        if self.config.hostname.is_empty() { self.id.short() } else { self.config.hostname.clone() }
+    }
+
+    /// The settings that an exec or a probe inherits.
+    pub(crate) fn config_with_hostname(&self) -> ContainerConfig {
+        ContainerConfig { hostname: self.hostname(), ..(*self.config).clone() }
+    }
+
     pub(crate) fn restart_policy(&self) -> RestartPolicy {
         self.config.host.restart_policy
     }
@@ -56,7 +72,7 @@ impl ContainerRecord {
     }
 }
 
-/// How far a container is, on disk.
+/// The state of a container as it is written to disk. Only a start and the recovery after a crash read it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) enum Phase {
     #[default]
@@ -104,18 +120,6 @@ impl StateRecord {
     /// Whether a daemon ended the run. An adopted one may have been over before, which only the wall clock can tell.
     pub(crate) fn was_halted(&self, is_adopted: bool, ended_at: Timestamp) -> bool {
         self.halted_at.is_some_and(|halted_at| !is_adopted || halted_at <= ended_at)
-    }
-
-    pub(crate) fn status(&self) -> ContainerStatus {
-        match self.phase {
-            // Until its first instruction a container keeps its previous state.
-            Phase::Created | Phase::Starting if self.started_at.is_none() => {
-                ContainerStatus::Created
-            }
-            Phase::Created | Phase::Starting | Phase::Exited => ContainerStatus::Exited,
-            Phase::Running => ContainerStatus::Running,
-            Phase::Paused => ContainerStatus::Paused,
-        }
     }
 }
 

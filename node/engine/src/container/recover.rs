@@ -4,15 +4,15 @@ use super::actor::ContainerParts;
 use super::create::VOLUME_NOTES;
 use super::record::{ContainerDir, ContainerRecord, Phase, StateRecord};
 use super::salvage::known_fields;
-use super::{lifecycle, restart};
+use super::{quarantine, removal, restart};
 use crate::config::RestartPolicy;
 use crate::config::owner::Owner;
-use crate::container::quarantine::{QUARANTINE_DIR, REASON_SUFFIX};
 use crate::disk::{self, Durability};
 use crate::env::Env;
 use crate::error::{EngineError, ErrorKind, Result, chain};
 use crate::network::Lease;
 use serde::{Deserialize, Serialize};
+use shoal_image::ImageStore;
 use shoal_model::ContainerId;
 use shoal_runtime::Existing;
 use shoal_runtime::{Exit, ShimHandle};
@@ -44,8 +44,39 @@ struct Attempt {
     reason: String,
 }
 
+/// Warnings for `info` about state that could not be recovered. They persist until an operator deals with them.
+pub(crate) async fn warnings(data_root: &Path, images: &ImageStore) -> Result<Vec<String>> {
+    let (data_root, images) = (data_root.to_owned(), images.clone());
+    disk::blocking("check for damaged files", move || Ok(read_warnings(&data_root, &images))).await
+}
+
+fn read_warnings(data_root: &Path, images: &ImageStore) -> Vec<String> {
+    let mut warnings = Vec::new();
+    match images.damaged_lists() {
+        Ok(lists) => warnings.extend(lists.iter().map(|path| {
+            format!(
+                "WARNING: the list of images was damaged and has been rebuilt; image names may \
+                 be missing. Remove `{}` once you have checked your images",
+                path.display()
+            )
+        })),
+        Err(err) => tracing::warn!(%err, "failed to inspect the image store"),
+    }
+    for (container, reason) in unrecovered(data_root) {
+        warnings.push(format!(
+            "WARNING: container {container} could not be recovered ({reason}). The daemon will \
+             retry on its next start, and quarantines the container after three attempts"
+        ));
+    }
+    match quarantine::warnings(data_root) {
+        Ok(found) => warnings.extend(found),
+        Err(err) => tracing::warn!(%err, "failed to inspect the quarantine"),
+    }
+    warnings
+}
+
 /// The containers whose last recovery failed, with the reason.
-pub(crate) fn unrecovered(data_root: &Path) -> Vec<(String, String)> {
+fn unrecovered(data_root: &Path) -> Vec<(String, String)> {
     let attempts = disk::read_record::<Attempts>(&data_root.join(BOOK_FILE));
     let attempts = attempts.ok().flatten().unwrap_or_default().0;
     let failed = attempts.into_iter().filter(|(_, attempt)| attempt.count > 0);
@@ -74,7 +105,7 @@ pub(crate) async fn recover(env: &Arc<Env>) -> Result<Vec<Found>> {
             }
             let reason = std::mem::take(&mut attempt.reason);
             note(&book, &attempts)?;
-            quarantine(&env.options.data_root, &name, &path, &reason)?;
+            quarantine::add(&env.options.data_root, &name, &path, &reason)?;
             attempts.0.remove(&name);
             note(&book, &attempts)?;
             continue;
@@ -153,7 +184,7 @@ async fn clear_half_made(env: &Env, name: &str, path: &Path) -> Result<()> {
         let names = notes.flatten().map(|note| note.file_name());
         volumes.extend(names.map(|name| name.to_string_lossy().into_owned()));
     }
-    if name.starts_with(lifecycle::REMOVING_WITH_VOLUMES) {
+    if name.starts_with(removal::REMOVING_WITH_VOLUMES) {
         let record_path = ContainerDir::at(path.to_owned()).record_path();
         match disk::read_record::<ContainerRecord>(&record_path) {
             Ok(Some(record)) => volumes = record.anonymous_volumes(),
@@ -194,28 +225,6 @@ async fn end_shim(bundle: &Path) {
             tracing::warn!(bundle = %bundle.display(), err = chain(&err), "a leftover bundle can't be read")
         }
     }
-}
-
-/// Puts a directory that can't be recovered where nothing touches it, with the reason beside.
-fn quarantine(data_root: &Path, name: &str, path: &Path, reason: &str) -> Result<()> {
-    let dir = data_root.join(QUARANTINE_DIR);
-    disk::create_dir_all(&dir, 0o700)?;
-    let target = dir.join(name);
-    disk::remove_dir_all(&target)?;
-    std::fs::rename(path, &target).map_err(EngineError::disk("set aside", path))?;
-    let reason = if reason.is_empty() {
-        "the daemon exited three times while recovering this container"
-    } else {
-        reason
-    };
-    disk::write_file(
-        &dir.join(format!("{name}{REASON_SUFFIX}")),
-        reason.as_bytes(),
-        0o600,
-        Durability::Synced,
-    )?;
-    tracing::error!(container_id = name, reason, quarantine = %target.display(), "a container was quarantined");
-    Ok(())
 }
 
 async fn recover_one(env: &Arc<Env>, name: &str, path: PathBuf) -> Result<Option<Found>> {
@@ -374,7 +383,7 @@ async fn settle(
 
 /// Undoes a pause or unpause that an earlier engine did not live to record.
 async fn align_freezer(id: ContainerId, shim: &ShimHandle, recorded: Phase) {
-    if shim.trouble().borrow().is_some() {
+    if shim.fault().borrow().is_some() {
         return;
     }
     match if recorded == Phase::Paused { shim.pause().await } else { shim.resume().await } {
@@ -402,7 +411,7 @@ fn ended(state: &mut StateRecord, exit: Option<Exit>) {
 
 /// A container that should have been removed at its end: cleared with the half-removed ones.
 fn hide(env: &Env, record: &ContainerRecord, dir: &ContainerDir) -> Result<()> {
-    let name = format!("{}{}", lifecycle::REMOVING_WITH_VOLUMES, record.id);
+    let name = format!("{}{}", removal::REMOVING_WITH_VOLUMES, record.id);
     std::fs::rename(dir.path(), env.containers_dir.join(name))
         .map_err(EngineError::disk("remove", dir.path()))
 }

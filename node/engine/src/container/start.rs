@@ -204,13 +204,13 @@ async fn prepare(input: &StartInput) -> Result<Prepared> {
     }
     let (names, hostname) = match &record.network_mode {
         NetworkMode::Container(name) => {
-            let theirs = crate::container::supervisor::resolve(env, name).await?.id;
+            let theirs = env.find_container(name).await?.id;
             let theirs = ContainerDir::new(&env.containers_dir, &theirs);
             let path = theirs.hostname();
             let text = std::fs::read_to_string(&path).map_err(EngineError::disk("read", &path))?;
             (theirs, text.trim().to_owned())
         }
-        _ => (dir.clone(), hostname(record)),
+        _ => (dir.clone(), record.hostname()),
     };
     Ok(Prepared { lower, identity, names, hostname })
 }
@@ -272,7 +272,7 @@ async fn joined_namespaces(
         (LinuxNamespaceType::Ipc, &host.ipc_mode, "ipc"),
     ] {
         let NamespaceMode::Container(name) = mode else { continue };
-        let other = crate::container::supervisor::resolve(env, name).await?.info();
+        let other = env.find_container(name).await?.info();
         let (id, theirs) = (other.id, &other.config.host);
         let refuse = |kind, why: &str| {
             let message =
@@ -296,15 +296,6 @@ async fn joined_namespaces(
         held.push(process);
     }
     Ok(joined)
-}
-
-/// The container's host name.
-pub(crate) fn hostname(record: &ContainerRecord) -> String {
-    if record.config.hostname.is_empty() {
-        record.id.short()
-    } else {
-        record.config.hostname.clone()
-    }
 }
 
 fn spec(
@@ -359,7 +350,7 @@ async fn write_bundle(
     shim.remap.clone_from(&record.config.host.id_map);
     blocking("bundle", move || {
         shim.log = super::logs::prepare(&env.options, &record, &dir)?;
-        let hostname = hostname(&record);
+        let hostname = record.hostname();
         let wiring = wiring(&env, &record);
         let (hosts, resolv) = (wiring.hosts(&lease)?, wiring.resolv_conf(&lease));
         crate::network::etc_files::update_resolv_conf(&dir.resolv_conf(), &resolv)

@@ -2,8 +2,9 @@
 
 use crate::actors::{AbortOnPanic, Arbiters, MAILBOX_CAPACITY, message};
 use crate::config::ContainerConfig;
-use crate::container::actor::{ContainerActor, ContainerParts, Snapshot};
+use crate::container::actor::{ContainerActor, ContainerParts};
 use crate::container::create::{self, Made};
+use crate::container::directory::{FindPeer, Forget, Peer, Snapshot};
 use crate::container::names;
 use crate::env::Env;
 use crate::error::{EngineError, Result};
@@ -242,6 +243,15 @@ impl Handler<Resolve> for Supervisor {
     }
 }
 
+impl Handler<FindPeer> for Supervisor {
+    type Result = Result<Peer>;
+
+    fn handle(&mut self, message: FindPeer, _: &mut Self::Context) -> Self::Result {
+        let Entry { id, address, snapshots, .. } = self.find(&message.0)?;
+        Ok(Peer { id, snapshots, rewire: address.recipient() })
+    }
+}
+
 /// Every container.
 pub(crate) struct All;
 message!(All => Vec<Entry>);
@@ -253,10 +263,6 @@ impl Handler<All> for Supervisor {
         self.entries.values().cloned().collect()
     }
 }
-
-/// A container's directory is gone: its id and name are free.
-pub(crate) struct Forget(pub(crate) ContainerId);
-message!(Forget => ());
 
 impl Handler<Forget> for Supervisor {
     type Result = ();
@@ -330,9 +336,4 @@ impl Handler<FindExec> for Supervisor {
             .cloned()
             .ok_or(EngineError::NoSuch { object: "exec instance", name: message.0 })
     }
-}
-
-/// Finds a container by id, name or unique prefix.
-pub(crate) async fn resolve(env: &Env, name: &str) -> Result<Entry> {
-    env.supervisor()?.send(Resolve(name.to_owned())).await?
 }

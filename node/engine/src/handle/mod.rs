@@ -13,7 +13,7 @@ pub(crate) mod observe;
 
 use crate::config::signal;
 use crate::config::{ContainerConfig, Fencing, TerminalSize};
-use crate::container::actor::Snapshot;
+use crate::container::directory::{Rewire, Snapshot};
 use crate::container::exec::{CreateExec, InspectExec, ResizeExec, StartExec};
 use crate::container::lifecycle::{
     self, Attach, Freeze, GetShim, Purpose, Remove, Rename, Renew, Signal, Start, Update,
@@ -236,7 +236,7 @@ impl EngineHandle {
         self.engine.supervisor.send(FreeName(free)).await?;
         if renamed.is_ok() && !entry.info().config.wishes().is_empty() {
             // Its neighbours find it by the new name.
-            entry.address.send(crate::container::connect::Rewire).await??;
+            entry.address.send(Rewire).await??;
         }
         renamed
     }

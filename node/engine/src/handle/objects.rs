@@ -1,6 +1,6 @@
 //! The rest of the engine's interface: images, volumes, events, facts.
 
-use crate::container::quarantine;
+use crate::container::recover;
 use crate::error::{EngineError, ErrorKind, Result, chain};
 use crate::event::Event;
 use crate::event::bus;
@@ -11,7 +11,7 @@ use crate::host;
 use crate::images::{self, Pull, PullRequest, image_error, image_event};
 use crate::info::{EngineInfo, VolumeInfo};
 use crate::requests::{EventFilter, Pruned, VolumeCreate};
-use crate::volume::mounts::VolumeWish;
+use crate::volume::mounts::VolumeRequest;
 use crate::volume::{EnsureVolume, GetVolume, ListVolumes, RemoveVolume};
 use futures_util::stream::BoxStream;
 use shoal_image::{
@@ -297,7 +297,7 @@ impl EngineHandle {
     /// A bad name, another driver, options that can't be honoured.
     pub async fn volume_create(&self, request: VolumeCreate) -> Result<VolumeInfo> {
         let VolumeCreate { name, driver, options, labels } = request;
-        let wish = VolumeWish { driver, options, labels };
+        let wish = VolumeRequest { driver, options, labels };
         self.engine.env.volumes.send(EnsureVolume { name, anonymous: false, wish }).await?
     }
 
@@ -428,7 +428,7 @@ impl EngineHandle {
             data_root: options.data_root.clone(),
             ipv4_forwarding: host::forwards_ipv4(),
             warnings: [
-                quarantine::read(&options.data_root, self.image_store()).await?,
+                recover::warnings(&options.data_root, self.image_store()).await?,
                 self.engine.env.networks.firewall_warnings().await,
             ]
             .concat(),

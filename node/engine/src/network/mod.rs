@@ -18,7 +18,7 @@ pub(crate) mod overlay;
 mod ports;
 pub(crate) mod request;
 mod restore;
-mod seats;
+mod allocate;
 mod subnets;
 mod wiring;
 mod wish;

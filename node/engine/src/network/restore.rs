@@ -56,8 +56,8 @@ impl Networks {
         }
         drop(turn);
         for (wiring, lease) in running {
-            wiring.complain(wiring.undo_interrupted(lease).await);
-            wiring.complain(wiring.announce_again(lease).await);
+            wiring.log_failure(wiring.undo_interrupted(lease).await);
+            wiring.log_failure(wiring.announce_again(lease).await);
         }
         if let Err(err) = self.netd.restore(needs).await {
             tracing::error!(err = chain(&err), "containers may lack their resolvers");

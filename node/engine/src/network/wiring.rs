@@ -33,7 +33,7 @@ pub(super) fn not_wired(err: LocalNetError) -> EngineError {
 }
 
 impl Wiring<'_> {
-    /// Makes the kernel and netd have `new` instead of `old`, and completes `new`. Releases nothing: see [`Self::vacate`].
+    /// Makes the kernel and netd have `new` instead of `old`, and completes `new`. Releases nothing: see [`Self::release_unused`].
     pub(crate) async fn apply(&self, old: &Lease, new: &mut Lease) -> Result<()> {
         let Some(netns) = new.netns.clone() else { return Ok(()) };
         self.choose_ports(old, new)?;
@@ -71,7 +71,7 @@ impl Wiring<'_> {
     pub(crate) fn set_changing(&self, changing: bool) {
         let note = self.change_note();
         let set = if changing { std::fs::write(&note, []) } else { std::fs::remove_file(&note) };
-        self.complain(set.map_err(EngineError::disk("change", note)));
+        self.log_failure(set.map_err(EngineError::disk("change", note)));
     }
 
     /// Brings back the interfaces and default routes that an unfinished change of an earlier engine took away. Other
@@ -106,7 +106,7 @@ impl Wiring<'_> {
     }
 
     /// Frees the addresses and host ports that `held` has and `kept` has not.
-    pub(crate) fn vacate(&self, held: &Lease, kept: &Lease) {
+    pub(crate) fn release_unused(&self, held: &Lease, kept: &Lease) {
         let (id, ports): (_, BTreeSet<_>) = (self.id.to_string(), kept.ports.iter().collect());
         for port in held.ports.iter().filter(|port| !ports.contains(port)) {
             self.networks.host_ports().release(
@@ -129,23 +129,23 @@ impl Wiring<'_> {
     pub(crate) async fn release(&self, lease: &Lease) {
         let Some(netns) = &lease.netns else { return };
         let local = &self.networks.local;
-        self.complain(self.set_rules(lease, ContainerRules::default()).await);
+        self.log_failure(self.set_rules(lease, ContainerRules::default()).await);
         if let Err(err) = self.networks.netd.set(self.id, LocalNeeds::default()).await {
             tracing::warn!(container_id = %self.id, err = chain(&err), "failed to notify netd that a container ended");
         }
         // The next holder of their addresses would not find these links by their names.
         for end in lease.local() {
             if end.driver != Driver::Bridge {
-                self.complain(self.unlink(netns, end).await);
+                self.log_failure(self.unlink(netns, end).await);
             } else if !end.is_plain() {
-                self.complain(local.silence(&end.host_link).await.map_err(not_wired));
+                self.log_failure(local.silence(&end.host_link).await.map_err(not_wired));
             }
         }
         // Before the exit is reported: from then on the managers may give the addresses to others.
         if lease.asked || lease.overlay().next().is_some() {
             self.overlay.detach(self.id, lease.asked).await;
         }
-        self.vacate(lease, &Lease::default());
+        self.release_unused(lease, &Lease::default());
         local.retire_netns(netns);
     }
 
@@ -217,7 +217,7 @@ impl Wiring<'_> {
     }
 
     /// Logs the failure of a step that others must follow.
-    pub(crate) fn complain(&self, step: Result<()>) {
+    pub(crate) fn log_failure(&self, step: Result<()>) {
         if let Err(err) = step {
             tracing::warn!(container_id = %self.id, err = chain(&err), "a container's networks do not match its configuration");
         }
@@ -257,7 +257,7 @@ impl Wiring<'_> {
         let joins = inside.is_some();
         match self.route(netns, inside, old, new).await {
             // A container that has broken its other interfaces can still leave a network.
-            routed if !joins => self.complain(routed.map_err(not_wired)),
+            routed if !joins => self.log_failure(routed.map_err(not_wired)),
             routed => routed.map_err(not_wired)?,
         }
         match (self.overlay_spec(old), self.overlay_spec(new)) {

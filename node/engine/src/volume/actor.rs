@@ -7,7 +7,7 @@ use crate::error::{EngineError, ErrorKind, Result};
 use crate::event::bus::{self, EventBus};
 use crate::event::{Event, EventType};
 use crate::info::VolumeInfo;
-use crate::volume::mounts::{VolumeWish, check_volume_name};
+use crate::volume::mounts::{VolumeRequest, check_volume_name};
 use actix::{Actor, ActorFutureExt as _, Addr, AtomicResponse, Context, Handler, WrapFuture as _};
 use shoal_model::ContainerId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,7 +60,7 @@ pub(crate) struct EnsureVolume {
     pub(crate) name: String,
     /// It belongs to one container, which has chosen a random name for it.
     pub(crate) anonymous: bool,
-    pub(crate) wish: VolumeWish,
+    pub(crate) request: VolumeRequest,
 }
 message!(EnsureVolume => Result<VolumeInfo>);
 
@@ -68,23 +68,23 @@ impl Handler<EnsureVolume> for VolumeActor {
     type Result = AtomicResponse<Self, Result<VolumeInfo>>;
 
     fn handle(&mut self, message: EnsureVolume, _: &mut Self::Context) -> Self::Result {
-        let EnsureVolume { name, anonymous, mut wish } = message;
+        let EnsureVolume { name, anonymous, mut request } = message;
         let known = match self.volumes.get(&name) {
             Some(record) => Some(Ok(self.info(record))),
-            None => check(&name, &wish).err().map(Err),
+            None => check(&name, &request).err().map(Err),
         };
         if let Some(answer) = known {
             return AtomicResponse::new(Box::pin(std::future::ready(answer).into_actor(self)));
         }
         let unnamed = name.is_empty();
         if anonymous || unnamed {
-            wish.labels.insert(ANONYMOUS_LABEL.to_owned(), String::new());
+            request.labels.insert(ANONYMOUS_LABEL.to_owned(), String::new());
         }
         let record = VolumeRecord {
             name: if unnamed { crate::clock::hex_id() } else { name },
             created: crate::clock::now(),
-            labels: wish.labels,
-            options: wish.options,
+            labels: request.labels,
+            options: request.options,
             anonymous: anonymous || unnamed,
         };
         let (dir, events) = (self.dir.clone(), self.events.clone());
@@ -104,18 +104,18 @@ impl Handler<EnsureVolume> for VolumeActor {
     }
 }
 
-fn check(name: &str, wish: &VolumeWish) -> Result<()> {
+fn check(name: &str, request: &VolumeRequest) -> Result<()> {
     if !name.is_empty() {
         check_volume_name(name)?;
     }
-    if !matches!(wish.driver.as_str(), "" | "local") {
+    if !matches!(request.driver.as_str(), "" | "local") {
         let message = format!(
             "create {name}: plugin {:?} not found; the only volume driver is `local`",
-            wish.driver
+            request.driver
         );
         return Err(EngineError::Setting { kind: ErrorKind::NotFound, message });
     }
-    super::options::check(&wish.options)
+    super::options::check(&request.options)
 }
 
 /// A volume by name.

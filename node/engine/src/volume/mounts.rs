@@ -21,34 +21,34 @@ const DOCKER_SOCKETS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
 
 /// A volume that a mount wants.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct VolumeWish {
+pub(crate) struct VolumeRequest {
     pub(crate) driver: String,
     pub(crate) options: BTreeMap<String, String>,
     pub(crate) labels: Labels,
 }
 
-/// A mount as wished: volumes have neither path nor, if anonymous, name yet.
+/// A mount as requested: volumes have neither path nor, if anonymous, name yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct MountWish {
+pub(crate) struct MountRequest {
     pub(crate) point: MountPoint,
-    pub(crate) volume: VolumeWish,
+    pub(crate) volume: VolumeRequest,
 }
 
 /// The mounts of a merged configuration, parents before children. The user's own win over the `inherited` ones, which
 /// win over anonymous volumes. Two of the user's own on one target are refused.
-pub(crate) fn wishes(
+pub(crate) fn requests(
     config: &ContainerConfig,
     inherited: Vec<MountPoint>,
     data_root: &Path,
-) -> Result<Vec<MountWish>> {
+) -> Result<Vec<MountRequest>> {
     let host = &config.host;
-    let wish = |point| MountWish {
+    let request = |point| MountRequest {
         point,
-        volume: VolumeWish { driver: host.volume_driver.clone(), ..VolumeWish::default() },
+        volume: VolumeRequest { driver: host.volume_driver.clone(), ..VolumeRequest::default() },
     };
-    let binds = host.binds.iter().map(|text| parse_bind(text).map(wish));
-    let memory = host.tmpfs.iter().map(|(target, options)| tmpfs(target, options).map(wish));
-    let mut found: BTreeMap<String, MountWish> = BTreeMap::new();
+    let binds = host.binds.iter().map(|text| parse_bind(text).map(request));
+    let memory = host.tmpfs.iter().map(|(target, options)| tmpfs(target, options).map(request));
+    let mut found: BTreeMap<String, MountRequest> = BTreeMap::new();
     for own in binds.chain(host.mounts.iter().map(from_mount)).chain(memory) {
         let mut own = own?;
         if own.point.kind == MountPointKind::Bind {
@@ -64,11 +64,11 @@ pub(crate) fn wishes(
         }
     }
     for point in inherited.into_iter().rev() {
-        found.entry(point.target.clone()).or_insert_with(|| wish(point));
+        found.entry(point.target.clone()).or_insert_with(|| request(point));
     }
     for target in &config.volumes {
         let point = MountPoint { anonymous: true, ..point(MountPointKind::Volume, target)? };
-        found.entry(point.target.clone()).or_insert_with(|| wish(point));
+        found.entry(point.target.clone()).or_insert_with(|| request(point));
     }
     Ok(found.into_values().collect())
 }
@@ -249,7 +249,7 @@ fn apply_mode(point: &mut MountPoint, mode: &str) -> Result<()> {
     Ok(())
 }
 
-fn from_mount(mount: &ContainerMount) -> Result<MountWish> {
+fn from_mount(mount: &ContainerMount) -> Result<MountRequest> {
     let kind = match mount.kind {
         MountSource::Common(MountKind::Bind { .. }) => MountPointKind::Bind,
         MountSource::Common(MountKind::Volume { .. }) => MountPointKind::Volume,
@@ -258,7 +258,7 @@ fn from_mount(mount: &ContainerMount) -> Result<MountWish> {
     };
     let field = format!("mount config for type {:?}", kind.as_str());
     check_mount(mount).map_err(|reason| EngineError::invalid(&field, reason))?;
-    let (options, mut volume) = (&mount.options, VolumeWish::default());
+    let (options, mut volume) = (&mount.options, VolumeRequest::default());
     let mut point = MountPoint {
         writable: !mount.read_only && kind != MountPointKind::Image,
         create_source: options.create_source,
@@ -272,7 +272,7 @@ fn from_mount(mount: &ContainerMount) -> Result<MountWish> {
         }
         MountSource::Common(MountKind::Volume { name, driver, options, labels, no_copy }) => {
             (point.copy_up, point.anonymous, point.name) = (!no_copy, name.is_empty(), name);
-            volume = VolumeWish { driver, options, labels };
+            volume = VolumeRequest { driver, options, labels };
         }
         MountSource::Common(MountKind::Tmpfs { size_bytes, mode }) => {
             let mut words = options.tmpfs_flags.clone();
@@ -283,7 +283,7 @@ fn from_mount(mount: &ContainerMount) -> Result<MountWish> {
         }
         MountSource::Image(name) => point.name = name,
     }
-    Ok(MountWish { point, volume })
+    Ok(MountRequest { point, volume })
 }
 
 fn check_mount(mount: &ContainerMount) -> Result<(), String> {
@@ -364,13 +364,13 @@ mod tests {
         let mut config = ContainerConfig::default();
         config.host.binds = vec!["/a:/data/sub".to_owned(), "vol:/data".to_owned()];
         config.volumes.insert("/data".to_owned());
-        let targets: Vec<_> = wishes(&config, Vec::new(), Path::new("/root"))
+        let targets: Vec<_> = requests(&config, Vec::new(), Path::new("/root"))
             .unwrap()
             .into_iter()
-            .map(|wish| wish.point.target)
+            .map(|request| request.point.target)
             .collect();
         assert_eq!(targets, ["/data", "/data/sub"]);
         config.host.binds.push("/b:/data".to_owned());
-        assert!(wishes(&config, Vec::new(), Path::new("/root")).is_err());
+        assert!(requests(&config, Vec::new(), Path::new("/root")).is_err());
     }
 }

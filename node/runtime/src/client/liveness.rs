@@ -71,7 +71,7 @@ impl ShimHandle {
 
     /// `None` if the shim is gone or can't be controlled.
     pub async fn watch_end(&self) -> Option<EndWatch> {
-        if self.inner.trouble.borrow().is_some() {
+        if self.inner.fault.borrow().is_some() {
             return None;
         }
         let status = ask_status(self.bundle(), ANSWER_TIMEOUT).await;
@@ -81,8 +81,8 @@ impl ShimHandle {
     }
 
     /// Why the shim can't be controlled, if so. [`ShimHandle::wait`] clears it when the shim answers again.
-    pub fn trouble(&self) -> watch::Receiver<Option<String>> {
-        self.inner.trouble.subscribe()
+    pub fn fault(&self) -> watch::Receiver<Option<String>> {
+        self.inner.fault.subscribe()
     }
 
     /// Waits until the container has ended. If the shim dies, this empties and removes the control groups first.
@@ -92,11 +92,11 @@ impl ShimHandle {
     /// have processes.
     pub async fn wait(&self) -> Result<Exit, ShimError> {
         let bundle = self.bundle();
-        let mut trouble = self.trouble();
+        let mut fault = self.fault();
         loop {
             let error = tokio::select! {
                 biased;
-                () = async { drop(trouble.wait_for(Option::is_some).await) } => None,
+                () = async { drop(fault.wait_for(Option::is_some).await) } => None,
                 answer = ask(bundle, &Request::Wait) => match answer {
                     Ok((Response::Exited(exit), _)) => return Ok(exit),
                     Ok(_) => Some(self.diagnose(bundle.protocol())),
@@ -132,7 +132,7 @@ impl ShimHandle {
                     return self.recorded_exit().map(Some).ok_or_else(|| bundle.protocol());
                 }
                 Ok(_) => {
-                    self.inner.trouble.send_replace(None);
+                    self.inner.fault.send_replace(None);
                     return Ok(None);
                 }
                 Err(ShimError::Uncontrollable { .. }) => {}
@@ -176,7 +176,7 @@ impl ShimHandle {
 
     /// Sends a request that must end the container. Without a working shim, the kernel is asked instead.
     pub(super) async fn enforce(&self, request: &Request) -> Result<(), ShimError> {
-        if self.inner.trouble.borrow().is_none() {
+        if self.inner.fault.borrow().is_none() {
             match self.done(request).await {
                 Err(ShimError::Uncontrollable { .. }) => {}
                 result => return result,
@@ -197,8 +197,8 @@ impl ShimHandle {
         match processes::living(self.bundle()) {
             Ok(Some(state)) => {
                 let reason = format!("its shim (process {}) {symptom}", state.shim_pid);
-                self.inner.trouble.send_if_modified(|trouble| {
-                    trouble.replace(reason.clone()).as_ref() != Some(&reason)
+                self.inner.fault.send_if_modified(|fault| {
+                    fault.replace(reason.clone()).as_ref() != Some(&reason)
                 });
                 ShimError::Uncontrollable { reason }
             }

@@ -162,7 +162,7 @@ struct Inner {
     /// The connection for short requests. Taken out while a request is on its way, so that a cancelled request
     /// drops it instead of leaving half an answer for the next one.
     control: Mutex<Option<Conn>>,
-    trouble: watch::Sender<Option<String>>,
+    fault: watch::Sender<Option<String>>,
     /// The container was killed together with its shim, which left no exit record.
     destroyed: AtomicBool,
 }
@@ -268,7 +268,7 @@ impl ShimHandle {
                 bundle,
                 shim_pid,
                 init_pid,
-                trouble: watch::Sender::new(None),
+                fault: watch::Sender::new(None),
                 destroyed: AtomicBool::new(false),
                 control: Mutex::new(conn),
             }),

@@ -18,7 +18,7 @@ const END_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub enum Existing {
     /// Its shim is there; the container may run, wait for its start, or be over and not yet collected.
-    /// It may be beyond control: see [`ShimHandle::trouble`].
+    /// It may be beyond control: see [`ShimHandle::fault`].
     Alive(ShimHandle),
     /// Its shim is gone, and left how the container ended.
     Exited(Exit),

@@ -159,7 +159,7 @@ fn run(context: &InitContext<'_>, stdio: ChildStdio, sync: &ChildSide) -> Result
     }
     credentials::enter_directory(process)?;
     let ready = program::Prepared::new(process, context.seccomp, sync)?;
-    program::tell(sync, &Message::Ready)?;
+    program::report(sync, &Message::Ready)?;
     sync.expect(&Message::Start)
         .map_err(|e| Failure::os(Stage::Exec, "wait for the start", e as i32))?;
     ready.execute(|| if context.shim.init { reaper::fork_program(sync.as_fd()) } else { Ok(()) })

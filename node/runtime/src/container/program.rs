@@ -68,7 +68,7 @@ fn fail(sync: &ChildSide, failure: Failure) -> ! {
     unsafe { libc::_exit(code) }
 }
 
-pub(super) fn tell(sync: &ChildSide, message: &Message) -> Result<(), Failure> {
+pub(super) fn report(sync: &ChildSide, message: &Message) -> Result<(), Failure> {
     sync.send(message, &[]).map_err(|e| Failure::os(Stage::Exec, "report to the shim", e as i32))
 }
 

@@ -97,13 +97,13 @@ impl Shim {
             .ok_or_else(not_in_proc)
             .and_then(|pid| set_oom_score(pid, self.basis.oom_score))
             .and_then(|()| self.cgroup.entrances().map_err(group_failed));
-        let told = entrances.and_then(|entrances| match &exec.sync {
+        let sent = entrances.and_then(|entrances| match &exec.sync {
             Some(sync) => sync
                 .send_placed(&entrances)
                 .map_err(|e| Failure::os(Stage::Exec, "talk to the process", e as i32)),
             None => Ok(()),
         });
-        match told {
+        match sent {
             Ok(()) => Ok(exec),
             Err(failure) => {
                 // It waits for our word; the loop reaps it as an unknown child.

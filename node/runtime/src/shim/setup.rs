@@ -265,7 +265,7 @@ fn listen(bundle: &Bundle) -> io::Result<UnixListener> {
 /// Maps users and makes the control groups, while the process already mounts; then lets it enter them.
 /// Returns its id on the host.
 fn place(child: &Child, linux: &Linux, cgroup: &Cgroup, oom_score: i32) -> Result<u32, Failure> {
-    let not_told = |errno: Errno| {
+    let send_failed = |errno: Errno| {
         let what = "talk to the container's first process";
         Failure::os(Stage::Namespaces, what, errno as i32)
     };
@@ -279,13 +279,13 @@ fn place(child: &Child, linux: &Linux, cgroup: &Cgroup, oom_score: i32) -> Resul
     if own_users {
         map_users(pid, "uid_map", linux.uid_mappings().as_deref())?;
         map_users(pid, "gid_map", linux.gid_mappings().as_deref())?;
-        child.sync.send(&Message::Mapped).map_err(not_told)?;
+        child.sync.send(&Message::Mapped).map_err(send_failed)?;
     }
     let entrances = cgroup
         .create(linux.resources().as_ref())
         .and_then(|()| cgroup.entrances())
         .map_err(|e| cgroup_failure(&e))?;
-    child.sync.send_placed(&entrances).map_err(not_told)?;
+    child.sync.send_placed(&entrances).map_err(send_failed)?;
     Ok(pid)
 }
 

@@ -291,7 +291,7 @@ async fn an_exec_that_is_killed_while_it_starts_does_not_discredit_the_shim() {
             Err(err) => assert!(matches!(err, ShimError::Setup(_)), "{err}"),
         }
     }
-    assert_eq!(*handle.trouble().borrow(), None);
+    assert_eq!(*handle.fault().borrow(), None);
     handle.delete(true).await.unwrap();
     fixture.assert_clean();
 }

@@ -19,13 +19,13 @@ impl Wiring<'_> {
     pub(crate) async fn begin(&self, lease: &mut Lease) -> Result<()> {
         let path = self.networks.netns_dir.join(self.id.to_string());
         lease.netns = Some(path.clone());
-        let (made, seated) =
-            tokio::join!(self.networks.local.create_netns(&path), self.seat(lease));
-        made.map_err(failed("create the network namespace")).and(seated)
+        let (made, allocated) =
+            tokio::join!(self.networks.local.create_netns(&path), self.allocate(lease));
+        made.map_err(failed("create the network namespace")).and(allocated)
     }
 
     /// Adds the places that the configuration asks for and `lease` lacks, and brings all names up to date.
-    pub(crate) async fn seat(&self, lease: &mut Lease) -> Result<()> {
+    pub(crate) async fn allocate(&self, lease: &mut Lease) -> Result<()> {
         let wishes = self.config.wishes();
         let remote: Vec<_> = wishes.iter().filter_map(NetworkWish::for_managers).collect();
         let mut given = self.config.endpoints.clone();
@@ -40,7 +40,7 @@ impl Wiring<'_> {
             && let Some(joined) = self.overlay.now()
         {
             // The rename has happened already. Managers that miss it learn the name at the next start.
-            self.complain(self.overlay.ask(&joined, self.id, self.name, &remote).await.map(drop));
+            self.log_failure(self.overlay.ask(&joined, self.id, self.name, &remote).await.map(drop));
         }
         let mut given = given.into_iter();
         for wish in wishes {

@@ -1,0 +1,57 @@
+//! Removes a container's data.
+
+use super::record::{ContainerDir, ContainerRecord};
+use crate::disk::{self, blocking};
+use crate::env::Env;
+use crate::error::{EngineError, Result, chain};
+use crate::volume::{RemoveVolume, UnuseVolumes};
+use shoal_image::ImageLease;
+use std::sync::Arc;
+
+/// Begins the name of the directory of a container that is removed with its anonymous volumes.
+pub(super) const REMOVING_WITH_VOLUMES: &str = ".removing-v-";
+
+/// Makes the container invisible by one rename and frees its name. Its files are deleted in the background.
+pub(super) async fn remove(
+    env: Arc<Env>,
+    record: Arc<ContainerRecord>,
+    dir: ContainerDir,
+    lease: Option<ImageLease>,
+    volumes: bool,
+) -> Result<()> {
+    let destroyed = record.event("destroy");
+    // The name records, for an engine that finds it later, whether to remove the anonymous volumes too.
+    let prefix = if volumes { REMOVING_WITH_VOLUMES } else { ".removing-" };
+    let hidden = env.containers_dir.join(format!("{prefix}{}", record.id));
+    let (from, to) = (dir.path().to_owned(), hidden.clone());
+    blocking("container removal", move || {
+        std::fs::rename(&from, &to).map_err(EngineError::disk("remove", from))
+    })
+    .await?;
+    if let Some(lease) = lease {
+        lease.release().await;
+    }
+    env.sources.forget(record.id);
+    env.volumes.send(UnuseVolumes(record.id)).await?;
+    if volumes {
+        for name in record.anonymous_volumes() {
+            match env.volumes.send(RemoveVolume(name)).await? {
+                // Another container may have it by --volumes-from.
+                Ok(()) | Err(EngineError::Conflict { .. } | EngineError::NoSuch { .. }) => {}
+                Err(err) => {
+                    tracing::warn!(container_id = %record.id, err = chain(&err), "an anonymous volume was not removed")
+                }
+            }
+        }
+    }
+    env.forget_container(record.id).await?;
+    env.publish(destroyed).await;
+    shoal_spawn::spawn_on(&env.runtime, async move {
+        if let Err(err) = blocking("container removal", move || disk::remove_dir_all(&hidden)).await
+        {
+            // The next start of the engine tries again.
+            tracing::warn!(container_id = %record.id, err = chain(&err), "failed to delete a removed container's files");
+        }
+    });
+    Ok(())
+}
