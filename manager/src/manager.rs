@@ -393,7 +393,26 @@ impl ManagerHandle {
         let handle = self.clone();
         parts.tasks.spawn(async move { handle.follow_settings(ticks).await }.boxed());
         let handle = self.clone();
-        parts.tasks.spawn(async move { handle.announce().await }.boxed());
+        parts.tasks.spawn(async move { handle.membership().announce().await }.boxed());
+    }
+
+    /// Returns once the cluster reports a different place in Raft for this node than this manager uses: the node was
+    /// demoted and promoted again while it was away, and its old place is unowned. No peer contacts such a manager and
+    /// its idea of the leader is stale, so it keeps asking until it gets one answer.
+    pub async fn superseded(&self, managers: impl Fn() -> Vec<ManagerPeer>) {
+        self.membership().superseded(managers).await;
+    }
+
+    fn membership(&self) -> place::Membership<'_> {
+        let parts = &self.parts;
+        place::Membership {
+            node_id: parts.node_id,
+            raft_id: parts.raft_id,
+            advertise: parts.advertise,
+            context: &parts.context,
+            roles: &parts.roles,
+            connector: &*parts.connector,
+        }
     }
 
     /// Keeps Raft in line with the cluster's settings, and signals changes of the nodes' roles.

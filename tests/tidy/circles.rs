@@ -1,4 +1,4 @@
-//! The files of a crate don't import each other in circles, except for those in `circles.txt`.
+//! The files of a crate don't import each other in circles.
 //!
 //! A file imports another if it names one of its items by a path. Declaring a module or re-exporting an item is not
 //! an import, and tests may import anything.
@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 type Segments<'a> = Vec<&'a str>;
 
 #[test]
-fn import_circles_only_shrink() {
+fn no_files_import_each_other_in_a_circle() {
     let mut paths = Vec::new();
     source_files(&root(), &mut paths);
     let mut files = Vec::new();
@@ -21,12 +21,7 @@ fn import_circles_only_shrink() {
         }
     }
     let found = imports_in_circles(&files);
-    let known: BTreeSet<_> =
-        include_str!("circles.txt").lines().filter(|line| line.ends_with(".rs")).collect();
-    let new: Vec<_> = found.iter().filter(|(file, _)| !known.contains(*file)).collect();
-    assert!(new.is_empty(), "new circles; move what is shared into a module of its own: {new:#?}");
-    let gone: Vec<_> = known.iter().filter(|file| !found.contains_key(*file)).collect();
-    assert!(gone.is_empty(), "remove these from tests/tidy/circles.txt: {gone:#?}");
+    assert!(found.is_empty(), "move what these share into a module of its own: {found:#?}");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! How nodes talk: QUIC with mutual TLS 1.3, certificates, join tokens, and remote calls on streams.
 //!
-//! One call is one bidirectional stream; its first bytes are [`rpc::TRANSPORT_VERSION`] and the method's number. The
+//! One call is one bidirectional stream; its first bytes are [`stream::TRANSPORT_VERSION`] and the method's number. The
 //! server checks the caller's rights against the one table of [`shoal_model::rpc::Method::access`] before a handler
 //! sees anything, and again for every frame ([`Caller`]). A peer without a certificate of the cluster may call the open methods and gets nothing else.
 //! This crate is unaware of services and tasks, and keeps no global state: several endpoints live in one process.

@@ -14,12 +14,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// First byte of every stream.
-pub const TRANSPORT_VERSION: u8 = 1;
-
-/// Bytes of a stream's header: version, method number.
-pub const HEADER_BYTES: usize = 3;
-
 /// The peer expected at an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Expect {

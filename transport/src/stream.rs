@@ -4,7 +4,6 @@
 //! production and over simulated TCP in the simulation.
 
 use crate::allowance::{Allowance, Excess, FRAME_BYTES_MAX};
-use crate::rpc::{HEADER_BYTES, TRANSPORT_VERSION};
 use bytes::{Buf, BytesMut};
 use serde::{Serialize, de::DeserializeOwned};
 use shoal_model::codec::{self, CodecError};
@@ -12,6 +11,12 @@ use shoal_model::rpc::{Method, RpcError};
 use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout_at;
+
+/// First byte of every stream.
+pub const TRANSPORT_VERSION: u8 = 1;
+
+/// Bytes of a stream's header: version, method number.
+pub const HEADER_BYTES: usize = 3;
 
 /// A send buffer that has grown past this is given back after use.
 const BUFFER_KEPT_BYTES_MAX: usize = 1 << 20;

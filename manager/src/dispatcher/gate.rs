@@ -9,9 +9,10 @@
 //! The set of held tasks is derived from the store, so a new leader holds the same tasks and restarts the wait.
 
 use super::leases::lease;
+use super::live::{Live, resend_drained};
+use super::lock::lock;
 use super::quorum::CONFIRMED_FOR;
-use super::{Term, lock};
-use crate::netfeed::{is_lost, is_reachable};
+use crate::netfeed::{FeedTerm, is_lost, is_reachable};
 use crate::store::{Change, Entity, State};
 use shoal_model::command::ObjectKey;
 use shoal_model::spec::EndpointMode;
@@ -22,7 +23,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
-use tracing::{debug, warn};
+use tracing::warn;
 
 /// The time that a client has between an answer for a name and its connection.
 const LOOKUP_GRACE: Duration = Duration::from_millis(300);
@@ -204,20 +205,21 @@ impl Gate {
     }
 }
 
-pub(super) async fn run(term: &Term) {
-    let mut progress = term.feeds.progress();
+/// Releases held tasks as the nodes confirm network versions, or as their leases end.
+pub(super) async fn run(gate: &Gate, feeds: &FeedTerm, live: &Mutex<Live>) {
+    let mut progress = feeds.progress();
     loop {
         progress.borrow_and_update();
-        if !term.gate.is_empty() {
-            let opened = term.gate.open(term.feeds.confirmed(), Instant::now());
+        if !gate.is_empty() {
+            let opened = gate.open(feeds.confirmed(), Instant::now());
             for version in &opened.overdue {
-                let nodes = term.feeds.missing(*version);
+                let nodes = feeds.missing(*version);
                 warn!(%version, ?nodes, "stopping tasks although some nodes have not confirmed that they stopped \
                      routing to them");
             }
-            tell(term, &opened.tasks);
+            resend_drained(live, &opened.tasks);
         }
-        let next = term.gate.next();
+        let next = gate.next();
         let deadline = async {
             match next {
                 Some(at) => {
@@ -227,26 +229,11 @@ pub(super) async fn run(term: &Term) {
             }
         };
         tokio::select! {
-            () = term.gate.wake.notified() => {}
+            () = gate.wake.notified() => {}
             () = deadline => {}
             changed = progress.changed(), if next.is_some() => if changed.is_err() {
                 return;
             },
         }
     }
-}
-
-/// Makes the sessions send the stored state of `tasks`.
-pub(super) fn tell(term: &Term, tasks: &[(NodeId, TaskId)]) {
-    let live = lock(&term.live);
-    let mut filled = BTreeMap::new();
-    for (node_id, task_id) in tasks {
-        debug!(%node_id, %task_id, "task has drained");
-        if let Some(session) = live.sessions.get(node_id) {
-            session.outbox.task_quietly(*task_id);
-            filled.insert(*node_id, std::sync::Arc::clone(&session.outbox));
-        }
-    }
-    drop(live);
-    filled.values().for_each(|outbox| outbox.wake());
 }

@@ -1,7 +1,8 @@
 //! Which nodes may still hold a lease, for callers that wait for them.
 
+use super::live::Live;
+use super::lock::lock;
 use super::quorum::CONFIRMED_FOR;
-use super::{Live, lock};
 use crate::netfeed::Leases;
 use crate::store::State;
 use shoal_model::{ClusterSpec, Node, NodeId, NodeState};

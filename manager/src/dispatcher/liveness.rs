@@ -83,11 +83,6 @@ impl Liveness {
         self.nodes.contains_key(&node_id)
     }
 
-    /// The silence of every node that was heard.
-    pub fn silences(&self, now: Instant) -> BTreeMap<NodeId, Duration> {
-        self.nodes.iter().map(|(id, heard)| (*id, self.since(*heard, now))).collect()
-    }
-
     fn since(&self, heard: Heard, now: Instant) -> Duration {
         now.saturating_duration_since(heard.at).saturating_sub(self.deaf.saturating_sub(heard.deaf))
     }

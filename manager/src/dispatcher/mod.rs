@@ -14,18 +14,22 @@
 //! * `writer`: puts everything that sessions report into as few entries as possible.
 //! * `quorum`: renews no lease unless this manager is still the leader.
 //! * `session`: one node's stream.
+//! * `term`: the state that all of these share during one leadership; `live`: its sessions and heartbeats.
 
 pub mod assignments;
 mod backlog;
 mod files;
 mod gate;
 mod leases;
+mod live;
 pub mod liveness;
+mod lock;
 mod mass_silence;
 mod outbox;
 mod quorum;
 mod router;
 mod session;
+mod term;
 mod watchdog;
 mod writer;
 
@@ -34,19 +38,18 @@ mod tests;
 
 use crate::consensus::Leadership;
 use crate::context::Context;
-use crate::netfeed::FeedTerm;
 use crate::role_manager::manager_peers;
 use gate::Gate;
 use leases::LeaseBook;
+use live::Live;
 use liveness::Liveness;
-use outbox::Outbox;
+use lock::lock;
 use quorum::Quorum;
 use shoal_model::session::{ManagerMessage, ManagerPeer};
-use shoal_model::{NodeId, SessionId};
 use shoal_transport::{Peer, RpcStream};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::sync::{Arc, Mutex};
+use term::Term;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
@@ -59,34 +62,6 @@ pub struct Dispatcher(Arc<Inner>);
 struct Inner {
     context: Context,
     term: Mutex<Option<Arc<Term>>>,
-}
-
-/// Everything of one leadership. Ends with it.
-struct Term {
-    context: Context,
-    live: Arc<Mutex<Live>>,
-    feeds: Arc<FeedTerm>,
-    gate: Gate,
-    writer: Writer,
-    quorum: Quorum,
-    cancel: CancellationToken,
-}
-
-/// The open sessions, and when each node was last heard from. One lock, so that a node can't be declared down between
-/// its hello and the report of it.
-struct Live {
-    sessions: BTreeMap<NodeId, Session>,
-    liveness: Liveness,
-}
-
-struct Session {
-    id: SessionId,
-    outbox: Arc<Outbox>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Nothing panics while it holds one of these locks, and each statement leaves a valid state.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Dispatcher {
@@ -153,10 +128,10 @@ impl Dispatcher {
             () = router::run(&term, watcher) => {}
             () = queue.run(&context) => {}
             () = watchdog::run(&term) => {}
-            () = quorum::run(&term) => {}
+            () = term.quorum.run(&context) => {}
             () = feeds.run(feed_watcher) => {}
             () = feeds.rotate_on_schedule(&*context.clock) => {}
-            () = gate::run(&term) => {}
+            () = gate::run(&term.gate, &feeds, &term.live) => {}
             () = cancel.cancelled() => {}
         }
         *lock(&self.0.term) = None;
@@ -202,48 +177,9 @@ impl Dispatcher {
         }
     }
 
-    /// How long ago each node with a heartbeat in this term was last heard; empty while this manager does not lead.
-    pub fn last_heard(&self) -> BTreeMap<NodeId, Duration> {
-        let term = lock(&self.0.term).clone();
-        term.map_or_else(BTreeMap::new, |term| lock(&term.live).liveness.silences(Instant::now()))
-    }
-
     /// How many nodes have a session now.
     pub fn sessions_len(&self) -> usize {
         let term = lock(&self.0.term).clone();
         term.map_or(0, |term| lock(&term.live).sessions.len())
-    }
-}
-
-impl Term {
-    /// Opens a session and signals the node's previous one to end.
-    fn open(&self, node_id: NodeId) -> (SessionId, Arc<Outbox>) {
-        let id = SessionId::from_bits(self.context.ids.bits());
-        let outbox = Arc::new(Outbox::default());
-        let mut live = lock(&self.live);
-        live.liveness.heard(node_id, Instant::now());
-        let session = Session { id, outbox: Arc::clone(&outbox) };
-        if let Some(former) = live.sessions.insert(node_id, session) {
-            former.outbox.close("the node has opened a newer session".to_owned());
-        }
-        (id, outbox)
-    }
-
-    /// Forgets a session unless a newer one has taken its place.
-    fn close(&self, node_id: NodeId, id: SessionId) {
-        let mut live = lock(&self.live);
-        if live.sessions.get(&node_id).is_some_and(|session| session.id == id) {
-            live.sessions.remove(&node_id);
-        }
-    }
-
-    /// A sign of life within session `id`; false if the session was replaced.
-    fn heard(&self, node_id: NodeId, id: SessionId) -> bool {
-        let mut live = lock(&self.live);
-        let current = live.sessions.get(&node_id).is_some_and(|session| session.id == id);
-        if current {
-            live.liveness.heard(node_id, Instant::now());
-        }
-        current
     }
 }

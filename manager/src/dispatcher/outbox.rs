@@ -1,6 +1,6 @@
 //! A session's unsent changes. Bounded by the node's own tasks: changes of one task are one entry.
 
-use super::lock;
+use super::lock::lock;
 use shoal_model::TaskId;
 use std::collections::BTreeSet;
 use std::sync::Mutex;

@@ -5,7 +5,8 @@
 //! starts after the last confirmation and waits for the fence timeout and its margin; leases that the old one renewed until
 //! [`CONFIRMED_FOR`] after it have ended by then.
 
-use super::{Term, lock};
+use super::lock::lock;
+use crate::context::Context;
 use std::sync::Mutex;
 use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior};
@@ -26,18 +27,19 @@ impl Quorum {
     pub(super) fn is_confirmed(&self) -> bool {
         lock(&self.0).is_some_and(|at| at.elapsed() < CONFIRMED_FOR)
     }
-}
 
-pub(super) async fn run(term: &Term) {
-    let mut ticks = tokio::time::interval(CONFIRM_PERIOD);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        ticks.tick().await;
-        // The moment before the question counts: the answer may have been on its way for long.
-        let asked_at = Instant::now();
-        match term.context.consensus.read_barrier().await {
-            Ok(()) => *lock(&term.quorum.0) = Some(asked_at),
-            Err(err) => debug!(err = %err, "leadership could not be confirmed"),
+    /// Confirms the leadership periodically, until the future is dropped.
+    pub(super) async fn run(&self, context: &Context) {
+        let mut ticks = tokio::time::interval(CONFIRM_PERIOD);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            // The moment before the question counts: the answer may have been on its way for long.
+            let asked_at = Instant::now();
+            match context.consensus.read_barrier().await {
+                Ok(()) => *lock(&self.0) = Some(asked_at),
+                Err(err) => debug!(err = %err, "leadership could not be confirmed"),
+            }
         }
     }
 }

@@ -1,8 +1,10 @@
 //! Follows the store and notifies the affected sessions; the work per change does not grow with the number of nodes.
 
 use super::assignments::node_concerned;
+use super::live::resend_drained;
+use super::lock::lock;
 use super::outbox::Outbox;
-use super::{Term, gate, lock};
+use super::term::Term;
 use crate::role_manager::manager_peers;
 use crate::store::{
     Change, ChangeBatch, ChangeKind, Entity, WatchItem, Watcher, holds_node, role_now,
@@ -92,7 +94,7 @@ fn route(term: &Term, batch: &ChangeBatch, known: &mut Vec<ManagerPeer>) {
     drop(live);
     // One entry is one message: an outbox is woken once, after all of its tasks are in.
     filled.values().for_each(|outbox| outbox.wake());
-    gate::tell(term, &drained);
+    resend_drained(&term.live, &drained);
 }
 
 fn tell_node(outbox: &Outbox, before: Option<&Arc<Node>>, after: Option<&Arc<Node>>) {

@@ -1,9 +1,11 @@
 //! One node's session: answers its heartbeats, takes its reports, sends it its assignments.
 
+use super::assignments;
 use super::backlog::Backlog;
+use super::lock::lock;
 use super::outbox::{Outbox, Pending};
+use super::term::Term;
 use super::writer::Report;
-use super::{Term, assignments, lock};
 use crate::claims::{Checked, Lane, Reporter, yield_to_rivals};
 use crate::role_manager::manager_peers;
 use crate::store::{State, role_now};

@@ -2,9 +2,10 @@
 //! yet or when most nodes are silent, and READY again when they are heard from while stored in another state.
 
 use super::liveness::{HOLD_MAX, Liveness, TICK_PERIOD};
+use super::lock::lock;
 use super::mass_silence::{Census, MassSilence, PATIENCE};
+use super::term::Term;
 use super::writer::Report;
-use super::{Term, lock};
 use crate::store::State;
 use shoal_model::command::StoreAction;
 use shoal_model::session::HELD_LEASE;

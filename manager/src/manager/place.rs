@@ -1,11 +1,12 @@
 //! Asks the leader for a place in Raft, and notifies it when this manager's address has changed.
 
-use super::ManagerHandle;
 use crate::consensus::Leadership;
-use shoal_model::RaftNodeId;
+use crate::context::Context;
+use crate::role_manager::RoleManager;
 use shoal_model::control::{RaftJoinRequest, RaftJoinResponse};
 use shoal_model::rpc::Method;
 use shoal_model::session::ManagerPeer;
+use shoal_model::{NodeId, RaftNodeId};
 use shoal_transport::{CallError, Connector, Expect, call};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -96,22 +97,29 @@ fn is_final(err: &CallError) -> bool {
     }
 }
 
-impl ManagerHandle {
-    /// Returns once the cluster reports a different place in Raft for this node than this manager uses: the node was
-    /// demoted and promoted again while it was away, and its old place is unowned. No peer contacts such a manager and
-    /// its idea of the leader is stale, so it keeps asking until it gets one answer.
-    pub async fn superseded(&self, managers: impl Fn() -> Vec<ManagerPeer>) {
-        let parts = &self.parts;
-        let addr = parts.advertise;
+/// A running manager's membership in Raft, and what it takes to confirm or correct it.
+pub(super) struct Membership<'a> {
+    pub(super) node_id: NodeId,
+    pub(super) raft_id: RaftNodeId,
+    pub(super) advertise: SocketAddr,
+    pub(super) context: &'a Context,
+    pub(super) roles: &'a RoleManager,
+    pub(super) connector: &'a dyn Connector,
+}
+
+impl Membership<'_> {
+    /// Returns once the cluster reports a different place in Raft for this node than `raft_id`.
+    pub(super) async fn superseded(&self, managers: impl Fn() -> Vec<ManagerPeer>) {
+        let addr = self.advertise;
         loop {
             tokio::time::sleep(PLACE_CHECK_PAUSE).await;
-            if parts.context.consensus.leadership().borrow().is_leader() {
+            if self.context.consensus.leadership().borrow().is_leader() {
                 return std::future::pending().await;
             }
             let others: Vec<_> =
-                managers().into_iter().filter(|peer| peer.node_id != parts.node_id).collect();
-            match ask(&*parts.connector, &others, addr, Duration::ZERO).await {
-                Ok(place) if place != parts.raft_id => return,
+                managers().into_iter().filter(|peer| peer.node_id != self.node_id).collect();
+            match ask(self.connector, &others, addr, Duration::ZERO).await {
+                Ok(place) if place != self.raft_id => return,
                 Ok(_) => return std::future::pending().await,
                 Err(err) => {
                     let err = err.to_string();
@@ -123,53 +131,51 @@ impl ManagerHandle {
 
     /// Sends this manager's address to the leader if the store has a different one.
     pub(super) async fn announce(&self) {
-        let parts = &self.parts;
-        let mut leadership = parts.context.consensus.leadership();
+        let mut leadership = self.context.consensus.leadership();
         let known = leadership.wait_for(|now| match now {
             Leadership::Leader { .. } | Leadership::Follower { leader: Some(_) } => true,
             Leadership::Follower { leader: None } | Leadership::Stopped { .. } => false,
         });
         tokio::select! {
             known = known => if known.is_err() { return },
-            () = parts.context.cancel.cancelled() => return,
+            () = self.context.cancel.cancelled() => return,
         }
-        while !parts.context.cancel.is_cancelled() && self.address_is_outdated() {
-            if self.tell_address().await {
+        while !self.context.cancel.is_cancelled() && self.address_is_outdated() {
+            if self.send_address().await {
                 return;
             }
             tokio::select! {
                 () = tokio::time::sleep(ROUND_PAUSE) => {}
-                () = parts.context.cancel.cancelled() => {}
+                () = self.context.cancel.cancelled() => {}
             }
         }
     }
 
     fn address_is_outdated(&self) -> bool {
-        let view = self.store().view();
-        let stored = view.node(self.parts.node_id).and_then(|node| node.manager.as_ref());
-        stored.is_some_and(|manager| manager.addr != self.parts.advertise)
+        let view = self.context.store.view();
+        let stored = view.node(self.node_id).and_then(|node| node.manager.as_ref());
+        stored.is_some_and(|manager| manager.addr != self.advertise)
     }
 
-    async fn tell_address(&self) -> bool {
-        let parts = &self.parts;
-        let addr = parts.advertise;
-        let leader = match &*parts.context.consensus.leadership().borrow() {
+    async fn send_address(&self) -> bool {
+        let addr = self.advertise;
+        let leader = match &*self.context.consensus.leadership().borrow() {
             Leadership::Leader { .. } => None,
             Leadership::Follower { leader: Some(peer) } => Some(peer.clone()),
             Leadership::Follower { leader: None } | Leadership::Stopped { .. } => return false,
         };
-        let told = match leader {
-            Some(leader) => ask(&*parts.connector, &[leader], addr, Duration::ZERO)
+        let sent = match leader {
+            Some(leader) => ask(self.connector, &[leader], addr, Duration::ZERO)
                 .await
                 .map_err(|err| err.to_string()),
-            None => parts
+            None => self
                 .roles
-                .raft_join(parts.node_id, &RaftJoinRequest { addr })
+                .raft_join(self.node_id, &RaftJoinRequest { addr })
                 .await
                 .map(|response| response.raft_id)
                 .map_err(|err| err.to_string()),
         };
-        match told {
+        match sent {
             Ok(_) => {
                 tracing::info!(%addr, "announced this manager's new address");
                 true

@@ -18,6 +18,7 @@ pub mod failure;
 mod id_map;
 pub mod logs;
 pub mod parcel;
+mod procfs;
 mod proto;
 pub mod seccomp;
 mod shim;

@@ -1,6 +1,6 @@
 //! The daemon's side of names: keeps netd's table and its containers as they are to be.
 
-use super::server::{DnsContainer, DnsCounters};
+use super::answer::{DnsContainer, DnsCounters};
 use super::table::{DnsTable, DnsUpdate};
 use crate::netd::{Netd, NetdError, NetdReply, NetdRequest};
 use crate::probe::Outlook;

@@ -5,6 +5,7 @@
 //! outlives the daemon and keeps answering from its last table. The engine adds the names of local networks
 //! ([`LocalNames`]). No answer is remembered. [`Names`] is the daemon's handle to it.
 
+mod answer;
 mod feeder;
 mod local;
 mod message;
@@ -22,11 +23,12 @@ mod upstream;
 mod wire;
 mod zone;
 
+pub use answer::{DnsContainer, DnsCounters};
 pub use feeder::{Names, Resolver};
 pub use local::{LocalNames, LocalPlace};
 pub use offline::OfflineResolver;
 pub use options::{DnsOptions, RESOLVER, resolv_conf};
-pub use server::{DnsContainer, DnsCounters, DnsError, DnsServer, DnsServerOptions};
+pub use server::{DnsError, DnsServer, DnsServerOptions};
 pub use table::{
     Addresses, DnsChange, DnsKey, DnsMember, DnsNames, DnsNetwork, DnsService, DnsServiceUpdate,
     DnsTable, DnsUpdate, NameOwner,

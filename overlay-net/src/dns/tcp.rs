@@ -1,7 +1,7 @@
 //! Questions by TCP: each with its length before it, several on one connection.
 
+use super::answer::{Core, Served};
 use super::message::{Reply, Transport};
-use super::server::{Core, Served};
 use futures_util::FutureExt as _;
 use std::io;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Questions by UDP.
 
+use super::answer::{Core, Served};
 use super::message::{self, Reply, Transport, UDP_BYTES_MAX};
-use super::server::{Core, Served};
 use futures_util::FutureExt as _;
 use std::io;
 use std::net::SocketAddr;

@@ -1,7 +1,9 @@
 //! Building the bytes of one nftables transaction.
 
+use super::attrs::Attrs;
 use super::expr::AnonymousSet;
 use super::rule::Rule;
+use super::set::{Element, SetDefinition};
 
 const NLM_F_REQUEST: u16 = 1;
 const NLM_F_ACK: u16 = 4;
@@ -26,59 +28,9 @@ const MSG_NEWOBJ: u16 = 18;
 
 const NFT_SET_ANONYMOUS: u32 = 0x1;
 const NFT_SET_CONSTANT: u32 = 0x2;
-const NFT_SET_INTERVAL: u32 = 0x4;
-const NFT_SET_MAP: u32 = 0x8;
-const NFT_SET_TIMEOUT: u32 = 0x10;
-const NFT_SET_EVAL: u32 = 0x20;
-
-/// The type of values that are verdicts, `NFT_DATA_VERDICT`.
-const TYPE_VERDICT: u32 = 0xffff_ff00;
 
 /// Elements in one message: the attribute that holds them has a 16-bit length.
 const ELEMENTS_PER_MESSAGE_MAX: usize = 300;
-
-/// Attributes of a netlink message, appended one after the other.
-#[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub(crate) struct Attrs(pub(super) Vec<u8>);
-
-impl Attrs {
-    pub(crate) fn bytes(mut self, kind: u16, value: &[u8]) -> Self {
-        self.push(kind, value);
-        self
-    }
-
-    /// A 32-bit number in network order, as nf_tables wants all its numbers.
-    pub(crate) fn be32(self, kind: u16, value: u32) -> Self {
-        self.bytes(kind, &value.to_be_bytes())
-    }
-
-    /// A 64-bit number in network order.
-    pub(crate) fn be64(self, kind: u16, value: u64) -> Self {
-        self.bytes(kind, &value.to_be_bytes())
-    }
-
-    /// A string with its terminating zero.
-    pub(crate) fn text(mut self, kind: u16, value: &str) -> Self {
-        let mut bytes = value.as_bytes().to_vec();
-        bytes.push(0);
-        self.push(kind, &bytes);
-        self
-    }
-
-    pub(crate) fn nested(mut self, kind: u16, inner: &Attrs) -> Self {
-        const NLA_F_NESTED: u16 = 0x8000;
-        self.push(kind | NLA_F_NESTED, &inner.0);
-        self
-    }
-
-    fn push(&mut self, kind: u16, value: &[u8]) {
-        let length = u16::try_from(value.len() + 4).unwrap_or(u16::MAX);
-        self.0.extend(length.to_ne_bytes());
-        self.0.extend(kind.to_ne_bytes());
-        self.0.extend(value);
-        self.0.resize(self.0.len().next_multiple_of(4), 0);
-    }
-}
 
 /// The purpose of a chain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -108,122 +60,6 @@ impl ChainHook {
             Self::Forward => 2,
             Self::Output => 3,
             Self::Postrouting => 4,
-        }
-    }
-}
-
-/// The properties of a set.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct SetDefinition {
-    /// Type and length in bytes of the keys.
-    pub(crate) key: (u32, u32),
-    /// The values, in maps.
-    pub(crate) value: SetValue,
-    /// Keys are ranges.
-    pub(crate) interval: bool,
-    /// Rules add elements, which expire this many milliseconds after they were last touched.
-    pub(crate) learns_for_ms: Option<u64>,
-    /// Maximum number of elements; `None`: no bound.
-    pub(crate) size_max: Option<u32>,
-}
-
-impl SetDefinition {
-    /// A set of single keys.
-    pub(crate) const fn of(key: (u32, u32)) -> Self {
-        Self { key, value: SetValue::None, interval: false, learns_for_ms: None, size_max: None }
-    }
-
-    /// The same with values.
-    pub(crate) const fn to(self, value: SetValue) -> Self {
-        Self { value, ..self }
-    }
-
-    /// The same over ranges of keys.
-    pub(crate) const fn ranges(self) -> Self {
-        Self { interval: true, ..self }
-    }
-
-    fn attributes(self, attrs: Attrs, more_flags: u32) -> Attrs {
-        let map = if self.value == SetValue::None { 0 } else { NFT_SET_MAP };
-        let interval = if self.interval { NFT_SET_INTERVAL } else { 0 };
-        let learns = match self.learns_for_ms {
-            Some(_) => NFT_SET_TIMEOUT | NFT_SET_EVAL,
-            None => 0,
-        };
-        let mut attrs = attrs
-            .be32(3, map | interval | learns | more_flags)
-            .be32(4, self.key.0)
-            .be32(5, self.key.1);
-        match self.value {
-            SetValue::None => {}
-            SetValue::Verdict => attrs = attrs.be32(6, TYPE_VERDICT),
-            SetValue::Data(kind, bytes) => attrs = attrs.be32(6, kind).be32(7, bytes),
-        }
-        if let Some(size) = self.size_max {
-            attrs = attrs.nested(9, &Attrs::default().be32(1, size));
-        }
-        if let Some(ms) = self.learns_for_ms {
-            attrs = attrs.be64(11, ms);
-        }
-        attrs
-    }
-}
-
-/// The type of value that a set's elements carry.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum SetValue {
-    None,
-    Verdict,
-    /// Type and length in bytes.
-    Data(u32, u32),
-}
-
-/// The value of a map element.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Value {
-    Data(Vec<u8>),
-    Goto(String),
-}
-
-impl Value {
-    fn attributes(&self) -> Attrs {
-        match self {
-            Self::Data(bytes) => Attrs::default().bytes(1, bytes),
-            Self::Goto(chain) => Attrs::default().nested(2, &verdict_goto(chain)),
-        }
-    }
-}
-
-/// `goto CHAIN`.
-pub(super) fn verdict_goto(chain: &str) -> Attrs {
-    const NFT_GOTO: i32 = -4;
-    Attrs::default().bytes(1, &NFT_GOTO.to_be_bytes()).text(2, chain)
-}
-
-/// An element of a set: a key, or in interval sets a range from `key` to before `end` (`None`: to the last).
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Element {
-    pub(crate) key: Vec<u8>,
-    pub(crate) end: Option<Vec<u8>>,
-    pub(crate) value: Option<Value>,
-}
-
-impl Element {
-    fn write(&self, list: Attrs) -> Attrs {
-        const NFT_SET_ELEM_INTERVAL_END: u32 = 1;
-        let mut element = Attrs::default().nested(1, &Attrs::default().bytes(1, &self.key));
-        if let Some(value) = &self.value {
-            element = element.nested(2, &value.attributes());
-        }
-        let list = list.nested(1, &element);
-        match &self.end {
-            Some(end) => {
-                let end = Attrs::default()
-                    .nested(1, &Attrs::default().bytes(1, end))
-                    .be32(3, NFT_SET_ELEM_INTERVAL_END);
-                list.nested(1, &end)
-            }
-            None => list,
         }
     }
 }

@@ -1,7 +1,8 @@
 //! Expressions of rules.
 
-use super::batch::{Attrs, Element, SetDefinition, SetValue};
-use super::rule::Family;
+use super::attrs::Attrs;
+use super::family::Family;
+use super::set::{Element, SetDefinition, SetValue};
 
 /// A field of the packet's meta data, `enum nft_meta_keys`.
 #[derive(Debug, Clone, Copy)]

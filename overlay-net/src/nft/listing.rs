@@ -1,7 +1,8 @@
 //! Reads chains, rules and elements from the kernel, and compares a table with its model.
 
-use super::batch::{Attrs, Value};
+use super::attrs::Attrs;
 use super::model::{Model, Range};
+use super::set::Value;
 use super::socket::{NftError, attributes, request, table_exists};
 use std::collections::BTreeMap;
 

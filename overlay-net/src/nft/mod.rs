@@ -3,20 +3,24 @@
 //! Format: include/uapi/linux/netfilter/nf_tables.h. A [`Batch`] is one transaction: the kernel applies all of it or
 //! nothing. The `nft` program is never run; tests use it as a witness.
 
+mod attrs;
 mod batch;
 mod expr;
+mod family;
 pub(crate) mod keys;
 pub(crate) mod listing;
 mod model;
 mod rule;
+mod set;
 mod socket;
 
-pub(crate) use batch::{
-    Attrs, Batch, ChainHook, ChainKind, Element, SetDefinition, SetValue, Value,
-};
+pub(crate) use attrs::Attrs;
+pub(crate) use batch::{Batch, ChainHook, ChainKind};
 pub(crate) use expr::{Expr, Meta, Nat, Verdict};
+pub(crate) use family::{Family, Side};
 pub(crate) use model::{BaseChain, ChainModel, Model, Range, SetChanges, SetModel};
-pub(crate) use rule::{Family, IFNAME_BYTES, Rule, Side, interface};
+pub(crate) use rule::{IFNAME_BYTES, Rule, interface};
+pub(crate) use set::{Element, SetDefinition, SetValue, Value};
 pub use socket::NftError;
 pub(crate) use socket::{Session, attributes, commit, counters, request, table_exists};
 

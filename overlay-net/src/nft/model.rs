@@ -1,7 +1,8 @@
 //! A whole table as data, and the transaction that turns one into another.
 
-use super::batch::{Batch, ChainHook, ChainKind, Element, SetDefinition, Value};
+use super::batch::{Batch, ChainHook, ChainKind};
 use super::rule::Rule;
+use super::set::{Element, SetDefinition, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A table, either as desired or as in force.

@@ -1,76 +1,14 @@
 //! Rules: rows of expressions.
 
-use super::batch::{Attrs, verdict_goto};
+use super::attrs::Attrs;
 use super::expr::{AnonymousSet, Expr, Meta, Verdict};
+use super::family::{Family, Side};
+use super::set::verdict_goto;
 use ipnet::IpNet;
 use std::net::IpAddr;
 
 /// Length of interface names in nftables: `IFNAMSIZ`.
 pub(crate) const IFNAME_BYTES: usize = 16;
-
-/// Which address of a packet a rule looks at.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Side {
-    Source,
-    Destination,
-}
-
-/// IPv4 or IPv6, as rules see them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Family {
-    V4,
-    V6,
-}
-
-impl Family {
-    pub(crate) const BOTH: [Self; 2] = [Self::V4, Self::V6];
-
-    /// `NFPROTO_IPV4` or `NFPROTO_IPV6`.
-    pub(crate) const fn number(self) -> u8 {
-        match self {
-            Self::V4 => 2,
-            Self::V6 => 10,
-        }
-    }
-
-    pub(crate) const fn address_bytes(self) -> u32 {
-        match self {
-            Self::V4 => 4,
-            Self::V6 => 16,
-        }
-    }
-
-    /// The suffix of this family's set names.
-    pub(crate) const fn suffix(self) -> &'static str {
-        match self {
-            Self::V4 => "4",
-            Self::V6 => "6",
-        }
-    }
-
-    pub(crate) const fn of(address: IpAddr) -> Self {
-        match address {
-            IpAddr::V4(_) => Self::V4,
-            IpAddr::V6(_) => Self::V6,
-        }
-    }
-
-    pub(crate) const fn of_net(net: &IpNet) -> Self {
-        match net {
-            IpNet::V4(_) => Self::V4,
-            IpNet::V6(_) => Self::V6,
-        }
-    }
-
-    const fn offset(self, side: Side) -> u32 {
-        match (self, side) {
-            (Self::V4, Side::Source) => 12,
-            (Self::V4, Side::Destination) => 16,
-            (Self::V6, Side::Source) => 8,
-            (Self::V6, Side::Destination) => 24,
-        }
-    }
-}
 
 /// A rule: expressions from left to right, with the idioms that our chains use.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]

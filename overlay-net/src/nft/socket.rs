@@ -1,6 +1,7 @@
 //! Talking to the kernel's netfilter over netlink.
 
-use super::batch::{Attrs, Batch};
+use super::attrs::Attrs;
+use super::batch::Batch;
 use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_NETFILTER};
 use std::collections::BTreeMap;
 use std::io;

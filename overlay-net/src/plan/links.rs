@@ -1,12 +1,14 @@
 //! Devices, routes, neighbours and rules for marked packets.
 
-use super::Plan;
 use super::input::{AttachedInterface, PlanInput};
 use super::marks::{self, KIND_MASK, OUTGOING};
+use super::peers::{PeerPlan, own_addresses};
 use super::seat::Seat;
 use crate::local::InstanceTag;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use shoal_model::NodeId;
 use shoal_model::network::MeshAddress;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// Origin of our routes and rules, as `ip route` shows it (`proto 83`).
@@ -159,9 +161,24 @@ pub struct FdbEntry {
     pub node: Ipv4Addr,
 }
 
-pub(super) fn add_links(input: &PlanInput<'_>, plan: &mut Plan) {
-    if plan.mesh.is_some() {
-        add_peers(input, plan);
+/// The part of a plan that concerns routing. The fields are documented in [`super::Plan`].
+#[derive(Default)]
+pub(super) struct Routing {
+    pub(super) routes: BTreeSet<Route>,
+    pub(super) rules: BTreeSet<MarkRule>,
+    pub(super) senders: BTreeSet<Sender>,
+    pub(super) neighbours: BTreeSet<Neighbour>,
+    pub(super) fdb: BTreeSet<FdbEntry>,
+}
+
+pub(super) fn routing(
+    input: &PlanInput<'_>,
+    names: &LinkNames,
+    peers: &BTreeMap<NodeId, PeerPlan>,
+) -> Routing {
+    let mut plan = Routing::default();
+    if input.own_node().is_some() {
+        add_peers(input, names, peers, &mut plan);
     }
     for network in input.state.networks.values() {
         // Traffic to unassigned addresses must not leave the node by its default route.
@@ -175,26 +192,18 @@ pub(super) fn add_links(input: &PlanInput<'_>, plan: &mut Plan) {
         plan.routes.extend(routes);
         plan.neighbours.extend(neighbours);
     }
+    plan
 }
 
-/// The host's routes to a container, and what stands in for ARP and neighbour discovery.
-pub(crate) fn endpoint_links(interface: &AttachedInterface) -> (Vec<Route>, Vec<Neighbour>) {
-    let endpoint = &interface.endpoint;
-    let mac = container_mac(endpoint.ipv4);
-    let addresses = std::iter::once(IpAddr::V4(endpoint.ipv4)).chain(endpoint.ipv6.map(IpAddr::V6));
-    addresses
-        .map(|address| {
-            let route = Route::device(IpNet::from(address), &interface.host_link);
-            let neighbour = Neighbour { device: interface.host_link.clone(), address, mac };
-            (route, neighbour)
-        })
-        .unzip()
-}
-
-fn add_peers(input: &PlanInput<'_>, plan: &mut Plan) {
-    let mesh_device = plan.names.mesh.clone();
-    let tunnel = plan.names.tunnel.clone();
-    for (node, peer) in &plan.peers {
+fn add_peers(
+    input: &PlanInput<'_>,
+    names: &LinkNames,
+    peers: &BTreeMap<NodeId, PeerPlan>,
+    plan: &mut Routing,
+) {
+    let mesh_device = names.mesh.clone();
+    let tunnel = names.tunnel.clone();
+    for (node, peer) in peers {
         let mtu = input.narrow.get(node).copied();
         for net in &peer.allowed_ips {
             let route = Route { mtu, ..Route::device(*net, &mesh_device) };
@@ -210,8 +219,8 @@ fn add_peers(input: &PlanInput<'_>, plan: &mut Plan) {
             plan.routes.insert(Route { table: input.seat.table(), ..route });
         }
     }
-    if !input.seat.is_first() && !plan.peers.is_empty() {
-        plan.senders.extend(super::peers::own_addresses(input).into_iter().map(Sender::Own));
+    if !input.seat.is_first() && !peers.is_empty() {
+        plan.senders.extend(own_addresses(input).into_iter().map(Sender::Own));
         plan.senders.extend([false, true].map(|ipv6| Sender::Mesh { ipv6 }));
     }
     for node in input.others() {
@@ -236,6 +245,20 @@ fn add_peers(input: &PlanInput<'_>, plan: &mut Plan) {
             plan.rules.insert(MarkRule { ipv6, mark });
         }
     }
+}
+
+/// The host's routes to a container, and what stands in for ARP and neighbour discovery.
+pub(crate) fn endpoint_links(interface: &AttachedInterface) -> (Vec<Route>, Vec<Neighbour>) {
+    let endpoint = &interface.endpoint;
+    let mac = container_mac(endpoint.ipv4);
+    let addresses = std::iter::once(IpAddr::V4(endpoint.ipv4)).chain(endpoint.ipv6.map(IpAddr::V6));
+    addresses
+        .map(|address| {
+            let route = Route::device(IpNet::from(address), &interface.host_link);
+            let neighbour = Neighbour { device: interface.host_link.clone(), address, mac };
+            (route, neighbour)
+        })
+        .unzip()
 }
 
 fn everywhere(family: IpAddr) -> IpNet {

@@ -84,17 +84,22 @@ fn has_ipv6(state: &NetState) -> bool {
 /// Plans a node.
 pub fn plan(input: &PlanInput<'_>) -> Plan {
     let names = LinkNames::of(input.tag);
-    let mut plan = Plan {
+    let peers = peers::peers(input);
+    let links::Routing { routes, rules, senders, neighbours, fdb } =
+        links::routing(input, &names, &peers);
+    Plan {
         mesh: input.own_node().map(|node| node.mesh),
         mesh_mtu: input.mesh_mtu,
         ipv6: has_ipv6(input.state),
         host_links: input.interfaces().map(|interface| interface.host_link.clone()).collect(),
-        peers: peers::peers(input),
+        routes,
+        rules,
+        senders,
+        neighbours,
+        fdb,
+        peers,
         fronts: Fronts::of(input),
         filter: filter::filter(input, &names),
         names,
-        ..Plan::default()
-    };
-    links::add_links(input, &mut plan);
-    plan
+    }
 }

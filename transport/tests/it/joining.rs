@@ -8,7 +8,7 @@ use shoal_model::node::Availability;
 use shoal_model::rpc::Method;
 use shoal_transport::files::{FilesError, IdentityFiles};
 use shoal_transport::join::{JoinError, readmit, renew};
-use shoal_transport::rpc::TRANSPORT_VERSION;
+use shoal_transport::stream::TRANSPORT_VERSION;
 use shoal_transport::{CallError, JoinToken, NodeKey, join};
 use std::sync::Arc;
 

@@ -175,11 +175,7 @@ impl ContainerActor {
     }
 
     /// Publishes each loss and return of control, until the run's shim handle is dropped.
-    fn follow_faults(
-        &self,
-        mut changes: watch::Receiver<Option<String>>,
-        ctx: &mut Context<Self>,
-    ) {
+    fn follow_faults(&self, mut changes: watch::Receiver<Option<String>>, ctx: &mut Context<Self>) {
         if let Some(err) = fault(&self.record, &self.state) {
             tracing::error!(container_id = %self.record.id, err, "a container can't be controlled");
         }

@@ -370,7 +370,7 @@ async fn mount_points(
                 let (name, anonymous) = (point.name.clone(), point.anonymous);
                 let before = crate::clock::now();
                 let info =
-                    env.volumes.send(EnsureVolume { name, anonymous, wish: volume }).await??;
+                    env.volumes.send(EnsureVolume { name, anonymous, request: volume }).await??;
                 made.extend((info.created >= before).then_some(info.name));
                 point.source = info.mountpoint.to_string_lossy().into_owned();
                 point.has_device = crate::volume::has_device(&info.options);

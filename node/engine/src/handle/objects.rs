@@ -297,8 +297,8 @@ impl EngineHandle {
     /// A bad name, another driver, options that can't be honoured.
     pub async fn volume_create(&self, request: VolumeCreate) -> Result<VolumeInfo> {
         let VolumeCreate { name, driver, options, labels } = request;
-        let wish = VolumeRequest { driver, options, labels };
-        self.engine.env.volumes.send(EnsureVolume { name, anonymous: false, wish }).await?
+        let request = VolumeRequest { driver, options, labels };
+        self.engine.env.volumes.send(EnsureVolume { name, anonymous: false, request }).await?
     }
 
     /// A volume by name.

@@ -15,7 +15,7 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 impl Wiring<'_> {
-    /// Makes the namespace of a container that starts, and seats it. After an error, `lease` holds what to release.
+    /// Makes the namespace of a container that starts, and allocates its addresses. After an error, `lease` holds what to release.
     pub(crate) async fn begin(&self, lease: &mut Lease) -> Result<()> {
         let path = self.networks.netns_dir.join(self.id.to_string());
         lease.netns = Some(path.clone());
@@ -40,7 +40,9 @@ impl Wiring<'_> {
             && let Some(joined) = self.overlay.now()
         {
             // The rename has happened already. Managers that miss it learn the name at the next start.
-            self.log_failure(self.overlay.ask(&joined, self.id, self.name, &remote).await.map(drop));
+            self.log_failure(
+                self.overlay.ask(&joined, self.id, self.name, &remote).await.map(drop),
+            );
         }
         let mut given = given.into_iter();
         for wish in wishes {
@@ -160,12 +162,12 @@ impl Wiring<'_> {
             random[0] = 0x06;
             end.mac = end.wish.mac.unwrap_or(Mac(end.address.map_or(random, mac_of))).to_string();
         }
-        let seat = end
+        let owner = end
             .addresses()
             .next()
             .map_or_else(|| self.id.to_string(), |address| address.to_string());
         let apart = network.driver == Driver::Bridge && network.switch(ICC) == Some(false);
-        end.host_link = self.networks.tag.veth_name(&format!("{seat}/{}", network.id), apart);
+        end.host_link = self.networks.tag.veth_name(&format!("{owner}/{}", network.id), apart);
         catalogue.enter(self.id, &end);
         Ok(Some(end))
     }

@@ -2,6 +2,7 @@
 //!
 //! Nothing here knows actors: a container is an id, a name, a configuration and a [`Lease`].
 
+mod allocate;
 mod attacher;
 mod catalogue;
 mod default_bridge;
@@ -18,7 +19,6 @@ pub(crate) mod overlay;
 mod ports;
 pub(crate) mod request;
 mod restore;
-mod allocate;
 mod subnets;
 mod wiring;
 mod wish;

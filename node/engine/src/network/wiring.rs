@@ -49,10 +49,10 @@ impl Wiring<'_> {
                 .values()
                 .flatten()
                 .any(|binding| binding.host_ip.is_ipv6());
-        let (linked, told) =
+        let (linked, named) =
             tokio::join!(self.link(&netns, old, new), self.networks.netd.set(self.id, needs));
         linked?;
-        match told {
+        match named {
             Err(err) if essential => {
                 return Err(EngineError::Network {
                     action: "set up container networking",

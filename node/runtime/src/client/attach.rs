@@ -1,7 +1,7 @@
 //! Live output and input of a container.
 
 use super::conn::Conn;
-use super::{ShimError, unexpected};
+use super::error::{ShimError, unexpected};
 use crate::Bundle;
 use crate::logs::StreamKind;
 use crate::proto::{self, Request, Response};

@@ -1,7 +1,7 @@
 //! Exec'ed processes: their ends of pipes or terminal come over the connection, no byte passes through the shim.
 
 use super::conn::Conn;
-use super::{ShimError, unexpected};
+use super::error::{ShimError, unexpected};
 use crate::proto::{ExecDescription, ExecRequest, Request, Response};
 use crate::stream_fd::StreamFd;
 use crate::{Bundle, Failure, Stage};

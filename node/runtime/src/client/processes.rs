@@ -25,9 +25,9 @@ pub(super) fn find(bundle: &Bundle) -> io::Result<Option<StateRecord>> {
     let shim_pid = search_shim(bundle)?.unwrap_or(0);
     Ok(Some(StateRecord {
         version: RECORD_VERSION,
-        boot_id: crate::shim::boot_id()?,
+        boot_id: crate::procfs::boot_id()?,
         shim_pid,
-        shim_start_ticks: crate::shim::start_ticks(shim_pid).unwrap_or(0),
+        shim_start_ticks: crate::procfs::start_ticks(shim_pid).unwrap_or(0),
         init_pid: 0,
         init_start_ticks: 0,
         cgroups: configured_cgroups(bundle).unwrap_or_default(),
@@ -39,7 +39,7 @@ pub(super) fn living(bundle: &Bundle) -> io::Result<Option<StateRecord>> {
     let Some(state) = find(bundle)? else {
         return Ok(None);
     };
-    let alive = state.boot_id == crate::shim::boot_id()?
+    let alive = state.boot_id == crate::procfs::boot_id()?
         && is_alive(state.shim_pid, state.shim_start_ticks)?;
     Ok(alive.then_some(state))
 }
@@ -60,13 +60,13 @@ impl Bundle {
 
 /// Kills the shim and the container, and removes the control groups. Blocks.
 pub(super) fn destroy(state: &StateRecord) -> io::Result<()> {
-    if state.boot_id != crate::shim::boot_id()? {
+    if state.boot_id != crate::procfs::boot_id()? {
         return Ok(());
     }
     for (pid, ticks) in
         [(state.shim_pid, state.shim_start_ticks), (state.init_pid, state.init_start_ticks)]
     {
-        if pid != 0 && crate::shim::start_ticks(pid) == Some(ticks) {
+        if pid != 0 && crate::procfs::start_ticks(pid) == Some(ticks) {
             match kill(Pid::from_raw(pid.cast_signed()), Signal::SIGKILL) {
                 Ok(()) | Err(Errno::ESRCH) => {}
                 Err(errno) => return Err(errno.into()),

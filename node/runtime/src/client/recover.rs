@@ -1,8 +1,9 @@
-//! Finding out what became of a container whose daemon, or shim, is gone.
+//! Cleans up after a shim, and waits for its process to end.
 
-use super::{ShimError, ShimHandle, processes};
+use super::error::ShimError;
+use super::processes;
+use crate::Bundle;
 use crate::stream_fd::watched;
-use crate::{Bundle, Exit};
 use nix::errno::Errno;
 use std::fs;
 use std::io;
@@ -13,20 +14,6 @@ use tokio::time::timeout;
 
 /// How long a shim may take to exit on request.
 const END_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The state in which a bundle's container was found.
-#[derive(Debug)]
-pub enum Existing {
-    /// Its shim is there; the container may run, wait for its start, or be over and not yet collected.
-    /// It may be beyond control: see [`ShimHandle::fault`].
-    Alive(ShimHandle),
-    /// Its shim is gone, and left how the container ended.
-    Exited(Exit),
-    /// Its shim died without a record: killed, or the machine was rebooted. Nothing of it runs any more.
-    Lost,
-    /// No shim ever ran here.
-    Absent,
-}
 
 /// Kills and removes everything that runs from a bundle. The exit record is kept for later queries.
 pub(super) async fn clean_up(bundle: &Bundle) -> Result<(), ShimError> {

@@ -2,9 +2,10 @@
 
 use super::connection::Role;
 use super::setup::{cgroup_failure, not_in_proc, set_oom_score};
-use super::state::Shim;
-use super::{host_pid, streams};
-use crate::container::{self, ChildStdio, ExecContext, Message, ShimSide};
+use super::state::{ExecProcess, Shim};
+use super::streams;
+use crate::container::{self, ChildStdio, ExecContext, Message};
+use crate::procfs::host_pid;
 use crate::proto::{ExecDescription, ExecRequest, Phase, RefusalKind, Response};
 use crate::{Failure, Stage};
 use nix::errno::Errno;
@@ -14,23 +15,6 @@ use std::os::fd::{AsFd as _, OwnedFd};
 
 /// Exec'ed processes at the same time in one container.
 const EXECS_MAX: usize = 256;
-
-#[derive(Debug)]
-pub(super) struct ExecProcess {
-    /// The shim's child: first the process that enters the container, then the supervisor.
-    pub(super) pid: i32,
-    /// The supervisor, until the first process has exited.
-    successor: Option<i32>,
-    /// The program, once it exists.
-    pidfd: OwnedFd,
-    host_pid: u32,
-    /// Open until the program is executed.
-    pub(super) sync: Option<ShimSide>,
-    connection: u64,
-    /// The client's ends, until they are sent.
-    fds: Vec<OwnedFd>,
-    failure: Option<Failure>,
-}
 
 impl Shim {
     pub(super) fn start_exec(&mut self, id: u64, request: &ExecRequest) {

@@ -1,7 +1,6 @@
 //! The shim's state and its loop.
 
 use super::connection::{Connection, Role, Stdin, is_own_user};
-use super::execs::ExecProcess;
 use super::poll::{Deadline, Source, Watch};
 use super::streams::{Null, READ_BYTES, Streams, Taken};
 use crate::cgroup::{self, Cgroup};
@@ -29,6 +28,24 @@ pub(super) struct ExecBasis {
     pub(super) namespaces: i32,
     pub(super) oom_score: i32,
     pub(super) null: Null,
+}
+
+/// An exec'ed process, from its request until it has been reaped.
+#[derive(Debug)]
+pub(super) struct ExecProcess {
+    /// The shim's child: first the process that enters the container, then the supervisor.
+    pub(super) pid: i32,
+    /// The supervisor, until the first process has exited.
+    pub(super) successor: Option<i32>,
+    /// The program, once it exists.
+    pub(super) pidfd: OwnedFd,
+    pub(super) host_pid: u32,
+    /// Open until the program is executed.
+    pub(super) sync: Option<ShimSide>,
+    pub(super) connection: u64,
+    /// The client's ends, until they are sent.
+    pub(super) fds: Vec<OwnedFd>,
+    pub(super) failure: Option<Failure>,
 }
 
 /// Process ids as the daemon and `/proc` know them.

@@ -1,0 +1,36 @@
+//! The nodes that are in contact with this leader.
+
+use super::liveness::Liveness;
+use super::lock::lock;
+use super::outbox::Outbox;
+use shoal_model::{NodeId, SessionId, TaskId};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use tracing::debug;
+
+/// The open sessions, and when each node was last heard from. One lock, so that a node can't be declared down between
+/// its hello and the report of it.
+pub(super) struct Live {
+    pub(super) sessions: BTreeMap<NodeId, Session>,
+    pub(super) liveness: Liveness,
+}
+
+pub(super) struct Session {
+    pub(super) id: SessionId,
+    pub(super) outbox: Arc<Outbox>,
+}
+
+/// Makes the sessions send the stored state of `tasks`.
+pub(super) fn resend_drained(live: &Mutex<Live>, tasks: &[(NodeId, TaskId)]) {
+    let live = lock(live);
+    let mut filled = BTreeMap::new();
+    for (node_id, task_id) in tasks {
+        debug!(%node_id, %task_id, "task has drained");
+        if let Some(session) = live.sessions.get(node_id) {
+            session.outbox.task_quietly(*task_id);
+            filled.insert(*node_id, Arc::clone(&session.outbox));
+        }
+    }
+    drop(live);
+    filled.values().for_each(|outbox| outbox.wake());
+}

@@ -1,0 +1,58 @@
+//! The state that the dispatcher's loops and sessions share while this manager leads.
+
+use super::gate::Gate;
+use super::live::{Live, Session};
+use super::lock::lock;
+use super::outbox::Outbox;
+use super::quorum::Quorum;
+use super::writer::Writer;
+use crate::context::Context;
+use crate::netfeed::FeedTerm;
+use shoal_model::{NodeId, SessionId};
+use std::sync::{Arc, Mutex};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+/// Everything of one leadership. Ends with it.
+pub(super) struct Term {
+    pub(super) context: Context,
+    pub(super) live: Arc<Mutex<Live>>,
+    pub(super) feeds: Arc<FeedTerm>,
+    pub(super) gate: Gate,
+    pub(super) writer: Writer,
+    pub(super) quorum: Quorum,
+    pub(super) cancel: CancellationToken,
+}
+
+impl Term {
+    /// Opens a session and signals the node's previous one to end.
+    pub(super) fn open(&self, node_id: NodeId) -> (SessionId, Arc<Outbox>) {
+        let id = SessionId::from_bits(self.context.ids.bits());
+        let outbox = Arc::new(Outbox::default());
+        let mut live = lock(&self.live);
+        live.liveness.heard(node_id, Instant::now());
+        let session = Session { id, outbox: Arc::clone(&outbox) };
+        if let Some(former) = live.sessions.insert(node_id, session) {
+            former.outbox.close("the node has opened a newer session".to_owned());
+        }
+        (id, outbox)
+    }
+
+    /// Forgets a session unless a newer one has taken its place.
+    pub(super) fn close(&self, node_id: NodeId, id: SessionId) {
+        let mut live = lock(&self.live);
+        if live.sessions.get(&node_id).is_some_and(|session| session.id == id) {
+            live.sessions.remove(&node_id);
+        }
+    }
+
+    /// A sign of life within session `id`; false if the session was replaced.
+    pub(super) fn heard(&self, node_id: NodeId, id: SessionId) -> bool {
+        let mut live = lock(&self.live);
+        let current = live.sessions.get(&node_id).is_some_and(|session| session.id == id);
+        if current {
+            live.liveness.heard(node_id, Instant::now());
+        }
+        current
+    }
+}

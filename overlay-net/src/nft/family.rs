@@ -1,0 +1,69 @@
+//! What differs between IPv4 and IPv6 in a rule.
+
+use ipnet::IpNet;
+use std::net::IpAddr;
+
+/// Which address of a packet a rule looks at.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Side {
+    Source,
+    Destination,
+}
+
+/// IPv4 or IPv6, as rules see them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Family {
+    V4,
+    V6,
+}
+
+impl Family {
+    pub(crate) const BOTH: [Self; 2] = [Self::V4, Self::V6];
+
+    /// `NFPROTO_IPV4` or `NFPROTO_IPV6`.
+    pub(crate) const fn number(self) -> u8 {
+        match self {
+            Self::V4 => 2,
+            Self::V6 => 10,
+        }
+    }
+
+    pub(crate) const fn address_bytes(self) -> u32 {
+        match self {
+            Self::V4 => 4,
+            Self::V6 => 16,
+        }
+    }
+
+    /// The suffix of this family's set names.
+    pub(crate) const fn suffix(self) -> &'static str {
+        match self {
+            Self::V4 => "4",
+            Self::V6 => "6",
+        }
+    }
+
+    pub(crate) const fn of(address: IpAddr) -> Self {
+        match address {
+            IpAddr::V4(_) => Self::V4,
+            IpAddr::V6(_) => Self::V6,
+        }
+    }
+
+    pub(crate) const fn of_net(net: &IpNet) -> Self {
+        match net {
+            IpNet::V4(_) => Self::V4,
+            IpNet::V6(_) => Self::V6,
+        }
+    }
+
+    /// Where an address is in the IP header, in bytes.
+    pub(super) const fn offset(self, side: Side) -> u32 {
+        match (self, side) {
+            (Self::V4, Side::Source) => 12,
+            (Self::V4, Side::Destination) => 16,
+            (Self::V6, Side::Source) => 8,
+            (Self::V6, Side::Destination) => 24,
+        }
+    }
+}
