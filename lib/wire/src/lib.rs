@@ -4,6 +4,9 @@
 
 #![forbid(unsafe_code)]
 
+mod define;
 pub mod docker;
 pub mod go;
 pub mod v1;
+
+pub use define::{UnknownWord, Word};

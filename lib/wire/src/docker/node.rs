@@ -1,0 +1,75 @@
+//! The machines of a cluster.
+
+use super::task_spec::{Platform, Reservations};
+use super::value::{Base64, Labels, Time, Version};
+use crate::define::{objects, words};
+
+words! {
+    pub enum NodeRole { Worker = "worker", Manager = "manager" }
+    pub enum Availability { Active = "active", Pause = "pause", Drain = "drain" }
+    pub enum Reachability { Unknown = "unknown", Unreachable = "unreachable", Reachable = "reachable" }
+    /// What the file system of a node's data root is nearly out of.
+    pub enum DiskShortage { Space = "Space", Inodes = "Inodes" }
+
+    pub enum NodeState {
+        Unknown = "unknown",
+        Down = "down",
+        Ready = "ready",
+        Disconnected = "disconnected",
+        /// Only Docker's own client gets this in a list, because it has no other place to show a `DiskShortage`.
+        ReadyLowDisk = "ready (low disk)",
+    }
+}
+
+objects! {
+    pub struct NodeSpec {
+        labels: Labels,
+        /// Required.
+        role: Option<NodeRole>,
+        /// Required.
+        availability: Option<Availability>,
+    } omitempty { name: String }
+
+    pub struct Node {
+        #[serde(rename = "ID")]
+        id: String,
+        version: Version,
+        created_at: Time,
+        updated_at: Time,
+        spec: NodeSpec,
+        /// Empty until the node has reported.
+        description: NodeDescription,
+        status: NodeStatus,
+    } omitempty {
+        manager_status: Option<ManagerStatus>,
+        /// Shoal's own. The node takes no new tasks while it is set.
+        disk_shortage: Option<DiskShortage>,
+    }
+
+    pub struct NodeDescription {} omitempty {
+        hostname: String,
+        platform: Platform,
+        resources: Reservations,
+        engine: EngineDescription,
+        #[serde(rename = "TLSInfo")]
+        tls_info: Option<TlsInfo>,
+    }
+
+    pub struct EngineDescription { engine_version: String, plugins: Vec<Plugin> } omitempty {
+        labels: Labels,
+    }
+
+    pub struct Plugin { #[serde(rename = "Type")] kind: String, name: String }
+
+    pub struct NodeStatus { state: NodeState, addr: String } omitempty { message: String }
+
+    pub struct ManagerStatus { reachability: Reachability, addr: String } omitempty { leader: bool }
+
+    /// The roots that a node or the cluster trusts, and the one that signs its certificates.
+    pub struct TlsInfo {} omitempty {
+        /// Certificates in PEM.
+        trust_root: String,
+        cert_issuer_subject: Base64,
+        cert_issuer_public_key: Base64,
+    }
+}

@@ -1,0 +1,33 @@
+//! Secrets and configs, which have the same shape.
+
+use super::settings::SecretSettings;
+use super::value::{Base64, Driver, Labels, Time, Version};
+use crate::define::objects;
+
+objects! {
+    pub struct SecretSpec { name: String, labels: Labels } omitempty {
+        /// Answers have it only for a config.
+        data: Option<Base64>,
+        /// The driver `golang` fills in placeholders.
+        templating: Option<Driver>,
+        /// A plugin that holds the data. It is not supported.
+        driver: Option<Driver>,
+        shoal: SecretSettings,
+    }
+
+    pub struct Secret {
+        #[serde(rename = "ID")]
+        id: String,
+        version: Version,
+        created_at: Time,
+        updated_at: Time,
+        spec: SecretSpec,
+        shoal: SecretDetails,
+    }
+
+    /// What Shoal tells about a secret or a config beyond Docker's fields.
+    pub struct SecretDetails {
+        /// The number of its newest data. It counts from 1.
+        revision: u64,
+    }
+}

@@ -1,0 +1,166 @@
+//! Services.
+
+use super::settings::{PortSettings, ServiceSettings};
+use super::task_spec::{NetworkAttachmentConfig, TaskSpec};
+use super::value::{Labels, Nanos, Time, Version};
+use crate::define::{objects, words};
+use std::collections::BTreeMap;
+
+words! {
+    pub enum FailureAction { Pause = "pause" | "", Continue = "continue", Rollback = "rollback" }
+    pub enum UpdateOrder { StopFirst = "stop-first" | "", StartFirst = "start-first" }
+    pub enum EndpointMode { Vip = "vip" | "", DnsRoundRobin = "dnsrr" }
+    pub enum PublishMode { Ingress = "ingress" | "", Host = "host" }
+    /// A service can't publish SCTP.
+    pub enum Protocol { Tcp = "tcp" | "", Udp = "udp", Sctp = "sctp" }
+
+    pub enum UpdateState {
+        Updating = "updating" | "",
+        Paused = "paused",
+        Completed = "completed",
+        RollbackStarted = "rollback_started",
+        RollbackPaused = "rollback_paused",
+        RollbackCompleted = "rollback_completed",
+    }
+}
+
+objects! {
+    /// A service as the user declares it.
+    pub struct ServiceSpec {
+        name: String,
+        labels: Labels,
+        task_template: TaskSpec,
+        mode: ServiceMode,
+    } omitempty {
+        update_config: Option<UpdateConfig>,
+        /// Without it, rollbacks go by `UpdateConfig`.
+        rollback_config: Option<UpdateConfig>,
+        /// The place of `TaskTemplate.Networks` before version 1.25.
+        networks: Vec<NetworkAttachmentConfig>,
+        endpoint_spec: Option<EndpointSpec>,
+        shoal: ServiceSettings,
+    }
+
+    /// At most one of the four. None means one replica.
+    pub struct ServiceMode {} omitempty {
+        replicated: Option<Replicated>,
+        global: Option<Global>,
+        replicated_job: Option<ReplicatedJob>,
+        global_job: Option<Global>,
+    }
+
+    pub struct Replicated {} omitempty {
+        /// Without it, a new service gets one replica and an existing one keeps its number.
+        replicas: Option<u64>,
+    }
+
+    pub struct Global {}
+
+    pub struct ReplicatedJob {} omitempty {
+        /// The default is 1.
+        max_concurrent: Option<u64>,
+        /// The default is `MaxConcurrent`.
+        total_completions: Option<u64>,
+    }
+
+    /// How an update or a rollback proceeds.
+    pub struct UpdateConfig {
+        /// Tasks at a time; zero: all.
+        parallelism: u64,
+        failure_action: FailureAction,
+        /// 0 to 1.
+        max_failure_ratio: f64,
+        order: UpdateOrder,
+    } omitempty { delay: Nanos, monitor: Nanos }
+
+    pub struct EndpointSpec {} omitempty { mode: Option<EndpointMode>, ports: Vec<PortConfig> }
+
+    pub struct PortConfig {
+        protocol: Protocol,
+        target_port: u16,
+        publish_mode: PublishMode,
+    } omitempty {
+        name: String,
+        /// Zero: a free one.
+        published_port: u16,
+        shoal: PortSettings,
+    }
+
+    pub struct Service {
+        #[serde(rename = "ID")]
+        id: String,
+        version: Version,
+        created_at: Time,
+        updated_at: Time,
+        spec: ServiceSpec,
+        endpoint: Endpoint,
+    } omitempty {
+        previous_spec: Option<Box<ServiceSpec>>,
+        update_status: Option<UpdateStatus>,
+        /// Only with `status=true`.
+        service_status: Option<ServiceStatus>,
+        job_status: Option<JobStatus>,
+        shoal: ServiceDetails,
+    }
+
+    pub struct Endpoint { spec: EndpointSpec } omitempty {
+        /// With the numbers that were assigned.
+        ports: Vec<PortConfig>,
+        #[serde(rename = "VirtualIPs")]
+        virtual_ips: Vec<VirtualIp>,
+    }
+
+    pub struct VirtualIp { #[serde(rename = "NetworkID")] network_id: String, addr: String }
+
+    pub struct UpdateStatus { state: UpdateState, started_at: Time, message: String } omitempty {
+        completed_at: Option<Time>,
+    }
+
+    pub struct ServiceStatus { running_tasks: u64, desired_tasks: u64, completed_tasks: u64 }
+
+    pub struct JobStatus { job_iteration: Version, last_execution: Time }
+
+    /// What Shoal tells about a service beyond Docker's fields.
+    pub struct ServiceDetails {} omitempty {
+        /// The revision that it uses of each secret and config, by id.
+        revisions: BTreeMap<String, u64>,
+        /// Only with `status=true`.
+        crash_looping_tasks: u64,
+    }
+
+    /// The answer to the creation of a service. `Warnings` is null if there are none.
+    pub struct ServiceCreated { #[serde(rename = "ID")] id: String, warnings: Option<Vec<String>> }
+}
+
+impl ServiceSpec {
+    pub fn ports(&self) -> &[PortConfig] {
+        self.endpoint_spec.as_ref().map_or(&[], |endpoint| &endpoint.ports)
+    }
+}
+
+impl ServiceMode {
+    pub const fn is_job(&self) -> bool {
+        self.replicated_job.is_some() || self.global_job.is_some()
+    }
+}
+
+impl UpdateConfig {
+    /// The settings that clients start from: the default would update all tasks at once.
+    pub fn one_at_a_time() -> Self {
+        Self { parallelism: 1, ..Self::default() }
+    }
+}
+
+impl PortConfig {
+    /// `80:8080/tcp`, which identifies the port in labels and messages.
+    pub fn key(&self) -> String {
+        format!("{}:{}/{}", self.published_port, self.target_port, self.protocol)
+    }
+}
+
+impl UpdateState {
+    /// Whether it restores the spec from before an update, or has done so.
+    pub const fn is_rollback(self) -> bool {
+        matches!(self, Self::RollbackStarted | Self::RollbackPaused | Self::RollbackCompleted)
+    }
+}

@@ -1,0 +1,115 @@
+//! The cluster: its settings, and the requests that found, join and unlock it.
+
+use super::node::{Availability, TlsInfo};
+use super::settings::ClusterSettings;
+use super::value::{Driver, Labels, Nanos, Sensitive, Time, Version};
+use crate::define::{objects, optional_word};
+
+objects! {
+    /// In an update, a number that is absent or zero keeps its value.
+    pub struct SwarmSpec {
+        /// Always `default`.
+        name: String,
+        labels: Labels,
+        orchestration: Orchestration,
+        raft: Raft,
+        dispatcher: Dispatcher,
+        task_defaults: TaskDefaults,
+        encryption_config: EncryptionConfig,
+    } omitempty {
+        #[serde(rename = "CAConfig")]
+        ca_config: Option<CaConfig>,
+        shoal: ClusterSettings,
+    }
+
+    pub struct Orchestration {} omitempty {
+        /// Ended tasks that are kept of each slot; negative: all.
+        task_history_retention_limit: Option<i64>,
+    }
+
+    pub struct Raft {
+        snapshot_interval: u64,
+        log_entries_for_slow_followers: u64,
+        election_tick: u32,
+        heartbeat_tick: u32,
+    } omitempty { keep_old_snapshots: Option<u64> }
+
+    pub struct Dispatcher { heartbeat_period: Nanos }
+
+    /// Not supported: each node's own log driver is the default.
+    pub struct TaskDefaults {} omitempty { log_driver: Driver }
+
+    pub struct EncryptionConfig {} omitempty { auto_lock_managers: Option<bool> }
+
+    pub struct CaConfig {
+        node_cert_expiry: Nanos,
+        /// A new number makes a new root.
+        force_rotate: u64,
+    } omitempty {
+        #[serde(rename = "ExternalCAs")]
+        external_cas: Vec<ExternalCa>,
+        /// A root to change to, in PEM. Answers never have it.
+        #[serde(rename = "SigningCACert")]
+        signing_ca_cert: String,
+        #[serde(rename = "SigningCAKey")]
+        signing_ca_key: Sensitive,
+    }
+
+    pub struct ExternalCa {
+        /// `cfssl`.
+        protocol: String,
+        #[serde(rename = "URL")]
+        url: String,
+        options: Labels,
+        /// The root that it signs for, in PEM; empty: the cluster's.
+        #[serde(rename = "CACert")]
+        ca_cert: String,
+    }
+
+    pub struct Swarm {
+        #[serde(rename = "ID")]
+        id: String,
+        version: Version,
+        created_at: Time,
+        updated_at: Time,
+        spec: SwarmSpec,
+        #[serde(rename = "TLSInfo")]
+        tls_info: TlsInfo,
+        root_rotation_in_progress: bool,
+        default_addr_pool: Vec<String>,
+        subnet_size: u8,
+        data_path_port: u16,
+    } omitempty {
+        /// `GET /info` leaves them out.
+        join_tokens: Option<JoinTokens>,
+    }
+
+    pub struct JoinTokens { worker: Sensitive, manager: Sensitive }
+
+    pub struct InitRequest { spec: SwarmSpec } omitempty {
+        listen_addr: String,
+        advertise_addr: String,
+        data_path_addr: String,
+        /// 1024 or more; zero: the default.
+        data_path_port: u16,
+        force_new_cluster: bool,
+        auto_lock_managers: bool,
+        #[serde(deserialize_with = "optional_word")]
+        availability: Option<Availability>,
+        /// The blocks that networks get their subnets from.
+        default_addr_pool: Vec<String>,
+        /// The prefix length of those subnets, 8 to 29; zero: the default.
+        subnet_size: u8,
+    }
+
+    pub struct JoinRequest { remote_addrs: Vec<String>, join_token: Sensitive } omitempty {
+        listen_addr: String,
+        advertise_addr: String,
+        data_path_addr: String,
+        #[serde(deserialize_with = "optional_word")]
+        availability: Option<Availability>,
+    }
+
+    /// The body of `POST /swarm/unlock`, and the answer of `GET /swarm/unlockkey`.
+    pub struct UnlockKey { unlock_key: Sensitive }
+}

@@ -1,0 +1,128 @@
+//! Tasks.
+
+use super::service::PortConfig;
+use super::task_spec::{GenericResource, TaskSpec};
+use super::value::{Driver, Labels, Time, Version};
+use crate::define::{objects, words};
+
+words! {
+    /// In the order in which a task passes them.
+    pub enum TaskState {
+        New = "new",
+        Pending = "pending",
+        Assigned = "assigned",
+        Accepted = "accepted",
+        Preparing = "preparing",
+        Ready = "ready",
+        Starting = "starting",
+        Running = "running",
+        Complete = "complete",
+        Shutdown = "shutdown",
+        Failed = "failed",
+        Rejected = "rejected",
+        Remove = "remove",
+        Orphaned = "orphaned",
+    }
+}
+
+objects! {
+    pub struct Task {
+        #[serde(rename = "ID")]
+        id: String,
+        version: Version,
+        created_at: Time,
+        updated_at: Time,
+        name: String,
+        labels: Labels,
+        spec: TaskSpec,
+        #[serde(rename = "ServiceID")]
+        service_id: String,
+        status: TaskStatus,
+        desired_state: TaskState,
+        shoal: TaskDetails,
+    } omitempty {
+        /// Counts from 1, and in a job from 0. A task of a global service has none.
+        slot: Option<u64>,
+        #[serde(rename = "NodeID")]
+        node_id: String,
+        job_iteration: Option<Version>,
+        assigned_generic_resources: Vec<GenericResource>,
+        networks_attachments: Vec<NetworkAttachment>,
+    }
+
+    pub struct TaskStatus {
+        timestamp: Time,
+        state: TaskState,
+        message: String,
+        port_status: PortStatus,
+    } omitempty { err: String, container_status: Option<ContainerStatus> }
+
+    pub struct ContainerStatus {
+        #[serde(rename = "ContainerID")]
+        container_id: String,
+        #[serde(rename = "PID")]
+        pid: i64,
+        exit_code: i64,
+    }
+
+    /// The ports that are published on the task's own node.
+    pub struct PortStatus {} omitempty { ports: Vec<PortConfig> }
+
+    /// What Shoal tells about a task beyond Docker's fields.
+    pub struct TaskDetails {
+        /// Whether it gets connections.
+        ready: bool,
+        /// How often its node has replaced its container.
+        restarts: u64,
+        /// The last ends of its containers, the newest last.
+        exits: Vec<Exit>,
+    } omitempty {
+        /// Set in a row that stands for an ended container: the id of that container's task.
+        #[serde(rename = "TaskID")]
+        task_id: String,
+    }
+
+    pub struct Exit {
+        #[serde(rename = "ContainerID")]
+        container_id: String,
+        at: Time,
+        exit_code: i64,
+        reason: String,
+    }
+
+    pub struct NetworkAttachment { network: SwarmNetwork, addresses: Vec<String> }
+
+    /// A network as a task shows it. One that was removed has only its id.
+    pub struct SwarmNetwork { #[serde(rename = "ID")] id: String } omitempty {
+        version: Option<Version>,
+        created_at: Time,
+        updated_at: Time,
+        spec: Option<SwarmNetworkSpec>,
+        driver_state: Driver,
+        #[serde(rename = "IPAMOptions")]
+        ipam_options: IpamOptions,
+    }
+
+    pub struct SwarmNetworkSpec {
+        name: String,
+        labels: Labels,
+        driver_configuration: NetworkDriver,
+        #[serde(rename = "IPv6Enabled")]
+        ipv6_enabled: bool,
+        internal: bool,
+        attachable: bool,
+        ingress: bool,
+        #[serde(rename = "IPAMOptions")]
+        ipam_options: IpamOptions,
+        scope: String,
+    }
+
+    pub struct NetworkDriver { name: String, options: Labels }
+
+    pub struct IpamOptions { driver: Driver } omitempty { configs: Vec<Subnet> }
+
+    pub struct Subnet { subnet: String, gateway: String } omitempty {
+        #[serde(rename = "IPRange")]
+        ip_range: String,
+    }
+}

@@ -1,0 +1,261 @@
+//! The template of a service's tasks.
+
+use super::health::HealthConfig;
+use super::mount::Mount;
+use super::value::{Base64, Labels, Nanos, Ulimit, Unsupported};
+use crate::define::{objects, words};
+use serde::{Deserialize as _, Deserializer, Serializer};
+
+words! {
+    pub enum RestartCondition { Any = "any" | "", None = "none", OnFailure = "on-failure" }
+    pub enum SeccompMode { Default = "default" | "", Unconfined = "unconfined", Custom = "custom" }
+    pub enum AppArmorMode { Default = "default" | "", Disabled = "disabled" }
+}
+
+objects! {
+    pub struct TaskSpec {
+        container_spec: ContainerSpec,
+        /// A new number replaces every task.
+        force_update: u64,
+    } omitempty {
+        resources: Option<ResourceRequirements>,
+        restart_policy: Option<RestartPolicy>,
+        placement: Option<Placement>,
+        /// Published ports lead to the first one.
+        networks: Vec<NetworkAttachmentConfig>,
+        log_driver: Option<LogDriver>,
+        /// `container`, or empty.
+        runtime: String,
+        plugin_spec: Unsupported,
+        network_attachment_spec: Unsupported,
+    }
+
+    pub struct ContainerSpec {
+        image: String,
+        #[serde(rename = "DNSConfig")]
+        dns_config: DnsConfig,
+    } omitempty {
+        labels: Labels,
+        /// Replaces the image's entrypoint.
+        command: Vec<String>,
+        /// Replaces the image's command.
+        args: Vec<String>,
+        hostname: String,
+        env: Vec<String>,
+        dir: String,
+        user: String,
+        groups: Vec<String>,
+        privileges: Option<Privileges>,
+        init: Option<bool>,
+        #[serde(rename = "TTY")]
+        tty: bool,
+        open_stdin: bool,
+        read_only: bool,
+        mounts: Vec<Mount>,
+        stop_signal: String,
+        stop_grace_period: Option<Nanos>,
+        healthcheck: Option<HealthConfig>,
+        /// The same as `Healthcheck`, under the name in Docker's published schema. If both are given, that one counts.
+        #[serde(rename = "HealthCheck")]
+        healthcheck_alias: Option<HealthConfig>,
+        /// Lines of /etc/hosts: `IP NAME…`.
+        hosts: Vec<String>,
+        secrets: Vec<FileReference>,
+        #[serde(serialize_with = "write_configs", deserialize_with = "read_configs")]
+        #[schemars(with = "Vec<ConfigReference>")]
+        configs: Vec<FileReference>,
+        /// `default`, or empty.
+        isolation: String,
+        sysctls: Labels,
+        capability_add: Vec<String>,
+        capability_drop: Vec<String>,
+        ulimits: Vec<Ulimit>,
+        /// -1000 to 1000.
+        oom_score_adj: i64,
+    }
+
+    pub struct DnsConfig {} omitempty {
+        nameservers: Vec<String>,
+        search: Vec<String>,
+        options: Vec<String>,
+    }
+
+    pub struct Privileges { no_new_privileges: bool } omitempty {
+        seccomp: Option<Seccomp>,
+        app_armor: Option<AppArmor>,
+        #[serde(rename = "SELinuxContext")]
+        selinux_context: Option<SelinuxContext>,
+        credential_spec: Unsupported,
+    }
+
+    pub struct Seccomp { mode: SeccompMode } omitempty {
+        /// A profile in JSON, for the mode `custom`.
+        profile: Base64,
+    }
+
+    pub struct AppArmor { mode: AppArmorMode }
+
+    /// Only `Disable` is supported.
+    pub struct SelinuxContext { disable: bool } omitempty {
+        user: String,
+        role: String,
+        #[serde(rename = "Type")]
+        kind: String,
+        level: String,
+    }
+
+    /// A secret or a config as a file in the container.
+    #[schemars(rename = "SecretReference")]
+    pub struct FileReference {
+        #[serde(rename = "SecretID")]
+        id: String,
+        #[serde(rename = "SecretName")]
+        name: String,
+        file: FileTarget,
+    } omitempty {
+        /// Only applies to Windows.
+        runtime: Option<Unsupported>,
+    }
+
+    /// A `FileReference` under the names that it has in `Configs`.
+    pub struct ConfigReference {
+        #[serde(rename = "ConfigID")]
+        id: String,
+        #[serde(rename = "ConfigName")]
+        name: String,
+        file: FileTarget,
+    } omitempty { runtime: Option<Unsupported> }
+
+    pub struct FileTarget {
+        /// The path. That of a secret may be relative to /run/secrets.
+        name: String,
+        /// A number; empty: 0.
+        #[serde(rename = "UID")]
+        uid: String,
+        /// A number; empty: 0.
+        #[serde(rename = "GID")]
+        gid: String,
+        mode: u32,
+    }
+
+    pub struct ResourceRequirements { limits: Limits, reservations: Reservations } omitempty {
+        /// Swap on top of the memory limit; -1: unlimited.
+        swap_bytes: Option<i64>,
+        /// 0 to 100; -1: the node's.
+        memory_swappiness: Option<i64>,
+    }
+
+    /// Zero means no limit.
+    pub struct Limits {} omitempty {
+        #[serde(rename = "NanoCPUs")]
+        nano_cpus: i64,
+        memory_bytes: i64,
+        pids: i64,
+    }
+
+    /// What a task reserves, or what a node has.
+    pub struct Reservations {} omitempty {
+        #[serde(rename = "NanoCPUs")]
+        nano_cpus: i64,
+        memory_bytes: i64,
+        generic_resources: Vec<GenericResource>,
+    }
+
+    /// Exactly one of the two.
+    pub struct GenericResource {} omitempty {
+        named_resource_spec: Option<NamedResource>,
+        discrete_resource_spec: Option<DiscreteResource>,
+    }
+
+    pub struct NamedResource { kind: String, value: String }
+
+    pub struct DiscreteResource { kind: String, value: u64 }
+
+    pub struct RestartPolicy { condition: RestartCondition } omitempty {
+        delay: Option<Nanos>,
+        /// Within the window; zero: no limit.
+        max_attempts: Option<u64>,
+        window: Option<Nanos>,
+    }
+
+    pub struct Placement {} omitempty {
+        constraints: Vec<String>,
+        preferences: Vec<PlacementPreference>,
+        /// On one node; zero: no limit.
+        max_replicas: u64,
+        platforms: Vec<Platform>,
+    }
+
+    pub struct PlacementPreference { spread: Spread }
+
+    pub struct Spread {
+        /// `node.labels.NAME` or `engine.labels.NAME`.
+        spread_descriptor: String,
+    }
+
+    pub struct Platform { architecture: String, #[serde(rename = "OS")] os: String }
+
+    pub struct NetworkAttachmentConfig {
+        /// The name or the id of a network.
+        target: String,
+    } omitempty { aliases: Vec<String>, driver_opts: Labels }
+
+    pub struct LogDriver { name: String, options: Labels }
+}
+
+impl FileTarget {
+    /// A file that belongs to root and that everybody may read, which is the default of Docker's client.
+    pub fn named(name: &str) -> Self {
+        Self { name: name.to_owned(), uid: "0".to_owned(), gid: "0".to_owned(), mode: 0o444 }
+    }
+}
+
+impl GenericResource {
+    pub fn discrete(kind: &str, value: u64) -> Self {
+        let discrete = DiscreteResource { kind: kind.to_owned(), value };
+        Self { discrete_resource_spec: Some(discrete), named_resource_spec: None }
+    }
+
+    pub fn named(kind: &str, name: &str) -> Self {
+        let named = NamedResource { kind: kind.to_owned(), value: name.to_owned() };
+        Self { named_resource_spec: Some(named), discrete_resource_spec: None }
+    }
+}
+
+impl PlacementPreference {
+    pub fn spread(descriptor: &str) -> Self {
+        Self { spread: Spread { spread_descriptor: descriptor.to_owned() } }
+    }
+}
+
+impl Privileges {
+    /// Applies a value of `--security-opt`, which holds the text of its profile. `None`: services have no such option.
+    pub fn apply_option(&mut self, option: &str) -> Option<()> {
+        let seccomp = |mode, profile: &str| Some(Seccomp { mode, profile: Base64(profile.into()) });
+        match option.split_once(['=', ':']).unwrap_or((option, "true")) {
+            ("no-new-privileges", on @ ("true" | "false")) => self.no_new_privileges = on == "true",
+            ("seccomp", "builtin") => self.seccomp = None,
+            ("seccomp", "unconfined") => self.seccomp = seccomp(SeccompMode::Unconfined, ""),
+            ("seccomp", profile) => self.seccomp = seccomp(SeccompMode::Custom, profile),
+            ("apparmor", "default") => self.app_armor = None,
+            ("apparmor", "unconfined") => {
+                self.app_armor = Some(AppArmor { mode: AppArmorMode::Disabled });
+            }
+            ("label", "disable") => self.selinux_context.get_or_insert_default().disable = true,
+            _ => return None,
+        }
+        Some(())
+    }
+}
+
+fn write_configs<S: Serializer>(all: &[FileReference], serializer: S) -> Result<S::Ok, S::Error> {
+    let renamed =
+        |FileReference { id, name, file, runtime }| ConfigReference { id, name, file, runtime };
+    serializer.collect_seq(all.iter().cloned().map(renamed))
+}
+
+fn read_configs<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<FileReference>, D::Error> {
+    let renamed =
+        |ConfigReference { id, name, file, runtime }| FileReference { id, name, file, runtime };
+    Ok(Vec::deserialize(from)?.into_iter().map(renamed).collect())
+}
