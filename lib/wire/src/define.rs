@@ -5,14 +5,19 @@
 /// The fields of the first block are always written. Those of the block `omitempty` are left out while they have their
 /// default value, as Go does for the tag of that name.
 macro_rules! objects {
-    ($(
+    ($($objects:tt)*) => { $crate::define::objects_named! { "PascalCase"; $($objects)* } };
+}
+
+/// Like `objects!`, for objects whose names follow another of serde's `rename_all` rules.
+macro_rules! objects_named {
+    ($case:literal; $(
         $(#[$meta:meta])*
         pub struct $name:ident { $($(#[$kept_meta:meta])* $kept:ident: $kept_type:ty),* $(,)? }
         $(omitempty { $($(#[$field_meta:meta])* $field:ident: $field_type:ty),* $(,)? })?
     )*) => {$(
         #[derive(Debug, Clone, Default, PartialEq)]
         #[derive(serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
-        #[serde(default, rename_all = "PascalCase")]
+        #[serde(default, rename_all = $case)]
         $(#[$meta])*
         pub struct $name {
             $($(#[$kept_meta])* pub $kept: $kept_type,)*
@@ -75,7 +80,7 @@ macro_rules! words {
     )*};
 }
 
-pub(crate) use {objects, words};
+pub(crate) use {objects, objects_named, words};
 
 /// An enum whose values are words.
 pub trait Word: Copy + 'static {

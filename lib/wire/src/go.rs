@@ -62,6 +62,21 @@ pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
+/// `None` for an empty value, where Go has a nil list or map and writes `null`.
+pub fn non_empty<T: Default + PartialEq>(value: T) -> Option<T> {
+    (!is_default(&value)).then_some(value)
+}
+
+/// For `deserialize_with`: a list of words, or one text, which Docker reads as a list of one.
+pub(crate) fn command<'de, D: de::Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<Vec<String>>, D::Error> {
+    match de::Deserialize::deserialize(deserializer)? {
+        Value::String(word) => Ok(Some(vec![word])),
+        words => decode(words).map(|it| it.value).map_err(|err| de::Error::custom(err.reason)),
+    }
+}
+
 impl de::Error for DecodeError {
     fn custom<T: fmt::Display>(reason: T) -> Self {
         Self { path: None, reason: reason.to_string() }
