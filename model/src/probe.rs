@@ -1,4 +1,4 @@
-//! Readiness and liveness probes of tasks. See docs/guides/probes.md.
+//! Readiness and liveness probes of tasks. See docs/reference/probes.md.
 
 use serde::{Deserialize, Serialize};
 use std::time::Duration;

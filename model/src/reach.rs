@@ -1,4 +1,4 @@
-//! A manager reaches into a task on any node ([`crate::rpc::Method::Reach`]). See docs/guides/reach.md.
+//! A manager reaches into a task on any node ([`crate::rpc::Method::Reach`]). See docs/reference/reach.md.
 
 use crate::{ContainerId, TaskId};
 use serde::{Deserialize, Serialize};

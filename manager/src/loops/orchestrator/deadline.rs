@@ -1,4 +1,4 @@
-//! When an update has made no progress for too long. See docs/guides/updates.md.
+//! When an update has made no progress for too long. See docs/reference/updates.md.
 
 use super::places::{is_current, is_live, is_serving};
 use super::progress::{Obstacle, Progress, Stage, Step, obstacle};

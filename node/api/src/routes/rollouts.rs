@@ -37,7 +37,7 @@ pub(super) fn routes() -> Router<Api> {
         .route("/shoal/v1/services/{id}/runs", get(runs).merge(post(run)))
 }
 
-/// The body is described in docs/guides/updates.md.
+/// The body is described in docs/reference/updates.md.
 async fn plan(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult {
     let mut request = PlanChanges::default();
     let mut networks = network_names(&api).await?;
