@@ -1,1 +1,22 @@
 //! `/shoal/v1`: what Docker's API lacks.
+//!
+//! Each route is a constant of type [`Endpoint`], which names the types of its answer, query and body. The daemon's
+//! handler, the client's call and the OpenAPI document all take their types from that constant.
+//!
+//! As in Docker's API, fields are in `PascalCase` with `ID` in capitals, query parameters are in `camelCase`, and times
+//! are RFC 3339 texts. The words of an enum are in `snake_case`. An unknown field or parameter in a request is an error.
+
+pub mod cluster;
+mod endpoint;
+mod error;
+pub mod image;
+pub mod mesh;
+pub mod plan;
+pub mod service;
+pub mod usage;
+pub mod watch;
+mod word;
+
+pub use endpoint::{Binary, DockerObject, Endpoint, Lines, Method, Operation, PREFIX};
+pub use error::{ERROR_CODE_HEADER, Error, ErrorCode};
+pub use word::word;

@@ -1,0 +1,167 @@
+//! The cluster: its volumes, secrets, join tokens and backups, and the OpenAPI document.
+
+use super::endpoint::{Binary, DockerObject, Endpoint, Method};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The request header that carries the key of a backup.
+pub const BACKUP_KEY_HEADER: &str = "X-Shoal-Backup-Key";
+const BACKUP_KEY: &[(&str, &str)] =
+    &[(BACKUP_KEY_HEADER, "The backup's key: `SWMKEY-1-` and 32 bytes in base64 without padding.")];
+
+pub const VOLUMES: Endpoint<Vec<Volume>> =
+    Endpoint::new(Method::Get, "/volumes", "Lists the named volumes of services on all nodes.");
+pub const REMOVE_VOLUME: Endpoint = Endpoint::new(
+    Method::Delete,
+    "/volumes/{name}",
+    "Makes the managers forget a volume that no task uses. Its data stays on its node.",
+);
+pub const UPDATE_SECRET: Endpoint<(), VersionQuery, DockerObject> = Endpoint::new(
+    Method::Post,
+    "/secrets/{name}/update",
+    "Updates a secret like Docker's route, and also accepts new data.",
+)
+.status(200);
+pub const UPDATE_CONFIG: Endpoint<(), VersionQuery, DockerObject> = Endpoint::new(
+    Method::Post,
+    "/configs/{name}/update",
+    "Updates a config like Docker's route, and also accepts new data.",
+)
+.status(200);
+pub const TOKENS: Endpoint<TokenStates> =
+    Endpoint::new(Method::Get, "/tokens", "Tells whether the join tokens can still be used.");
+pub const ROTATE_TOKEN: Endpoint<NewToken, RotateTokenQuery> =
+    Endpoint::new(Method::Post, "/tokens/rotate", "Replaces the join token of one role.");
+pub const SURVIVOR: Endpoint<StateSummary> = Endpoint::new(
+    Method::Get,
+    "/swarm/survivor",
+    "Summarizes the state that `init --force-new-cluster` would keep on this manager.",
+);
+pub const BACKUP: Endpoint<Binary, BackupQuery> =
+    Endpoint::new(Method::Get, "/swarm/backup", "Returns the cluster's state, encrypted.")
+        .headers(BACKUP_KEY);
+pub const RESTORE: Endpoint<StateSummary, RestoreQuery, Binary> = Endpoint::new(
+    Method::Post,
+    "/swarm/restore",
+    "Makes this node the only manager of the cluster in a backup.",
+)
+.headers(BACKUP_KEY);
+pub const OPENAPI: Endpoint<serde_json::Value> =
+    Endpoint::new(Method::Get, "/openapi.json", "Returns this document.");
+
+/// A named volume on one node. Its data never moves.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct Volume {
+    #[serde(rename = "ID")]
+    pub id: String,
+    /// Unique on its node.
+    pub name: String,
+    #[serde(rename = "NodeID")]
+    pub node_id: String,
+    pub created_at: String,
+    pub driver: String,
+    pub labels: BTreeMap<String, String>,
+    pub options: BTreeMap<String, String>,
+    /// The slots whose tasks run only where this volume is.
+    pub bound_slots: Vec<Slot>,
+    /// The node has reported that the volume's directory exists.
+    pub materialized: bool,
+}
+
+/// The numbered place of a replica. A global service has the slot 0.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct Slot {
+    #[serde(rename = "ServiceID")]
+    pub service_id: String,
+    pub slot: u64,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct VersionQuery {
+    /// The version of the object that the change is based on.
+    pub version: u64,
+}
+
+/// The state of each role's join token.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct TokenStates {
+    pub worker: TokenState,
+    pub manager: TokenState,
+}
+
+/// Whether a join token can be used.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum TokenState {
+    Valid,
+    Expired,
+    UsedUp,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct RotateTokenQuery {
+    pub role: Role,
+    /// The new token expires after this many seconds.
+    pub expires_seconds: Option<u64>,
+    /// How many nodes may join with the new token.
+    pub uses: Option<u64>,
+}
+
+/// A node's role.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Role {
+    Worker,
+    Manager,
+}
+
+/// A join token.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct NewToken {
+    pub token: String,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct BackupQuery {
+    /// Without a quorum, back up this manager's state, which may lack the newest changes.
+    #[serde(default)]
+    pub force: bool,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct RestoreQuery {
+    /// Only check and summarize the backup.
+    #[serde(default)]
+    pub dry_run: bool,
+    /// As in `POST /swarm/init`.
+    pub listen_addr: Option<String>,
+    /// As in `POST /swarm/init`.
+    pub advertise_addr: Option<String>,
+}
+
+/// The state that a recovered cluster starts from.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct StateSummary {
+    #[serde(rename = "ClusterID")]
+    pub cluster_id: String,
+    /// The newest change of an object in this state. Later changes are lost.
+    pub changed_at: String,
+    /// The names of the services.
+    pub services: Vec<String>,
+    pub nodes: usize,
+    pub networks: usize,
+    /// The number of secrets and configs.
+    pub secrets: usize,
+    /// The names of the managers that become workers.
+    pub demoted: Vec<String>,
+}

@@ -1,0 +1,80 @@
+//! Errors, with a code that programs can rely on.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// Carries the [`ErrorCode`] of every failed request, also on Docker's routes, whose bodies stay as Docker has them.
+pub const ERROR_CODE_HEADER: &str = "shoal-error-code";
+
+/// The body of a failed request. Its names are in lower case, so that a reader of Docker's errors finds `message`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Error {
+    pub code: ErrorCode,
+    /// A text for people. Its wording may change in any version.
+    pub message: String,
+}
+
+/// Why a request has failed. Later versions may add codes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ErrorCode {
+    /// The request is wrong, and would fail again.
+    InvalidArgument,
+    /// The object or the route does not exist.
+    NotFound,
+    /// This node does not have the image. A pull may help.
+    NoSuchImage,
+    /// The name is taken.
+    AlreadyExists,
+    /// The object has changed since it was read. Read it again, and repeat the change.
+    OutOfDate,
+    /// The state of the object, or another object, forbids the request.
+    Conflict,
+    /// The state of the cluster forbids the request, for example because it would lose its quorum.
+    FailedPrecondition,
+    /// The caller may not do this.
+    PermissionDenied,
+    /// A registry has refused the credentials.
+    Unauthenticated,
+    /// The request exceeds a limit.
+    ResourceExhausted,
+    /// The container's program does not exist.
+    CommandNotFound,
+    /// The container's program can't be executed.
+    CommandNotExecutable,
+    /// Only a manager can answer this, and this node runs none.
+    NotAManager,
+    /// The daemon, the leader or another node can't answer now. Try again later.
+    Unavailable,
+    /// The change may have taken effect. Read before you repeat it.
+    OutcomeUnknown,
+    /// Docker has this feature, and Shoal does not.
+    NotImplemented,
+    /// A fault of the daemon or its machine.
+    Internal,
+    /// A code of a later version, or an answer without a code.
+    #[serde(other)]
+    Unknown,
+}
+
+impl ErrorCode {
+    /// The code for a word from [`ERROR_CODE_HEADER`].
+    pub fn from_word(word: &str) -> Self {
+        serde_json::from_value(word.into()).unwrap_or(Self::Unknown)
+    }
+
+    /// The general code for an HTTP status, for errors that have no more specific one.
+    pub const fn of_status(status: u16) -> Self {
+        match status {
+            400 => Self::InvalidArgument,
+            401 => Self::Unauthenticated,
+            403 => Self::PermissionDenied,
+            404 => Self::NotFound,
+            409 => Self::Conflict,
+            413 => Self::ResourceExhausted,
+            501 => Self::NotImplemented,
+            503 => Self::Unavailable,
+            _ => Self::Internal,
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! Images between nodes, and the contents of registries.
+
+use super::endpoint::{Endpoint, Method};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+const REGISTRY_AUTH: &[(&str, &str)] =
+    &[("X-Registry-Auth", "Credentials for the registry, as in Docker's API.")];
+
+pub const PUSH: Endpoint<Pushed, ImageQuery> =
+    Endpoint::new(Method::Post, "/images/push", "Brings an image to every node that is not down.");
+pub const SECOND_COPY: Endpoint<SecondCopy> = Endpoint::new(
+    Method::Get,
+    "/services/{name}/second-copy",
+    "Tells whether those images of a service that no registry has are on at least two nodes.",
+);
+pub const REPOSITORIES: Endpoint<Vec<String>, ImageQuery> = Endpoint::new(
+    Method::Get,
+    "/registry/repositories",
+    "Lists the repositories of an image's registry.",
+)
+.headers(REGISTRY_AUTH);
+pub const TAGS: Endpoint<Vec<String>, ImageQuery> =
+    Endpoint::new(Method::Get, "/registry/tags", "Lists the tags of a repository.")
+        .headers(REGISTRY_AUTH);
+pub const REFERRERS: Endpoint<Vec<Referrer>, ImageQuery> = Endpoint::new(
+    Method::Get,
+    "/registry/referrers",
+    "Lists the artifacts that refer to an image, such as its signatures.",
+)
+.headers(REGISTRY_AUTH);
+pub const DELETE_MANIFEST: Endpoint<Deleted, ImageQuery> =
+    Endpoint::new(Method::Delete, "/registry/manifest", "Deletes an image from its registry.")
+        .headers(REGISTRY_AUTH);
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct ImageQuery {
+    /// An image reference, such as `registry.example.com/shop:2`.
+    pub name: String,
+}
+
+/// The outcome of bringing an image to the nodes.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct Pushed {
+    pub digest: String,
+    /// In the order of their names.
+    pub nodes: Vec<NodePush>,
+}
+
+/// The outcome for one node.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct NodePush {
+    pub node_name: String,
+    /// How many bytes the node has received. Zero if it had the image already, or has failed.
+    pub bytes: u64,
+    pub error: Option<String>,
+}
+
+/// Whether a service's images would survive the loss of a node.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(tag = "State", rename_all = "snake_case", rename_all_fields = "PascalCase")]
+pub enum SecondCopy {
+    /// They would, or a second copy would not help.
+    Done,
+    /// The leader has not heard from all nodes yet.
+    Unknown,
+    /// Only the node named `Holder` has `Image`.
+    Missing { image: String, holder: String, progress: CopyProgress },
+}
+
+/// How far the second copy has come. `impossible` means that no other manager of the image's architecture is up.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum CopyProgress {
+    Impossible,
+    Ordered,
+    Transferring,
+}
+
+/// An artifact in a registry that refers to an image.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct Referrer {
+    pub digest: String,
+    pub artifact_type: String,
+    pub media_type: String,
+    /// The bytes of its manifest.
+    pub size: u64,
+}
+
+/// An image that was deleted from a registry.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct Deleted {
+    /// The repository with the digest.
+    pub deleted: String,
+}
