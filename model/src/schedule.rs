@@ -1,19 +1,27 @@
 //! Scheduled jobs: when they are due, and the record of their runs.
 
 use crate::time::{Timestamp, parse_go_duration};
-use crate::zone::{DAY_S, Zone};
-use chrono::{DateTime, Datelike as _};
+use crate::zone::Zone;
+use croner::Cron;
+use croner::parser::CronParser;
+use jiff::SignedDuration;
+use jiff::civil::DateTime;
+use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 use serde::{Deserialize, Serialize};
 
 /// Runs that are remembered, skipped ones included.
 const RUNS_KEPT_MAX: usize = 20;
 
-/// 29 February can be eight years away.
-const DAYS_SEARCHED_MAX: i64 = 8 * 366 + 2;
+/// croner searches until the year 5000. Starting here keeps the search for a date that never occurs short, and leaves
+/// room for the 28 years after which days and weekdays repeat.
+const CHECK_FROM: DateTime = jiff::civil::datetime(4970, 1, 1, 0, 0, 0, 0);
 
-const MONTHS: [&str; 12] =
-    ["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"];
-const WEEKDAYS: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
+/// The names and ranges of the fields of a crontab.
+const FIELDS: [(&str, u32, u32); 5] =
+    [("minute", 0, 59), ("hour", 0, 23), ("day", 1, 31), ("month", 1, 12), ("weekday", 0, 7)];
+
+/// Local times that one search looks at: every minute of the few days that a change of offset can affect.
+const CANDIDATES_MAX: usize = 5 * 24 * 60;
 
 /// When a job runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -121,10 +129,10 @@ impl Schedule {
     /// A description of the problem, for the user.
     pub fn check_times(&self) -> Result<(), String> {
         match Times::parse(&self.times)? {
-            Times::Calendar(calendar) if calendar.next_after(0, &Zone::named("")).is_none() => {
+            Times::Cron(cron) if cron.find_next_occurrence(&CHECK_FROM, true).is_err() => {
                 Err("this date never occurs".to_owned())
             }
-            Times::Calendar(_) | Times::Every(_) | Times::Never => Ok(()),
+            Times::Cron(_) | Times::Every(_) | Times::Never => Ok(()),
         }
     }
 
@@ -134,7 +142,7 @@ impl Schedule {
         let next = match Times::parse(&self.times).ok()? {
             Times::Never => None,
             Times::Every(period) => (after.div_euclid(period) + 1).checked_mul(period),
-            Times::Calendar(calendar) => calendar.next_after(after, &self.zone),
+            Times::Cron(cron) => next_in_zone(&cron, after, &self.zone.parse()?),
         };
         next.map(Timestamp::from_seconds)
     }
@@ -144,138 +152,80 @@ enum Times {
     Never,
     /// At multiples of this many seconds since 1970.
     Every(i64),
-    Calendar(Calendar),
-}
-
-/// Each field has one bit for each of its values.
-struct Calendar {
-    minutes: u64,
-    hours: u64,
-    days: u64,
-    months: u64,
-    weekdays: u64,
-    /// As in cron: if both kinds of days are restricted, one of them has to match.
-    either_day: bool,
+    Cron(Box<Cron>),
 }
 
 impl Times {
     fn parse(text: &str) -> Result<Self, String> {
-        let fields = match text.trim() {
-            "@never" => return Ok(Self::Never),
-            "@hourly" => "0 * * * *",
-            "@daily" | "@midnight" => "0 0 * * *",
-            "@weekly" => "0 0 * * 0",
-            "@monthly" => "0 0 1 * *",
-            "@yearly" | "@annually" => "0 0 1 1 *",
-            other => other,
+        let cron = match *text.split_whitespace().collect::<Vec<_>>() {
+            ["@never"] => return Ok(Self::Never),
+            ["@every", period] => {
+                return parse_go_duration(period)
+                    .filter(|period| period.subsec_nanos() == 0 && !period.is_zero())
+                    .and_then(|period| i64::try_from(period.as_secs()).ok())
+                    .map(Self::Every)
+                    .ok_or_else(|| "expected whole seconds, such as `@every 90s`".to_owned());
+            }
+            [minute, hour, day, month, weekday] => {
+                let fields = [minute, hour, day, month, weekday];
+                Some(parse_fields(fields).ok_or_else(|| name_bad_field(fields))?)
+            }
+            [nickname] => nickname.parse().ok(),
+            _ => None,
         };
-        match *fields.split_whitespace().collect::<Vec<_>>() {
-            ["@every", period] => parse_go_duration(period)
-                .filter(|period| period.subsec_nanos() == 0 && !period.is_zero())
-                .and_then(|period| i64::try_from(period.as_secs()).ok())
-                .map(Self::Every)
-                .ok_or_else(|| "expected whole seconds, such as `@every 90s`".to_owned()),
-            [minutes, hours, days, months, weekdays] => {
-                let either_day = !days.starts_with('*') && !weekdays.starts_with('*');
-                let weekdays = field(weekdays, "weekday", (0, 7), &WEEKDAYS)?;
-                Ok(Self::Calendar(Calendar {
-                    minutes: field(minutes, "minute", (0, 59), &[])?,
-                    hours: field(hours, "hour", (0, 23), &[])?,
-                    days: field(days, "day", (1, 31), &[])?,
-                    months: field(months, "month", (1, 12), &MONTHS)?,
-                    // Sunday is 0 and 7.
-                    weekdays: weekdays | weekdays >> 7,
-                    either_day,
-                }))
-            }
-            _ => Err("expected `MINUTE HOUR DAY MONTH WEEKDAY`, @hourly, @daily, @weekly, \
-                      @monthly, @yearly, `@every 90s` or @never"
-                .to_owned()),
-        }
-    }
-}
-
-/// Reads `*`, `5`, `mon-fri`, `*/15`, and lists of them.
-fn field(
-    text: &str,
-    name: &str,
-    (min, max): (usize, usize),
-    words: &[&str],
-) -> Result<u64, String> {
-    let value = |text: &str| {
-        let named = words.iter().position(|word| word.eq_ignore_ascii_case(text));
-        named.map(|at| at + min).or(text.parse().ok()).filter(|it| (min..=max).contains(it))
-    };
-    let bits = |part: &str| {
-        let (range, step) = match part.split_once('/') {
-            Some((range, step)) => {
-                (range, Some(step.parse().ok().filter(|it| (1..=max).contains(it))?))
-            }
-            None => (part, None),
-        };
-        let (first, last) = match range.split_once('-') {
-            Some((first, last)) => (value(first)?, value(last)?),
-            None if range == "*" => (min, max),
-            None => (value(range)?, if step.is_some() { max } else { value(range)? }),
-        };
-        let values = (first..=last).step_by(step.unwrap_or(1));
-        values.map(|value| 1u64 << value).reduce(|all, bit| all | bit)
-    };
-    text.split(',').try_fold(0, |all, part| {
-        let wrong = || format!("`{part}` is not a valid {name}: use numbers from {min} to {max}");
-        Ok(all | bits(part).ok_or_else(wrong)?)
-    })
-}
-
-impl Calendar {
-    fn next_after(&self, after: i64, zone: &Zone) -> Option<i64> {
-        // A local day is less than a day away from the same day in UTC.
-        let first = after.div_euclid(DAY_S) - 1;
-        let mut best: Option<i64> = None;
-        for midnight in (first..=first + DAYS_SEARCHED_MAX).map(|day| day * DAY_S) {
-            if best.is_some_and(|best| best < midnight - DAY_S) {
-                break;
-            }
-            if self.has_day(midnight) {
-                let times = self.times_of_day(midnight, zone)?.into_iter();
-                best = times.filter(|time| *time > after).chain(best).min();
-            }
-        }
-        best
-    }
-
-    fn has_day(&self, midnight: i64) -> bool {
-        DateTime::from_timestamp(midnight, 0).is_some_and(|date| {
-            let day = has(self.days, date.day());
-            let weekday = has(self.weekdays, date.weekday().num_days_from_sunday());
-            has(self.months, date.month())
-                && if self.either_day { day || weekday } else { day && weekday }
+        cron.map(|cron| Self::Cron(Box::new(cron))).ok_or_else(|| {
+            "expected `MINUTE HOUR DAY MONTH WEEKDAY`, @hourly, @daily, @weekly, @monthly, \
+             @yearly, `@every 90s` or @never"
+                .to_owned()
         })
     }
-
-    /// A time that the clocks jump over is read by the offset before the jump. One that they repeat counts once, unless
-    /// the job runs in every hour.
-    fn times_of_day(&self, midnight: i64, zone: &Zone) -> Option<Vec<i64>> {
-        let (old, new) = (zone.offset_at(midnight - DAY_S)?, zone.offset_at(midnight + 2 * DAY_S)?);
-        let mut times = Vec::new();
-        for hour in (0..24).filter(|hour| has(self.hours, *hour)) {
-            for minute in (0..60).filter(|minute| has(self.minutes, *minute)) {
-                let local = midnight + i64::from(hour * 3_600 + minute * 60);
-                let exists = |offset: i64| zone.offset_at(local - offset) == Some(offset);
-                let as_new = old != new && exists(new);
-                let as_old = !as_new || exists(old);
-                times.extend(as_old.then_some(local - old));
-                if as_new && (!as_old || self.hours.count_ones() == 24) {
-                    times.push(local - new);
-                }
-            }
-        }
-        Some(times)
-    }
 }
 
-const fn has(bits: u64, value: u32) -> bool {
-    bits >> value & 1 == 1
+fn parse_fields(fields: [&str; 5]) -> Option<Cron> {
+    // `*/90` in the minutes would mean every hour, which is not what its author wants.
+    let has_long_step = fields.iter().zip(FIELDS).any(|(field, (_, _, max))| {
+        let steps = field.split(',').filter_map(|part| part.split_once('/')?.1.parse().ok());
+        steps.max().is_some_and(|step: u32| step > max)
+    });
+    // As in cron, day and weekday are alternatives only if neither begins with a star.
+    let both_days = fields[2].starts_with('*') || fields[4].starts_with('*');
+    let parser = CronParser::builder().sloppy_ranges(true).dom_and_dow(both_days).build();
+    parser.parse(&fields.join(" ")).ok().filter(|_| !has_long_step)
+}
+
+/// croner's errors don't say which field is wrong, so each is tried alone.
+fn name_bad_field(fields: [&str; 5]) -> String {
+    let alone = |at| std::array::from_fn(|other| if other == at { fields[at] } else { "*" });
+    let at = (0..fields.len()).find(|at| parse_fields(alone(*at)).is_none()).unwrap_or(0);
+    let (name, min, max) = FIELDS[at];
+    format!("`{}` is not a valid {name}: use numbers from {min} to {max}", fields[at])
+}
+
+/// The first time of `cron` in `zone` that is later than `after`. Both are Unix seconds.
+///
+/// A local time that the clocks jump over is read by the offset before the jump, so 02:30 runs at 03:30. One that they
+/// repeat counts once, unless the job runs in every hour. croner's own rule would drop runs of some daily jobs and
+/// repeat others, so it is asked only for local times.
+fn next_in_zone(cron: &Cron, after: i64, zone: &TimeZone) -> Option<i64> {
+    let after = jiff::Timestamp::from_second(after).ok()?;
+    let is_hourly = cron.pattern.hours.values().len() == 24;
+    // Around a change of offset, a local time that has passed by one offset is still to come by the other.
+    let nearby = [-24, 0, 24].map(|hours| after.checked_add(SignedDuration::from_hours(hours)));
+    let least = nearby.into_iter().flatten().map(|at| zone.to_offset(at)).min()?;
+    let mut best: Option<jiff::Timestamp> = None;
+    for local in cron.iter_after(least.to_datetime(after)).take(CANDIDATES_MAX) {
+        if best.is_some_and(|best| local > Offset::MAX.to_datetime(best)) {
+            break;
+        }
+        let time = zone.to_ambiguous_timestamp(local);
+        let repeats = is_hourly && matches!(time.offset(), AmbiguousOffset::Fold { .. });
+        let times = [time.compatible().ok(), time.later().ok().filter(|_| repeats)];
+        best = times.into_iter().flatten().filter(|at| *at > after).chain(best).min();
+        if best.is_some() && !time.is_ambiguous() {
+            break;
+        }
+    }
+    best.map(jiff::Timestamp::as_second)
 }
 
 #[cfg(test)]
@@ -304,6 +254,10 @@ mod tests {
         check("0 0 * * MON-fri", "", "27-01-01T00:00 27-01-04T00:00");
         check("0 0 * * 7", "", "27-01-01T00:00 27-01-03T00:00");
         check("0 0 13 * 5", "", "27-01-02T00:00 27-01-08T00:00 27-01-13T00:00");
+        check("0 0 */2 * 5", "", "27-01-01T00:00 27-01-15T00:00");
+        check("0 0 L * *", "", "27-01-31T00:00 27-02-28T00:00");
+        check("0 0 * * 5L,1#2", "", "27-01-01T00:00 27-01-11T00:00 27-01-29T00:00");
+        check("5/30 0 * * *", "", "27-01-01T00:05 27-01-01T00:35");
         check("0 0 29 feb *", "", "28-02-29T00:00 32-02-29T00:00");
         check("@monthly", "IST-5:30", "27-01-02T00:00 27-01-31T18:30");
         check("0 23 * * *", "HST10", "27-01-02T01:00 27-01-02T09:00");
@@ -315,6 +269,8 @@ mod tests {
     fn daylight_saving_neither_drops_nor_repeats_a_daily_run() {
         check("30 2 * * *", BERLIN, "27-03-27T01:30 27-03-28T01:30 27-03-29T00:30");
         check("30 2 * * *", BERLIN, "27-10-30T00:30 27-10-31T00:30 27-11-01T01:30");
+        check("30 2,14 * * *", BERLIN, "27-03-27T13:30 27-03-28T01:30 27-03-28T12:30");
+        check("30 2,14 * * *", BERLIN, "27-10-30T12:30 27-10-31T00:30 27-10-31T13:30");
     }
 
     #[test]
@@ -330,6 +286,8 @@ mod tests {
         for times in fields.into_iter().chain(others) {
             assert!(schedule(times, "").check_times().is_err(), "{times}");
         }
+        let said = schedule("0 24 * * *", "").check_times().unwrap_err();
+        assert_eq!(said, "`24` is not a valid hour: use numbers from 0 to 23");
     }
 
     #[test]

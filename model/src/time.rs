@@ -1,6 +1,7 @@
 //! Wall-clock time as data.
 
-use chrono::{DateTime, SecondsFormat};
+use jiff::fmt::temporal::Pieces;
+use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 use std::time::{Duration, SystemTime};
 
@@ -21,8 +22,29 @@ impl Timestamp {
 
     /// Reads RFC 3339. A time outside the years 1677 to 2262 saturates.
     pub fn from_rfc3339(text: &str) -> Option<Self> {
-        let time = DateTime::parse_from_rfc3339(text).ok()?;
-        Some(time.timestamp_nanos_opt().map_or_else(|| Self::from_seconds(time.timestamp()), Self))
+        let pieces = Pieces::parse(text).ok()?;
+        // By subtraction, because the last day of 9999 is a date for jiff but not a timestamp.
+        let epoch = jiff::civil::datetime(1970, 1, 1, 0, 0, 0, 0);
+        let local = pieces.date().to_datetime(pieces.time()?).duration_since(epoch).as_nanos();
+        let offset = i128::from(pieces.to_numeric_offset()?.seconds()) * 1_000_000_000;
+        Some(Self::from_nanos(local - offset))
+    }
+
+    /// Reads `2026-01-02[T03[:04[:05]]]` with an optional offset. Without one, it is a time in `local`.
+    pub fn from_date(text: &str, local: &TimeZone) -> Option<Self> {
+        let (day, rest) = text.split_at_checked("2026-01-02".len())?;
+        let (clock, offset) = rest.split_at(rest.find(['Z', 'z', '+', '-']).unwrap_or(rest.len()));
+        let padding = "T00:00:00".get(clock.len()..).unwrap_or_default();
+        let whole = format!("{day}{clock}{padding}{offset}");
+        if offset.is_empty() {
+            Some(Self::from_nanos(local.to_timestamp(whole.parse().ok()?).ok()?.as_nanosecond()))
+        } else {
+            Self::from_rfc3339(&whole)
+        }
+    }
+
+    fn from_nanos(nanos: i128) -> Self {
+        Self(i64::try_from(nanos).unwrap_or(if nanos < 0 { i64::MIN } else { i64::MAX }))
     }
 
     /// Reads a time as Docker does: Unix seconds with an optional fraction, RFC 3339, or a span before `now` (`1h30m`).
@@ -45,12 +67,17 @@ impl Timestamp {
 
     /// RFC 3339 in UTC, with nine digits of fraction.
     pub fn rfc3339(self) -> String {
-        DateTime::from_timestamp_nanos(self.0).to_rfc3339_opts(SecondsFormat::Nanos, true)
+        format!("{:.9}", jiff::Timestamp::from(self))
+    }
+
+    /// RFC 3339 in UTC without trailing zeros in the fraction, as Go's `RFC3339Nano`. Allocates nothing.
+    pub fn rfc3339_trimmed(self) -> impl std::fmt::Display {
+        jiff::Timestamp::from(self)
     }
 
     /// The time in UTC by a pattern of strftime(3), which must be valid.
     pub fn format(self, pattern: &'static str) -> String {
-        DateTime::from_timestamp_nanos(self.0).format(pattern).to_string()
+        jiff::Timestamp::from(self).strftime(pattern).to_string()
     }
 
     /// This time plus `duration`, saturating.
@@ -68,6 +95,13 @@ impl Timestamp {
 impl From<SystemTime> for Timestamp {
     fn from(time: SystemTime) -> Self {
         Self::from_unix(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default())
+    }
+}
+
+impl From<Timestamp> for jiff::Timestamp {
+    fn from(time: Timestamp) -> Self {
+        // The default is never used: jiff's range is wider than that of 64 bits of nanoseconds.
+        Self::from_nanosecond(time.0.into()).unwrap_or_default()
     }
 }
 
@@ -103,4 +137,62 @@ pub fn parse_go_duration(text: &str) -> Option<Duration> {
         total += number * seconds;
     }
     (!text.is_empty()).then(|| Duration::try_from_secs_f64(total).ok()).flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    #[test]
+    fn known_times_are_written_and_read() {
+        let check = |nanos, text: &str| {
+            assert_eq!(Timestamp(nanos).rfc3339_trimmed().to_string(), text);
+            assert_eq!(Timestamp::from_rfc3339(text), Some(Timestamp(nanos)), "{text}");
+        };
+        check(0, "1970-01-01T00:00:00Z");
+        check(951_782_400_000_000_000, "2000-02-29T00:00:00Z");
+        check(1_700_000_000_120_000_000, "2023-11-14T22:13:20.12Z");
+        check(-1, "1969-12-31T23:59:59.999999999Z");
+        assert_eq!(Timestamp(0).rfc3339(), "1970-01-01T00:00:00.000000000Z");
+        assert_eq!(Timestamp(0).format("%b %e %FT%T%.6fZ"), "Jan  1 1970-01-01T00:00:00.000000Z");
+        assert_eq!(Timestamp::from_rfc3339("0001-01-01T00:00:00Z"), Some(Timestamp(i64::MIN)));
+        assert_eq!(Timestamp::from_rfc3339("9999-12-31T23:59:59Z"), Some(Timestamp(i64::MAX)));
+    }
+
+    #[test]
+    fn offsets_are_read_and_rubbish_is_not() {
+        assert_eq!(Timestamp::from_rfc3339("1970-01-01T02:00:00+02:00"), Some(Timestamp(0)));
+        for text in
+            ["", "1970", "1970-13-01T00:00:00Z", "1970-01-01T00:00:00", "197a-01-01T00:00:00Z"]
+        {
+            assert_eq!(Timestamp::from_rfc3339(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_date_without_an_offset_is_local() {
+        for (text, hours) in [
+            ("1970-01-02", 23),
+            ("1970-01-02Z", 24),
+            ("1970-01-02T03", 26),
+            ("1970-01-02T03:00-02:00", 29),
+        ] {
+            let read = Timestamp::from_date(text, &TimeZone::fixed(jiff::tz::offset(1)));
+            assert_eq!(read, Some(Timestamp::from_seconds(hours * 3600)), "{text}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn every_time_survives_text(nanos in any::<i64>()) {
+            let text = Timestamp(nanos).rfc3339_trimmed().to_string();
+            prop_assert_eq!(Timestamp::from_rfc3339(&text), Some(Timestamp(nanos)));
+        }
+
+        #[test]
+        fn any_text_is_a_time_or_none(text in "\\PC{0,40}") {
+            assert!(Timestamp::from_rfc3339(&text).is_none_or(|time| Timestamp::from_rfc3339(&time.rfc3339()) == Some(time)));
+        }
+    }
 }

@@ -1,6 +1,7 @@
 //! Times and spans as Docker's API writes them.
 
 use crate::error::{ApiError, ApiResult};
+use jiff::tz::TimeZone;
 use shoal_model::Timestamp;
 use std::time::SystemTime;
 
@@ -34,7 +35,10 @@ pub(crate) fn parse_time(field: &str, text: &str, now: Timestamp) -> ApiResult<O
         return Ok(None);
     }
     let text = cut_to_nanoseconds(text);
-    if let Some(at) = Timestamp::parse(text, now).or_else(|| parse_date(text, local_offset_s())) {
+    // Docker reads a date by the present offset, whatever the offset was on that date.
+    let date =
+        || Timestamp::from_date(text, &TimeZone::fixed(TimeZone::system().to_offset(now.into())));
+    if let Some(at) = Timestamp::parse(text, now).or_else(date) {
         return Ok(Some(at));
     }
     Err(ApiError::field(
@@ -53,24 +57,9 @@ fn cut_to_nanoseconds(text: &str) -> &str {
     }
 }
 
-/// Reads `2026-01-02[T03[:04[:05]]]` with an optional zone. Without one, the time is `offset_s` ahead of UTC.
-fn parse_date(text: &str, offset_s: i64) -> Option<Timestamp> {
-    let (date, rest) = text.split_at_checked("2026-01-02".len())?;
-    let (time, zone) = rest.split_at(rest.find(['Z', '+', '-']).unwrap_or(rest.len()));
-    let padding = "T00:00:00".get(time.len()..).unwrap_or_default();
-    let (zone, offset_s) = if zone.is_empty() { ("Z", offset_s) } else { (zone, 0) };
-    let at = Timestamp::from_rfc3339(&format!("{date}{time}{padding}{zone}"))?;
-    Some(Timestamp(at.0.saturating_sub(Timestamp::from_seconds(offset_s).0)))
-}
-
 /// Seconds that local time is ahead of UTC.
 pub(crate) fn local_offset_s() -> i64 {
-    // SAFETY: all zeros is a valid `tm`, and both pointers are valid during the call.
-    unsafe {
-        let mut local: libc::tm = std::mem::zeroed();
-        libc::localtime_r(&now().seconds(), &raw mut local);
-        local.tm_gmtoff
-    }
+    TimeZone::system().to_offset(now().into()).seconds().into()
 }
 
 #[cfg(test)]
@@ -97,22 +86,6 @@ mod tests {
         }
         for text in ["soon", "10x", "1.2.3", "--", "1e3"] {
             assert!(parse_time("since", text, now).is_err(), "{text}");
-        }
-    }
-
-    #[test]
-    fn a_date_without_a_zone_is_local() {
-        for (text, hours) in [
-            ("1970-01-02", 23),
-            ("1970-01-02Z", 24),
-            ("1970-01-02T03", 26),
-            ("1970-01-02T03:00-02:00", 29),
-        ] {
-            assert_eq!(
-                parse_date(text, 3600),
-                Some(Timestamp::from_seconds(hours * 3600)),
-                "{text}"
-            );
         }
     }
 

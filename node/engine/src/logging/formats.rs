@@ -2,8 +2,9 @@
 
 use super::subject::{Subject, short};
 use flate2::Compression;
-use serde_json::json;
-use shoal_runtime::logs::{LogEntry, StreamKind, format_rfc3339};
+use serde::Serialize;
+use shoal_runtime::logs::{LogEntry, StreamKind};
+use std::collections::BTreeMap;
 use std::io::{self, Read as _};
 
 /// Payload of a GELF chunk that fits one Ethernet frame, and the most chunks of a message.
@@ -83,11 +84,13 @@ impl Format {
                 frames.extend(filled.map(|one| syslog(*facility, style, subject, one).into_bytes()))
             }
             Self::GelfStream => {
-                frames.extend(filled.map(|one| (gelf(subject, one) + "\0").into_bytes()))
+                for message in filled {
+                    frames.push((gelf(subject, message)? + "\0").into_bytes());
+                }
             }
             Self::GelfDatagrams(packing) => {
                 for message in filled {
-                    frames.extend(chunks(packing.pack(gelf(subject, message).as_bytes())?));
+                    frames.extend(chunks(packing.pack(gelf(subject, message)?.as_bytes())?));
                 }
             }
             Self::Fluent { nanos, ack } => {
@@ -114,7 +117,7 @@ fn journal(subject: &Subject, message: &Message<'_>) -> Vec<u8> {
     field("CONTAINER_TAG", &subject.tag);
     field("IMAGE_NAME", &subject.image);
     field("SYSLOG_IDENTIFIER", &subject.tag);
-    field("SYSLOG_TIMESTAMP", &format_rfc3339(message.entry.time));
+    field("SYSLOG_TIMESTAMP", &message.entry.time.rfc3339_trimmed().to_string());
     if let Some([id, number, last]) = message.partial(subject) {
         field("CONTAINER_PARTIAL_ID", &id);
         field("CONTAINER_PARTIAL_ORDINAL", &number);
@@ -155,25 +158,44 @@ fn syslog(
     }
 }
 
-fn gelf(subject: &Subject, message: &Message<'_>) -> String {
-    let mut out = json!({
-        "version": "1.1",
-        "host": subject.host,
-        "short_message": message.text,
-        "timestamp": (message.entry.time.0 / 1_000_000) as f64 / 1000.0,
-        "level": message.severity(),
-        "_container_id": subject.id,
-        "_container_name": subject.name,
-        "_image_id": subject.image_id,
-        "_image_name": subject.image,
-        "_command": subject.command,
-        "_tag": subject.tag,
-        "_created": subject.created,
-    });
-    for (name, value) in &subject.attributes {
-        out[format!("_{}", name.strip_prefix('_').unwrap_or(name))] = json!(value);
-    }
-    out.to_string()
+/// A message in the Graylog Extended Log Format.
+#[derive(Serialize)]
+struct Gelf<'a> {
+    version: &'a str,
+    host: &'a str,
+    short_message: &'a str,
+    /// Unix seconds, to the millisecond.
+    timestamp: f64,
+    level: usize,
+    /// The names of these begin with `_`.
+    #[serde(flatten)]
+    additional: BTreeMap<String, &'a str>,
+}
+
+fn gelf(subject: &Subject, message: &Message<'_>) -> io::Result<String> {
+    let own = [
+        ("container_id", &subject.id),
+        ("container_name", &subject.name),
+        ("image_id", &subject.image_id),
+        ("image_name", &subject.image),
+        ("command", &subject.command),
+        ("tag", &subject.tag),
+        ("created", &subject.created),
+    ];
+    let chosen = subject
+        .attributes
+        .iter()
+        .map(|(name, value)| (name.strip_prefix('_').unwrap_or(name), value));
+    let additional =
+        own.into_iter().chain(chosen).map(|(name, value)| (format!("_{name}"), value.as_str()));
+    Ok(serde_json::to_string(&Gelf {
+        version: "1.1",
+        host: &subject.host,
+        short_message: message.text,
+        timestamp: (message.entry.time.0 / 1_000_000) as f64 / 1000.0,
+        level: message.severity(),
+        additional: additional.collect(),
+    })?)
 }
 
 impl Packing {

@@ -1,11 +1,11 @@
 //! One log record as a line of JSON.
 
-use super::time::{parse_rfc3339, push_rfc3339};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use shoal_model::Timestamp;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::fmt::Write as _;
 
 /// Where output came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
@@ -65,7 +65,7 @@ pub(super) fn decode(line: &[u8]) -> Option<LogEntry> {
     let record: Record<'_> = serde_json::from_slice(line).ok()?;
     Some(LogEntry {
         stream: record.stream,
-        time: parse_rfc3339(&record.time)?,
+        time: Timestamp::from_rfc3339(&record.time)?,
         line: Bytes::from(record.log.into_owned()),
         attrs: record.attrs,
         continued: false,
@@ -92,7 +92,8 @@ pub(super) fn encode(
     out.push('"');
     out.push_str(attrs);
     out.push_str(",\"time\":\"");
-    push_rfc3339(out, time);
+    // Writing to a string can't fail.
+    assert!(write!(out, "{}", time.rfc3339_trimmed()).is_ok());
     out.push_str("\"}\n");
 }
 

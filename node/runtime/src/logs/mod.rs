@@ -9,13 +9,11 @@ mod files;
 mod format;
 mod reader;
 mod tail;
-mod time;
 mod writer;
 
 pub use cursor::{Cursor, Position};
 pub use format::{LogEntry, StreamKind};
 pub use reader::{LogError, LogOptions, LogStream, read_logs};
-pub use time::{format_rfc3339, parse_rfc3339};
 pub(crate) use writer::LogWriter;
 
 /// Bytes of output after which a line without an end is written as a record of its own: 16 KiB, as docker has it.
