@@ -307,7 +307,7 @@ fn root_manager_says_while_it_lasts_that_its_disk_is_stalled() {
             metric 'slow_fsyncs_total [1-9]'; metric 'fsync_stalled_seconds .*[1-9]'
             fsfreeze -u {data}
             soon grep 'slow fsync.*longest_ms' {log}
-            soon metric 'fsync_stalled_seconds 0$'; metric 'slow_fsyncs_total [1-9]'
+            soon metric 'fsync_stalled_seconds 0.0$'; metric 'slow_fsyncs_total [1-9]'
             "#,
             data = host.dir.join("data").display(),
             log = host.log_path().display(),

@@ -13,7 +13,6 @@ use futures_util::future::BoxFuture;
 use http::{StatusCode, header};
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use shoal_overlay_net::metrics::CONTENT_TYPE;
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
@@ -24,6 +23,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tower_service::Service;
 
+/// The Prometheus text format.
+const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 const CONNECTIONS_MAX: usize = 32;
 /// Pause after a failed accept: out of descriptors, most likely.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);

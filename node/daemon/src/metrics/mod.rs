@@ -1,13 +1,17 @@
 //! The daemon's numbers for monitoring. docs/reference/metrics.md lists them.
 
+mod network;
+mod scrape;
+
 use crate::lifecycle::Lifecycle;
 use crate::linux::DiskWatch;
+use prometheus_client::metrics::MetricType;
+use scrape::Scrape;
 use shoal_agent::AgentHandle;
 use shoal_agent::agent::SessionState;
 use shoal_engine::EngineHandle;
 use shoal_manager::ManagerHandle;
 use shoal_manager::consensus::Leadership;
-use shoal_overlay_net::metrics::{Exposition, MetricKind, OverlayMetrics};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -20,16 +24,14 @@ pub(crate) async fn render(
     lifecycle: &Lifecycle,
     disk: &DiskWatch,
 ) -> String {
-    let mut out = Exposition::new();
+    let mut out = Scrape::default();
     write_build(&mut out);
     write_process(&mut out);
     write_engine(&mut out, engine).await;
-    out.family(
-        MetricKind::Gauge,
+    out.gauge(
         "shoal_disk_low",
         "1 if the data root is nearly out of space or inodes.",
-        [],
-        [([], f64::from(u8::from(disk.shortage().borrow().is_some())))],
+        u64::from(disk.shortage().borrow().is_some()),
     );
     if let Some(agent) = lifecycle.agent() {
         write_agent(&mut out, &agent);
@@ -39,26 +41,26 @@ pub(crate) async fn render(
     }
     if let Some(overlay) = engine.overlay() {
         match tokio::time::timeout(PART_MAX, overlay.metrics()).await {
-            Ok(metrics) => OverlayMetrics::write(&metrics, &mut out),
+            Ok(metrics) => network::write(&metrics, &mut out),
             Err(_) => tracing::warn!("failed to collect overlay network metrics"),
         }
     }
     out.finish()
 }
 
-fn write_build(out: &mut Exposition) {
+fn write_build(out: &mut Scrape) {
     let commit = option_env!("SHOAL_GIT_COMMIT").unwrap_or("unknown");
     out.family(
-        MetricKind::Gauge,
+        MetricType::Gauge,
         "shoal_build_info",
         "Build information; always 1.",
         ["version", "commit"],
-        [([env!("CARGO_PKG_VERSION"), commit], 1.0)],
+        [([env!("CARGO_PKG_VERSION"), commit], 1_u64)],
     );
 }
 
 /// The names of Prometheus' own client libraries.
-fn write_process(out: &mut Exposition) {
+fn write_process(out: &mut Scrape) {
     let process = match Process::read() {
         Ok(process) => process,
         Err(err) => {
@@ -66,27 +68,13 @@ fn write_process(out: &mut Exposition) {
             return;
         }
     };
-    out.family(
-        MetricKind::Counter,
-        "process_cpu_seconds_total",
-        "CPU time of the daemon.",
-        [],
-        [([], process.cpu_seconds)],
-    );
-    out.family(
-        MetricKind::Gauge,
+    out.counter("process_cpu_seconds", "CPU time of the daemon.", process.cpu_seconds);
+    out.gauge(
         "process_resident_memory_bytes",
         "Resident memory of the daemon.",
-        [],
-        [([], process.resident_bytes as f64)],
+        process.resident_bytes,
     );
-    out.family(
-        MetricKind::Gauge,
-        "process_open_fds",
-        "Open file descriptors of the daemon.",
-        [],
-        [([], process.open_fds as f64)],
-    );
+    out.gauge("process_open_fds", "Open file descriptors of the daemon.", process.open_fds as u64);
 }
 
 struct Process {
@@ -112,7 +100,7 @@ impl Process {
     }
 }
 
-async fn write_engine(out: &mut Exposition, engine: &EngineHandle) {
+async fn write_engine(out: &mut Scrape, engine: &EngineHandle) {
     let info = match tokio::time::timeout(PART_MAX, engine.info()).await {
         Ok(Ok(info)) => info,
         Ok(Err(err)) => {
@@ -130,81 +118,59 @@ async fn write_engine(out: &mut Exposition, engine: &EngineHandle) {
         ("stopped", info.containers_stopped),
     ];
     out.family(
-        MetricKind::Gauge,
+        MetricType::Gauge,
         "shoal_containers",
         "Containers on this node by state.",
         ["state"],
-        states.map(|(state, count)| ([state], count as f64)),
+        states.map(|(state, count)| ([state], count as u64)),
     );
-    out.family(
-        MetricKind::Gauge,
-        "shoal_images",
-        "Images on this node.",
-        [],
-        [([], info.images as f64)],
-    );
+    out.gauge("shoal_images", "Images on this node.", info.images as u64);
 }
 
-fn write_agent(out: &mut Exposition, agent: &AgentHandle) {
+fn write_agent(out: &mut Scrape, agent: &AgentHandle) {
     let open = matches!(*agent.session_state().borrow(), SessionState::Open { .. });
-    out.family(
-        MetricKind::Gauge,
+    out.gauge(
         "shoal_session_open",
         "1 if the node has a session with the leading manager.",
-        [],
-        [([], f64::from(u8::from(open)))],
+        u64::from(open),
     );
     let mut states: BTreeMap<&str, u64> = BTreeMap::new();
     for (_, status) in agent.statuses() {
         *states.entry(status.state.as_str()).or_default() += 1;
     }
     out.family(
-        MetricKind::Gauge,
+        MetricType::Gauge,
         "shoal_tasks",
         "Service tasks on this node by observed state.",
         ["state"],
-        states.iter().map(|(state, count)| ([*state], *count as f64)),
+        states.iter().map(|(state, count)| ([*state], *count)),
     );
 }
 
-fn write_manager(out: &mut Exposition, manager: &ManagerHandle) {
+fn write_manager(out: &mut Scrape, manager: &ManagerHandle) {
     let leadership = manager.consensus().leadership().borrow().clone();
-    out.family(
-        MetricKind::Gauge,
+    out.gauge(
         "shoal_raft_leader",
         "1 if this manager is the leader, 0 if it is a follower.",
-        [],
-        [([], f64::from(u8::from(leadership.is_leader())))],
+        u64::from(leadership.is_leader()),
     );
     if let Leadership::Leader { term } = leadership {
-        out.family(
-            MetricKind::Gauge,
-            "shoal_raft_term",
-            "Current Raft term; reported by the leader only.",
-            [],
-            [([], term as f64)],
-        );
+        out.gauge("shoal_raft_term", "Current Raft term; reported by the leader only.", term);
     }
-    out.family(
-        MetricKind::Gauge,
+    out.gauge(
         "shoal_raft_applied_index",
         "Index of the last entry that this manager's store has applied.",
-        [],
-        [([], manager.store().view().version().0 as f64)],
+        manager.store().view().version().0,
     );
     let syncs = manager.sync_stats();
-    out.family(
-        MetricKind::Counter,
-        "shoal_raft_slow_fsyncs_total",
+    out.counter(
+        "shoal_raft_slow_fsyncs",
         "Writes to the Raft log that took 500 ms or more to reach the disk.",
-        [],
-        [([], syncs.slow as f64)],
+        syncs.slow,
     );
-    out.family(
-        MetricKind::Gauge,
+    out.gauge(
         "shoal_raft_fsync_stalled_seconds",
         "How long a slow write to the Raft log has been waiting for the disk; 0 if none is.",
-        [],
-        [([], syncs.stalled_for.unwrap_or_default().as_secs_f64())],
+        syncs.stalled_for.unwrap_or_default().as_secs_f64(),
     );
 }

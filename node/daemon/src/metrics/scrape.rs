@@ -1,0 +1,100 @@
+//! Collects the samples of one scrape, for prometheus-client to encode.
+//!
+//! The daemon's parts keep their own counts, so a scrape registers values that were just read, not live counters.
+
+use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet, prometheus_text};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::registry::Registry;
+use std::fmt;
+
+/// The value of a sample. Counts stay whole, so that they are written without a fraction.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Number {
+    Whole(u64),
+    Real(f64),
+}
+
+impl From<u64> for Number {
+    fn from(value: u64) -> Self {
+        Self::Whole(value)
+    }
+}
+
+impl From<f64> for Number {
+    fn from(value: f64) -> Self {
+        Self::Real(value)
+    }
+}
+
+/// The name of a counter is given without `_total`, which the encoder appends.
+#[derive(Debug, Default)]
+pub(super) struct Scrape(Registry);
+
+impl Scrape {
+    pub(super) fn gauge(&mut self, name: &str, help: &str, value: impl Into<Number>) {
+        self.family(MetricType::Gauge, name, help, [], [([], value)]);
+    }
+
+    pub(super) fn counter(&mut self, name: &str, help: &str, value: impl Into<Number>) {
+        self.family(MetricType::Counter, name, help, [], [([], value)]);
+    }
+
+    /// Adds samples, each with its label values in the order of `labels`. A family without samples is left out.
+    pub(super) fn family<'a, const N: usize, V: Into<Number>>(
+        &mut self,
+        kind: MetricType,
+        name: &str,
+        help: &str,
+        labels: [&'static str; N],
+        samples: impl IntoIterator<Item = ([&'a str; N], V)>,
+    ) {
+        let sample = |(values, value): ([&str; N], V)| {
+            (labels.into_iter().zip(values.map(str::to_owned)).collect(), value.into())
+        };
+        let samples = samples.into_iter().map(sample).collect();
+        // The registry ends each help text with a full stop of its own.
+        self.0.register(name, help.trim_end_matches('.'), Family { kind, samples });
+    }
+
+    /// The samples in the Prometheus text format.
+    pub(super) fn finish(self) -> String {
+        let mut text = String::new();
+        if let Err(err) = prometheus_text::encode(&mut text, &self.0) {
+            tracing::warn!(%err, "failed to encode metrics");
+        }
+        text
+    }
+}
+
+#[derive(Debug)]
+struct Family {
+    kind: MetricType,
+    samples: Vec<(Vec<(&'static str, String)>, Number)>,
+}
+
+impl EncodeMetric for Family {
+    fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
+        let is_counter = matches!(self.kind, MetricType::Counter);
+        self.samples.iter().try_for_each(|(labels, value)| {
+            let mut sample = encoder.encode_family(labels)?;
+            match value {
+                Number::Whole(n) if is_counter => {
+                    sample.encode_counter::<NoLabelSet, _, f64>(n, None)
+                }
+                Number::Real(n) if is_counter => {
+                    sample.encode_counter::<NoLabelSet, _, f64>(n, None)
+                }
+                Number::Whole(n) => sample.encode_gauge(n),
+                Number::Real(n) => sample.encode_gauge(n),
+            }
+        })
+    }
+
+    fn metric_type(&self) -> MetricType {
+        self.kind
+    }
+
+    fn is_empty(&self) -> bool {
+        self.samples.is_empty()
+    }
+}
