@@ -1,6 +1,7 @@
 //! The daemon's log, as text or as one JSON object per line.
 
-use serde_json::{Map, Value, json};
+use serde::Serialize;
+use serde_json::{Map, Value};
 use shoal_model::Timestamp;
 use std::fmt;
 use std::time::SystemTime;
@@ -37,6 +38,14 @@ pub(crate) fn start(log: &str, json: bool) -> Result<Levels, String> {
     Ok(levels)
 }
 
+#[derive(Serialize)]
+struct Line<'a> {
+    fields: Map<String, Value>,
+    level: &'a str,
+    target: &'a str,
+    timestamp: String,
+}
+
 struct JsonLines;
 
 impl<S: Subscriber + for<'a> LookupSpan<'a>> FormatEvent<S, DefaultFields> for JsonLines {
@@ -48,13 +57,13 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> FormatEvent<S, DefaultFields> for J
     ) -> fmt::Result {
         let mut fields = Fields::default();
         event.record(&mut fields);
-        let line = json!({
-            "timestamp": Timestamp::from(SystemTime::now()).rfc3339(),
-            "level": event.metadata().level().as_str(),
-            "target": event.metadata().target(),
-            "fields": fields.0,
-        });
-        writeln!(writer, "{line}")
+        let line = Line {
+            fields: fields.0,
+            level: event.metadata().level().as_str(),
+            target: event.metadata().target(),
+            timestamp: Timestamp::from(SystemTime::now()).rfc3339(),
+        };
+        writeln!(writer, "{}", serde_json::to_string(&line).map_err(|_| fmt::Error)?)
     }
 }
 

@@ -26,6 +26,11 @@ impl Program {
         self.choose("shoal daemon", "dockerd")
     }
 
+    /// Its name in errors. Scripts that start `dockerd` look for Docker's words.
+    pub(crate) fn description(self) -> &'static str {
+        self.choose("daemon", "Docker daemon")
+    }
+
     /// The default configuration file.
     pub fn config_file(self) -> &'static str {
         self.choose("/etc/shoal/daemon.json", "/etc/docker/daemon.json")

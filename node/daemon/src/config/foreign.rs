@@ -1,6 +1,7 @@
 //! Docker's settings for parts that Shoal does not have.
 //!
-//! One is refused if going without it would take away a protection or change what runs. The others are logged.
+//! One is refused if going without it would take away a protection or change what runs. One that changes where data or
+//! processes end up, or how much disk is used, causes a warning. The others are logged.
 
 use super::setting::{Setting, many, map, one, switch};
 
@@ -13,9 +14,18 @@ pub(super) const TABLE: &[Setting] = &[
     one("containerd-namespace").needless(NO_CONTAINERD),
     one("containerd-plugins-namespace").needless(NO_CONTAINERD),
     one("").key("containerd-plugin-namespace").needless(NO_CONTAINERD),
-    one("storage-driver").short('s').needless("layers are always kept for overlayfs"),
-    many("exec-opt", "exec-opts").needless("cgroups are always managed through cgroupfs"),
-    map("", "builder").needless("the builder has no settings"),
+    one("storage-driver").short('s').warns_unless(
+        &["overlay2", "overlayfs", "overlay"],
+        "layers are always kept for overlayfs, in the file system of the data root",
+    ),
+    many("exec-opt", "exec-opts").warns_unless(
+        &["native.cgroupdriver=cgroupfs"],
+        "cgroups are always managed through cgroupfs, so containers are not units of systemd",
+    ),
+    map("", "builder").warns_unless(
+        &["gc=enabled=true"],
+        "the builder has no settings; limit its cache with `shoal builder prune`",
+    ),
     map("add-runtime", "runtimes").needless("a container that asks for another runtime is refused"),
     one("userland-proxy-path").needless("there is no separate proxy program"),
     one("firewall-backend").needless("rules always go into nftables tables of our own"),

@@ -40,8 +40,8 @@ pub struct Invocation {
 pub(crate) enum ConfigError {
     #[error("invalid argument for --{flag}: {reason}")]
     Flag { flag: &'static str, reason: String },
-    #[error("unable to configure the Docker daemon with file {path}: {reason}")]
-    File { path: PathBuf, reason: String },
+    #[error("unable to configure the {daemon} with file {path}: {reason}")]
+    File { daemon: &'static str, path: PathBuf, reason: String },
     #[error("invalid configuration: `{key}`: {reason}")]
     Combination { key: &'static str, reason: String },
 }
@@ -57,13 +57,14 @@ impl Config {
     pub(crate) fn load(invocation: &Invocation) -> Result<Self, ConfigError> {
         let named = invocation.config_file.clone();
         let path = named.clone().unwrap_or_else(|| invocation.program.config_file().into());
+        let daemon = invocation.program.description();
         let text = match std::fs::read_to_string(&path) {
             Ok(text) => text,
             Err(err) if err.kind() == std::io::ErrorKind::NotFound && named.is_none() => {
                 String::new()
             }
             Err(_) if path.as_os_str().is_empty() => String::new(),
-            Err(err) => return Err(ConfigError::File { path, reason: err.to_string() }),
+            Err(err) => return Err(ConfigError::File { daemon, path, reason: err.to_string() }),
         };
         let mut config = Self { options: DaemonOptions::new(invocation.program), given: [].into() };
         for setting in settings() {
@@ -72,7 +73,7 @@ impl Config {
                 taken.map_err(|reason| ConfigError::Flag { flag: setting.flag, reason })?;
             }
         }
-        let in_file = |reason| ConfigError::File { path: path.clone(), reason };
+        let in_file = |reason| ConfigError::File { daemon, path: path.clone(), reason };
         let entries = file::entries(&text).map_err(|err| in_file(err.to_string()))?;
         config.take_file(&entries).map_err(in_file)?;
         config.options.complete().map_err(|(key, reason)| {
@@ -119,7 +120,7 @@ impl Config {
                 Effect::Refuse(harmless) if !harmless.contains(&value.as_str()) => {
                     Err(format!("not supported: {}", setting.help))
                 }
-                Effect::Refuse(_) | Effect::None => Ok(()),
+                Effect::Refuse(_) | Effect::Warn(_) | Effect::None => Ok(()),
             };
             outcome.map_err(|reason| format!("\"{}\": {reason}", mask_credentials(value)))?;
         }
@@ -127,8 +128,20 @@ impl Config {
         Ok(())
     }
 
-    /// Logs the settings that make no difference here, and those that override the environment.
+    /// The given values that are accepted, although the daemon behaves differently from what they ask for.
+    fn not_honoured(&self) -> impl Iterator<Item = (&'static Setting, &str)> {
+        settings().flat_map(|setting| {
+            let values = self.given.get(setting.key).into_iter().flatten().map(String::as_str);
+            let differs = |value: &&str| matches!(setting.effect, Effect::Warn(harmless) if !harmless.contains(value));
+            values.filter(|value| !value.is_empty()).filter(differs).map(move |value| (setting, value))
+        })
+    }
+
+    /// Logs the settings that are not honoured or make no difference here, and those that override the environment.
     pub(crate) fn report(&self) {
+        for (Setting { key, help, .. }, value) in self.not_honoured() {
+            tracing::warn!(setting = *key, value, reason = *help, "a setting is not honoured");
+        }
         for setting in settings().filter(|setting| matches!(setting.effect, Effect::None)) {
             if self.given.contains_key(setting.key) {
                 tracing::info!(

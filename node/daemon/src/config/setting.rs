@@ -41,6 +41,8 @@ pub(super) enum Effect {
     Apply(Apply),
     /// It makes no difference here, and is logged.
     None,
+    /// The daemon runs safely without it, but not as its author expects. Values other than these cause a warning.
+    Warn(&'static [&'static str]),
     /// It matters, and can't be honoured. Only these values are accepted, because they ask for what is done anyway.
     Refuse(&'static [&'static str]),
 }
@@ -75,6 +77,14 @@ impl Setting {
 
     pub(super) const fn needless(self, help: &'static str) -> Self {
         Self { help, effect: Effect::None, ..self }
+    }
+
+    pub(super) const fn warns_unless(
+        self,
+        values: &'static [&'static str],
+        help: &'static str,
+    ) -> Self {
+        Self { help, effect: Effect::Warn(values), ..self }
     }
 
     pub(super) const fn only(self, values: &'static [&'static str], help: &'static str) -> Self {

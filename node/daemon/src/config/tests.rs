@@ -54,6 +54,18 @@ fn a_bad_file_is_refused_with_line_key_and_reason() {
     }
 }
 
+#[test]
+fn only_values_that_ask_for_other_behaviour_cause_a_warning() {
+    let warned = |file| -> Vec<_> {
+        load("", file).unwrap().not_honoured().map(|(setting, _)| setting.key).collect()
+    };
+    let same = r#"{"storage-driver": "overlay2", "exec-opts": ["native.cgroupdriver=cgroupfs"], "builder": {}}"#;
+    let other = r#"{"storage-driver": "zfs", "exec-opts": ["native.cgroupdriver=systemd"],
+        "builder": {"gc": {"enabled": true, "defaultKeepStorage": "20GB"}}}"#;
+    assert!(warned(same).is_empty());
+    assert_eq!(warned(other), ["storage-driver", "exec-opts", "builder"]);
+}
+
 fn load(flags: &'static str, text: &str) -> Result<Config, ConfigError> {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, text).unwrap();
