@@ -4,15 +4,21 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use std::path::Path;
 
+/// The file of a record whose shape is unknown.
+#[derive(Default, serde::Deserialize)]
+struct RecordFile {
+    record: Value,
+}
+
 /// `blank`, with every field of the file that still has a known shape.
 pub(super) fn known_fields<T: Serialize + DeserializeOwned>(path: &Path, blank: T) -> T {
     let bytes = std::fs::read(path).unwrap_or_default();
-    let found: Value = serde_json::from_slice(&bytes).unwrap_or_default();
+    let found: RecordFile = serde_json::from_slice(&bytes).unwrap_or_default();
     // Through bytes, which reuses the code that reads and writes records.
     let parse = |value: &Value| serde_json::from_slice::<T>(value.to_string().as_bytes());
     let blank_bytes = serde_json::to_vec(&blank).unwrap_or_default();
     let mut merged = serde_json::from_slice(&blank_bytes).unwrap_or_default();
-    merge(&mut merged, "", &found["record"], &|value| parse(value).is_ok());
+    merge(&mut merged, "", &found.record, &|value| parse(value).is_ok());
     parse(&merged).unwrap_or(blank)
 }
 

@@ -9,7 +9,8 @@ use crate::images::{image_error, resolve_error};
 use crate::info::{ContainerInfo, ContainerStatus};
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::{Map, Value};
 use shoal_image::dockerfile::Settings;
 use shoal_image::tree::{Change, Comparison, PathBudget, tar_stream};
 use shoal_image::{Image, NewImage, Reference, ResolveError, Role};
@@ -205,16 +206,45 @@ async fn compare(lower: Vec<PathBuf>, upper: PathBuf, stubs: Vec<PathBuf>) -> Re
     .await
 }
 
+/// The configuration of a committed image. What comes from the parent is kept as it was written.
+#[derive(Serialize)]
+struct Configuration<'a> {
+    #[serde(flatten)]
+    platform: Value,
+    created: &'a str,
+    author: &'a str,
+    container: String,
+    config: &'a Map<String, Value>,
+    history: Vec<Value>,
+}
+
+#[derive(Serialize)]
+struct HistoryEntry<'a> {
+    created: &'a str,
+    created_by: String,
+    author: &'a str,
+    comment: &'a str,
+}
+
 fn configuration(parent: &Image, info: &ContainerInfo, commit: &Commit) -> Value {
-    let now = crate::clock::now().rfc3339();
-    let command = info.config.cmd.as_deref().unwrap_or_default().join(" ");
+    let (created, author) = (&*crate::clock::now().rfc3339(), &*commit.author);
+    let created_by = info.config.cmd.as_deref().unwrap_or_default().join(" ");
     let mut history = parent.history();
-    history.push(json!({ "created": now, "created_by": command, "author": commit.author, "comment": commit.comment }));
-    let mut config = parent.machine();
-    config["created"] = now.into();
-    config["author"] = commit.author.as_str().into();
-    config["container"] = info.id.to_string().into();
-    config["config"] = commit.settings.fields.clone().into();
-    config["history"] = history.into();
-    config
+    history.extend(serde_json::to_value(HistoryEntry {
+        created,
+        created_by,
+        author,
+        comment: &commit.comment,
+    }));
+    let (container, config) = (info.id.to_string(), &commit.settings.fields);
+    // Texts and JSON values always encode.
+    serde_json::to_value(Configuration {
+        platform: parent.machine(),
+        created,
+        author,
+        container,
+        config,
+        history,
+    })
+    .unwrap_or_default()
 }

@@ -20,7 +20,6 @@ use shoal_image::{
 };
 use shoal_model::spec::Platform;
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::time::Duration;
 use tokio::io::AsyncRead;
 use tokio::sync::mpsc;
@@ -165,19 +164,6 @@ impl EngineHandle {
         progress: ProgressSink,
     ) -> Result<Vec<LoadedImage>> {
         let loaded = self.image_store().load_platforms(tar, platforms, progress).await;
-        self.loaded(loaded.map_err(|err| image_error(ErrorKind::InvalidArgument)(&err))?).await
-    }
-
-    /// Takes in an OCI layout directory of this machine.
-    ///
-    /// # Errors
-    /// The directory is invalid.
-    pub async fn image_load_layout(
-        &self,
-        dir: &Path,
-        progress: ProgressSink,
-    ) -> Result<Vec<LoadedImage>> {
-        let loaded = self.image_store().load_layout(dir, progress).await;
         self.loaded(loaded.map_err(|err| image_error(ErrorKind::InvalidArgument)(&err))?).await
     }
 

@@ -7,7 +7,9 @@ use crate::error::{EngineError, Result};
 use crate::oci::devices;
 use crate::oci::yaml::{self, text};
 use oci_spec::runtime::{Hook, LinuxDevice, LinuxDeviceType, Mount};
+use serde::Deserialize;
 use serde_json::Value;
+use shoal_wire::go;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
@@ -31,6 +33,77 @@ pub(crate) struct Registry {
     devices: BTreeMap<String, (usize, Value)>,
     /// The directories, and the files that can't be read.
     searched: String,
+}
+
+/// One file. Edits are read only when their device is requested, so that one that is not supported hides no other device.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Specification {
+    kind: String,
+    devices: Vec<Device>,
+    container_edits: Value,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Device {
+    name: Text,
+    container_edits: Value,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct ContainerEdits {
+    env: Vec<Text>,
+    additional_gids: Vec<Text>,
+    mounts: Vec<MountEdit>,
+    device_nodes: Vec<NodeEdit>,
+    hooks: Vec<HookEdit>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct MountEdit {
+    host_path: String,
+    container_path: String,
+    r#type: String,
+    options: Vec<Text>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct NodeEdit {
+    path: String,
+    host_path: String,
+    r#type: String,
+    major: Option<i64>,
+    minor: i64,
+    file_mode: Text,
+    permissions: String,
+    uid: Text,
+    gid: Text,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct HookEdit {
+    hook_name: String,
+    path: String,
+    args: Vec<Text>,
+    env: Vec<Text>,
+    /// Seconds.
+    timeout: Option<i64>,
+}
+
+/// Any scalar as it was written: in YAML, `name: 0` means the name "0".
+#[derive(Default, Deserialize)]
+#[serde(from = "Value")]
+struct Text(String);
+
+impl From<Value> for Text {
+    fn from(value: Value) -> Self {
+        Self(text(&value))
+    }
 }
 
 /// Resolves the requests.
@@ -80,13 +153,15 @@ impl Registry {
             Some("yaml") => yaml::parse(&read()?)?,
             _ => return Ok(()),
         };
-        let kind = spec["kind"].as_str().filter(|kind| kind.contains('/'));
-        let kind = kind.ok_or("`kind` must be VENDOR/CLASS")?;
-        for device in items(&spec["devices"]) {
-            let name = format!("{kind}={}", text(&device["name"]));
-            self.devices.insert(name, (self.common.len(), device["containerEdits"].clone()));
+        let spec: Specification = go::decode(spec).map_err(|err| err.to_string())?.value;
+        if !spec.kind.contains('/') {
+            return Err("`kind` must be VENDOR/CLASS".to_owned());
         }
-        self.common.push(spec["containerEdits"].clone());
+        for Device { name, container_edits } in spec.devices {
+            self.devices
+                .insert(format!("{}={}", spec.kind, name.0), (self.common.len(), container_edits));
+        }
+        self.common.push(spec.container_edits);
         Ok(())
     }
 
@@ -139,77 +214,66 @@ impl Registry {
 
 impl Edits {
     fn add(&mut self, edits: &Value) -> Result<()> {
-        for (key, list) in edits.as_object().into_iter().flatten() {
-            match key.as_str() {
-                "env" => self.env.extend(texts(list)),
-                "additionalGids" => {
-                    self.groups.extend(items(list).filter_map(number).filter(|gid| *gid != 0))
-                }
-                "mounts" => self.mounts.extend(items(list).map(mount)),
-                "deviceNodes" => {
-                    self.nodes.extend(items(list).map(node).collect::<Result<Vec<_>>>()?)
-                }
-                "hooks" => self.hooks.extend(items(list).map(hook).collect::<Result<Vec<_>>>()?),
-                _ => {
-                    return Err(EngineError::unsupported(
-                        format!("CDI edit `{key}`"),
-                        "remove it from the specification",
-                    ));
-                }
-            }
+        if edits.is_null() {
+            return Ok(());
         }
+        let go::Decoded { value: edits, unknown } = go::decode::<ContainerEdits>(edits.clone())
+            .map_err(|err| EngineError::bad_setting(format!("CDI specification: {err}")))?;
+        if let Some(key) = unknown.iter().find(|path| !path.contains(['.', '['])) {
+            return Err(EngineError::unsupported(
+                format!("CDI edit `{key}`"),
+                "remove it from the specification",
+            ));
+        }
+        self.env.extend(texts(edits.env));
+        self.groups.extend(edits.additional_gids.iter().filter_map(number).filter(|gid| *gid != 0));
+        self.mounts.extend(edits.mounts.into_iter().map(mount));
+        self.nodes.extend(edits.device_nodes.into_iter().map(node).collect::<Result<Vec<_>>>()?);
+        self.hooks.extend(edits.hooks.into_iter().map(hook).collect::<Result<Vec<_>>>()?);
         Ok(())
     }
 }
 
-fn mount(entry: &Value) -> Mount {
-    let [target, kind, source] = ["containerPath", "type", "hostPath"].map(|key| text(&entry[key]));
-    let kind = if kind.is_empty() { "bind" } else { &kind };
-    let mut mount = shoal_runtime::spec::mount(&target, kind, &source, &[]);
-    mount.set_options(Some(texts(&entry["options"])));
+fn mount(edit: MountEdit) -> Mount {
+    let kind = if edit.r#type.is_empty() { "bind" } else { &edit.r#type };
+    let mut mount = shoal_runtime::spec::mount(&edit.container_path, kind, &edit.host_path, &[]);
+    mount.set_options(Some(texts(edit.options)));
     mount
 }
 
-fn node(entry: &Value) -> Result<(LinuxDevice, String)> {
-    let [path, on_host, access] = ["path", "hostPath", "permissions"].map(|key| text(&entry[key]));
-    let kind = text(&entry["type"]).parse::<LinuxDeviceType>().ok();
+fn node(edit: NodeEdit) -> Result<(LinuxDevice, String)> {
     let mut node = LinuxDevice::default();
-    if let Some((kind, major)) = kind.zip(entry["major"].as_i64()) {
-        node.set_typ(kind).set_major(major).set_minor(entry["minor"].as_i64().unwrap_or(0));
+    if let Some((kind, major)) = edit.r#type.parse::<LinuxDeviceType>().ok().zip(edit.major) {
+        node.set_typ(kind).set_major(major).set_minor(edit.minor);
     } else {
-        node = devices::of_host(Path::new(if on_host.is_empty() { &path } else { &on_host }))?;
+        let on_host = if edit.host_path.is_empty() { &edit.path } else { &edit.host_path };
+        node = devices::of_host(Path::new(on_host))?;
     }
-    let mode = number(&entry["fileMode"]).or(node.file_mode());
-    node.set_path(path.into()).set_file_mode(mode);
-    node.set_uid(number(&entry["uid"])).set_gid(number(&entry["gid"]));
-    Ok((node, access))
+    let mode = number(&edit.file_mode).or(node.file_mode());
+    node.set_path(edit.path.into()).set_file_mode(mode);
+    node.set_uid(number(&edit.uid)).set_gid(number(&edit.gid));
+    Ok((node, edit.permissions))
 }
 
-fn hook(entry: &Value) -> Result<Hook> {
-    let moment = text(&entry["hookName"]);
-    if moment != "createContainer" {
+fn hook(edit: HookEdit) -> Result<Hook> {
+    if edit.hook_name != "createContainer" {
         return Err(EngineError::unsupported(
-            format!("CDI hook `{moment}`"),
+            format!("CDI hook `{}`", edit.hook_name),
             "only createContainer hooks are run",
         ));
     }
     let mut hook = Hook::default();
-    hook.set_path(text(&entry["path"]).into()).set_timeout(entry["timeout"].as_i64());
-    hook.set_args(Some(texts(&entry["args"]))).set_env(Some(texts(&entry["env"])));
+    hook.set_path(edit.path.into()).set_timeout(edit.timeout);
+    hook.set_args(Some(texts(edit.args))).set_env(Some(texts(edit.env)));
     Ok(hook)
 }
 
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
-}
-
-fn texts(list: &Value) -> Vec<String> {
-    items(list).map(text).collect()
+fn texts(list: Vec<Text>) -> Vec<String> {
+    list.into_iter().map(|text| text.0).collect()
 }
 
 /// Also reads an octal `0660`.
-fn number(value: &Value) -> Option<u32> {
-    let text = text(value);
+fn number(Text(text): &Text) -> Option<u32> {
     u32::from_str_radix(text.trim_start_matches("0o"), if text.starts_with('0') { 8 } else { 10 })
         .ok()
 }

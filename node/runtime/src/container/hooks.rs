@@ -50,21 +50,34 @@ impl<'a> Hooks<'a> {
         let tree = open_tree(Path::new("/"), true).map_err(failed)?;
         setns(self.host_mounts.as_fd(), libc::CLONE_NEWNS).map_err(failed)?;
         move_mount(tree.as_fd(), paths::find(root).map_err(failed)?.as_fd()).map_err(failed)?;
-        let state = serde_json::json!({
-            "ociVersion": self.spec.version(),
-            "id": id,
-            "status": "creating",
-            "pid": std::process::id(),
-            "bundle": bundle.to_string_lossy(),
-            "annotations": self.spec.annotations(),
-        });
+        let state = serde_json::to_string(&HookState {
+            oci_version: self.spec.version(),
+            id,
+            status: "creating",
+            pid: std::process::id(),
+            bundle: &bundle.to_string_lossy(),
+            annotations: self.spec.annotations().as_ref(),
+        })
+        .map_err(|err| Failure::new(Stage::Rootfs, format!("the state for hooks: {err}")))?;
         for hook in self.list {
-            run_one(hook, &state.to_string()).map_err(|err| {
+            run_one(hook, &state).map_err(|err| {
                 Failure::new(Stage::Rootfs, format!("hook `{}`: {err}", hook.path().display()))
             })?;
         }
         rootfs::pivot(root)
     }
+}
+
+/// The container's state as the OCI runtime specification gives it to a hook.
+#[derive(serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+struct HookState<'a> {
+    oci_version: &'a str,
+    id: &'a str,
+    status: &'a str,
+    pid: u32,
+    bundle: &'a str,
+    annotations: Option<&'a std::collections::HashMap<String, String>>,
 }
 
 /// The hook runs in the host's `/` with only its own variables: the image must not choose its libraries.

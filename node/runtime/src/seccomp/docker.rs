@@ -2,7 +2,7 @@
 
 use super::compile::compile;
 use oci_spec::runtime::{Capability, LinuxSeccomp};
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
 
 /// This machine's name in `arches`, and the instruction sets that it runs.
 const NATIVE: (&str, &[&str]) = if cfg!(target_arch = "x86_64") {
@@ -20,76 +20,115 @@ fn refused(reason: impl ToString) -> ProfileError {
     ProfileError(reason.to_string())
 }
 
+/// A profile. It is read in Docker's form and written in OCI's, which lacks the fields that are skipped.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Profile {
+    default_action: String,
+    default_errno_ret: Option<u32>,
+    flags: Option<Vec<String>>,
+    listener_path: Option<String>,
+    architectures: Vec<String>,
+    #[serde(skip_serializing)]
+    arch_map: Vec<ArchFamily>,
+    syscalls: Vec<Rule>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct ArchFamily {
+    architecture: String,
+    sub_architectures: Vec<String>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Rule {
+    #[serde(skip_serializing)]
+    name: String,
+    names: Vec<String>,
+    action: String,
+    errno_ret: Option<u32>,
+    args: Vec<Comparison>,
+    /// The rule applies only if all of these hold.
+    #[serde(skip_serializing)]
+    includes: Conditions,
+    /// The rule does not apply if one of these holds.
+    #[serde(skip_serializing)]
+    excludes: Conditions,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Comparison {
+    index: usize,
+    value: u64,
+    value_two: Option<u64>,
+    op: String,
+}
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Conditions {
+    caps: Vec<String>,
+    arches: Vec<String>,
+    min_kernel: String,
+}
+
 /// The filter that `text` describes for a container with `caps` on this machine. An empty profile has none.
 ///
 /// # Errors
 /// When it is malformed, or needs something that the compiler lacks.
 pub fn read_profile(text: &str, caps: &[Capability]) -> Result<Option<LinuxSeccomp>, ProfileError> {
-    let given: Value = serde_json::from_slice(text.as_bytes()).map_err(refused)?;
-    if given == json!({}) {
+    // Keys match in any case, as in Docker: a rule must not get lost over its spelling.
+    let document: serde_json::Value = serde_json::from_slice(text.as_bytes()).map_err(refused)?;
+    // Only `{}` is empty. A document with only unknown keys must be an error, not a container without a filter.
+    if document.as_object().is_some_and(serde_json::Map::is_empty) {
         return Ok(None);
     }
-    let mut rules = Vec::new();
-    for rule in list(&given, "syscalls")? {
-        if applies(rule, caps)? {
-            rules.extend(oci_rules(rule)?);
+    let mut given: Profile = shoal_wire::go::decode(document).map_err(refused)?.value;
+    for rule in std::mem::take(&mut given.syscalls) {
+        if !rule.includes.check(caps)?.contains(&false)
+            && !rule.excludes.check(caps)?.contains(&true)
+        {
+            given.syscalls.extend(oci_rules(rule)?);
         }
     }
-    let mut oci = pick(&given, &["defaultAction", "defaultErrnoRet", "flags", "listenerPath"]);
-    oci["architectures"] = json!(architectures(&given)?);
-    oci["syscalls"] = rules.into();
-    let profile = serde_json::from_slice(oci.to_string().as_bytes()).map_err(refused)?;
+    given.architectures = architectures(&given)?;
+    given.listener_path.take_if(|path| path.is_empty());
+    let profile =
+        serde_json::from_slice(&serde_json::to_vec(&given).map_err(refused)?).map_err(refused)?;
     compile(&profile).map_err(refused)?;
     Ok(Some(profile))
 }
 
-/// Keys match in any case, as in Docker: a rule must not get lost over its spelling.
-fn field<'a>(object: &'a Value, name: &str) -> &'a Value {
-    let mut fields = object.as_object().into_iter().flatten();
-    fields.find(|(key, _)| key.eq_ignore_ascii_case(name)).map_or(&Value::Null, |(_, value)| value)
-}
-
-fn list<'a>(object: &'a Value, name: &str) -> Result<&'a [Value], ProfileError> {
-    match field(object, name) {
-        Value::Null => Ok(&[]),
-        Value::Array(items) => Ok(items),
-        _ => Err(refused(format!("`{name}` must be a list"))),
-    }
-}
-
-fn pick(object: &Value, names: &[&str]) -> Value {
-    let fields = names.iter().map(|name| (*name, field(object, name).clone()));
-    fields.filter(|(_, value)| !value.is_null() && value != "").collect()
-}
-
-fn architectures(profile: &Value) -> Result<Vec<&'static str>, ProfileError> {
-    let mut named = list(profile, "architectures")?;
-    let map = list(profile, "archMap")?;
-    if !named.is_empty() && !map.is_empty() {
+fn architectures(profile: &Profile) -> Result<Vec<String>, ProfileError> {
+    if !profile.architectures.is_empty() && !profile.arch_map.is_empty() {
         return Err(refused("use either 'architectures' or 'archMap'"));
     }
-    if let Some(entry) = map.iter().find(|entry| field(entry, "architecture") == NATIVE.1[0]) {
-        named = list(entry, "subArchitectures")?;
-    }
+    let native = profile.arch_map.iter().find(|family| family.architecture == NATIVE.1[0]);
+    let named = native.map_or(&profile.architectures, |family| &family.sub_architectures);
     // Calls of an unnamed architecture kill the process. Those of x32 look native, and would pass a list of denials.
-    let wanted = |arch: &&str| *arch != "SCMP_ARCH_X86" || named.iter().any(|name| name == arch);
-    Ok(NATIVE.1.iter().copied().filter(wanted).collect())
+    let wanted = |arch: &String| arch != "SCMP_ARCH_X86" || named.contains(arch);
+    Ok(NATIVE.1.iter().map(ToString::to_string).filter(wanted).collect())
 }
 
-fn applies(rule: &Value, caps: &[Capability]) -> Result<bool, ProfileError> {
-    let conditions = |name: &str| {
-        let filter = field(rule, name);
-        let has = |name: &Value| caps.iter().any(|cap| json!(cap) == *name);
-        let mut met: Vec<bool> = list(filter, "caps")?.iter().map(has).collect();
-        let arches = list(filter, "arches")?;
-        met.extend((!arches.is_empty()).then(|| arches.iter().any(|arch| arch == NATIVE.0)));
-        if let Some(least) = field(filter, "minKernel").as_str().filter(|text| !text.is_empty()) {
+impl Conditions {
+    /// Whether each of the conditions holds for a container with `caps` on this machine.
+    fn check(&self, caps: &[Capability]) -> Result<Vec<bool>, ProfileError> {
+        let has = |name: &String| {
+            caps.iter().any(|cap| serde_json::to_value(cap).is_ok_and(|own| own == *name))
+        };
+        let mut met: Vec<bool> = self.caps.iter().map(has).collect();
+        met.extend(
+            (!self.arches.is_empty()).then(|| self.arches.iter().any(|arch| arch == NATIVE.0)),
+        );
+        if !self.min_kernel.is_empty() {
             let system = nix::sys::utsname::uname().map_err(refused)?;
-            met.push(version(&system.release().to_string_lossy())? >= version(least)?);
+            met.push(version(&system.release().to_string_lossy())? >= version(&self.min_kernel)?);
         }
-        Ok::<_, ProfileError>(met)
-    };
-    Ok(!conditions("includes")?.contains(&false) && !conditions("excludes")?.contains(&true))
+        Ok(met)
+    }
 }
 
 fn version(text: &str) -> Result<(u32, u32), ProfileError> {
@@ -101,33 +140,21 @@ fn version(text: &str) -> Result<(u32, u32), ProfileError> {
 }
 
 /// Comparisons must all hold. If two are about one argument, each is a rule of its own, as in runc.
-fn oci_rules(rule: &Value) -> Result<Vec<Value>, ProfileError> {
-    let mut names = list(rule, "names")?.to_vec();
-    if let Some(name) = field(rule, "name").as_str().filter(|name| !name.is_empty()) {
-        if !names.is_empty() {
+fn oci_rules(mut rule: Rule) -> Result<Vec<Rule>, ProfileError> {
+    if !rule.name.is_empty() {
+        if !rule.names.is_empty() {
             return Err(refused("use either 'name' or 'names'"));
         }
-        names.push(name.into());
+        rule.names.push(rule.name.clone());
     }
-    let mut args: Vec<Value> = Vec::new();
-    let mut alternatives = false;
-    for given in list(rule, "args")? {
-        let mut arg = pick(given, &["index", "value", "valueTwo", "op"]);
-        for name in ["index", "value"] {
-            if arg[name].is_null() {
-                arg[name] = 0.into();
-            }
-        }
-        alternatives |= args.iter().any(|other| other["index"] == arg["index"]);
-        args.push(arg);
+    let indexes: std::collections::BTreeSet<_> = rule.args.iter().map(|arg| arg.index).collect();
+    if indexes.len() == rule.args.len() {
+        return Ok(vec![rule]);
     }
-    let with = |args: &[Value]| {
-        let mut oci = pick(rule, &["action", "errnoRet"]);
-        oci["names"] = names.clone().into();
-        oci["args"] = args.into();
-        oci
-    };
-    Ok(if alternatives { args.chunks(1).map(with).collect() } else { vec![with(&args)] })
+    let args = std::mem::take(&mut rule.args);
+    // The conditions are decided already, and each copy of them would cost memory.
+    (rule.includes, rule.excludes) = Default::default();
+    Ok(args.into_iter().map(|arg| Rule { args: vec![arg], ..rule.clone() }).collect())
 }
 
 #[cfg(test)]
