@@ -22,7 +22,7 @@ pub enum ContainerStatus {
     /// Is being removed.
     Removing,
     Exited,
-    /// Its record could not be recovered or its removal failed; only a removal is possible.
+    /// The container's record could not be recovered or its removal failed; only a removal is possible.
     Dead,
 }
 
@@ -113,14 +113,14 @@ pub struct ContainerState {
     pub exit_code: i32,
     /// Why it could not be started, or can't be controlled; empty if nothing.
     pub error: String,
-    /// Its shim or its record is not understood. It can only be killed and removed.
+    /// Whether the container's shim or record is not understood. Then it can only be killed and removed.
     pub uncontrollable: bool,
     /// The kernel killed it for memory in its last run.
     pub oom_killed: bool,
-    /// Its last run did not end by itself or on request: its lease ran out, the daemon ended it, or its shim or
+    /// Whether the last run did not end by itself or on request: its lease ran out, the daemon ended it, or its shim or
     /// machine is gone.
     pub interrupted: bool,
-    /// Its last run was interrupted because its fencing deadline was not renewed.
+    /// Whether the last run was interrupted because its fencing deadline was not renewed.
     pub fenced: bool,
     /// Start of the last run.
     pub started_at: Option<Timestamp>,
@@ -213,7 +213,7 @@ pub struct Endpoint {
     pub interface: String,
     /// The host's end of the pair, on a bridge.
     pub host_link: String,
-    /// It can be the way out without a gateway, as in ipvlan's layer 3 modes.
+    /// Whether the endpoint can carry the default route without a gateway, as in ipvlan's layer 3 modes.
     pub routes_on_link: bool,
     pub wish: NetworkWish,
 }

@@ -23,7 +23,7 @@ pub enum WaitCondition {
     NotRunning,
     /// The next end.
     NextExit,
-    /// It is gone.
+    /// The container has been removed.
     Removed,
 }
 
@@ -93,7 +93,7 @@ pub struct LogEntry {
     pub stream: StdStream,
     pub time: Timestamp,
     pub line: Bytes,
-    /// It continues the line of the previous entry of its stream.
+    /// Whether this continues the line of the previous entry of its stream.
     pub continued: bool,
     /// Chosen by the log options.
     pub attributes: BTreeMap<String, String>,

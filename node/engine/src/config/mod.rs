@@ -451,14 +451,14 @@ pub struct ContainerConfig {
     pub stop_timeout_s: Option<i64>,
     /// No network at all.
     pub network_disabled: bool,
-    /// Its addresses in networks of the cluster, given out by the managers, for tasks. With any, the container is in
+    /// The container's addresses in networks of the cluster, given out by the managers, for tasks. With any, the container is in
     /// these networks and not on the default bridge.
     pub endpoints: Vec<Endpoint>,
     /// The networks that it names. [`Self::wishes`] adds the one that its mode implies.
     pub networks: Vec<NetworkWish>,
     /// Mode `bridge` implies nothing: the container has left that network, or it is among `networks`.
     pub off_default_bridge: bool,
-    /// It has mode `none`, but has left that network and may join others.
+    /// Whether the container has the mode `none`, but has left that network and may join others.
     pub off_none: bool,
     /// In a request: the hardware address in its first network.
     #[serde(skip)]

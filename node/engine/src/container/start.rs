@@ -372,7 +372,7 @@ pub(crate) struct Ended {
     pub(crate) code: i32,
     pub(crate) oom_killed: bool,
     pub(crate) fenced: bool,
-    /// Its shim is gone, so the code is made up.
+    /// Whether the shim has vanished, so that the code is made up.
     pub(crate) lost: bool,
     pub(crate) at: Timestamp,
 }

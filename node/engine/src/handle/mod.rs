@@ -108,7 +108,7 @@ impl EngineHandle {
         self.controllable(name, "start").await?.ask(Start).await
     }
 
-    /// Asks it to stop and kills it after the grace. `None`: the container's own grace and signal.
+    /// Asks a container to stop and kills it after the grace. `None`: the container's own grace and signal.
     ///
     /// # Errors
     /// `NotModified` when it does not run.
@@ -168,7 +168,7 @@ impl EngineHandle {
     /// Sends a signal (`KILL`, `SIGTERM`, `9`).
     ///
     /// # Errors
-    /// When it does not run.
+    /// When the container does not run.
     pub async fn kill(&self, name: &str, signal: &str) -> Result<()> {
         let number = if signal.is_empty() { libc::SIGKILL } else { signal::parse(signal)? };
         let message = Signal { number, purpose: Purpose::Kill };
@@ -206,7 +206,7 @@ impl EngineHandle {
         Ok(())
     }
 
-    /// Freezes it.
+    /// Freezes a container's processes.
     ///
     /// # Errors
     /// When it does not run or is frozen.
@@ -214,15 +214,15 @@ impl EngineHandle {
         self.controllable(name, "pause").await?.ask(Freeze::On).await
     }
 
-    /// Thaws it.
+    /// Thaws a paused container.
     ///
     /// # Errors
-    /// When it is not frozen.
+    /// When the container is not paused.
     pub async fn unpause(&self, name: &str) -> Result<()> {
         self.controllable(name, "unpause").await?.ask(Freeze::Off).await
     }
 
-    /// Gives it another name.
+    /// Renames a container.
     ///
     /// # Errors
     /// When the name is bad or taken.
@@ -280,7 +280,7 @@ impl EngineHandle {
         })
     }
 
-    /// Removes it.
+    /// Removes a container.
     ///
     /// # Errors
     /// When it runs and `force` is not given.
@@ -359,10 +359,10 @@ impl EngineHandle {
         logs::read(&entry.info(), &options, entry.ended.clone())
     }
 
-    /// Its standard streams. Before the start the streams wait for it, so that nothing is missed.
+    /// Attaches to a container's standard streams. Before the start the streams wait for it, so that nothing is missed.
     ///
     /// # Errors
-    /// When it is paused.
+    /// When the container is paused.
     pub async fn attach(&self, name: &str, options: AttachOptions) -> Result<AttachStreams> {
         let entry = self.controllable(name, "attach to").await?;
         let past = if options.logs && (options.stdout || options.stderr) {
@@ -422,7 +422,7 @@ impl EngineHandle {
         self.engine.supervisor.send(FindExec(exec_id.to_owned())).await?
     }
 
-    /// Starts it; with `detach` nothing is attached and the streams are empty.
+    /// Starts an exec; with `detach` nothing is attached and the streams are empty.
     ///
     /// # Errors
     /// [`EngineError::Start`] when the program can't be run.

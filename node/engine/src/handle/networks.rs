@@ -32,7 +32,7 @@ impl EngineHandle {
     /// Removes a local network.
     ///
     /// # Errors
-    /// It is predefined, or a container runs in it.
+    /// The network is predefined, or a container runs in it.
     pub async fn network_remove(&self, name: &str) -> Result<()> {
         let (env, name) = (Arc::clone(&self.engine.env), name.to_owned());
         let work = shoal_spawn::spawn_on(&self.engine.env.runtime, async move {

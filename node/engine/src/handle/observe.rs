@@ -12,10 +12,10 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 impl EngineHandle {
-    /// Its processes, or all their threads.
+    /// The container's processes, or all their threads.
     ///
     /// # Errors
-    /// When it does not run.
+    /// When the container does not run.
     pub async fn top(&self, name: &str, extras: ProcessExtras) -> Result<Vec<Process>> {
         let entry = self.entry(name).await?;
         let shim = entry.ask(GetShim("cannot list processes")).await?;

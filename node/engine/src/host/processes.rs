@@ -42,7 +42,7 @@ pub struct Process {
     pub resident_kib: i64,
     pub cpu_time: Duration,
     pub started: Timestamp,
-    /// Its program's name. The container chooses this and the command line.
+    /// The program's name. The container chooses this and the command line.
     pub name: String,
     /// Empty for a zombie.
     pub command_line: String,

@@ -45,7 +45,7 @@ struct Subnet {
 /// The owner of the default bridge's link.
 #[derive(Clone, Copy, PartialEq)]
 enum Owner {
-    /// It may have to be made yet.
+    /// This daemon owns the bridge, and may still have to create it.
     Us,
     User,
     /// A vacant `docker0`.

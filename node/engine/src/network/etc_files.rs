@@ -122,7 +122,7 @@ pub(crate) fn split_extra_host(entry: &str) -> Option<(&str, &str)> {
 /// Which of the host's name servers a container can ask.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reach {
-    /// It is in the host's network, so also those on the loopback.
+    /// The container is in the host's network, so it also reaches name servers on the loopback.
     Host,
     Ipv4,
     DualStack,

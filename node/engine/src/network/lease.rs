@@ -77,14 +77,14 @@ impl Lease {
         })
     }
 
-    /// Its names are answered by netd.
+    /// Whether netd answers the container's DNS queries.
     pub(super) fn has_resolver(&self) -> bool {
         self.endpoints.iter().any(|end| end.network != DEFAULT_NETWORK)
     }
 }
 
 impl Endpoint {
-    /// Its address in a family, with the prefix.
+    /// The endpoint's address in a family, with the prefix.
     pub(super) fn net(&self, ipv6: bool) -> Option<IpNet> {
         if ipv6 {
             IpNet::new(self.ipv6?.into(), self.ipv6_prefix_len).ok()
@@ -101,7 +101,7 @@ impl Endpoint {
         self.address.map(IpAddr::V4).into_iter().chain(self.ipv6.map(IpAddr::V6))
     }
 
-    /// It has one IPv4 address, and the hardware address derived from it.
+    /// Whether the endpoint has one IPv4 address, and the hardware address derived from it.
     pub(super) fn is_plain(&self) -> bool {
         self.address.is_some()
             && self.ipv6.is_none()

@@ -201,7 +201,7 @@ impl Network {
         }
     }
 
-    /// Its bridge. An empty one also stands in for a parent that was not named.
+    /// The network's bridge. An empty one also stands in for a parent that was not named.
     pub(super) fn bridge(&self) -> Option<BridgeSpec> {
         let real = self.driver == Driver::Bridge;
         let subnets = self.pools.iter().filter(|_| real).map(|pool| BridgeSubnet {

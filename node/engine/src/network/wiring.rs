@@ -352,7 +352,7 @@ impl Wiring<'_> {
         }
     }
 
-    /// It has `CAP_NET_ADMIN`, as routers, VPNs and holders of floating addresses do.
+    /// Whether the container has `CAP_NET_ADMIN`, as routers, VPNs and holders of floating addresses do.
     fn administers_networks(&self) -> bool {
         let host = &self.config.host;
         let has = |names: &[String], wanted| {

@@ -58,7 +58,7 @@ impl Actor for VolumeActor {
 /// Ensures that the named volume exists; an empty name creates an anonymous one.
 pub(crate) struct EnsureVolume {
     pub(crate) name: String,
-    /// It belongs to one container, which has chosen a random name for it.
+    /// Whether the volume belongs to one container, which has chosen a random name for it.
     pub(crate) anonymous: bool,
     pub(crate) request: VolumeRequest,
 }

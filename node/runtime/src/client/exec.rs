@@ -25,7 +25,7 @@ pub struct ExecSpec {
 /// How an exec'ed process ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ExecExit {
-    /// Its own code, or 128 + signal.
+    /// The process's exit code, or 128 + signal.
     pub code: i32,
 }
 

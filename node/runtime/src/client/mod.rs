@@ -53,12 +53,12 @@ impl SpawnOptions {
 /// The state in which a bundle's container was found.
 #[derive(Debug)]
 pub enum Existing {
-    /// Its shim is there; the container may run, wait for its start, or be over and not yet collected.
-    /// It may be beyond control: see [`ShimHandle::fault`].
+    /// The shim is alive; the container may run, wait for its start, or be over and not yet collected.
+    /// The shim may be uncontrollable: see [`ShimHandle::fault`].
     Alive(ShimHandle),
-    /// Its shim is gone, and left how the container ended.
+    /// The shim is gone, and has left a record of how the container ended.
     Exited(Exit),
-    /// Its shim died without a record: killed, or the machine was rebooted. Nothing of it runs any more.
+    /// The shim died without a record: killed, or the machine was rebooted. Nothing of it runs any more.
     Lost,
     /// No shim ever ran here.
     Absent,

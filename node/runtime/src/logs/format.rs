@@ -35,7 +35,7 @@ pub struct LogEntry {
     pub time: Timestamp,
     /// The text with its line end; a piece of a longer line has none.
     pub line: Bytes,
-    /// It continues the line of the previous record of its stream.
+    /// Whether this continues the line of the previous record of its stream.
     pub continued: bool,
     /// Attributes selected by the `labels` and `env` log options.
     pub attrs: BTreeMap<String, String>,
