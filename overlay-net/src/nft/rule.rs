@@ -5,7 +5,6 @@ use super::expr::{AnonymousSet, Expr, Meta, Verdict};
 use super::family::{Family, Side};
 use super::set::verdict_goto;
 use ipnet::IpNet;
-use std::net::IpAddr;
 
 /// Length of interface names in nftables: `IFNAMSIZ`.
 pub(crate) const IFNAME_BYTES: usize = 16;

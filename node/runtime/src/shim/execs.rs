@@ -11,7 +11,7 @@ use crate::{Failure, Stage};
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::fd::AsFd as _;
 
 /// Exec'ed processes at the same time in one container.
 const EXECS_MAX: usize = 256;
