@@ -69,7 +69,7 @@ pub struct Member {
     pub node_id: NodeId,
     /// Its control port.
     pub addr: SocketAddr,
-    /// The key that it must show. A member that was added below [`shoal_model::level::MEMBER_KEYS`] has none yet.
+    /// The key that it must show.
     pub key: Option<KeyDigest>,
     /// Counts for quorum; otherwise it only receives the log.
     pub voter: bool,

@@ -1,6 +1,5 @@
 //! The cluster object: settings, certificate authority, join tokens.
 
-use crate::codec::{Added, Setting};
 use crate::{ClusterId, Labels, Meta, NodeId, Timestamp, fence};
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
@@ -36,31 +35,22 @@ pub struct ClusterSpec {
     /// Seconds after which a node changes its WireGuard key; at least 3600.
     pub key_rotation_s: u64,
     /// Raft entries that stay in the log after a snapshot; zero: the default.
-    #[serde(default, with = "Setting::<3, 29>")]
     pub log_entries_kept: u64,
     /// The user has removed the ingress network, so none is made automatically.
-    #[serde(default, with = "Setting::<3, 48>")]
     pub manual_ingress: bool,
     /// The WireGuard port of nodes that don't set their own. Set when the cluster is made.
-    #[serde(default, with = "Setting::<3, 49>")]
     pub data_path_port: Option<u16>,
     /// Managers seal their keys with [`Cluster::unlock_key`].
-    #[serde(default, with = "Setting::<3, 60>")]
     pub autolock: bool,
     /// A change of this number replaces the certificate authority.
-    #[serde(default, with = "Setting::<3, 61>")]
     pub force_rotate: u64,
     /// Services that sign certificates instead of the managers, tried in order.
-    #[serde(default, with = "Setting::<3, 121>")]
     pub external_cas: Vec<ExternalCa>,
     /// A manager reads them when it starts.
-    #[serde(default, with = "Setting::<3, 122>")]
     pub raft_ticks: RaftTicks,
     /// Snapshots that each manager keeps beside its newest one.
-    #[serde(default, with = "Setting::<3, 123>")]
     pub old_snapshots_kept: u64,
     /// The user's choice for [`Self::fence_timeout`], in milliseconds; at least twice the lease.
-    #[serde(default, with = "Setting::<3, 200>")]
     pub fence_timeout_ms: Option<u64>,
 }
 
@@ -243,19 +233,14 @@ pub struct Cluster {
     /// The fence timeout before it was shortened.
     pub former_fence: Option<FormerFence>,
     /// The key that managers seal their own keys with.
-    #[serde(default, with = "Setting::<3, 62>")]
     pub unlock_key: Option<UnlockKey>,
-    #[serde(default, with = "Setting::<3, 63>")]
     pub root_rotation: Option<RootRotation>,
     /// Replaces `unlock_key` once a user has received it. Until then a crash would leave a key that nobody knows.
-    #[serde(default, with = "Setting::<3, 68>")]
     pub next_unlock_key: Option<UnlockKey>,
     /// The version before that happened. Updates may still name it: to a client, reading a key changes nothing.
-    #[serde(default, with = "Setting::<3, 70>")]
     pub version_before_key: Option<crate::Version>,
     /// Demoted managers that can still sign certificates, because no rotation of the root has shut them out. The newest
     /// 64 are kept.
-    #[serde(default, with = "Added::<3, 282>")]
     pub former_managers: Vec<FormerManager>,
 }
 
@@ -319,8 +304,7 @@ impl Cluster {
 
     /// Changes the settings.
     pub fn set_spec(&mut self, spec: ClusterSpec, now: Timestamp) {
-        // Below `level::FENCE_TIMEOUT` the lease is the fence timeout.
-        if spec.fence_timeout() < self.spec.fence_timeout() || spec.lease_ms < self.spec.lease_ms {
+        if spec.fence_timeout() < self.spec.fence_timeout() {
             let timeout = self.longest_fence_timeout(now);
             self.former_fence = Some(FormerFence {
                 timeout_ms: u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX),

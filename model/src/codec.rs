@@ -1,12 +1,14 @@
 //! The one codec: bincode 2, and tagged sections for fields that were added later.
 //!
-//! Bytes are `1 | value`, or `2 | sections | value` if an added field differs from its default. The positions in a
+//! Bytes are `3 | value`, or `4 | sections | value` if an added field differs from its default. The positions in a
 //! value never change: an enum gains variants at its end, and a struct gains fields as [`Added`] or [`Setting`]. See
 //! docs/guides/upgrades.md.
 
 mod added;
 mod bytes;
 pub mod plain;
+#[cfg(test)]
+mod samples;
 #[cfg(test)]
 mod tests;
 
@@ -18,8 +20,8 @@ use bincode::error::DecodeError;
 use serde::{Serialize, de::DeserializeOwned};
 
 /// First byte of a value without sections.
-pub const FORMAT_PLAIN: u8 = 1;
-const FORMAT_SECTIONS: u8 = 2;
+pub const FORMAT_PLAIN: u8 = 3;
+const FORMAT_SECTIONS: u8 = 4;
 
 /// Maximum number of different added fields that are set in one value.
 const SECTIONS_MAX: u32 = 1_024;
@@ -43,11 +45,15 @@ pub fn encode_at<T: Serialize + ?Sized>(level: u32, value: &T) -> Result<Vec<u8>
     Ok(bytes)
 }
 
-/// Like [`encode_at`], appending to `out`.
+/// Like [`encode`], appending to `out`.
 ///
 /// # Errors
-/// As [`encode_at`]; `out` may then hold part of the value.
-pub fn append_at<T: Serialize + ?Sized>(
+/// As [`encode`]; `out` may then hold part of the value.
+pub fn append<T: Serialize + ?Sized>(value: &T, out: &mut Vec<u8>) -> Result<(), CodecError> {
+    append_at(u32::MAX, value, out)
+}
+
+fn append_at<T: Serialize + ?Sized>(
     level: u32,
     value: &T,
     out: &mut Vec<u8>,
@@ -107,6 +113,7 @@ fn split_sections(bytes: &[u8]) -> Result<(Vec<Section>, &[u8]), CodecError> {
             (..=SECTIONS_MAX, _) => bytes::read(rest),
             _ => Err(CodecError::Decode(DecodeError::LimitExceeded)),
         },
+        &[found @ 1..FORMAT_PLAIN, ..] => Err(CodecError::Obsolete { found }),
         &[found, ..] => Err(CodecError::UnknownVersion { found }),
     }
 }

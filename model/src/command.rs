@@ -73,8 +73,6 @@ pub enum StoreAction {
     },
     /// The node reports which volumes it has.
     SetVolumesMaterialized { node_id: NodeId, names: Vec<String> },
-    /// Frees slots from their volume (an explicit command of the user).
-    UnbindVolume { volume_id: VolumeId, slot: SlotKey },
     /// One use of a join token.
     UseJoinToken { role: NodeRole },
     /// The node's addresses in the mesh; ignored when it has some, or is unknown.
@@ -101,10 +99,9 @@ impl StoreAction {
             | Self::SetNodeRole { .. }
             | Self::SetNodeHold { .. }
             | Self::SetVolumesMaterialized { .. }
-            | Self::UnbindVolume { .. }
             | Self::UseJoinToken { .. }
             | Self::SetNodeMesh { .. }
-            | Self::RaiseFeatureLevel(_) => 1,
+            | Self::RaiseFeatureLevel(_) => crate::level::BASELINE,
         }
     }
 }

@@ -17,7 +17,6 @@ pub use view::{
     Explanation, NetworkView, NodeNetworkView, NodeRefusal, NodeView, ServiceView, TaskExplanation,
 };
 
-use crate::codec::Added;
 use crate::{Labels, NodeId, NodeRole, ServiceId, TaskId, Timestamp, Version};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
@@ -60,8 +59,7 @@ pub struct JoinRequest {
     pub signing_request_der: Vec<u8>,
     /// The node's initial availability (`--availability`).
     pub availability: crate::node::Availability,
-    /// The newest feature level that the node supports; 0 from a node of level 1.
-    #[serde(default, with = "Added::<2, 1>")]
+    /// The newest feature level that the node supports.
     pub feature_level_max: u32,
 }
 
@@ -76,10 +74,8 @@ pub struct CertificateResponse {
     /// Managers to talk to.
     pub managers: Vec<crate::session::ManagerPeer>,
     /// See [`crate::ClusterSpec::data_path_port`].
-    #[serde(default, with = "crate::codec::Added::<3, 50>")]
     pub data_path_port: Option<u16>,
     /// As [`crate::cluster::Trust::other_root_der`].
-    #[serde(default, with = "crate::codec::Added::<3, 65>")]
     pub other_root_der: Option<Vec<u8>>,
 }
 
@@ -131,7 +127,6 @@ pub struct LogsRequest {
     /// Only the last N lines of each container.
     pub tail: Option<u64>,
     /// Only this container of the tasks. Not for `follow`.
-    #[serde(default, with = "crate::codec::Added::<3, 266>")]
     pub container_id: Option<crate::ContainerId>,
 }
 

@@ -2,7 +2,6 @@
 //!
 //! An image is known by the digest that its name is pinned to: that of a manifest or of an index.
 
-use crate::codec::Added;
 use crate::digest::Digest;
 use crate::node::KeyDigest;
 use crate::reference::Reference;
@@ -47,7 +46,6 @@ pub enum ImageRequest {
         image: Digest,
         tags: Vec<Reference>,
         /// The key that `peer` has shown. An older node leaves it out.
-        #[serde(default, with = "Added::<3, 283>")]
         key: Option<KeyDigest>,
     },
     /// A manager lets every node have this image for a minute. The answer is `()`.
@@ -73,10 +71,8 @@ pub struct Holding {
     /// The cluster brought it and it has no tag, so the cluster may remove it.
     pub borrowed: bool,
     /// When each of `names` was given, by the node's clock. Zero: it is not known, or the name came from elsewhere.
-    #[serde(default, with = "Added::<3, 180>")]
     pub named_at: Vec<Timestamp>,
     /// For an image with a tag, a digest of its layers and settings. Two imports of one archive have the same.
-    #[serde(default, with = "Added::<3, 181>")]
     pub essence: Option<Digest>,
 }
 
@@ -121,10 +117,8 @@ pub struct Naming {
     /// Those of trusted nodes come first, the newest at their head.
     pub claims: Vec<(String, Pin)>,
     /// The last of their [`Holding::named_at`].
-    #[serde(default, with = "Added::<3, 182>")]
     pub newest: Timestamp,
     /// The [`Holding::essence`] of the only claim.
-    #[serde(default, with = "Added::<3, 183>")]
     pub essence: Option<Digest>,
 }
 
@@ -181,7 +175,6 @@ pub struct Source {
     /// It has the whole image, or reads it from the registry. Other sources only relay.
     pub origin: bool,
     /// The key that it must show. An older leader leaves it out.
-    #[serde(default, with = "Added::<3, 284>")]
     pub key: Option<KeyDigest>,
 }
 
@@ -193,7 +186,6 @@ pub struct Orders {
     /// Images of services that only one node has. This node is to get a copy.
     pub spares: Vec<Reference>,
     /// `None`: the leader is too old to tell.
-    #[serde(default, with = "Added::<3, 246>")]
     pub needs: Option<Needs>,
 }
 

@@ -4,7 +4,6 @@
 //! concerns the node, then with changes; the node reports which version it has applied. From these answers the leader
 //! knows when a change is in force everywhere.
 
-use crate::codec::Added;
 use crate::network::{Endpoint, NetworkAttachment, ServiceVip, Subnets};
 use crate::spec::{EndpointMode, OnPartition, PortConfig};
 use crate::{ContainerId, NetworkId, NodeId, ServiceId, TaskId, Version};
@@ -99,7 +98,6 @@ pub enum NetRecord {
     Service(NetService),
     /// A task or a container.
     Endpoint(NetEndpoint),
-    /// Sent from [`crate::level::ALL_DAEMONS`] on.
     Daemon(NetDaemon),
 }
 
@@ -162,7 +160,6 @@ pub struct NetNode {
     /// Passes packets on between nodes that can't reach each other: it is a manager.
     pub relay: bool,
     /// Its control port and its bulk port, which containers must not reach.
-    #[serde(default, with = "Added::<3, 160>")]
     pub daemon_ports: BTreeSet<u16>,
 }
 
@@ -217,7 +214,6 @@ pub struct NetService {
     /// A node's behaviour when it has no managers.
     pub on_partition: OnPartition,
     /// The value of its [`STACK_LABEL`]; empty if it belongs to no stack.
-    #[serde(default, with = "Added::<3, 380>")]
     pub stack: String,
 }
 
@@ -236,10 +232,8 @@ pub struct NetEndpoint {
     pub in_rotation: bool,
     /// It would be in rotation, but the managers don't hear its node. Other nodes may still reach it, so it takes
     /// connections if nothing else of its service does.
-    #[serde(default, with = "Added::<3, 201>")]
     pub last_resort: bool,
     /// The host name that a task answers to in its networks, at most 64 bytes; empty if it has none.
-    #[serde(default, with = "Added::<3, 381>")]
     pub hostname: String,
 }
 
@@ -253,7 +247,6 @@ pub struct NetState {
     pub leases: BTreeMap<(NetworkId, NodeId), NetLease>,
     pub services: BTreeMap<ServiceId, NetService>,
     pub endpoints: BTreeMap<EndpointId, NetEndpoint>,
-    #[serde(default, with = "Added::<3, 301>")]
     pub daemons: BTreeMap<NodeId, NetDaemon>,
 }
 

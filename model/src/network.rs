@@ -4,7 +4,6 @@
 //! of IPv4 addresses; an IPv6 address follows from the IPv4 address of the same endpoint (see [`Subnets::ipv6_of`]),
 //! so that one lease serves both families.
 
-use crate::codec::Setting;
 use crate::{ContainerId, Labels, Meta, NetworkId, NodeId};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
@@ -71,7 +70,6 @@ pub struct NetworkSpec {
     /// Driver options as the user wrote them, for `network inspect`.
     pub options: Labels,
     /// Not an overlay: each node creates its own network from this. The stored network has a placeholder for its subnets.
-    #[serde(default, with = "Setting::<3, 124>")]
     pub local: Option<LocalDefinition>,
 }
 

@@ -1,7 +1,6 @@
 //! Machines.
 
 use crate::cluster::Trust;
-use crate::codec::Added;
 use crate::network::{MeshAddress, WireGuardDescription};
 use crate::resources::{GenericResource, GenericResources};
 use crate::{Labels, Meta, NodeId, RaftNodeId, Resources, Timestamp};
@@ -109,20 +108,15 @@ pub struct NodeDescription {
     pub local_networks: Vec<IpNet>,
     /// Every address that the machine may speak to others from, or be spoken to at.
     pub local_addresses: Vec<IpAddr>,
-    #[serde(default, with = "Added::<3, 46>")]
     pub generic_resources: GenericResources,
     /// The roots that it has on its disk.
-    #[serde(default, with = "Added::<3, 64>")]
     pub trust: Option<Trust>,
     /// Where others reach its WireGuard, if not at the address of its control port.
-    #[serde(default, with = "Added::<3, 120>")]
     pub data_path_addr: Option<IpAddr>,
     /// Set while its disk is nearly full. It then takes no tasks that are new to it.
-    #[serde(default, with = "Added::<3, 220>")]
     pub disk_shortage: Option<DiskShortage>,
     /// What the leader has changed or left out in the node's report, in words for the user. A node's own entries are
     /// discarded.
-    #[serde(default, with = "Added::<3, 300>")]
     pub corrections: Vec<String>,
 }
 

@@ -37,8 +37,8 @@ impl ObjectKey {
             | Self::Volume(..)
             | Self::Network(..)
             | Self::Lease { .. }
-            | Self::Attachment(..) => 1,
-            Self::Secret(..) => crate::level::SECRETS,
+            | Self::Attachment(..)
+            | Self::Secret(..) => crate::level::BASELINE,
         }
     }
 }

@@ -1,6 +1,5 @@
 //! Resources that tasks ask for and nodes have.
 
-use crate::codec::Setting;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,10 +23,8 @@ pub struct ResourceRequirements {
     /// Counted by the scheduler.
     pub reservations: Resources,
     /// Swap on top of the memory limit; -1: unlimited; `None`: as much as that limit.
-    #[serde(default, with = "Setting::<3, 24>")]
     pub swap_bytes: Option<i64>,
     /// 0 to 100; `None`: the node's.
-    #[serde(default, with = "Setting::<3, 25>")]
     pub swappiness: Option<i64>,
 }
 

@@ -1,6 +1,5 @@
 //! Services as they are stored.
 
-use crate::codec::Added;
 use crate::history::{self, History, Rollout, SpecVersion};
 use crate::network::ServiceVip;
 use crate::probe::ProbeKind;
@@ -69,10 +68,8 @@ pub struct UpdateStatus {
     /// Why, in words for the user.
     pub message: String,
     /// The user has paused it. A change that replaces no task does not resume it.
-    #[serde(default, with = "Added::<3, 82>")]
     pub held: bool,
     /// The default deadline has paused it while a task with data is still starting. It goes on when that start ends.
-    #[serde(default, with = "Added::<3, 263>")]
     pub awaits_start: bool,
 }
 
@@ -121,13 +118,10 @@ pub struct Service {
     /// Being removed: tasks are stopped first, then the object goes.
     pub pending_delete: bool,
     /// When a job was last run again.
-    #[serde(default, with = "Added::<3, 26>")]
     pub rerun_at: Option<Timestamp>,
     /// Left out in lists of services.
-    #[serde(default, with = "Added::<3, 83>")]
     pub history: History,
     /// Of a scheduled job. Left out in lists of services.
-    #[serde(default, with = "Added::<3, 84>")]
     pub runs: Runs,
 }
 
@@ -156,13 +150,9 @@ impl Service {
     /// A new task starts beside the old one. A named volume rules that out, and so does `--on-partition stop`, which
     /// promises that a slot never runs twice.
     pub fn starts_first(&self) -> bool {
-        self.starts_first_unless_fenced() && self.spec.effective_on_partition() == OnPartition::Keep
-    }
-
-    /// [`Self::starts_first`] as managers below [`crate::level::FENCE_TIMEOUT`] decide it.
-    pub fn starts_first_unless_fenced(&self) -> bool {
         self.rollout().order == UpdateOrder::StartFirst
             && self.spec.task.named_volumes().next().is_none()
+            && self.spec.effective_on_partition() == OnPartition::Keep
     }
 
     /// It is a scheduled job between two runs.

@@ -5,7 +5,6 @@
 //! leader again and starts over. Acknowledged data is never lost: statuses are repeated until acknowledged.
 
 use crate::cluster::Redacted;
-use crate::codec::Added;
 use crate::node::{KeyDigest, NodeDescription};
 use crate::{NodeId, NodeRole, SessionId, Task, TaskId, TaskStatus, Version};
 use serde::{Deserialize, Serialize};
@@ -80,7 +79,7 @@ pub enum ManagerMessage {
         fence_timeout_ms: u64,
     },
     /// The managers to try when this one is gone, and the version of the store that lists them.
-    Managers(Vec<ManagerPeer>, #[serde(default, with = "Added::<3, 281>")] Version),
+    Managers(Vec<ManagerPeer>, Version),
     /// The role that the node should have now.
     Role(NodeRole),
     /// The tasks that the node must run.
@@ -100,10 +99,10 @@ pub enum ManagerMessage {
     /// The node was removed from the cluster: it must stop running the cluster's tasks.
     Removed,
     /// The hold is in the store: the lease lasts for [`HELD_LEASE`] from when the node sent it. The node ends the hold
-    /// once no container has that deadline any more. Sent from [`crate::level::HELD_LEASES`] on.
+    /// once no container has that deadline any more.
     Held,
     /// The roots in the node's description are outdated: a new certificate brings the right ones. Sent only during and
-    /// after a rotation of the root, which needs feature level 3.
+    /// after a rotation of the root.
     Renew,
 }
 
@@ -116,7 +115,6 @@ pub struct ManagerPeer {
     /// The key that it must show. `None`: its certificate is proof enough. Lists for nodes have keys only while there
     /// are [former managers](crate::Cluster::former_managers), so that otherwise nodes follow a restored backup to a new
     /// machine.
-    #[serde(default, with = "Added::<3, 280>")]
     pub key: Option<KeyDigest>,
 }
 
@@ -163,6 +161,6 @@ pub enum AssignmentChange {
         /// As [`crate::ServiceSpec::registry_auth`].
         auth: Redacted<String>,
     },
-    /// The secrets and configs of these tasks, which follow. Only tasks from [`crate::level::SECRETS`] on have any.
+    /// The secrets and configs of these tasks, which follow.
     Files { task_ids: Vec<TaskId>, files: crate::secret::TaskFiles },
 }

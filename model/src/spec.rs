@@ -4,7 +4,6 @@
 //! Field by field these follow Docker's `ServiceSpec` (Engine API 1.51); durations are in nanoseconds, as there.
 
 use crate::cluster::Redacted;
-use crate::codec::Setting;
 use crate::network::NetworkAttachment;
 use crate::probe::{Probe, ProbeKind};
 use crate::resources::ResourceRequirements;
@@ -40,23 +39,15 @@ pub struct ServiceSpec {
     /// the service's tasks, are kept on no disk but encrypted in Raft's, and are never shown.
     pub registry_auth: Option<Redacted<String>>,
     /// The user has set [`Self::rollback`]. Otherwise rollbacks go by [`Self::update`].
-    #[serde(default, with = "Setting::<3, 22>")]
     pub has_rollback: bool,
     /// Each place of [`Self::mode`] runs to completion once.
-    #[serde(default, with = "Setting::<3, 23>")]
     pub job: Option<Job>,
     /// The job runs at these times, and not when it is created or changed.
-    #[serde(default, with = "Setting::<3, 80>")]
     pub schedule: Option<Schedule>,
     /// An update that makes no progress for this long has failed. `None`: the default; zero: no deadline.
-    #[serde(default, with = "Setting::<3, 81>")]
     pub update_deadline_ms: Option<u64>,
     /// Objects of Docker's spec that the user did not send, such as `Placement`. Inspections leave them out too.
-    #[serde(default, with = "crate::codec::Added::<3, 126>")]
     pub left_out: Vec<String>,
-    #[cfg(feature = "next-version")]
-    #[serde(default, with = "crate::codec::Setting::<{ crate::level::FEATURE_LEVEL }, 1>")]
-    pub owner: String,
 }
 
 /// The settings of a job.
@@ -109,22 +100,16 @@ pub struct TaskSpec {
     /// Networks across hosts that its container is in; empty: the node's default bridge.
     pub networks: Vec<NetworkAttachment>,
     /// A network of its node, in place of [`Self::networks`].
-    #[serde(default, with = "Setting::<3, 40>")]
     pub node_network: Option<NodeNetwork>,
     /// Docker's `DriverOpts`, for those of [`Self::networks`] that have some.
-    #[serde(default, with = "Setting::<3, 41>")]
     pub network_options: BTreeMap<NetworkId, Labels>,
     /// Networks of the cluster that each node has its own instance of.
-    #[serde(default, with = "Setting::<3, 125>")]
     pub local_networks: Vec<crate::network::LocalAttachment>,
     /// Units that it reserves of its node's generic resources, by kind. `KIND=NAME` is that very unit.
-    #[serde(default, with = "Setting::<3, 42>")]
     pub generic_resources: BTreeMap<String, u64>,
     /// Decides whether the task is in rotation, in place of the health check.
-    #[serde(default, with = "Setting::<3, 100>")]
     pub readiness: Option<Probe>,
     /// Decides whether its container is restarted, in place of the health check.
-    #[serde(default, with = "Setting::<3, 101>")]
     pub liveness: Option<Probe>,
 }
 
@@ -195,20 +180,14 @@ pub struct ContainerSpec {
     pub oom_score_adj: i64,
     pub no_new_privileges: bool,
     /// Secrets and configs.
-    #[serde(default, with = "Setting::<3, 20>")]
     pub secrets: Vec<SecretRef>,
     /// As `--security-opt`: `seccomp=…`, `apparmor=unconfined`, `label=disable`.
-    #[serde(default, with = "Setting::<3, 21>")]
     pub security_options: Vec<String>,
-    #[serde(default, with = "Setting::<3, 43>")]
     pub privileged: bool,
     /// As `--device`; see [`crate::device::Device`].
-    #[serde(default, with = "Setting::<3, 44>")]
     pub devices: Vec<String>,
     /// Size of /dev/shm; zero: the node's default.
-    #[serde(default, with = "Setting::<3, 45>")]
     pub shm_size_bytes: i64,
-    #[serde(default, with = "Setting::<3, 150>")]
     pub image_mounts: Vec<crate::mount::ImageMount>,
 }
 
@@ -240,7 +219,6 @@ pub struct Mount {
     /// Absolute path in the container.
     pub target: String,
     pub read_only: bool,
-    #[serde(default, with = "Setting::<3, 127>")]
     pub options: crate::mount::MountOptions,
 }
 

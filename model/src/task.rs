@@ -1,6 +1,5 @@
 //! Tasks: one unit of a service, bound to one node.
 
-use crate::codec::Added;
 use crate::network::Endpoint;
 use crate::spec::{OnPartition, PortConfig, PublishMode};
 use crate::{ContainerId, Meta, NodeId, ServiceId, TaskId, TaskSpec, Timestamp, VolumeId};
@@ -121,14 +120,13 @@ pub struct ExitRecord {
     pub exit_code: i32,
     /// Why, when more is known than the code: `out of memory`, `unhealthy`, a start error.
     pub reason: String,
-    #[serde(default, with = "Added::<3, 260>")]
     pub cause: ExitCause,
 }
 
 /// What ended a container of a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum ExitCause {
-    /// Below feature level 3 only the exit code and the reason are known.
+    /// Only the exit code and the reason are known.
     #[default]
     Unknown,
     /// The program exited, or died of a signal.
@@ -190,7 +188,7 @@ pub enum RefusalKind {
     MaxReplicas,
     /// A node fits, but a network has no address for the task.
     Address,
-    /// The node is nearly out of disk. The store knows that only from feature level 3 on.
+    /// The node is nearly out of disk.
     Disk,
 }
 
@@ -256,11 +254,7 @@ pub struct TaskStatus {
     pub refusals: Vec<Refusal>,
     /// Bytes of images that its node has received while the task was being prepared. Only its growth matters: it tells
     /// a slow pull from one that is stuck.
-    #[serde(default, with = "Added::<3, 261>")]
     pub pulled_bytes: u64,
-    #[cfg(feature = "next-version")]
-    #[serde(default, with = "crate::codec::Added::<{ crate::level::FEATURE_LEVEL }, 3>")]
-    pub note: String,
 }
 
 impl TaskStatus {
@@ -328,17 +322,11 @@ pub struct Task {
     /// Not started before this time: the delay of the restart policy.
     pub not_before: Option<Timestamp>,
     /// Its service is a job, and [`Self::spec_version`] is the run.
-    #[serde(default, with = "Added::<3, 27>")]
     pub of_job: bool,
     /// Kind and name of its named generic resources, filled in with the node.
-    #[serde(default, with = "Added::<3, 47>")]
     pub named_resources: Vec<(String, String)>,
     /// When it last came closer to serving for the first time, by the managers' clock. Set by the store.
-    #[serde(default, with = "Added::<3, 262>")]
     pub advanced_at: Option<Timestamp>,
-    #[cfg(feature = "next-version")]
-    #[serde(default, with = "crate::codec::Added::<{ crate::level::FEATURE_LEVEL }, 2>")]
-    pub owner: String,
 }
 
 impl Task {

@@ -472,11 +472,6 @@ fn check_volume(mount: &Mount, is_global: bool) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether the options or labels of a volume have placeholders.
-pub fn varies_volume_settings(spec: &ContainerSpec) -> bool {
-    volume_settings(spec).any(|text| text.contains(OPEN))
-}
-
 fn has_placeholders(spec: &ContainerSpec) -> bool {
     texts(spec).chain(volume_settings(spec)).any(|text| text.contains(OPEN))
 }

@@ -1,6 +1,5 @@
 //! Volumes: where data lives.
 
-use crate::codec::{Added, Setting};
 use crate::{Labels, Meta, NodeId, ServiceId, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -47,10 +46,8 @@ pub struct Volume {
     /// never gets a silently empty one.
     pub materialized: bool,
     /// The slots that have used it, including those of removed services; the oldest first.
-    #[serde(default, with = "Added::<3, 240>")]
     pub used_by: Vec<SlotName>,
     /// Services whose slots no longer wait for it, because the user has asked for a fresh volume.
-    #[serde(default, with = "Setting::<3, 241>")]
     pub declined_by: BTreeSet<ServiceId>,
 }
 

@@ -168,10 +168,6 @@ impl<'a> Run<'a> {
     async fn start(test: &'a mut TestCluster) -> Self {
         test.cluster().join_all().await.unwrap();
         test.wait_ready(5).await;
-        if !is_past_level_1(test, "manager1").await {
-            // At feature level 1 even an announced restart must fit into the lease.
-            test.allow_slow_restarts().await;
-        }
         let udp = format!("{PORT}:{PORT}/udp");
         let stage = Stage::set(test, 5, "manager2", &["--publish", &udp]).await;
         // Its tasks are fenced, so every version has to renew the lease of every shim.
@@ -265,8 +261,6 @@ struct Streams {
     stop_file: String,
     exec: (Child, PathBuf),
     logs: (Child, PathBuf),
-    /// A daemon of feature level 1 closes its connections when it stops, and takes none over.
-    handed_over: bool,
 }
 
 impl Streams {
@@ -285,22 +279,17 @@ impl Streams {
         };
         let exec = start(&["exec", &container, "sh", "-c", COUNT, &stop_file]).await;
         let logs = start(&["logs", "--follow", &container]).await;
-        Self { container, stop_file, exec, logs, handed_over: is_past_level_1(test, name).await }
+        Self { container, stop_file, exec, logs }
     }
 
     async fn check(mut self, test: &TestCluster, name: &str) {
-        let carried_on = self.handed_over && is_past_level_1(test, name).await;
         for path in [&self.exec.1, &self.logs.1] {
-            if carried_on {
-                grows(path).await;
-            }
+            grows(path).await;
             assert_counts(&std::fs::read_to_string(path).unwrap());
         }
         test.shoal(name, &format!("exec {} touch {}", self.container, self.stop_file)).await;
-        if carried_on {
-            let exit = async || self.exec.0.try_wait().unwrap().ok_or("it runs".to_owned());
-            assert_eq!(eventually("the exec ends", exit).await.code(), Some(7));
-        }
+        let exit = async || self.exec.0.try_wait().unwrap().ok_or("it runs".to_owned());
+        assert_eq!(eventually("the exec ends", exit).await.code(), Some(7));
     }
 }
 
@@ -356,12 +345,8 @@ async fn get(test: &TestCluster, name: &str, path: &str) -> Value {
     eventually(path, async || netcheck::get(host, path).await).await
 }
 
-async fn is_past_level_1(test: &TestCluster, name: &str) -> bool {
-    get(test, name, "/version").await["Components"][0]["Details"]["FeatureLevel"].is_string()
-}
-
 async fn level(test: &TestCluster) -> u64 {
-    get(test, "manager1", "/info").await["Swarm"]["FeatureLevel"].as_u64().unwrap_or(1)
+    get(test, "manager1", "/info").await["Swarm"]["FeatureLevel"].as_u64().unwrap()
 }
 
 async fn wait_for_level(test: &TestCluster, wanted: u32) {

@@ -317,8 +317,7 @@ impl Endpoint {
         }
         let (send, recv) =
             connection.open_bi().await.map_err(|err| TransportError::Handshake { addr, err })?;
-        let stream = RpcStream::caller(Box::new(recv), Box::new(send), method);
-        Ok(stream.with_level_max(tls::level_max(&connection)))
+        Ok(RpcStream::caller(Box::new(recv), Box::new(send), method))
     }
 
     async fn dial(&self, addr: SocketAddr, identity: &Identity) -> Result<Link, TransportError> {
@@ -333,7 +332,6 @@ impl Endpoint {
         connection.set_receive_window(VarInt::from_u32(self.0.options.manager.window_bytes));
         Ok(Link {
             budget: (peer.role == NodeRole::Worker).then(Budget::of_worker),
-            level_max: tls::level_max(&connection),
             connection,
             peer,
             shown: identity.clone(),
@@ -362,7 +360,13 @@ impl Endpoint {
         tokio::time::timeout(limit, established)
             .await
             .map_err(|_| TransportError::TimedOut { addr, limit })?
-            .map_err(|err| TransportError::Handshake { addr, err })
+            .map_err(|err| {
+                if tls::is_other_protocol(&err) {
+                    TransportError::Incompatible { addr }
+                } else {
+                    TransportError::Handshake { addr, err }
+                }
+            })
     }
 
     fn client_config_for(&self, identity: &Identity) -> Result<ClientConfig, rustls::Error> {
@@ -443,7 +447,7 @@ impl Connector for Endpoint {
                 Ok((send, recv)) => {
                     let stream = RpcStream::caller(Box::new(recv), Box::new(send), method);
                     let allowance = link.budget.map(Allowance::for_answers);
-                    return Ok(stream.with_level_max(link.level_max).with_allowance(allowance));
+                    return Ok(stream.with_allowance(allowance));
                 }
                 Err(err) => {
                     self.0.pool.forget(addr, &link);

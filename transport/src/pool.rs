@@ -21,8 +21,6 @@ pub(crate) struct Link {
     pub(crate) peer: PeerIdentity,
     /// The identity of this node that the peer was shown.
     pub(crate) shown: Identity,
-    /// The highest feature level whose fields the peer reads or skips.
-    pub(crate) level_max: u32,
     /// The memory for its answers, if it is a worker.
     pub(crate) budget: Option<Budget>,
 }

@@ -97,6 +97,9 @@ pub enum TransportError {
         #[source]
         err: quinn::ConnectionError,
     },
+    /// The peer speaks none of this binary's versions of the transport.
+    #[error("{addr} runs a version of Shoal that this one can't talk to: install the same on both")]
+    Incompatible { addr: SocketAddr },
     /// No answer arrived in time.
     #[error("{addr} did not answer within {} ms", limit.as_millis())]
     TimedOut {

@@ -321,8 +321,7 @@ impl Server {
         let header = tokio::time::timeout(HEADER_TIMEOUT, read_header(&mut recv)).await;
         let refused = match header {
             Ok(Ok(method)) if caller.may_call(method) => {
-                let stream = RpcStream::new(Box::new(recv), Box::new(send))
-                    .with_level_max(crate::tls::level_max(connection));
+                let stream = RpcStream::new(Box::new(recv), Box::new(send));
                 let peer = Peer { addr, identity: caller.identity().cloned() };
                 return self.handler.handle(peer, method, caller.guard(method, stream)).await;
             }

@@ -111,8 +111,6 @@ pub struct RpcSender {
     /// Not yet written: the header before the first frame.
     buffer: Vec<u8>,
     interrupted: bool,
-    /// Fields above this feature level are not sent.
-    level_max: u32,
 }
 
 /// The receiving half of a call.
@@ -139,12 +137,7 @@ impl RpcStream {
     /// A stream whose header, if it has one, was already dealt with.
     pub fn new(read: ReadHalf, write: WriteHalf) -> Self {
         Self {
-            sender: RpcSender {
-                write,
-                buffer: Vec::new(),
-                interrupted: false,
-                level_max: u32::MAX,
-            },
+            sender: RpcSender { write, buffer: Vec::new(), interrupted: false },
             receiver: RpcReceiver { read, buffer: BytesMut::new(), allowance: None },
         }
     }
@@ -167,11 +160,6 @@ impl RpcStream {
     ) -> Result<(Method, Self), StreamError> {
         let method = read_header(&mut read).await?;
         Ok((method, Self::new(read, write)))
-    }
-
-    pub(crate) const fn with_level_max(mut self, level: u32) -> Self {
-        self.sender.level_max = level;
-        self
     }
 
     pub(crate) fn with_allowance(mut self, allowance: Option<Allowance>) -> Self {
@@ -283,7 +271,7 @@ impl RpcSender {
     fn append_frame<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), StreamError> {
         let start = self.buffer.len();
         self.buffer.extend_from_slice(&[0; LENGTH_BYTES]);
-        codec::append_at(self.level_max, value, &mut self.buffer).map_err(StreamError::Encode)?;
+        codec::append(value, &mut self.buffer).map_err(StreamError::Encode)?;
         let bytes = self.buffer.len() - start - LENGTH_BYTES;
         let too_large = StreamError::FrameTooLarge { bytes, bytes_max: FRAME_BYTES_MAX };
         if bytes > FRAME_BYTES_MAX {
@@ -422,7 +410,7 @@ mod tests {
         let (mut caller, (read, mut write)) = pair();
         drop(read);
         let mut frame = vec![0; LENGTH_BYTES];
-        codec::append_at(1, "answer", &mut frame).unwrap();
+        codec::append("answer", &mut frame).unwrap();
         let length = u32::try_from(frame.len() - LENGTH_BYTES).unwrap();
         frame[..LENGTH_BYTES].copy_from_slice(&length.to_le_bytes());
         caller.sender.buffer.clear();

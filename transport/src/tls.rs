@@ -15,18 +15,23 @@ use rustls::{
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use std::sync::Arc;
 
-/// The transport's versions in the handshake, the preferred one first. Version 1 can't skip added fields.
-const ALPN: [&[u8]; 2] = [b"shoal/2", b"shoal/1"];
+/// Names the transport in the handshake. It changes with [the baseline](shoal_model::level::BASELINE), so that a node
+/// never reads the messages of one that is older than that.
+const ALPN: &[u8] = b"shoal/4";
 
 /// The name that is sent in the handshake but never checked: a node is named by its certificate.
 pub(crate) const SERVER_NAME: &str = "shoal";
 
-/// The highest feature level whose fields may be sent on `connection`.
-pub(crate) fn level_max(connection: &quinn::Connection) -> u32 {
-    let handshake = connection.handshake_data();
-    let handshake =
-        handshake.and_then(|it| it.downcast::<quinn::crypto::rustls::HandshakeData>().ok());
-    if handshake.and_then(|it| it.protocol).as_deref() == Some(ALPN[0]) { u32::MAX } else { 1 }
+/// Whether a handshake failed because the two ends have no [`ALPN`] name in common.
+pub(crate) fn is_other_protocol(err: &quinn::ConnectionError) -> bool {
+    let code = match err {
+        quinn::ConnectionError::ConnectionClosed(by_peer) => by_peer.error_code,
+        quinn::ConnectionError::TransportError(own) => own.code,
+        _ => return false,
+    };
+    code == quinn::TransportErrorCode::crypto(
+        rustls::AlertDescription::NoApplicationProtocol.into(),
+    )
 }
 
 fn provider() -> Arc<CryptoProvider> {
@@ -45,7 +50,7 @@ pub(crate) fn server(identity: &Identity) -> Result<ServerConfig, Error> {
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_client_cert_verifier(verifier)
         .with_single_cert(identity.chain(), identity.key().to_rustls())?;
-    config.alpn_protocols = ALPN.map(<[u8]>::to_vec).to_vec();
+    config.alpn_protocols = vec![ALPN.to_vec()];
     config.send_tls13_tickets = 0;
     config.max_early_data_size = 0;
     Ok(config)
@@ -99,7 +104,7 @@ fn client_builder(
 }
 
 fn finish_client(mut config: ClientConfig) -> ClientConfig {
-    config.alpn_protocols = ALPN.map(<[u8]>::to_vec).to_vec();
+    config.alpn_protocols = vec![ALPN.to_vec()];
     config.resumption = Resumption::disabled();
     config.enable_early_data = false;
     config

@@ -4,7 +4,6 @@ use super::addresses::Addresses;
 use super::error::AllocationError;
 use crate::store::{State, clash};
 use shoal_model::command::StoreAction;
-use shoal_model::level::OWN_INGRESS;
 use shoal_model::network::ServiceVip;
 use shoal_model::spec::{EndpointMode, PortConfig, Protocol, PublishMode};
 use shoal_model::{Service, ServiceId};
@@ -38,10 +37,7 @@ fn vips(
     let mut networks: BTreeSet<_> =
         service.spec.task.networks.iter().map(|attachment| attachment.network_id).collect();
     // The tasks of a service that only publishes ports are in the ingress network.
-    if networks.is_empty()
-        && service.spec.endpoint.has_ingress_ports()
-        && state.feature_level() >= OWN_INGRESS
-    {
+    if networks.is_empty() && service.spec.endpoint.has_ingress_ports() {
         networks.extend(state.ingress_network().map(|network| network.id));
     }
     let mut vips = Vec::with_capacity(networks.len());

@@ -27,8 +27,6 @@ pub(super) fn bounded(reported: TaskStatus, task: &Task, now: Timestamp) -> Opti
         ports,
         refusals: _,
         pulled_bytes,
-        #[cfg(feature = "next-version")]
-        note,
     } = reported;
     let time = |at: Timestamp| at.min(now.plus(CLOCK_LEAD_MAX)).max(Timestamp(0));
     let text = |text: &str| printable(text, STATUS_TEXT_BYTES_MAX);
@@ -54,8 +52,6 @@ pub(super) fn bounded(reported: TaskStatus, task: &Task, now: Timestamp) -> Opti
         // Only the scheduler refuses.
         refusals: Vec::new(),
         pulled_bytes,
-        #[cfg(feature = "next-version")]
-        note: text(&note),
     })
 }
 

@@ -1,15 +1,14 @@
 //! Settings of the cluster, its join tokens, its unlock key and its authority.
 
-use super::error::{Failure, level_refusal, no_cluster, rpc_error};
+use super::error::{Failure, no_cluster, rpc_error};
 use super::handler::{Call, Handler};
 use super::validate;
 use crate::context::Context;
 use crate::issuer::Issuer;
 use crate::store::State;
-use shoal_model::cluster::{JoinSecret, RootCa, RootRotation, TASK_HISTORY_ALL};
+use shoal_model::cluster::{JoinSecret, RootCa, RootRotation};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{GetCluster, UpdateCluster};
-use shoal_model::level::WHOLE_HISTORY;
 use shoal_model::rpc::ErrorCode;
 use shoal_model::{Cluster, NodeId, NodeRole};
 use shoal_transport::NodeKey;
@@ -35,10 +34,6 @@ impl Handler for UpdateCluster {
             return Err(Failure::out_of_date("cluster", &stored.spec.name));
         }
         validate::cluster(&self.spec)?;
-        if self.spec.task_history_max == TASK_HISTORY_ALL && state.feature_level() < WHOLE_HISTORY {
-            let what = "`Orchestration.TaskHistoryRetentionLimit`: -1";
-            return Err(level_refusal(state, what, WHOLE_HISTORY).into());
-        }
         if self.spec.mesh_pool != stored.spec.mesh_pool {
             return Err(Failure::invalid(format!(
                 "`MeshPool`: {}: the nodes already use {}: the pool can only be set when the \

@@ -7,8 +7,7 @@ use crate::consensus::Leadership;
 use crate::context::Context;
 use crate::store::{State, role_now};
 use shoal_model::codec::{self, CodecError};
-use shoal_model::control::request::ListNodes;
-use shoal_model::control::{ControlRequest, ControlResponse, ForwardedRequest, NodeView, Response};
+use shoal_model::control::{ControlRequest, ControlResponse, ForwardedRequest};
 use shoal_model::level::FEATURE_LEVEL;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_model::session::ManagerPeer;
@@ -58,20 +57,6 @@ impl ControlApi {
         caller: NodeId,
         request: ControlRequest,
     ) -> Result<Answer, RpcError> {
-        let needed = request.feature_level();
-        if needed > self.context.store.view().feature_level() {
-            // This manager may only be behind, so the leader's word counts.
-            let frames = self.send(caller, ListNodes.into()).await?.collect().await?;
-            let nodes: Vec<NodeView> = Response::from_frames(frames)?;
-            if nodes.iter().all(|node| node.cluster_level < needed) {
-                return match request {
-                    ControlRequest::ListSecrets(_) => {
-                        Ok(Answer::Local(vec![ControlResponse::End].into_iter()))
-                    }
-                    _ => Err(level_refusal(&self.context.store.view(), "a setting", needed)),
-                };
-            }
-        }
         check_level(&self.context.store.view(), &request)?;
         self.send(caller, request).await
     }

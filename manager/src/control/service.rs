@@ -1,14 +1,13 @@
 //! Services: create, update, roll back, remove, list.
 
 use super::crashes::Crashes;
-use super::error::{Failure, level_refusal};
+use super::error::Failure;
 use super::handler::{Call, Handler};
 use super::validate;
 use crate::store::State;
 use crate::{allocator, expansion};
 use shoal_model::cluster::LEASE_MARGIN_MS;
 use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, Object, ObjectKey, StoreAction};
-use shoal_model::container::HOST_GATEWAY;
 use shoal_model::control::ServiceView;
 use shoal_model::control::request::{
     CreateService, GetService, ListServices, RemoveService, UpdateService,
@@ -136,7 +135,6 @@ pub(super) fn update(
     validate::service(&spec, down_limit_min(state))?;
     check_change(&stored.spec, &spec)?;
     check_networks(state, &spec)?;
-    check_late_values(state, &spec)?;
     check_size(state, &spec)?;
     validate::task_files(state, &spec, None)?;
     let is_forced = spec.task.force_update > stored.spec.task.force_update;
@@ -191,7 +189,6 @@ pub(super) fn creation(
     validate::service(spec, down_limit_min(state))?;
     refuse_taken_name(state, id, &spec.name)?;
     check_networks(state, spec)?;
-    check_late_values(state, spec)?;
     check_size(state, spec)?;
     let spec = pinned(state, spec, None);
     validate::task_files(state, &spec, None)?;
@@ -238,7 +235,6 @@ pub(super) fn pinned(
 ) -> ServiceSpec {
     let pin = |kept: Option<&ServiceSpec>| {
         let mut spec = spec.clone();
-        spec.left_out.retain(|_| state.feature_level() >= shoal_model::level::LEFT_OUT);
         // Docker's client turns `nginx` into `nginx:latest` with every update. That must not replace the tasks.
         let image = |spec: &ServiceSpec| Reference::parse(&spec.task.container.image).ok();
         if let Some(old) = before.filter(|old| image(old).is_some() && image(old) == image(&spec)) {
@@ -275,18 +271,6 @@ pub(super) fn pinned(
 fn check_size(state: &State, spec: &ServiceSpec) -> Result<(), Failure> {
     let refuse = |why| Failure::invalid(format!("`TaskTemplate`: {why}"));
     expansion::own_bytes(state, spec).map(drop).map_err(refuse)
-}
-
-/// Older nodes would take these literally.
-fn check_late_values(state: &State, spec: &ServiceSpec) -> Result<(), Failure> {
-    let (container, level) = (&spec.task.container, shoal_model::level::LATE_VALUES);
-    let has_some = shoal_model::template::varies_volume_settings(container)
-        || container.hosts.iter().any(|line| line.trim_start().starts_with(HOST_GATEWAY));
-    if has_some && state.feature_level() < level {
-        let what = "`TaskTemplate.ContainerSpec`: `host-gateway`, or a placeholder in the options of a volume,";
-        return Err(level_refusal(state, what, level).into());
-    }
-    Ok(())
 }
 
 /// Checks that the networks exist and are user-defined.

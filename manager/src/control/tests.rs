@@ -133,14 +133,6 @@ async fn a_create_whose_answer_is_lost_makes_one_service() {
 }
 
 #[tokio::test]
-async fn host_gateway_is_refused_with_the_level_of_the_cluster() {
-    let mut spec = spec("web");
-    spec.task.container.hosts = vec!["host-gateway gate".to_owned()];
-    let message = World::new().create(spec).await.unwrap_err().message;
-    assert!(message.contains("needs feature level 3, but the cluster is at 1"), "{message}");
-}
-
-#[tokio::test]
 async fn an_update_whose_answer_is_lost_is_made_once() {
     let world = World::new();
     world.create(spec("web")).await.unwrap();

@@ -147,9 +147,6 @@ fn give_up(
         let (key, version) = (ObjectKey::Volume(volume.id), Some(volume.meta.version));
         return StoreAction::Remove { key, version };
     }
-    if was_bound && state.feature_level() < level::VOLUME_USERS {
-        return StoreAction::UnbindVolume { volume_id: volume.id, slot };
-    }
     rest.declined_by.retain(|id| state.service(*id).is_some());
     rest.declined_by.insert(service.id);
     StoreAction::Update(Object::Volume(Box::new(rest)))

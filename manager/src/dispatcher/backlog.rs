@@ -142,9 +142,6 @@ impl Backlog {
             actions.push(StoreAction::SetNodeStatus { node_id, status, description: news });
         }
         if let Some(NodeVolumes { present, removed }) = &self.volumes {
-            if node.hold_until.is_some() && state.feature_level() < level::HELD_LEASES {
-                actions.push(StoreAction::SetNodeHold { node_id, until: None });
-            }
             actions.extend(removed.iter().filter_map(|name| volume_removed(state, node_id, name)));
             actions.extend(materialized(state, node_id, present.iter().cloned()));
         }

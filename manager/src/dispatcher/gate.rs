@@ -27,9 +27,6 @@ use tracing::{debug, warn};
 /// The time that a client has between an answer for a name and its connection.
 const LOOKUP_GRACE: Duration = Duration::from_millis(300);
 
-/// The TTL of the answers of nodes below [`level::UNCACHED_NAMES`].
-const OLD_NAME_TTL: Duration = Duration::from_secs(1);
-
 /// While tasks are held, this often is looked whether leases have ended.
 const LEASES_PERIOD: Duration = Duration::from_millis(50);
 
@@ -83,8 +80,6 @@ fn rest(state: &State, task: &Task) -> Duration {
     let mode = state.service(task.service_id).map(|service| service.spec.endpoint.mode);
     if task.endpoints.is_empty() || mode != Some(EndpointMode::DnsRoundRobin) {
         Duration::ZERO
-    } else if state.feature_level() < level::UNCACHED_NAMES {
-        OLD_NAME_TTL
     } else {
         LOOKUP_GRACE
     }

@@ -147,10 +147,9 @@ fn is_down(state: &State, node_id: NodeId) -> bool {
     state.node(node_id).is_some_and(|node| node.is_down())
 }
 
-/// The fence timeout that nodes are given. Below [`level::FENCE_TIMEOUT`] an older manager may become the leader at any
-/// time, and it replaces a fenced task as soon as the lease is over.
+/// The fence timeout that nodes are given.
 fn fence_timeout(state: &State) -> Duration {
-    match state.cluster().filter(|_| state.feature_level() >= level::FENCE_TIMEOUT) {
+    match state.cluster() {
         Some(cluster) => cluster.spec.fence_timeout(),
         None => super::leases::lease(state),
     }
@@ -396,8 +395,7 @@ impl Active {
         let described = self.backlog.due_description(context, &state, node);
         let mut is_queued = self.report(described, None);
         if let Some((hold, begins)) = self.backlog.due_hold(context, node) {
-            let is_answered = begins && state.feature_level() >= level::HELD_LEASES;
-            is_queued &= self.report(vec![hold], is_answered.then_some(HOLD_BATCH));
+            is_queued &= self.report(vec![hold], begins.then_some(HOLD_BATCH));
         }
         if !is_queued {
             // The node repeats these with its next session.

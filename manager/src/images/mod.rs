@@ -249,12 +249,8 @@ fn require(allowed: bool) -> Result<(), RpcError> {
 
 /// The refusal sends a node to the registry on its own.
 fn require_sharing(state: &State) -> Result<(), RpcError> {
-    let reason = if state.feature_level() < level::SHARED_IMAGES {
-        "sharing images between nodes needs feature level 3: upgrade every node"
-    } else if state.nodes().nth(1).is_none() {
-        "the cluster has no other node"
-    } else {
+    if state.nodes().nth(1).is_some() {
         return Ok(());
-    };
-    Err(RpcError::new(ErrorCode::FailedPrecondition, reason))
+    }
+    Err(RpcError::new(ErrorCode::FailedPrecondition, "the cluster has no other node"))
 }

@@ -12,7 +12,6 @@ use shoal_model::cluster::UnlockKey;
 use shoal_model::codec::CodecError;
 use shoal_model::command::{Command, Object, Outcome, Rejection, StoreAction};
 use shoal_model::control::CertificateResponse;
-use shoal_model::level;
 use shoal_model::node::ManagerStatus;
 use shoal_model::session::ManagerPeer;
 use shoal_model::{Availability, Cluster, Node, NodeId, NodeRole, RaftNodeId, Timestamp};
@@ -113,7 +112,7 @@ pub fn renew_backup(
     let mut cluster = Cluster::clone(state.cluster().ok_or(RecoveryError::NoCluster)?);
     cluster.worker_secret.secret = ids.secret();
     cluster.manager_secret.secret = ids.secret();
-    cluster.spec.autolock |= is_sealed && state.feature_level() >= level::SECRETS;
+    cluster.spec.autolock |= is_sealed;
     let actions = vec![StoreAction::Update(Object::Cluster(Box::new(cluster)))];
     match state.apply(state.version().0 + 1, &Command { time: clock.now(), actions }) {
         (Outcome::Rejected(why), _) => Err(RecoveryError::Rejected(why)),
@@ -169,10 +168,8 @@ impl Recovery {
             next.unlock_key = sealed_with;
         }
         next.former_managers.retain(|former| former.node_id != node_id);
-        if state.feature_level() >= level::MEMBER_KEYS {
-            let others = state.nodes().filter(|node| node.id != node_id && role_now(node) == role);
-            others.for_each(|node| next.note_demotion(node.id, node.display_name()));
-        }
+        let others = state.nodes().filter(|node| node.id != node_id && role_now(node) == role);
+        others.for_each(|node| next.note_demotion(node.id, node.display_name()));
         actions.push(StoreAction::Update(Object::Cluster(Box::new(next))));
         let manager = Some(ManagerStatus { raft_id, addr });
         actions.push(StoreAction::SetNodeRole { node_id, role, manager });

@@ -69,8 +69,6 @@ pub struct Catalogue {
     /// How many endpoints behind published ports are on a node, and with an address in which network.
     ingress_nodes: BTreeMap<NodeId, usize>,
     ingress_leases: BTreeMap<(NetworkId, NodeId), usize>,
-    /// The feature level that the records were made at.
-    level: u32,
 }
 
 impl Catalogue {
@@ -122,9 +120,6 @@ impl Catalogue {
     /// Brings the records of `dirty`, and those that depend on them, in line with `state`.
     pub fn update(&mut self, state: &State, mut dirty: BTreeSet<NetKey>) -> Differences {
         let mut differences = Differences::default();
-        if std::mem::replace(&mut self.level, state.feature_level()) != self.level {
-            dirty.extend(state.nodes().map(|node| NetKey::Daemon(node.id)));
-        }
         // Endpoints decide which nodes and leases stand behind published ports, leases decide which peers need a node's
         // record: so each kind comes after those that it follows from.
         for rank in 0..=2 {

@@ -51,7 +51,7 @@ pub(crate) fn is_lost(state: &State, node_id: NodeId) -> bool {
 pub(crate) fn record(state: &State, key: NetKey) -> Option<NetRecord> {
     match key {
         NetKey::Node(id) => node(state.node(id)?).map(NetRecord::Node),
-        NetKey::Daemon(id) => daemon(state, state.node(id)?).map(NetRecord::Daemon),
+        NetKey::Daemon(id) => daemon(state.node(id)?).map(NetRecord::Daemon),
         NetKey::Network(id) => Some(NetRecord::Network(network(state.network(id)?))),
         NetKey::Lease(network, node) => Some(NetRecord::Lease(lease(state.lease(network, node)?))),
         NetKey::Service(id) => service(state.service(id)?).map(NetRecord::Service),
@@ -103,9 +103,8 @@ fn machine_addrs(node: &Node, description: &NodeDescription) -> BTreeSet<IpAddr>
 }
 
 /// A worker's ports count only at the address that its session comes from, which is the only one that it has proved.
-fn daemon(state: &State, node: &Node) -> Option<NetDaemon> {
-    let description = node.description.as_ref();
-    let description = description.filter(|_| state.feature_level() >= level::ALL_DAEMONS)?;
+fn daemon(node: &Node) -> Option<NetDaemon> {
+    let description = node.description.as_ref()?;
     let machine_addrs = machine_addrs(node, description);
     let listening = description.control_addr.into_iter().chain(description.bulk_addr);
     let wireguard = description.wireguard.as_ref().map(|wireguard| wireguard.port);

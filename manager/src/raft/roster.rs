@@ -91,15 +91,11 @@ impl Roster {
         outside.heard.take_if(|heard| {
             Some(heard.last) <= reached || witnesses.iter().all(|it| it.node_id != heard.from)
         });
-        let mut trusted = match &outside.heard {
+        let trusted = match &outside.heard {
             Some(heard) => heard.members.clone(),
             None if own.get_node(&metrics.id).is_none() => outside.listed.clone(),
             None => own.nodes().map(|(_, member)| member.clone()).collect(),
         };
-        // Older managers can't be asked, so the node's list has to stand in for their answers.
-        if self.store.view().feature_level() < level::MEMBER_KEYS {
-            trusted.extend_from_slice(&outside.listed);
-        }
         self.trusted.send_if_modified(|old| std::mem::replace(old, trusted) != *old);
     }
 

@@ -9,7 +9,6 @@ use super::types::{
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use shoal_model::codec::Added;
 use shoal_model::node::KeyDigest;
 use shoal_model::session::ManagerPeer;
 use shoal_model::{NodeId, RaftNodeId};
@@ -77,7 +76,6 @@ impl From<WireVote> for Vote {
 pub(crate) struct WireMembership {
     voters: Vec<BTreeSet<RaftNodeId>>,
     members: BTreeMap<RaftNodeId, (NodeId, SocketAddr)>,
-    #[serde(default, with = "Added::<3, 285>")]
     keys: BTreeMap<RaftNodeId, KeyDigest>,
 }
 

@@ -202,7 +202,7 @@ fn steps(state: &State, members: &[Member], own: NodeId) -> Vec<Step> {
     let mut steps: Vec<_> =
         state.nodes().filter_map(|node| joining_step(state, node, members)).collect();
     steps.extend(leaving_step(state, members, own));
-    steps.extend(raise_step(state));
+    steps.extend(raise_step(state, FEATURE_LEVEL));
     steps.extend(root::due(state).map(|cluster| Step::Rotate(Box::new(cluster.clone()))));
     steps
 }
@@ -212,11 +212,12 @@ fn joining_step(state: &State, node: &Node, members: &[Member]) -> Option<Step> 
         return None;
     }
     let raft_id = node.manager.as_ref()?.raft_id;
-    // An older manager would drop the key from its log, and not get it again after its upgrade.
-    let peer = as_peer(node, state.feature_level() >= level::MEMBER_KEYS)?;
+    let peer = as_peer(node, true)?;
     let is_in_place = |member: &Member| {
-        let has_key = member.key.is_some() || peer.key.is_none();
-        member.raft_id == raft_id && member.voter && member.addr == peer.addr && has_key
+        member.raft_id == raft_id
+            && member.voter
+            && member.addr == peer.addr
+            && member.key.is_some()
     };
     (!members.iter().any(is_in_place)).then_some(Step::Add { raft_id, peer })
 }
@@ -241,10 +242,11 @@ fn leaving_step(state: &State, members: &[Member], own: NodeId) -> Option<Step> 
         .map(|node| Step::Forget { node_id: node.id, role: node.role })
 }
 
-fn raise_step(state: &State) -> Option<Step> {
-    if state.feature_level() >= FEATURE_LEVEL {
+/// Raises the level as far as all nodes and this binary, which supports up to `newest`, allow.
+fn raise_step(state: &State, newest: u32) -> Option<Step> {
+    if state.feature_level() >= newest {
         return None;
     }
-    let agreed = level::allowed_by(state.nodes().map(|node| &**node));
+    let agreed = level::allowed_by(state.nodes().map(|node| &**node)).min(newest);
     (agreed > state.feature_level()).then_some(Step::Raise(agreed))
 }

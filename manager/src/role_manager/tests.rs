@@ -1,11 +1,11 @@
 //! Which step comes next, from the store and the membership.
 
-use super::{Step, steps};
+use super::{Step, raise_step, steps};
 use crate::ca_server::new_node;
 use crate::consensus::Member;
 use crate::store::{State, role_now};
 use shoal_model::command::{Command, Object, StoreAction};
-use shoal_model::level::{self, FEATURE_LEVEL, HOLD_LABEL};
+use shoal_model::level::{self, BASELINE, HOLD_LABEL};
 use shoal_model::node::{ManagerStatus, NodeDescription, NodeState};
 use shoal_model::{Availability, Node, NodeId, NodeRole, RaftNodeId, Timestamp};
 use std::net::SocketAddr;
@@ -93,24 +93,24 @@ fn a_manager_stays_one_until_it_is_out_of_raft() {
 
 #[test]
 fn the_level_rises_with_the_last_node_unless_it_is_held() {
+    const NEXT: u32 = BASELINE + 1;
     let at = |letter, number, feature_level_max| {
         let hostname = format!("host{number}");
         let description = NodeDescription { hostname, feature_level_max, ..Default::default() };
         Node { description: Some(description), ..node(letter, number) }
     };
     let check = |worker: Node, rises: bool, advice: &str| {
-        let nodes = [at('M', 1, FEATURE_LEVEL), worker];
-        let warning = level::warning(&nodes.each_ref(), 1).unwrap_or_default();
+        let nodes = [at('M', 1, NEXT), worker];
+        let warning = level::warning(&nodes.each_ref(), BASELINE).unwrap_or_default();
         assert!(warning.ends_with(advice) && warning.is_empty() == advice.is_empty(), "{warning}");
         let actions = nodes.map(|node| StoreAction::Create(Object::Node(Box::new(node)))).to_vec();
         let mut state = State::new();
         state.apply(1, &Command { time: Timestamp(1), actions });
-        let found = steps(&state, &members("v"), NodeId::from_bits(1));
-        assert_eq!(found, Vec::from_iter(rises.then_some(Step::Raise(FEATURE_LEVEL))));
+        assert_eq!(raise_step(&state, NEXT), rises.then_some(Step::Raise(NEXT)));
     };
-    check(at('w', 2, 1), false, "upgrade or remove `host2`");
-    check(at('w', 2, FEATURE_LEVEL + 1), true, "upgrade or remove `host1`");
-    let mut held = at('w', 2, FEATURE_LEVEL);
+    check(at('w', 2, BASELINE), false, "upgrade or remove `host2`");
+    check(at('w', 2, NEXT + 1), true, "upgrade or remove `host1`");
+    let mut held = at('w', 2, NEXT);
     held.spec.labels.insert(HOLD_LABEL.to_owned(), String::new());
     check(held, false, "--label-rm shoal.hold-feature-level host2`");
     let mut joining = node('w', 2);

@@ -70,7 +70,6 @@ impl Transaction<'_> {
                 self.set_volumes_materialized(*node_id, names);
                 Ok(())
             }
-            StoreAction::UnbindVolume { volume_id, slot } => self.unbind_volume(*volume_id, *slot),
             StoreAction::SetNodeMesh { node_id, mesh } => self.set_node_mesh(*node_id, *mesh),
             StoreAction::UseJoinToken { role } => self.use_join_token(*role),
             StoreAction::RaiseFeatureLevel(level) => {

@@ -1,6 +1,6 @@
 //! Binding a task to a node, checked against the state at the time of the entry, not of the plan.
 
-use super::fit::{check_fit_at, named_resources};
+use super::fit::{check_fit, named_resources};
 use super::networks::check_endpoints;
 use super::rules::{check_version, invalid};
 use super::tasks::slot_of;
@@ -36,7 +36,7 @@ impl Transaction<'_> {
             return Err(invalid(key, "a task can only be assigned to a node once"));
         }
         let mut task = Task::clone(task);
-        check_fit_at(self.state.feature_level(), self.state, &task, node_id, None)
+        check_fit(self.state, &task, node_id, None)
             .and_then(|()| check_endpoints(self.state, &task, node_id, endpoints))
             .map_err(|reason| Rejection::DoesNotFit { task_id, node_id, reason })?;
         let node = self.state.node(node_id);
@@ -83,11 +83,10 @@ impl Transaction<'_> {
                 None => (self.make_volume(task, node_id, name, new_volumes)?, false),
             };
             if task.slot != 0 {
-                let remembers = self.state.feature_level() >= level::VOLUME_USERS;
                 let user = SlotName { service: task.service_name.clone(), slot: task.slot };
                 self.change(id, |volume: &mut Volume| {
                     volume.bound_slots.insert(slot_of(task));
-                    if remembers && !volume.used_by.contains(&user) {
+                    if !volume.used_by.contains(&user) {
                         volume.used_by.push(user);
                         volume.used_by.drain(..volume.used_by.len().saturating_sub(USED_BY_MAX));
                     }

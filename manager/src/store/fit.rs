@@ -3,7 +3,6 @@
 
 use super::state::State;
 use super::tasks::{holds_node, host_ports, slot_of};
-use shoal_model::level::{ALL_PLACEMENT_RULES, FEATURE_LEVEL, FENCE_TIMEOUT};
 use shoal_model::resources::{GenericResource, generic_need};
 use shoal_model::spec::PublishMode;
 use shoal_model::{Node, NodeId, Task, TaskState};
@@ -13,12 +12,7 @@ use std::collections::BTreeSet;
 /// The task that will stop before `task` starts. It does not count against the limit per node for `task`.
 pub(crate) fn predecessor<'a>(state: &'a State, task: &'a Task) -> Option<&'a Task> {
     let service = state.service(task.service_id)?;
-    let starts_first = if state.feature_level() < FENCE_TIMEOUT {
-        service.starts_first_unless_fenced()
-    } else {
-        service.starts_first()
-    };
-    if task.desired != TaskState::Ready || starts_first {
+    if task.desired != TaskState::Ready || service.starts_first() {
         return None;
     }
     state.tasks_beside(task).find(|old| stays(old))
@@ -32,17 +26,6 @@ pub(crate) fn last_node(state: &State, task: &Task) -> Option<NodeId> {
 
 /// Checks that the node can take the task, now or once `without`, a task on that node, has stopped.
 pub(crate) fn check_fit(
-    state: &State,
-    task: &Task,
-    node_id: NodeId,
-    without: Option<&Task>,
-) -> Result<(), String> {
-    check_fit_at(FEATURE_LEVEL, state, task, node_id, without)
-}
-
-/// With the rules of a feature level: managers of all versions must decide an entry alike.
-pub(super) fn check_fit_at(
-    level: u32,
     state: &State,
     task: &Task,
     node_id: NodeId,
@@ -65,11 +48,9 @@ pub(super) fn check_fit_at(
     check_disk(state, task, node)?;
     check_resources(state, task, node, without)?;
     check_generic_resources(state, task, node, without)?;
-    check_ports(level, state, task, node_id, without)?;
-    if level >= ALL_PLACEMENT_RULES {
-        check_replicas(state, task, node_id, without)?;
-        check_properties(task, node)?;
-    }
+    check_ports(state, task, node_id, without)?;
+    check_replicas(state, task, node_id, without)?;
+    check_properties(task, node)?;
     check_homes(state, task, node_id)
 }
 
@@ -144,7 +125,6 @@ pub(super) fn named_resources(state: &State, task: &Task, node: &Node) -> Vec<(S
 }
 
 fn check_ports(
-    level: u32,
     state: &State,
     task: &Task,
     node_id: NodeId,
@@ -160,8 +140,7 @@ fn check_ports(
             ports.any(|it| (it.protocol, it.published) == (protocol, port))
         };
         let picked = || holders(state, node_id, without).find(has_picked).map(|other| other.id);
-        let holder = if level >= ALL_PLACEMENT_RULES { declared.or_else(picked) } else { declared };
-        if let Some(holder) = holder {
+        if let Some(holder) = declared.or_else(picked) {
             let protocol = protocol.as_str();
             return Err(format!("port {port}/{protocol} is used by task `{holder}`"));
         }

@@ -105,8 +105,7 @@ impl State {
 
     /// The store feature level that the managers agreed on.
     pub fn feature_level(&self) -> u32 {
-        // Level 1 is the first format: a store that was never raised has it.
-        self.feature_level.max(1)
+        self.feature_level.max(shoal_model::level::BASELINE)
     }
 
     /// How many tasks there are.

@@ -26,6 +26,9 @@ pub enum CodecError {
     /// There is not even a format byte.
     #[error("the value is empty")]
     Empty,
+    /// A format from before the baseline.
+    #[error("format version {found} was written by an unreleased Shoal that this one can't follow")]
+    Obsolete { found: u8 },
     /// A newer (or damaged) format.
     #[error("format version {found} is not supported by this binary")]
     UnknownVersion { found: u8 },

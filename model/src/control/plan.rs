@@ -27,7 +27,6 @@ pub struct ServicePlan {
     /// The leader gave up before the end of the update.
     pub unfinished: bool,
     /// The change makes a job run now, whatever its schedule is.
-    #[serde(default, with = "crate::codec::Added::<3, 245>")]
     pub starts_run: bool,
 }
 

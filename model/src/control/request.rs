@@ -78,13 +78,10 @@ requests! {
         token_expires_at: Option<Timestamp>,
         /// Uses of tokens that are rotated.
         token_uses: Option<u64>,
-        #[serde(default, with = "crate::codec::Setting::<3, 66>")]
         rotate_unlock_key: bool,
         /// The user's own authority, to rotate to.
-        #[serde(default, with = "crate::codec::Setting::<3, 67>")]
         signing_ca: Option<crate::cluster::RootCa>,
         /// The user has received this key.
-        #[serde(default, with = "crate::codec::Setting::<3, 69>")]
         received_unlock_key: Option<crate::cluster::UnlockKey>,
     } -> ();
     /// All nodes, with the leader named.
@@ -119,7 +116,6 @@ requests! {
         /// Return to the previous spec instead.
         rollback: bool,
         /// Use the newest revision of every secret and config, instead of those that the service has.
-        #[serde(default, with = "crate::codec::Setting::<3, 242>")]
         newest_secrets: bool,
     } -> ();
     /// Remove a service and its tasks.
@@ -145,7 +141,6 @@ requests! {
         slot: SlotKey,
         name: String,
         /// The operator's word that the volume's node is switched off, which is needed while that node is silent.
-        #[serde(default, with = "crate::codec::Added::<3, 202>")]
         node_is_off: bool,
     } -> ();
     /// All networks across hosts.
@@ -195,7 +190,6 @@ requests! {
         /// Changed data makes a new revision. Otherwise it is refused, as by Docker.
         new_revision: bool,
         /// Services that the new revision does not roll. The caller updates them, together with their other changes.
-        #[serde(default, with = "crate::codec::Setting::<3, 140>")]
         spared: Vec<ServiceId>,
     } -> ();
     /// Remove a secret or config that no service uses.
@@ -210,16 +204,12 @@ requests! {
         /// One whose name exists gets this spec.
         services: Vec<CreateService>,
         /// These get their previous specs.
-        #[serde(default, with = "crate::codec::Setting::<3, 151>")]
         roll_back: Vec<ServiceId>,
         /// They get the version with this number instead.
-        #[serde(default, with = "crate::codec::Setting::<3, 170>")]
         roll_back_to: Option<u64>,
         /// As [`UpdateSecret::spared`], for all of `secrets`.
-        #[serde(default, with = "crate::codec::Setting::<3, 243>")]
         spared: Vec<ServiceId>,
         /// These are updated with [`UpdateService::newest_secrets`].
-        #[serde(default, with = "crate::codec::Setting::<3, 244>")]
         newest_secrets: Vec<ServiceId>,
     } -> Vec<ServicePlan>;
     SteerService {
@@ -243,23 +233,6 @@ pub enum Steering {
         /// Random, so that a repeated request makes one run.
         request: u64,
     },
-}
-
-impl ControlRequest {
-    /// The feature level that a leader needs to read it.
-    pub const fn feature_level(&self) -> u32 {
-        if matches!(self, Self::PlanChanges(_) | Self::SteerService(_)) {
-            return crate::level::STEERING;
-        }
-        let of_secrets = matches!(
-            self,
-            Self::ListSecrets(_)
-                | Self::CreateSecret(_)
-                | Self::UpdateSecret(_)
-                | Self::RemoveSecret(_)
-        );
-        if of_secrets { crate::level::SECRETS } else { 1 }
-    }
 }
 
 impl UpdateCluster {

@@ -1,6 +1,5 @@
 //! Stored objects together with what the leader derives from them.
 
-use crate::codec::Added;
 use crate::netstate::NetEndpoint;
 use crate::network::{AddressLease, MeshAddress, Network, ServiceVip, WireGuardDescription};
 use crate::task::Refusal;
@@ -41,8 +40,7 @@ pub struct NodeView {
     pub leader: bool,
     /// The leader hears from it in Raft.
     pub reachable: bool,
-    /// The cluster's feature level, to compare with the node's; 0 from a leader of level 1.
-    #[serde(default, with = "Added::<2, 2>")]
+    /// The cluster's feature level, to compare with the node's.
     pub cluster_level: u32,
 }
 
@@ -55,10 +53,8 @@ pub struct ServiceView {
     /// Tasks that should.
     pub desired_tasks: u64,
     /// Tasks of a job's last run that have completed.
-    #[serde(default, with = "Added::<3, 28>")]
     pub completed_tasks: u64,
     /// Tasks that keep crashing. Between two crashes they also count as running.
-    #[serde(default, with = "Added::<3, 264>")]
     pub crash_looping_tasks: u64,
 }
 
@@ -86,7 +82,6 @@ pub struct TaskExplanation {
     /// Node by node, for a task without a node.
     pub nodes: Vec<NodeRefusal>,
     /// It serves again, and is listed only for its earlier crashes.
-    #[serde(default, with = "Added::<3, 265>")]
     pub recovered: bool,
 }
 

@@ -6,7 +6,7 @@
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use shoal_atomic_file::Durability;
-use shoal_model::codec::{self, Added, CodecError};
+use shoal_model::codec::{self, CodecError};
 use shoal_model::secret::{SecretKind, TaskFiles};
 use shoal_model::session::ManagerPeer;
 use shoal_model::{Task, TaskState, TaskStatus};
@@ -23,7 +23,6 @@ pub struct TaskRecord {
     /// The managers have dropped the record; the task's local leftovers must be removed.
     pub forgotten: bool,
     /// The task's configs, if a volume binds it to this node and it has no secrets.
-    #[serde(default, with = "Added::<3, 203>")]
     pub configs: Option<Arc<TaskFiles>>,
 }
 
@@ -43,7 +42,6 @@ pub struct AgentRecord {
     /// Managers, the last leader first.
     pub managers: Vec<ManagerPeer>,
     /// The version of the store that listed them.
-    #[serde(default, with = "shoal_model::codec::Added::<3, 286>")]
     pub managers_as_of: shoal_model::Version,
 }
 

@@ -780,11 +780,5 @@ fn served_since(status: &TaskStatus, now: Timestamp) -> Option<Instant> {
 
 /// The status that a task starts with here.
 pub(crate) fn first_status(task: &Task, now: Timestamp) -> TaskStatus {
-    TaskStatus {
-        at: now,
-        refusals: Vec::new(),
-        #[cfg(feature = "next-version")]
-        note: format!("run for `{}`", task.owner),
-        ..task.status.clone()
-    }
+    TaskStatus { at: now, refusals: Vec::new(), ..task.status.clone() }
 }

@@ -150,9 +150,7 @@ impl ClusterOps for Daemon {
         auth: Option<RegistryAuth>,
     ) -> Result<Option<Distribution>, RpcError> {
         match self.lifecycle.state().require_manager() {
-            Ok((manager, _)) if manager.store().view().feature_level() >= level::SHARED_IMAGES => {
-                self.spread.resolve(name, auth).await
-            }
+            Ok(_) => self.spread.resolve(name, auth).await,
             _ => Ok(None),
         }
     }
@@ -176,9 +174,7 @@ impl ClusterOps for Daemon {
 
     async fn second_copy(&self, service_id: ServiceId) -> Result<SecondCopy, RpcError> {
         match self.lifecycle.state().require_manager() {
-            Ok((manager, _)) if manager.store().view().feature_level() >= level::SHARED_IMAGES => {
-                self.spread.second_copy(service_id).await
-            }
+            Ok(_) => self.spread.second_copy(service_id).await,
             _ => Ok(SecondCopy::Done),
         }
     }

@@ -1,6 +1,9 @@
 //! The daemon's directories. Docker's own are never written to, except for one subdirectory.
 
 use shoal_atomic_file::Durability;
+use shoal_model::level::{BASELINE, FEATURE_LEVEL};
+use std::io::ErrorKind;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 const BESIDE_DOCKER: &str = "shoal";
@@ -30,6 +33,36 @@ pub(crate) fn apart_from_docker(root: &Path) -> std::io::Result<PathBuf> {
     Ok(if is_dockers { root.join(BESIDE_DOCKER) } else { root })
 }
 
+/// Refuses a data root from before [`BASELINE`], and marks a new one. This runs before anything else writes there.
+pub(crate) fn check_format(data_root: &Path) -> Result<(), String> {
+    let (path, root) = (data_root.join("format"), data_root.display());
+    let failed = |action, err| format!("failed to {action} `{}`: {err}", path.display());
+    let level = match std::fs::read_to_string(&path) {
+        Ok(text) => text.trim().parse::<u32>().map_err(|err| failed("read", err.to_string()))?,
+        Err(err) if err.kind() != ErrorKind::NotFound => {
+            return Err(failed("read", err.to_string()));
+        }
+        // Every daemon has made this file, also those that wrote no mark.
+        Err(_) if data_root.join("engine-id").exists() => 0,
+        Err(_) => return mark(data_root, &path).map_err(|err| failed("write", err.to_string())),
+    };
+    let writer = match level {
+        BASELINE..=FEATURE_LEVEL => return Ok(()),
+        ..BASELINE => "an older, unreleased",
+        _ => "a newer",
+    };
+    Err(format!(
+        "`{root}` was written by {writer} version of Shoal, whose formats this one can't read; \
+         nothing was changed: run that version again, or start with an empty `--data-root` \
+         (the files of volumes are in `{root}/volumes/NAME/_data`)"
+    ))
+}
+
+fn mark(data_root: &Path, path: &Path) -> std::io::Result<()> {
+    std::fs::DirBuilder::new().recursive(true).mode(0o711).create(data_root)?;
+    shoal_atomic_file::replace(path, format!("{BASELINE}\n").as_bytes(), 0o644, Durability::Synced)
+}
+
 /// The id in `/info`: a random UUID, made at the first start.
 pub(crate) fn engine_id(data_root: &Path) -> String {
     let path = data_root.join("engine-id");
@@ -45,4 +78,24 @@ pub(crate) fn engine_id(data_root: &Path) -> String {
         tracing::warn!(%err, path = %path.display(), "failed to keep the engine's id");
     }
     id
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_data_of_a_supported_format_is_opened() {
+        let dir = tempfile::tempdir().unwrap();
+        let (root, mark) = (dir.path().join("data"), dir.path().join("data/format"));
+        check_format(&root).unwrap();
+        engine_id(&root);
+        check_format(&root).unwrap();
+
+        std::fs::write(&mark, (FEATURE_LEVEL + 1).to_string()).unwrap();
+        assert!(check_format(&root).unwrap_err().contains("a newer version"));
+        std::fs::remove_file(&mark).unwrap();
+        assert!(check_format(&root).unwrap_err().contains("an older, unreleased version"));
+        assert!(!mark.exists());
+    }
 }

@@ -7,17 +7,10 @@ use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::control::Steering;
 use shoal_model::control::request::{CreateSecret, ListSecrets, SteerService, UpdateSecret};
 use shoal_model::secret::{OnChange, SecretKind, SecretRef, SecretSpec};
-use shoal_model::{Labels, Secret, SecretId, level};
+use shoal_model::{Labels, Secret, SecretId};
 
 const ID: SecretId = SecretId::from_bits(9);
 const LIST: ListSecrets = ListSecrets { id: None, config_data: true };
-
-#[tokio::test]
-async fn a_cluster_of_level_1_has_no_secrets() {
-    let world = World::new();
-    assert_eq!(world.ask(LIST).await.unwrap(), []);
-    assert!(world.ask(creation()).await.unwrap_err().message.contains("feature level 3"));
-}
 
 #[tokio::test]
 async fn only_needed_revisions_are_kept_and_none_is_shown() {
@@ -100,7 +93,6 @@ fn stored(world: &World) -> Secret {
 
 async fn with_user() -> World {
     let world = World::new();
-    world.consensus.propose(vec![StoreAction::RaiseFeatureLevel(level::SECRETS)]).await.unwrap();
     world.ask(creation()).await.unwrap();
     let mut spec = spec("web");
     spec.task.container.secrets.push(SecretRef {

@@ -1,12 +1,9 @@
 //! The history of a spec, and requests that steer a service.
 
 use super::{ID, World, spec, unknown};
-use crate::consensus::Consensus as _;
 use crate::testing::Applied;
-use shoal_model::command::StoreAction;
 use shoal_model::control::Steering;
 use shoal_model::control::request::SteerService;
-use shoal_model::level::STEERING;
 use shoal_model::schedule::{Overlap, Schedule};
 use shoal_model::service::UpdateState;
 use shoal_model::spec::Job;
@@ -64,7 +61,6 @@ async fn a_scheduled_job_runs_once_for_a_request_and_not_for_a_change() {
 
 async fn with_service(spec: ServiceSpec) -> World {
     let world = World::new();
-    world.consensus.propose(vec![StoreAction::RaiseFeatureLevel(STEERING)]).await.unwrap();
     world.create(spec).await.unwrap();
     world
 }

@@ -55,12 +55,6 @@ async fn live(streams: &mut [&mut RpcStream]) {
 }
 
 impl Fixture {
-    async fn at_newest_level() -> Self {
-        let fixture = Self::new(2).await;
-        fixture.write(StoreAction::RaiseFeatureLevel(level::FEATURE_LEVEL)).await;
-        fixture
-    }
-
     async fn write(&self, action: StoreAction) {
         self.consensus.propose(vec![action]).await.unwrap();
     }
@@ -92,7 +86,7 @@ impl Fixture {
 
 #[tokio::test(start_paused = true)]
 async fn a_huge_description_is_clipped_and_the_node_keeps_its_session() {
-    let fixture = Fixture::at_newest_level().await;
+    let fixture = Fixture::new(2).await;
     let text = format!("\x1b]0;\u{9b}\u{202e}\n{}", "x".repeat(100_000));
     let many = || (0..5_000).map(|number| format!("key{number}"));
     let description = NodeDescription {
@@ -123,7 +117,7 @@ async fn a_huge_description_is_clipped_and_the_node_keeps_its_session() {
 
 #[tokio::test(start_paused = true)]
 async fn an_unusual_machine_is_stored_as_it_is_but_for_a_split_default_route() {
-    let fixture = Fixture::at_newest_level().await;
+    let fixture = Fixture::new(2).await;
     let honest = NodeDescription {
         local_addresses: addresses(256),
         local_networks: vec!["10.0.0.0/8".parse().unwrap()],
@@ -141,7 +135,7 @@ async fn an_unusual_machine_is_stored_as_it_is_but_for_a_split_default_route() {
 
 #[tokio::test(start_paused = true)]
 async fn a_wireguard_key_stays_with_its_node() {
-    let fixture = Fixture::at_newest_level().await;
+    let fixture = Fixture::new(2).await;
     let victim = described("victim", 1, Some(2));
     fixture.store(NODE, victim.clone(), "").await;
     let mut liar = fixture.greet(OTHER, described("liar", 3, None)).await;
@@ -158,26 +152,19 @@ async fn a_wireguard_key_stays_with_its_node() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_with_a_stolen_key_heals_and_takes_no_other() {
+async fn the_store_takes_no_stolen_key_or_name() {
     let fixture = Fixture::new(3).await;
     let (victim, third) = (described("victim", 1, None), NodeId::from_bits(3));
-    fixture.store(NODE, victim.clone(), "").await;
-    fixture.store(OTHER, described("liar", 3, Some(1)), "").await;
-    fixture.write(StoreAction::RaiseFeatureLevel(level::FEATURE_LEVEL)).await;
+    fixture.store(NODE, victim, "").await;
     for stolen in [described("third", 4, Some(1)), described("Victim", 4, None)] {
         fixture.store(third, stolen, "elsewhere").await;
         assert_eq!(fixture.store.view().node(third).unwrap().description, None);
     }
-    let mut honest = fixture.greet(NODE, victim.clone()).await;
-    let mut liar = fixture.greet(OTHER, described("liar", 3, Some(1))).await;
-    live(&mut [&mut honest, &mut liar]).await;
-    assert_eq!(fixture.stored(NODE), victim);
-    assert_eq!(fixture.stored(OTHER).wireguard.unwrap().next_key, None);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_host_name_stays_with_its_node_until_that_is_removed() {
-    let fixture = Fixture::at_newest_level().await;
+    let fixture = Fixture::new(2).await;
     fixture.store(NODE, described("kiosk", 1, None), "192.0.2.1").await;
     let mut stream = fixture.greet(OTHER, described("worker", 2, None)).await;
     let (id, suffix) = (NODE.to_string(), format!("{:.8}", OTHER.to_string()));
@@ -196,7 +183,7 @@ async fn a_host_name_stays_with_its_node_until_that_is_removed() {
 
 #[tokio::test(start_paused = true)]
 async fn the_second_node_of_a_name_gets_a_substitute_and_keeps_it_for_a_service() {
-    let fixture = Fixture::at_newest_level().await;
+    let fixture = Fixture::new(2).await;
     let mut first = fixture.greet(NODE, described("debian", 1, None)).await;
     let mut second = fixture.greet(OTHER, described("debian", 2, None)).await;
     live(&mut [&mut first, &mut second]).await;
@@ -214,7 +201,7 @@ async fn the_second_node_of_a_name_gets_a_substitute_and_keeps_it_for_a_service(
 
 #[tokio::test(start_paused = true)]
 async fn a_reinstalled_machine_gets_its_name_back() {
-    let fixture = Fixture::at_newest_level().await;
+    let fixture = Fixture::new(2).await;
     fixture.store(NODE, described("db", 1, None), "10.0.0.1").await;
     live(&mut [&mut fixture.greet(OTHER, described("db", 2, None)).await]).await;
     assert_eq!(fixture.stored(OTHER), described("db", 2, None));
@@ -258,7 +245,7 @@ async fn a_status_is_clipped_and_made_printable() {
 
 #[tokio::test(start_paused = true)]
 async fn a_flood_over_many_sessions_writes_little_starves_nobody_and_its_last_word_counts() {
-    let fixture = Fixture::at_newest_level().await;
+    let fixture = Fixture::new(2).await;
     let others_task = TaskId::from_bits(2);
     fixture.create([task(1, NODE), task(2, OTHER)]).await;
     let running = |message| TaskStatus { message, ..testing::status(TaskState::Running) };

@@ -360,20 +360,17 @@ async fn nobody_waits_for_a_node_whose_lease_is_over() {
 
 #[tokio::test(start_paused = true)]
 async fn what_is_found_by_name_alone_waits_as_long_as_an_answer_lives() {
-    for (level, rest_ms) in [(2, 1_000), (shoal_model::level::UNCACHED_NAMES, 300)] {
-        let mut scene = Scene::new(EndpointMode::DnsRoundRobin).await;
-        scene.fixture.propose(vec![StoreAction::RaiseFeatureLevel(level)]).await;
-        let mut feeds = [scene.feed(NODE).await, scene.feed(OTHER).await];
-        scene.want(TaskState::Shutdown).await;
-        for feed in &mut feeds {
-            feed.update().await;
-            feed.applied().await;
-        }
-        let begun = Instant::now();
-        assert_eq!(scene.told_within(LONG).await, Some(TaskState::Shutdown));
-        let (waited, rest) = (begun.elapsed(), Duration::from_millis(rest_ms));
-        assert!(waited >= rest && waited < rest + SOON, "{waited:?}");
+    let mut scene = Scene::new(EndpointMode::DnsRoundRobin).await;
+    let mut feeds = [scene.feed(NODE).await, scene.feed(OTHER).await];
+    scene.want(TaskState::Shutdown).await;
+    for feed in &mut feeds {
+        feed.update().await;
+        feed.applied().await;
     }
+    let begun = Instant::now();
+    assert_eq!(scene.told_within(LONG).await, Some(TaskState::Shutdown));
+    let (waited, rest) = (begun.elapsed(), Duration::from_millis(300));
+    assert!(waited >= rest && waited < rest + SOON, "{waited:?}");
 }
 
 #[tokio::test(start_paused = true)]

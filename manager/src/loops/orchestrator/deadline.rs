@@ -3,7 +3,6 @@
 use super::places::{is_current, is_live, is_serving};
 use super::progress::{Obstacle, Progress, Stage, Step, obstacle};
 use super::scene::{Scene, is_wanted};
-use shoal_model::level::DEFAULT_DEADLINE;
 use shoal_model::service::UpdateStatus;
 use shoal_model::{Task, TaskState};
 use std::time::Duration;
@@ -50,7 +49,7 @@ fn limit(scene: &Scene<'_>, progress: &Progress<'_>) -> Option<Duration> {
     let liveness_ms = spec.task.liveness.as_ref().map(|probe| probe.start_period_ms);
     let start = health_ns.map(Duration::from_nanos).max(liveness_ms.map(Duration::from_millis));
     let granted = Duration::from_nanos(stop_ns.unwrap_or(0)) + start.unwrap_or_default();
-    (scene.state.feature_level() >= DEFAULT_DEADLINE).then(|| DEFAULT + granted)
+    Some(DEFAULT + granted)
 }
 
 /// A new task that the default deadline must not stop. It may be a database that replays its log or migrates its files,

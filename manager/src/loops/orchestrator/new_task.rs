@@ -103,8 +103,6 @@ impl<'a> Maker<'a> {
             of_job: service.spec.job.is_some(),
             named_resources: Vec::new(),
             advanced_at: None,
-            #[cfg(feature = "next-version")]
-            owner: service.spec.owner.clone(),
         }
     }
 }

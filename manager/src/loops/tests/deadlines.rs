@@ -33,8 +33,7 @@ fn delays_and_monitor_windows_do_not_count_against_the_deadline() {
 /// Begins an update of `web` whose tasks run but are not ready, and goes on with `rest`.
 fn check_slow_start(options: &str, rest: &str) {
     check(&format!(
-        "level 3
-         node a
+        "node a
          service web 2 checked rollback {options}
          starting web
          update web
@@ -102,8 +101,7 @@ fn a_new_leader_begins_the_count_again() {
 fn long_delays_monitor_windows_and_stops_do_not_count_against_the_default() {
     for options in ["update-delay=700", "monitor=700", "monitor=700 start-first"] {
         check(&format!(
-            "level 3
-             node a
+            "node a
              service web 2 rollback {options}
              wait 700
              update web
@@ -112,8 +110,7 @@ fn long_delays_monitor_windows_and_stops_do_not_count_against_the_default() {
         ));
     }
     check(
-        "level 3
-         node a
+        "node a
          service web 1 rollback grace=900
          stuck a
          update web
@@ -133,7 +130,7 @@ fn the_users_pause_outlasts_the_deadline_and_a_slow_start() {
             world.settle();
         }
     };
-    run(&mut world, "level 3, node a, service web 2 checked rollback volume=data");
+    run(&mut world, "node a, service web 2 checked rollback volume=data");
     run(&mut world, "starting web, update web, wait 601, state web paused");
     world.change_service("web", |service| service.update_status.as_mut().unwrap().held = true);
     run(&mut world, "healthy web, wait 700, state web paused, = web.1@a/2 web.2@a");

@@ -21,7 +21,7 @@ use std::time::Duration;
 ///
 /// `node NAME [key=value]`, `drain|active|pause|kill|cut|heal|stuck|unstuck|bye|forget|full|roomy NODE`, `label NODE KEY VALUE`,
 /// `service NAME REPLICAS|global [options]`, `scale NAME N`, `update NAME [options]`, `delete NAME`, `sick NAME STATE`,
-/// `well NAME`, `fail|reject|complete NAME.SLOT`, `rebind NAME SLOT`, `wait SECONDS`, `fence SECONDS`, `history TASKS`, `level N`,
+/// `well NAME`, `fail|reject|complete NAME.SLOT`, `rebind NAME SLOT`, `wait SECONDS`, `fence SECONDS`, `history TASKS`,
 /// `leader` (loops start over), `mesh NODE` (it has a WireGuard key), `network NAME SUBNET`,
 /// `attach CONTAINER NODE NETWORK`, `detach CONTAINER`, `unconfirmed|confirmed` (what every node has applied), `leases NETWORK LEASES`, `addresses NETWORK N`,
 /// `= TASKS`, `refused NAME.SLOT TEXT`, `status NAME TEXT`, `state NAME STATE` (of its update), `runs NAME STATES`, `containers N`.
@@ -85,9 +85,6 @@ pub(super) fn step(world: &mut World, line: &str) {
         }
         ["fence", seconds] => world.set_fence_timeout(seconds.parse().unwrap()),
         ["history", tasks] => world.set_history(tasks.parse().unwrap()),
-        ["level", level] => {
-            world.apply(vec![StoreAction::RaiseFeatureLevel(level.parse().unwrap())])
-        }
         ["leader"] => world.restart_loops(),
         ["=", ..] => assert_eq!(world.show(), line[1..].trim(), "{line}"),
         ["containers", count] => assert_eq!(world.containers().to_string(), *count, "{line}"),

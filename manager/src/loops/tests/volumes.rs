@@ -1,19 +1,6 @@
 //! A task goes where its data is, whatever has happened to its service.
 
-use super::scripts::step;
-use super::world::World;
-use shoal_model::command::StoreAction;
-use shoal_model::level::VOLUME_USERS;
-
-/// Runs a script of [`super::scripts`] at the feature level at which volumes remember their slots.
-fn check(script: &str) {
-    let mut world = World::new();
-    world.apply(vec![StoreAction::RaiseFeatureLevel(VOLUME_USERS)]);
-    for line in script.lines() {
-        step(&mut world, line.trim());
-        world.settle();
-    }
-}
+use super::scripts::check;
 
 #[test]
 fn a_service_that_is_created_again_waits_for_its_data() {

@@ -207,7 +207,7 @@ fn every_node_learns_every_daemon_but_a_workers_ports_only_where_the_leader_sees
         description.local_addresses = vec![[9, 9, 9, 9].into()];
         description.bulk_addr = Some(([9, 9, 9, 9], 53).into());
     }
-    scene.world.ok(vec![StoreAction::RaiseFeatureLevel(shoal_model::level::ALL_DAEMONS), claim]);
+    scene.world.ok(vec![claim]);
     scene.settle(3);
     scene.assert_told(3);
     let told = scene.told(3);

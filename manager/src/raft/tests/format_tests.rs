@@ -1,5 +1,5 @@
-//! Files and messages of format 1 as they were committed. `SHOAL_UPDATE_GOLDEN=1` rewrites the fixtures; do that for a
-//! new format version only, under new names.
+//! Files and messages of the baseline as they were committed. `SHOAL_UPDATE_GOLDEN=1` rewrites the fixtures; do that only
+//! when the baseline is raised.
 
 use crate::raft::RaftKey;
 use crate::raft::disk::{Disk, RealDisk};
@@ -102,7 +102,7 @@ fn records() -> Vec<Record> {
 }
 
 #[test]
-fn log_segment_of_format_1_is_read() {
+fn log_segment_of_the_baseline_is_read() {
     let (disk, key) = (RealDisk, RaftKey::from_bytes(KEY));
     let dir = tempfile::tempdir().unwrap();
     let records = records();
@@ -116,7 +116,7 @@ fn log_segment_of_format_1_is_read() {
     let full_size = written.len();
     let end = written.iter().rposition(|byte| *byte != 0).unwrap() + 1;
     // A segment is filled up with zeros, which the fixture leaves out.
-    let mut bytes = committed("segment-v1.hex", &written[..end]);
+    let mut bytes = committed("segment.hex", &written[..end]);
     bytes.resize(full_size, 0);
     std::fs::write(&path, bytes).unwrap();
     let content = segment::read(&disk, &path, 3, true, &key).unwrap();
@@ -125,7 +125,7 @@ fn log_segment_of_format_1_is_read() {
 }
 
 #[test]
-fn snapshot_file_of_format_1_is_read() {
+fn snapshot_file_of_the_baseline_is_read() {
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     let key = RaftKey::from_bytes(KEY);
     let dir = tempfile::tempdir().unwrap();
@@ -137,7 +137,7 @@ fn snapshot_file_of_format_1_is_read() {
     writer.page(b"first page").unwrap();
     writer.page(b"second page").unwrap();
     let path = writer.finish().unwrap();
-    let bytes = committed("snapshot-v1.hex", &std::fs::read(&path).unwrap());
+    let bytes = committed("snapshot.hex", &std::fs::read(&path).unwrap());
     std::fs::write(&path, bytes).unwrap();
     let content = snapshot::read(&*disk, &path, &key).unwrap().unwrap();
     assert_eq!(content.meta, meta);
@@ -152,7 +152,7 @@ struct Messages {
 
 impl Messages {
     fn open() -> Self {
-        let text = std::fs::read_to_string(fixture("wire-v1.txt")).unwrap_or_default();
+        let text = std::fs::read_to_string(fixture("wire.txt")).unwrap_or_default();
         let line = |line: &str| {
             let (name, bytes) = line.split_once(' ').unwrap();
             (name.to_owned(), bytes.to_owned())
@@ -178,7 +178,7 @@ impl Messages {
 
     fn close(self) {
         if is_update() {
-            std::fs::write(fixture("wire-v1.txt"), self.written).unwrap();
+            std::fs::write(fixture("wire.txt"), self.written).unwrap();
         } else {
             assert!(self.committed.is_empty(), "{:?}", self.committed.keys());
         }
@@ -186,7 +186,7 @@ impl Messages {
 }
 
 #[test]
-fn messages_of_format_1_are_read_and_written_byte_by_byte() {
+fn messages_of_the_baseline_are_read_and_written_byte_by_byte() {
     let mut messages = Messages::open();
     let (from, to) = (RaftNodeId(1), RaftNodeId(2));
     messages.check("hello", &Hello { from, to });

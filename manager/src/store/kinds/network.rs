@@ -5,7 +5,6 @@ use crate::store::state::State;
 use crate::store::table::{Indexed, Name};
 use shoal_model::Network;
 use shoal_model::command::{ObjectKey, Rejection};
-use shoal_model::level::{OWN_INGRESS, WHOLE_OBJECT_RULES};
 use shoal_model::network::INGRESS_NETWORK;
 
 impl Indexed for Network {
@@ -23,17 +22,14 @@ impl Rules for Network {
         let key = ObjectKey::Network(self.id);
         // These two decide in which networks a running task must have an address.
         let kind = |network: &Self| (network.spec.ingress, network.spec.internal);
-        if state.feature_level() >= WHOLE_OBJECT_RULES
-            && before.is_some_and(|before| kind(before) != kind(self))
-        {
+        if before.is_some_and(|before| kind(before) != kind(self)) {
             return Err(invalid(key, "whether a network is ingress or internal can't change"));
         }
         let name = &self.spec.name;
-        let renamed = self.spec.ingress && state.feature_level() >= OWN_INGRESS;
-        if !renamed && self.spec.ingress != (name == INGRESS_NETWORK) {
-            return Err(invalid(key, "the ingress network, and no other, must be named `ingress`"));
+        if !self.spec.ingress && name == INGRESS_NETWORK {
+            return Err(invalid(key, "only the ingress network can be named `ingress`"));
         }
-        if renamed && state.ingress_network().is_some_and(|other| other.id != self.id) {
+        if self.spec.ingress && state.ingress_network().is_some_and(|other| other.id != self.id) {
             return Err(invalid(key, "the cluster has an ingress network already"));
         }
         let ours = &self.subnets;

@@ -9,7 +9,6 @@ use crate::store::table::{Indexed, Name};
 use crate::store::tasks::holds_node;
 use crate::store::transaction::Transaction;
 use shoal_model::command::{ObjectKey, Rejection};
-use shoal_model::level::{UNIQUE_CLAIMS, WHOLE_OBJECT_RULES};
 use shoal_model::network::MeshAddress;
 use shoal_model::node::ManagerStatus;
 use shoal_model::{Cluster, Node, NodeDescription, NodeId, NodeRole, NodeStatus};
@@ -50,9 +49,7 @@ impl Rules for Node {
         if let Some(manager) = &self.manager {
             check_raft_id(state, self.id, manager)?;
         }
-        if state.feature_level() >= WHOLE_OBJECT_RULES {
-            check_allocations(state, self, before)?;
-        }
+        check_allocations(state, self, before)?;
         within(key, bounds::node_spec_bytes(&self.spec), NODE_SPEC_BYTES_MAX)
     }
 
@@ -77,7 +74,7 @@ impl Transaction<'_> {
         // The dispatcher checks this too, but two nodes may report at the same time. The later one is then checked again.
         let is_refused = |description: &NodeDescription| {
             let claim = (description, status.addr.as_str());
-            let node = self.state.node(id).filter(|_| self.state.feature_level() >= UNIQUE_CLAIMS);
+            let node = self.state.node(id);
             node.is_some_and(|node| takes_from_others(self.state, node, claim, self.time))
         };
         let description = description.filter(|it| !is_refused(it));

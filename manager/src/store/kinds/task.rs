@@ -11,7 +11,6 @@ use crate::store::tasks::{
 };
 use crate::store::transaction::Transaction;
 use shoal_model::command::{ObjectKey, Rejection};
-use shoal_model::level::DEFAULT_DEADLINE;
 use shoal_model::netstate::EndpointId;
 use shoal_model::task::EXITS_KEPT_MAX;
 use shoal_model::{Task, TaskId, TaskSpec, TaskState, TaskStatus};
@@ -124,7 +123,7 @@ impl Transaction<'_> {
             return;
         }
         let mut task = Task::clone(stored);
-        if self.state.feature_level() >= DEFAULT_DEADLINE && advances(&stored.status, report) {
+        if advances(&stored.status, report) {
             task.advanced_at = Some(self.time);
         }
         task.status = report.clone();

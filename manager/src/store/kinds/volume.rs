@@ -67,18 +67,4 @@ impl Transaction<'_> {
             }
         }
     }
-
-    pub(in crate::store) fn unbind_volume(
-        &mut self,
-        id: VolumeId,
-        slot: SlotKey,
-    ) -> Result<(), Rejection> {
-        if self.state.volume(id).is_none() {
-            return Err(Rejection::NotFound(ObjectKey::Volume(id)));
-        }
-        self.change(id, |volume: &mut Volume| {
-            volume.bound_slots.remove(&slot);
-        });
-        Ok(())
-    }
 }

@@ -39,8 +39,8 @@ fn to_text(pages: impl Iterator<Item = Vec<u8>>) -> String {
 }
 
 #[test]
-fn snapshots_of_format_1_are_read_and_written_byte_by_byte() {
-    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("src/store/tests/snapshot-v1.hex");
+fn snapshots_of_the_baseline_are_read_and_written_byte_by_byte() {
+    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("src/store/tests/snapshot.hex");
     let written = to_text(snapshot::export(&sample().state).map(Result::unwrap));
     if std::env::var_os("SHOAL_UPDATE_GOLDEN").is_some() {
         std::fs::write(&path, &written).unwrap();

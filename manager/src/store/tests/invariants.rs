@@ -3,7 +3,6 @@
 use super::fixture::{Log, create, node, service};
 use shoal_model::cluster::Redacted;
 use shoal_model::command::{Object, ObjectKey, Rejection, StoreAction};
-use shoal_model::level::WHOLE_OBJECT_RULES;
 use shoal_model::network::MeshAddress;
 use shoal_model::node::ManagerStatus;
 use shoal_model::secret::{OnChange, Revision, SecretKind, SecretRef, SecretSpec};
@@ -57,12 +56,10 @@ fn a_service_names_a_secret_by_its_real_name() {
     log.ok(user("pw"));
 }
 
-/// The action is refused for `reason`, but an old log that has it is replayed as before.
+/// The action is refused for `reason`.
 fn check(reason: &str, action: fn(&mut Log) -> StoreAction) {
-    let [mut old, mut new] = [Log::with_network(), Log::with_network()];
-    new.ok(vec![StoreAction::RaiseFeatureLevel(WHOLE_OBJECT_RULES)]);
-    let [at_old, at_new] = [action(&mut old), action(&mut new)];
-    old.ok(vec![at_old]);
-    let refusal = new.refused(vec![at_new]).to_string();
+    let mut log = Log::with_network();
+    let action = action(&mut log);
+    let refusal = log.refused(vec![action]).to_string();
     assert!(refusal.contains(reason), "{refusal}");
 }

@@ -64,11 +64,7 @@ fn action(state: &State, draft: &Draft) -> StoreAction {
             }),
         },
         17 => StoreAction::SetVolumesMaterialized { node_id, names: vec!["data".to_owned()] },
-        18 => StoreAction::UnbindVolume {
-            volume_id: state.volumes().next().map_or(VolumeId::MIN, |volume| volume.id),
-            slot: SlotKey { service_id: ServiceId::from_bits(1), slot: u64::from(draft.a) },
-        },
-        19..=30 => network_action(state, draft),
+        18..=30 => network_action(state, draft),
         _ => StoreAction::SetTaskStatus { task_id, status: Box::new(status(TaskState::Orphaned)) },
     }
 }

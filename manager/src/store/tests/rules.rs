@@ -162,12 +162,6 @@ fn constraints_platforms_and_the_limit_per_node_are_checked_at_commit() {
         placed(6, 4, TaskState::Running, &Placement { platforms, ..Placement::default() }),
     ]);
     log.ok(vec![log.assign(1, 1)]);
-    for id in 3..=6 {
-        let mut older = Log { state: log.state.clone(), entries: log.entries.clone() };
-        older.ok(vec![older.assign(id, 1)]);
-    }
-    // Managers of level 1 accept all of these, so the rules wait for the level.
-    log.ok(vec![StoreAction::RaiseFeatureLevel(shoal_model::level::ALL_PLACEMENT_RULES)]);
     for (id, why) in [(3, "limit of 1"), (4, "limit of 1"), (5, "node.role"), (6, "platform")] {
         let refused = log.refused(vec![log.assign(id, 1)]).to_string();
         assert!(refused.contains(why), "{id}: {refused}");
@@ -238,10 +232,13 @@ fn a_slot_stays_where_its_volume_is() {
     let volume_id = first[0].volume_id;
     let removal = StoreAction::Remove { key: ObjectKey::Volume(volume_id), version: None };
     log.refused(vec![removal]);
+    let mut unbound = shoal_model::Volume::clone(log.state.volume(volume_id).unwrap());
+    unbound.bound_slots.clear();
+    unbound.used_by.clear();
     log.ok(vec![
+        StoreAction::Update(Object::Volume(Box::new(unbound))),
         report(2, TaskState::Failed),
         create_task(with_volume(task(3, 1), "data")),
-        StoreAction::UnbindVolume { volume_id, slot: SLOT_1 },
     ]);
     log.ok(vec![log.assign(3, 2)]);
     assert_eq!(log.state.home_of(SLOT_1, "data"), Some(NodeId::from_bits(2)));

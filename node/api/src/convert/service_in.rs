@@ -133,8 +133,6 @@ pub(crate) fn service_spec(mut body: Fields) -> ApiResult<ReadSpec> {
         down_limit_ms,
         // It comes in a header.
         registry_auth: None,
-        #[cfg(feature = "next-version")]
-        owner: body.string("Owner")?,
     };
     oddities::settle(&mut spec, &mut networks).into_iter().for_each(|text| body.warn(text));
     body.done()?;

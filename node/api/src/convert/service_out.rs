@@ -60,10 +60,6 @@ pub(crate) fn service(view: &ServiceView, detail: ServiceDetail) -> Value {
     }
     let mut out = json!({ "ID": service.id.to_string(), "Spec": spec, "Endpoint": endpoint });
     common::put_meta(&mut out, &service.meta);
-    #[cfg(feature = "next-version")]
-    {
-        out["Spec"]["Owner"] = json!(service.spec.owner);
-    }
     for used in &service.spec.task.container.secrets {
         out["Shoal"]["Revisions"][used.id.to_string()] = json!(used.revision);
     }

@@ -26,10 +26,6 @@ pub(crate) fn task(task: &Task, networks: &BTreeMap<NetworkId, Network>) -> Valu
         },
     });
     common::put_meta(&mut out, &task.meta);
-    #[cfg(feature = "next-version")]
-    {
-        out["Shoal"]["Note"] = json!(task.status.note);
-    }
     if task.slot != 0 {
         // Docker counts the slots of a job from 0, and its client waits for exactly those.
         out["Slot"] = json!(task.slot - u64::from(task.of_job));

@@ -47,7 +47,7 @@ pub(crate) struct NodeRecord {
 }
 
 impl NodeRecord {
-    const VERSION: u32 = 1;
+    const VERSION: u32 = 2;
 
     pub(crate) const fn new(
         listen: SocketAddr,

@@ -11,12 +11,8 @@ use std::sync::LazyLock;
 
 pub(super) const TARGET: Target = Target { name: "apply", run, seeds, words: "\n~~~\n\x01\0\x01" };
 
-static START: LazyLock<State> = LazyLock::new(|| {
-    let mut state = imported(hex_lines("manager/src/store/tests", "snapshot-v1.hex"));
-    let actions = vec![StoreAction::RaiseFeatureLevel(FEATURE_LEVEL)];
-    state.apply(state.version().0 + 1, &Command { time: Timestamp(0), actions });
-    state
-});
+static START: LazyLock<State> =
+    LazyLock::new(|| imported(hex_lines("manager/src/store/tests", "snapshot.hex")));
 
 fn run(input: &[u8]) {
     let (mut state, mut has_changed) = (START.clone(), false);

@@ -2,7 +2,7 @@
 
 use super::target::{Target, hex_lines};
 use serde::{Serialize, de::DeserializeOwned};
-use shoal_model::codec::{decode, encode, encode_at};
+use shoal_model::codec::{decode, encode};
 use shoal_model::{command, control, images, netstate, reach, rpc, session};
 use std::fmt::Debug;
 
@@ -55,9 +55,6 @@ fn round_trip<T: Serialize + DeserializeOwned + Debug>(bytes: &[u8]) -> bool {
     let again = decode::<T>(&written).expect("what was written can be read");
     assert_eq!(format!("{again:?}"), format!("{value:?}"));
     assert_eq!(encode(&again).expect("it was written before"), written);
-    if let Ok(oldest) = encode_at(1, &value) {
-        decode::<T>(&oldest).expect("what was written for an old node can be read");
-    }
     true
 }
 

@@ -24,8 +24,8 @@ usage: cargo xtask COMMAND
   escape           attack the container boundary (docs/explanations/security.md); also part of `test`
   soak [MINUTES] [SEED]
                    random faults on four hosts, for 15 minutes by default; a failure keeps the seed and the logs
-  upgrade COMMIT [FILTER…]
-                   five hosts under load go from COMMIT to this checkout and back, and on to a made-up next version
+  upgrade [COMMIT] five hosts under load go on to a made-up next version; with COMMIT, also from it to this checkout
+                   and back
   stacks SHOAL DIR count the stack and Compose files below DIR that the program SHOAL takes, beside Docker's tools
                    (docs/reference/measurements.md)
   fast [FILTER…]   the tests that need neither root nor packages
@@ -125,7 +125,8 @@ fn main() -> ExitCode {
         ["fast", filters @ ..] => fast(filters),
         ["escape"] => test(&["escape::"]),
         ["soak", numbers @ ..] if numbers.len() <= 2 => soak(numbers),
-        ["upgrade", commit, filters @ ..] => upgrade(commit, filters),
+        ["upgrade"] => upgrade(None),
+        ["upgrade", commit] => upgrade(Some(commit)),
         ["stacks", shoal, dir] => stacks::measure(shoal, dir),
         ["check"] => check(),
         ["deny"] => deny::deny(),
@@ -262,15 +263,16 @@ fn clients(filters: &[&str]) -> Result<()> {
     run(command.args(if filters.is_empty() { &["scenes::", "docker::"] } else { filters }))
 }
 
-fn upgrade(commit: &str, filters: &[&str]) -> Result<()> {
+fn upgrade(commit: Option<&str>) -> Result<()> {
     require_root()?;
     install_packages(&[])?;
-    let (old, next) = (upgrade::build_commit(commit)?, upgrade::build_next()?);
-    // Last, because the next version took the place of `shoal` in the target directory.
     let mut command = Suite::build()?.multi_host();
-    command.env("SHOAL_OLD", old).env("SHOAL_NEXT", next);
-    command.args(["--test-threads=1", "--include-ignored", "--nocapture"]);
-    run(command.args(if filters.is_empty() { &["upgrade::"] } else { filters }))
+    command.env("SHOAL_NEXT", upgrade::build_next()?);
+    match commit {
+        Some(commit) => command.env("SHOAL_OLD", upgrade::build_commit(commit)?),
+        None => command.args(["--skip", "root_an_older_cluster"]),
+    };
+    run(command.args(["--test-threads=1", "--include-ignored", "--nocapture", "upgrade::"]))
 }
 
 fn soak(numbers: &[&str]) -> Result<()> {

@@ -1,34 +1,42 @@
 //! The other versions of `shoal` that `cargo xtask upgrade` needs.
 
-use crate::{cargo, cargo_for_tests, root, run};
+use crate::{cargo, root, run};
 use anyhow::{Context, Result, ensure};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Builds `commit` in a clone. The binary is kept for the next run.
+/// Turns the last commit into a made-up next version: one more feature level, and a field in a service, a task and a
+/// status.
+const NEXT_VERSION: &str = "tests/it/next-version.patch";
+
+/// Builds `commit`.
 pub(crate) fn build_commit(commit: &str) -> Result<PathBuf> {
+    build(commit, None)
+}
+
+/// Builds the last commit with [`NEXT_VERSION`] applied.
+pub(crate) fn build_next() -> Result<PathBuf> {
+    build("HEAD", Some(NEXT_VERSION))
+}
+
+/// Builds in a clone. The binary is kept for the next run.
+fn build(commit: &str, patch: Option<&str>) -> Result<PathBuf> {
     let mut resolve = Command::new("git");
     resolve.args(["rev-parse", "--verify", "--quiet", &format!("{commit}^{{commit}}")]);
     let resolved = resolve.current_dir(root()).output().context("failed to run git")?;
     ensure!(resolved.status.success(), "`{commit}` is not a commit of this repository");
     let hash = String::from_utf8(resolved.stdout)?.trim().to_owned();
-    let binary = place_for(&hash)?;
+    let binary = place_for(&patch.map_or_else(|| hash.clone(), |_| format!("{hash}-next")))?;
     if !binary.exists() {
         in_clone(&hash, |clone| {
+            if let Some(patch) = patch {
+                run(Command::new("git").args(["apply", patch]).current_dir(clone))?;
+            }
             let mut build = cargo(&["build", "--locked", "--target-dir", "target"]);
             build.env("CARGO_PROFILE_DEV_DEBUG", "false").env("CARGO_INCREMENTAL", "0");
             keep(build.current_dir(clone), &binary)
         })?;
     }
-    Ok(binary)
-}
-
-/// Builds this checkout with the feature `next-version`.
-pub(crate) fn build_next() -> Result<PathBuf> {
-    let binary = place_for("next")?;
-    // With a test among the targets, the dependencies are those of the test suite.
-    let mut build = cargo_for_tests(&["build", "--workspace", "--bin", "shoal", "--test", "tidy"]);
-    keep(build.args(["--features", "shoal-cli/next-version"]), &binary)?;
     Ok(binary)
 }
 

@@ -1,0 +1,341 @@
+//! `samples.txt` has the bytes of every variant of every message, so that no position moves unnoticed.
+//!
+//! `SHOAL_UPDATE_GOLDEN=1` writes the file anew. Do that only when the baseline is raised.
+
+use super::{decode, encode};
+use crate::level::BASELINE;
+use crate::{command, control, images, netstate, reach, rpc, session};
+use serde::de::value::{Error, U32Deserializer};
+use serde::de::{self, DeserializeOwned, DeserializeSeed, Visitor};
+use serde::{Deserializer, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+const MESSAGES: &[Message] = &[
+    message::<command::Command>("Command"),
+    message::<control::ForwardedRequest>("ForwardedRequest"),
+    message::<control::ControlResponse>("ControlResponse"),
+    message::<control::WatchRequest>("WatchRequest"),
+    message::<control::WatchEvent>("WatchEvent"),
+    message::<control::JoinRequest>("JoinRequest"),
+    message::<control::CertificateResponse>("CertificateResponse"),
+    message::<control::RenewRequest>("RenewRequest"),
+    message::<control::LeaveRequest>("LeaveRequest"),
+    message::<control::RaftJoinRequest>("RaftJoinRequest"),
+    message::<control::RaftJoinResponse>("RaftJoinResponse"),
+    message::<control::LogsRequest>("LogsRequest"),
+    message::<control::LogLine>("LogLine"),
+    message::<session::NodeMessage>("NodeMessage"),
+    message::<session::ManagerMessage>("ManagerMessage"),
+    message::<netstate::NetFeedRequest>("NetFeedRequest"),
+    message::<netstate::NetFeedMessage>("NetFeedMessage"),
+    message::<netstate::NetState>("NetState"),
+    message::<rpc::RpcError>("RpcError"),
+    message::<reach::ReachRequest>("ReachRequest"),
+    message::<images::ImageRequest>("ImageRequest"),
+    message::<images::Naming>("Naming"),
+    message::<images::Guide>("Guide"),
+    message::<images::Orders>("Orders"),
+    message::<images::Needs>("Needs"),
+    message::<images::SecondCopy>("SecondCopy"),
+    message::<images::PeerRequest>("PeerRequest"),
+    message::<images::Turn>("Turn"),
+    message::<images::BuiltStep>("BuiltStep"),
+    message::<images::TakeImage>("TakeImage"),
+    message::<Vec<(images::Piece, images::PieceHash)>>("Pieces"),
+];
+
+/// Types that parse a string get the first of these that they accept.
+const TEXTS: [&str; 4] = [
+    "x",
+    "host-port",
+    "abababababababababababababababababababababababababababababababab",
+    "sha256:abababababababababababababababababababababababababababababababab",
+];
+
+/// A message has shown all of its variants when this many values in a row had no new one.
+const TRIES_MAX: usize = 500;
+/// Below this depth lists and options are empty, so that recursive types end.
+const DEPTH_MAX: usize = 24;
+
+#[test]
+fn committed_bytes_are_read_and_written_unchanged() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/codec/samples.txt");
+    let heading = format!("# Type and bytes of the baseline {BASELINE}.");
+    if std::env::var_os("SHOAL_UPDATE_GOLDEN").is_some() {
+        let mut text = format!("{heading}\n");
+        // Variants that several messages share are shown once.
+        let mut maker = Maker::default();
+        for message in MESSAGES {
+            for bytes in (message.samples)(&mut maker) {
+                text += &format!("{} {}\n", message.name, hex::encode(bytes));
+            }
+        }
+        std::fs::write(path, text).unwrap();
+    }
+    let text = std::fs::read_to_string(path).unwrap();
+    assert_eq!(text.lines().next(), Some(heading.as_str()));
+    for line in text.lines().skip(1) {
+        let (name, bytes) = line.split_once(' ').unwrap();
+        let bytes = hex::decode(bytes).unwrap();
+        let message = MESSAGES.iter().find(|message| message.name == name).unwrap();
+        let advice = "see docs/explanations/formats.md";
+        assert!((message.again)(&bytes) == Some(bytes), "a position in `{name}` moved: {advice}");
+    }
+}
+
+struct Message {
+    name: &'static str,
+    /// Decodes and encodes.
+    again: fn(&[u8]) -> Option<Vec<u8>>,
+    samples: fn(&mut Maker) -> Vec<Vec<u8>>,
+}
+
+const fn message<T: Serialize + DeserializeOwned>(name: &'static str) -> Message {
+    Message { name, again: |bytes| encode(&decode::<T>(bytes).ok()?).ok(), samples: samples::<T> }
+}
+
+fn samples<T: Serialize + DeserializeOwned>(maker: &mut Maker) -> Vec<Vec<u8>> {
+    let (mut samples, mut tries) = (Vec::new(), 0);
+    while tries < TRIES_MAX {
+        tries += 1;
+        maker.used.clear();
+        match T::deserialize(&mut *maker) {
+            Ok(value) if samples.is_empty() || !maker.used.is_subset(&maker.shown) => {
+                samples.push(encode(&value).unwrap());
+                maker.shown.append(&mut maker.used);
+                tries = 0;
+            }
+            Ok(_) => {}
+            Err(err) => {
+                let choice = maker.texts.entry(maker.last_text).or_default();
+                *choice += 1;
+                assert!(*choice < TEXTS.len(), "no text suits {:?}: {err}", maker.last_text);
+            }
+        }
+    }
+    samples
+}
+
+/// A type's name, and the number of a field or variant in it.
+type Site = (&'static str, usize);
+
+/// Makes values in which every option is set and every list has one item. Enums take their variants in turn.
+#[derive(Default)]
+struct Maker {
+    depth: usize,
+    number: u8,
+    field: Site,
+    /// The field that was last given a text, and which of [`TEXTS`] each field gets.
+    last_text: Site,
+    texts: BTreeMap<Site, usize>,
+    turns: BTreeMap<&'static str, usize>,
+    /// The variants in the current value, and in the samples so far.
+    used: BTreeSet<Site>,
+    shown: BTreeSet<Site>,
+}
+
+impl Maker {
+    /// Neighbours differ, so that fields which swap places are noticed. All are valid as a prefix length.
+    fn number(&mut self) -> u8 {
+        self.number = self.number % 30 + 1;
+        self.number
+    }
+
+    fn fields<'de, V: Visitor<'de>>(
+        &mut self,
+        of: Option<&'static str>,
+        count: usize,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        self.depth += 1;
+        let made = visitor.visit_seq(Items { maker: self, of, left: count });
+        self.depth -= 1;
+        made
+    }
+
+    fn list_length(&self) -> usize {
+        usize::from(self.depth < DEPTH_MAX)
+    }
+}
+
+impl<'de> Deserializer<'de> for &mut Maker {
+    type Error = Error;
+
+    fn is_human_readable(&self) -> bool {
+        false
+    }
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_u8(self.number())
+    }
+
+    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_bool(self.number().is_multiple_of(2))
+    }
+
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        self.last_text = self.field;
+        visitor.visit_str(TEXTS[self.texts.get(&self.field).copied().unwrap_or(0)])
+    }
+
+    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        self.deserialize_str(visitor)
+    }
+
+    fn deserialize_bytes<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_bytes(&[self.number(); 16])
+    }
+
+    fn deserialize_byte_buf<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        self.deserialize_bytes(visitor)
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        if self.list_length() == 0 { visitor.visit_none() } else { visitor.visit_some(self) }
+    }
+
+    fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_unit()
+    }
+
+    fn deserialize_unit_struct<V: Visitor<'de>>(
+        self,
+        _: &str,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        visitor.visit_unit()
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        _: &str,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        visitor.visit_newtype_struct(self)
+    }
+
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        self.fields(None, self.list_length(), visitor)
+    }
+
+    fn deserialize_tuple<V: Visitor<'de>>(
+        self,
+        count: usize,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        self.fields(None, count, visitor)
+    }
+
+    fn deserialize_tuple_struct<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        count: usize,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        self.fields(Some(name), count, visitor)
+    }
+
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_map(Items { left: self.list_length(), of: None, maker: self })
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        self.fields(Some(name), fields.len(), visitor)
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        _: &str,
+        variants: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        // Two enums may have the same name, but their visitors differ.
+        let name = std::any::type_name::<V>();
+        let turn = self.turns.entry(name).or_default();
+        *turn += 1;
+        self.field = (name, *turn % variants.len());
+        self.used.insert(self.field);
+        visitor.visit_enum(self)
+    }
+
+    serde::forward_to_deserialize_any! {
+        i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char identifier ignored_any
+    }
+}
+
+impl<'de> de::EnumAccess<'de> for &mut Maker {
+    type Error = Error;
+    type Variant = Self;
+
+    fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Self), Error> {
+        let number = U32Deserializer::<Error>::new(u32::try_from(self.field.1).unwrap());
+        Ok((seed.deserialize(number)?, self))
+    }
+}
+
+impl<'de> de::VariantAccess<'de> for &mut Maker {
+    type Error = Error;
+
+    fn unit_variant(self) -> Result<(), Error> {
+        Ok(())
+    }
+
+    fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Error> {
+        seed.deserialize(self)
+    }
+
+    fn tuple_variant<V: Visitor<'de>>(self, count: usize, visitor: V) -> Result<V::Value, Error> {
+        self.fields(Some(std::any::type_name::<V>()), count, visitor)
+    }
+
+    fn struct_variant<V: Visitor<'de>>(
+        self,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        self.tuple_variant(fields.len(), visitor)
+    }
+}
+
+struct Items<'a> {
+    maker: &'a mut Maker,
+    /// The type whose fields these are. The items of a list belong to the field that holds it.
+    of: Option<&'static str>,
+    left: usize,
+}
+
+impl<'de> de::SeqAccess<'de> for Items<'_> {
+    type Error = Error;
+
+    fn next_element_seed<S: DeserializeSeed<'de>>(
+        &mut self,
+        seed: S,
+    ) -> Result<Option<S::Value>, Error> {
+        let Some(left) = self.left.checked_sub(1) else { return Ok(None) };
+        self.left = left;
+        if let Some(name) = self.of {
+            self.maker.field = (name, left);
+        }
+        seed.deserialize(&mut *self.maker).map(Some)
+    }
+}
+
+impl<'de> de::MapAccess<'de> for Items<'_> {
+    type Error = Error;
+
+    fn next_key_seed<S: DeserializeSeed<'de>>(
+        &mut self,
+        seed: S,
+    ) -> Result<Option<S::Value>, Error> {
+        de::SeqAccess::next_element_seed(self, seed)
+    }
+
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Error> {
+        seed.deserialize(&mut *self.maker)
+    }
+}
