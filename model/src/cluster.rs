@@ -104,9 +104,6 @@ pub const LEASE_MARGIN_MS: u64 = 1_000;
 /// The [`ClusterSpec::data_path_port`] that a new cluster gets, as in Docker.
 pub const DEFAULT_DATA_PATH_PORT: u16 = 4_789;
 
-/// The port of a cluster without a [`ClusterSpec::data_path_port`]: older versions made those.
-pub const FORMER_DATA_PATH_PORT: u16 = 51_820;
-
 /// The limit of the history of tasks that keeps all of them.
 pub const TASK_HISTORY_ALL: u64 = u64::MAX;
 

@@ -45,7 +45,7 @@ pub enum ImageRequest {
         peer: NodeId,
         image: Digest,
         tags: Vec<Reference>,
-        /// The key that `peer` has shown. An older node leaves it out.
+        /// The key that `peer` has shown.
         key: Option<KeyDigest>,
     },
     /// A manager lets every node have this image for a minute. The answer is `()`.
@@ -174,7 +174,7 @@ pub struct Source {
     pub addr: SocketAddr,
     /// It has the whole image, or reads it from the registry. Other sources only relay.
     pub origin: bool,
-    /// The key that it must show. An older leader leaves it out.
+    /// The key that it must show.
     pub key: Option<KeyDigest>,
 }
 

@@ -43,7 +43,7 @@ pub enum Method {
     TaskLogs = 60,
     /// The node's report on the paths to its peers.
     NetCheck = 61,
-    /// Counters of the node and its containers, as JSON text. An older node refuses the call.
+    /// Counters of the node and its containers, as JSON text.
     Usage = 62,
     /// Parts of an image ([`crate::images::PeerRequest`]).
     Pieces = 63,

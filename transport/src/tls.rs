@@ -34,6 +34,10 @@ pub(crate) fn is_other_protocol(err: &quinn::ConnectionError) -> bool {
     )
 }
 
+#[expect(
+    deprecated,
+    reason = "ring lacks post-quantum key exchange; it is the only provider that we link"
+)]
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -78,6 +78,10 @@ impl TlsFiles {
             let all = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
             all.map_err(|err| bad(path, &err))
         };
+        #[expect(
+            deprecated,
+            reason = "ring lacks post-quantum key exchange; it is the only provider that we link"
+        )]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let mut roots = rustls::RootCertStore::empty();
         roots.add_parsable_certificates(certificates(&self.authority)?);

@@ -78,6 +78,10 @@ async fn readmission_and_renewal_give_a_certificate_for_the_same_key() {
 async fn anonymous_connection(manager: &Manager) -> (quinn::Endpoint, quinn::Connection) {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(manager.cluster.root.certificate_der.clone().into()).unwrap();
+    #[expect(
+        deprecated,
+        reason = "ring lacks post-quantum key exchange; it is the only provider that we link"
+    )]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = rustls::client::WebPkiServerVerifier::builder_with_provider(
         Arc::new(roots),

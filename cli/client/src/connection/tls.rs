@@ -41,6 +41,10 @@ impl TlsFiles {
     }
 
     pub(crate) fn config(&self) -> Result<ClientConfig> {
+        #[expect(
+            deprecated,
+            reason = "ring lacks post-quantum key exchange; it is the only provider that we link"
+        )]
         let provider = rustls::crypto::ring::default_provider();
         let anybody = Anybody(provider.signature_verification_algorithms.supported_schemes());
         let builder = ClientConfig::builder_with_provider(provider.into())

@@ -238,7 +238,7 @@ pub(crate) fn info(cluster: &Cluster) -> Value {
         "RootRotationInProgress": cluster.root_rotation.is_some(),
         "DefaultAddrPool": pools,
         "SubnetSize": cluster.spec.subnet_prefix_len,
-        "DataPathPort": cluster.spec.data_path_port.unwrap_or(shoal_model::cluster::FORMER_DATA_PATH_PORT),
+        "DataPathPort": cluster.spec.data_path_port.unwrap_or(shoal_model::cluster::DEFAULT_DATA_PATH_PORT),
     });
     common::put_meta(&mut out, &cluster.meta);
     out

@@ -12,7 +12,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use shoal_agent::{Agent, AgentNetwork, AgentOptions};
 use shoal_model::NodeDescription;
-use shoal_model::cluster::FORMER_DATA_PATH_PORT;
+use shoal_model::cluster::DEFAULT_DATA_PATH_PORT;
 use shoal_transport::renewal::RenewalHandle;
 use shoal_transport::{Identity, IdentityHandle, NodeKey};
 use std::net::SocketAddr;
@@ -59,7 +59,7 @@ pub(super) async fn start(
     let mut description = describe(node, &record, identity).await;
     description.bulk_addr = Some(record.bulk_addr(bulk_port));
     let managers = node.state.known_managers();
-    let mesh_port = record.data_path_port.unwrap_or(FORMER_DATA_PATH_PORT);
+    let mesh_port = record.data_path_port.unwrap_or(DEFAULT_DATA_PATH_PORT);
     // Other nodes likely have the usual pair, whatever this one has bound.
     let usual = node.options.listen.port();
     let guarded = [record.listen.port(), usual, usual.saturating_add(1)];

@@ -31,6 +31,10 @@ impl Certificates {
                 Some("cert") if found.identity.is_none() => {
                     let (own, path) = (chain(&path)?, path.with_extension("key"));
                     let key = PrivateKeyDer::from_pem_file(&path).map_err(failed(&path))?;
+                    #[expect(
+                        deprecated,
+                        reason = "ring lacks post-quantum key exchange; it is the only provider that we link"
+                    )]
                     let both =
                         CertifiedKey::from_der(own, key, &rustls::crypto::ring::default_provider());
                     found.identity = Some(both.map_err(failed(&path))?);

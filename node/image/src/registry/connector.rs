@@ -36,6 +36,10 @@ pub enum Trust {
 impl Trust {
     /// A TLS client that still lacks its own certificate.
     pub fn client(self) -> rustls::ConfigBuilder<ClientConfig, rustls::client::WantsClientCert> {
+        #[expect(
+            deprecated,
+            reason = "ring lacks post-quantum key exchange; it is the only provider that we link"
+        )]
         let provider = crypto::ring::default_provider();
         let algorithms = provider.signature_verification_algorithms;
         let config = ClientConfig::builder_with_provider(provider.into())

@@ -48,3 +48,26 @@ fn open<'a>(source: &'a mut dyn BufRead) -> io::Result<TarReader<BufReader<Box<d
 pub(super) fn malformed(text: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, text)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tree::Kind;
+
+    #[test]
+    fn a_directory_with_the_type_of_a_file_has_no_data() {
+        let mut header = tar::Header::new_ustar();
+        header.set_entry_type(tar::EntryType::Regular);
+        header.set_size(2);
+        header.as_old_mut().name[..2].copy_from_slice(b"a/");
+        header.set_cksum();
+        let archive = [&header.as_bytes()[..], b"hi"].concat();
+        let mut seen = Vec::new();
+        read_archive(&mut &archive[..], &mut |entry, data| {
+            seen.push((entry.kind, data.fill_buf()?.len()));
+            Ok(())
+        })
+        .unwrap();
+        assert_eq!(seen, [(Kind::Directory, 0)]);
+    }
+}

@@ -307,6 +307,9 @@ impl<R: BufRead> TarReader<R> {
         };
         self.remaining = stored;
         self.padding = padding(stored);
+        if kind != Kind::File {
+            self.skip_data()?;
+        }
         let mode = signed_number(&old.mode).ok_or_else(|| self.malformed("mode"))? as u32 & 0o7777;
         let mtime = match pending.pax("mtime") {
             Some(text) => pax_time(text).ok_or_else(|| self.malformed("mtime"))?,
