@@ -2,7 +2,7 @@
 //!
 //! Bytes are `3 | value`, or `4 | sections | value` if an added field differs from its default. The positions in a
 //! value never change: an enum gains variants at its end, and a struct gains fields as [`Added`] or [`Setting`]. See
-//! docs/guides/upgrades.md.
+//! docs/explanations/formats.md.
 
 mod added;
 mod bytes;

@@ -1,4 +1,4 @@
-//! Feature levels: a cluster uses only what all of its nodes support. See docs/guides/upgrades.md.
+//! Feature levels: a cluster uses only what all of its nodes support. See docs/explanations/formats.md.
 
 use crate::node::{Node, NodeState};
 
