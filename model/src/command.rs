@@ -2,7 +2,6 @@
 
 use crate::network::{Endpoint, MeshAddress};
 use crate::node::{ManagerStatus, NodeDescription, NodeStatus};
-use crate::volume::SlotKey;
 use crate::{NodeId, NodeRole, TaskId, TaskState, TaskStatus, Timestamp, Version, VolumeId};
 use serde::{Deserialize, Serialize};
 

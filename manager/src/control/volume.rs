@@ -7,7 +7,7 @@ use crate::store::{State, holds_node};
 use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::control::request::{ListVolumes, RebindVolume, RemoveVolume};
 use shoal_model::volume::{SlotKey, claimed};
-use shoal_model::{NodeState, Service, Task, TaskState, Timestamp, Volume, level};
+use shoal_model::{NodeState, Service, Task, TaskState, Timestamp, Volume};
 
 impl Handler for ListVolumes {
     async fn handle(self, call: Call<'_>) -> Result<Vec<Volume>, Failure> {

@@ -11,7 +11,7 @@ use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::session::NodeVolumes;
 use shoal_model::{
     Node, NodeDescription, NodeId, NodeState, NodeStatus, TaskId, TaskState, TaskStatus, Volume,
-    codec, level,
+    codec,
 };
 use std::net::IpAddr;
 use std::time::Duration;

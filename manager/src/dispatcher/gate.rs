@@ -15,7 +15,7 @@ use crate::netfeed::{is_lost, is_reachable};
 use crate::store::{Change, Entity, State};
 use shoal_model::command::ObjectKey;
 use shoal_model::spec::EndpointMode;
-use shoal_model::{NodeId, Task, TaskId, TaskState, Version, level};
+use shoal_model::{NodeId, Task, TaskId, TaskState, Version};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;

@@ -19,7 +19,7 @@ use catalogue::Catalogue;
 use shoal_model::images::{Guide, Holding, ImageRequest, Naming, Needs, Orders, SecondCopy, Want};
 use shoal_model::reference::Reference;
 use shoal_model::rpc::{ErrorCode, RpcError};
-use shoal_model::{NodeId, NodeState, ServiceId, level};
+use shoal_model::{NodeId, NodeState, ServiceId};
 use shoal_transport::{RpcStream, StreamError};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;

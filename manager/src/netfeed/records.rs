@@ -9,7 +9,7 @@ use shoal_model::node::MACHINE_ADDRESSES_MAX;
 use shoal_model::spec::PublishMode;
 use shoal_model::{
     AddressLease, Attachment, Network, Node, NodeDescription, NodeId, NodeRole, NodeState, Service,
-    Task, TaskState, level,
+    Task, TaskState,
 };
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};

@@ -616,7 +616,7 @@ fn start_roster(
     executor: &Executor,
     cancel: CancellationToken,
 ) -> Arc<Roster> {
-    let roster = Arc::new(Roster::new(raft.clone(), log.shared_image(), options.store.clone()));
+    let roster = Arc::new(Roster::new(raft.clone(), log.shared_image()));
     let (asking, connector) = (Arc::clone(&roster), Arc::clone(&options.connector));
     let own = options.node_id;
     let doubts = async move { asking.resolve_doubts(&*connector, own).await };

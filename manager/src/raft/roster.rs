@@ -8,13 +8,12 @@ use super::Raft;
 use super::journal::LogImage;
 use super::types::LogId;
 use super::wire::{self, Members};
-use crate::store::Store;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt as _, TryFutureExt as _};
 use openraft::async_runtime::watch::WatchReceiver as _;
+use shoal_model::NodeId;
 use shoal_model::rpc::Method;
 use shoal_model::session::ManagerPeer;
-use shoal_model::{NodeId, level};
 use shoal_transport::{Connector, Expect, PeerIdentity, call};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -32,7 +31,6 @@ const WARNING_PERIOD: Duration = Duration::from_secs(60);
 pub(crate) struct Roster {
     raft: Raft,
     log: Arc<Mutex<LogImage>>,
-    store: Store,
     outside: Mutex<Outside>,
     trusted: watch::Sender<Vec<ManagerPeer>>,
     doubt: Notify,
@@ -56,9 +54,9 @@ struct Heard {
 }
 
 impl Roster {
-    pub(crate) fn new(raft: Raft, log: Arc<Mutex<LogImage>>, store: Store) -> Self {
+    pub(crate) fn new(raft: Raft, log: Arc<Mutex<LogImage>>) -> Self {
         let (outside, trusted, doubt) = Default::default();
-        Self { raft, log, store, outside, trusted, doubt }
+        Self { raft, log, outside, trusted, doubt }
     }
 
     pub(crate) fn admits(&self, sender: &PeerIdentity) -> bool {

@@ -199,15 +199,14 @@ fn concerns_nodes(item: &WatchItem) -> bool {
 /// The next steps, computed from the store and the membership alone. One removal at a time: the next is judged from the
 /// membership that it leaves.
 fn steps(state: &State, members: &[Member], own: NodeId) -> Vec<Step> {
-    let mut steps: Vec<_> =
-        state.nodes().filter_map(|node| joining_step(state, node, members)).collect();
+    let mut steps: Vec<_> = state.nodes().filter_map(|node| joining_step(node, members)).collect();
     steps.extend(leaving_step(state, members, own));
     steps.extend(raise_step(state, FEATURE_LEVEL));
     steps.extend(root::due(state).map(|cluster| Step::Rotate(Box::new(cluster.clone()))));
     steps
 }
 
-fn joining_step(state: &State, node: &Node, members: &[Member]) -> Option<Step> {
+fn joining_step(node: &Node, members: &[Member]) -> Option<Step> {
     if node.spec.role != NodeRole::Manager {
         return None;
     }

@@ -12,7 +12,7 @@ use shoal_model::task::VolumeAttachment;
 use shoal_model::volume::{SlotName, USED_BY_MAX};
 use shoal_model::{
     Labels, Meta, NodeId, Task, TaskId, TaskSpec, TaskState, TaskStatus, Version, Volume, VolumeId,
-    level, template,
+    template,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,7 +1,6 @@
 //! Behaviour of the loops as scripts: one step a line, `= …` compares the wanted tasks.
 
 use super::world::{Host, World};
-use shoal_model::command::StoreAction;
 use shoal_model::network::NetworkAttachment;
 use shoal_model::schedule::{Overlap, Schedule};
 use shoal_model::service::UpdateStatus;

@@ -6,8 +6,7 @@ use crate::store::state::State;
 use crate::store::table::{Indexed, Name};
 use crate::store::transaction::Transaction;
 use shoal_model::command::{ObjectKey, Rejection};
-use shoal_model::volume::SlotKey;
-use shoal_model::{NodeId, Volume, VolumeId};
+use shoal_model::{NodeId, Volume};
 
 impl Indexed for Volume {
     fn unique_name(&self) -> Option<Name<'_>> {

@@ -11,7 +11,6 @@ use shoal_model::command::{Command, Object, ObjectKey, Outcome, StoreAction};
 use shoal_model::network::{MeshAddress, ServiceVip};
 use shoal_model::node::ManagerStatus;
 use shoal_model::spec::{PortConfig, PublishMode};
-use shoal_model::volume::SlotKey;
 use shoal_model::{
     ContainerId, NetworkId, NodeId, NodeRole, NodeState, NodeStatus, RaftNodeId, ServiceId, TaskId,
     TaskState, Timestamp, Version, VolumeId,
