@@ -7,7 +7,7 @@ use crate::store::{State, holds_node};
 use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::control::request::{ListVolumes, RebindVolume, RemoveVolume};
 use shoal_model::volume::{SlotKey, claimed};
-use shoal_model::{NodeState, Service, Task, TaskState, Timestamp, Volume, level};
+use shoal_model::{NodeState, Service, Task, TaskState, Timestamp, Volume};
 
 impl Handler for ListVolumes {
     async fn handle(self, call: Call<'_>) -> Result<Vec<Volume>, Failure> {
@@ -146,9 +146,6 @@ fn give_up(
     if is_own && !is_shared {
         let (key, version) = (ObjectKey::Volume(volume.id), Some(volume.meta.version));
         return StoreAction::Remove { key, version };
-    }
-    if was_bound && state.feature_level() < level::VOLUME_USERS {
-        return StoreAction::UnbindVolume { volume_id: volume.id, slot };
     }
     rest.declined_by.retain(|id| state.service(*id).is_some());
     rest.declined_by.insert(service.id);

@@ -6,8 +6,7 @@ use crate::store::state::State;
 use crate::store::table::{Indexed, Name};
 use crate::store::transaction::Transaction;
 use shoal_model::command::{ObjectKey, Rejection};
-use shoal_model::volume::SlotKey;
-use shoal_model::{NodeId, Volume, VolumeId};
+use shoal_model::{NodeId, Volume};
 
 impl Indexed for Volume {
     fn unique_name(&self) -> Option<Name<'_>> {
@@ -66,19 +65,5 @@ impl Transaction<'_> {
                 self.change(id, |volume: &mut Volume| volume.materialized = true);
             }
         }
-    }
-
-    pub(in crate::store) fn unbind_volume(
-        &mut self,
-        id: VolumeId,
-        slot: SlotKey,
-    ) -> Result<(), Rejection> {
-        if self.state.volume(id).is_none() {
-            return Err(Rejection::NotFound(ObjectKey::Volume(id)));
-        }
-        self.change(id, |volume: &mut Volume| {
-            volume.bound_slots.remove(&slot);
-        });
-        Ok(())
     }
 }
