@@ -352,7 +352,7 @@ async fn mount_points(
     id_map: Option<&shoal_runtime::IdMap>,
     made: &mut Vec<String>,
 ) -> Result<Vec<MountPoint>> {
-    let mut points = Vec::with_capacity(wishes.len());
+    let mut points = Vec::with_capacity(requests.len());
     for MountRequest { mut point, volume } in requests {
         if let Some(socket) = &env.options.api_socket {
             mounts::redirect_docker_socket(&mut point, socket);
