@@ -116,7 +116,6 @@ impl Dispatcher {
         let term = Arc::new(Term {
             context: context.clone(),
             live,
-            feeds: Arc::clone(&feeds),
             gate: Gate::new(started),
             writer,
             quorum: Quorum::default(),

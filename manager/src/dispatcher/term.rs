@@ -7,7 +7,6 @@ use super::outbox::Outbox;
 use super::quorum::Quorum;
 use super::writer::Writer;
 use crate::context::Context;
-use crate::netfeed::FeedTerm;
 use shoal_model::{NodeId, SessionId};
 use std::sync::{Arc, Mutex};
 use tokio::time::Instant;
@@ -17,7 +16,6 @@ use tokio_util::sync::CancellationToken;
 pub(super) struct Term {
     pub(super) context: Context,
     pub(super) live: Arc<Mutex<Live>>,
-    pub(super) feeds: Arc<FeedTerm>,
     pub(super) gate: Gate,
     pub(super) writer: Writer,
     pub(super) quorum: Quorum,
