@@ -18,7 +18,6 @@ const SPAWN: &str = "shoal-spawn";
 const ARROWS: &[(&str, &[&str])] = &[
     (ATOMIC_FILE, &[]),
     (SPAWN, &[]),
-    ("shoal-wire", &[]),
     ("shoal-model", &[]),
     ("shoal-scheduler", &["shoal-model"]),
     ("shoal-transport", &["shoal-model"]),
@@ -34,14 +33,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("shoal-build", &["shoal-engine", "shoal-model"]),
     (
         "shoal-api",
-        &[
-            "shoal-wire",
-            "shoal-build",
-            "shoal-engine",
-            "shoal-overlay-net",
-            "shoal-transport",
-            "shoal-model",
-        ],
+        &["shoal-build", "shoal-engine", "shoal-overlay-net", "shoal-transport", "shoal-model"],
     ),
     (
         "shoal-daemon",
@@ -58,14 +50,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     // Neither the engine nor the manager, or each change in them would compile the client again.
     (
         "shoal-client",
-        &[
-            "shoal-wire",
-            "shoal-playground",
-            "shoal-image",
-            "shoal-overlay-net",
-            "shoal-transport",
-            "shoal-model",
-        ],
+        &["shoal-playground", "shoal-image", "shoal-overlay-net", "shoal-transport", "shoal-model"],
     ),
     ("shoal-cli", &["shoal-client", "shoal-daemon", "shoal-runtime"]),
 ];
