@@ -3,7 +3,9 @@
 //! A template can loop, recurse and double its values, and the library bounds none of that together. So the parsed
 //! tree gets a call of [`PAY`] after every expression, and the run ends when the budget is spent.
 
-use gotmpl::parse::{ActionNode, CommandNode, Expr, ListNode, Node, Number, Parser, PipeNode, Pos};
+use gotmpl::parse::{
+    ActionNode, CommandNode, DefineNode, Expr, ListNode, Node, Number, Parser, PipeNode, Pos,
+};
 use gotmpl::{MissingKey, Template, TemplateError, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -24,6 +26,11 @@ const STEP_BYTES: usize = 32;
 const ELSE_IFS_MAX: usize = 64;
 /// The widest padding that the library's `printf` makes.
 const PRINTF_WIDTH_MAX: usize = 1 << 16;
+/// The library passes a precision on to Rust's formatting of floats, which panics near 65,535.
+const PRINTF_PRECISION_MAX: u64 = 1_000;
+/// Names and chains of fields are walked for free in each step, so they must be short.
+const NAME_BYTES_MAX: usize = 256;
+const FIELDS_MAX: usize = 8;
 /// The library takes only UTF-8. The last 256 code points stand for the bytes that are not.
 const RAW_BYTES: u32 = 0x10_FF00;
 
@@ -67,15 +74,8 @@ impl Program {
         if elses.filter(|it| !it.trim_start().starts_with(['}', '-'])).count() > ELSE_IFS_MAX {
             return Err(Failure { line: 1, problem: "it has more than 64 `else if`" });
         }
-        let parsed = Parser::new(&source, "{{", "}}").and_then(Parser::parse);
-        let (main, defined) = parsed.map_err(|err| Failure {
-            line: if let TemplateError::Parse { line, .. } | TemplateError::Lex { line, .. } = err {
-                line
-            } else {
-                1
-            },
-            problem: "the syntax is not that of Go's templates",
-        })?;
+        check_balance(&source)?;
+        let (main, defined) = parse_tree(&source)?;
         let run = SharedRun::default();
         let mut template = functions(&run, lookups);
         let defined = defined.into_iter().map(|it| (it.name, it.body));
@@ -119,6 +119,29 @@ impl Program {
                 run.answers.insert(question, answer.map(Value::from));
             }
         }
+    }
+}
+
+fn parse_tree(source: &str) -> Result<(ListNode, Vec<DefineNode>), Failure> {
+    Parser::new(source, "{{", "}}").and_then(Parser::parse).map_err(|err| Failure {
+        line: if let TemplateError::Parse { line, .. } | TemplateError::Lex { line, .. } = err {
+            line
+        } else {
+            1
+        },
+        problem: "the syntax is not that of Go's templates",
+    })
+}
+
+/// The library silently drops all text after a stray `{{end}}`, and accepts a block that never ends. An action that is
+/// appended to the source is the last one at the top level only if neither happens.
+fn check_balance(source: &str) -> Result<(), Failure> {
+    let lines = source.matches('\n').count() + 1;
+    let parsed = parse_tree(&format!("{source}\n{{{{0}}}}"));
+    let (main, _) = parsed.map_err(|it| Failure { line: it.line.min(lines), ..it })?;
+    match main.nodes.last() {
+        Some(Node::Action(last)) if last.pos.line > lines => Ok(()),
+        _ => Err(Failure { line: lines, problem: "an `end` or `else` is missing or surplus" }),
     }
 }
 
@@ -228,6 +251,10 @@ fn join(run: &mut Run, args: &[Value]) -> gotmpl::Result<Value> {
 fn printf(run: &mut Run, args: &[Value]) -> gotmpl::Result<Value> {
     let Some((format, values)) = args.split_first() else { return Ok("".into()) };
     let format = format.as_str().unwrap_or_default();
+    if has_large_precision(format, values) {
+        run.problem = Some("a precision or a `*` of `printf` is above 1,000");
+        return Err(TemplateError::Write);
+    }
     let longest = values.iter().map(bytes_of).max().unwrap_or(0);
     for verb in format.split('%').skip(1) {
         let flags = verb.split(char::is_alphabetic).next().unwrap_or_default();
@@ -240,6 +267,26 @@ fn printf(run: &mut Run, args: &[Value]) -> gotmpl::Result<Value> {
     run.pay(STEP_BYTES * 8)?;
     let list: String = (0..args.len()).map(|at| format!(" (index . {at})")).collect();
     gotmpl::execute(&format!("{{{{printf{list}}}}}"), &Value::List(args.into())).map(Value::from)
+}
+
+/// Looks at all of `format`, so that it does not depend on how the library splits that into verbs.
+fn has_large_precision(format: &str, values: &[Value]) -> bool {
+    let is_large = |number: u64| number > PRINTF_PRECISION_MAX;
+    let is_written = format.split('.').skip(1).any(|text| {
+        let verb = text.trim_start_matches(|it: char| it.is_ascii_digit());
+        let digits = &text[..text.len() - verb.len()];
+        let is_of_float = verb.starts_with(['e', 'E', 'f', 'F', 'g', 'G', 'v', '[']);
+        is_of_float && !digits.is_empty() && digits.parse().map_or(true, is_large)
+    });
+    let mut passed = values.iter().filter_map(Value::as_int).map(i64::unsigned_abs);
+    is_written || (format.contains('*') && passed.any(is_large))
+}
+
+fn check_names<T: AsRef<str>>(pos: Pos, names: &[T]) -> Result<(), Failure> {
+    let is_short = |name: &T| name.as_ref().len() <= NAME_BYTES_MAX;
+    let problem = "a name has more than 256 bytes, or a chain more than 8 fields";
+    let fits = names.len() <= FIELDS_MAX && names.iter().all(is_short);
+    fits.then_some(()).ok_or(Failure { line: pos.line, problem })
 }
 
 /// Makes every expression below `list` pay, and every action note its line. The parser bounds the depth.
@@ -258,6 +305,7 @@ fn meter_list(list: &mut ListNode, lookups: &[&str]) -> Result<(), Failure> {
             }
             Node::Template(call) => {
                 nodes.push(note_line(call.pos));
+                check_names(call.pos, &[&call.name])?;
                 call.pipe.iter_mut().try_for_each(|pipe| meter_pipe(pipe, lookups))?;
             }
             Node::If(branch) | Node::Range(branch) | Node::With(branch) => {
@@ -275,6 +323,7 @@ fn meter_list(list: &mut ListNode, lookups: &[&str]) -> Result<(), Failure> {
 
 /// `f a | g` becomes `f (pay a) | pay | g | pay`.
 fn meter_pipe(pipe: &mut PipeNode, lookups: &[&str]) -> Result<(), Failure> {
+    check_names(pipe.pos, &pipe.decl)?;
     for mut command in std::mem::take(&mut pipe.commands) {
         let pos = command.pos;
         command.args.iter_mut().try_for_each(|arg| meter_expr(arg, lookups))?;
@@ -290,18 +339,20 @@ fn meter_pipe(pipe: &mut PipeNode, lookups: &[&str]) -> Result<(), Failure> {
 fn meter_expr(expr: &mut Expr, lookups: &[&str]) -> Result<(), Failure> {
     match expr {
         Expr::Pipe(_, pipe) => meter_pipe(pipe, lookups),
-        Expr::Chain(_, inner, _) => meter_expr(inner, lookups),
+        Expr::Chain(pos, inner, fields) => {
+            check_names(*pos, fields).and(meter_expr(inner, lookups))
+        }
+        Expr::Field(pos, fields) => check_names(*pos, fields),
+        Expr::Variable(pos, name, fields) => {
+            check_names(*pos, &[name]).and(check_names(*pos, fields))
+        }
         Expr::Identifier(pos, name) => {
             let is_known = FUNCTIONS.iter().chain(lookups).any(|known| name == known);
             is_known.then_some(()).ok_or(Failure { line: pos.line, problem: "no such function" })
         }
-        Expr::Dot(_)
-        | Expr::Field(..)
-        | Expr::Variable(..)
-        | Expr::String(..)
-        | Expr::Number(..)
-        | Expr::Bool(..)
-        | Expr::Nil(_) => Ok(()),
+        Expr::Dot(_) | Expr::String(..) | Expr::Number(..) | Expr::Bool(..) | Expr::Nil(_) => {
+            Ok(())
+        }
     }
 }
 
@@ -405,5 +456,27 @@ mod tests {
         ] {
             assert!(run(bomb.as_bytes()).is_err(), "{bomb:.80}");
         }
+    }
+
+    #[test]
+    fn what_the_library_mishandles_never_reaches_it() {
+        let chain = format!(r#"{{{{index{} $ "x"}}}}"#, ".a".repeat(9));
+        let name = format!("{{{{${} := 1}}}}", "a".repeat(300));
+        for (source, problem) in [
+            (r#"{{printf "%.65535e" 1.0}}"#, "precision"),
+            (r#"{{printf "%.99999999999999999999999g" 0.0001}}"#, "precision"),
+            (r#"{{printf "%.*e" 65535 1.0}}"#, "precision"),
+            (&chain, "8 fields"),
+            (&name, "256 bytes"),
+            ("a=1\n{{if 1}}x{{end}}{{end}}\nauth=required\n", "surplus"),
+            ("{{0}}{{end}}auth=required", "surplus"),
+            ("a{{else}}b", "surplus"),
+            ("{{if 1}}a", "missing"),
+        ] {
+            let failure = run(source.as_bytes()).unwrap_err();
+            assert!(failure.problem.contains(problem), "{source}: {failure}");
+        }
+        let usual = run(br#"{{printf "v1.2024 %.2f %*d" 1.0 3 7 -}} {"#);
+        assert_eq!(usual.as_deref(), Ok(&b"v1.2024 1.00   7{"[..]));
     }
 }

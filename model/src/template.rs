@@ -404,9 +404,16 @@ pub fn example(service: &ServiceSpec) -> Result<Option<ContainerSpec>, String> {
         let is_name = it == Placeholder::TaskName;
         Some(if is_name { text.split_at(text.len() - ID_TEXT_LEN + 1).0.to_owned() } else { text })
     };
+    let first_slot = |it: Placeholder<'_>| match it {
+        Placeholder::TaskSlot if !is_global => Some("1".to_owned()),
+        other => lifelike(other),
+    };
+    let mut for_first_slot = Budget(VALUES_BYTES_MAX);
     for text in texts_mut(&mut example) {
         let Err(unknown) = pieces(text) else { continue };
-        let made = budget.run(text, &service.labels, &lifelike);
+        // The first slot is shorter than its example, and a template that fails for it would never get a task.
+        let made = for_first_slot.run(text, &service.labels, &first_slot);
+        let made = made.and_then(|_| budget.run(text, &service.labels, &lifelike));
         let made = made.map_err(|why| format!("{unknown} ({why})"))?;
         check_use_of_node(text, &made)?;
         *text = made;
@@ -594,6 +601,9 @@ mod tests {
         assert_eq!(escape_foreign(r#"A={{"{{"}}"#).or(escape_foreign("{{.Task.Slots}}")), None);
         assert!(expand(r#"A={{if eq .Node.ID "a"}}{{end}}"#).unwrap_err().contains("stand alone"));
         assert!(expand(r#"A={{if eq .Task.Slot "3"}}{{range 9999}}x{{end}}{{end}}"#).is_err());
+        let mut spec = ServiceSpec::default();
+        spec.task.container.env = vec!["A={{slice .Task.Slot 0 2}}".to_owned()];
+        assert!(example(&spec).is_err(), "the first slot has one digit");
     }
 
     #[test]

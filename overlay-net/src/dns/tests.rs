@@ -51,6 +51,8 @@ task blog_db 1 n1 10.0.0.45 host=member-1
 task blog_db 3 n1 10.0.0.46 host=web
 task blog_db 4 n1 10.0.0.47 host=wiki_db
 task blog_db 5 n1 10.0.0.48 host=web.backend
+service news_db backend dnsrr
+task news_db 1 n1 10.0.0.49 host=sql
 ";
 
 fn node(text: &str) -> NodeId {
@@ -308,6 +310,7 @@ fn a_name_of_the_own_stack_hides_those_of_others_in_every_network() {
     of("shop").check("blog_db A", "10.0.0.41");
     of("wiki").check("sql A", "nothing");
     of("wiki").check("sql.backend A", "10.0.0.40 10.0.0.41");
+    of("news").check("sql A", "10.0.0.49");
     of("other").check("sql A", "10.0.0.40 10.0.0.41");
 }
 

@@ -89,7 +89,8 @@ impl Zone {
     /// Resolves `name` for a container of `stack` in `networks`. The name is in lower case and without the final dot.
     ///
     /// The networks are searched in order, first for the whole name, then for `NAME.NETWORK`. Host names count only
-    /// after that, so that they never displace the name of a service or a container.
+    /// after that, so that they never displace the name of a service or a container. Only a host name in the asker's own
+    /// stack comes before the short names of other stacks.
     pub(super) fn addresses(
         &self,
         networks: &[NetworkId],
@@ -106,7 +107,9 @@ impl Zone {
         });
         let mut searches = vec![(search(known.clone()), name)];
         searches.extend(qualified);
-        let found = searches.iter().find_map(|(search, name)| search.name(name));
+        let found = searches
+            .iter()
+            .find_map(|(search, name)| search.own_hostname(name).or_else(|| search.name(name)));
         found
             .or_else(|| searches.iter().find_map(|(search, name)| search.hostname(name)))
             .map_or(Found::NotOurs, Found::Here)
@@ -139,6 +142,19 @@ impl<'z> Search<'z> {
         })
     }
 
+    /// The tasks of the asker's stack with this host name, if the name is otherwise only a short name in other stacks.
+    fn own_hostname(&self, name: &str) -> Option<Vec<Addresses>> {
+        let is_short_in_other_stack = |owner: &NameOwner| {
+            let stack = self.zone.services.get(owner).map_or("", |it| it.stack.as_str());
+            let is_full = name.strip_prefix(stack).is_some_and(|rest| rest.starts_with('_'));
+            !stack.is_empty() && !is_full && !self.is_own(owner)
+        };
+        let mut owners = self.networks.iter().filter_map(|it| it.by_name.get(name)).flatten();
+        let is_first = self.has_own(|_| self.zone.by_hostname.get(name))
+            && owners.all(is_short_in_other_stack);
+        is_first.then(|| self.hostname(name))?
+    }
+
     /// The tasks with this host name. Peers look for each other before they are ready, so tasks out of rotation count
     /// too, unless one in rotation has the same name.
     fn hostname(&self, name: &str) -> Option<Vec<Addresses>> {
@@ -162,15 +178,22 @@ impl<'z> Search<'z> {
         network: &'z Network,
         holders: impl Fn(&'z Network) -> Option<&'z BTreeSet<NameOwner>>,
     ) -> Vec<(&'z NameOwner, &'z DnsNames)> {
-        let present = |network: &'z Network| {
-            let owners = holders(network).into_iter().flatten();
-            owners.filter_map(move |owner| network.owners.get_key_value(owner))
-        };
-        let is_own = |owner: &NameOwner| {
-            self.zone.services.get(owner).is_some_and(|it| Some(it.stack.as_str()) == self.stack)
-        };
-        let has_own = self.networks.iter().flat_map(|it| present(it)).any(|(it, _)| is_own(it));
-        present(network).filter(|(owner, _)| !has_own || is_own(owner)).collect()
+        let has_own = self.has_own(&holders);
+        let owners = holders(network).into_iter().flatten();
+        let shown = owners.filter(|owner| !has_own || self.is_own(owner));
+        shown.filter_map(|owner| network.owners.get_key_value(owner)).collect()
+    }
+
+    /// Whether a service of the asker's stack is among the `holders` in any of the networks.
+    fn has_own(&self, holders: impl Fn(&'z Network) -> Option<&'z BTreeSet<NameOwner>>) -> bool {
+        self.networks.iter().any(|&network| {
+            let mut owners = holders(network).into_iter().flatten();
+            owners.any(|owner| network.owners.contains_key(owner) && self.is_own(owner))
+        })
+    }
+
+    fn is_own(&self, owner: &NameOwner) -> bool {
+        self.zone.services.get(owner).is_some_and(|it| Some(it.stack.as_str()) == self.stack)
     }
 
     fn owners_of(

@@ -86,7 +86,15 @@ fn stack(project: &Project<'_>, stack: Namespace<'_>, with_data: bool) -> Result
     context.networks.add_unless_present(networks::DEFAULT, usual);
     let (mut services, mut private) = (BTreeMap::new(), Vec::new());
     for (key, node) in written.into_iter().take_while(|_| !project.report.is_full()) {
-        private.extend(networks::private(key, node, stack));
+        if let Some(own) = networks::private(key, node, stack) {
+            if context.networks.iter().any(|(_, declared)| declared.name == own.name) {
+                node.refuse(format!(
+                    "`network_mode: none` needs the name `{}`: rename that network",
+                    own.name
+                ));
+            }
+            private.push(own);
+        }
         let Some(service) = node.reported(context.service(key, node)) else { continue };
         if let Some((_, other)) = services.insert(service.name.clone(), (node, service)) {
             node.refuse(format!("the service at {} is called `{}` too", other.place, other.name));

@@ -89,12 +89,13 @@ pub(super) fn network(key: &str, node: &Node, stack: Namespace<'_>) -> Result<Ne
         ("enable_ipv4", "EnableIPv4", read::flag),
         ("enable_ipv6", "EnableIPv6", read::flag),
         ("labels", "Labels", read::pairs),
-        ("ipam", "IPAM", ipam),
+        ("ipam", "IPAM", if driver == "overlay" { ipam::<false> } else { ipam::<true> }),
     ]);
     spec["Labels"] = stack.labelled(spec["Labels"].take());
     (spec["Name"], spec["Driver"]) = (json!(name), json!(driver));
     if driver != "overlay" {
         spec["Scope"] = "swarm".into();
+        node.warn("each node gives out the same addresses: keep its services on one node with a constraint");
     }
     Ok(Network { name, place: node.place(), spec: Some(spec) })
 }
@@ -112,21 +113,25 @@ fn driver(node: &Node) -> Result<&str> {
     }
 }
 
-fn ipam(node: &Node) -> Result<Value> {
-    fn subnet(node: &Node) -> Result<Value> {
+/// `ON_LAN`: the addresses are those of a real network, where other machines have the reserved ones.
+fn ipam<const ON_LAN: bool>(node: &Node) -> Result<Value> {
+    fn subnet<const ON_LAN: bool>(node: &Node) -> Result<Value> {
         let mut fields = Fields::of(node)?;
-        fields.disregard("aux_addresses", "keep addresses free with `ip_range`");
+        if !ON_LAN {
+            fields.disregard("aux_addresses", "keep addresses free with `ip_range`");
+        }
         Ok(fields.rest(&[
             ("subnet", "Subnet", read::text),
             ("ip_range", "IPRange", read::text),
             ("gateway", "Gateway", read::text),
+            ("aux_addresses", "AuxiliaryAddresses", read::pairs),
         ]))
     }
     let mut fields = Fields::of(node)?;
     fields.disregard("options", "the address allocator has no options");
     Ok(fields.rest(&[
         ("driver", "Driver", |node| read::word(node, &["default"])),
-        ("config", "Config", |node| read::list(node, subnet)),
+        ("config", "Config", |node| read::list(node, subnet::<ON_LAN>)),
     ]))
 }
 
@@ -160,8 +165,10 @@ pub(super) fn attachments(
         }
         None => {
             let one = |&(key, node): &(_, &Node)| {
-                let settings = node.reported(attachment(node));
-                Some((node.reported(known.find(key, node))?.name.as_str(), key, settings?))
+                let network = node.reported(known.find(key, node));
+                let settings =
+                    node.reported(attachment(node, network.is_some_and(Network::is_on_lan)));
+                Some((network?.name.as_str(), key, settings?))
             };
             wanted.iter().filter_map(one).collect()
         }
@@ -211,8 +218,17 @@ fn network_mode(node: &Node, has_networks: bool) -> Result<Option<&str>> {
     Ok(None)
 }
 
-fn attachment(node: &Node) -> Result<Value> {
+fn attachment(node: &Node, is_on_lan: bool) -> Result<Value> {
     let mut fields = Fields::of(node)?;
+    if is_on_lan {
+        for fixed in ["ipv4_address", "ipv6_address"].into_iter().filter_map(|key| fields.take(key))
+        {
+            fixed.refuse(
+                "a task can't choose its address, and would take another machine's: narrow the \
+                 network's `ip_range` to this address",
+            );
+        }
+    }
     fields.disregard(
         "ipv4_address ipv6_address link_local_ips mac_address",
         "each task gets its own address: use the name of the service",

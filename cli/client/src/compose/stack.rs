@@ -31,6 +31,14 @@ pub(crate) struct Network {
     pub(crate) spec: Option<Value>,
 }
 
+impl Network {
+    /// Whether it is a macvlan or ipvlan network, which puts tasks on the real network of their node.
+    pub(crate) fn is_on_lan(&self) -> bool {
+        let driver = self.spec.as_ref().and_then(|spec| spec.get("Driver"));
+        driver.is_some_and(|driver| driver != "overlay")
+    }
+}
+
 /// A secret or a config.
 #[derive(Debug)]
 pub(crate) struct Secret {

@@ -217,6 +217,7 @@ fn pieces(file: &File, size: i64) -> io::Result<Vec<(u64, u64)>> {
         // The writer adds one piece to mark the end.
         let is_last = pieces.len() + 2 == PIECES_MAX;
         end = if is_last {
+            check_filling(file, size - start)?;
             size
         } else {
             lseek(file, start, Whence::SeekHole)?.clamp(start + 1, size)
@@ -224,6 +225,19 @@ fn pieces(file: &File, size: i64) -> io::Result<Vec<(u64, u64)>> {
         pieces.push((start.cast_unsigned(), (end - start).cast_unsigned()));
     }
     Ok(pieces)
+}
+
+/// When a file has more pieces than an archive can list, its remaining holes are written as zeros. That must not turn a
+/// small file into terabytes.
+fn check_filling(file: &File, bytes: i64) -> io::Result<()> {
+    const GROWTH_MAX: i64 = 64;
+    let on_disk = nix::sys::stat::fstat(file)?.st_blocks.saturating_mul(512);
+    if bytes > on_disk.saturating_mul(GROWTH_MAX) {
+        return Err(io::Error::other(format!(
+            "a sparse file has more than {PIECES_MAX} pieces, and {bytes} bytes after them"
+        )));
+    }
+    Ok(())
 }
 
 /// Exactly the announced bytes of a file, even if it grows or shrinks meanwhile.

@@ -8,7 +8,7 @@ pub(super) const TARGET: Target = Target {
     name: "templates",
     run,
     seeds,
-    words: "{{ }} {{- -}} /* */ \" ` é if else end range with printf eq len | index env secret config .Service.ID .Service.Name \
+    words: "{{ }} {{- -}} /* */ \" ` é if else end range with printf %.65535e %.*g %65535d 1.0 eq len | index env secret config .Service.ID .Service.Name \
             .Service.Labels .Node.ID .Node.Hostname .Node.Platform.OS .Task.ID .Task.Name .Task.Slot",
 };
 

@@ -29,6 +29,10 @@ const SOCKETS: [&str; 4] = [
 pub(super) fn of_stack(stack: &Stack, foreign_files: &BTreeSet<PathBuf>) -> Result<String> {
     let read = |path: &PathBuf| format!("the files read {} on this machine", path.display());
     let mut lines: Vec<_> = foreign_files.iter().map(read).collect();
+    let on_lan = stack.networks.iter().filter(|network| network.is_on_lan());
+    lines.extend(
+        on_lan.map(|it| format!("network {}: reaches the LAN past the node's firewall", it.name)),
+    );
     for service in &stack.services {
         let refuse = |err| CliError::Refused(format!("{}: {err}", service.place));
         let spec = ServiceSpec::deserialize(&service.spec).map_err(refuse)?;
