@@ -169,6 +169,14 @@ fn no_file_is_too_long_to_read() {
 }
 
 #[test]
+fn the_made_up_next_version_still_applies() {
+    let mut apply = Command::new("git");
+    apply.args(["apply", "--check", "tests/it/next-version.patch"]).current_dir(root());
+    let output = apply.output().expect("git runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+#[test]
 fn every_module_says_what_it_is_for() {
     let mut files = Vec::new();
     source_files(&root(), &mut files);
