@@ -17,7 +17,6 @@ use shoal_model::cluster::UnlockKey;
 use shoal_model::control::{ControlRequest, LogLine, LogsRequest, WatchEvent, WatchRequest};
 use shoal_model::error::chain;
 use shoal_model::images::{Needs, SecondCopy, Source};
-use shoal_model::level;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_model::{Cluster, NodeId, NodeRole, ServiceId, TaskId};
 use shoal_overlay_net::NodeNetCheck;
