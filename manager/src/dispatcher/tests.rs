@@ -10,6 +10,7 @@ use crate::netfeed::NetFeeds;
 use crate::store::Store;
 use async_trait::async_trait;
 use shoal_model::command::{Command, Object, ObjectKey, Outcome, StoreAction};
+use shoal_model::level::FEATURE_LEVEL;
 use shoal_model::node::{NodeDescription, NodeState};
 use shoal_model::session::ManagerPeer;
 use shoal_model::session::{
@@ -248,7 +249,10 @@ impl Fixture {
 
 async fn hello(stream: &mut RpcStream) {
     let hello = NodeMessage::Hello {
-        description: Box::new(NodeDescription::default()),
+        description: Box::new(NodeDescription {
+            feature_level_max: FEATURE_LEVEL,
+            ..Default::default()
+        }),
         volumes: NodeVolumes::default(),
     };
     stream.send(&hello).await.unwrap();

@@ -85,6 +85,7 @@ fn description(node_id: NodeId) -> NodeDescription {
             port: 51820,
             backend: WireGuardBackend::Userspace,
         }),
+        feature_level_max: shoal_model::level::FEATURE_LEVEL,
         ..NodeDescription::default()
     }
 }

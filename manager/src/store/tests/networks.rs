@@ -65,8 +65,8 @@ fn networks_have_names_and_subnets_of_their_own() {
     let mut other = network(2, "other");
     other.subnets.ipv6 = Some("fd00:1::/80".parse().unwrap());
     refused(&mut log, create_network(other), "overlaps");
-    let mut other = network(2, "other");
-    other.spec.ingress = true;
+    let mut other = network(2, "ingress");
+    other.spec.ingress = false;
     refused(&mut log, create_network(other), "named `ingress`");
     let mut changed = network(1, "backend");
     changed.meta.version = Version(2);
