@@ -376,7 +376,8 @@ impl Channel {
             .header("content-type", "application/grpc")
             .header("te", "trailers");
         for (name, value) in headers {
-            request = request.header(*name, value);
+            // As bytes, because paths need not be ASCII.
+            request = request.header(*name, value.as_bytes());
         }
         let request = request.body(()).map_err(|err| Status::invalid(format!("{path}: {err}")))?;
         let (response, mut stream) = self.0.clone().ready().await?.send_request(request, false)?;

@@ -169,7 +169,7 @@ impl Call {
     }
 
     pub(crate) fn with_header(self, name: &str, value: &str) -> Self {
-        Self { head: self.head.header(name, value), ..self }
+        Self { head: self.head.header(name, value.as_bytes()), ..self }
     }
 
     /// A header that holds JSON in base64.

@@ -149,9 +149,10 @@ impl<'z> Search<'z> {
             let is_full = name.strip_prefix(stack).is_some_and(|rest| rest.starts_with('_'));
             !stack.is_empty() && !is_full && !self.is_own(owner)
         };
-        let mut owners = self.networks.iter().filter_map(|it| it.by_name.get(name)).flatten();
-        let is_first = self.has_own(|_| self.zone.by_hostname.get(name))
-            && owners.all(is_short_in_other_stack);
+        let owners = || self.networks.iter().filter_map(|it| it.by_name.get(name)).flatten();
+        let is_first = owners().next().is_some()
+            && owners().all(is_short_in_other_stack)
+            && self.has_own(|_| self.zone.by_hostname.get(name));
         is_first.then(|| self.hostname(name))?
     }
 
