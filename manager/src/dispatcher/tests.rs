@@ -407,15 +407,16 @@ async fn a_held_node_is_not_declared_down() {
     drop(stream);
     tokio::time::sleep(Duration::from_secs(30)).await;
     assert_eq!(fixture.node_state(NODE), NodeState::Ready);
-    let (_stream, _) = fixture.session(NODE).await;
+    let (mut stream, _) = fixture.session(NODE).await;
+    heartbeat(&mut stream, 1).await;
+    assert!(fixture.store.view().node(NODE).unwrap().hold_until.is_some());
+    stream.send(&NodeMessage::Hold { duration_ms: 0 }).await.unwrap();
     let wait = async {
         while fixture.store.view().node(NODE).unwrap().hold_until.is_some() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(5), wait)
-        .await
-        .expect("the hold ends with the next session");
+    tokio::time::timeout(Duration::from_secs(5), wait).await.expect("the node ends its hold");
 }
 
 #[tokio::test(start_paused = true)]

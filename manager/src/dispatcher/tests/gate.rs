@@ -163,6 +163,13 @@ impl Scene {
         };
         fixture.propose(vec![assign, report(state, true)]).await;
         let (session, other) = open(&fixture).await;
+        // A session stores its node's address, which would otherwise be one more update of each feed.
+        let stored = async {
+            while fixture.store.view().nodes().any(|node| node.status.addr.is_empty()) {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        tokio::time::timeout(LONG, stored).await.unwrap();
         Self { fixture, session, other, sequence: 0 }
     }
 
