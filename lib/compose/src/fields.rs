@@ -2,35 +2,32 @@
 //!
 //! A wrong value goes into the report and counts as absent, so that the other keys are still read.
 
-use super::node::Node;
-use super::report::{Report, suggestion};
-use crate::error::Result;
-use serde_json::{Value, json};
+use crate::node::Node;
+use crate::report::suggestion;
+use crate::error::{Error, Result};
 use std::collections::BTreeMap;
-
-/// Turns a value into its form in the API.
-pub(super) type Read = fn(&Node) -> Result<Value>;
+use std::fmt::Display;
 
 #[derive(Default)]
-pub(super) struct Fields<'a> {
+pub(crate) struct Fields<'a> {
     left: BTreeMap<&'a str, &'a Node>,
     /// The keys that were asked for, to suggest one in place of an unknown key.
     known: Vec<&'static str>,
 }
 
 impl<'a> Fields<'a> {
-    pub(super) fn of(node: &'a Node) -> Result<Self> {
+    pub(crate) fn of(node: &'a Node) -> Result<Self> {
         Ok(Self { left: node.entries()?.into_iter().collect(), known: Vec::new() })
     }
 
     /// A null counts as absent.
-    pub(super) fn take(&mut self, key: &'static str) -> Option<&'a Node> {
+    pub(crate) fn take(&mut self, key: &'static str) -> Option<&'a Node> {
         self.known.push(key);
         self.left.remove(key).filter(|node| !node.is_null())
     }
 
     /// A key that `owner`, the mapping itself, must have.
-    pub(super) fn required(&mut self, key: &'static str, owner: &Node) -> Result<&'a Node> {
+    pub(crate) fn required(&mut self, key: &'static str, owner: &Node) -> Result<&'a Node> {
         self.take(key).ok_or_else(|| {
             let typo = self.left.keys().find(|other| !suggestion(other, [key]).is_empty());
             let hint = typo.map(|typo| format!("; did you mean it by `{typo}`?"));
@@ -39,7 +36,7 @@ impl<'a> Fields<'a> {
     }
 
     /// What `read` makes of a key, unless it is absent or wrong.
-    pub(super) fn with<T>(
+    pub(crate) fn with<T>(
         &mut self,
         key: &'static str,
         read: impl FnOnce(&'a Node) -> Result<T>,
@@ -48,54 +45,61 @@ impl<'a> Fields<'a> {
         node.reported(read(node))
     }
 
-    pub(super) fn text(&mut self, key: &'static str) -> Option<&'a str> {
+    pub(crate) fn text(&mut self, key: &'static str) -> Option<&'a str> {
         self.with(key, Node::text)
     }
 
-    pub(super) fn items(&mut self, key: &'static str) -> &'a [Node] {
+    pub(crate) fn items(&mut self, key: &'static str) -> &'a [Node] {
         self.with(key, Node::items).unwrap_or_default()
     }
 
-    pub(super) fn entries(&mut self, key: &'static str) -> Vec<(&'a str, &'a Node)> {
+    pub(crate) fn entries(&mut self, key: &'static str) -> Vec<(&'a str, &'a Node)> {
         self.with(key, Node::entries).unwrap_or_default()
     }
 
-    pub(super) fn part(&mut self, key: &'static str) -> Self {
+    pub(crate) fn part(&mut self, key: &'static str) -> Self {
         self.with(key, Self::of).unwrap_or_default()
     }
 
-    /// Null if the key is absent or wrong.
-    pub(super) fn read(&mut self, key: &'static str, read: Read) -> Value {
+    /// Like [`Self::with`], but an absent or wrong key has the default value.
+    pub(crate) fn read<T: Default>(
+        &mut self,
+        key: &'static str,
+        read: impl FnOnce(&'a Node) -> Result<T>,
+    ) -> T {
         self.with(key, read).unwrap_or_default()
     }
 
-    /// An object of the keys that are there, each under its name in the API.
-    pub(super) fn object(&mut self, table: &[(&'static str, &str, Read)]) -> Value {
-        let mut object = json!({});
-        for (key, name, read) in table {
-            if let Some(value) = self.with(key, read).filter(|value| !value.is_null()) {
-                object[name] = value;
-            }
-        }
-        object
+    /// One of `words`, unless the key is absent, empty or wrong.
+    pub(crate) fn word<T: Copy + Display>(&mut self, key: &'static str, words: &[T]) -> Option<T> {
+        self.read(key, |node| word(node, words))
     }
 
-    /// Like [`Self::object`], for all that is left.
-    pub(super) fn rest(mut self, table: &[(&'static str, &str, Read)]) -> Value {
-        let object = self.object(table);
-        self.done();
-        object
+    /// Reads a whole mapping with `read`, and reports the keys that it has not taken.
+    pub(crate) fn whole<T>(node: &'a Node, read: impl FnOnce(&mut Self) -> T) -> Result<T> {
+        let mut fields = Self::of(node)?;
+        let value = read(&mut fields);
+        fields.done();
+        Ok(value)
+    }
+
+    /// Like [`Self::whole`], for the mapping under `key`. An absent one is read as empty.
+    pub(crate) fn inner<T>(&mut self, key: &'static str, read: impl FnOnce(&mut Self) -> T) -> T {
+        let mut fields = self.part(key);
+        let value = read(&mut fields);
+        fields.done();
+        value
     }
 
     /// Takes `keys`, which have spaces between them, and warns of each that it has no effect.
-    pub(super) fn disregard(&mut self, keys: &'static str, why: &str) {
+    pub(crate) fn disregard(&mut self, keys: &'static str, why: &str) {
         for node in keys.split_whitespace().filter_map(|key| self.take(key)) {
             node.disregard(why);
         }
     }
 
     /// Reports every key that is left.
-    pub(super) fn done(self) {
+    pub(crate) fn done(self) {
         for (key, node) in self.left.into_iter().filter(|(key, _)| !key.starts_with("x-")) {
             if node.source.report.is_full() {
                 return;
@@ -108,8 +112,20 @@ impl<'a> Fields<'a> {
     }
 }
 
+/// One of `words`. As in Docker, the empty text of a variable that is not set counts as absent.
+pub(crate) fn word<T: Copy + Display>(node: &Node, words: &[T]) -> Result<Option<T>> {
+    let (text, spelled) = (node.text()?, Vec::from_iter(words.iter().map(T::to_string)));
+    match spelled.iter().position(|word| word == text) {
+        None if !text.is_empty() => {
+            let hint = suggestion(text, spelled.iter().map(String::as_str));
+            Err(node.expected(&(spelled.join(" or ") + &hint)))
+        }
+        found => Ok(found.map(|at| words[at])),
+    }
+}
+
 /// What `read` makes of each item that is right. The others are reported.
-pub(super) fn each<'a, T>(
+pub(crate) fn each<'a, T>(
     items: impl IntoIterator<Item = &'a Node>,
     mut read: impl FnMut(&'a Node) -> Result<T>,
 ) -> Vec<T> {
@@ -118,7 +134,7 @@ pub(super) fn each<'a, T>(
 }
 
 /// The entries of a section such as `volumes`, which services refer to by their keys.
-pub(super) struct Section<'a, T> {
+pub(crate) struct Section<'a, T> {
     /// In the singular.
     kind: &'static str,
     /// `None` for one that is wrong.
@@ -126,7 +142,7 @@ pub(super) struct Section<'a, T> {
 }
 
 impl<'a, T> Section<'a, T> {
-    pub(super) fn of(
+    pub(crate) fn of(
         kind: &'static str,
         entries: Vec<(&'a str, &'a Node)>,
         read: impl Fn(&'a str, &'a Node) -> Result<T>,
@@ -135,20 +151,20 @@ impl<'a, T> Section<'a, T> {
         Self { kind, entries: entries.into_iter().map(read).collect() }
     }
 
-    pub(super) fn add_unless_present(&mut self, key: &'a str, value: T) {
+    pub(crate) fn add_unless_present(&mut self, key: &'a str, value: T) {
         self.entries.entry(key).or_insert(Some(value));
     }
 
     /// The entry that `user` names by `key`.
-    pub(super) fn find(&self, key: &str, user: &Node) -> Result<&T> {
+    pub(crate) fn find(&self, key: &str, user: &Node) -> Result<&T> {
         let Some(entry) = self.entries.get(key) else {
             let (kind, hint) = (self.kind, suggestion(key, self.entries.keys().copied()));
             return Err(user.error(format!("no {kind} `{key}` under `{kind}s`{hint}")));
         };
-        entry.as_ref().ok_or(Report::KNOWN)
+        entry.as_ref().ok_or(Error::Reported)
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&'a str, &T)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&'a str, &T)> {
         self.entries.iter().filter_map(|(key, entry)| Some((*key, entry.as_ref()?)))
     }
 }

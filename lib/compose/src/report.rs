@@ -1,6 +1,6 @@
 //! Collects the errors and warnings of all files, so that one run names them all.
 
-use crate::error::{CliError, Result};
+use crate::error::{Error, Result};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ const COMPARED_BYTES_MAX: usize = 64;
 type Message = (String, usize, String);
 
 #[derive(Debug, Default)]
-pub(super) struct Report {
+pub(crate) struct Report {
     errors: RefCell<BTreeSet<Message>>,
     /// Also counts repeated ones.
     error_count: Cell<usize>,
@@ -23,41 +23,38 @@ pub(super) struct Report {
 }
 
 impl Report {
-    /// The error of a value whose mistake is in the report already.
-    pub(super) const KNOWN: CliError = CliError::Exit(1);
-
-    pub(super) fn error(&self, file: &str, line: usize, error: &CliError) {
-        let Some(text) = error.text().filter(|_| !self.is_full()) else { return };
+    pub(crate) fn error(&self, file: &str, line: usize, error: Error) {
+        let Some(text) = error.into_text().filter(|_| !self.is_full()) else { return };
         self.error_count.set(self.error_count.get() + 1);
         self.errors.borrow_mut().insert((file.to_owned(), line, text));
     }
 
-    pub(super) fn warn(&self, file: &str, line: usize, text: String) {
+    pub(crate) fn warn(&self, file: &str, line: usize, text: String) {
         self.warnings.borrow_mut().insert((file.to_owned(), line, text));
     }
 
-    pub(super) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.error_count.get() >= ERRORS_MAX
     }
 
-    pub(super) fn warnings(&self) -> Vec<String> {
+    pub(crate) fn warnings(&self) -> Vec<String> {
         self.warnings.borrow().iter().map(|(.., text)| text.clone()).collect()
     }
 
     /// `result`, unless there are errors: then all of them, each on its line, and that of `result` last.
-    pub(super) fn verdict<T>(&self, result: Result<T>) -> Result<T> {
+    pub(crate) fn verdict<T>(&self, result: Result<T>) -> Result<T> {
         let mut lines: Vec<_> = self.errors.take().into_iter().map(|(.., text)| text).collect();
         if lines.is_empty() {
             return result;
         }
-        lines.extend(result.err().and_then(|error| error.text()));
+        lines.extend(result.err().and_then(Error::into_text));
         lines.extend(self.is_full().then(|| "there may be more errors".to_owned()));
-        Err(CliError::Refused(lines.join("\n")))
+        Err(Error::Invalid(lines.join("\n")))
     }
 }
 
 /// The end of a message that names the known word closest to `given`; empty if none is close.
-pub(super) fn suggestion<'a>(given: &str, known: impl IntoIterator<Item = &'a str>) -> String {
+pub(crate) fn suggestion<'a>(given: &str, known: impl IntoIterator<Item = &'a str>) -> String {
     if given.len() > COMPARED_BYTES_MAX {
         return String::new();
     }

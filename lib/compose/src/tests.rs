@@ -1,4 +1,4 @@
-//! The conversion, by files and results. Each file in `golden/compose` has cases, and each case has files, a command
+//! The conversion, by files and results. Each file in `golden` has cases, and each case has files, a command
 //! and its result:
 //!
 //! ```text
@@ -12,7 +12,7 @@
 
 use super::{Input, Stack, convert, load};
 use crate::error::Result;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -21,10 +21,11 @@ type Disk = BTreeMap<PathBuf, String>;
 
 #[test]
 fn golden_results_of_compose_files() {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/compose");
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden");
     for entry in std::fs::read_dir(dir).unwrap().map(io::Result::unwrap) {
         let (mut disk, mut file, mut found) = (Disk::new(), None, String::new());
-        for line in std::fs::read_to_string(entry.path()).unwrap().lines() {
+        let expected = std::fs::read_to_string(entry.path()).unwrap();
+        for line in expected.lines() {
             let mut result = String::new();
             match (line.split_once(' ').unwrap_or_default(), &file) {
                 (("===", _), _) => disk.clear(),
@@ -36,7 +37,11 @@ fn golden_results_of_compose_files() {
             }
             found.extend([line, "\n", &result]);
         }
-        crate::golden::check(&format!("compose/{}", entry.file_name().display()), &found);
+        if std::env::var_os("SHOAL_UPDATE_GOLDEN").is_some() {
+            std::fs::write(entry.path(), found).unwrap();
+        } else {
+            assert_eq!(found, expected, "SHOAL_UPDATE_GOLDEN=1 regenerates {:?}", entry.path());
+        }
     }
 }
 
@@ -114,7 +119,7 @@ fn the_examples_convert_and_mean_the_same_after_config() {
 }
 
 fn outcome(disk: &Disk, command: &str) -> String {
-    run(disk, command, false).unwrap_or_else(|error| error.text().unwrap() + "\n")
+    run(disk, command, false).unwrap_or_else(|error| format!("{error}\n"))
 }
 
 fn run(disk: &Disk, command: &str, with_real_files: bool) -> Result<String> {
@@ -150,23 +155,39 @@ fn run(disk: &Disk, command: &str, with_real_files: bool) -> Result<String> {
 
 fn shown(stack: &Stack) -> String {
     let networks =
-        stack.networks.iter().map(|it| format!("network {} {}", it.name, json!(it.spec)));
+        stack.networks.iter().map(|it| format!("network {} {}", it.name, compact(&it.spec)));
     let secrets =
-        stack.secrets.iter().map(|it| format!("{} {} {}", it.kind, it.name, json!(it.spec)));
+        stack.secrets.iter().map(|it| format!("{} {} {}", it.kind, it.name, compact(&it.spec)));
     let mut lines: Vec<_> = networks.chain(secrets).collect();
     for service in &stack.services {
         lines.push(format!("service {}", service.name));
-        let mut spec = service.spec.clone();
+        let mut spec = compact(&service.spec);
         let container =
             spec["TaskTemplate"].as_object_mut().unwrap().remove("ContainerSpec").unwrap();
         let task = spec.as_object_mut().unwrap().remove("TaskTemplate").unwrap();
         for part in [spec, task, container] {
             lines
-                .extend(crate::json::fields(&part).map(|(key, value)| format!("  {key}: {value}")));
+                .extend(part.as_object().unwrap().iter().map(|(key, value)| format!("  {key}: {value}")));
         }
         lines.extend(service.dependencies.iter().map(|it| format!("  {it:?}")));
         lines.extend(service.build.iter().map(|it| format!("  {it:?}")));
         lines.extend(service.pull.iter().map(|it| format!("  pull: {it:?}")));
     }
     lines.join("\n") + "\n"
+}
+
+/// A spec as JSON, without the fields that are zero.
+fn compact(spec: &impl serde::Serialize) -> Value {
+    fn drop_zeros(value: &mut Value) {
+        value.as_array_mut().into_iter().flatten().for_each(drop_zeros);
+        if let Some(fields) = value.as_object_mut() {
+            // An empty object is how a mode is chosen, and a parallelism of zero means "all".
+            let says_something = |key: &str| matches!(key, "Mode" | "Parallelism" | "Init");
+            fields.retain(|key, field| says_something(key) || !shoal_wire::go::is_zero(field));
+            fields.iter_mut().filter(|it| it.0 != "Mode").for_each(|(_, field)| drop_zeros(field));
+        }
+    }
+    let mut value = json!(spec);
+    drop_zeros(&mut value);
+    value
 }

@@ -1,10 +1,10 @@
 //! Lays one file or service over another, by the rules of the specification.
 
-use super::node::{Body, Node, Tag};
-use super::yaml;
+use crate::node::{Body, Node, Tag};
+use crate::yaml;
 use std::collections::BTreeSet;
 
-pub(super) fn merge(base: &mut Node, over: Node) {
+pub(crate) fn merge(base: &mut Node, over: Node) {
     merge_at("", base, over);
 }
 
@@ -62,7 +62,7 @@ fn identity(key: &str, item: &Node) -> String {
 }
 
 /// Removes what `!reset` has marked, once all files are merged.
-pub(super) fn drop_resets(node: &mut Node) {
+pub(crate) fn drop_resets(node: &mut Node) {
     match &mut node.body {
         Body::Map(entries) => entries.retain(|_, entry| entry.tag != Some(Tag::Reset)),
         Body::List(items) => items.retain(|item| item.tag != Some(Tag::Reset)),

@@ -1,8 +1,8 @@
 //! Reads and writes YAML. Anchors and merge keys end here.
 
-use super::indent::indented;
-use super::node::{Body, Entries, Files, Node, Source, Tag};
-use super::report::suggestion;
+use crate::indent::indented;
+use crate::node::{Body, Entries, Files, Node, Source, Tag};
+use crate::report::suggestion;
 use crate::error::Result;
 use saphyr_parser::{Event, Parser, ScalarStyle};
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ struct Open {
 }
 
 /// The documents of a file.
-pub(super) fn parse(text: &str, source: Source, files: &Files<'_>) -> Result<Vec<Node>> {
+pub(crate) fn parse(text: &str, source: Source, files: &Files<'_>) -> Result<Vec<Node>> {
     let top = Node { source: source.into(), line: 1, key: "".into(), tag: None, body: Body::Null };
     let (mut open, mut anchors) = (Vec::<Open>::new(), BTreeMap::<usize, Node>::new());
     let mut documents = Vec::new();
@@ -138,7 +138,7 @@ fn mapping(items: Vec<Node>) -> Result<Entries> {
 }
 
 /// The node as YAML. With `escape`, a `$` is doubled, so that reading the text again gives the same values.
-pub(super) fn write(node: &Node, escape: bool) -> String {
+pub(crate) fn write(node: &Node, escape: bool) -> String {
     let mut out = String::new();
     write_block(&mut out, node, 0, escape);
     out

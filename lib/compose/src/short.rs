@@ -2,9 +2,9 @@
 //!
 //! A value of the wrong shape is left as it is: the conversion names it.
 
-use super::fields::each;
-use super::node::{Body, Entries, Node};
-use super::report::suggestion;
+use crate::fields::each;
+use crate::node::{Body, Entries, Node};
+use crate::report::suggestion;
 use crate::error::Result;
 
 type Rewrite = fn(&mut Node) -> Result<()>;
@@ -51,7 +51,7 @@ const REWRITES: &[(&str, Rewrite)] = &[
     ("include.*.env_file", list),
 ];
 
-pub(super) fn expand(document: &mut Node) {
+pub(crate) fn expand(document: &mut Node) {
     REWRITES.iter().for_each(|(path, rewrite)| visit(document, path, *rewrite));
 }
 

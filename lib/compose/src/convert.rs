@@ -1,22 +1,22 @@
 //! From the merged files to a stack. The specs are those that `docker stack deploy` makes of the same file, so that
 //! either client can take over from the other without replacing a task.
 
-use super::aliases::{self, Aliases};
-use super::fields::{Fields, Section};
-use super::load::{Project, top_level};
-use super::mounts::{self, Declared, Volumes};
-use super::node::{Body, Node};
-use super::report::{Report, suggestion};
-use super::stack::{
+use crate::aliases::{self, Aliases};
+use crate::fields::{Fields, Section, word};
+use crate::load::{Project, top_level};
+use crate::mounts::{self, Declared, Volumes};
+use crate::node::{Body, Node};
+use crate::report::suggestion;
+use crate::stack::{
     Condition, Dependency, LABEL_IMAGE, Namespace, Network, Pull, Secret, Service, Stack,
 };
-use super::{build, container, deploy, networks, read};
-use crate::error::Result;
-use crate::json::{items, text};
-use base64::prelude::{BASE64_STANDARD, Engine as _};
-use serde_json::{Value, json};
+use crate::{build, container, deploy, networks, read};
+use crate::error::{Error, Result};
 use shoal_model::reference::check_name_or_id;
 use shoal_model::secret::SecretKind;
+use shoal_wire::docker::labels::HasSettings as _;
+use shoal_wire::docker::task_spec::ContainerSpec;
+use shoal_wire::docker::value::Base64;
 use std::collections::{BTreeMap, BTreeSet};
 
 const SERVICES_MAX: usize = 1_000;
@@ -56,7 +56,7 @@ const NOT_READ_HERE: &str =
 ///
 /// # Errors
 /// All that is wrong with the files, each on a line that begins with `FILE:LINE`.
-pub(crate) fn convert(project: &Project<'_>, name: &str, with_data: bool) -> Result<Stack> {
+pub fn convert(project: &Project<'_>, name: &str, with_data: bool) -> Result<Stack> {
     project.report.verdict(stack(project, Namespace(name), with_data))
 }
 
@@ -93,8 +93,8 @@ fn stack(project: &Project<'_>, stack: Namespace<'_>, with_data: bool) -> Result
         }
     }
     let services = in_order(services.into_values().collect());
-    let attached = services.iter().flat_map(|it| items(&it.spec["TaskTemplate"]["Networks"]));
-    let mut targets: BTreeSet<_> = attached.map(|network| text(&network["Target"])).collect();
+    let attached = services.iter().flat_map(|it| &it.spec.task_template.networks);
+    let mut targets: BTreeSet<_> = attached.map(|network| network.target.as_str()).collect();
     let all = context.networks.iter().map(|(_, network)| network).chain(&private);
     let networks = all.filter(|network| targets.remove(network.name.as_str())).cloned().collect();
     let mut secrets = context.files(SecretKind::Secret);
@@ -126,33 +126,37 @@ impl Context<'_> {
         }
         let (named, build) = (fields.take("image"), fields.take("build"));
         let image = node.reported(self.image(key, node)).unwrap_or_default();
-        let mut container = container::container(&mut fields, &self.project.files);
-        container["Image"] = json!(image);
-        container["Labels"] = self.stack.labelled(container["Labels"].take());
-        container["Mounts"] = mounts::mounts(&mut fields, &self.volumes, &self.project.files);
-        container["Secrets"] = mounts::references(&mut fields, SecretKind::Secret, &self.secrets);
-        container["Configs"] = mounts::references(&mut fields, SecretKind::Config, &self.configs);
+        let files = &self.project.files;
+        let container = container::container(&mut fields, files);
+        let container = ContainerSpec {
+            image: image.clone(),
+            labels: self.stack.labelled(container.labels),
+            mounts: mounts::mounts(&mut fields, &self.volumes, files),
+            secrets: mounts::references(fields.items("secrets"), SecretKind::Secret, &self.secrets),
+            configs: mounts::references(fields.items("configs"), SecretKind::Config, &self.configs),
+            ..container
+        };
         let mut spec = deploy::deployment(&mut fields);
-        spec["Name"] = json!(name);
-        spec["Labels"] = self.stack.labelled(spec["Labels"].take());
-        spec["Labels"][LABEL_IMAGE] = json!(image);
+        spec.name.clone_from(&name);
+        spec.labels = self.stack.labelled(spec.labels);
+        spec.labels.insert(LABEL_IMAGE.to_owned(), image.clone());
         let aliases = self.aliases.get(key).map_or(&[][..], Vec::as_slice);
         let (attached, reach) =
             networks::attachments(&mut fields, key, aliases, &self.networks, self.stack);
-        spec["EndpointSpec"]["Ports"] =
-            networks::ports(fields.items("ports"), reach, &mut spec["Labels"]);
-        spec["TaskTemplate"]["Networks"] = attached;
-        spec["TaskTemplate"]["ContainerSpec"] = container;
-        for (key, part) in spec.as_object_mut().into_iter().flatten() {
-            // `{"Global": {}}` says something.
-            if key != "Mode" {
-                drop_empty(part);
-            }
+        let ports = networks::ports(fields.items("ports"), reach);
+        if !ports.is_empty() {
+            spec.endpoint_spec.get_or_insert_default().ports = ports;
         }
-        self.project.files.spend(spec.to_string().len()).map_err(|err| node.error(err))?;
+        spec.task_template.networks = attached;
+        spec.task_template.container_spec = container;
+        if let Err(err) = spec.labels_to_settings() {
+            let label = node.get("deploy").and_then(|it| it.get("labels")?.get(&err.label));
+            label.unwrap_or(node).refuse(err.reason);
+        }
+        files.spend_on(&spec, node)?;
         let pull = fields.with("pull_policy", |node| pull(node, build.is_some()));
         let pull = if named.is_none() { Some(Pull::Build) } else { pull };
-        let files = Some(&self.project.files).filter(|_| self.with_data);
+        let files = self.with_data.then_some(files);
         let build =
             build.and_then(|it| it.reported(build::build(it, &image, &self.secrets, files)));
         let dependencies = fields.entries("depends_on").into_iter();
@@ -178,10 +182,10 @@ impl Context<'_> {
     fn dependency(&self, key: &str, node: &Node) -> Result<Option<Dependency>> {
         let mut fields = Fields::of(node)?;
         let mut condition = fields.with("condition", condition).unwrap_or(Condition::Started);
-        let required = fields.read("required", read::flag) != false;
-        let restart = fields.read("restart", read::flag) == true;
+        let required = fields.with("required", read::flag).unwrap_or(true);
+        let restart = fields.read("restart", read::flag);
         fields.done();
-        let services = self.project.root.get("services").ok_or(Report::KNOWN)?;
+        let services = self.project.root.get("services").ok_or(Error::Reported)?;
         let Some(other) = services.get(key) else {
             if required && self.project.disabled.contains_key(key) {
                 return Err(node.error("no chosen profile enables that service: use --profile"));
@@ -225,7 +229,7 @@ impl Context<'_> {
                     continue;
                 }
                 let Some(data) = node.reported(data) else { continue };
-                spec["Data"] = BASE64_STANDARD.encode(data).into();
+                spec.data = Some(Base64(data));
             }
             if all.iter().any(|it| it.name == name && (it.spec.is_some() || spec.is_some())) {
                 node.refuse(format!("another {kind} has the name `{name}` too"));
@@ -279,9 +283,9 @@ fn sources(kind: SecretKind, users: Vec<&Node>) -> BTreeSet<&str> {
 
 fn condition(node: &Node) -> Result<Condition> {
     let words = ["service_started", "service_healthy", "service_completed_successfully"];
-    Ok(match text(&read::word(node, &words)?) {
-        "service_healthy" => Condition::Healthy,
-        "service_completed_successfully" => Condition::Completed,
+    Ok(match word(node, &words)? {
+        Some("service_healthy") => Condition::Healthy,
+        Some("service_completed_successfully") => Condition::Completed,
         _ => Condition::Started,
     })
 }
@@ -299,16 +303,7 @@ fn pull(node: &Node, has_build: bool) -> Result<Pull> {
         "never" | "build" => taken_as(Pull::Missing, "missing"),
         "refresh" | "daily" | "weekly" => taken_as(Pull::Always, "always"),
         every if every.starts_with("every_") => taken_as(Pull::Always, "always"),
-        _ => Err(read::expected(node, "always, missing or build")),
-    }
-}
-
-/// Removes nulls, and lists and objects with nothing in them. The API reads all of these as absent.
-fn drop_empty(value: &mut Value) {
-    value.as_array_mut().into_iter().flatten().for_each(drop_empty);
-    if let Some(fields) = value.as_object_mut() {
-        fields.values_mut().for_each(drop_empty);
-        fields.retain(|_, field| ![Value::Null, json!([]), json!({})].contains(field));
+        _ => Err(node.expected("always, missing or build")),
     }
 }
 

@@ -1,8 +1,8 @@
 //! Variables: `${NAME:-default}` and its relatives, and files of `NAME=VALUE` lines.
 
-use super::node::{Body, Files, Node, Variables};
-use super::report::Report;
-use crate::error::{CliError, Result};
+use crate::node::{Body, Files, Node, Variables};
+use crate::report::Report;
+use crate::error::{Error, Result};
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::rc::Rc;
@@ -10,9 +10,9 @@ use std::rc::Rc;
 const NESTING_MAX: usize = 32;
 
 /// Fills in variables, and remembers those that had no value.
-pub(super) struct Interpolation<'a> {
-    pub(super) files: Files<'a>,
-    pub(super) report: Rc<Report>,
+pub(crate) struct Interpolation<'a> {
+    pub(crate) files: Files<'a>,
+    pub(crate) report: Rc<Report>,
     /// Those of the text that is being filled in.
     unset: Vec<String>,
     /// Each is named once.
@@ -32,12 +32,12 @@ enum Problem {
 }
 
 impl<'a> Interpolation<'a> {
-    pub(super) fn new(files: Files<'a>, report: Rc<Report>) -> Self {
+    pub(crate) fn new(files: Files<'a>, report: Rc<Report>) -> Self {
         Self { files, report, unset: Vec::new(), warned: BTreeSet::new() }
     }
 
     /// Fills in all values below `node`. Keys stay as they are. It fails only if the files have grown too large.
-    pub(super) fn tree(&mut self, node: &mut Node) -> Result<()> {
+    pub(crate) fn tree(&mut self, node: &mut Node) -> Result<()> {
         if let Some(text) = node.as_text().filter(|text| text.contains('$')) {
             let filled = self.text(text, &|name| node.source.variables.get(name).cloned(), 0);
             self.warn_of_unset(&node.source.name, node.line);
@@ -112,7 +112,7 @@ impl<'a> Interpolation<'a> {
     }
 
     /// Adds the variables of an env file to `found`. Its values may use those of `outer`, and then those found so far.
-    pub(super) fn env_file(
+    pub(crate) fn env_file(
         &mut self,
         (name, text): (&str, &str),
         raw: bool,
@@ -145,7 +145,7 @@ impl<'a> Interpolation<'a> {
                     let template = unquoted(value, &mut after.by_ref().map(|(line, _)| line));
                     // A quote that is never closed has read the rest of the file, and each line may have one.
                     let cost = if template.is_ok() { 0 } else { text.len() };
-                    self.files.spend(cost).map_err(|err| CliError::Refused(placed(&err)))?;
+                    self.files.spend(cost).map_err(|err| Error::Invalid(placed(&err)))?;
                     let lookup = |name: &str| outer.get(name).or_else(|| found.get(name)).cloned();
                     let filled = template.map_err(Problem::Syntax);
                     match filled.and_then(|template| self.text(&template, &lookup, 0)) {
@@ -159,13 +159,13 @@ impl<'a> Interpolation<'a> {
                             report.warn(name, number, placed(&text));
                             Some(value.to_owned())
                         }
-                        Err(problem) => return Err(CliError::Refused(placed(&problem))),
+                        Err(problem) => return Err(Error::Invalid(placed(&problem))),
                     }
                 }
             };
             self.warn_of_unset(name, number);
             let cost = size_of::<Node>() + value.as_ref().map_or(0, String::len);
-            self.files.spend(cost).map_err(|err| CliError::Refused(placed(&err)))?;
+            self.files.spend(cost).map_err(|err| Error::Invalid(placed(&err)))?;
             found.extend(value.map(|value| (key.to_owned(), value)));
         }
         Ok(())

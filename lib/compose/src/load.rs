@@ -1,11 +1,11 @@
 //! Makes one tree of many files: variables, `extends`, merging, `include`, profiles and env files.
 
-use super::fields::{Fields, each};
-use super::node::{Body, Entries, Files, Node, Source, Variables, joined, unreadable};
-use super::report::{Report, suggestion};
-use super::variables::Interpolation;
-use super::{merge, read, short, yaml};
-use crate::error::{CliError, Result};
+use crate::fields::{Fields, each};
+use crate::node::{Body, Entries, Files, Node, Source, Variables, joined, unreadable};
+use crate::report::{Report, suggestion};
+use crate::variables::Interpolation;
+use crate::{merge, read, short, yaml};
+use crate::error::{Error, Result};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,55 +16,56 @@ const CHAIN_MAX: usize = 32;
 /// The name of standard input among files.
 const STDIN: &str = "-";
 /// The variable with the name of the stack.
-pub(crate) const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
+pub const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
 const SECTIONS: [&str; 5] = ["services", "networks", "volumes", "secrets", "configs"];
 
 /// Everything that the result depends on.
-pub(crate) struct Input<'a> {
+pub struct Input<'a> {
     /// The working directory.
-    pub(crate) dir: PathBuf,
+    pub dir: PathBuf,
     /// Later ones override earlier ones.
-    pub(crate) files: &'a [PathBuf],
+    pub files: &'a [PathBuf],
     /// They take the place of `.env`.
-    pub(crate) env_files: &'a [PathBuf],
-    pub(crate) profiles: &'a [String],
-    pub(crate) variables: BTreeMap<String, String>,
-    pub(crate) interpolate: bool,
-    /// Is given an absolute path, or `-`.
-    pub(crate) read: &'a dyn Fn(&Path) -> io::Result<Vec<u8>>,
-    /// Is given a folder and its `.env`, which nobody has named. Fails if that is a link out of the folder.
-    pub(crate) check_link: &'a dyn Fn(&Path, &Path) -> io::Result<()>,
+    pub env_files: &'a [PathBuf],
+    pub profiles: &'a [String],
+    pub variables: BTreeMap<String, String>,
+    pub interpolate: bool,
+    /// Reads a file by its absolute path, or standard input for `-`.
+    pub read: &'a dyn Fn(&Path) -> io::Result<Vec<u8>>,
+    /// Gets a folder and the `.env` in it, which is read although nobody named it. It must fail if that file is a link
+    /// out of the folder.
+    pub check_link: &'a dyn Fn(&Path, &Path) -> io::Result<()>,
 }
 
 /// The merged files.
-pub(crate) struct Project<'a> {
-    pub(super) root: Node,
+pub struct Project<'a> {
+    pub(crate) root: Node,
     /// The services that no chosen profile enables.
-    pub(super) disabled: Entries,
-    pub(super) files: Files<'a>,
-    pub(super) report: Rc<Report>,
+    pub(crate) disabled: Entries,
+    pub(crate) files: Files<'a>,
+    pub(crate) report: Rc<Report>,
 }
 
 impl Project<'_> {
     /// The warnings so far, each beginning with `FILE:LINE`. The conversion adds its own.
-    pub(crate) fn warnings(&self) -> Vec<String> {
+    pub fn warnings(&self) -> Vec<String> {
         self.report.warnings()
     }
 
     /// The `name` of the files, unless [`PROJECT_NAME`] is set.
-    pub(crate) fn implied_name(&self) -> Option<String> {
+    pub fn implied_name(&self) -> Option<String> {
         let is_unset = !self.root.source.variables.contains_key(PROJECT_NAME);
         self.root.text_at("name").filter(|_| is_unset).map(str::to_owned)
     }
 
     /// One file that means the same, unless the files have errors.
-    pub(crate) fn to_yaml(&self) -> Result<String> {
+    pub fn to_yaml(&self) -> Result<String> {
         self.report.verdict(Ok(yaml::write(&self.root, self.root.source.interpolated)))
     }
 }
 
 /// Fails only if there is no tree to go on with. Other errors wait in the project, for those of the conversion.
-pub(crate) fn load<'a>(input: &Input<'a>) -> Result<Project<'a>> {
+pub fn load<'a>(input: &Input<'a>) -> Result<Project<'a>> {
     let report = Rc::new(Report::default());
     merged(input, report.clone()).or_else(|error| report.verdict(Err(error)))
 }
@@ -152,7 +153,7 @@ impl Loader<'_, '_> {
         }
         let mut root = merged.ok_or_else(|| {
             let name = files.first().map(|first| self.name_of(&first.path)).unwrap_or_default();
-            CliError::Refused(format!("{name}: the file is empty"))
+            Error::Invalid(format!("{name}: the file is empty"))
         })?;
         merge::drop_resets(&mut root);
         self.including.truncate(before);
@@ -191,7 +192,7 @@ impl Loader<'_, '_> {
             }
         }
         let bytes = outer.iter().map(|(name, value)| size_of::<Node>() + name.len() + value.len());
-        self.fill.files.spend(bytes.sum()).map_err(CliError::file("load the project in", dir))?;
+        self.fill.files.spend(bytes.sum()).map_err(|err| Error::file("load the project in", dir, &err))?;
         found.extend(outer.clone());
         Ok(found)
     }
@@ -342,8 +343,8 @@ impl Loader<'_, '_> {
     fn env_file(&mut self, file: &Node, found: &mut Variables) -> Result<()> {
         let mut fields = Fields::of(file)?;
         let path = fields.required("path", file)?.path()?;
-        let is_optional = fields.read("required", read::flag) == false;
-        let raw = fields.read("format", |node| read::word(node, &["raw"])) == "raw";
+        let is_optional = fields.with("required", read::flag) == Some(false);
+        let raw = fields.word("format", &["raw"]).is_some();
         fields.done();
         match self.fill.files.text(&path) {
             Err(err) if is_optional && is_absent(&err) => Ok(()),
@@ -365,7 +366,7 @@ fn is_absent(err: &io::Error) -> bool {
 }
 
 /// The keys of a file. The specification ignores `version`, and the command line names the stack.
-pub(super) fn top_level(root: &Node) -> Result<Fields<'_>> {
+pub(crate) fn top_level(root: &Node) -> Result<Fields<'_>> {
     let mut fields = Fields::of(root)?;
     fields.text("version");
     fields.text("name");

@@ -6,11 +6,14 @@
 //! What Docker runs is not refused: a key that has no effect here gets a warning with its file and line. It is an error
 //! only if the service would have less protection or other data without it. One run reports all errors.
 
+#![forbid(unsafe_code)]
+
 mod aliases;
 mod build;
 mod container;
 mod convert;
 mod deploy;
+mod error;
 mod fields;
 mod indent;
 mod load;
@@ -27,10 +30,13 @@ mod tests;
 mod variables;
 mod yaml;
 
-pub(crate) use convert::convert;
-pub(crate) use load::{Input, PROJECT_NAME, load};
-pub(crate) use node::FILE_BYTES_MAX;
-pub(crate) use stack::{Build, Condition, LABEL_STACK, Network, Pull, Secret, Service, Stack};
+pub use convert::convert;
+pub use error::Error;
+pub use load::{Input, PROJECT_NAME, Project, load};
+pub use node::FILE_BYTES_MAX;
+pub use stack::{
+    Build, Condition, Dependency, LABEL_IMAGE, LABEL_STACK, Network, Pull, Secret, Service, Stack,
+};
 
 use std::path::Path;
 
@@ -49,5 +55,5 @@ pub fn compose_config(read: &dyn Fn(&Path) -> std::io::Result<Vec<u8>>) -> Resul
     };
     load(&input)
         .and_then(|project| convert(&project, "stack", true).and_then(|_| project.to_yaml()))
-        .map_err(|err| err.text().unwrap_or_default())
+        .map_err(|err| err.to_string())
 }

@@ -1,7 +1,7 @@
 //! A value of a Compose file that knows where it was written, and the bounds on all of them together.
 
-use super::report::Report;
-use crate::error::{CliError, Result};
+use crate::report::Report;
+use crate::error::{Error, Result};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -9,7 +9,8 @@ use std::io;
 use std::path::{Component, Path, PathBuf};
 use std::rc::Rc;
 
-pub(crate) const FILE_BYTES_MAX: usize = 4 << 20;
+/// The size limit of one file.
+pub const FILE_BYTES_MAX: usize = 4 << 20;
 /// Total size limit for files, aliases, variables and `extends`. A few lines could otherwise fill memory.
 const TOTAL_BYTES_MAX: usize = 64 << 20;
 /// A fixed charge per file on top of its size, so that the number of reads is bounded too.
@@ -17,43 +18,43 @@ const FILE_COST_BYTES: usize = 16 << 10;
 const PATH_BYTES_MAX: usize = 4_096;
 const NAME_BYTES_MAX: usize = 255;
 
-pub(super) type Variables = BTreeMap<String, String>;
-pub(super) type Entries = BTreeMap<String, Node>;
+pub(crate) type Variables = BTreeMap<String, String>;
+pub(crate) type Entries = BTreeMap<String, Node>;
 
 /// A file, and what its paths and variables refer to.
 #[derive(Debug)]
-pub(super) struct Source {
+pub(crate) struct Source {
     /// As messages show it.
-    pub(super) name: String,
+    pub(crate) name: String,
     /// Absolute.
-    pub(super) dir: PathBuf,
-    pub(super) variables: Rc<Variables>,
+    pub(crate) dir: PathBuf,
+    pub(crate) variables: Rc<Variables>,
     /// Its variables are filled in.
-    pub(super) interpolated: bool,
+    pub(crate) interpolated: bool,
     /// The same for all files of a project.
-    pub(super) report: Rc<Report>,
+    pub(crate) report: Rc<Report>,
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct Node {
-    pub(super) source: Rc<Source>,
-    pub(super) line: usize,
+pub(crate) struct Node {
+    pub(crate) source: Rc<Source>,
+    pub(crate) line: usize,
     /// The nearest key above it.
-    pub(super) key: Rc<str>,
-    pub(super) tag: Option<Tag>,
-    pub(super) body: Body,
+    pub(crate) key: Rc<str>,
+    pub(crate) tag: Option<Tag>,
+    pub(crate) body: Body,
 }
 
 /// How a value affects the one that it is merged onto.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Tag {
+pub(crate) enum Tag {
     Reset,
     Override,
 }
 
 /// Scalars stay text until their key says what they are, so `1.10` and `0440` lose nothing.
 #[derive(Debug, Clone)]
-pub(super) enum Body {
+pub(crate) enum Body {
     Null,
     /// Written without quotes.
     Plain(String),
@@ -66,7 +67,7 @@ pub(super) enum Body {
 
 impl Node {
     /// Another value in the same place.
-    pub(super) fn with(&self, body: Body) -> Self {
+    pub(crate) fn with(&self, body: Body) -> Self {
         Self {
             source: self.source.clone(),
             line: self.line,
@@ -76,18 +77,18 @@ impl Node {
         }
     }
 
-    pub(super) fn with_text(&self, text: impl Into<String>) -> Self {
+    pub(crate) fn with_text(&self, text: impl Into<String>) -> Self {
         self.with(Body::Text(text.into()))
     }
 
     /// A mapping in the same place.
-    pub(super) fn with_texts(&self, pairs: &[(&str, &str)]) -> Self {
+    pub(crate) fn with_texts(&self, pairs: &[(&str, &str)]) -> Self {
         let entries = pairs.iter().map(|(key, text)| ((*key).to_owned(), self.with_text(*text)));
         self.with(Body::Map(entries.collect()))
     }
 
     /// `FILE:LINE`
-    pub(super) fn place(&self) -> String {
+    pub(crate) fn place(&self) -> String {
         format!("{}:{}", self.source.name, self.line)
     }
 
@@ -98,62 +99,67 @@ impl Node {
         }
     }
 
-    pub(super) fn error(&self, problem: impl Display) -> CliError {
+    pub(crate) fn error(&self, problem: impl Display) -> Error {
         match self.body {
-            Body::Wrong => Report::KNOWN,
-            _ => CliError::Refused(self.message(problem)),
+            Body::Wrong => Error::Reported,
+            _ => Error::Invalid(self.message(problem)),
         }
     }
 
+    /// The error for a text that is not `what`.
+    pub(crate) fn expected(&self, what: &str) -> Error {
+        self.error(format!("`{}`: expected {what}", self.as_text().unwrap_or_default().escape_debug()))
+    }
+
     /// The value of `result`. An error goes into the report, at the line of this node.
-    pub(super) fn reported<T>(&self, result: Result<T>) -> Option<T> {
-        result.map_err(|err| self.source.report.error(&self.source.name, self.line, &err)).ok()
+    pub(crate) fn reported<T>(&self, result: Result<T>) -> Option<T> {
+        result.map_err(|err| self.source.report.error(&self.source.name, self.line, err)).ok()
     }
 
     /// Reports an error and goes on.
-    pub(super) fn refuse(&self, problem: impl Display) {
+    pub(crate) fn refuse(&self, problem: impl Display) {
         self.reported::<()>(Err(self.error(problem)));
     }
 
     /// Changes the node. If that fails, the error is reported, and later readers of the node say nothing more.
-    pub(super) fn change(&mut self, change: impl FnOnce(&mut Self) -> Result<()>) {
+    pub(crate) fn change(&mut self, change: impl FnOnce(&mut Self) -> Result<()>) {
         let result = change(self);
         if self.reported(result).is_none() {
             self.body = Body::Wrong;
         }
     }
 
-    pub(super) fn warn(&self, text: impl Display) {
+    pub(crate) fn warn(&self, text: impl Display) {
         self.source.report.warn(&self.source.name, self.line, self.message(text));
     }
 
     /// Warns that the node has no effect.
-    pub(super) fn disregard(&self, why: &str) {
+    pub(crate) fn disregard(&self, why: &str) {
         self.warn(format!("it has no effect: {why}"));
     }
 
-    pub(super) fn is_null(&self) -> bool {
+    pub(crate) fn is_null(&self) -> bool {
         matches!(self.body, Body::Null)
     }
 
-    pub(super) fn as_text(&self) -> Option<&str> {
+    pub(crate) fn as_text(&self) -> Option<&str> {
         match &self.body {
             Body::Plain(text) | Body::Text(text) => Some(text),
             _ => None,
         }
     }
 
-    pub(super) fn text(&self) -> Result<&str> {
+    pub(crate) fn text(&self) -> Result<&str> {
         self.as_text().ok_or_else(|| self.error("expected a single value"))
     }
 
     /// Text that is repeated wherever its object is used.
-    pub(super) fn name(&self) -> Result<&str> {
+    pub(crate) fn name(&self) -> Result<&str> {
         let name = Some(self.text()?).filter(|name| name.len() <= NAME_BYTES_MAX);
         name.ok_or_else(|| self.error("the name is too long"))
     }
 
-    pub(super) fn items(&self) -> Result<&[Self]> {
+    pub(crate) fn items(&self) -> Result<&[Self]> {
         match &self.body {
             Body::Null => Ok(&[]),
             Body::List(items) => Ok(items),
@@ -161,7 +167,7 @@ impl Node {
         }
     }
 
-    pub(super) fn entries(&self) -> Result<Vec<(&str, &Self)>> {
+    pub(crate) fn entries(&self) -> Result<Vec<(&str, &Self)>> {
         match &self.body {
             Body::Null => Ok(Vec::new()),
             Body::Map(entries) => Ok(entries.iter().map(|(key, node)| (&**key, node)).collect()),
@@ -170,7 +176,7 @@ impl Node {
     }
 
     /// An absent value becomes an empty mapping.
-    pub(super) fn entries_mut(&mut self) -> Result<&mut Entries> {
+    pub(crate) fn entries_mut(&mut self) -> Result<&mut Entries> {
         if self.is_null() {
             self.body = Body::Map(Entries::new());
         }
@@ -182,32 +188,32 @@ impl Node {
     }
 
     /// The mapping under `key`, which is added if it is absent.
-    pub(super) fn section(&mut self, key: &str) -> Result<&mut Entries> {
+    pub(crate) fn section(&mut self, key: &str) -> Result<&mut Entries> {
         let empty = self.with(Body::Null);
         self.entries_mut()?.entry(key.to_owned()).or_insert(empty).entries_mut()
     }
 
-    pub(super) fn get(&self, key: &str) -> Option<&Self> {
+    pub(crate) fn get(&self, key: &str) -> Option<&Self> {
         let Body::Map(entries) = &self.body else { return None };
         entries.get(key).filter(|node| !node.is_null())
     }
 
-    pub(super) fn get_mut(&mut self, key: &str) -> Option<&mut Self> {
+    pub(crate) fn get_mut(&mut self, key: &str) -> Option<&mut Self> {
         let Body::Map(entries) = &mut self.body else { return None };
         entries.get_mut(key)
     }
 
-    pub(super) fn text_at(&self, key: &str) -> Option<&str> {
+    pub(crate) fn text_at(&self, key: &str) -> Option<&str> {
         self.get(key)?.as_text()
     }
 
-    pub(super) fn remove(&mut self, key: &str) -> Option<Self> {
+    pub(crate) fn remove(&mut self, key: &str) -> Option<Self> {
         let Body::Map(entries) = &mut self.body else { return None };
         entries.remove(key).filter(|node| !node.is_null())
     }
 
     /// The items of a list, or the values of a mapping.
-    pub(super) fn children(&self) -> Vec<&Self> {
+    pub(crate) fn children(&self) -> Vec<&Self> {
         match &self.body {
             Body::List(items) => items.iter().collect(),
             Body::Map(entries) => entries.values().collect(),
@@ -215,7 +221,7 @@ impl Node {
         }
     }
 
-    pub(super) fn children_mut(&mut self) -> Vec<&mut Self> {
+    pub(crate) fn children_mut(&mut self) -> Vec<&mut Self> {
         match &mut self.body {
             Body::List(items) => items.iter_mut().collect(),
             Body::Map(entries) => entries.values_mut().collect(),
@@ -223,7 +229,7 @@ impl Node {
         }
     }
 
-    pub(super) fn depth(&self) -> usize {
+    pub(crate) fn depth(&self) -> usize {
         1 + self.children().into_iter().map(Self::depth).max().unwrap_or(0)
     }
 
@@ -233,7 +239,7 @@ impl Node {
     }
 
     /// The absolute path that `text` means in this node's file.
-    pub(super) fn path_of(&self, text: &str) -> Result<PathBuf> {
+    pub(crate) fn path_of(&self, text: &str) -> Result<PathBuf> {
         let path = match text.strip_prefix("~/").or((text == "~").then_some("")) {
             None => joined(&self.source.dir, text.as_ref()),
             Some(rest) => {
@@ -248,13 +254,13 @@ impl Node {
         Ok(path)
     }
 
-    pub(super) fn path(&self) -> Result<PathBuf> {
+    pub(crate) fn path(&self) -> Result<PathBuf> {
         self.path_of(self.text()?)
     }
 }
 
 /// Joins without looking at the disk, as Docker does: the path may be one of another machine.
-pub(super) fn joined(dir: &Path, path: &Path) -> PathBuf {
+pub(crate) fn joined(dir: &Path, path: &Path) -> PathBuf {
     let mut out = PathBuf::new();
     for part in dir.join(path).components() {
         match part {
@@ -267,17 +273,17 @@ pub(super) fn joined(dir: &Path, path: &Path) -> PathBuf {
 }
 
 /// Reads files, and counts what they grow to.
-pub(super) struct Files<'a> {
+pub(crate) struct Files<'a> {
     read: &'a dyn Fn(&Path) -> io::Result<Vec<u8>>,
     spent: Cell<usize>,
 }
 
 impl<'a> Files<'a> {
-    pub(super) fn new(read: &'a dyn Fn(&Path) -> io::Result<Vec<u8>>) -> Self {
+    pub(crate) fn new(read: &'a dyn Fn(&Path) -> io::Result<Vec<u8>>) -> Self {
         Self { read, spent: Cell::new(0) }
     }
 
-    pub(super) fn spend(&self, bytes: usize) -> io::Result<()> {
+    pub(crate) fn spend(&self, bytes: usize) -> io::Result<()> {
         self.spent.set(self.spent.get().saturating_add(bytes));
         if self.is_spent() {
             let most = TOTAL_BYTES_MAX >> 20;
@@ -288,16 +294,22 @@ impl<'a> Files<'a> {
         Ok(())
     }
 
-    pub(super) fn is_spent(&self) -> bool {
+    /// Counts a spec that was made for `node`, since every service can repeat what the files have only once.
+    pub(crate) fn spend_on(&self, spec: &impl serde::Serialize, node: &Node) -> Result<()> {
+        let bytes = serde_json::to_vec(spec).map_or(0, |json| json.len());
+        self.spend(bytes).map_err(|err| node.error(err))
+    }
+
+    pub(crate) fn is_spent(&self) -> bool {
         self.spent.get() > TOTAL_BYTES_MAX
     }
 
-    pub(super) fn copy(&self, node: &Node) -> Result<Node> {
+    pub(crate) fn copy(&self, node: &Node) -> Result<Node> {
         self.spend(node.bytes()).map_err(|err| node.error(err))?;
         Ok(node.clone())
     }
 
-    pub(super) fn bytes(&self, path: &Path) -> io::Result<Vec<u8>> {
+    pub(crate) fn bytes(&self, path: &Path) -> io::Result<Vec<u8>> {
         let bytes = (self.read)(path)?;
         if bytes.len() > FILE_BYTES_MAX {
             return Err(io::Error::other(format!(
@@ -309,16 +321,16 @@ impl<'a> Files<'a> {
         Ok(bytes)
     }
 
-    pub(super) fn text(&self, path: &Path) -> io::Result<String> {
+    pub(crate) fn text(&self, path: &Path) -> io::Result<String> {
         let text = String::from_utf8(self.bytes(path)?).map_err(io::Error::other)?;
         Ok(text.trim_start_matches('\u{feff}').to_owned())
     }
 }
 
 /// The error for a file that cannot be read, at the node that names it.
-pub(super) fn unreadable(by: Option<&Node>, path: &Path, err: io::Error) -> CliError {
+pub(crate) fn unreadable(by: Option<&Node>, path: &Path, err: io::Error) -> Error {
     match by {
         Some(node) => node.error(format!("failed to read `{}`: {err}", path.display())),
-        None => CliError::file("read", path)(err),
+        None => Error::file("read", path, &err),
     }
 }

@@ -1,9 +1,9 @@
 //! The further names that `container_name` and `links` give a service in its networks.
 
-use super::fields::each;
-use super::networks::DEFAULT;
-use super::node::Node;
-use super::report::suggestion;
+use crate::fields::each;
+use crate::networks::DEFAULT;
+use crate::node::Node;
+use crate::report::suggestion;
 use crate::error::Result;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,11 +11,11 @@ use std::collections::{BTreeMap, BTreeSet};
 type Names<'a> = BTreeMap<(&'a str, &'a str), &'a str>;
 
 /// The aliases, each with the key of its network, by the key of their service.
-pub(super) type Aliases<'a> = BTreeMap<&'a str, Vec<(&'a str, &'a str)>>;
+pub(crate) type Aliases<'a> = BTreeMap<&'a str, Vec<(&'a str, &'a str)>>;
 
 /// An alias is seen by a whole network. So it must not be a name of another service there, or clients would reach
 /// both in turn.
-pub(super) fn of_services<'a>(services: &[(&'a str, &'a Node)]) -> Aliases<'a> {
+pub(crate) fn of_services<'a>(services: &[(&'a str, &'a Node)]) -> Aliases<'a> {
     let networks = services.iter().map(|(key, node)| (*key, networks_of(node))).collect();
     let mut all = Assigned { networks, names: Names::new(), aliases: Aliases::new() };
     for &(key, service) in services {

@@ -5,7 +5,7 @@
 const MARGIN_MAX: usize = 64;
 
 /// `text` with the same lines and values, and every line that continues a bracket or a quote deeper than its key.
-pub(super) fn indented(text: &str) -> String {
+pub(crate) fn indented(text: &str) -> String {
     let (mut out, mut flow, mut margin) = (String::new(), Flow::default(), 0);
     // Lines deeper than this column continue a block scalar or a plain one, where brackets and quotes mean nothing.
     let mut scalar_column = None;

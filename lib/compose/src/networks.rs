@@ -1,20 +1,21 @@
 //! Networks, a service's place in them, and its published ports.
 
-use super::fields::{Fields, Section, each};
-use super::node::Node;
-use super::read;
-use super::report::suggestion;
-use super::stack::{Namespace, Network};
+use crate::fields::{Fields, Section, each, word};
+use crate::node::Node;
+use crate::read;
+use crate::report::suggestion;
+use crate::stack::{Namespace, Network};
 use crate::error::Result;
-use crate::json::{number, text};
-use serde_json::{Value, json};
 use shoal_model::spec::NodeNetwork;
+use shoal_wire::docker::network::{Ipam, IpamConfig, NetworkCreateRequest};
+use shoal_wire::docker::service::{PortConfig, Protocol, PublishMode};
+use shoal_wire::docker::task_spec::NetworkAttachmentConfig;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
 /// The network of services that name none.
-pub(super) const DEFAULT: &str = "default";
+pub(crate) const DEFAULT: &str = "default";
 /// A range is written out port by port.
 const PORTS_MAX: usize = 1_024;
 
@@ -27,7 +28,7 @@ const BRIDGE_PROTECTIONS: [(&str, &str); 3] = [
 
 /// How the ports of a service can be published, which its networks decide.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reach {
+pub(crate) enum Reach {
     Cluster,
     /// Only on the node of a task, which is in that node's `bridge`.
     OwnNode,
@@ -37,7 +38,7 @@ pub(super) enum Reach {
 }
 
 /// The name of a network, volume, secret or config in the cluster, and whether it is external.
-pub(super) fn identity<'a>(
+pub(crate) fn identity<'a>(
     fields: &mut Fields<'a>,
     key: &'a str,
     stack: Namespace<'_>,
@@ -48,7 +49,7 @@ pub(super) fn identity<'a>(
     let mut name = name_in(fields);
     let is_external = match fields.take("external") {
         None => false,
-        Some(node) if node.as_text().is_some() => read::flag(node)? == true,
+        Some(node) if node.as_text().is_some() => read::flag(node)?,
         Some(node) => {
             let mut old_form = Fields::of(node)?;
             let inner = name_in(&mut old_form);
@@ -64,7 +65,7 @@ pub(super) fn identity<'a>(
     Ok((name.map_or_else(|| stack.scoped(key), str::to_owned), is_external))
 }
 
-pub(super) fn network(key: &str, node: &Node, stack: Namespace<'_>) -> Result<Network> {
+pub(crate) fn network(key: &str, node: &Node, stack: Namespace<'_>) -> Result<Network> {
     let mut fields = Fields::of(node)?;
     let (name, is_external) = identity(&mut fields, key, stack)?;
     if is_external {
@@ -82,20 +83,20 @@ pub(super) fn network(key: &str, node: &Node, stack: Namespace<'_>) -> Result<Ne
             }
         }
     }
-    let mut spec = fields.rest(&[
-        ("driver_opts", "Options", read::pairs),
-        ("internal", "Internal", read::flag),
-        ("attachable", "Attachable", read::flag),
-        ("enable_ipv4", "EnableIPv4", read::flag),
-        ("enable_ipv6", "EnableIPv6", read::flag),
-        ("labels", "Labels", read::pairs),
-        ("ipam", "IPAM", ipam),
-    ]);
-    spec["Labels"] = stack.labelled(spec["Labels"].take());
-    (spec["Name"], spec["Driver"]) = (json!(name), json!(driver));
-    if driver != "overlay" {
-        spec["Scope"] = "swarm".into();
-    }
+    let spec = NetworkCreateRequest {
+        name: name.clone(),
+        driver: driver.to_owned(),
+        scope: if driver == "overlay" { "" } else { "swarm" }.to_owned(),
+        options: fields.read("driver_opts", read::pairs),
+        internal: fields.read("internal", read::flag),
+        attachable: fields.read("attachable", read::flag),
+        enable_ipv4: fields.with("enable_ipv4", read::flag),
+        enable_ipv6: fields.with("enable_ipv6", read::flag),
+        labels: stack.labelled(fields.read("labels", read::pairs)),
+        ipam: fields.inner("ipam", ipam),
+        ..NetworkCreateRequest::default()
+    };
+    fields.done();
     Ok(Network { name, place: node.place(), spec: Some(spec) })
 }
 
@@ -108,26 +109,26 @@ fn driver(node: &Node) -> Result<&str> {
             );
             Ok("overlay")
         }
-        name => read::word(node, &["overlay", "macvlan", "ipvlan"]).map(|_| name),
+        name => word(node, &["overlay", "macvlan", "ipvlan"]).map(|_| name),
     }
 }
 
-fn ipam(node: &Node) -> Result<Value> {
-    fn subnet(node: &Node) -> Result<Value> {
-        let mut fields = Fields::of(node)?;
+fn ipam(fields: &mut Fields<'_>) -> Ipam {
+    let subnet = |fields: &mut Fields<'_>| {
         fields.disregard("aux_addresses", "keep addresses free with `ip_range`");
-        Ok(fields.rest(&[
-            ("subnet", "Subnet", read::text),
-            ("ip_range", "IPRange", read::text),
-            ("gateway", "Gateway", read::text),
-        ]))
-    }
-    let mut fields = Fields::of(node)?;
+        IpamConfig {
+            subnet: fields.read("subnet", read::text),
+            ip_range: fields.read("ip_range", read::text),
+            gateway: fields.read("gateway", read::text),
+            ..IpamConfig::default()
+        }
+    };
     fields.disregard("options", "the address allocator has no options");
-    Ok(fields.rest(&[
-        ("driver", "Driver", |node| read::word(node, &["default"])),
-        ("config", "Config", |node| read::list(node, subnet)),
-    ]))
+    Ipam {
+        driver: fields.word("driver", &["default"]).unwrap_or_default().to_owned(),
+        config: each(fields.items("config"), |node| Fields::whole(node, subnet)),
+        ..Ipam::default()
+    }
 }
 
 fn private_name(service: &str, stack: Namespace<'_>) -> String {
@@ -135,32 +136,36 @@ fn private_name(service: &str, stack: Namespace<'_>) -> String {
 }
 
 /// The network of a service with `network_mode: none`. A task needs one, so it gets an internal one of its own.
-pub(super) fn private(key: &str, service: &Node, stack: Namespace<'_>) -> Option<Network> {
+pub(crate) fn private(key: &str, service: &Node, stack: Namespace<'_>) -> Option<Network> {
     let mode = service.get("network_mode").filter(|mode| mode.as_text() == Some("none"))?;
     let settings = mode.with_texts(&[("name", &private_name(key, stack)), ("internal", "true")]);
     mode.reported(network(key, &settings, stack))
 }
 
 /// The `Networks` of the service `name`, in Docker's order. `aliases` has further names, each with the key of its network.
-pub(super) fn attachments(
+pub(crate) fn attachments(
     service: &mut Fields<'_>,
     name: &str,
     aliases: &[(&str, &str)],
     known: &Section<'_, Network>,
     stack: Namespace<'_>,
-) -> (Value, Reach) {
+) -> (Vec<NetworkAttachmentConfig>, Reach) {
+    let plain = NetworkAttachmentConfig::default;
     let wanted = service.entries("networks");
     let mode = service.with("network_mode", |node| network_mode(node, !wanted.is_empty()));
     let mut all = match mode.flatten() {
-        Some("none") => return (json!([{ "Target": private_name(name, stack) }]), Reach::Nowhere),
-        Some(own) => vec![(own, "", Value::Null)],
+        Some("none") => {
+            let target = private_name(name, stack);
+            return (vec![NetworkAttachmentConfig { target, ..plain() }], Reach::Nowhere);
+        }
+        Some(own) => vec![(own, "", plain())],
         None if wanted.is_empty() => {
             let usual = known.iter().filter(|(key, _)| *key == DEFAULT);
-            usual.map(|(key, network)| (network.name.as_str(), key, Value::Null)).collect()
+            usual.map(|(key, network)| (network.name.as_str(), key, plain())).collect()
         }
         None => {
             let one = |&(key, node): &(_, &Node)| {
-                let settings = node.reported(attachment(node));
+                let settings = node.reported(Fields::whole(node, attachment));
                 Some((node.reported(known.find(key, node))?.name.as_str(), key, settings?))
             };
             wanted.iter().filter_map(one).collect()
@@ -175,12 +180,9 @@ pub(super) fn attachments(
     let attached = all.into_iter().map(|(network, key, mut settings)| {
         if NodeNetwork::named(network).is_none() {
             let further = aliases.iter().filter(|it| it.0 == key).map(|it| it.1);
-            let own = crate::json::items(&settings["Aliases"]).iter().cloned();
-            settings["Aliases"] =
-                own.chain([name].into_iter().chain(further).map(Value::from)).collect();
+            settings.aliases.extend([name].into_iter().chain(further).map(str::to_owned));
         }
-        settings["Target"] = json!(network);
-        settings
+        NetworkAttachmentConfig { target: network.to_owned(), ..settings }
     });
     (attached.collect(), reach)
 }
@@ -211,42 +213,35 @@ fn network_mode(node: &Node, has_networks: bool) -> Result<Option<&str>> {
     Ok(None)
 }
 
-fn attachment(node: &Node) -> Result<Value> {
-    let mut fields = Fields::of(node)?;
+fn attachment(fields: &mut Fields<'_>) -> NetworkAttachmentConfig {
     fields.disregard(
         "ipv4_address ipv6_address link_local_ips mac_address",
         "each task gets its own address: use the name of the service",
     );
     fields.disregard("interface_name priority gw_priority", "services have no such setting");
-    Ok(fields
-        .rest(&[("aliases", "Aliases", read::texts), ("driver_opts", "DriverOpts", read::pairs)]))
+    NetworkAttachmentConfig {
+        target: String::new(),
+        aliases: fields.read("aliases", read::texts),
+        driver_opts: fields.read("driver_opts", read::pairs),
+    }
 }
 
-/// Each port with its addresses, by its numbers and its protocol. No address means all of them.
-type Ports = BTreeMap<(u16, u16, String), (Value, Vec<Option<IpAddr>>)>;
+/// Ports by their published number, their target and their protocol.
+type Ports = BTreeMap<(u16, u16, Protocol), PortConfig>;
 
-/// The `Ports` of a service, in Docker's order. Addresses become `labels`.
-pub(super) fn ports(nodes: &[Node], reach: Reach, labels: &mut Value) -> Value {
+/// The published ports of a service, in Docker's order.
+pub(crate) fn ports(nodes: &[Node], reach: Reach) -> Vec<PortConfig> {
     let mut all = Ports::new();
     each(nodes, |node| match within_reach(node, written(node)?, reach)? {
         Some(written) => add_ports(&mut all, node, written),
         None => Ok(()),
     });
-    for (port, addresses) in all.values() {
-        let addresses = addresses.iter().map(|address| Some(address.as_ref()?.to_string()));
-        if let Some(addresses) = addresses.collect::<Option<Vec<_>>>() {
-            let (published, target) = (number(&port["PublishedPort"]), number(&port["TargetPort"]));
-            let label =
-                format!("shoal.publish.{published}:{target}/{}.addr", text(&port["Protocol"]));
-            labels[label] = addresses.join(",").into();
-        }
-    }
-    all.into_values().map(|(port, _)| port).collect()
+    all.into_values().collect()
 }
 
 /// The item in a mode that the service's networks allow; `None` if there is none.
 fn within_reach(node: &Node, mut port: Written, reach: Reach) -> Result<Option<Written>> {
-    let (is_local, has_address) = (port.settings["PublishMode"] == "host", port.address.is_some());
+    let (is_local, has_address) = (port.settings.publish_mode == PublishMode::Host, port.address.is_some());
     let mode = match (reach, is_local, has_address) {
         (Reach::Cluster, false, _)
         | (Reach::Cluster | Reach::OwnNode | Reach::HostNetwork, true, false) => {
@@ -254,13 +249,13 @@ fn within_reach(node: &Node, mut port: Written, reach: Reach) -> Result<Option<W
         }
         (Reach::Cluster, true, true) => {
             node.warn("every node publishes it on that address: mode `host` would open it on all addresses");
-            "ingress"
+            PublishMode::Ingress
         }
         (Reach::OwnNode, false, false) => {
             node.warn(
                 "only the node of a task publishes it, since the task is in that node's `bridge`",
             );
-            "host"
+            PublishMode::Host
         }
         (Reach::OwnNode, _, true) => {
             return Err(node.error(
@@ -278,7 +273,7 @@ fn within_reach(node: &Node, mut port: Written, reach: Reach) -> Result<Option<W
             return Ok(None);
         }
     };
-    port.settings["PublishMode"] = mode.into();
+    port.settings.publish_mode = mode;
     Ok(Some(port))
 }
 
@@ -288,23 +283,24 @@ fn add_ports(all: &mut Ports, node: &Node, written: Written) -> Result<()> {
     if *published.start() != 0 && targets.len() != 1 && targets.len() != published.len() {
         return Err(node.error("give as many published ports as targets, or one target"));
     }
-    if all.values().map(|(_, addresses)| addresses.len()).sum::<usize>() + count > PORTS_MAX {
+    if all.values().map(|port| port.shoal.addresses.len().max(1)).sum::<usize>() + count > PORTS_MAX {
         return Err(node.error(format!(
             "a service has at most {PORTS_MAX} ports: use `network_mode: host` for more"
         )));
     }
     for (published, target) in published.cycle().zip(targets.cycle()).take(count) {
-        let key = (published, target, text(&settings["Protocol"]).to_owned());
-        let (port, addresses) = all.entry(key).or_default();
-        if addresses.first().is_some_and(|other| other.is_some() != address.is_some()) {
+        let key = (published, target, settings.protocol);
+        let known = all.get(&key).map(|port| &port.shoal.addresses);
+        if known.is_some_and(|addresses| addresses.is_empty() != address.is_none()) {
             return Err(node.error(format!(
                 "{published}:{target} is published both on one address and on all: \
                  remove one, or replace the ports of an earlier file with `ports: !override`"
             )));
         }
-        *port = settings.clone();
-        (port["PublishedPort"], port["TargetPort"]) = (published.into(), target.into());
-        addresses.push(address);
+        let mut shoal = all.remove(&key).unwrap_or_default().shoal;
+        shoal.addresses.extend(address.map(ipnet::IpNet::from));
+        let (published_port, target_port) = (published, target);
+        all.insert(key, PortConfig { published_port, target_port, shoal, ..settings.clone() });
     }
     Ok(())
 }
@@ -315,11 +311,12 @@ struct Written {
     /// 0 lets the cluster choose.
     published: RangeInclusive<u16>,
     targets: RangeInclusive<u16>,
-    settings: Value,
+    /// The name, the protocol and the mode.
+    settings: PortConfig,
 }
 
 fn written(node: &Node) -> Result<Written> {
-    let mut settings = json!({ "Protocol": "tcp", "PublishMode": "ingress" });
+    let mut settings = PortConfig::default();
     let (address, published, target, protocol) = match node.as_text() {
         Some(short) => {
             let (ports, protocol) = short.split_once('/').unwrap_or((short, "tcp"));
@@ -337,24 +334,24 @@ fn written(node: &Node) -> Result<Written> {
             );
             // A hint for readers.
             fields.text("app_protocol");
-            let more = fields.rest(&[
-                ("mode", "PublishMode", |node| read::word(node, &["ingress", "host"])),
-                ("name", "Name", |node| node.name().map(Value::from)),
-            ]);
-            crate::json::fields(&more).for_each(|(key, value)| settings[key] = value.clone());
+            let mode = fields.word("mode", &[PublishMode::Ingress, PublishMode::Host]);
+            settings.publish_mode = mode.unwrap_or_default();
+            settings.name = fields.read("name", Node::name).to_owned();
+            fields.done();
             parts
         }
     };
-    settings["Protocol"] = read::word(&node.with_text(protocol.to_lowercase()), &["tcp", "udp"])?;
+    let protocol = word(&node.with_text(protocol.to_lowercase()), &[Protocol::Tcp, Protocol::Udp])?;
+    settings.protocol = protocol.unwrap_or_default();
     let range = |text: &str, least: u16| {
         let (first, last) = text.split_once('-').unwrap_or((text, text));
         let ends = first.parse().ok().zip(last.parse().ok());
         let ends = ends.filter(|(first, last): &(u16, u16)| least <= *first && first <= last);
-        let wrong = || read::expected(&node.with_text(text), "a port or a range of ports");
+        let wrong = || node.with_text(text).expected("a port or a range of ports");
         ends.map(|(first, last)| first..=last).ok_or_else(wrong)
     };
     let address = address.filter(|text| !text.is_empty()).map(|text| {
-        let wrong = |_| read::expected(&node.with_text(text), "an IP address");
+        let wrong = |_| node.with_text(text).expected("an IP address");
         text.trim_matches(['[', ']']).parse::<IpAddr>().map_err(wrong)
     });
     Ok(Written {

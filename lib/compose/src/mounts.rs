@@ -1,0 +1,253 @@
+//! Volumes, secrets and configs, and how a service mounts them.
+
+use crate::fields::{Fields, Section, each, word};
+use crate::networks::identity;
+use crate::node::{Files, Node, unreadable};
+use crate::read;
+use crate::stack::Namespace;
+use crate::error::Result;
+use shoal_model::mount::is_tmpfs_flag;
+use shoal_model::secret::SecretKind;
+use shoal_wire::Word as _;
+use shoal_wire::docker::labels::HasSettings as _;
+use shoal_wire::docker::mount::{BindOptions, Mount, MountType, Propagation, VolumeOptions};
+use shoal_wire::docker::secret::SecretSpec;
+use shoal_wire::docker::task_spec::{FileReference, FileTarget};
+use shoal_wire::docker::value::Driver;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+const DOCKER_SOCKET: &str = "/var/run/docker.sock";
+
+/// The name of each volume in the cluster, and the options of its mounts.
+pub(crate) type Volumes<'a> = Section<'a, (String, VolumeOptions)>;
+
+pub(crate) fn volume(key: &str, node: &Node, stack: Namespace<'_>) -> Result<(String, VolumeOptions)> {
+    let mut fields = Fields::of(node)?;
+    let (name, is_external) = identity(&mut fields, key, stack)?;
+    let driver = fields.read("driver", |node| {
+        let why = "there are no plugins, and `local` would hold other data: use `local`, with \
+                   `driver_opts` for NFS or CIFS";
+        word(node, &["local"]).map_err(|_| node.error(why))
+    });
+    let mut options = VolumeOptions::default();
+    if is_external {
+        fields.disregard("driver_opts labels", "the volume is external");
+    } else {
+        options.labels = stack.labelled(fields.read("labels", read::pairs));
+        options.driver_config.name = driver.unwrap_or_default().to_owned();
+        options.driver_config.options = fields.read("driver_opts", read::pairs);
+    }
+    fields.done();
+    Ok((name, options))
+}
+
+/// The mounts of a service.
+pub(crate) fn mounts(service: &mut Fields<'_>, volumes: &Volumes<'_>, files: &Files<'_>) -> Vec<Mount> {
+    let mut all = each(service.items("volumes"), |node| Ok((node, mount(node, volumes, files)?)));
+    all.extend(each(service.items("tmpfs"), |node| Ok((node, tmpfs(node)?))));
+    let socket = service.with("use_api_socket", |node| {
+        if !read::flag(node)? {
+            return Ok(None);
+        }
+        node.warn("the task gets the socket of its node, but not your credentials for registries");
+        let bind = [("type", "bind"), ("source", DOCKER_SOCKET), ("target", DOCKER_SOCKET)];
+        Ok(Some((node, mount(&node.with_texts(&bind), volumes, files)?)))
+    });
+    all.extend(socket.flatten());
+    last_of_each_target(all, |mount| PathBuf::from(&mount.target))
+}
+
+/// As in Compose, a later item replaces one with the same target.
+fn last_of_each_target<T>(all: Vec<(&Node, T)>, target: impl Fn(&T) -> PathBuf) -> Vec<T> {
+    let last: BTreeMap<_, _> = all.iter().enumerate().map(|(at, it)| (target(&it.1), at)).collect();
+    let stays = |(at, (node, item)): (usize, (&Node, T))| {
+        let target = target(&item);
+        if last.get(&target) != Some(&at) {
+            node.warn(format!(
+                "a later item for the target `{}` replaces this one",
+                target.display()
+            ));
+            return None;
+        }
+        Some(item)
+    };
+    all.into_iter().enumerate().filter_map(stays).collect()
+}
+
+fn mount(node: &Node, volumes: &Volumes<'_>, files: &Files<'_>) -> Result<Mount> {
+    use MountType::{Bind, Image, Tmpfs, Volume};
+    let mut fields = Fields::of(node)?;
+    let read_only = fields.read("read_only", read::flag);
+    let consistency = fields.read("consistency", read::text);
+    let kind = word(fields.required("type", node)?, &[Volume, Bind, Tmpfs, Image])?.unwrap_or(Volume);
+    let target = target(fields.required("target", node)?)?;
+    let mut mount = Mount { kind: Some(kind), target, read_only, consistency, ..Mount::default() };
+    match kind {
+        Bind => {
+            mount.source = read::text(fields.required("source", node)?)?;
+            mount.bind_options = fields.inner("bind", bind_options);
+        }
+        Image => {
+            mount.source = read::text(fields.required("source", node)?)?;
+            mount.image_options.subpath = fields.inner("image", |it| it.read("subpath", read::text));
+        }
+        Tmpfs => fields.inner("tmpfs", |tmpfs| {
+            mount.tmpfs_options.size_bytes = tmpfs.read("size", read::bytes);
+            mount.tmpfs_options.mode = tmpfs.read("mode", read::mode);
+        }),
+        Volume => {
+            if let Some(key) = fields.text("source").filter(|key| !key.is_empty()) {
+                let declared = volumes.find(key, node)?;
+                files.spend_on(&declared.1, node)?;
+                (mount.source, mount.volume_options) = declared.clone();
+            }
+            fields.inner("volume", |volume| {
+                mount.volume_options.no_copy = volume.read("nocopy", read::flag);
+                mount.volume_options.subpath = volume.read("subpath", read::text);
+                mount.volume_options.labels.extend(volume.read("labels", read::pairs));
+            });
+        }
+    }
+    for other in ["source", "bind", "volume", "tmpfs", "image"] {
+        let why = format!("a mount of type `{kind}` ignores `{other}` and its options");
+        fields.take(other).inspect(|node| node.warn(why));
+    }
+    fields.done();
+    Ok(mount)
+}
+
+fn bind_options(bind: &mut Fields<'_>) -> BindOptions {
+    bind.take("selinux").inspect(|node| node.warn("the label for SELinux has no effect"));
+    let recursive = bind.word("recursive", &["enabled", "disabled", "writable", "readonly"]);
+    let propagations: Vec<_> = Propagation::ALL.iter().map(|(_, it)| *it).collect();
+    BindOptions {
+        propagation: bind.word("propagation", &propagations),
+        create_mountpoint: bind.read("create_host_path", read::flag),
+        non_recursive: recursive == Some("disabled"),
+        read_only_non_recursive: recursive == Some("writable"),
+        read_only_force_recursive: recursive == Some("readonly"),
+    }
+}
+
+fn target(node: &Node) -> Result<String> {
+    match node.text()? {
+        path if path.starts_with('/') => Ok(path.to_owned()),
+        _ => Err(node.expected("an absolute path in the container")),
+    }
+}
+
+/// `PATH[:OPTION,…]`
+fn tmpfs(node: &Node) -> Result<Mount> {
+    let (path, options) = node.text()?.split_once(':').unwrap_or((node.text()?, ""));
+    let target = target(&node.with_text(path))?;
+    let mut mount = Mount { kind: Some(MountType::Tmpfs), target, ..Mount::default() };
+    let tmpfs = &mut mount.tmpfs_options;
+    for option in options.split_terminator(',') {
+        match option.split_once('=').unwrap_or((option, "")) {
+            // Every tmpfs has these.
+            ("rw" | "noexec" | "nosuid" | "nodev" | "defaults", "") => {}
+            ("ro", "") => mount.read_only = true,
+            ("size", size) if !size.ends_with('%') => {
+                tmpfs.size_bytes = read::bytes(&node.with_text(size))?
+            }
+            ("mode", mode) => tmpfs.mode = read::mode(&node.with_text(mode))?,
+            _ if is_tmpfs_flag(option) => tmpfs.options.push(option.splitn(2, '=').map(str::to_owned).collect()),
+            _ => node.warn(format!("the option `{option}` is not supported, and has no effect")),
+        }
+    }
+    Ok(mount)
+}
+
+/// A secret or config as the file declares it. Its data is read only if it is needed.
+pub(crate) struct Declared<'a> {
+    pub(crate) name: String,
+    pub(crate) node: &'a Node,
+    /// Without its data. None for an external one.
+    pub(crate) spec: Option<SecretSpec>,
+}
+
+impl<'a> Declared<'a> {
+    pub(crate) fn of(key: &str, node: &'a Node, stack: Namespace<'_>) -> Result<Self> {
+        let mut fields = Fields::of(node)?;
+        let (name, is_external) = identity(&mut fields, key, stack)?;
+        if is_external {
+            let keys = "file environment content labels template_driver driver driver_opts";
+            fields.disregard(keys, "it is external");
+            fields.done();
+            return Ok(Self { name, node, spec: None });
+        }
+        if let Some(driver) = fields.take("driver") {
+            return Err(
+                driver.error("there are no plugins: use `file`, `environment` or `external`")
+            );
+        }
+        fields.disregard("driver_opts", "there is no driver");
+        let sources = ["file", "environment", "content"].map(|key| fields.take(key));
+        let templating = |name: &str| Driver { name: name.to_owned(), ..Driver::default() };
+        let mut spec = SecretSpec {
+            name: name.clone(),
+            labels: stack.labelled(fields.read("labels", read::pairs)),
+            templating: fields.word("template_driver", &["golang"]).map(templating),
+            ..SecretSpec::default()
+        };
+        fields.done();
+        spec.labels_to_settings().map_err(|err| node.error(err))?;
+        sources.iter().flatten().try_for_each(|source| source.text().map(drop))?;
+        if sources.iter().flatten().count() != 1 {
+            return Err(
+                node.error("expected one of `file`, `environment`, `content` and `external`")
+            );
+        }
+        Ok(Self { name, node, spec: Some(spec) })
+    }
+
+    pub(crate) fn data(&self, files: &Files<'_>) -> Result<Vec<u8>> {
+        if let Some(file) = self.node.get("file") {
+            let path = file.path()?;
+            return files.bytes(&path).map_err(|err| unreadable(Some(file), &path, err));
+        }
+        let text = match self.node.get("environment") {
+            Some(variable) => {
+                let name = variable.text()?;
+                let unset = || variable.error(format!("the variable {name} is not set"));
+                variable.source.variables.get(name).ok_or_else(unset)?
+            }
+            None => self
+                .node
+                .text_at("content")
+                .ok_or_else(|| self.node.error("an external one can't be read"))?,
+        };
+        files.spend(text.len()).map_err(|err| self.node.error(err))?;
+        Ok(text.into())
+    }
+}
+
+/// The secrets or configs of a service, in Docker's order, and without their ids.
+pub(crate) fn references(
+    nodes: &[Node],
+    kind: SecretKind,
+    known: &Section<'_, Declared<'_>>,
+) -> Vec<FileReference> {
+    let owner = |node: &Node| match node.text()? {
+        "" => Ok(0),
+        _ => read::count(node),
+    };
+    let all = each(nodes, |node| {
+        let mut fields = Fields::of(node)?;
+        let key = fields.required("source", node)?.text()?;
+        let usual = FileTarget::named(fields.text("target").filter(|it| !it.is_empty()).unwrap_or(key));
+        let file = FileTarget {
+            uid: fields.read("uid", owner).to_string(),
+            gid: fields.read("gid", owner).to_string(),
+            mode: fields.with("mode", read::mode).unwrap_or(usual.mode),
+            ..usual
+        };
+        fields.done();
+        let name = known.find(key, node)?.name.clone();
+        Ok((node, FileReference { name, file, ..FileReference::default() }))
+    });
+    let mut all = last_of_each_target(all, |used| kind.path_of(&used.file.name).into());
+    all.sort_by(|a, b| a.name.cmp(&b.name));
+    all
+}

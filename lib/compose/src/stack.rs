@@ -1,0 +1,155 @@
+//! The parts of a stack. Specs are those of Docker's API, and name other objects by name.
+
+use shoal_model::secret::SecretKind;
+use shoal_wire::docker::network::NetworkCreateRequest;
+use shoal_wire::docker::secret::SecretSpec;
+use shoal_wire::docker::service::ServiceSpec;
+use shoal_wire::docker::value::{Labels, Ulimit};
+
+/// The label with the name of the stack, on each of its objects.
+pub const LABEL_STACK: &str = shoal_model::netstate::STACK_LABEL;
+/// The label of a service with its image as the file has it.
+pub const LABEL_IMAGE: &str = "com.docker.stack.image";
+
+/// What the files of a stack declare. A volume is no object of its own: its options are in each mount.
+#[derive(Debug, Default)]
+pub struct Stack {
+    pub name: String,
+    /// Only the ones that a service is attached to.
+    pub networks: Vec<Network>,
+    /// Secrets and configs.
+    pub secrets: Vec<Secret>,
+    /// Each comes after those that it depends on.
+    pub services: Vec<Service>,
+    /// The names of the services that no chosen profile enables.
+    pub disabled: Vec<String>,
+    /// The warnings about the files, each beginning with `FILE:LINE`.
+    pub warnings: Vec<String>,
+}
+
+/// A network of a stack.
+#[derive(Debug, Clone)]
+pub struct Network {
+    pub name: String,
+    /// `FILE:LINE`
+    pub place: String,
+    /// None for an external one.
+    pub spec: Option<NetworkCreateRequest>,
+}
+
+/// A secret or a config.
+#[derive(Debug)]
+pub struct Secret {
+    pub kind: SecretKind,
+    pub name: String,
+    /// `FILE:LINE`
+    pub place: String,
+    /// None for an external one.
+    pub spec: Option<SecretSpec>,
+}
+
+/// A service of a stack.
+#[derive(Debug)]
+pub struct Service {
+    pub name: String,
+    /// `FILE:LINE`
+    pub place: String,
+    /// Its secrets and configs have no ids yet. Shoal's own settings are in their fields, not in labels.
+    pub spec: ServiceSpec,
+    pub dependencies: Vec<Dependency>,
+    pub build: Option<Build>,
+    pub pull: Option<Pull>,
+}
+
+impl Service {
+    /// The image as the file names it, even after the spec's image was pinned to a digest.
+    pub fn image(&self) -> &str {
+        self.spec.labels.get(LABEL_IMAGE).map_or("", String::as_str)
+    }
+}
+
+/// An entry of `depends_on`.
+#[derive(Debug)]
+pub struct Dependency {
+    pub service: String,
+    pub condition: Condition,
+    /// Whether its failure keeps the dependent service from being deployed.
+    pub required: bool,
+    /// Whether the dependent service gets new tasks when this one does.
+    pub restart: bool,
+}
+
+/// The state of a service that a dependent one waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Condition {
+    Started,
+    Healthy,
+    Completed,
+}
+
+/// Where a service's image comes from, if the file says so.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Pull {
+    /// The name is resolved at each deployment.
+    Always,
+    /// The name is resolved when it has changed.
+    Missing,
+    Build,
+}
+
+/// How to build a service's image. Texts have the form of the flags of `shoal build`.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Build {
+    /// An absolute path, or a URL.
+    pub context: String,
+    /// The path of the Dockerfile.
+    pub file: Option<String>,
+    /// The text of the Dockerfile, in place of a file.
+    pub dockerfile: Option<String>,
+    /// The first is the service's image.
+    pub tags: Vec<String>,
+    pub target: Option<String>,
+    pub args: Labels,
+    pub labels: Labels,
+    /// Further contexts, by name.
+    pub contexts: Labels,
+    pub platforms: Vec<String>,
+    pub pull: bool,
+    pub no_cache: bool,
+    /// Stages that are built without the cache.
+    pub no_cache_filter: Vec<String>,
+    pub cache_from: Vec<String>,
+    pub cache_to: Vec<String>,
+    pub network: Option<String>,
+    pub extra_hosts: Vec<String>,
+    pub shm_size_bytes: Option<i64>,
+    pub ulimits: Vec<Ulimit>,
+    pub entitlements: Vec<String>,
+    pub provenance: Option<String>,
+    pub sbom: Option<String>,
+    /// `ID` or `ID=PATH`.
+    pub ssh: Vec<String>,
+    /// The data of each secret, by id.
+    pub secrets: Vec<(String, Vec<u8>)>,
+}
+
+/// Names the objects of one stack.
+#[derive(Clone, Copy)]
+pub(crate) struct Namespace<'a>(pub(crate) &'a str);
+
+impl Namespace<'_> {
+    pub(crate) fn scoped(self, key: &str) -> String {
+        format!("{}_{key}", self.0)
+    }
+
+    /// The name of a service is one label of a DNS name, which the keys of Compose need not be.
+    pub(crate) fn service(self, key: &str) -> String {
+        self.scoped(key.replace('.', "-").trim_end_matches(['-', '_']))
+    }
+
+    /// Adds the label of the stack.
+    pub(crate) fn labelled(self, mut labels: Labels) -> Labels {
+        labels.insert(LABEL_STACK.to_owned(), self.0.to_owned());
+        labels
+    }
+}
