@@ -2,6 +2,7 @@
 
 use chrono::{DateTime, SecondsFormat};
 use serde::{Deserialize, Serialize};
+pub use shoal_units::parse_go_duration;
 use std::time::{Duration, SystemTime};
 
 /// Nanoseconds since 1970-01-01T00:00:00Z by the writer's wall clock.
@@ -79,28 +80,4 @@ fn parse_unix(text: &str) -> Option<Timestamp> {
     }
     let fraction: i64 = format!("{fraction:0<9}").parse().ok()?;
     Some(Timestamp(Timestamp::from_seconds(seconds).0.saturating_add(fraction)))
-}
-
-/// Reads Go's spans: `1h30m`, `1.5s`, `200ms`.
-pub fn parse_go_duration(text: &str) -> Option<Duration> {
-    let mut rest = text;
-    let mut total = 0f64;
-    while !rest.is_empty() {
-        let number_len = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let number: f64 = rest[..number_len].parse().ok()?;
-        rest = &rest[number_len..];
-        let unit_len = rest.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(rest.len());
-        let seconds = match &rest[..unit_len] {
-            "ns" => 1e-9,
-            "us" | "µs" | "μs" => 1e-6,
-            "ms" => 1e-3,
-            "s" => 1.0,
-            "m" => 60.0,
-            "h" => 3600.0,
-            _ => return None,
-        };
-        rest = &rest[unit_len..];
-        total += number * seconds;
-    }
-    (!text.is_empty()).then(|| Duration::try_from_secs_f64(total).ok()).flatten()
 }

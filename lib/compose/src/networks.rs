@@ -7,7 +7,7 @@ use crate::report::suggestion;
 use crate::stack::{Namespace, Network};
 use crate::error::Result;
 use shoal_model::spec::NodeNetwork;
-use shoal_wire::docker::network::{Ipam, IpamConfig, NetworkCreateRequest};
+use shoal_wire::docker::network::{Ipam, IpamConfig, NetworkCreate};
 use shoal_wire::docker::service::{PortConfig, Protocol, PublishMode};
 use shoal_wire::docker::task_spec::NetworkAttachmentConfig;
 use std::collections::BTreeMap;
@@ -83,7 +83,7 @@ pub(crate) fn network(key: &str, node: &Node, stack: Namespace<'_>) -> Result<Ne
             }
         }
     }
-    let spec = NetworkCreateRequest {
+    let spec = NetworkCreate {
         name: name.clone(),
         driver: driver.to_owned(),
         scope: if driver == "overlay" { "" } else { "swarm" }.to_owned(),
@@ -94,7 +94,7 @@ pub(crate) fn network(key: &str, node: &Node, stack: Namespace<'_>) -> Result<Ne
         enable_ipv6: fields.with("enable_ipv6", read::flag),
         labels: stack.labelled(fields.read("labels", read::pairs)),
         ipam: fields.inner("ipam", ipam),
-        ..NetworkCreateRequest::default()
+        ..NetworkCreate::default()
     };
     fields.done();
     Ok(Network { name, place: node.place(), spec: Some(spec) })
@@ -231,9 +231,9 @@ type Ports = BTreeMap<(u16, u16, Protocol), PortConfig>;
 
 /// The published ports of a service, in Docker's order.
 pub(crate) fn ports(nodes: &[Node], reach: Reach) -> Vec<PortConfig> {
-    let mut all = Ports::new();
+    let (mut all, mut total) = (Ports::new(), 0);
     each(nodes, |node| match within_reach(node, written(node)?, reach)? {
-        Some(written) => add_ports(&mut all, node, written),
+        Some(written) => add_ports(&mut all, &mut total, node, written),
         None => Ok(()),
     });
     all.into_values().collect()
@@ -277,17 +277,19 @@ fn within_reach(node: &Node, mut port: Written, reach: Reach) -> Result<Option<W
     Ok(Some(port))
 }
 
-fn add_ports(all: &mut Ports, node: &Node, written: Written) -> Result<()> {
+/// `total` counts repeated ports too, so that it also bounds the work.
+fn add_ports(all: &mut Ports, total: &mut usize, node: &Node, written: Written) -> Result<()> {
     let Written { address, published, targets, settings } = written;
     let count = published.len().max(targets.len());
     if *published.start() != 0 && targets.len() != 1 && targets.len() != published.len() {
         return Err(node.error("give as many published ports as targets, or one target"));
     }
-    if all.values().map(|port| port.shoal.addresses.len().max(1)).sum::<usize>() + count > PORTS_MAX {
+    if *total + count > PORTS_MAX {
         return Err(node.error(format!(
             "a service has at most {PORTS_MAX} ports: use `network_mode: host` for more"
         )));
     }
+    *total += count;
     for (published, target) in published.cycle().zip(targets.cycle()).take(count) {
         let key = (published, target, settings.protocol);
         let known = all.get(&key).map(|port| &port.shoal.addresses);

@@ -1,7 +1,7 @@
 //! The parts of a stack. Specs are those of Docker's API, and name other objects by name.
 
 use shoal_model::secret::SecretKind;
-use shoal_wire::docker::network::NetworkCreateRequest;
+use shoal_wire::docker::network::NetworkCreate;
 use shoal_wire::docker::secret::SecretSpec;
 use shoal_wire::docker::service::ServiceSpec;
 use shoal_wire::docker::value::{Labels, Ulimit};
@@ -34,7 +34,7 @@ pub struct Network {
     /// `FILE:LINE`
     pub place: String,
     /// None for an external one.
-    pub spec: Option<NetworkCreateRequest>,
+    pub spec: Option<NetworkCreate>,
 }
 
 /// A secret or a config.

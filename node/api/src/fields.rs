@@ -42,6 +42,14 @@ impl Warnings {
         Some(self.take()).filter(|warnings| !warnings.is_empty())
     }
 
+    /// Adds a warning about a part of the body, unless there are too many.
+    pub(crate) fn add(&self, text: String) {
+        let mut warnings = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if warnings.len() < WARNINGS_MAX {
+            warnings.push(text);
+        }
+    }
+
     /// Adds warnings that concern the request as a whole.
     pub(crate) fn extend(&self, warnings: Vec<String>) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).extend(warnings);
@@ -111,10 +119,16 @@ impl Fields {
 
     /// Adds a warning for the client.
     pub(crate) fn warn(&self, text: impl Into<String>) {
-        let mut warnings = self.warnings.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if warnings.len() < WARNINGS_MAX {
-            warnings.push(text.into());
-        }
+        self.warnings.add(text.into());
+    }
+
+    pub(crate) fn dialect(&self) -> Dialect {
+        self.dialect
+    }
+
+    /// The fields that have not been read.
+    pub(crate) fn into_value(self) -> Value {
+        Value::Object(self.map)
     }
 
     /// Takes a field that Docker accepts and that has no effect here, with a warning if it is set.
@@ -134,7 +148,7 @@ impl Fields {
         ApiError::field(&self.path_of(name), reason)
     }
 
-    fn take(&mut self, name: &str) -> Option<Value> {
+    pub(crate) fn take(&mut self, name: &str) -> Option<Value> {
         if let Some(value) = self.map.remove(name).filter(|value| !value.is_null()) {
             return Some(value);
         }

@@ -8,6 +8,7 @@
 // Docker's larger objects are written as one literal each.
 #![recursion_limit = "256"]
 
+mod body;
 mod buildkit;
 mod cluster;
 mod connections;

@@ -16,3 +16,10 @@ objects! {
         start_interval: i64,
     }
 }
+
+impl HealthConfig {
+    /// Turns the image's health check off.
+    pub fn disabled() -> Self {
+        Self { test: vec!["NONE".to_owned()], ..Self::default() }
+    }
+}

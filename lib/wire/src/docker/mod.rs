@@ -5,6 +5,7 @@ pub mod exec;
 pub mod health;
 pub mod host;
 pub mod image;
+pub mod labels;
 pub mod mount;
 pub mod network;
 pub mod node;

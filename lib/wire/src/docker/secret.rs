@@ -1,5 +1,6 @@
 //! Secrets and configs, which have the same shape.
 
+use super::labels::{Direction, HasSettings, LabelError, Transfer};
 use super::settings::SecretSettings;
 use super::value::{Base64, Driver, Labels, Time, Version};
 use crate::define::objects;
@@ -29,5 +30,11 @@ objects! {
     pub struct SecretDetails {
         /// The number of its newest data. It counts from 1.
         revision: u64,
+    }
+}
+
+impl HasSettings for SecretSpec {
+    fn transfer(&mut self, direction: Direction) -> Result<(), LabelError> {
+        self.shoal.transfer(&mut Transfer { labels: &mut self.labels, direction })
     }
 }

@@ -1,5 +1,6 @@
 //! Services.
 
+use super::labels::{Direction, HasSettings, LabelError, Transfer};
 use super::settings::{PortSettings, ServiceSettings};
 use super::task_spec::{NetworkAttachmentConfig, TaskSpec};
 use super::value::{Labels, Nanos, Time, Version};
@@ -135,6 +136,15 @@ objects! {
 impl ServiceSpec {
     pub fn ports(&self) -> &[PortConfig] {
         self.endpoint_spec.as_ref().map_or(&[], |endpoint| &endpoint.ports)
+    }
+}
+
+impl HasSettings for ServiceSpec {
+    fn transfer(&mut self, direction: Direction) -> Result<(), LabelError> {
+        let to = &mut Transfer { labels: &mut self.labels, direction };
+        self.shoal.transfer(to)?;
+        let ports = self.endpoint_spec.iter_mut().flat_map(|endpoint| &mut endpoint.ports);
+        PortSettings::transfer(ports.map(|port| (port.key(), &mut port.shoal)), to)
     }
 }
 

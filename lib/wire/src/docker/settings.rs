@@ -1,7 +1,16 @@
 //! Shoal's own settings, which Docker's specs have no fields for. They stand under the key `Shoal` of their object.
+//!
+//! Each setting also has a label, by which Docker's client reaches it: see [`super::labels`].
 
+use super::labels::{BLOCKS, BYTES, COUNT, Form, LIST, LabelError, MILLISECONDS, MILLISECONDS_OR_ZERO, SECONDS, TEXT, Transfer};
 use crate::define::{objects, words};
 use ipnet::{IpNet, Ipv4Net};
+
+/// Begins the label of each setting.
+pub const LABEL_PREFIX: &str = "shoal.";
+/// A parameter of the routes that list and inspect services, secrets, configs and the cluster. With it, the answer has
+/// the settings in their fields instead of in labels.
+pub const AS_FIELDS: &str = "shoalFields";
 
 words! {
     /// What a node does with a service's tasks while it has no contact to the managers.
@@ -71,12 +80,74 @@ objects! {
         #[schemars(with = "Option<String>")]
         mesh_pool: Option<Ipv4Net>,
         /// The time after which a node changes its WireGuard key.
-        key_rotation_ms: Option<u64>,
+        key_rotation_seconds: Option<u32>,
     }
 
     /// Shoal's own settings of a secret or a config.
     pub struct SecretSettings {} omitempty {
         /// How running tasks get new data: `restart` (the default), `signal=NAME` or `none`.
         on_change: Option<String>,
+    }
+}
+
+type Moved = Result<(), LabelError>;
+
+impl ServiceSettings {
+    pub(crate) fn transfer(&mut self, to: &mut Transfer<'_>) -> Moved {
+        to.optional("shoal.on-partition", &mut self.on_partition, Form::plain("stop or keep"))?;
+        to.optional("shoal.down-limit", &mut self.down_limit_ms, MILLISECONDS)?;
+        to.optional("shoal.update-deadline", &mut self.update_deadline_ms, MILLISECONDS_OR_ZERO)?;
+        to.optional("shoal.sticky", &mut self.sticky_seconds, SECONDS)?;
+        to.optional("shoal.schedule", &mut self.schedule, TEXT)?;
+        to.optional("shoal.time-zone", &mut self.time_zone, TEXT)?;
+        to.optional("shoal.overlap", &mut self.overlap, Form::plain("skip, queue or replace"))?;
+        to.plain("shoal.privileged", &mut self.privileged, Form::plain("true or false"))?;
+        to.plain("shoal.devices", &mut self.devices, LIST)?;
+        to.plain("shoal.shm-size", &mut self.shm_size_bytes, BYTES)?;
+        self.readiness.transfer("shoal.readiness", to)?;
+        self.liveness.transfer("shoal.liveness", to)
+    }
+}
+
+impl Probe {
+    fn transfer(&mut self, label: &str, to: &mut Transfer<'_>) -> Moved {
+        to.optional(label, &mut self.check, TEXT)?;
+        to.plain(&format!("{label}.interval"), &mut self.interval_ms, MILLISECONDS)?;
+        to.plain(&format!("{label}.timeout"), &mut self.timeout_ms, MILLISECONDS)?;
+        to.plain(&format!("{label}.retries"), &mut self.retries, COUNT)?;
+        to.plain(&format!("{label}.start-period"), &mut self.start_period_ms, MILLISECONDS)?;
+        let reason = "expected interval, timeout, retries, or for liveness start-period";
+        to.refuse_rest(&format!("{label}."), reason)
+    }
+}
+
+impl PortSettings {
+    /// Moves the settings of all ports of a service. Each comes with its key, such as `80:8080/tcp`.
+    pub(crate) fn transfer<'a>(
+        ports: impl Iterator<Item = (String, &'a mut Self)>,
+        to: &mut Transfer<'_>,
+    ) -> Moved {
+        for (key, port) in ports {
+            to.plain(&format!("shoal.publish.{key}.addr"), &mut port.addresses, BLOCKS)?;
+            to.plain(&format!("shoal.publish.{key}.allow"), &mut port.allow, BLOCKS)?;
+        }
+        let reason = "the service publishes no such port, or the name ends in neither .addr nor .allow";
+        to.refuse_rest("shoal.publish.", reason)
+    }
+}
+
+impl ClusterSettings {
+    pub(crate) fn transfer(&mut self, to: &mut Transfer<'_>) -> Moved {
+        to.optional("shoal.lease", &mut self.lease_ms, MILLISECONDS)?;
+        to.optional("shoal.down-limit", &mut self.down_limit_ms, MILLISECONDS)?;
+        to.optional("shoal.fence-timeout", &mut self.fence_timeout_ms, MILLISECONDS)?;
+        to.optional("shoal.mesh-pool", &mut self.mesh_pool, Form::plain("a block such as 10.20.0.0/16"))?;
+        to.optional("shoal.key-rotation", &mut self.key_rotation_seconds, SECONDS)
+    }
+}
+
+impl SecretSettings {
+    pub(crate) fn transfer(&mut self, to: &mut Transfer<'_>) -> Moved {
+        to.optional("shoal.on-change", &mut self.on_change, TEXT)
     }
 }

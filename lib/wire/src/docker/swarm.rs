@@ -1,5 +1,6 @@
 //! The cluster: its settings, and the requests that found, join and unlock it.
 
+use super::labels::{Direction, HasSettings, LabelError, Transfer};
 use super::node::{Availability, TlsInfo};
 use super::settings::ClusterSettings;
 use super::value::{Driver, Labels, Nanos, Sensitive, Time, Version};
@@ -112,4 +113,10 @@ objects! {
 
     /// The body of `POST /swarm/unlock`, and the answer of `GET /swarm/unlockkey`.
     pub struct UnlockKey { unlock_key: Sensitive }
+}
+
+impl HasSettings for SwarmSpec {
+    fn transfer(&mut self, direction: Direction) -> Result<(), LabelError> {
+        self.shoal.transfer(&mut Transfer { labels: &mut self.labels, direction })
+    }
 }

@@ -1,86 +1,77 @@
 //! Settings shared by containers and services: health checks, process limits.
 
+use crate::body::{Place, Typed};
 use crate::error::ApiResult;
 use crate::fields::Fields;
 use serde_json::{Value, json};
 use shoal_engine::TerminalSize;
 use shoal_model::Meta;
 use shoal_model::spec::{Healthcheck, Ulimit};
+use shoal_wire::docker::health::HealthConfig;
+use shoal_wire::docker::value::{self as wire, Time, Version};
 
-/// Reads `Healthcheck`.
-pub(crate) fn healthcheck(fields: &mut Fields, name: &str) -> ApiResult<Option<Healthcheck>> {
-    let Some(mut inner) = fields.object(name)? else {
-        return Ok(None);
-    };
-    let mut test = inner.strings("Test")?;
-    if test.first().is_some_and(|it| !matches!(it.as_str(), "" | "NONE" | "CMD" | "CMD-SHELL")) {
+pub(crate) fn read_healthcheck(mut check: HealthConfig, at: &Place) -> ApiResult<Healthcheck> {
+    if check.test.first().is_some_and(|it| !matches!(it.as_str(), "" | "NONE" | "CMD" | "CMD-SHELL")) {
         // Docker runs the container without a check too.
-        inner.warn("the health check is off: its first word must be NONE, CMD or CMD-SHELL");
-        test = vec!["NONE".to_owned()];
+        at.warn("the health check is off: its first word must be NONE, CMD or CMD-SHELL");
+        check.test = HealthConfig::disabled().test;
     }
-    let mut amount = |name: &str| {
+    let amount = |name: &str, value: i64| {
         let bound = if name == "Retries" { "negative" } else { "less than 1ms" };
-        u64::try_from(inner.int::<i128>(name)?)
-            .map_err(|_| inner.error(name, format!("{name} in Healthcheck cannot be {bound}")))
+        u64::try_from(value).map_err(|_| at.error(name, format!("{name} in Healthcheck cannot be {bound}")))
     };
-    let check = Healthcheck {
-        test,
-        interval_ns: amount("Interval")?,
-        timeout_ns: amount("Timeout")?,
-        retries: amount("Retries")?,
-        start_period_ns: amount("StartPeriod")?,
-        start_interval_ns: amount("StartInterval")?,
-    };
-    inner.done()?;
-    Ok(Some(check))
+    Ok(Healthcheck {
+        test: check.test,
+        interval_ns: amount("Interval", check.interval)?,
+        timeout_ns: amount("Timeout", check.timeout)?,
+        retries: amount("Retries", check.retries)?,
+        start_period_ns: amount("StartPeriod", check.start_period)?,
+        start_interval_ns: amount("StartInterval", check.start_interval)?,
+    })
 }
 
-/// Writes `Healthcheck`.
+pub(crate) fn write_healthcheck(check: &Healthcheck) -> HealthConfig {
+    let amount = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
+    HealthConfig {
+        test: check.test.clone(),
+        interval: amount(check.interval_ns),
+        timeout: amount(check.timeout_ns),
+        retries: amount(check.retries),
+        start_period: amount(check.start_period_ns),
+        start_interval: amount(check.start_interval_ns),
+    }
+}
+
+pub(crate) fn read_ulimits(ulimits: Vec<wire::Ulimit>) -> Vec<Ulimit> {
+    ulimits.into_iter().map(|wire::Ulimit { name, soft, hard }| Ulimit { name, soft, hard }).collect()
+}
+
+pub(crate) fn write_ulimits(ulimits: &[Ulimit]) -> Vec<wire::Ulimit> {
+    ulimits.iter().cloned().map(|Ulimit { name, soft, hard }| wire::Ulimit { name, soft, hard }).collect()
+}
+
+/// Reads the health check in the field `name`.
+pub(crate) fn healthcheck(fields: &mut Fields, name: &str) -> ApiResult<Option<Healthcheck>> {
+    let Typed(check, at) = Typed::field(fields, name)?;
+    check.map(|check| read_healthcheck(check, &at.field(name))).transpose()
+}
+
 pub(crate) fn healthcheck_json(check: &Healthcheck) -> Value {
-    let mut out = json!({});
-    if !check.test.is_empty() {
-        out["Test"] = json!(check.test);
-    }
-    for (name, value) in [
-        ("Interval", check.interval_ns),
-        ("Timeout", check.timeout_ns),
-        ("Retries", check.retries),
-        ("StartPeriod", check.start_period_ns),
-        ("StartInterval", check.start_interval_ns),
-    ] {
-        if value != 0 {
-            out[name] = json!(value);
-        }
-    }
-    out
+    json!(write_healthcheck(check))
 }
 
 /// Reads `Ulimits`.
 pub(crate) fn ulimits(fields: &mut Fields) -> ApiResult<Vec<Ulimit>> {
-    let read = |mut inner: Fields| {
-        let ulimit = Ulimit {
-            name: inner.string("Name")?,
-            soft: inner.int("Soft")?,
-            hard: inner.int("Hard")?,
-        };
-        inner.done()?;
-        Ok(ulimit)
-    };
-    fields.objects("Ulimits")?.into_iter().map(read).collect()
+    Ok(read_ulimits(Typed::field(fields, "Ulimits")?.0.unwrap_or_default()))
 }
 
-/// Writes `Ulimits`.
 pub(crate) fn ulimits_json(ulimits: &[Ulimit]) -> Value {
-    let write =
-        |ulimit: &Ulimit| json!({"Name": ulimit.name, "Soft": ulimit.soft, "Hard": ulimit.hard});
-    ulimits.iter().map(write).collect()
+    json!(write_ulimits(ulimits))
 }
 
-/// Writes `Version`, `CreatedAt` and `UpdatedAt` into an object of the cluster.
-pub(crate) fn put_meta(out: &mut Value, meta: &Meta) {
-    out["Version"] = json!({ "Index": meta.version.0 });
-    out["CreatedAt"] = json!(crate::time::rfc3339(meta.created_at));
-    out["UpdatedAt"] = json!(crate::time::rfc3339(meta.updated_at));
+/// `Version`, `CreatedAt` and `UpdatedAt` of an object of the cluster.
+pub(crate) fn meta(meta: &Meta) -> (Version, Time, Time) {
+    (Version { index: meta.version.0 }, meta.created_at.rfc3339(), meta.updated_at.rfc3339())
 }
 
 /// Reads `ConsoleSize`: `[height, width]`.

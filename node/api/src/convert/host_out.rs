@@ -46,7 +46,7 @@ pub(super) fn put_host_config(out: &mut Value, host: &HostConfig) {
         "ReadonlyPaths": read_only,
     });
     let optional = mount::without_empty(json!({
-        "Mounts": host.mounts.iter().map(mount::write).collect::<Value>(),
+        "Mounts": host.mounts.iter().map(mount::write).collect::<Vec<_>>(),
         "Tmpfs": host.tmpfs,
         "Sysctls": host.sysctls,
         "Annotations": host.annotations,

@@ -1,51 +1,44 @@
 //! Mounts in the long form, for containers and services, in both directions.
 
+use crate::body::{Place, Typed};
 use crate::error::{ApiError, ApiResult};
 use crate::fields::Fields;
 use serde_json::{Value, json};
 use shoal_engine::{ContainerMount, MountOptions, MountSource, Submounts};
 use shoal_model::mount::ImageMount;
 use shoal_model::spec::{Mount, MountKind};
-
-/// Each type of mount, and the field with its options.
-const TYPES: [(&str, &str); 4] = [
-    ("bind", "BindOptions"),
-    ("volume", "VolumeOptions"),
-    ("tmpfs", "TmpfsOptions"),
-    ("image", "ImageOptions"),
-];
+use shoal_wire::docker::mount::{self as wire, MountType};
+use shoal_wire::docker::value::Driver;
+use shoal_wire::go::is_default;
 
 /// Reads a container's `Mounts`. The engine checks paths and names.
 pub(crate) fn of_container(fields: &mut Fields) -> ApiResult<Vec<ContainerMount>> {
-    let read = |mut fields: Fields| {
-        let mount = read(&mut fields)?;
-        fields.done().map(|()| mount)
-    };
-    fields.objects("Mounts")?.into_iter().map(read).collect()
+    let Typed(mounts, at) = Typed::field(fields, "Mounts")?;
+    at.each("Mounts", mounts.unwrap_or_default(), read)
 }
 
-/// Reads a service's `Mounts`.
-pub(crate) fn of_service(fields: &mut Fields) -> ApiResult<(Vec<Mount>, Vec<ImageMount>)> {
+/// Reads the `Mounts` of a service's container.
+pub(super) fn of_service(given: Vec<wire::Mount>, at: &Place) -> ApiResult<(Vec<Mount>, Vec<ImageMount>)> {
     let (mut mounts, mut images) = (Vec::new(), Vec::new());
-    for mut fields in fields.objects("Mounts")? {
-        let ContainerMount { kind, target, read_only, options } = read(&mut fields)?;
+    at.each("Mounts", given, |mount, at| {
+        let ContainerMount { kind, target, read_only, options } = read(mount, at)?;
         match kind {
             MountSource::Common(kind) => {
-                mounts.push(service_mount(&fields, Mount { kind, target, read_only, options })?);
+                mounts.push(service_mount(at, Mount { kind, target, read_only, options })?);
             }
             MountSource::Image(image) => {
                 images.push(ImageMount { image, target, read_only, subpath: options.subpath });
             }
         }
-        fields.done()?;
-    }
+        Ok(())
+    })?;
     Ok((mounts, images))
 }
 
-fn service_mount(fields: &Fields, mount: Mount) -> ApiResult<Mount> {
+fn service_mount(at: &Place, mount: Mount) -> ApiResult<Mount> {
     let Mount { kind, target, read_only, options } = mount;
     let relative =
-        |name, path: &str| Err(fields.error(name, format!("`{path}` is not an absolute path")));
+        |name, path: &str| Err(at.error(name, format!("`{path}` is not an absolute path")));
     match &kind {
         _ if !target.starts_with('/') => return relative("Target", &target),
         MountKind::Bind { source, .. } if !source.starts_with('/') => {
@@ -53,11 +46,11 @@ fn service_mount(fields: &Fields, mount: Mount) -> ApiResult<Mount> {
         }
         MountKind::Volume { driver, .. } if !matches!(driver.as_str(), "" | "local") => {
             let reason = format!("`{driver}`: only `local` is supported");
-            return Err(fields.error("VolumeOptions.DriverConfig.Name", reason));
+            return Err(at.error("VolumeOptions.DriverConfig.Name", reason));
         }
         _ => {}
     }
-    // The hint has no effect on Linux, and must not keep a service from a cluster with older nodes.
+    // The hint has no effect on Linux, so a change of it must not replace the tasks.
     Ok(Mount {
         kind,
         target,
@@ -66,60 +59,50 @@ fn service_mount(fields: &Fields, mount: Mount) -> ApiResult<Mount> {
     })
 }
 
-fn read(fields: &mut Fields) -> ApiResult<ContainerMount> {
-    let word = fields.string("Type")?.to_ascii_lowercase();
-    let Some((_, own)) = TYPES.iter().find(|(name, _)| *name == word) else {
-        return Err(fields.error(
-            "Type",
-            format!("mount type unknown: `{word}`; use bind, volume, tmpfs or image"),
-        ));
-    };
-    for (_, other) in TYPES.iter().filter(|(_, field)| field != own) {
-        fields
-            .object_or_empty(other)?
-            .refuse_rest(&format!("{other} must not be specified on mount type {word:?}"))?;
-    }
-    let (source, mut given) = (fields.string("Source")?, fields.object_or_empty(own)?);
-    let mut options =
-        MountOptions { consistency: fields.string("Consistency")?, ..MountOptions::default() };
-    if matches!(word.as_str(), "volume" | "image") {
-        options.subpath = given.string("Subpath")?;
-    }
-    let kind = match word.as_str() {
-        "bind" => MountSource::Common(bind(source, &mut given, &mut options)?),
-        "volume" => MountSource::Common(volume(source, &mut given)?),
-        "image" => MountSource::Image(source),
-        _ if !source.is_empty() => {
-            return Err(
-                fields.error("Source", "field Source must not be specified for a tmpfs mount")
-            );
+/// Reads one element of `Mounts`.
+pub(super) fn read(mount: wire::Mount, at: &Place) -> ApiResult<ContainerMount> {
+    let own = mount.kind.ok_or_else(|| at.error("Type", wire::unknown_type("")))?;
+    for (kind, field, is_empty) in [
+        (MountType::Bind, "BindOptions", is_default(&mount.bind_options)),
+        (MountType::Volume, "VolumeOptions", is_default(&mount.volume_options)),
+        (MountType::Tmpfs, "TmpfsOptions", is_default(&mount.tmpfs_options)),
+        (MountType::Image, "ImageOptions", is_default(&mount.image_options)),
+    ] {
+        if kind != own && !is_empty {
+            return Err(at.error(field, format!("{field} must not be specified on mount type \"{own}\"")));
         }
-        _ => {
-            options.tmpfs_flags =
-                given.string_lists("Options")?.iter().map(|pair| pair.join("=")).collect();
-            MountSource::Common(MountKind::Tmpfs {
-                size_bytes: given.int("SizeBytes")?,
-                mode: given.int("Mode")?,
-            })
+    }
+    at.disregard("ClusterOptions", mount.cluster_options.is_set(), "there are no cluster volumes");
+    let source = mount.source;
+    let mut options = MountOptions { consistency: mount.consistency, ..MountOptions::default() };
+    let kind = match own {
+        MountType::Bind => MountSource::Common(bind(source, &mount.bind_options, &mut options)?),
+        MountType::Volume => {
+            let wire::VolumeOptions { no_copy, labels, subpath, driver_config } = mount.volume_options;
+            options.subpath = subpath;
+            let Driver { name: driver, options } = driver_config;
+            MountSource::Common(MountKind::Volume { name: source, driver, options, labels, no_copy })
+        }
+        MountType::Image => {
+            options.subpath = mount.image_options.subpath;
+            MountSource::Image(source)
+        }
+        MountType::Tmpfs if !source.is_empty() => {
+            return Err(at.error("Source", "field Source must not be specified for a tmpfs mount"));
+        }
+        MountType::Tmpfs => {
+            let wire::TmpfsOptions { size_bytes, mode, options: flags } = mount.tmpfs_options;
+            options.tmpfs_flags = flags.iter().map(|pair| pair.join("=")).collect();
+            MountSource::Common(MountKind::Tmpfs { size_bytes, mode })
         }
     };
-    given.done()?;
-    Ok(ContainerMount {
-        kind,
-        target: fields.string("Target")?,
-        read_only: fields.bool("ReadOnly")?,
-        options,
-    })
+    Ok(ContainerMount { kind, target: mount.target, read_only: mount.read_only, options })
 }
 
-fn bind(source: String, given: &mut Fields, options: &mut MountOptions) -> ApiResult<MountKind> {
-    let words =
-        ["private", "rprivate", "shared", "rshared", "slave", "rslave"].map(|word| (word, word));
-    let propagation = given.word("Propagation", &words)?.unwrap_or_default().to_owned();
-    options.create_source = given.bool("CreateMountpoint")?;
-    let (writable, forced) =
-        (given.bool("ReadOnlyNonRecursive")?, given.bool("ReadOnlyForceRecursive")?);
-    options.submounts = match (given.bool("NonRecursive")?, writable, forced) {
+fn bind(source: String, given: &wire::BindOptions, options: &mut MountOptions) -> ApiResult<MountKind> {
+    options.create_source = given.create_mountpoint;
+    let (writable, forced) = (given.read_only_non_recursive, given.read_only_force_recursive);
+    options.submounts = match (given.non_recursive, writable, forced) {
         (_, true, true) => {
             return Err(ApiError::bad_request(
                 "ReadOnlyNonRecursive conflicts with ReadOnlyForceRecursive",
@@ -130,61 +113,42 @@ fn bind(source: String, given: &mut Fields, options: &mut MountOptions) -> ApiRe
         (.., true) => Submounts::ReadOnly,
         _ => Submounts::Included,
     };
+    let propagation = given.propagation.map(|it| it.to_string()).unwrap_or_default();
     Ok(MountKind::Bind { source, propagation })
 }
 
-fn volume(name: String, given: &mut Fields) -> ApiResult<MountKind> {
-    let mut config = given.object_or_empty("DriverConfig")?;
-    let (driver, options) = (config.string("Name")?, config.labels("Options")?);
-    config.done()?;
-    Ok(MountKind::Volume {
-        name,
-        driver,
-        options,
-        labels: given.labels("Labels")?,
-        no_copy: given.bool("NoCopy")?,
-    })
-}
-
 /// Writes one element of `Mounts`.
-pub(crate) fn write(mount: &ContainerMount) -> Value {
-    let [bind, volume, tmpfs, image] = TYPES;
-    let more = &mount.options;
-    let ((word, field), source, options) = match &mount.kind {
+pub(crate) fn write(mount: &ContainerMount) -> wire::Mount {
+    let ContainerMount { kind, target, read_only, options } = mount.clone();
+    let MountOptions { subpath, submounts, create_source, tmpfs_flags, consistency } = options;
+    let mut out = wire::Mount { target, read_only, consistency, ..wire::Mount::default() };
+    let (kind, source) = match kind {
         MountSource::Common(MountKind::Bind { source, propagation }) => {
-            let options = json!({
-                "Propagation": propagation,
-                "CreateMountpoint": more.create_source,
-                "NonRecursive": more.submounts == Submounts::Excluded,
-                "ReadOnlyNonRecursive": more.submounts == Submounts::Writable,
-                "ReadOnlyForceRecursive": more.submounts == Submounts::ReadOnly,
-            });
-            (bind, source.as_str(), options)
+            out.bind_options = wire::BindOptions {
+                propagation: propagation.parse().ok(),
+                create_mountpoint: create_source,
+                non_recursive: submounts == Submounts::Excluded,
+                read_only_non_recursive: submounts == Submounts::Writable,
+                read_only_force_recursive: submounts == Submounts::ReadOnly,
+            };
+            (MountType::Bind, source)
         }
         MountSource::Common(MountKind::Volume { name, driver, options, labels, no_copy }) => {
-            let options = json!({
-                "NoCopy": no_copy,
-                "Labels": labels,
-                "Subpath": more.subpath,
-                "DriverConfig": without_empty(json!({ "Name": driver, "Options": options })),
-            });
-            (volume, name.as_str(), options)
+            let driver_config = Driver { name: driver, options };
+            out.volume_options = wire::VolumeOptions { no_copy, labels, subpath, driver_config };
+            (MountType::Volume, name)
         }
         MountSource::Common(MountKind::Tmpfs { size_bytes, mode }) => {
-            let flags: Vec<_> =
-                more.tmpfs_flags.iter().map(|it| Vec::from_iter(it.splitn(2, '='))).collect();
-            (tmpfs, "", json!({ "SizeBytes": size_bytes, "Mode": mode, "Options": flags }))
+            let options = tmpfs_flags.iter().map(|it| it.splitn(2, '=').map(str::to_owned).collect());
+            out.tmpfs_options = wire::TmpfsOptions { size_bytes, mode, options: options.collect() };
+            (MountType::Tmpfs, String::new())
         }
-        MountSource::Image(name) => (image, name.as_str(), json!({ "Subpath": more.subpath })),
+        MountSource::Image(name) => {
+            out.image_options.subpath = subpath;
+            (MountType::Image, name)
+        }
     };
-    without_empty(json!({
-        "Type": word,
-        "Source": source,
-        "Target": mount.target,
-        "ReadOnly": mount.read_only,
-        "Consistency": more.consistency,
-        field: without_empty(options),
-    }))
+    wire::Mount { kind: Some(kind), source, ..out }
 }
 
 /// Leaves out the fields that Go's `omitempty` would.
@@ -209,9 +173,9 @@ mod tests {
             "ReadOnly": true,
             "ImageOptions": { "Subpath": "www" },
         });
-        let mut fields = Fields::of(json!({ "Mounts": [given] })).unwrap();
-        let (mounts, mut images) = of_service(&mut fields).unwrap();
+        let Typed(mount, at) = Typed::of(Fields::of(given.clone()).unwrap()).unwrap();
+        let (mounts, mut images) = of_service(vec![mount], &at).unwrap();
         assert!(mounts.is_empty());
-        assert_eq!(write(&images.remove(0).into()), given);
+        assert_eq!(json!(write(&images.remove(0).into())), given);
     }
 }

@@ -1,13 +1,10 @@
-//! Reads networks: their specs, and which ones a service or a container names.
+//! Reads the specs of networks.
 
 use crate::error::{ApiError, ApiResult};
 use crate::fields::Fields;
 use ipnet::IpNet;
-use shoal_model::network::{
-    IpamConfig, LocalAttachment, MTU_MAX, MTU_MIN, NetworkAttachment, NetworkSpec,
-};
-use shoal_model::spec::NodeNetwork;
-use shoal_model::{Labels, NetworkId, TaskSpec};
+use shoal_model::Labels;
+use shoal_model::network::{IpamConfig, MTU_MAX, MTU_MIN, NetworkSpec};
 
 /// The networks that every engine has.
 pub(crate) const BUILTIN: [&str; 4] = ["bridge", "default", "host", "none"];
@@ -153,100 +150,5 @@ pub(super) fn parsed<T: std::str::FromStr>(
     match text.parse() {
         Ok(value) => Ok(Some(value)),
         Err(_) => Err(fields.error(name, format!("`{text}` is not {expected}"))),
-    }
-}
-
-/// An address or a block of addresses.
-pub(crate) fn block(text: &str) -> Option<IpNet> {
-    let address = || text.parse::<std::net::IpAddr>().ok().map(IpNet::from);
-    text.parse().ok().or_else(address)
-}
-
-/// A network that a service names, before it is known which one that is.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct NamedNetwork {
-    /// Name or id.
-    pub(crate) target: String,
-    /// The service's aliases in that network.
-    pub(crate) aliases: Vec<String>,
-    pub(crate) options: Labels,
-}
-
-/// Reads a list of a service's networks.
-pub(crate) fn named_networks(fields: &mut Fields, name: &str) -> ApiResult<Vec<NamedNetwork>> {
-    fields
-        .objects(name)?
-        .into_iter()
-        .map(|mut entry| {
-            let named = NamedNetwork {
-                target: entry.string("Target")?,
-                aliases: entry.strings("Aliases")?,
-                options: entry.labels("DriverOpts")?,
-            };
-            if named.target.is_empty() {
-                return Err(entry.error("Target", "no network specified"));
-            }
-            if named.target == "none" {
-                let reason = "network none cannot be used with services: use an internal network";
-                return Err(entry.error("Target", reason));
-            }
-            entry.done()?;
-            Ok(named)
-        })
-        .collect()
-}
-
-/// Puts a task into its networks. Those of the cluster are found by id, then by name, then by a prefix of the id.
-pub(crate) fn resolve(
-    named: Vec<NamedNetwork>,
-    known: &[(NetworkId, NetworkSpec)],
-    task: &mut TaskSpec,
-) -> ApiResult<()> {
-    for NamedNetwork { target, aliases, options } in named {
-        if let Some(network) = NodeNetwork::named(&target) {
-            if task.node_network.replace(network).is_some() {
-                let reason = format!("a task in network `{target}` can't be in other networks");
-                return Err(ApiError::field("TaskTemplate.Networks", reason));
-            }
-            continue;
-        }
-        let (network_id, spec) = find(&target, known)?;
-        if let Some(definition) = spec.local.clone() {
-            let name = spec.name.clone();
-            task.local_networks.push(LocalAttachment {
-                network_id,
-                name,
-                definition,
-                aliases,
-                options,
-            });
-            continue;
-        }
-        task.networks.push(NetworkAttachment { network_id, aliases });
-        if !options.is_empty() {
-            task.network_options.insert(network_id, options);
-        }
-    }
-    Ok(())
-}
-
-fn find<'a>(
-    text: &str,
-    known: &'a [(NetworkId, NetworkSpec)],
-) -> ApiResult<(NetworkId, &'a NetworkSpec)> {
-    let whole = known
-        .iter()
-        .find(|(id, _)| id.to_string() == text)
-        .or_else(|| known.iter().find(|(_, spec)| spec.name == text));
-    if let Some((id, spec)) = whole {
-        return Ok((*id, spec));
-    }
-    let mut begins = known.iter().filter(|(id, _)| id.to_string().starts_with(text));
-    match (begins.next(), begins.next()) {
-        (Some((id, spec)), None) => Ok((*id, spec)),
-        (Some(_), Some(_)) => Err(ApiError::bad_request(format!(
-            "network {text} is ambiguous: several ids begin with it"
-        ))),
-        (None, _) => Err(ApiError::not_found(format!("network {text} not found"))),
     }
 }

@@ -2,7 +2,7 @@
 
 use super::network_in::{self, NamedNetwork};
 use super::network_out::{self, Around};
-use super::{container_in, container_out, service_out};
+use super::{container_in, container_out, service, task};
 use crate::fields::Fields;
 use bollard_stubs::models as docker;
 use serde_json::{Value, json};
@@ -324,7 +324,7 @@ fn a_service_shows_its_virtual_addresses_and_the_ports_that_were_chosen() {
         crash_looping_tasks: 0,
         desired_tasks: 0,
     };
-    let written = service_out::service(&view, service_out::ServiceDetail::default());
+    let written = json!(service::write(&view, service::ServiceDetail::default()));
     let endpoint = &written["Endpoint"];
     assert_eq!(endpoint["Ports"][0]["PublishedPort"], 30_000);
     assert!(endpoint["Spec"]["Ports"][0].get("PublishedPort").is_none());
@@ -339,8 +339,7 @@ fn a_service_shows_its_virtual_addresses_and_the_ports_that_were_chosen() {
 
 #[test]
 fn a_task_shows_its_networks_with_their_prefixes() {
-    let known = BTreeMap::from([(NetworkId::from_bits(9), network())]);
-    let written = network_out::attachments(&[place(131)], &known);
+    let written = json!([task::attachment(&place(131), Some(&network()))]);
     assert_eq!(written[0]["Network"]["Spec"]["Name"], "backend");
     assert_eq!(written[0]["Addresses"], json!(["10.0.5.131/24", "fd00:5::83/64"]));
     // A network that is being removed: the addresses stand on their own.

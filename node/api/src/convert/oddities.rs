@@ -1,6 +1,6 @@
 //! Settings of a service that Swarm runs, although they are odd or have no effect here. They get a warning.
 
-use super::network_in::NamedNetwork;
+use super::service_networks::NamedNetwork;
 use shoal_model::network::{ENDPOINT_INTERFACE_NAME, is_alias};
 use shoal_model::spec::{FailureAction, NodeNetwork};
 use shoal_model::{ContainerSpec, ServiceMode, ServiceSpec, TaskSpec};

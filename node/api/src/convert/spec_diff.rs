@@ -1,6 +1,6 @@
 //! The differences between two specs of a service, by the fields of Docker's API.
 
-use super::service_out;
+use super::service_spec;
 use serde_json::{Value, json};
 use shoal_model::network::NetworkSpec;
 use shoal_model::{NetworkId, ServiceSpec};
@@ -37,10 +37,7 @@ pub(crate) fn changes(
 /// Every value by its path. Lists of things that have names are taken apart.
 fn leaves(spec: &ServiceSpec, networks: &[(NetworkId, NetworkSpec)]) -> Leaves {
     let mut all = Leaves::new();
-    let whole = ServiceSpec { left_out: Vec::new(), ..spec.clone() };
-    flatten("", service_out::service_spec(&whole), &mut all);
-    let is_twin = |field: &str| field.starts_with(&format!("{CONTAINER}.HealthCheck."));
-    all.retain(|field, _| !is_twin(field));
+    flatten("", json!(service_spec::write_whole(spec)), &mut all);
     for list in ["Env", "Secrets", "Configs"] {
         all.remove(&format!("{CONTAINER}.{list}"));
     }

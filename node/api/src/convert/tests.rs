@@ -1,8 +1,10 @@
 //! Input from real clients is parsed and preserved; output matches Docker's types.
 
 use super::{
-    cluster, container_in, container_out, local_out, node, service_in, service_out, task_out,
+    cluster, container_in, container_out, local_out, node, service, service_spec, task,
 };
+use crate::body::{Place, Typed};
+use crate::error::ApiResult;
 use crate::fields::Fields;
 use bollard_stubs::models as docker;
 use serde::Serialize;
@@ -24,6 +26,7 @@ use shoal_model::{
     Availability, Cluster, ClusterSpec, ContainerId, Meta, NetworkId, Node, NodeRole, Service,
     ServiceMode, ServiceSpec, Task, TaskState, TaskStatus, Timestamp, Version, testing,
 };
+use shoal_wire::docker::labels::HasSettings as _;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -44,6 +47,20 @@ fn fields(body: &Value) -> Fields {
     Fields::of(body.clone()).unwrap()
 }
 
+/// Decodes a body, and converts it with `convert`.
+fn read<T: DeserializeOwned, U>(body: &Value, convert: impl FnOnce(T, &Place) -> ApiResult<U>) -> ApiResult<U> {
+    let Typed(value, at) = Typed::of(fields(body))?;
+    convert(value, &at)
+}
+
+/// A spec as Docker's clients get it.
+fn for_docker(spec: &ServiceSpec) -> Value {
+    let mut written = service_spec::write(spec);
+    written.settings_to_labels();
+    super::task_spec::add_healthcheck_alias(&mut written.task_template);
+    json!(written)
+}
+
 /// The networks of the cluster.
 fn known_networks() -> Vec<(NetworkId, NetworkSpec)> {
     ["front", "back"]
@@ -59,13 +76,13 @@ fn known_networks() -> Vec<(NetworkId, NetworkSpec)> {
 }
 
 fn service_spec(body: &Value) -> ServiceSpec {
-    service_in::service_spec(fields(body))
+    read(body, service_spec::read)
         .and_then(|read| read.resolve(&known_networks()))
         .unwrap_or_else(|err| panic!("{err}: {body}"))
 }
 
 fn refusal(body: &Value) -> String {
-    service_in::service_spec(fields(body))
+    read(body, service_spec::read)
         .and_then(|read| read.resolve(&known_networks()))
         .unwrap_err()
         .to_string()
@@ -126,16 +143,14 @@ fn what_docker_clients_send_is_accepted() {
             "/containers/create" => container_in::container_config(body).map(drop),
             "/containers/c/update" => container_in::container_update(body).map(drop),
             "/containers/c/exec" => container_in::exec_config(body).map(drop),
-            "/nodes/n1/update" => node::node_spec(body).map(drop),
+            "/nodes/n1/update" => read(&sent.body, node::read_spec).map(drop),
             "/swarm/init" => {
-                let mut body = body;
-                let spec = body.object_or_empty("Spec").unwrap();
-                cluster::cluster_spec(spec, &ClusterSpec::default())
+                read(&sent.body["Spec"], |spec, at| cluster::read_spec(spec, &ClusterSpec::default(), at))
                     .map(|(spec, _)| spec)
                     .map(|spec| assert_eq!(spec, ClusterSpec::default()))
             }
             "/exec/e1/start" => Ok(()),
-            _ => service_in::service_spec(body).map(drop),
+            _ => read(&sent.body, service_spec::read).map(drop),
         };
         if let Err(err) = result {
             panic!("{} `{}`: {err}", sent.client, sent.command);
@@ -147,7 +162,7 @@ fn what_docker_clients_send_is_accepted() {
 fn nothing_of_a_service_that_docker_sends_is_lost() {
     for sent in sent().iter().filter(|sent| sent.path.starts_with("/services/")) {
         let spec = service_spec(&sent.body);
-        let written = service_out::service_spec(&spec);
+        let written = for_docker(&spec);
         let lost = missing("", &sent.body, &written);
         assert_eq!(lost, Vec::<String>::new(), "{} `{}`", sent.client, sent.command);
         assert_eq!(service_spec(&written), spec);
@@ -162,6 +177,13 @@ fn full_service() -> ServiceSpec {
     spec.on_partition = Some(OnPartition::Stop);
     spec.down_limit_ms = Some(4_500);
     spec.has_rollback = true;
+    spec.update_deadline_ms = Some(0);
+    let probe = shoal_model::probe::Probe { check: "tcp:1".into(), retries: 2, ..Default::default() };
+    spec.task.liveness = Some(shoal_model::probe::Probe { start_period_ms: 1_500, ..probe.clone() });
+    spec.task.readiness = Some(probe);
+    spec.task.container.privileged = true;
+    spec.task.container.devices = vec!["/dev/a".into(), "/dev/b:/dev/c".into()];
+    spec.task.container.shm_size_bytes = 1 << 20;
     spec.rollback.order = UpdateOrder::StartFirst;
     spec.rollback.parallelism = 0;
     spec.update.max_failure_permille = 125;
@@ -231,13 +253,17 @@ fn full_service() -> ServiceSpec {
 #[test]
 fn a_whole_service_survives_read_modify_write() {
     let spec = full_service();
-    let written = service_out::service_spec(&spec);
+    let written = for_docker(&spec);
     conforms::<docker::ServiceSpec>(&written);
     assert_eq!(service_spec(&written), spec);
     // A client that keeps to Docker's types writes back what it has read.
     let typed: docker::ServiceSpec = serde_json::from_value(written).unwrap();
     let sent_back = serde_json::to_value(typed).unwrap();
     assert_eq!(service_spec(&sent_back), spec);
+    // Our own client gets the settings in fields, and no labels for them.
+    let in_fields = json!(service_spec::write(&spec));
+    assert_eq!(in_fields["Labels"], json!(spec.labels));
+    assert_eq!(service_spec(&in_fields), spec);
 }
 
 #[test]
@@ -245,7 +271,7 @@ fn absent_restart_settings_stay_absent() {
     let spec = service_spec(&json!({"TaskTemplate": {"ContainerSpec": {"Image": "a"}}}));
     assert_eq!(spec.task.restart.delay_ns, None);
     assert_eq!(spec.mode, ServiceMode::Replicated { replicas: 1 });
-    assert_eq!(service_spec(&service_out::service_spec(&spec)), spec);
+    assert_eq!(service_spec(&for_docker(&spec)), spec);
 }
 
 #[test]
@@ -284,7 +310,7 @@ fn what_is_not_understood_is_refused_by_name() {
         ),
         (
             with(&["TaskTemplate", "RestartPolicy"], json!({"Condition": "sometimes"})),
-            "invalid `TaskTemplate.RestartPolicy.Condition`: `sometimes`: expected one of none, on-failure, any",
+            "invalid `TaskTemplate.RestartPolicy.Condition`: `sometimes`: expected one of any, none, on-failure",
         ),
         (
             with(
@@ -303,11 +329,11 @@ fn what_is_not_understood_is_refused_by_name() {
         ),
         (
             with(&["Labels"], json!({"shoal.sticky": "1500ms"})),
-            "invalid `Labels.shoal.sticky`: expected whole seconds, such as 30s or 10m",
+            "invalid `Labels.shoal.sticky`: `1500ms`: expected whole seconds, such as 30s or 10m",
         ),
         (
             with(&["Labels"], json!({"shoal.publish.80:80/tcp.addr": "10.0.0.0/8"})),
-            "invalid `Labels.shoal.publish.80:80/tcp.addr`: the service publishes no such port: remove the label",
+            "invalid `Labels.shoal.publish.80:80/tcp.addr`: the service publishes no such port, or the name ends in neither .addr nor .allow",
         ),
     ] {
         assert_eq!(refusal(&body), expected);
@@ -460,8 +486,8 @@ fn services_are_written_in_dockers_types() {
         crash_looping_tasks: 0,
         desired_tasks: 3,
     };
-    let detail = service_out::ServiceDetail { status: true, defaults: true };
-    let mut written = service_out::service(&view, detail);
+    let detail = service::ServiceDetail { status: true, defaults: true, shoal_fields: false };
+    let mut written = json!(service::write(&view, detail));
     assert_eq!(written["ServiceStatus"]["DesiredTasks"], 3);
     assert_eq!(written["Version"]["Index"], 12);
     // Docker's own type has forgotten that the API gives it.
@@ -504,7 +530,7 @@ fn tasks_are_written_in_dockers_types() {
         },
         ..testing::task(shoal_model::TaskId::from_bits(1))
     };
-    let mut written = task_out::task(&task, &BTreeMap::new());
+    let mut written = json!(task::write(&task, &BTreeMap::new()));
     let ours = written.as_object_mut().unwrap().remove("Shoal").unwrap();
     assert_eq!(ours["Exits"][0]["Reason"], "out of memory");
     conforms::<docker::Task>(&written);
@@ -540,10 +566,10 @@ fn nodes_are_written_and_read_in_dockers_types() {
         reachable: true,
         cluster_level: 1,
     };
-    let written = node::node(&view);
+    let written = json!(node::write(&view));
     conforms::<docker::Node>(&written);
     assert_eq!(written["ManagerStatus"]["Leader"], true);
-    assert_eq!(node::node_spec(fields(&written["Spec"])).unwrap(), view.node.spec);
+    assert_eq!(read(&written["Spec"], node::read_spec).unwrap(), view.node.spec);
 }
 
 #[test]
@@ -569,9 +595,9 @@ fn the_cluster_is_written_and_read_in_dockers_types() {
             ..ClusterSpec::default()
         })
     };
-    let written = cluster::swarm(&cluster, "w", "m");
+    let written = json!(cluster::write(&cluster, false));
     conforms::<docker::Swarm>(&written);
-    let read = cluster::cluster_spec(fields(&written["Spec"]), &cluster.spec).unwrap();
+    let read = read(&written["Spec"], |spec, at| cluster::read_spec(spec, &cluster.spec, at)).unwrap();
     assert_eq!(read, (cluster.spec.clone(), None));
     let pem = written["TLSInfo"]["TrustRoot"].as_str().unwrap();
     assert!(pem.lines().all(|line| line.len() <= 64), "{pem}");

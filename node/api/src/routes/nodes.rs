@@ -1,22 +1,22 @@
 //! Machines of the cluster.
 
+use crate::body::Typed;
 use crate::cluster::{self, ask};
 use crate::convert::node as convert;
 use crate::error::ApiResult;
 use crate::json::Json;
-use crate::request::{Filters, JsonBody, Params, labels_match, passes};
+use crate::request::{Filters, Params, labels_match, passes};
 use crate::routing::{delete, get, post};
 use crate::state::Api;
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
 use http::{HeaderMap, StatusCode, header};
-use serde_json::Value;
 use shoal_model::control::NodeView;
 use shoal_model::control::request::{RemoveNode, UpdateNode};
-use shoal_model::node::DiskShortage;
-use shoal_model::{Labels, NodeState};
-use std::collections::BTreeMap;
+use shoal_model::Labels;
+use shoal_wire::docker::node::{NodeSpec, NodeState};
+use shoal_wire::docker::value::Updated;
 
 pub(super) fn routes() -> Router<Api> {
     Router::new()
@@ -33,14 +33,13 @@ async fn list(State(api): State<Api>, params: Params, headers: HeaderMap) -> Api
     let agent = headers.get(header::USER_AGENT);
     let is_docker_cli = agent.is_some_and(|agent| agent.as_bytes().starts_with(b"Docker-Client/"));
     let shown = |view: &NodeView| {
-        let (mut out, node) = (convert::node(view), &view.node);
-        if is_docker_cli && node.status.state == NodeState::Ready && node.disk_shortage().is_some()
-        {
-            out["Status"]["State"] = DiskShortage::READY_STATUS.into();
+        let mut out = convert::write(view);
+        if is_docker_cli && out.status.state == NodeState::Ready && out.disk_shortage.is_some() {
+            out.status.state = NodeState::ReadyLowDisk;
         }
         out
     };
-    let nodes: Vec<Value> =
+    let nodes: Vec<_> =
         nodes.iter().filter(|view| matches(view, &filters)).map(shown).collect();
     Ok(Json(nodes).into_response())
 }
@@ -61,17 +60,17 @@ fn matches(view: &NodeView, filters: &Filters) -> bool {
 
 async fn inspect(State(api): State<Api>, Path(id): Path<String>) -> ApiResult {
     let view = cluster::node(&api, &id).await?;
-    Ok(Json(convert::node(&view)).into_response())
+    Ok(Json(convert::write(&view)).into_response())
 }
 
 async fn update(
     State(api): State<Api>,
     Path(id): Path<String>,
     params: Params,
-    JsonBody(body): JsonBody,
+    Typed(body, at): Typed<NodeSpec>,
 ) -> ApiResult {
     let version = super::swarm::version(&params)?;
-    let spec = convert::node_spec(body)?;
+    let spec = convert::read_spec(body, &at)?;
     let id = cluster::node(&api, &id).await?.node.id;
     let spec = Box::new(spec);
     ask(&api, UpdateNode { id, version, spec }).await?;
@@ -86,7 +85,7 @@ async fn remove(State(api): State<Api>, Path(id): Path<String>, params: Params) 
     let Some(former) = formers.iter().find(|former| former.node_id == id) else {
         return Ok(StatusCode::OK.into_response());
     };
-    let warnings = [format!("the join tokens were rotated: {}", former.advice())];
+    let warnings = Some(vec![format!("the join tokens were rotated: {}", former.advice())]);
     // Docker answers with no body here, and its clients ignore one.
-    Ok(Json(BTreeMap::from([("Warnings", warnings)])).into_response())
+    Ok(Json(Updated { warnings }).into_response())
 }

@@ -1,8 +1,9 @@
 //! Extensions to Docker's API for updates: plans, the versions of a spec, steering, and the runs of scheduled jobs.
 
 use super::services::{complete, generated_name, network_names};
+use crate::body::Typed;
 use crate::cluster::{self, ask};
-use crate::convert::{local_network, network_in, secret, service_in, service_out, spec_diff};
+use crate::convert::{local_network, network_in, secret, service_spec, spec_diff};
 use crate::error::{ApiError, ApiResult};
 use crate::fields::Fields;
 use crate::json::Json;
@@ -52,7 +53,8 @@ async fn plan(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult
     let secrets = read_secrets(&api, &mut body, &mut request).await?;
     let present = cluster::services(&api).await?;
     for fields in body.objects("Services")? {
-        let mut read = service_in::service_spec(fields)?;
+        let Typed(spec, at) = Typed::of(fields)?;
+        let mut read = service_spec::read(spec, &at)?;
         if let Some(stored) = present.iter().find(|it| it.service.spec.name == read.name()) {
             read.keep_replicas_of(&stored.service.spec);
         }
@@ -113,7 +115,8 @@ async fn read_secrets(
     let mut ids: BTreeMap<_, _> = stored.map(|it| ((it.spec.kind, it.spec.name), it.id)).collect();
     for kind in secret::KINDS {
         for fields in body.objects(&format!("{}s", kind.field()))? {
-            let (spec, data) = secret::read(kind, fields)?;
+            let Typed(spec, at) = Typed::of(fields)?;
+            let (spec, data) = secret::read(kind, spec, &at)?;
             let fresh = SecretId::from_bits(rand::random());
             let id = *ids.entry((kind, spec.name.clone())).or_insert(fresh);
             request.secrets.push(CreateSecret { id, spec, data });
@@ -177,7 +180,7 @@ async fn history(State(api): State<Api>, Path(id): Path<String>) -> ApiResult {
             "Version": version.number,
             "CreatedAt": rfc3339(version.created_at),
             "Rollout": version.rollout,
-            "Spec": service_out::service_spec(&version.spec),
+            "Spec": service_spec::write(&version.spec),
             "Changes": before.map(|before| between(before, version, &networks)),
         })
     });

@@ -1,20 +1,24 @@
 //! Secrets and configs.
 
+use crate::body::Typed;
 use crate::cluster::{self, ask};
 use crate::convert::secret as convert;
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
-use crate::request::{JsonBody, Params, labels_match, passes};
+use crate::request::{Params, labels_match, passes};
 use crate::routing::{delete, get, post};
 use crate::state::Api;
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
 use http::{StatusCode, Uri};
-use serde_json::{Value, json};
 use shoal_model::control::request::{CreateSecret, ListSecrets, RemoveSecret, UpdateSecret};
 use shoal_model::secret::SecretKind;
 use shoal_model::{Secret, SecretId};
+use shoal_wire::docker::labels::HasSettings as _;
+use shoal_wire::docker::secret as wire;
+use shoal_wire::docker::settings::AS_FIELDS;
+use shoal_wire::docker::value::Created;
 
 /// An update under this prefix may bring new data. Docker's may not.
 const OWN: &str = "/shoal/v1";
@@ -40,24 +44,33 @@ async fn list(State(api): State<Api>, uri: Uri, params: Params) -> ApiResult {
             && passes(&filters, "id", |value| id.to_string().starts_with(value))
             && passes(&filters, "name", |value| spec.name.starts_with(value))
             && passes(&filters, "names", |value| spec.name == value)
-            && labels_match(&convert::labels(spec), filters.get("label"))
     });
-    Ok(Json(all.iter().map(convert::write).collect::<Value>()).into_response())
+    let mut all: Vec<_> = all.iter().map(|secret| written(secret, &params)).collect();
+    all.retain(|secret| labels_match(&secret.spec.labels, filters.get("label")));
+    Ok(Json(all).into_response())
 }
 
-async fn create(State(api): State<Api>, uri: Uri, JsonBody(body): JsonBody) -> ApiResult {
-    let (spec, data) = convert::read(kind_of(&uri), body)?;
+fn written(secret: &Secret, params: &Params) -> wire::Secret {
+    let mut out = convert::write(secret);
+    if !params.flag(AS_FIELDS) {
+        out.spec.settings_to_labels();
+    }
+    out
+}
+
+async fn create(State(api): State<Api>, uri: Uri, Typed(body, at): Typed<wire::SecretSpec>) -> ApiResult {
+    let (spec, data) = convert::read(kind_of(&uri), body, &at)?;
     let id = SecretId::from_bits(rand::random());
     ask(&api, CreateSecret { id, spec, data }).await?;
-    Ok((StatusCode::CREATED, Json(json!({ "ID": id.to_string() }))).into_response())
+    Ok((StatusCode::CREATED, Json(Created { id: id.to_string() })).into_response())
 }
 
-async fn inspect(State(api): State<Api>, uri: Uri, Path(text): Path<String>) -> ApiResult {
+async fn inspect(State(api): State<Api>, uri: Uri, Path(text): Path<String>, params: Params) -> ApiResult {
     let kind = kind_of(&uri);
     let id = Some(cluster::secret_id(&api, kind, &text).await?);
     let found = ask(&api, ListSecrets { id, config_data: true }).await?.pop();
     let found = found.ok_or_else(|| ApiError::not_found(format!("{kind} {text} not found")))?;
-    Ok(Json(convert::write(&found)).into_response())
+    Ok(Json(written(&found, &params)).into_response())
 }
 
 async fn update(
@@ -65,10 +78,10 @@ async fn update(
     uri: Uri,
     Path(text): Path<String>,
     params: Params,
-    JsonBody(body): JsonBody,
+    Typed(body, at): Typed<wire::SecretSpec>,
 ) -> ApiResult {
     let version = super::swarm::version(&params)?;
-    let (spec, data) = convert::read(kind_of(&uri), body)?;
+    let (spec, data) = convert::read(kind_of(&uri), body, &at)?;
     let id = cluster::secret_id(&api, spec.kind, &text).await?;
     let data = Some(data).filter(|data| !data.0.is_empty());
     let new_revision = uri.path().starts_with(OWN);

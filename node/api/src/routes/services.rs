@@ -1,19 +1,18 @@
 //! Services.
 
+use crate::body::{Place, Typed};
 use crate::cluster::{self, ask};
-use crate::convert::service_in;
-use crate::convert::service_out::{self, ServiceDetail};
+use crate::convert::service::{self, ServiceDetail};
+use crate::convert::service_spec;
 use crate::error::{ApiError, ApiResult};
-use crate::fields::Fields;
 use crate::json::Json;
-use crate::request::{Filters, JsonBody, Params, labels_match, passes};
+use crate::request::{Filters, Params, labels_match, passes};
 use crate::routing::{delete, get, post};
 use crate::state::Api;
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
 use http::{HeaderMap, StatusCode};
-use serde_json::{Value, json};
 use shoal_engine::image::RegistryAuth;
 use shoal_model::cluster::Redacted;
 use shoal_model::control::ServiceView;
@@ -22,6 +21,9 @@ use shoal_model::network::NetworkSpec;
 use shoal_model::spec::{OnPartition, UpdateOrder};
 use shoal_model::zone::Zone;
 use shoal_model::{NetworkId, ServiceId, ServiceMode, ServiceSpec, fence};
+use shoal_wire::docker::service as wire;
+use shoal_wire::docker::settings::AS_FIELDS;
+use shoal_wire::docker::value::Updated;
 
 /// Maximum bytes of the credentials of a service.
 const REGISTRY_AUTH_BYTES_MAX: usize = 16 << 10;
@@ -38,14 +40,22 @@ pub(super) fn routes() -> Router<Api> {
 
 async fn list(State(api): State<Api>, params: Params) -> ApiResult {
     let filters = params.filters(&["id", "label", "mode", "name", "runtime"])?;
-    let detail = ServiceDetail { status: params.flag("status"), defaults: false };
+    let detail = ServiceDetail { defaults: false, ..detail(&params) };
     let services = cluster::services(&api).await?;
-    let services: Vec<Value> = services
+    let services: Vec<_> = services
         .iter()
         .filter(|view| matches(view, &filters))
-        .map(|view| service_out::service(view, detail))
+        .map(|view| service::write(view, detail))
         .collect();
     Ok(Json(services).into_response())
+}
+
+fn detail(params: &Params) -> ServiceDetail {
+    ServiceDetail {
+        status: params.flag("status"),
+        defaults: params.flag("insertDefaults"),
+        shoal_fields: params.flag(AS_FIELDS),
+    }
 }
 
 fn matches(view: &ServiceView, filters: &Filters) -> bool {
@@ -89,11 +99,11 @@ async fn fencing_warnings(
     Ok(warnings)
 }
 
-async fn create(State(api): State<Api>, headers: HeaderMap, JsonBody(body): JsonBody) -> ApiResult {
+async fn create(State(api): State<Api>, headers: HeaderMap, Typed(body, at): Typed<wire::ServiceSpec>) -> ApiResult {
     let registry_auth = registry_auth(&headers)?;
     cluster::require_manager(&api)?;
-    let warnings = body.warnings();
-    let mut spec = Box::new(read_spec(&api, body, None).await?);
+    let warnings = at.warnings();
+    let mut spec = Box::new(read_spec(&api, body, &at, None).await?);
     spec.registry_auth = registry_auth;
     let id = ServiceId::from_bits(rand::random());
     if spec.name.is_empty() {
@@ -101,7 +111,7 @@ async fn create(State(api): State<Api>, headers: HeaderMap, JsonBody(body): Json
     }
     warnings.extend(fencing_warnings(&api, &spec, None).await?);
     let id = ask(&api, CreateService { id, spec }).await?;
-    let answer = json!({ "ID": id.to_string(), "Warnings": warnings.take_or_null() });
+    let answer = wire::ServiceCreated { id: id.to_string(), warnings: warnings.take_or_null() };
     Ok((StatusCode::CREATED, Json(answer)).into_response())
 }
 
@@ -117,10 +127,11 @@ pub(super) async fn network_names(api: &Api) -> ApiResult<Vec<(NetworkId, Networ
 /// Reads a spec and finds the networks that it names. `stored` is the spec that it updates.
 async fn read_spec(
     api: &Api,
-    body: Fields,
+    body: wire::ServiceSpec,
+    at: &Place,
     stored: Option<&ServiceSpec>,
 ) -> ApiResult<ServiceSpec> {
-    let mut read = service_in::service_spec(body)?;
+    let mut read = service_spec::read(body, at)?;
     if let Some(stored) = stored {
         read.keep_replicas_of(stored);
     }
@@ -168,10 +179,8 @@ fn registry_auth(headers: &HeaderMap) -> ApiResult<Option<Redacted<String>>> {
 }
 
 async fn inspect(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
-    let detail =
-        ServiceDetail { status: params.flag("status"), defaults: params.flag("insertDefaults") };
     let view = cluster::service(&api, &id).await?;
-    Ok(Json(service_out::service(&view, detail)).into_response())
+    Ok(Json(service::write(&view, detail(&params))).into_response())
 }
 
 async fn update(
@@ -179,7 +188,7 @@ async fn update(
     Path(id): Path<String>,
     params: Params,
     headers: HeaderMap,
-    JsonBody(body): JsonBody,
+    Typed(body, at): Typed<wire::ServiceSpec>,
 ) -> ApiResult {
     let registry_auth = registry_auth(&headers)?;
     let version = super::swarm::version(&params)?;
@@ -202,9 +211,9 @@ async fn update(
         }
     };
     cluster::require_manager(&api)?;
-    let warnings = body.warnings();
+    let warnings = at.warnings();
     let stored = cluster::service(&api, &id).await?.service;
-    let mut spec = Box::new(read_spec(&api, body, Some(&stored.spec)).await?);
+    let mut spec = Box::new(read_spec(&api, body, &at, Some(&stored.spec)).await?);
     let id = stored.id;
     // A spec that was read and written back has none: they are never shown.
     let kept = match auth_from_previous {
@@ -219,7 +228,7 @@ async fn update(
     let newest_secrets = params.flag("newestSecrets");
     let request = UpdateService { id, version, spec, rollback, newest_secrets };
     ask(&api, request).await?;
-    Ok(Json(json!({ "Warnings": warnings.take_or_null() })).into_response())
+    Ok(Json(Updated { warnings: warnings.take_or_null() }).into_response())
 }
 
 async fn remove(State(api): State<Api>, Path(id): Path<String>) -> ApiResult {

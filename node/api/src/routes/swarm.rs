@@ -1,12 +1,13 @@
 //! The cluster itself: its making, joining, leaving, settings, tokens.
 
+use crate::body::Typed;
 use crate::cluster::{self, ask, require_manager};
 use crate::convert::cluster as convert;
-use crate::convert::node::AVAILABILITIES;
+use crate::convert::mirror::Mirror as _;
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::ops::{InitOptions, JoinOptions, LocalState};
-use crate::request::{JsonBody, Params};
+use crate::request::Params;
 use crate::routing::{get, post};
 use crate::state::Api;
 use axum::Router;
@@ -17,6 +18,9 @@ use shoal_model::cluster::Redacted;
 use shoal_model::control::request::UpdateCluster;
 use shoal_model::rpc::ErrorCode;
 use shoal_model::{ClusterSpec, NodeRole, NodeState, Version};
+use shoal_wire::docker::settings::AS_FIELDS;
+use shoal_wire::docker::swarm::{InitRequest, JoinRequest, JoinTokens, SwarmSpec};
+use shoal_wire::docker::value::Sensitive;
 use std::time::Duration;
 
 /// How long `init` waits for the node to be ready, and how often it looks.
@@ -32,11 +36,12 @@ pub(super) fn routes() -> Router<Api> {
         .route("/swarm/update", post(update))
 }
 
-async fn inspect(State(api): State<Api>) -> ApiResult {
+async fn inspect(State(api): State<Api>, params: Params) -> ApiResult {
     let cluster = cluster::cluster(&api).await?;
-    let worker = api.cluster.join_token(&cluster, NodeRole::Worker);
-    let manager = api.cluster.join_token(&cluster, NodeRole::Manager);
-    Ok(Json(convert::swarm(&cluster, &worker, &manager)).into_response())
+    let token = |role| Sensitive(api.cluster.join_token(&cluster, role));
+    let mut swarm = convert::write(&cluster, params.flag(AS_FIELDS));
+    swarm.join_tokens = Some(JoinTokens { worker: token(NodeRole::Worker), manager: token(NodeRole::Manager) });
+    Ok(Json(swarm).into_response())
 }
 
 fn require_no_cluster(api: &Api) -> ApiResult<()> {
@@ -57,31 +62,30 @@ fn require_no_cluster(api: &Api) -> ApiResult<()> {
     }
 }
 
-async fn init(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult {
+async fn init(State(api): State<Api>, Typed(body, at): Typed<InitRequest>) -> ApiResult {
     let mut base = ClusterSpec::default();
-    convert::address_pools(&mut body, &mut base)?;
-    base.data_path_port = match body.int::<u16>("DataPathPort")? {
+    convert::address_pools(&body, &mut base, &at)?;
+    base.data_path_port = match body.data_path_port {
         0 => None,
-        1..1024 => return Err(body.error("DataPathPort", "expected a port from 1024 to 65535")),
+        1..1024 => return Err(at.error("DataPathPort", "expected a port from 1024 to 65535")),
         port => Some(port),
     };
-    let (mut spec, signing_ca) = convert::cluster_spec(body.object_or_empty("Spec")?, &base)?;
+    let (mut spec, signing_ca) = convert::read_spec(body.spec, &base, &at.field("Spec"))?;
     if signing_ca.as_ref().is_some_and(|root| !root.has_key()) {
         let reason = "the first manager signs its own certificate: give the key, or change to this \
              root afterwards with `swarm ca --rotate --ca-cert FILE --external-ca …`";
-        return Err(body.error("Spec.CAConfig.SigningCAKey", reason));
+        return Err(at.error("Spec.CAConfig.SigningCAKey", reason));
     }
-    spec.autolock |= body.bool("AutoLockManagers")?;
+    spec.autolock |= body.auto_lock_managers;
     let options = InitOptions {
-        listen_addr: body.string("ListenAddr")?,
-        advertise_addr: body.string("AdvertiseAddr")?,
-        data_path_addr: body.string("DataPathAddr")?,
-        force_new_cluster: body.bool("ForceNewCluster")?,
+        listen_addr: body.listen_addr,
+        advertise_addr: body.advertise_addr,
+        data_path_addr: body.data_path_addr,
+        force_new_cluster: body.force_new_cluster,
         spec,
         signing_ca,
-        availability: body.word("Availability", &AVAILABILITIES)?.unwrap_or_default(),
+        availability: body.availability.unwrap_or_default().mirror(),
     };
-    body.done()?;
     if !options.force_new_cluster {
         require_no_cluster(&api)?;
     } else if api.cluster.local().state != LocalState::Inactive {
@@ -104,22 +108,21 @@ async fn init(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult
     Ok(Json(node_id.to_string()).into_response())
 }
 
-async fn join(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult {
+async fn join(State(api): State<Api>, Typed(body, at): Typed<JoinRequest>) -> ApiResult {
     let options = JoinOptions {
-        listen_addr: body.string("ListenAddr")?,
-        advertise_addr: body.string("AdvertiseAddr")?,
-        data_path_addr: body.string("DataPathAddr")?,
-        remote_addrs: body.strings("RemoteAddrs")?,
-        token: Redacted(body.string("JoinToken")?),
-        availability: body.word("Availability", &AVAILABILITIES)?.unwrap_or_default(),
+        listen_addr: body.listen_addr,
+        advertise_addr: body.advertise_addr,
+        data_path_addr: body.data_path_addr,
+        remote_addrs: body.remote_addrs,
+        token: Redacted(body.join_token.0),
+        availability: body.availability.unwrap_or_default().mirror(),
     };
     if options.remote_addrs.is_empty() {
-        return Err(body.error("RemoteAddrs", "at least one manager address is required"));
+        return Err(at.error("RemoteAddrs", "at least one manager address is required"));
     }
     if options.token.0.is_empty() {
-        return Err(body.error("JoinToken", "a join token is required"));
+        return Err(at.error("JoinToken", "a join token is required"));
     }
-    body.done()?;
     match api.cluster.local().state {
         // A node that could not return joins again: with the same key it is the same node.
         LocalState::Error(_) => api.cluster.join(options).await?,
@@ -156,10 +159,10 @@ pub(super) fn version(params: &Params) -> ApiResult<Version> {
     }
 }
 
-async fn update(State(api): State<Api>, params: Params, JsonBody(body): JsonBody) -> ApiResult {
+async fn update(State(api): State<Api>, params: Params, Typed(body, at): Typed<SwarmSpec>) -> ApiResult {
     require_manager(&api)?;
     let current = cluster::cluster(&api).await?;
-    let (spec, signing_ca) = convert::cluster_spec(body, &current.spec)?;
+    let (spec, signing_ca) = convert::read_spec(body, &current.spec, &at)?;
     let unseals = current.spec.autolock && !spec.autolock;
     let request = UpdateCluster {
         version: version(&params)?,

@@ -118,7 +118,7 @@ async fn info(State(api): State<Api>, version: ApiVersion) -> ApiResult {
         let swarm = &mut out["Swarm"];
         match tokio::time::timeout(OVERVIEW_TIMEOUT, overview(&api)).await {
             Ok(Ok((nodes, cluster))) => {
-                swarm["Cluster"] = convert::cluster::info(&cluster);
+                swarm["Cluster"] = json!(convert::cluster::write(&cluster, false));
                 add_nodes(&mut out, &nodes, &cluster);
             }
             Ok(Err(err)) => swarm["Error"] = json!(err.message()),

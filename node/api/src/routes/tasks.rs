@@ -1,7 +1,7 @@
 //! Tasks.
 
 use crate::cluster;
-use crate::convert::task_out;
+use crate::convert::task as convert;
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::request::{Filters, Params, labels_match, passes};
@@ -11,9 +11,9 @@ use crate::task_list::{self, Row};
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
-use serde_json::Value;
 use shoal_model::network::Network;
 use shoal_model::{NetworkId, NodeId, ServiceId, Task, TaskState};
+use shoal_wire::docker::task as wire;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Docker's filter takes every task state, even those that are never desired. Its `accepted` is our `ready`.
@@ -74,7 +74,7 @@ async fn list(State(api): State<Api>, params: Params) -> ApiResult {
     let networks = networks_of(&api, &tasks).await?;
     // Only the progress display of Docker's client sends this filter. It counts the slots and nodes of all rows.
     let has_history = !filters.contains_key("_up-to-date");
-    let tasks: Vec<Value> = tasks
+    let tasks: Vec<_> = tasks
         .into_iter()
         .filter(|task| services.as_ref().is_none_or(|ids| ids.contains(&task.service_id)))
         .filter(|task| {
@@ -87,10 +87,10 @@ async fn list(State(api): State<Api>, params: Params) -> ApiResult {
     Ok(Json(tasks).into_response())
 }
 
-fn written(row: &Row, networks: &BTreeMap<NetworkId, Network>) -> Value {
-    let mut out = task_out::task(&row.task, networks);
+fn written(row: &Row, networks: &BTreeMap<NetworkId, Network>) -> wire::Task {
+    let mut out = convert::write(&row.task, networks);
     if let Some(origin) = row.origin {
-        out["Shoal"]["TaskID"] = origin.task_id.to_string().into();
+        out.shoal.task_id = origin.task_id.to_string();
     }
     out
 }
@@ -132,7 +132,7 @@ fn matches(task: &Task, filters: &Filters) -> bool {
     let (id, name) = (task.id.to_string(), task.name());
     let desired = |value: &str| match value.to_ascii_lowercase().as_str() {
         "accepted" => task.desired == TaskState::Ready,
-        state => task_out::desired_state(task).as_str() == state,
+        state => convert::desired_state(task).as_str() == state,
     };
     passes(filters, "id", |value| id.starts_with(value))
         && passes(filters, "name", |value| name.starts_with(value))

@@ -1,0 +1,163 @@
+//! Moves Shoal's own settings between their fields and `shoal.*` labels.
+//!
+//! Docker's client drops the fields that it does not know, but keeps labels. So it sets a setting by a label, and is
+//! shown labels, which it sends back with an update. The names of the labels are in [`super::settings`].
+
+use super::value::Labels;
+use crate::go::is_default;
+use ipnet::IpNet;
+use std::net::IpAddr;
+use std::str::FromStr;
+
+const MS_PER_S: u64 = 1_000;
+
+/// A spec that has settings of Shoal's own.
+pub trait HasSettings {
+    /// Moves each setting in the given direction.
+    fn transfer(&mut self, direction: Direction) -> Result<(), LabelError>;
+
+    /// Moves the settings out of the labels. A label overrides its field.
+    ///
+    /// # Errors
+    /// A label has a wrong value, or is about a probe setting or a port that does not exist.
+    fn labels_to_settings(&mut self) -> Result<(), LabelError> {
+        self.transfer(Direction::ToSettings)
+    }
+
+    /// Moves the settings into labels, for Docker's client.
+    fn settings_to_labels(&mut self) {
+        // Only the reading of a label can fail.
+        drop(self.transfer(Direction::ToLabels));
+    }
+}
+
+/// Where settings move to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Direction {
+    ToSettings,
+    ToLabels,
+}
+
+/// A `shoal.*` label is wrong.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("invalid `Labels.{label}`: {reason}")]
+pub struct LabelError {
+    pub label: String,
+    pub reason: String,
+}
+
+/// How a setting is written as text, in a label or as the value of a flag.
+pub struct Form<T> {
+    /// Completes "expected …" in an error.
+    pub expected: &'static str,
+    pub parse: fn(&str) -> Option<T>,
+    show: fn(&T) -> String,
+}
+
+impl<T: FromStr + ToString> Form<T> {
+    /// A word or a number.
+    pub const fn plain(expected: &'static str) -> Self {
+        Self { expected, parse: |text| text.parse().ok(), show: T::to_string }
+    }
+}
+
+/// Any text.
+pub const TEXT: Form<String> = Form::plain("a text");
+
+/// A duration of at least a millisecond, in milliseconds.
+pub const MILLISECONDS: Form<u64> = Form {
+    expected: "a duration such as 3s or 500ms",
+    parse: |text| Some(shoal_units::parse_nanos(text)? / 1_000_000).filter(|ms| *ms > 0),
+    show: |ms| format!("{ms}ms"),
+};
+
+/// Like [`MILLISECONDS`], or zero.
+pub const MILLISECONDS_OR_ZERO: Form<u64> = Form {
+    parse: |text| shoal_units::parse_nanos(text).filter(|ns| *ns == 0).or((MILLISECONDS.parse)(text)),
+    ..MILLISECONDS
+};
+
+/// A duration of whole seconds, at least one.
+pub const SECONDS: Form<u32> = Form {
+    expected: "whole seconds, such as 30s or 10m",
+    parse: |text| ((MILLISECONDS.parse)(text).filter(|ms| ms % MS_PER_S == 0)? / MS_PER_S).try_into().ok(),
+    show: |seconds| format!("{seconds}s"),
+};
+
+/// A number of 1 or more.
+pub const COUNT: Form<u64> = Form {
+    parse: |text| text.parse().ok().filter(|count| *count > 0),
+    ..Form::plain("a number of 1 or more")
+};
+
+/// A size in bytes.
+pub const BYTES: Form<i64> = Form {
+    parse: |text| shoal_units::parse_size(text)?.try_into().ok(),
+    ..Form::plain("a size such as 256m")
+};
+
+/// Texts with commas between them.
+pub const LIST: Form<Vec<String>> = Form {
+    expected: "a list",
+    parse: |text| Some(text.split_terminator(',').map(|item| item.trim().to_owned()).collect()),
+    show: |items| items.join(","),
+};
+
+/// Addresses or blocks of addresses, with commas between them.
+pub const BLOCKS: Form<Vec<IpNet>> = Form {
+    expected: "addresses or blocks such as 10.0.0.0/8",
+    parse: |text| {
+        let address = |text: &str| text.parse::<IpAddr>().ok().map(IpNet::from);
+        text.split(',').map(str::trim).map(|it| it.parse().ok().or_else(|| address(it))).collect()
+    },
+    show: |blocks| Vec::from_iter(blocks.iter().map(IpNet::to_string)).join(","),
+};
+
+/// The labels of one spec, while its settings move.
+pub(crate) struct Transfer<'a> {
+    pub(crate) labels: &'a mut Labels,
+    pub(crate) direction: Direction,
+}
+
+impl Transfer<'_> {
+    /// Moves a setting that is unset while it is `None`.
+    pub(crate) fn optional<T>(
+        &mut self,
+        label: &str,
+        field: &mut Option<T>,
+        form: Form<T>,
+    ) -> Result<(), LabelError> {
+        if self.direction == Direction::ToLabels {
+            self.labels.extend(field.take().map(|value| (label.to_owned(), (form.show)(&value))));
+        } else if let Some(text) = self.labels.remove(label) {
+            *field = Some((form.parse)(&text).ok_or_else(|| LabelError {
+                label: label.to_owned(),
+                reason: format!("`{text}`: expected {}", form.expected),
+            })?);
+        }
+        Ok(())
+    }
+
+    /// Moves a setting that is unset while it has its default value.
+    pub(crate) fn plain<T: Default + PartialEq>(
+        &mut self,
+        label: &str,
+        field: &mut T,
+        form: Form<T>,
+    ) -> Result<(), LabelError> {
+        let mut value = Some(std::mem::take(field)).filter(|value| !is_default(value));
+        let moved = self.optional(label, &mut value, form);
+        *field = value.unwrap_or_default();
+        moved
+    }
+
+    /// Refuses a label that begins with `prefix` and that no setting has taken.
+    pub(crate) fn refuse_rest(&self, prefix: &str, reason: &str) -> Result<(), LabelError> {
+        match self.labels.keys().find(|label| label.starts_with(prefix)) {
+            Some(label) if self.direction == Direction::ToSettings => {
+                Err(LabelError { label: label.clone(), reason: reason.to_owned() })
+            }
+            _ => Ok(()),
+        }
+    }
+}

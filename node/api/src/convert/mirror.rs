@@ -1,0 +1,52 @@
+//! Enums that the API and the model have with the same variants.
+
+use shoal_model::{node, schedule, service, spec};
+use shoal_wire::docker as wire;
+
+/// An enum that has a counterpart on the other side of the API.
+pub(crate) trait Mirror {
+    type Other;
+
+    /// The variant of the same name.
+    fn mirror(self) -> Self::Other;
+}
+
+/// Implements [`Mirror`] in one direction. The match is exhaustive, so a new variant must be added here.
+macro_rules! one_way {
+    ($from:ty => $to:ty: $($variant:ident)*) => {
+        impl Mirror for $from {
+            type Other = $to;
+
+            fn mirror(self) -> $to {
+                match self {
+                    $(Self::$variant => <$to>::$variant,)*
+                }
+            }
+        }
+    };
+}
+
+macro_rules! both_ways {
+    ($model:ty, $wire:ty: $($variant:ident)*) => {
+        one_way!($model => $wire: $($variant)*);
+        one_way!($wire => $model: $($variant)*);
+    };
+}
+
+both_ways!(spec::FailureAction, wire::service::FailureAction: Pause Continue Rollback);
+both_ways!(spec::UpdateOrder, wire::service::UpdateOrder: StopFirst StartFirst);
+both_ways!(spec::EndpointMode, wire::service::EndpointMode: Vip DnsRoundRobin);
+both_ways!(spec::PublishMode, wire::service::PublishMode: Ingress Host);
+both_ways!(spec::RestartCondition, wire::task_spec::RestartCondition: None OnFailure Any);
+both_ways!(spec::OnPartition, wire::settings::OnPartition: Stop Keep);
+both_ways!(schedule::Overlap, wire::settings::Overlap: Skip Queue Replace);
+both_ways!(node::NodeRole, wire::node::NodeRole: Worker Manager);
+both_ways!(node::Availability, wire::node::Availability: Active Pause Drain);
+one_way!(spec::Protocol => wire::service::Protocol: Tcp Udp);
+one_way!(node::NodeState => wire::node::NodeState: Unknown Down Ready Disconnected);
+one_way!(node::DiskShortage => wire::node::DiskShortage: Space Inodes);
+one_way!(service::UpdateState => wire::service::UpdateState:
+    Updating Paused Completed RollbackStarted RollbackPaused RollbackCompleted);
+one_way!(shoal_model::TaskState => wire::task::TaskState:
+    New Pending Assigned Accepted Preparing Ready Starting Running
+    Complete Shutdown Failed Rejected Remove Orphaned);

@@ -1,0 +1,101 @@
+//! Writes services.
+
+use super::mirror::Mirror as _;
+use super::{common, service_spec, task_spec};
+use crate::time::rfc3339;
+use shoal_model::ServiceSpec;
+use shoal_model::control::ServiceView;
+use shoal_model::network::ServiceVip;
+use shoal_model::service::UpdateStatus;
+use shoal_model::spec::{FailureAction, UpdateConfig};
+use shoal_wire::docker::labels::HasSettings as _;
+use shoal_wire::docker::service as wire;
+use shoal_wire::docker::value::Version;
+
+/// Grace before SIGKILL when the spec names none, in nanoseconds.
+const STOP_GRACE_DEFAULT_NS: u64 = 10_000_000_000;
+
+/// What a client may request along with a service.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct ServiceDetail {
+    /// The numbers of tasks (`status=true`).
+    pub(crate) status: bool,
+    /// Defaults in place of absent fields (`insertDefaults=true`).
+    pub(crate) defaults: bool,
+    /// Shoal's own settings in their fields. Otherwise the specs have the form that Docker's clients can send back.
+    pub(crate) shoal_fields: bool,
+}
+
+/// Writes a service.
+pub(crate) fn write(view: &ServiceView, detail: ServiceDetail) -> wire::Service {
+    let service = &view.service;
+    let for_client = |mut spec: wire::ServiceSpec| {
+        if !detail.shoal_fields {
+            spec.settings_to_labels();
+            task_spec::add_healthcheck_alias(&mut spec.task_template);
+        }
+        spec
+    };
+    let write_spec = if detail.defaults { with_defaults } else { service_spec::write };
+    let spec = for_client(write_spec(&service.spec));
+    // The object's ports have the numbers that were assigned.
+    let ports = if service.ports.is_empty() { &service.spec.endpoint.ports } else { &service.ports };
+    let secrets = service.spec.task.container.secrets.iter();
+    let (version, created_at, updated_at) = common::meta(&service.meta);
+    wire::Service {
+        id: service.id.to_string(),
+        version,
+        created_at,
+        updated_at,
+        endpoint: wire::Endpoint {
+            spec: spec.endpoint_spec.clone().unwrap_or_default(),
+            ports: ports.iter().map(service_spec::write_published).collect(),
+            virtual_ips: service.vips.iter().flat_map(virtual_ips).collect(),
+        },
+        spec,
+        previous_spec: service.previous_spec.as_deref().map(|it| for_client(service_spec::write(it)).into()),
+        update_status: service.update_status.as_ref().map(update_status),
+        job_status: service.spec.job.map(|_| wire::JobStatus {
+            job_iteration: Version { index: service.spec_version },
+            last_execution: rfc3339(service.rerun_at.unwrap_or(service.meta.created_at)),
+        }),
+        service_status: detail.status.then_some(wire::ServiceStatus {
+            running_tasks: view.running_tasks,
+            desired_tasks: view.desired_tasks,
+            completed_tasks: view.completed_tasks,
+        }),
+        shoal: wire::ServiceDetails {
+            revisions: secrets.map(|used| (used.id.to_string(), used.revision)).collect(),
+            crash_looping_tasks: if detail.status { view.crash_looping_tasks } else { 0 },
+        },
+    }
+}
+
+fn with_defaults(spec: &ServiceSpec) -> wire::ServiceSpec {
+    let mut out = service_spec::write_whole(spec);
+    out.task_template.container_spec.stop_grace_period.get_or_insert(STOP_GRACE_DEFAULT_NS);
+    if !spec.has_rollback && spec.job.is_none() {
+        let failure_action = match spec.update.failure_action {
+            FailureAction::Rollback => FailureAction::Pause,
+            other => other,
+        };
+        let config = UpdateConfig { failure_action, ..spec.update };
+        out.rollback_config = Some(service_spec::write_update(&config));
+    }
+    out
+}
+
+/// A virtual address belongs to no subnet's link, so each is written as a block of one address.
+fn virtual_ips(vip: &ServiceVip) -> impl Iterator<Item = wire::VirtualIp> {
+    let both = [Some(format!("{}/32", vip.ipv4)), vip.ipv6.map(|ipv6| format!("{ipv6}/128"))];
+    both.into_iter().flatten().map(|addr| wire::VirtualIp { network_id: vip.network_id.to_string(), addr })
+}
+
+fn update_status(status: &UpdateStatus) -> wire::UpdateStatus {
+    wire::UpdateStatus {
+        state: status.state.mirror(),
+        started_at: rfc3339(status.started_at),
+        completed_at: status.completed_at.map(rfc3339),
+        message: status.message.clone(),
+    }
+}

@@ -1,0 +1,77 @@
+//! Reads and writes Shoal's own settings of a service.
+
+use super::mirror::Mirror as _;
+use crate::body::Place;
+use crate::error::ApiResult;
+use shoal_model::ServiceSpec;
+use shoal_model::probe::{Probe, ProbeKind};
+use shoal_model::schedule::Schedule;
+use shoal_model::zone::Zone;
+use shoal_wire::docker::settings::{self as wire, ServiceSettings};
+use shoal_wire::go::is_default;
+
+/// Puts the settings into `spec`. A time zone has no rules yet, because they are in a file.
+pub(super) fn read(settings: ServiceSettings, spec: &mut ServiceSpec, at: &Place) -> ApiResult<()> {
+    spec.schedule = read_schedule(&settings, at)?;
+    spec.on_partition = settings.on_partition.map(|it| it.mirror());
+    spec.down_limit_ms = settings.down_limit_ms;
+    spec.update_deadline_ms = settings.update_deadline_ms;
+    spec.endpoint.sticky_s = settings.sticky_seconds;
+    spec.task.readiness = read_probe(settings.readiness, ProbeKind::Readiness, &at.field("Readiness"))?;
+    spec.task.liveness = read_probe(settings.liveness, ProbeKind::Liveness, &at.field("Liveness"))?;
+    spec.task.container.privileged = settings.privileged;
+    spec.task.container.devices = settings.devices;
+    spec.task.container.shm_size_bytes = settings.shm_size_bytes;
+    Ok(())
+}
+
+pub(super) fn write(spec: &ServiceSpec) -> ServiceSettings {
+    let (schedule, container) = (spec.schedule.as_ref(), &spec.task.container);
+    ServiceSettings {
+        schedule: schedule.map(|it| it.times.clone()),
+        time_zone: schedule.map(|it| it.zone.name.clone()).filter(|name| !name.is_empty()),
+        overlap: schedule.map(|it| it.overlap.mirror()),
+        on_partition: spec.on_partition.map(|it| it.mirror()),
+        down_limit_ms: spec.down_limit_ms,
+        update_deadline_ms: spec.update_deadline_ms,
+        sticky_seconds: spec.endpoint.sticky_s,
+        readiness: spec.task.readiness.clone().map(write_probe).unwrap_or_default(),
+        liveness: spec.task.liveness.clone().map(write_probe).unwrap_or_default(),
+        privileged: container.privileged,
+        devices: container.devices.clone(),
+        shm_size_bytes: container.shm_size_bytes,
+    }
+}
+
+fn read_schedule(settings: &ServiceSettings, at: &Place) -> ApiResult<Option<Schedule>> {
+    let ServiceSettings { schedule, time_zone, overlap, .. } = settings;
+    let Some(times) = schedule.clone() else {
+        let stray = time_zone.as_ref().map(|_| "TimeZone").or(overlap.map(|_| "Overlap"));
+        let reason = "it needs `--schedule`, or the label `shoal.schedule`";
+        return stray.map_or(Ok(None), |name| Err(at.error(name, reason)));
+    };
+    let zone = Zone::named(time_zone.as_deref().unwrap_or_default());
+    Ok(Some(Schedule { times, zone, overlap: overlap.unwrap_or_default().mirror() }))
+}
+
+fn read_probe(probe: wire::Probe, kind: ProbeKind, at: &Place) -> ApiResult<Option<Probe>> {
+    if is_default(&probe) {
+        return Ok(None);
+    }
+    let wire::Probe { check, interval_ms, timeout_ms, retries, start_period_ms } = probe;
+    let Some(check) = check else {
+        let (flag, label) = (kind.as_str(), kind.label());
+        let reason = format!("there is no such probe: use `--{flag}`, or set `{label}` too");
+        return Err(at.error("Check", reason));
+    };
+    if kind == ProbeKind::Readiness && start_period_ms != 0 {
+        return Err(at.error("StartPeriodMs", "only a liveness probe has a start period"));
+    }
+    let probe = Probe { check, interval_ms, timeout_ms, retries, start_period_ms };
+    Ok(Some(probe).filter(|probe| probe.check != "none"))
+}
+
+fn write_probe(probe: Probe) -> wire::Probe {
+    let Probe { check, interval_ms, timeout_ms, retries, start_period_ms } = probe;
+    wire::Probe { check: Some(check), interval_ms, timeout_ms, retries, start_period_ms }
+}

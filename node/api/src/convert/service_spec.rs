@@ -1,0 +1,227 @@
+//! Reads and writes the spec of a service. What is written reads back as the same spec, so that a client may read,
+//! modify and write.
+
+use super::mirror::Mirror as _;
+use super::service_networks::{self, NamedNetwork};
+use super::{oddities, service_settings, task_spec};
+use crate::body::Place;
+use crate::error::ApiResult;
+use shoal_model::network::NetworkSpec;
+use shoal_model::spec::{
+    EndpointSpec, Job, OmittedSections, PortConfig, Protocol, PublishMode, UpdateConfig,
+};
+use shoal_model::{NetworkId, ServiceMode, ServiceSpec};
+use shoal_wire::docker::labels::HasSettings as _;
+use shoal_wire::docker::service as wire;
+use shoal_wire::docker::settings::PortSettings;
+use shoal_wire::go::is_default;
+
+/// A spec as it was read: which networks of the cluster it names is not known yet.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct ReadSpec {
+    spec: ServiceSpec,
+    networks: Vec<NamedNetwork>,
+    /// Its mode is `Replicated`, without a number.
+    lacks_replicas: bool,
+}
+
+impl ReadSpec {
+    /// Whether [`Self::resolve`] needs the networks of the cluster.
+    pub(crate) fn names_networks(&self) -> bool {
+        !self.networks.is_empty()
+    }
+
+    /// The name of the service; empty if it has none.
+    pub(crate) fn name(&self) -> &str {
+        &self.spec.name
+    }
+
+    /// Keeps the replicas of the service that the spec updates, unless the spec has a number of its own.
+    pub(crate) fn keep_replicas_of(&mut self, stored: &ServiceSpec) {
+        if self.lacks_replicas && stored.mode_name() == self.spec.mode_name() {
+            self.spec.mode = stored.mode.clone();
+        }
+    }
+
+    /// The spec with its networks found among those of the cluster.
+    pub(crate) fn resolve(self, known: &[(NetworkId, NetworkSpec)]) -> ApiResult<ServiceSpec> {
+        let mut spec = self.spec;
+        service_networks::resolve(self.networks, known, &mut spec.task)?;
+        Ok(spec)
+    }
+}
+
+/// Reads the body of a service's creation or change. Shoal's own settings may be in their fields or in labels.
+pub(crate) fn read(mut body: wire::ServiceSpec, at: &Place) -> ApiResult<ReadSpec> {
+    body.labels_to_settings().map_err(|err| at.label_error(err))?;
+    let omitted = OmittedSections {
+        endpoint: body.endpoint_spec.is_none(),
+        placement: body.task_template.placement.is_none(),
+        resources: body.task_template.resources.is_none(),
+    };
+    let (task, mut networks) = task_spec::read(body.task_template, &at.field("TaskTemplate"))?;
+    let old_place = at.each("Networks", body.networks, service_networks::read)?;
+    if networks.is_empty() {
+        networks = old_place;
+    }
+    let (mode, job) = read_mode(&body.mode, &at.field("Mode"))?;
+    let usual = UpdateConfig::default();
+    let unmonitored = UpdateConfig { monitor_ns: 0, ..usual };
+    let mut spec = ServiceSpec {
+        name: body.name,
+        labels: body.labels,
+        task,
+        mode,
+        job,
+        omitted,
+        update: read_update(body.update_config, unmonitored, &at.field("UpdateConfig"))?,
+        has_rollback: body.rollback_config.is_some(),
+        rollback: read_update(body.rollback_config, usual, &at.field("RollbackConfig"))?,
+        endpoint: read_endpoint(body.endpoint_spec.unwrap_or_default(), &at.field("EndpointSpec"))?,
+        ..ServiceSpec::default()
+    };
+    service_settings::read(body.shoal, &mut spec, &at.field("Shoal"))?;
+    oddities::settle(&mut spec, &mut networks).into_iter().for_each(|text| at.warn(text));
+    let lacks_replicas = body.mode.replicated.is_some_and(|it| it.replicas.is_none());
+    Ok(ReadSpec { spec, networks, lacks_replicas })
+}
+
+/// Writes a spec, with Shoal's own settings in their fields, and without the sections that the client omitted.
+pub(crate) fn write(spec: &ServiceSpec) -> wire::ServiceSpec {
+    let mut out = write_whole(spec);
+    out.endpoint_spec.take_if(|_| spec.omitted.endpoint);
+    out.task_template.placement.take_if(|_| spec.omitted.placement);
+    out.task_template.resources.take_if(|_| spec.omitted.resources);
+    out
+}
+
+/// Like [`write`], with every section.
+pub(super) fn write_whole(spec: &ServiceSpec) -> wire::ServiceSpec {
+    let endpoint = &spec.endpoint;
+    wire::ServiceSpec {
+        name: spec.name.clone(),
+        labels: spec.labels.clone(),
+        task_template: task_spec::write(&spec.task),
+        mode: write_mode(spec),
+        update_config: spec.job.is_none().then(|| write_update(&spec.update)),
+        rollback_config: spec.has_rollback.then(|| write_update(&spec.rollback)),
+        networks: Vec::new(),
+        endpoint_spec: Some(wire::EndpointSpec {
+            mode: Some(endpoint.mode.mirror()),
+            ports: endpoint.ports.iter().map(write_port).collect(),
+        }),
+        shoal: service_settings::write(spec),
+    }
+}
+
+fn read_mode(mode: &wire::ServiceMode, at: &Place) -> ApiResult<(ServiceMode, Option<Job>)> {
+    let replicated = |it: &wire::Replicated| ServiceMode::Replicated { replicas: it.replicas.unwrap_or(1) };
+    let job = |it: &wire::ReplicatedJob| {
+        let max_concurrent = it.max_concurrent.unwrap_or(1);
+        let replicas = it.total_completions.unwrap_or(max_concurrent);
+        (ServiceMode::Replicated { replicas }, Some(Job { max_concurrent }))
+    };
+    let unlimited = Some(Job { max_concurrent: u64::MAX });
+    let all = [
+        ("Replicated", mode.replicated.as_ref().map(|it| (replicated(it), None))),
+        ("Global", mode.global.as_ref().map(|_| (ServiceMode::Global, None))),
+        ("ReplicatedJob", mode.replicated_job.as_ref().map(job)),
+        ("GlobalJob", mode.global_job.as_ref().map(|_| (ServiceMode::Global, unlimited))),
+    ];
+    let mut given = all.into_iter().filter_map(|(name, mode)| Some((name, mode?)));
+    match (given.next(), given.next()) {
+        (_, Some((name, _))) => Err(at.error(name, "must specify only one service mode")),
+        (first, None) => Ok(first.map(|(_, mode)| mode).unwrap_or_default()),
+    }
+}
+
+fn write_mode(spec: &ServiceSpec) -> wire::ServiceMode {
+    let mut out = wire::ServiceMode::default();
+    match (&spec.mode, spec.job) {
+        (&ServiceMode::Replicated { replicas }, None) => {
+            out.replicated = Some(wire::Replicated { replicas: Some(replicas) });
+        }
+        (&ServiceMode::Replicated { replicas }, Some(job)) => {
+            let (max_concurrent, total_completions) = (Some(job.max_concurrent), Some(replicas));
+            out.replicated_job = Some(wire::ReplicatedJob { max_concurrent, total_completions });
+        }
+        (ServiceMode::Global, None) => out.global = Some(wire::Global {}),
+        (ServiceMode::Global, Some(_)) => out.global_job = Some(wire::Global {}),
+    }
+    out
+}
+
+/// An absent config is `default`. In one that is given, an absent field is Go's zero.
+fn read_update(
+    config: Option<wire::UpdateConfig>,
+    default: UpdateConfig,
+    at: &Place,
+) -> ApiResult<UpdateConfig> {
+    let Some(config) = config else { return Ok(default) };
+    if !(0.0..=1.0).contains(&config.max_failure_ratio) {
+        return Err(at.error("MaxFailureRatio", "expected a ratio from 0 to 1"));
+    }
+    Ok(UpdateConfig {
+        parallelism: config.parallelism,
+        delay_ns: config.delay,
+        failure_action: config.failure_action.mirror(),
+        monitor_ns: if config.monitor == 0 { default.monitor_ns } else { config.monitor },
+        max_failure_permille: (config.max_failure_ratio * 1000.0).round() as u32,
+        order: config.order.mirror(),
+    })
+}
+
+pub(super) fn write_update(config: &UpdateConfig) -> wire::UpdateConfig {
+    wire::UpdateConfig {
+        parallelism: config.parallelism,
+        delay: config.delay_ns,
+        failure_action: config.failure_action.mirror(),
+        monitor: config.monitor_ns,
+        max_failure_ratio: f64::from(config.max_failure_permille) / 1000.0,
+        order: config.order.mirror(),
+    }
+}
+
+fn read_endpoint(endpoint: wire::EndpointSpec, at: &Place) -> ApiResult<EndpointSpec> {
+    let ports = at.each("Ports", endpoint.ports, read_port)?;
+    Ok(EndpointSpec { mode: endpoint.mode.unwrap_or_default().mirror(), ports, sticky_s: None })
+}
+
+fn read_port(port: wire::PortConfig, at: &Place) -> ApiResult<PortConfig> {
+    let protocol = match port.protocol {
+        wire::Protocol::Tcp => Protocol::Tcp,
+        wire::Protocol::Udp => Protocol::Udp,
+        wire::Protocol::Sctp => {
+            let reason = "a service can't publish SCTP: put it into the network `host`, without ports";
+            return Err(at.error("Protocol", reason));
+        }
+    };
+    if port.target_port == 0 {
+        return Err(at.error("TargetPort", "expected a port from 1 to 65535"));
+    }
+    let mode = port.publish_mode.mirror();
+    if mode == PublishMode::Host && !is_default(&port.shoal) {
+        let reason = "addresses and clients can only be set for ports of mode `ingress`";
+        return Err(at.error("Shoal", reason));
+    }
+    let PortSettings { addresses: addrs, allow } = port.shoal;
+    let (name, target, published) = (port.name, port.target_port, port.published_port);
+    Ok(PortConfig { name, protocol, target, published, mode, addrs, allow })
+}
+
+fn write_port(port: &PortConfig) -> wire::PortConfig {
+    let shoal = PortSettings { addresses: port.addrs.clone(), allow: port.allow.clone() };
+    wire::PortConfig { shoal, ..write_published(port) }
+}
+
+/// Writes a port for the status of a service or a task, which has only Docker's fields.
+pub(super) fn write_published(port: &PortConfig) -> wire::PortConfig {
+    wire::PortConfig {
+        name: port.name.clone(),
+        protocol: port.protocol.mirror(),
+        target_port: port.target,
+        published_port: port.published,
+        publish_mode: port.mode.mirror(),
+        shoal: PortSettings::default(),
+    }
+}
