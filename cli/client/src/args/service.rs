@@ -128,14 +128,6 @@ pub(crate) enum EndpointMode {
     Dnsrr,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum OnPartition {
-    /// Stop the tasks after 10s, so that a slot never runs twice
-    Stop,
-    /// Keep the tasks running
-    Keep,
-}
-
 // What `create` and `update` have in common.
 #[derive(Debug, Default, Args)]
 pub(crate) struct SpecFlags {
@@ -145,15 +137,6 @@ pub(crate) struct SpecFlags {
     /// Tasks of a replicated job that run at a time (default: all)
     #[arg(long)]
     pub(crate) max_concurrent: Option<u64>,
-    /// Run as a job at these times: "30 2 * * *", @hourly, @daily, "@every 90s", @never
-    #[arg(long)]
-    pub(crate) schedule: Option<String>,
-    /// Time zone of the schedule (e.g. Europe/Berlin; default UTC)
-    #[arg(long)]
-    pub(crate) time_zone: Option<String>,
-    /// When a run is due before the last one has ended: skip (default), queue, replace
-    #[arg(long, value_parser = ["skip", "queue", "replace"], hide_possible_values = true)]
-    pub(crate) overlap: Option<String>,
     /// Override the image's default entrypoint (one argument, split with shell quoting rules)
     #[arg(long, allow_hyphen_values = true)]
     pub(crate) entrypoint: Option<String>,
@@ -175,12 +158,6 @@ pub(crate) struct SpecFlags {
     /// Mount the root file system read-only
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub(crate) read_only: Option<bool>,
-    /// Give the tasks all capabilities and devices of their nodes
-    #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
-    pub(crate) privileged: Option<bool>,
-    /// Size of /dev/shm
-    #[arg(long)]
-    pub(crate) shm_size: Option<String>,
     /// seccomp=FILE|unconfined|builtin, apparmor=unconfined|default, label=disable,
     /// no-new-privileges[=false]
     #[arg(long)]
@@ -220,7 +197,7 @@ pub(crate) struct SpecFlags {
     pub(crate) reserve_memory: Option<String>,
     /// Maximum number of tasks per node (0 for unlimited)
     #[arg(long)]
-    pub(crate) replicas_max_per_node: Option<i64>,
+    pub(crate) replicas_max_per_node: Option<u64>,
     /// When to restart: none, on-failure, any
     #[arg(long)]
     pub(crate) restart_condition: Option<String>,
@@ -229,13 +206,13 @@ pub(crate) struct SpecFlags {
     pub(crate) restart_delay: Option<String>,
     /// Maximum number of restarts within the restart window
     #[arg(long)]
-    pub(crate) restart_max_attempts: Option<i64>,
+    pub(crate) restart_max_attempts: Option<u64>,
     /// Window in which restarts are counted
     #[arg(long)]
     pub(crate) restart_window: Option<String>,
     /// Maximum number of tasks updated simultaneously (0 to update all at once)
     #[arg(long)]
-    pub(crate) update_parallelism: Option<i64>,
+    pub(crate) update_parallelism: Option<u64>,
     /// Delay between updates
     #[arg(long)]
     pub(crate) update_delay: Option<String>,
@@ -251,12 +228,9 @@ pub(crate) struct SpecFlags {
     /// Update order: stop-first or start-first
     #[arg(long, value_parser = ["stop-first", "start-first"], hide_possible_values = true)]
     pub(crate) update_order: Option<String>,
-    /// Fail an update that makes no progress for this long (default 10m, 0 to disable)
-    #[arg(long, value_name = "DURATION")]
-    pub(crate) update_deadline: Option<String>,
     /// Tasks rolled back at a time (0 for all). Without any --rollback-* flag, --update-* applies
     #[arg(long)]
-    pub(crate) rollback_parallelism: Option<i64>,
+    pub(crate) rollback_parallelism: Option<u64>,
     /// Delay between the batches of a rollback
     #[arg(long)]
     pub(crate) rollback_delay: Option<String>,
@@ -275,7 +249,7 @@ pub(crate) struct SpecFlags {
     #[command(flatten)]
     pub(crate) health: super::container::HealthFlags,
     #[command(flatten)]
-    pub(crate) probes: ProbeFlags,
+    pub(crate) settings: crate::spec::settings::SettingFlags,
     /// Log driver: json-file, local, journald, syslog, gelf, fluentd or none
     #[arg(long)]
     pub(crate) log_driver: Option<String>,
@@ -285,20 +259,9 @@ pub(crate) struct SpecFlags {
     /// Tune the host's OOM preferences (-1000 to 1000)
     #[arg(long, allow_hyphen_values = true)]
     pub(crate) oom_score_adj: Option<i64>,
-    /// Action to take on tasks when their node loses contact with the managers (default: keep)
-    #[arg(long)]
-    pub(crate) on_partition: Option<OnPartition>,
-    /// Time a node can be unreachable before its tasks are replaced (default: the cluster's
-    /// setting, 3s)
-    #[arg(long)]
-    pub(crate) down_limit: Option<String>,
     /// Resolve the service name to one virtual address (vip) or to the tasks' addresses (dnsrr)
     #[arg(long)]
     pub(crate) endpoint_mode: Option<EndpointMode>,
-    /// Route each client to the same task until the client has been idle for this long (e.g. 10m; 0
-    /// to disable)
-    #[arg(long, value_name = "DURATION")]
-    pub(crate) sticky: Option<String>,
     /// Send your credentials for the image's registry to the nodes
     #[arg(long)]
     pub(crate) with_registry_auth: bool,
@@ -648,36 +611,4 @@ pub(crate) struct PortForwardArgs {
     /// PORT, LOCAL:PORT, or :PORT for any free local port
     #[arg(required = true, value_name = "PORT")]
     pub(crate) ports: Vec<String>,
-}
-
-#[derive(Debug, Default, Args)]
-pub(crate) struct ProbeFlags {
-    /// Keep a task out of rotation while this fails: http:PORT[/PATH], tcp:PORT,
-    /// grpc:PORT[/SERVICE], cmd:COMMAND or none
-    #[arg(long, value_name = "CHECK")]
-    pub(crate) readiness: Option<String>,
-    /// Time between readiness probes (default 2s)
-    #[arg(long, value_name = "DURATION")]
-    pub(crate) readiness_interval: Option<String>,
-    /// Time that one readiness probe may take (default 2s)
-    #[arg(long, value_name = "DURATION")]
-    pub(crate) readiness_timeout: Option<String>,
-    /// Failures in a row that take a task out of rotation (default 2)
-    #[arg(long, value_name = "COUNT")]
-    pub(crate) readiness_retries: Option<String>,
-    /// Restart a task's container when this fails; written like --readiness
-    #[arg(long, value_name = "CHECK")]
-    pub(crate) liveness: Option<String>,
-    /// Time between liveness probes (default 10s)
-    #[arg(long, value_name = "DURATION")]
-    pub(crate) liveness_interval: Option<String>,
-    /// Time that one liveness probe may take (default 5s)
-    #[arg(long, value_name = "DURATION")]
-    pub(crate) liveness_timeout: Option<String>,
-    /// Failures in a row that restart the container (default 3)
-    #[arg(long, value_name = "COUNT")]
-    pub(crate) liveness_retries: Option<String>,
-    /// How long failures are ignored before the first success (default 60s)
-    #[arg(long, value_name = "DURATION")]
-    pub(crate) liveness_start_period: Option<String>,
 }

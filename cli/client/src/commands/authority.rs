@@ -4,23 +4,27 @@ use crate::args::cluster::{AuthorityFlags, CaArgs, SettingFlags, SwarmUpdateArgs
 use crate::client::Client;
 use crate::commands::print;
 use crate::error::{CliError, Result};
-use crate::spec::parse;
+use crate::spec::parse::{self, given};
+use crate::spec::settings::set;
 use crate::terminal;
-use serde_json::{Value, json};
+use shoal_wire::docker::node::{Node, NodeState};
+use shoal_wire::docker::settings::AS_FIELDS;
+use shoal_wire::docker::swarm::{CaConfig, ExternalCa, Swarm, SwarmSpec, UnlockKey};
+use shoal_wire::docker::value::Sensitive;
 use std::path::Path;
 use std::time::Duration;
 
 /// Time between two looks at a rotation.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(100);
 
-async fn inspect(client: &Client) -> Result<Value> {
-    client.get(&["swarm"]).json().await
+async fn inspect(client: &Client) -> Result<Swarm> {
+    client.get(&["swarm"]).query(&[(AS_FIELDS, true)]).json().await
 }
 
 /// Sends the settings of `swarm` back.
-async fn write(client: &Client, swarm: &Value, rotate_unlock_key: bool) -> Result<()> {
-    let query = json!({ "version": swarm["Version"]["Index"], "rotateManagerUnlockKey": rotate_unlock_key });
-    client.post(&["swarm", "update"]).query(&query).body(&swarm["Spec"]).send().await
+async fn write(client: &Client, swarm: &Swarm, rotate_unlock_key: bool) -> Result<()> {
+    let query = (("version", swarm.version.index), ("rotateManagerUnlockKey", rotate_unlock_key));
+    client.post(&["swarm", "update"]).query(&query).body(&swarm.spec).send().await
 }
 
 fn read(path: &Path) -> Result<String> {
@@ -28,48 +32,39 @@ fn read(path: &Path) -> Result<String> {
 }
 
 /// Writes the flags that were given into the cluster's `spec`.
-pub(super) fn apply_settings(spec: &mut Value, flags: &SettingFlags) -> Result<()> {
-    let heartbeat = flags.dispatcher_heartbeat.as_ref();
-    let heartbeat =
-        heartbeat.map(|it| parse::duration("--dispatcher-heartbeat", it)).transpose()?;
-    let changes = [
-        ("Dispatcher", "HeartbeatPeriod", json!(heartbeat)),
-        ("Raft", "SnapshotInterval", json!(flags.snapshot_interval)),
-        ("Raft", "KeepOldSnapshots", json!(flags.max_snapshots)),
-        ("Orchestration", "TaskHistoryRetentionLimit", json!(flags.task_history_limit)),
-    ];
-    for (section, name, value) in changes.into_iter().filter(|change| !change.2.is_null()) {
-        spec[section][name] = value;
-    }
-    apply_authority(&mut spec["CAConfig"], &flags.authority)
+pub(super) fn apply_settings(spec: &mut SwarmSpec, flags: &SettingFlags) -> Result<()> {
+    let heartbeat = given("--dispatcher-heartbeat", &flags.dispatcher_heartbeat, parse::nanos)?;
+    set(&mut spec.dispatcher.heartbeat_period, heartbeat);
+    set(&mut spec.raft.snapshot_interval, flags.snapshot_interval);
+    set(&mut spec.raft.keep_old_snapshots, flags.max_snapshots);
+    set(&mut spec.orchestration.task_history_retention_limit, flags.task_history_limit);
+    apply_authority(spec.ca_config.get_or_insert_default(), &flags.authority)
 }
 
-fn apply_authority(config: &mut Value, flags: &AuthorityFlags) -> Result<()> {
-    if let Some(text) = &flags.cert_expiry {
-        config["NodeCertExpiry"] = json!(parse::duration("--cert-expiry", text)?);
-    }
+fn apply_authority(config: &mut CaConfig, flags: &AuthorityFlags) -> Result<()> {
+    set(&mut config.node_cert_expiry, given("--cert-expiry", &flags.cert_expiry, parse::nanos)?);
     if !flags.external_ca.is_empty() {
         let given = flags.external_ca.iter().filter(|text| *text != "none");
-        let root = &config["SigningCACert"];
-        config["ExternalCAs"] = given.map(|text| external_ca(text, root)).collect::<Result<_>>()?;
+        let root = &config.signing_ca_cert;
+        config.external_cas = given.map(|text| external_ca(text, root)).collect::<Result<_>>()?;
     }
     Ok(())
 }
 
-fn external_ca(text: &str, root: &Value) -> Result<Value> {
+fn external_ca(text: &str, root: &str) -> Result<ExternalCa> {
     let usage =
         || CliError::Usage(format!("--external-ca `{text}`: expected protocol=cfssl,url=URL"));
-    let mut service = json!({ "CACert": root });
+    let mut service = ExternalCa { ca_cert: root.to_owned(), ..ExternalCa::default() };
     for field in text.split(',') {
         let (key, value) = field.split_once('=').ok_or_else(usage)?;
         match key.to_lowercase().as_str() {
-            "protocol" => service["Protocol"] = json!(value),
-            "url" => service["URL"] = json!(value),
-            "cacert" => service["CACert"] = json!(read(Path::new(value))?),
-            option => service["Options"][option] = json!(value),
+            "protocol" => service.protocol = value.to_owned(),
+            "url" => service.url = value.to_owned(),
+            "cacert" => service.ca_cert = read(Path::new(value))?,
+            option => drop(service.options.insert(option.to_owned(), value.to_owned())),
         }
     }
-    if service["Protocol"].is_null() || service["URL"].is_null() {
+    if service.protocol.is_empty() || service.url.is_empty() {
         Err(usage())
     } else {
         Ok(service)
@@ -78,10 +73,8 @@ fn external_ca(text: &str, root: &Value) -> Result<Value> {
 
 pub(super) async fn update(client: &Client, args: SwarmUpdateArgs) -> Result<()> {
     let mut swarm = inspect(client).await?;
-    apply_settings(&mut swarm["Spec"], &args.settings)?;
-    if let Some(on) = args.autolock {
-        swarm["Spec"]["EncryptionConfig"]["AutoLockManagers"] = json!(on);
-    }
+    apply_settings(&mut swarm.spec, &args.settings)?;
+    set(&mut swarm.spec.encryption_config.auto_lock_managers, args.autolock);
     write(client, &swarm, false).await?;
     print("Swarm updated.\n")?;
     if args.autolock == Some(true) {
@@ -92,7 +85,7 @@ pub(super) async fn update(client: &Client, args: SwarmUpdateArgs) -> Result<()>
 
 pub(super) async fn unlock(client: &Client) -> Result<()> {
     let key = terminal::read_secret("Enter unlock key: ")?;
-    client.post(&["swarm", "unlock"]).body(&json!({ "UnlockKey": key })).send().await
+    client.post(&["swarm", "unlock"]).body(&UnlockKey { unlock_key: Sensitive(key) }).send().await
 }
 
 pub(super) async fn unlock_key(client: &Client, rotate: bool, quiet: bool) -> Result<()> {
@@ -107,8 +100,8 @@ pub(super) async fn unlock_key(client: &Client, rotate: bool, quiet: bool) -> Re
     let (mut received, mut shown) = (Vec::new(), false);
     while let Some(chunk) = futures_util::StreamExt::next(&mut chunks).await {
         received.extend(chunk.map_err(CliError::io("put the unlock key in force"))?);
-        if !shown && let Ok(answer) = serde_json::from_slice::<Value>(&received) {
-            show_key(answer["UnlockKey"].as_str().unwrap_or_default(), quiet)?;
+        if !shown && let Ok(answer) = serde_json::from_slice::<UnlockKey>(&received) {
+            show_key(&answer.unlock_key.0, quiet)?;
             shown = true;
         }
     }
@@ -136,15 +129,14 @@ pub(super) async fn ca(client: &Client, args: CaArgs) -> Result<()> {
         return Err(CliError::Usage(text.to_owned()));
     }
     if args.rotate {
-        let config = &mut swarm["Spec"]["CAConfig"];
+        let config = swarm.spec.ca_config.get_or_insert_default();
         if let Some(certificate) = &args.ca_cert {
-            config["SigningCACert"] = json!(read(certificate)?);
-            config["SigningCAKey"] = json!(args.ca_key.as_deref().map(read).transpose()?);
+            config.signing_ca_cert = read(certificate)?;
+            config.signing_ca_key.0 = args.ca_key.as_deref().map(read).transpose()?.unwrap_or_default();
         } else if !flags.external_ca.is_empty() {
             return Err(CliError::Usage("`--external-ca` needs its root: `--ca-cert`".to_owned()));
         } else {
-            config["ForceRotate"] =
-                json!(config["ForceRotate"].as_u64().unwrap_or(0).wrapping_add(1));
+            config.force_rotate = config.force_rotate.wrapping_add(1);
         }
         apply_authority(config, flags)?;
         write(client, &swarm, false).await?;
@@ -153,24 +145,22 @@ pub(super) async fn ca(client: &Client, args: CaArgs) -> Result<()> {
         }
         swarm = await_rotation(client, args.quiet).await?;
     }
-    print(swarm["TLSInfo"]["TrustRoot"].as_str().unwrap_or_default())
+    print(&swarm.tls_info.trust_root)
 }
 
 /// Waits for the rotation to end, and for the nodes that are up to drop the former root.
-async fn await_rotation(client: &Client, quiet: bool) -> Result<Value> {
+async fn await_rotation(client: &Client, quiet: bool) -> Result<Swarm> {
     let mut before = Vec::new();
     loop {
         let swarm = inspect(client).await?;
-        let rotating = swarm["RootRotationInProgress"] == true;
-        let nodes: Vec<Value> = client.get(&["nodes"]).json().await?;
-        let late = nodes.iter().filter(|node| {
-            node["Description"]["TLSInfo"]["TrustRoot"] != swarm["TLSInfo"]["TrustRoot"]
-                && (rotating || node["Status"]["State"] == "ready")
+        let rotating = swarm.root_rotation_in_progress;
+        let nodes: Vec<Node> = client.get(&["nodes"]).json().await?;
+        let late = nodes.into_iter().filter(|node| {
+            let held = node.description.tls_info.as_ref().map(|it| &it.trust_root);
+            held != Some(&swarm.tls_info.trust_root) && (rotating || node.status.state == NodeState::Ready)
         });
-        let late: Vec<_> = late
-            .filter_map(|node| node["Description"]["Hostname"].as_str().or(node["ID"].as_str()))
-            .map(str::to_owned)
-            .collect();
+        let name = |node: Node| Some(node.description.hostname).filter(|it| !it.is_empty()).unwrap_or(node.id);
+        let late: Vec<_> = late.map(name).collect();
         if !rotating && late.is_empty() {
             return Ok(swarm);
         }

@@ -10,14 +10,14 @@ pub(crate) enum Attempt<T> {
     Done(T),
     /// The daemon refused the version that was read.
     Refused {
-        version: i64,
+        version: u64,
         error: CliError,
     },
 }
 
 impl<T> Attempt<T> {
     /// Classifies the daemon's response to a write of `version`.
-    pub(crate) fn of(version: i64, written: Result<T>) -> Result<Self> {
+    pub(crate) fn of(version: u64, written: Result<T>) -> Result<Self> {
         match written {
             Ok(done) => Ok(Self::Done(done)),
             Err(error @ CliError::Daemon { status: 409, .. }) => {
@@ -48,10 +48,4 @@ pub(crate) async fn until_current<T>(
             }
         }
     }
-}
-
-/// The version of an object, as the API takes it back.
-pub(crate) fn version_of(version: Option<&bollard_stubs::models::ObjectVersion>) -> Result<i64> {
-    let index = version.and_then(|version| version.index).unwrap_or(0);
-    i64::try_from(index).map_err(|_| CliError::Protocol(format!("version {index} is too large")))
 }

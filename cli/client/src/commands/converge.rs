@@ -2,13 +2,13 @@
 
 use crate::client::{Chunks, Client, escaped};
 use crate::commands::reasons::Reasons;
-use crate::commands::tasks::{self, TaskWithHistory};
+use crate::commands::tasks;
 use crate::error::{CliError, Result};
-use bollard_stubs::models::{
-    Service, ServiceUpdateStatus, ServiceUpdateStatusStateEnum, Task, TaskState,
-};
 use futures_util::StreamExt;
 use hyper::Method;
+use shoal_wire::docker::labels::HasSettings as _;
+use shoal_wire::docker::service::{Service, UpdateState, UpdateStatus};
+use shoal_wire::docker::task::{Task, TaskState};
 use std::collections::{BTreeMap, HashMap};
 use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
@@ -120,67 +120,56 @@ async fn wait_on(client: &Client, service: &str, goal: Goal, quiet: bool) -> Res
 }
 
 /// Whether an update is under way, and why it went wrong.
-fn update_of(update: ServiceUpdateStatus, goal: Goal) -> (bool, Option<String>) {
-    use ServiceUpdateStatusStateEnum as State;
-    let message = update.message.unwrap_or_default();
+fn update_of(update: UpdateStatus, goal: Goal) -> (bool, Option<String>) {
     match update.state {
-        Some(State::UPDATING | State::ROLLBACK_STARTED) => (true, None),
-        Some(State::PAUSED | State::ROLLBACK_PAUSED) => (false, Some(message)),
-        Some(State::ROLLBACK_COMPLETED) if goal == Goal::NewSpec => (false, Some(message)),
-        _ => (false, None),
+        UpdateState::Updating | UpdateState::RollbackStarted => (true, None),
+        UpdateState::Paused | UpdateState::RollbackPaused => (false, Some(update.message)),
+        UpdateState::RollbackCompleted if goal == Goal::NewSpec => (false, Some(update.message)),
+        UpdateState::RollbackCompleted | UpdateState::Completed => (false, None),
     }
 }
 
-async fn look(client: &Client, service: &str) -> Result<(Service, Vec<TaskWithHistory>)> {
+async fn look(client: &Client, service: &str) -> Result<(Service, Vec<Task>)> {
     let object = client.get(&["services", service]).json::<Service>().await?;
-    let id = object.id.clone().unwrap_or_default();
+    let id = object.id.clone();
     let filter = HashMap::from([("service".to_owned(), vec![id])]);
     let tasks = tasks::fetch(client, &filter).await?;
     Ok((object, tasks))
 }
 
 /// How far a service with these tasks has come.
-pub(super) fn progress_of(object: Service, tasks: &[TaskWithHistory], goal: Goal) -> Progress {
-    let spec = object.spec.unwrap_or_default();
-    if crate::spec::mode::is_scheduled(&spec) {
+pub(super) fn progress_of(object: Service, tasks: &[Task], goal: Goal) -> Progress {
+    let mut spec = object.spec;
+    if spec.labels_to_settings().is_ok() && spec.shoal.schedule.is_some() {
         return Progress { done: true, ..Progress::default() };
     }
     let (_, replicas) = crate::spec::mode::of(&spec);
-    let run = object.job_status.and_then(|job| job.job_iteration);
-    let aim = Some(if run.is_some() { TaskState::COMPLETE } else { TaskState::RUNNING });
-    let (updating, failed) = update_of(object.update_status.unwrap_or_default(), goal);
-    let wanted: Vec<&TaskWithHistory> = tasks
+    let run = object.job_status.map(|job| job.job_iteration);
+    let aim = if run.is_some() { TaskState::Complete } else { TaskState::Running };
+    let (updating, failed) = object.update_status.map(|it| update_of(it, goal)).unwrap_or_default();
+    let wanted: Vec<&Task> = tasks
         .iter()
-        .filter(|found| found.task.desired_state == aim && found.task.job_iteration == run)
+        .filter(|found| found.desired_state == aim && found.job_iteration == run)
         .collect();
     let ends = wanted.iter().map(|found| {
-        let (count, last) = found.ends();
-        let id = found.task.id.clone().unwrap_or_default();
-        (id, (count, last.map(str::to_owned)))
+        let exits = &found.shoal.exits;
+        (found.id.clone(), (exits.len(), exits.last().map(|exit| exit.at.clone())))
     });
     let ends = ends.collect();
-    let wanted: Vec<&Task> = wanted.iter().map(|found| &found.task).collect();
-    let state = |task: &Task| task.status.as_ref().and_then(|status| status.state);
+    let state = |task: &Task| task.status.state;
     let running = wanted.iter().filter(|task| state(task) == aim).count();
     let desired = replicas.unwrap_or(wanted.len() as u64);
     let lost: Vec<_> = wanted
         .iter()
-        .filter(|task| matches!(state(task), Some(TaskState::FAILED | TaskState::REJECTED)))
+        .filter(|task| matches!(state(task), TaskState::Failed | TaskState::Rejected))
         .collect();
     let is_over = run.is_some() && (running + lost.len()) as u64 == desired;
     let job_failure = lost.first().filter(|_| is_over).map(|task| {
-        let why = task.status.as_ref().and_then(|status| status.err.as_deref());
-        format!("{} of {desired} tasks failed: {}", lost.len(), why.unwrap_or_default())
+        format!("{} of {desired} tasks failed: {}", lost.len(), task.status.err)
     });
-    let slots = wanted
-        .iter()
-        .map(|task| {
-            let name = task.name.clone().unwrap_or_default();
-            (name, state(task).map(|state| state.to_string()).unwrap_or_default())
-        })
-        .collect();
+    let slots = wanted.iter().map(|task| (task.name.clone(), state(task).to_string())).collect();
     // A task on a node that is down keeps its last state. The standby beside it shows that it is not known to run.
-    let has_standby = tasks.iter().any(|found| found.task.desired_state == Some(TaskState::READY));
+    let has_standby = tasks.iter().any(|found| found.desired_state == TaskState::Ready);
     let complete = running as u64 == desired && wanted.len() as u64 == desired && !has_standby;
     Progress {
         desired,

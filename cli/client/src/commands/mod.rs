@@ -90,6 +90,12 @@ pub(crate) fn filters(texts: &[String]) -> Result<Option<HashMap<String, Vec<Str
     Ok((!filters.is_empty()).then_some(filters))
 }
 
+/// Adds the user's `--filter` flags to a request for a list.
+fn filtered(call: crate::client::Call, texts: &[String]) -> Result<crate::client::Call> {
+    let encoded = filters(texts)?.as_ref().map(serde_json::to_string).transpose();
+    Ok(call.query(&[("filters", encoded.map_err(crate::client::protocol)?)]))
+}
+
 /// Shows objects as `inspect` does: a JSON array, or each through a template.
 pub(crate) fn print_objects<T: Serialize>(objects: &[T], format: &FormatArgs) -> Result<()> {
     let values = objects

@@ -1,22 +1,19 @@
 //! `shoal node …`
 
 use crate::args::ListArgs;
-use crate::args::cluster::{Availability, NodeCommand, NodeUpdateArgs, Role};
+use crate::args::cluster::{NodeCommand, NodeUpdateArgs, Role};
 use crate::client::Client;
-use crate::commands::change::{Attempt, until_current, version_of};
-use crate::commands::{describe_each, filters, for_each, print, style, tasks};
+use crate::commands::change::{Attempt, until_current};
+use crate::commands::{describe_each, filtered, for_each, print, style, tasks};
 use crate::error::{CliError, Result};
 use crate::render;
 use crate::render::human::capitalised;
 use crate::render::list::{self, Column, Row};
 use crate::spec::parse;
-use bollard_stubs::models::{
-    Node, NodeSpec, NodeSpecAvailabilityEnum, NodeSpecRoleEnum, NodeState, ServiceUpdateResponse,
-    SwarmInfo,
-};
-use bollard_stubs::query_parameters::{DeleteNodeOptions, ListNodesOptions, UpdateNodeOptions};
 use serde_json::{Value, json};
-use shoal_model::node::DiskShortage;
+use shoal_wire::docker::node::{Node, NodeRole, NodeSpec, NodeState};
+use shoal_wire::docker::system::SwarmInfo;
+use shoal_wire::docker::value::Updated;
 
 const COLUMNS: &[Column] = &[
     ("ID", "Marked"),
@@ -29,15 +26,6 @@ const COLUMNS: &[Column] = &[
 const RAW: &str = "node_id: {{.ID}}\nhostname: {{.Hostname}}\nstatus: {{.Status}}\n\
     availability: {{.Availability}}\nmanager_status: {{.ManagerStatus}}\n";
 const HEADERS: &[Column] = &[("ID", "ID"), ("", "Self"), ("TLS STATUS", "TLSStatus")];
-
-/// A node of Docker's API, with the field that Shoal adds.
-#[derive(serde::Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct ListedNode {
-    #[serde(flatten)]
-    node: Node,
-    disk_shortage: Option<DiskShortage>,
-}
 
 pub(crate) async fn dispatch(client: &Client, command: NodeCommand) -> Result<()> {
     match command {
@@ -54,22 +42,22 @@ pub(crate) async fn dispatch(client: &Client, command: NodeCommand) -> Result<()
             for name in &nodes {
                 let node =
                     client.get(&["nodes", &resolved(client, name).await?]).json::<Node>().await?;
-                ids.extend(node.id);
+                ids.push(node.id);
             }
             tasks::print_tasks(client, "node", &ids, &list, !no_resolve).await
         }
         NodeCommand::Promote { nodes } => {
-            set_role(client, &nodes, NodeSpecRoleEnum::MANAGER, "promoted to a manager").await
+            set_role(client, &nodes, NodeRole::Manager, "promoted to a manager").await
         }
         NodeCommand::Demote { nodes } => {
-            set_role(client, &nodes, NodeSpecRoleEnum::WORKER, "demoted").await
+            set_role(client, &nodes, NodeRole::Worker, "demoted").await
         }
         NodeCommand::Rm { force, nodes } => {
             for_each(&nodes, async |name| {
-                let options = DeleteNodeOptions { force };
+                let options = [("force", force)];
                 let body = client.delete(&["nodes", name]).query(&options).bytes().await?;
                 // The answer has a body only for a former manager.
-                let answer: ServiceUpdateResponse =
+                let answer: Updated =
                     serde_json::from_slice(&body).unwrap_or_default();
                 answer.warnings.iter().flatten().for_each(|text| eprintln!("WARNING: {text}"));
                 print(&format!("{name}\n"))
@@ -91,14 +79,13 @@ async fn resolved(client: &Client, name: &str) -> Result<String> {
 }
 
 async fn own_id(client: &Client) -> Result<Option<String>> {
-    Ok(super::swarm::membership(client).await?.node_id.filter(|id| !id.is_empty()))
+    Ok(Some(super::swarm::membership(client).await?.node_id).filter(|id| !id.is_empty()))
 }
 
 async fn ls(client: &Client, args: ListArgs) -> Result<()> {
-    let options = ListNodesOptions { filters: filters(&args.filters)? };
-    let mut nodes = client.get(&["nodes"]).query(&options).json::<Vec<ListedNode>>().await?;
+    let mut nodes: Vec<Node> = filtered(client.get(&["nodes"]), &args.filters)?.json().await?;
     let swarm = super::swarm::membership(client).await?;
-    nodes.sort_by_key(|listed| render::human::natural_order(&hostname(&listed.node)));
+    nodes.sort_by_key(|node| render::human::natural_order(&node.description.hostname));
     let mut rows: Vec<Row> = list::rows(nodes.iter().map(|node| row(node, &swarm)));
     let style = style(&args, "nodesFormat", "ID").with_raw(RAW);
     if !matches!(style.format, None | Some("" | "table")) {
@@ -108,52 +95,38 @@ async fn ls(client: &Client, args: ListArgs) -> Result<()> {
     }
     print(&list::render(&rows, COLUMNS, HEADERS, &style)?)?;
     // The table has no column for what is wrong with a node that is ready.
-    for ListedNode { node, .. } in nodes.iter().filter(|it| it.disk_shortage.is_none()) {
-        let ready = node.status.as_ref().filter(|it| it.state == Some(NodeState::READY));
-        if let Some(message) = ready.and_then(|status| status.message.as_ref()) {
-            eprintln!("WARNING: node `{}`: {message}", hostname(node));
+    for Node { status, description, .. } in nodes.iter().filter(|it| it.disk_shortage.is_none()) {
+        if status.state == NodeState::Ready && !status.message.is_empty() {
+            eprintln!("WARNING: node `{}`: {}", description.hostname, status.message);
         }
     }
     Ok(())
 }
 
-fn hostname(node: &Node) -> String {
-    node.description.as_ref().and_then(|d| d.hostname.clone()).unwrap_or_default()
-}
-
-fn row(ListedNode { node, disk_shortage }: &ListedNode, swarm: &SwarmInfo) -> Value {
-    let id = node.id.clone().unwrap_or_default();
-    let is_self = swarm.node_id == node.id;
-    let wanted = swarm.cluster.as_ref().and_then(|cluster| cluster.tls_info.as_ref());
-    let held = node.description.as_ref().and_then(|d| d.tls_info.as_ref());
-    let tls = match wanted.zip(held.filter(|held| held.trust_root.is_some())) {
+fn row(node: &Node, swarm: &SwarmInfo) -> Value {
+    let (id, is_self) = (&node.id, swarm.node_id == node.id);
+    let wanted = swarm.cluster.as_ref().map(|cluster| &cluster.tls_info);
+    let held = node.description.tls_info.as_ref().filter(|held| !held.trust_root.is_empty());
+    let tls = match wanted.zip(held) {
         Some((wanted, held)) if wanted == held => "Ready",
         Some(_) => "Needs Rotation",
         None => "Unknown",
     };
-    let state = node.status.as_ref().and_then(|status| status.state.as_ref());
-    let status = match state {
-        Some(NodeState::READY) if disk_shortage.is_some() => DiskShortage::READY_STATUS.to_owned(),
-        state => state.map(ToString::to_string).unwrap_or_default(),
+    let state = match node.status.state {
+        NodeState::Ready if node.disk_shortage.is_some() => NodeState::ReadyLowDisk,
+        state => state,
     };
-    let availability = node.spec.as_ref().and_then(|spec| spec.availability.as_ref());
-    let manager = node.manager_status.as_ref().map(|manager| {
-        match (manager.leader, manager.reachability.as_ref()) {
-            (Some(true), _) => "Leader".to_owned(),
-            (_, Some(reachability)) => capitalised(&reachability.to_string()),
-            (_, None) => String::new(),
-        }
-    });
-    let engine = node.description.as_ref().and_then(|d| d.engine.as_ref());
+    let manager = node.manager_status.as_ref();
+    let manager = manager.map(|it| if it.leader { "leader" } else { it.reachability.as_str() });
     json!({
         "ID": id,
         "Marked": format!("{id}{}", if is_self { " *" } else { "" }),
         "Self": is_self,
-        "Hostname": hostname(node),
-        "Status": capitalised(&status),
-        "Availability": availability.map(|a| capitalised(a.as_ref())).unwrap_or_default(),
-        "ManagerStatus": manager.unwrap_or_default(),
-        "EngineVersion": engine.and_then(|e| e.engine_version.clone()).unwrap_or_default(),
+        "Hostname": node.description.hostname,
+        "Status": capitalised(state.as_str()),
+        "Availability": node.spec.availability.map(|it| capitalised(it.as_str())).unwrap_or_default(),
+        "ManagerStatus": manager.map(capitalised).unwrap_or_default(),
+        "EngineVersion": node.description.engine.engine_version,
         "TLSStatus": tls,
     })
 }
@@ -167,12 +140,12 @@ async fn change(
     let id = resolved(client, name).await?;
     until_current(async || {
         let node = client.get(&["nodes", &id]).json::<Node>().await?;
-        let mut spec = node.spec.unwrap_or_default();
+        let mut spec = node.spec;
         if !work(&mut spec)? {
             return Ok(Attempt::Done(false));
         }
-        let version = version_of(node.version.as_ref())?;
-        let options = UpdateNodeOptions { version };
+        let version = node.version.index;
+        let options = [("version", version)];
         let updated =
             client.post(&["nodes", &id, "update"]).query(&options).body(&spec).send().await;
         Attempt::of(version, updated.map(|()| true))
@@ -183,7 +156,7 @@ async fn change(
 async fn set_role(
     client: &Client,
     nodes: &[String],
-    role: NodeSpecRoleEnum,
+    role: NodeRole,
     done: &str,
 ) -> Result<()> {
     for_each(nodes, async |name| {
@@ -202,20 +175,14 @@ async fn set_role(
 
 async fn update(client: &Client, args: NodeUpdateArgs) -> Result<()> {
     change(client, &args.node, |spec| {
-        if let Some(availability) = args.availability {
-            spec.availability = Some(match availability {
-                Availability::Active => NodeSpecAvailabilityEnum::ACTIVE,
-                Availability::Pause => NodeSpecAvailabilityEnum::PAUSE,
-                Availability::Drain => NodeSpecAvailabilityEnum::DRAIN,
-            });
-        }
+        spec.availability = args.availability.map(super::swarm::availability).or(spec.availability);
         if let Some(role) = args.role {
             spec.role = Some(match role {
-                Role::Worker => NodeSpecRoleEnum::WORKER,
-                Role::Manager => NodeSpecRoleEnum::MANAGER,
+                Role::Worker => NodeRole::Worker,
+                Role::Manager => NodeRole::Manager,
             });
         }
-        let labels = spec.labels.get_or_insert_default();
+        let labels = &mut spec.labels;
         let key_of = |text: &String| text.split('=').next().unwrap_or(text).to_owned();
         // Docker's client refuses this too, in these words.
         if let Some(key) = args.label_rm.iter().map(key_of).find(|key| !labels.contains_key(key)) {

@@ -3,14 +3,16 @@
 
 use crate::client::{AuthConfig, Client};
 use crate::error::{CliError, Result};
-use bollard_stubs::models::{DistributionInspect, Platform, ServiceSpec};
+use bollard_stubs::models::DistributionInspect;
 use shoal_model::reference::Reference;
+use shoal_wire::docker::service::ServiceSpec;
+use shoal_wire::docker::task_spec::Platform;
 
 /// The image that a name stands for.
 #[derive(Clone)]
 pub(crate) struct Pin {
     pub(crate) image: String,
-    pub(crate) platforms: Option<Vec<Platform>>,
+    pub(crate) platforms: Vec<Platform>,
 }
 
 impl Pin {
@@ -54,20 +56,19 @@ impl Pin {
 
     /// Makes the service run exactly that.
     pub(crate) fn apply(&self, spec: &mut ServiceSpec) {
-        let task = spec.task_template.get_or_insert_default();
-        let container = task.container_spec.get_or_insert_default();
-        container.image = Some(self.image.clone());
+        let task = &mut spec.task_template;
+        task.container_spec.image = self.image.clone();
         task.placement.get_or_insert_default().platforms = self.platforms.clone();
     }
 }
 
 /// The machines that the image is for, so that no other gets a task.
-fn platforms(found: &DistributionInspect) -> Option<Vec<Platform>> {
+fn platforms(found: &DistributionInspect) -> Vec<Platform> {
     let platforms = found.platforms.iter().map(|platform| Platform {
-        architecture: platform.architecture.clone(),
-        os: platform.os.clone(),
+        architecture: platform.architecture.clone().unwrap_or_default(),
+        os: platform.os.clone().unwrap_or_default(),
     });
-    Some(platforms.collect::<Vec<_>>()).filter(|platforms| !platforms.is_empty())
+    platforms.collect()
 }
 
 /// Docker's words, and why.

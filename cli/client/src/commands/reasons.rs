@@ -3,12 +3,12 @@
 use crate::client::Client;
 use crate::commands::explain::{self, Explanation, Paragraph, harmless};
 use crate::commands::logs;
-use crate::commands::tasks::TaskWithHistory;
 use crate::error::Result;
 use crate::render::human;
-use bollard_stubs::models::{Service, ServiceUpdateStatusStateEnum, Task, TaskState};
 use futures_util::StreamExt;
 use shoal_model::Timestamp;
+use shoal_wire::docker::service::{Service, UpdateState};
+use shoal_wire::docker::task::{Task, TaskState};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -54,19 +54,19 @@ impl Reasons {
         &mut self,
         client: &Client,
         service: &Service,
-        tasks: &[TaskWithHistory],
+        tasks: &[Task],
         is_waiting: bool,
     ) -> String {
         let mut news = String::new();
         if let Some(task) = self.new_failure(service, tasks) {
             let failure = describe_failure(client, task).await;
             if failure != self.last_failure {
-                news = format!("{} {failure}", task.name.as_deref().unwrap_or_default());
+                news = format!("{} {failure}", task.name);
                 self.last_failure = failure;
             }
         }
         if is_waiting && Instant::now() >= self.ask_at {
-            let id = service.id.as_deref().unwrap_or_default();
+            let id = &service.id;
             if let Ok(explanation) = explain::explain(client, id).await {
                 news.push_str(&self.changes(explanation));
             }
@@ -79,14 +79,14 @@ impl Reasons {
     fn new_failure<'a>(
         &mut self,
         service: &Service,
-        tasks: &'a [TaskWithHistory],
+        tasks: &'a [Task],
     ) -> Option<&'a Task> {
         let has_failed = |task: &&Task| {
-            task.status.as_ref().is_some_and(|status| status.state == Some(TaskState::FAILED))
+            task.status.state == TaskState::Failed
         };
-        let failed = tasks.iter().map(|found| &found.task).filter(has_failed);
-        let id = |task: &Task| task.id.clone().unwrap_or_default();
-        let ended_at = |task: &Task| task.updated_at.as_deref().and_then(human::parse);
+        let failed = tasks.iter().filter(has_failed);
+        let id = |task: &Task| task.id.clone();
+        let ended_at = |task: &Task| human::parse(&task.updated_at);
         let known = self.failed.replace(failed.clone().map(id).collect());
         let is_new = |task: &&Task| match &known {
             Some(known) => !known.contains(&id(task)),
@@ -112,28 +112,24 @@ impl Reasons {
 
 /// When the change that is waited for was made. An unfinished update may have written the service again since.
 fn changed_at(service: &Service) -> Option<Timestamp> {
-    use ServiceUpdateStatusStateEnum::{PAUSED, ROLLBACK_PAUSED, ROLLBACK_STARTED, UPDATING};
-    let update = service.update_status.as_ref().filter(|update| {
-        matches!(update.state, Some(UPDATING | PAUSED | ROLLBACK_STARTED | ROLLBACK_PAUSED))
-    });
-    human::parse(update.and_then(|it| it.started_at.as_ref()).or(service.updated_at.as_ref())?)
+    let update = service.update_status.as_ref();
+    let update = update.filter(|it| !matches!(it.state, UpdateState::Completed | UpdateState::RollbackCompleted));
+    human::parse(update.map_or(&service.updated_at, |it| &it.started_at))
 }
 
 async fn describe_failure(client: &Client, task: &Task) -> String {
-    let error = task.status.as_ref().and_then(|status| status.err.as_deref());
     let mut log = Vec::new();
     // The error is worth showing with any part of the log, or none.
     drop(tokio::time::timeout(LOG_WAIT_MAX, read_log(client, task, &mut log)).await);
-    failure_text(error.unwrap_or_default(), &String::from_utf8_lossy(&log))
+    failure_text(&task.status.err, &String::from_utf8_lossy(&log))
 }
 
 async fn read_log(client: &Client, task: &Task, log: &mut Vec<u8>) -> Result<()> {
     let tail = LOG_LINES_MAX.to_string();
     let query = [("stdout", "true"), ("stderr", "true"), ("tail", &tail)];
-    let id = task.id.as_deref().unwrap_or_default();
+    let id = &task.id;
     let chunks = client.get(&["tasks", id, "logs"]).query(&query).chunks().await?;
-    let container = task.spec.as_ref().and_then(|spec| spec.container_spec.as_ref());
-    let mut pieces = logs::pieces(chunks, container.is_some_and(|it| it.tty == Some(true)));
+    let mut pieces = logs::pieces(chunks, task.spec.container_spec.tty);
     while log.len() < LOG_BYTES_MAX
         && let Some(piece) = pieces.next().await
     {

@@ -4,19 +4,19 @@ use crate::args::ListArgs;
 use crate::args::secret::{SecretCommand, UpdateArgs};
 use crate::client::Client;
 use crate::commands::change::{Attempt, until_current};
-use crate::commands::{describe_each, filters, for_each, print, style};
+use crate::commands::{describe_each, filtered, for_each, print, style};
 use crate::error::{CliError, Result};
-use crate::json::{number, text};
 use crate::render::list::{self, Column};
 use crate::render::{self, human};
 use crate::spec::parse;
 use crate::spec::removal::Flag;
-use crate::spec::secret::FileChanges;
-use base64::prelude::{BASE64_STANDARD, Engine as _};
 use hyper::Method;
 use serde_json::{Value, json};
-use shoal_model::secret::{OnChange, SecretKind};
-use std::collections::HashMap;
+use shoal_model::secret::SecretKind;
+use shoal_wire::docker::secret::{Secret, SecretSpec};
+use shoal_wire::docker::settings::{AS_FIELDS, SecretSettings};
+use shoal_wire::docker::task_spec::FileReference;
+use shoal_wire::docker::value::{Base64, Created, Driver};
 use std::io::Read;
 use std::path::Path;
 
@@ -39,14 +39,16 @@ pub(super) async fn dispatch(
             "--driver `{driver}`: plugins are not supported: the managers keep every {kind}"
         ))),
         SecretCommand::Create { labels, template_driver, on_change, name, file, driver: None } => {
-            let spec = json!({
-                "Name": name,
-                "Labels": with_on_change(&labels, on_change.as_ref()),
-                "Data": data(kind, &file)?,
-                "Templating": template_driver.map(|name| json!({ "Name": name })),
-            });
-            let made: Value = client.post(&[path, "create"]).body(&spec).json().await?;
-            print(&format!("{}\n", text(&made["ID"])))
+            let spec = SecretSpec {
+                name,
+                labels: parse::pairs(&labels).into_iter().collect(),
+                data: Some(data(kind, &file)?),
+                templating: template_driver.map(|name| Driver { name, ..Driver::default() }),
+                driver: None,
+                shoal: SecretSettings { on_change: on_change.map(|it| it.to_string()) },
+            };
+            let made: Created = client.post(&[path, "create"]).body(&spec).json().await?;
+            print(&format!("{}\n", made.id))
         }
         SecretCommand::Update(args) => update(client, kind, &args).await,
         SecretCommand::Ls(args) => ls(client, kind, &args).await,
@@ -56,7 +58,7 @@ pub(super) async fn dispatch(
                 SecretKind::Config => render::pretty::config,
             };
             describe_each(&names, (&format, pretty), describe, async |name| {
-                find(client, kind, name).await
+                client.get(&[path, name]).json().await
             })
             .await
         }
@@ -75,34 +77,30 @@ pub(super) async fn resolve(
     client: &Client,
     kind: SecretKind,
     add: &[String],
-) -> Result<FileChanges> {
+) -> Result<Vec<FileReference>> {
     let mut added = Vec::new();
     for flag in add {
         let (source, file) = crate::spec::secret::file(kind, flag)?;
         let found = find(client, kind, &source).await?;
-        let (id, name) = (format!("{}ID", kind.field()), format!("{}Name", kind.field()));
-        added.push(json!({ "File": file, id: found["ID"], name: found["Spec"]["Name"] }));
+        added.push(FileReference { id: found.id, name: found.spec.name, file, runtime: None });
     }
-    Ok(FileChanges { kind, added })
+    Ok(added)
 }
 
-async fn find(client: &Client, kind: SecretKind, name: &str) -> Result<Value> {
-    client.get(&[&format!("{kind}s"), name]).json().await
+async fn find(client: &Client, kind: SecretKind, name: &str) -> Result<Secret> {
+    client.get(&[&format!("{kind}s"), name]).query(&[(AS_FIELDS, true)]).json().await
 }
 
 async fn update(client: &Client, kind: SecretKind, args: &UpdateArgs) -> Result<()> {
     let data = args.file.as_deref().map(|file| data(kind, file)).transpose()?;
     until_current(async || {
-        let mut found = find(client, kind, &args.name).await?;
-        let mut spec = found["Spec"].take();
-        spec["Data"] = json!(data);
-        let old = crate::json::fields(&spec["Labels"]);
-        let mut labels = old.map(|(key, value)| (key.clone(), text(value).to_owned())).collect();
-        Flag("--label-rm", &args.label_rm).remove_pairs(&mut labels)?;
-        labels.extend(with_on_change(&args.label_add, args.on_change.as_ref()));
-        spec["Labels"] = labels.into_iter().collect();
-        let version = number(&found["Version"]["Index"]);
-        let path = format!("/{kind}s/{}/update?version={version}", text(&found["ID"]));
+        let Secret { id, version, mut spec, .. } = find(client, kind, &args.name).await?;
+        spec.data.clone_from(&data);
+        Flag("--label-rm", &args.label_rm).remove_labels(&mut spec, |spec| &mut spec.labels)?;
+        spec.labels.extend(parse::pairs(&args.label_add));
+        spec.shoal.on_change = args.on_change.as_ref().map(ToString::to_string).or(spec.shoal.on_change);
+        let version = version.index;
+        let path = format!("/{kind}s/{id}/update?version={version}");
         Attempt::of(version, client.own(Method::POST, &path).body(&spec).send().await)
     })
     .await?;
@@ -110,22 +108,19 @@ async fn update(client: &Client, kind: SecretKind, args: &UpdateArgs) -> Result<
 }
 
 async fn ls(client: &Client, kind: SecretKind, args: &ListArgs) -> Result<()> {
-    let query = json!({ "filters": filters(&args.filters)?.map(|it| json!(it).to_string()) });
-    let mut all: Vec<Value> = client.get(&[&format!("{kind}s")]).query(&query).json().await?;
-    all.sort_by_cached_key(|one| human::natural_order(text(&one["Spec"]["Name"])));
-    let ago = |at: &Value| {
-        human::parse(text(at))
-            .map(|at| human::since(at, std::time::SystemTime::now().into()) + " ago")
-    };
+    let call = filtered(client.get(&[&format!("{kind}s")]), &args.filters)?;
+    let mut all: Vec<Secret> = call.json().await?;
+    all.sort_by_cached_key(|one| human::natural_order(&one.spec.name));
+    let ago = |at: &str| human::parse(at).map(|at| human::since(at, std::time::SystemTime::now().into()) + " ago");
     let rows = list::rows(all.iter().map(|one| {
         json!({
-            "ID": one["ID"],
-            "Name": one["Spec"]["Name"],
-            "Driver": text(&one["Spec"]["Driver"]["Name"]),
-            "Labels": one["Spec"]["Labels"],
-            "Revision": one["Shoal"]["Revision"],
-            "CreatedAt": ago(&one["CreatedAt"]),
-            "UpdatedAt": ago(&one["UpdatedAt"]),
+            "ID": one.id,
+            "Name": one.spec.name,
+            "Driver": one.spec.driver.clone().unwrap_or_default().name,
+            "Labels": one.spec.labels,
+            "Revision": one.shoal.revision,
+            "CreatedAt": ago(&one.created_at),
+            "UpdatedAt": ago(&one.updated_at),
         })
     }));
     let mut columns = COLUMNS.to_vec();
@@ -133,14 +128,8 @@ async fn ls(client: &Client, kind: SecretKind, args: &ListArgs) -> Result<()> {
     print(&list::render(&rows, &columns, &[], &style(args, &format!("{kind}Format"), "ID"))?)
 }
 
-fn with_on_change(labels: &[String], on_change: Option<&OnChange>) -> HashMap<String, String> {
-    let mut labels = parse::pairs(labels);
-    labels.extend(on_change.map(|it| (OnChange::LABEL.to_owned(), it.to_string())));
-    labels
-}
-
-/// The file in base64. Of one that is too large, just enough for the daemon to refuse it.
-fn data(kind: SecretKind, file: &Path) -> Result<String> {
+/// Reads the file. Of one that is too large it reads just enough for the daemon to refuse it.
+fn data(kind: SecretKind, file: &Path) -> Result<Base64> {
     let source: Box<dyn Read> = match file.to_str() {
         Some("-") => Box::new(std::io::stdin()),
         _ => Box::new(std::fs::File::open(file).map_err(CliError::file("open", file))?),
@@ -156,5 +145,5 @@ fn data(kind: SecretKind, file: &Path) -> Result<String> {
             file.display()
         )));
     }
-    Ok(BASE64_STANDARD.encode(bytes))
+    Ok(Base64(bytes))
 }

@@ -5,7 +5,7 @@ use crate::args::service::{
     CreateArgs, InspectArgs, LogsArgs, PsArgs, RollbackArgs, ScaleArgs, ServiceCommand, UpdateArgs,
 };
 use crate::client::{Client, escaped};
-use crate::commands::change::{Attempt, until_current, version_of};
+use crate::commands::change::{Attempt, until_current};
 use crate::commands::converge::Goal;
 use crate::commands::pin::Pin;
 use crate::commands::{
@@ -17,15 +17,15 @@ use crate::render::list::{self, Column, Row};
 use crate::render::pretty;
 use crate::spec;
 use crate::spec::endpoint::NetworkIds;
-use bollard_stubs::models::{
-    NetworkInspect, Service, ServiceCreateResponse, ServiceSpec, ServiceUpdateResponse, Task,
-};
-use bollard_stubs::query_parameters::{InspectNetworkOptions, ListServicesOptions};
 use futures_util::StreamExt;
 use hyper::Method;
-use serde::Deserialize;
 use serde_json::{Value, json};
 use shoal_model::secret::SecretKind;
+use shoal_wire::docker::network::Network;
+use shoal_wire::docker::service::{Service, ServiceCreated, ServiceSpec};
+use shoal_wire::docker::settings::AS_FIELDS;
+use shoal_wire::docker::task::Task;
+use shoal_wire::docker::value::Updated;
 use std::collections::BTreeMap;
 
 const COLUMNS: &[Column] = &[
@@ -89,13 +89,14 @@ pub(crate) async fn dispatch(client: &Client, command: ServiceCommand) -> Result
 }
 
 async fn inspect_one(client: &Client, name: &str) -> Result<Service> {
-    client.get(&["services", name]).json::<Service>().await
+    client.get(&["services", name]).query(&[(AS_FIELDS, true)]).json().await
 }
 
 async fn create(client: &Client, args: CreateArgs) -> Result<()> {
     let mut spec = spec::service::create(&args)?;
-    secret::resolve(client, SecretKind::Secret, &args.secrets).await?.apply(&mut spec)?;
-    secret::resolve(client, SecretKind::Config, &args.configs).await?.apply(&mut spec)?;
+    let container = &mut spec.task_template.container_spec;
+    container.secrets = secret::resolve(client, SecretKind::Secret, &args.secrets).await?;
+    container.configs = secret::resolve(client, SecretKind::Config, &args.configs).await?;
     let auth = match args.flags.with_registry_auth {
         true => registry::credentials(&args.image)?,
         false => None,
@@ -112,7 +113,7 @@ async fn create(client: &Client, args: CreateArgs) -> Result<()> {
         if let Some(name) = &args.name
             && inspect_one(client, name)
                 .await
-                .is_ok_and(|it| it.spec.is_some_and(|it| it.name == args.name))
+                .is_ok_and(|it| it.spec.name == *name)
         {
             return Err(CliError::Refused(format!(
                 "service {name} already exists: use `svc update --plan`"
@@ -124,12 +125,12 @@ async fn create(client: &Client, args: CreateArgs) -> Result<()> {
         .post(&["services", "create"])
         .body(&spec)
         .registry_auth(auth)
-        .json::<ServiceCreateResponse>()
+        .json::<ServiceCreated>()
         .await?;
     for warning in answer.warnings.unwrap_or_default() {
         eprintln!("{warning}");
     }
-    let id = answer.id.ok_or_else(|| CliError::Protocol("a service without an id".to_owned()))?;
+    let id = answer.id;
     print(&format!("{id}\n"))?;
     if args.flags.detach == Some(true) {
         return Ok(());
@@ -137,25 +138,10 @@ async fn create(client: &Client, args: CreateArgs) -> Result<()> {
     converge::wait(client, &id, Goal::NewSpec, args.flags.quiet).await
 }
 
-/// A service in a list, with the details that Docker's API has no field for.
-#[derive(Deserialize)]
-struct Listed {
-    #[serde(flatten)]
-    service: Service,
-    #[serde(rename = "Shoal", default)]
-    own: OwnPart,
-}
-
-#[derive(Default, Deserialize)]
-struct OwnPart {
-    #[serde(rename = "CrashLoopingTasks", default)]
-    crash_looping_tasks: u64,
-}
-
 pub(super) async fn ls(client: &Client, args: ListArgs) -> Result<()> {
-    let options = ListServicesOptions { filters: filters(&args.filters)?, status: Some(true) };
-    let mut services = client.get(&["services"]).query(&options).json::<Vec<Listed>>().await?;
-    services.sort_by_key(|listed| listed.service.spec.as_ref().and_then(|spec| spec.name.clone()));
+    let call = client.get(&["services"]).query(&[("status", true)]);
+    let mut services: Vec<Service> = super::filtered(call, &args.filters)?.json().await?;
+    services.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
     let rows: Vec<Row> = services
         .iter()
         .filter_map(|service| row(service, args.no_trunc).as_object().cloned())
@@ -167,7 +153,7 @@ pub(super) async fn ls(client: &Client, args: ListArgs) -> Result<()> {
 async fn ps(client: &Client, mut args: PsArgs) -> Result<()> {
     let mut ids: Vec<String> = Vec::new();
     let found = for_each(&args.services, async |name| {
-        ids.extend(inspect_one(client, name).await?.id);
+        ids.push(inspect_one(client, name).await?.id);
         Ok(())
     })
     .await;
@@ -178,18 +164,15 @@ async fn ps(client: &Client, mut args: PsArgs) -> Result<()> {
     found
 }
 
-fn row(Listed { service, own }: &Listed, no_trunc: bool) -> serde_json::Value {
-    let id = service.id.clone().unwrap_or_default();
-    let spec = service.spec.clone().unwrap_or_default();
-    let (mode, total) = spec::mode::of(&spec);
+fn row(service: &Service, no_trunc: bool) -> serde_json::Value {
+    let (id, spec, own) = (service.id.clone(), &service.spec, &service.shoal);
+    let (mode, total) = spec::mode::of(spec);
     let status = service.service_status.clone().unwrap_or_default();
-    let task = spec.task_template.unwrap_or_default();
-    let max = task.placement.and_then(|placement| placement.max_replicas).unwrap_or(0);
-    let mut replicas =
-        format!("{}/{}", status.running_tasks.unwrap_or(0), status.desired_tasks.unwrap_or(0));
+    let max = spec.task_template.placement.as_ref().map_or(0, |placement| placement.max_replicas);
+    let mut replicas = format!("{}/{}", status.running_tasks, status.desired_tasks);
     if service.job_status.is_some() {
-        let completed = status.completed_tasks.unwrap_or(0);
-        let total = total.unwrap_or(completed + status.desired_tasks.unwrap_or(0));
+        let completed = status.completed_tasks;
+        let total = total.unwrap_or(completed + status.desired_tasks);
         replicas.push_str(&format!(" ({completed}/{total} completed)"));
     }
     if max > 0 {
@@ -198,17 +181,13 @@ fn row(Listed { service, own }: &Listed, no_trunc: bool) -> serde_json::Value {
     if own.crash_looping_tasks > 0 {
         replicas.push_str(&format!(" ({} in a crash loop)", own.crash_looping_tasks));
     }
-    let image = task.container_spec.and_then(|container| container.image).unwrap_or_default();
-    // The endpoint's ports have the numbers that were assigned.
-    let ports =
-        service.endpoint.as_ref().and_then(|endpoint| endpoint.ports.clone()).unwrap_or_default();
     json!({
         "ID": if no_trunc { id } else { short_id(&id) },
-        "Name": spec.name.unwrap_or_default(),
+        "Name": spec.name,
         "Mode": mode.to_lowercase(),
         "Replicas": replicas,
-        "Image": tasks::without_digest(&image),
-        "Ports": spec::endpoint::shown_ports(&ports),
+        "Image": tasks::without_digest(&spec.task_template.container_spec.image),
+        "Ports": spec::endpoint::shown_ports(&service.endpoint.ports),
     })
 }
 
@@ -266,9 +245,9 @@ async fn change(
 ) -> Result<()> {
     until_current(async || {
         let service = inspect_one(client, name).await?;
-        let mut spec = service.spec.unwrap_or_default();
+        let mut spec = service.spec;
         work(&mut spec)?;
-        let version = version_of(service.version.as_ref())?;
+        let version = service.version.index;
         Attempt::of(version, send(client, name, version, spec, how).await)
     })
     .await
@@ -277,26 +256,19 @@ async fn change(
 async fn send(
     client: &Client,
     name: &str,
-    version: i64,
+    version: u64,
     spec: ServiceSpec,
     how: Sending,
 ) -> Result<()> {
-    let image = spec
-        .task_template
-        .as_ref()
-        .and_then(|task| task.container_spec.as_ref())
-        .and_then(|container| container.image.clone());
-    let auth = match image.filter(|_| how.with_auth) {
-        Some(image) => registry::credentials(&image)?,
-        None => None,
-    };
+    let image = &spec.task_template.container_spec.image;
+    let auth = if how.with_auth { registry::credentials(image)? } else { None };
     let options = (("version", version), ("rollback", how.rollback.then_some("previous")));
     let answer = client
         .post(&["services", name, "update"])
         .query(&options)
         .body(&spec)
         .registry_auth(auth)
-        .json::<ServiceUpdateResponse>()
+        .json::<Updated>()
         .await?;
     for warning in answer.warnings.unwrap_or_default() {
         eprintln!("{warning}");
@@ -323,8 +295,8 @@ async fn update(client: &Client, args: UpdateArgs) -> Result<()> {
     let work = |spec: &mut ServiceSpec| {
         if !args.rollback {
             spec::service::update(spec, &args, &ids)?;
-            secrets.apply(spec)?;
-            configs.apply(spec)?;
+            spec::secret::add(&mut spec.task_template.container_spec.secrets, &secrets);
+            spec::secret::add(&mut spec.task_template.container_spec.configs, &configs);
         }
         if let Some(pin) = &pin {
             pin.apply(spec);
@@ -332,7 +304,7 @@ async fn update(client: &Client, args: UpdateArgs) -> Result<()> {
         Ok(())
     };
     if args.flags.plan {
-        let mut spec = inspect_one(client, &args.service).await?.spec.unwrap_or_default();
+        let mut spec = inspect_one(client, &args.service).await?.spec;
         work(&mut spec)?;
         return plan::show(client, &json!({ "Services": [spec] })).await;
     }
@@ -349,10 +321,8 @@ async fn update(client: &Client, args: UpdateArgs) -> Result<()> {
 async fn network_ids(client: &Client, args: &UpdateArgs) -> Result<NetworkIds> {
     let mut ids = NetworkIds::new();
     for name in spec::endpoint::named_networks(args)? {
-        let options = InspectNetworkOptions { verbose: false, scope: Some("swarm".to_owned()) };
-        let network =
-            client.get(&["networks", &name]).query(&options).json::<NetworkInspect>().await?;
-        ids.insert(name, network.id.unwrap_or_default());
+        let call = client.get(&["networks", &name]).query(&[("scope", "swarm")]);
+        ids.insert(name, call.json::<Network>().await?.id);
     }
     Ok(ids)
 }
@@ -376,14 +346,14 @@ async fn rollback(client: &Client, args: RollbackArgs) -> Result<()> {
 
 async fn logs(client: &Client, args: LogsArgs) -> Result<()> {
     let (service, object, spec) = match inspect_one(client, &args.service).await {
-        Ok(found) => (args.service.clone(), "services", found.spec.and_then(|it| it.task_template)),
+        Ok(found) => (args.service.clone(), "services", found.spec.task_template),
         Err(CliError::Daemon { status: 404, .. }) => {
             let task = client.get(&["tasks", &args.service]).json::<Task>().await?;
-            (task.service_id.unwrap_or_default(), "tasks", task.spec)
+            (task.service_id, "tasks", task.spec)
         }
         Err(error) => return Err(error),
     };
-    let tty = spec.and_then(|it| it.container_spec?.tty) == Some(true);
+    let tty = spec.container_spec.tty;
     if tty && !args.raw {
         return Err(CliError::refused("tty service logs only supported with --raw"));
     }

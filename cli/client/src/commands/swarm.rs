@@ -5,19 +5,13 @@ use crate::args::groups::{SwarmCommand, SwarmGroup};
 use crate::client::{Client, escaped};
 use crate::commands::{authority, backup, print};
 use crate::error::{CliError, Result};
-use crate::spec::parse;
-use bollard_stubs::models::{
-    Swarm, SwarmInfo, SwarmInitRequest, SwarmJoinRequest, SwarmSpec, SwarmSpecEncryptionConfig,
-};
-use bollard_stubs::query_parameters::LeaveSwarmOptions;
-use clap::ValueEnum as _;
+use crate::spec::{parse, settings};
 use hyper::Method;
-use serde_json::{Value, json};
-use std::collections::HashMap;
-
-/// Labels of the cluster through which Docker's API carries settings that it has no field for.
-const LABEL_MESH_POOL: &str = "shoal.mesh-pool";
-const LABEL_KEY_ROTATION: &str = "shoal.key-rotation";
+use shoal_wire::docker::labels::{Form, SECONDS};
+use shoal_wire::docker::node as wire;
+use shoal_wire::docker::swarm::{InitRequest, JoinRequest, Swarm, SwarmSpec};
+use shoal_wire::docker::system::SwarmInfo;
+use shoal_wire::docker::value::Sensitive;
 
 pub(super) async fn dispatch(client: &Client, command: SwarmGroup) -> Result<()> {
     match command {
@@ -40,32 +34,23 @@ pub(crate) async fn init(client: &Client, args: InitArgs) -> Result<()> {
     if args.dry_run {
         return backup::preview(client).await;
     }
-    let mut labels = HashMap::new();
-    if let Some(pool) = args.mesh_pool {
-        labels.insert(LABEL_MESH_POOL.to_owned(), pool);
-    }
-    if let Some(span) = args.key_rotation {
-        parse::duration("--key-rotation", &span)?;
-        labels.insert(LABEL_KEY_ROTATION.to_owned(), span);
-    }
-    let request = SwarmInitRequest {
-        force_new_cluster: args.force_new_cluster.then_some(true),
-        listen_addr: args.listen_addr,
-        advertise_addr: args.advertise_addr,
-        data_path_addr: args.data_path_addr,
-        default_addr_pool: (!args.address_pools.is_empty()).then_some(args.address_pools),
-        data_path_port: args.data_path_port.map(u32::from),
-        subnet_size: args.subnet_length.map(u32::from),
-        spec: Some(SwarmSpec {
-            labels: Some(labels),
-            encryption_config: Some(SwarmSpecEncryptionConfig {
-                auto_lock_managers: Some(args.autolock),
-            }),
-            ..SwarmSpec::default()
-        }),
+    let mut spec = SwarmSpec::default();
+    let block = Form::plain("a block such as 10.20.0.0/16");
+    spec.shoal.mesh_pool = settings::read("--mesh-pool", &args.mesh_pool, block)?;
+    spec.shoal.key_rotation_seconds = settings::read("--key-rotation", &args.key_rotation, SECONDS)?;
+    authority::apply_settings(&mut spec, &args.settings)?;
+    let request = InitRequest {
+        spec,
+        force_new_cluster: args.force_new_cluster,
+        listen_addr: args.listen_addr.unwrap_or_default(),
+        advertise_addr: args.advertise_addr.unwrap_or_default(),
+        data_path_addr: args.data_path_addr.unwrap_or_default(),
+        default_addr_pool: args.address_pools,
+        data_path_port: args.data_path_port.unwrap_or_default(),
+        subnet_size: args.subnet_length.unwrap_or_default(),
+        auto_lock_managers: args.autolock,
+        availability: args.availability.map(availability),
     };
-    let mut request = with_availability(json!(request), args.availability);
-    authority::apply_settings(&mut request["Spec"], &args.settings)?;
     let node = client.post(&["swarm", "init"]).body(&request).json::<String>().await?;
     let node = node.trim().trim_matches('"').to_owned();
     print(&format!("Swarm initialized: current node ({node}) is now a manager.\n\n"))?;
@@ -81,26 +66,26 @@ pub(crate) async fn init(client: &Client, args: InitArgs) -> Result<()> {
     Ok(())
 }
 
-/// Docker's published schema lacks this field.
-fn with_availability(mut request: Value, availability: Option<Availability>) -> Value {
-    if let Some(word) = availability.and_then(|it| it.to_possible_value()) {
-        request["Availability"] = json!(word.get_name());
+pub(super) const fn availability(flag: Availability) -> wire::Availability {
+    match flag {
+        Availability::Active => wire::Availability::Active,
+        Availability::Pause => wire::Availability::Pause,
+        Availability::Drain => wire::Availability::Drain,
     }
-    request
 }
 
 pub(crate) async fn join(client: &Client, args: JoinArgs) -> Result<()> {
     let role = if args.token.split('-').count() >= 4 { "the swarm" } else { "a swarm" };
-    let request = SwarmJoinRequest {
-        listen_addr: args.listen_addr,
-        advertise_addr: args.advertise_addr,
-        data_path_addr: args.data_path_addr,
-        remote_addrs: Some(vec![args.remote]),
-        join_token: Some(args.token),
+    let request = JoinRequest {
+        listen_addr: args.listen_addr.unwrap_or_default(),
+        advertise_addr: args.advertise_addr.unwrap_or_default(),
+        data_path_addr: args.data_path_addr.unwrap_or_default(),
+        remote_addrs: vec![args.remote],
+        join_token: Sensitive(args.token),
+        availability: args.availability.map(availability),
     };
-    let request = with_availability(json!(request), args.availability);
     client.post(&["swarm", "join"]).body(&request).send().await?;
-    let manager = membership(client).await?.control_available.unwrap_or(false);
+    let manager = membership(client).await?.control_available;
     let kind = if manager { "manager" } else { "worker" };
     print(&format!("This node joined {role} as a {kind}.\n"))
 }
@@ -168,12 +153,12 @@ pub(crate) async fn join_token(client: &Client, args: JoinTokenArgs) -> Result<(
 async fn print_join_command(client: &Client, role: Role) -> Result<()> {
     let token = token(client, role).await?;
     let swarm = membership(client).await?;
-    let own = swarm.remote_managers.unwrap_or_default().into_iter().find_map(|peer| peer.addr);
-    let address = own.or(swarm.node_addr).unwrap_or_default();
+    let own = swarm.remote_managers.unwrap_or_default().into_iter().next().map(|peer| peer.addr);
+    let address = own.unwrap_or(swarm.node_addr);
     print(&format!("    shoal join --token {token} {address}\n"))
 }
 
 pub(crate) async fn leave(client: &Client, args: LeaveArgs) -> Result<()> {
-    client.post(&["swarm", "leave"]).query(&LeaveSwarmOptions { force: args.force }).send().await?;
+    client.post(&["swarm", "leave"]).query(&[("force", args.force)]).send().await?;
     print("Node left the swarm.\n")
 }

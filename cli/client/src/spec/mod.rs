@@ -2,7 +2,6 @@
 
 pub(crate) mod container;
 pub(crate) mod endpoint;
-pub(crate) mod hardware;
 pub(crate) mod mode;
 pub(crate) mod mount;
 pub(crate) mod network;
@@ -11,3 +10,4 @@ pub(crate) mod removal;
 pub(crate) mod resources;
 pub(crate) mod secret;
 pub(crate) mod service;
+pub(crate) mod settings;

@@ -1,42 +1,30 @@
 //! The mode of a service, and how its updates and rollbacks are rolled out.
 
-use super::parse;
+use super::parse::{self, given};
+use super::settings::set;
 use crate::args::service::{Mode, SpecFlags};
 use crate::error::{CliError, Result};
-use bollard_stubs::models::{
-    ServiceSpec, ServiceSpecMode, ServiceSpecModeReplicated, ServiceSpecModeReplicatedJob,
-};
-use serde::{Serialize, de::DeserializeOwned};
-use serde_json::{Value, json};
-use std::collections::HashMap;
-
-pub(crate) const LABEL_SCHEDULE: &str = "shoal.schedule";
-const LABEL_UPDATE_DEADLINE: &str = "shoal.update-deadline";
+use shoal_wire::docker::service::{Global, Replicated, ReplicatedJob, ServiceMode, ServiceSpec, UpdateConfig};
 
 /// The mode of a new service. As with `docker`, all tasks of a job run at once unless `--max-concurrent` follows.
-pub(super) fn first(mode: Mode, flags: &SpecFlags) -> Result<ServiceSpecMode> {
-    let replicas = flags.replicas;
-    let mode = match (mode, &flags.schedule) {
+pub(super) fn first(mode: Mode, flags: &SpecFlags) -> Result<ServiceMode> {
+    let mode = match (mode, &flags.settings.schedule) {
         (Mode::Replicated, Some(_)) => Mode::ReplicatedJob,
         (Mode::Global, Some(_)) => Mode::GlobalJob,
         _ => mode,
     };
-    let (mut out, wanted) = (ServiceSpecMode::default(), count(replicas.unwrap_or(1))?);
+    let (mut out, wanted) = (ServiceMode::default(), flags.replicas.unwrap_or(1));
     match mode {
-        Mode::Global | Mode::GlobalJob if replicas.is_some() => {
+        Mode::Global | Mode::GlobalJob if flags.replicas.is_some() => {
             let text = "--replicas can only be used with replicated or replicated-job mode";
             return Err(CliError::Usage(text.to_owned()));
         }
-        Mode::Global => out.global = Some(HashMap::new()),
-        Mode::GlobalJob => out.global_job = Some(HashMap::new()),
-        Mode::Replicated => {
-            out.replicated = Some(ServiceSpecModeReplicated { replicas: Some(wanted) })
-        }
+        Mode::Global => out.global = Some(Global {}),
+        Mode::GlobalJob => out.global_job = Some(Global {}),
+        Mode::Replicated => out.replicated = Some(Replicated { replicas: Some(wanted) }),
         Mode::ReplicatedJob => {
-            out.replicated_job = Some(ServiceSpecModeReplicatedJob {
-                max_concurrent: Some(wanted.max(1)),
-                total_completions: None,
-            });
+            let max_concurrent = Some(wanted.max(1));
+            out.replicated_job = Some(ReplicatedJob { max_concurrent, total_completions: None });
         }
     }
     Ok(out)
@@ -44,22 +32,12 @@ pub(super) fn first(mode: Mode, flags: &SpecFlags) -> Result<ServiceSpecMode> {
 
 /// The mode's name, and its replicas or completions unless it is global.
 pub(crate) fn of(spec: &ServiceSpec) -> (&'static str, Option<u64>) {
-    let number = |count: Option<i64>| Some(count.map_or(1, i64::unsigned_abs));
-    match spec.mode.clone().unwrap_or_default() {
-        ServiceSpecMode { global: Some(_), .. } => ("Global", None),
-        ServiceSpecMode { global_job: Some(_), .. } => ("Global Job", None),
-        ServiceSpecMode { replicated_job: Some(job), .. } => {
-            ("Replicated Job", number(job.total_completions))
-        }
-        ServiceSpecMode { replicated, .. } => {
-            ("Replicated", number(replicated.and_then(|it| it.replicas)))
-        }
+    match &spec.mode {
+        ServiceMode { global: Some(_), .. } => ("Global", None),
+        ServiceMode { global_job: Some(_), .. } => ("Global Job", None),
+        ServiceMode { replicated_job: Some(job), .. } => ("Replicated Job", job.total_completions.or(Some(1))),
+        ServiceMode { replicated, .. } => ("Replicated", replicated.as_ref().and_then(|it| it.replicas).or(Some(1))),
     }
-}
-
-/// It runs at its times, so there is nothing to wait for after a change.
-pub(crate) fn is_scheduled(spec: &ServiceSpec) -> bool {
-    spec.labels.as_ref().is_some_and(|labels| labels.contains_key(LABEL_SCHEDULE))
 }
 
 /// Sets the number of replicas, or of a job's completions.
@@ -68,10 +46,9 @@ pub(crate) fn scale(spec: &mut ServiceSpec, replicas: u64) -> Result<()> {
         let text = "scale can only be used with replicated or replicated-job mode";
         return Err(CliError::Usage(text.to_owned()));
     }
-    let (mode, replicas) = (spec.mode.get_or_insert_default(), Some(count(replicas)?));
-    match &mut mode.replicated_job {
-        Some(job) => job.total_completions = replicas,
-        None => mode.replicated = Some(ServiceSpecModeReplicated { replicas }),
+    match &mut spec.mode.replicated_job {
+        Some(job) => job.total_completions = Some(replicas),
+        None => spec.mode.replicated = Some(Replicated { replicas: Some(replicas) }),
     }
     Ok(())
 }
@@ -82,52 +59,35 @@ pub(super) fn apply_flags(spec: &mut ServiceSpec, flags: &SpecFlags) -> Result<(
     }
     if let Some(most) = flags.max_concurrent {
         let text = "--max-concurrent can only be used with replicated-job mode";
-        let job = spec.mode.as_mut().and_then(|mode| mode.replicated_job.as_mut());
-        job.ok_or_else(|| CliError::Usage(text.to_owned()))?.max_concurrent = Some(count(most)?);
+        let job = spec.mode.replicated_job.as_mut();
+        job.ok_or_else(|| CliError::Usage(text.to_owned()))?.max_concurrent = Some(most);
     }
-    let span = |flag, text: &Option<String>| {
-        text.as_deref().map(|it| parse::duration(flag, it)).transpose()
-    };
-    let labels = spec.labels.get_or_insert_default();
-    for (label, text) in [
-        (LABEL_SCHEDULE, &flags.schedule),
-        ("shoal.time-zone", &flags.time_zone),
-        ("shoal.overlap", &flags.overlap),
-        (LABEL_UPDATE_DEADLINE, &flags.update_deadline),
-    ] {
-        labels.extend(text.clone().map(|text| (label.to_owned(), text)));
-    }
-    span("--update-deadline", &flags.update_deadline)?;
-    let update = json!({
-        "Parallelism": flags.update_parallelism,
-        "Delay": span("--update-delay", &flags.update_delay)?,
-        "Monitor": span("--update-monitor", &flags.update_monitor)?,
-        "FailureAction": flags.update_failure_action,
-        "MaxFailureRatio": flags.update_max_failure_ratio,
-        "Order": flags.update_order,
-    });
-    let rollback = json!({
-        "Parallelism": flags.rollback_parallelism,
-        "Delay": span("--rollback-delay", &flags.rollback_delay)?,
-        "Monitor": span("--rollback-monitor", &flags.rollback_monitor)?,
-        "FailureAction": flags.rollback_failure_action,
-        "MaxFailureRatio": flags.rollback_max_failure_ratio,
-        "Order": flags.rollback_order,
-    });
-    set_given(&mut spec.update_config, &update)?;
-    set_given(&mut spec.rollback_config, &rollback)
+    let words = [&flags.update_delay, &flags.update_monitor, &flags.update_failure_action, &flags.update_order];
+    let numbers = (flags.update_parallelism, flags.update_max_failure_ratio);
+    apply_config(&mut spec.update_config, "--update", words, numbers)?;
+    let words = [&flags.rollback_delay, &flags.rollback_monitor, &flags.rollback_failure_action, &flags.rollback_order];
+    let numbers = (flags.rollback_parallelism, flags.rollback_max_failure_ratio);
+    apply_config(&mut spec.rollback_config, "--rollback", words, numbers)
 }
 
-/// Sets the fields that are not null. The API would read an absent parallelism as "all at once".
-fn set_given<T: Serialize + DeserializeOwned>(config: &mut Option<T>, given: &Value) -> Result<()> {
-    for (name, value) in crate::json::fields(given).filter(|(_, value)| !value.is_null()) {
-        let mut all = config.as_ref().map_or_else(|| json!({ "Parallelism": 1 }), |it| json!(it));
-        all[name] = value.clone();
-        *config = serde_json::from_value(all).map_err(|err| CliError::Usage(err.to_string()))?;
+/// Applies the flags that begin with `prefix`. Without any of them, an absent config stays absent.
+fn apply_config(
+    config: &mut Option<UpdateConfig>,
+    prefix: &str,
+    words: [&Option<String>; 4],
+    (parallelism, ratio): (Option<u64>, Option<f64>),
+) -> Result<()> {
+    if words.iter().all(|it| it.is_none()) && parallelism.is_none() && ratio.is_none() {
+        return Ok(());
     }
+    let [delay, monitor, failure_action, order] = words;
+    let config = config.get_or_insert_with(UpdateConfig::one_at_a_time);
+    set(&mut config.parallelism, parallelism);
+    set(&mut config.max_failure_ratio, ratio);
+    set(&mut config.delay, given(&format!("{prefix}-delay"), delay, parse::nanos)?);
+    set(&mut config.monitor, given(&format!("{prefix}-monitor"), monitor, parse::nanos)?);
+    // The command line has checked these words.
+    config.failure_action = failure_action.as_ref().and_then(|it| it.parse().ok()).unwrap_or(config.failure_action);
+    config.order = order.as_ref().and_then(|it| it.parse().ok()).unwrap_or(config.order);
     Ok(())
-}
-
-fn count(tasks: u64) -> Result<i64> {
-    i64::try_from(tasks).map_err(|_| CliError::Usage(format!("too many replicas: {tasks}")))
 }

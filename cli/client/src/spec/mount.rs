@@ -2,43 +2,42 @@
 
 use super::parse::{self, invalid, is_true};
 use crate::error::{CliError, Result};
-use bollard_stubs::models::{Mount, MountBindOptions, MountType, MountVolumeOptions};
+use shoal_wire::docker::mount::{BindOptions, Mount, MountType, VolumeOptions};
 
 const FLAG: &str = "--mount";
 
 /// `type=volume,source=data,target=/data,readonly`
 pub(crate) fn mount(text: &str) -> Result<Mount> {
-    let mut mount = Mount { typ: Some(MountType::VOLUME), ..Mount::default() };
+    let mut mount = Mount { kind: Some(MountType::Volume), ..Mount::default() };
     for field in parse::fields(text) {
         let (key, value) = field.split_once('=').unwrap_or((&field, ""));
         match key.to_ascii_lowercase().as_str() {
             "type" => {
-                mount.typ =
+                mount.kind =
                     Some(parse::value(FLAG, &value.to_lowercase(), "bind, volume, tmpfs or image")?)
             }
-            "source" | "src" => mount.source = Some(source(value)?),
-            "target" | "dst" | "destination" => mount.target = Some(value.to_owned()),
-            "readonly" | "ro" => mount.read_only = Some(is_true(FLAG, value)?),
-            "consistency" => mount.consistency = Some(value.to_lowercase()),
+            "source" | "src" => mount.source = source(value)?,
+            "target" | "dst" | "destination" => mount.target = value.to_owned(),
+            "readonly" | "ro" => mount.read_only = is_true(FLAG, value)?,
+            "consistency" => mount.consistency = value.to_lowercase(),
             "image-subpath" => {
-                mount.image_options.get_or_insert_default().subpath = Some(value.to_owned())
+                mount.image_options.subpath = value.to_owned()
             }
             "tmpfs-size" => {
-                mount.tmpfs_options.get_or_insert_default().size_bytes =
-                    Some(parse::bytes(FLAG, value)?)
+                mount.tmpfs_options.size_bytes = parse::bytes(FLAG, value)?
             }
             "tmpfs-mode" => {
-                let mode = i64::from_str_radix(value, 8)
+                let mode = u32::from_str_radix(value, 8)
                     .map_err(|_| invalid(FLAG, value, "the mode must be octal"))?;
-                mount.tmpfs_options.get_or_insert_default().mode = Some(mode);
+                mount.tmpfs_options.mode = mode;
             }
             key if key.starts_with("bind-") => {
-                bind_option(mount.bind_options.get_or_insert_default(), key, value)?
+                bind_option(&mut mount.bind_options, key, value)?
             }
-            key => volume_option(mount.volume_options.get_or_insert_default(), key, value)?,
+            key => volume_option(&mut mount.volume_options, key, value)?,
         }
     }
-    if mount.target.as_deref().unwrap_or_default().is_empty() {
+    if mount.target.is_empty() {
         return Err(invalid(FLAG, text, "target is required"));
     }
     Ok(mount)
@@ -54,17 +53,17 @@ pub(crate) fn source(text: &str) -> Result<String> {
     Ok(path.display().to_string())
 }
 
-fn bind_option(bind: &mut MountBindOptions, key: &str, value: &str) -> Result<()> {
+fn bind_option(bind: &mut BindOptions, key: &str, value: &str) -> Result<()> {
     match (key, value) {
         ("bind-propagation", _) => {
             bind.propagation = Some(parse::value(FLAG, value, "[r]private, [r]shared or [r]slave")?)
         }
-        ("bind-create-src", _) => bind.create_mountpoint = Some(is_true(FLAG, value)?),
-        ("bind-nonrecursive", _) => bind.non_recursive = Some(is_true(FLAG, value)?),
+        ("bind-create-src", _) => bind.create_mountpoint = is_true(FLAG, value)?,
+        ("bind-nonrecursive", _) => bind.non_recursive = is_true(FLAG, value)?,
         ("bind-recursive", "enabled") => {}
-        ("bind-recursive", "disabled") => bind.non_recursive = Some(true),
-        ("bind-recursive", "writable") => bind.read_only_non_recursive = Some(true),
-        ("bind-recursive", "readonly") => bind.read_only_force_recursive = Some(true),
+        ("bind-recursive", "disabled") => bind.non_recursive = true,
+        ("bind-recursive", "writable") => bind.read_only_non_recursive = true,
+        ("bind-recursive", "readonly") => bind.read_only_force_recursive = true,
         ("bind-recursive", _) => {
             return Err(invalid(FLAG, value, "expected enabled, disabled, writable or readonly"));
         }
@@ -73,20 +72,18 @@ fn bind_option(bind: &mut MountBindOptions, key: &str, value: &str) -> Result<()
     Ok(())
 }
 
-fn volume_option(volume: &mut MountVolumeOptions, key: &str, value: &str) -> Result<()> {
+fn volume_option(volume: &mut VolumeOptions, key: &str, value: &str) -> Result<()> {
     let pair = || parse::pairs(&[value.to_owned()]);
     match key {
-        "volume-nocopy" => volume.no_copy = Some(is_true(FLAG, value)?),
-        "volume-subpath" => volume.subpath = Some(value.to_owned()),
-        "volume-label" => volume.labels.get_or_insert_default().extend(pair()),
+        "volume-nocopy" => volume.no_copy = is_true(FLAG, value)?,
+        "volume-subpath" => volume.subpath = value.to_owned(),
+        "volume-label" => volume.labels.extend(pair()),
         "volume-driver" => {
-            volume.driver_config.get_or_insert_default().name = Some(value.to_owned())
+            volume.driver_config.name = value.to_owned()
         }
         "volume-opt" => volume
             .driver_config
-            .get_or_insert_default()
             .options
-            .get_or_insert_default()
             .extend(pair()),
         _ => return Err(invalid(FLAG, key, "unknown field")),
     }
@@ -101,6 +98,6 @@ mod tests {
     fn mounts_need_a_target() {
         assert!(mount("type=volume,source=data").is_err());
         let parsed = mount("type=tmpfs,target=/t,tmpfs-size=1m").unwrap();
-        assert_eq!(parsed.tmpfs_options.unwrap().size_bytes, Some(1 << 20));
+        assert_eq!(parsed.tmpfs_options.size_bytes, 1 << 20);
     }
 }

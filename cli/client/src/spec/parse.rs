@@ -1,10 +1,9 @@
 //! Words of flags: sizes, durations, key=value pairs, ports.
 
 use crate::error::{CliError, Result};
-use bollard_stubs::models::{
-    EndpointPortConfig, EndpointPortConfigProtocolEnum, EndpointPortConfigPublishModeEnum,
-    ResourcesUlimits,
-};
+use shoal_wire::docker::labels::BLOCKS;
+use shoal_wire::docker::service::{PortConfig, Protocol, PublishMode};
+use shoal_wire::docker::value::{Nanos, Ulimit};
 use std::collections::HashMap;
 
 /// The words of a command line that is given in one, as a shell would take them apart.
@@ -22,40 +21,33 @@ pub(crate) fn invalid(flag: &str, value: &str, expected: &str) -> CliError {
 /// `64m`, `1.5g`, `1GiB`, `1000`: bytes, binary units.
 pub(crate) fn bytes(flag: &str, text: &str) -> Result<i64> {
     let error = || invalid(flag, text, "expected a size such as 64m or 1g");
-    let lower = text.trim().to_ascii_lowercase();
-    let digits_end = lower.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(lower.len());
-    let (number, unit) = lower.split_at(digits_end);
-    let shift = match unit.trim().trim_end_matches('b').trim_end_matches('i') {
-        "" => 0,
-        "k" => 10,
-        "m" => 20,
-        "g" => 30,
-        "t" => 40,
-        _ => return Err(error()),
-    };
-    let number: f64 = number.parse().map_err(|_| error())?;
-    let value = number * f64::from(1u32 << (shift / 2)) * f64::from(1u32 << (shift - shift / 2));
-    if value.is_finite() && value < i64::MAX as f64 { Ok(value as i64) } else { Err(error()) }
+    shoal_units::parse_size(text).and_then(|bytes| bytes.try_into().ok()).ok_or_else(error)
 }
 
 /// `1.5` CPUs in billionths.
 pub(crate) fn nano_cpus(flag: &str, text: &str) -> Result<i64> {
     let error = || invalid(flag, text, "expected a number of CPUs such as 0.5");
-    let cpus: f64 = text.parse().map_err(|_| error())?;
-    if cpus < 0.0 || !cpus.is_finite() || cpus > 1e6 {
-        return Err(error());
-    }
-    Ok((cpus * 1e9).round() as i64)
+    shoal_units::parse_nano_cpus(text).ok_or_else(error)
 }
 
 /// Go's durations: `300ms`, `1m30s`, `2h`; nanoseconds.
-pub(crate) fn duration(flag: &str, text: &str) -> Result<i64> {
+pub(crate) fn nanos(flag: &str, text: &str) -> Result<Nanos> {
     let error = || invalid(flag, text, "expected a duration such as 300ms, 10s or 1m30s");
-    if text == "0" {
-        return Ok(0);
-    }
-    let span = shoal_model::time::parse_go_duration(text).ok_or_else(error)?;
-    i64::try_from(span.as_nanos()).map_err(|_| error())
+    shoal_units::parse_nanos(text).ok_or_else(error)
+}
+
+/// Like [`nanos`], for the fields that are signed.
+pub(crate) fn duration(flag: &str, text: &str) -> Result<i64> {
+    nanos(flag, text).map(u64::cast_signed)
+}
+
+/// The value of a flag, if it was given.
+pub(crate) fn given<T>(
+    flag: &str,
+    text: &Option<String>,
+    read: fn(&str, &str) -> Result<T>,
+) -> Result<Option<T>> {
+    text.as_deref().map(|text| read(flag, text)).transpose()
 }
 
 /// `key=value`; a bare key has an empty value.
@@ -93,14 +85,14 @@ pub(crate) fn variable(text: &str) -> Option<String> {
 }
 
 /// `nofile=1024:2048`
-pub(crate) fn ulimit(text: &str) -> Result<ResourcesUlimits> {
+pub(crate) fn ulimit(text: &str) -> Result<Ulimit> {
     let error = || invalid("--ulimit", text, "expected NAME=SOFT[:HARD]");
     let (name, limits) = text.split_once('=').ok_or_else(error)?;
     let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));
-    Ok(ResourcesUlimits {
-        name: Some(name.to_owned()),
-        soft: Some(soft.parse().map_err(|_| error())?),
-        hard: Some(hard.parse().map_err(|_| error())?),
+    Ok(Ulimit {
+        name: name.to_owned(),
+        soft: soft.parse().map_err(|_| error())?,
+        hard: hard.parse().map_err(|_| error())?,
     })
 }
 
@@ -161,19 +153,9 @@ pub(crate) fn time(flag: &str, text: Option<&str>) -> Result<Option<String>> {
     Ok(Some(format!("{}.{:09}", at / 1_000_000_000, at % 1_000_000_000)))
 }
 
-/// A published port of a service, with the settings that Docker's API has no field for.
-#[derive(Debug, Clone, PartialEq)]
-pub(crate) struct ServicePort {
-    pub(crate) port: EndpointPortConfig,
-    /// Addresses of the nodes that it is published on.
-    pub(crate) addrs: Vec<String>,
-    /// Clients that may connect.
-    pub(crate) allow: Vec<String>,
-}
-
 /// The ports of `--publish`, one or, from a range, several:
 /// `published=8080,target=80,protocol=tcp,mode=host,addr=10.0.0.0/8,allow=10.0.0.0/8`, or `8000-8010:80-90/tcp`.
-pub(crate) fn service_ports(text: &str) -> Result<Vec<ServicePort>> {
+pub(crate) fn service_ports(text: &str) -> Result<Vec<PortConfig>> {
     if text.contains('=') {
         return Ok(vec![long_port(text)?]);
     }
@@ -202,30 +184,16 @@ pub(crate) fn service_ports(text: &str) -> Result<Vec<ServicePort>> {
             return Err(invalid(FLAG_PUBLISH, text, &reason));
         }
     };
-    Ok(pairs
-        .into_iter()
-        .map(|(published, target)| ServicePort {
-            port: EndpointPortConfig {
-                protocol: Some(protocol),
-                published_port: published.map(i64::from),
-                target_port: Some(target.into()),
-                ..ingress_port()
-            },
-            addrs: Vec::new(),
-            allow: Vec::new(),
-        })
-        .collect())
+    let port = |(published, target_port): (Option<u16>, u16)| PortConfig {
+        protocol,
+        published_port: published.unwrap_or(0),
+        target_port,
+        ..PortConfig::default()
+    };
+    Ok(pairs.into_iter().map(port).collect())
 }
 
 const FLAG_PUBLISH: &str = "--publish";
-
-fn ingress_port() -> EndpointPortConfig {
-    EndpointPortConfig {
-        protocol: Some(EndpointPortConfigProtocolEnum::TCP),
-        publish_mode: Some(EndpointPortConfigPublishModeEnum::INGRESS),
-        ..EndpointPortConfig::default()
-    }
-}
 
 fn port_number(text: &str, number: &str) -> Result<u16> {
     let reason = "a port is 1 to 65535, a range is FIRST-LAST and has no `key=value` form";
@@ -242,10 +210,10 @@ fn port_range(text: &str, range: &str) -> Result<std::ops::RangeInclusive<u16>> 
     Ok(first..=last)
 }
 
-fn transport_protocol(text: &str, value: &str) -> Result<EndpointPortConfigProtocolEnum> {
+fn transport_protocol(text: &str, value: &str) -> Result<Protocol> {
     match value {
-        "tcp" => Ok(EndpointPortConfigProtocolEnum::TCP),
-        "udp" => Ok(EndpointPortConfigProtocolEnum::UDP),
+        "tcp" => Ok(Protocol::Tcp),
+        "udp" => Ok(Protocol::Udp),
         "sctp" => {
             Err(invalid(FLAG_PUBLISH, text, "a service can't publish SCTP: use --network host"))
         }
@@ -253,26 +221,23 @@ fn transport_protocol(text: &str, value: &str) -> Result<EndpointPortConfigProto
     }
 }
 
-fn long_port(text: &str) -> Result<ServicePort> {
-    let mut port = ingress_port();
-    let (mut addrs, mut allow) = (Vec::new(), Vec::new());
+fn long_port(text: &str) -> Result<PortConfig> {
+    let mut port = PortConfig::default();
+    let blocks = |value| {
+        let reason = "expected an address or a block such as 10.0.0.0/8";
+        (BLOCKS.parse)(value).ok_or_else(|| invalid(FLAG_PUBLISH, value, reason))
+    };
     for field in text.split(',') {
         let (key, value) = field.split_once('=').unwrap_or((field, ""));
         match key {
-            "published" => port.published_port = Some(port_number(text, value)?.into()),
-            "target" => port.target_port = Some(port_number(text, value)?.into()),
-            "protocol" => port.protocol = Some(transport_protocol(text, value)?),
-            "addr" => addrs.push(block(FLAG_PUBLISH, value)?),
-            "allow" => allow.push(block(FLAG_PUBLISH, value)?),
+            "published" => port.published_port = port_number(text, value)?,
+            "target" => port.target_port = port_number(text, value)?,
+            "protocol" => port.protocol = transport_protocol(text, value)?,
+            "addr" => port.shoal.addresses.extend(blocks(value)?),
+            "allow" => port.shoal.allow.extend(blocks(value)?),
             "mode" => {
-                port.publish_mode = Some(match value {
-                    "host" => EndpointPortConfigPublishModeEnum::HOST,
-                    "ingress" => EndpointPortConfigPublishModeEnum::INGRESS,
-                    _ => {
-                        let reason = "the mode must be host or ingress";
-                        return Err(invalid(FLAG_PUBLISH, text, reason));
-                    }
-                });
+                let wrong = |_| invalid(FLAG_PUBLISH, text, "the mode must be host or ingress");
+                port.publish_mode = value.parse::<PublishMode>().map_err(wrong)?;
             }
             other => {
                 let reason = format!("unknown field `{other}`");
@@ -280,29 +245,10 @@ fn long_port(text: &str) -> Result<ServicePort> {
             }
         }
     }
-    if port.target_port.is_none() {
+    if port.target_port == 0 {
         return Err(invalid(FLAG_PUBLISH, text, "target is required"));
     }
-    Ok(ServicePort { port, addrs, allow })
-}
-
-/// An address, or a block of addresses in `ADDRESS/LENGTH`.
-fn block(flag: &str, text: &str) -> Result<String> {
-    let (address, length) = match text.split_once('/') {
-        Some((address, length)) => (address, Some(length)),
-        None => (text, None),
-    };
-    let bits = match address.parse::<std::net::IpAddr>() {
-        Ok(std::net::IpAddr::V4(_)) => Some(32),
-        Ok(std::net::IpAddr::V6(_)) => Some(128),
-        Err(_) => None,
-    };
-    let fits = |most: u8| length.is_none_or(|text| text.parse().is_ok_and(|n: u8| n <= most));
-    if bits.is_some_and(fits) {
-        Ok(text.to_owned())
-    } else {
-        Err(invalid(flag, text, "expected an address or a block such as 10.0.0.0/8"))
-    }
+    Ok(port)
 }
 
 /// A seccomp profile is a file of the client, so its content is sent.
@@ -334,7 +280,7 @@ mod tests {
         assert!(bytes("-m", "12q").is_err());
     }
 
-    fn one_port(text: &str) -> Result<ServicePort> {
+    fn one_port(text: &str) -> Result<PortConfig> {
         let mut ports = service_ports(text)?;
         assert_eq!(ports.len(), 1, "{text}");
         Ok(ports.remove(0))
@@ -342,14 +288,14 @@ mod tests {
 
     #[test]
     fn ranges_of_ports_as_docker_reads_them() {
-        let pairs = |text: &str| -> Vec<(Option<i64>, Option<i64>)> {
+        let pairs = |text: &str| -> Vec<(u16, u16)> {
             let ports = service_ports(text).unwrap().into_iter();
-            ports.map(|one| (one.port.published_port, one.port.target_port)).collect()
+            ports.map(|one| (one.published_port, one.target_port)).collect()
         };
-        let both = |published, target| (Some(published), Some(target));
+        let both = |published, target| (published, target);
         assert_eq!(pairs("8000-8002:80-82"), [both(8000, 80), both(8001, 81), both(8002, 82)]);
         assert_eq!(pairs("8000-8001:80/udp"), [both(8000, 80), both(8001, 80)]);
-        assert_eq!(pairs("80-81"), [(None, Some(80)), (None, Some(81))]);
+        assert_eq!(pairs("80-81"), [(0, 80), (0, 81)]);
         for (wrong, reason) in [
             ("8000-8001:80-82", "the ranges have 2 and 3 ports"),
             ("8001-8000:80", "must begin with its lowest port"),
@@ -363,15 +309,15 @@ mod tests {
 
     #[test]
     fn ports_in_both_forms() {
-        let port = one_port("mode=host,target=8080,published=80").unwrap().port;
-        assert_eq!((port.target_port, port.published_port), (Some(8080), Some(80)));
-        let port = one_port("80:8080/udp").unwrap().port;
-        assert_eq!(port.protocol, Some(EndpointPortConfigProtocolEnum::UDP));
-        assert_eq!(port.publish_mode, Some(EndpointPortConfigPublishModeEnum::INGRESS));
+        let port = one_port("mode=host,target=8080,published=80").unwrap();
+        assert_eq!((port.target_port, port.published_port), (8080, 80));
+        let port = one_port("80:8080/udp").unwrap();
+        assert_eq!(port.protocol, Protocol::Udp);
+        assert_eq!(port.publish_mode, PublishMode::Ingress);
         let long = one_port("published=80,target=80,addr=10.0.0.0/8,allow=::1,addr=fd00::/8");
         let long = long.unwrap();
-        assert_eq!(long.addrs, ["10.0.0.0/8", "fd00::/8"]);
-        assert_eq!(long.allow, ["::1"]);
+        assert_eq!(format!("{:?}", long.shoal.addresses), "[10.0.0.0/8, fd00::/8]");
+        assert_eq!(format!("{:?}", long.shoal.allow), "[::1/128]");
         for wrong in ["10.0.0.0/33", "x", "10.0.0.0/x"] {
             let text = format!("target=80,addr={wrong}");
             assert!(one_port(&text).is_err(), "{wrong}");

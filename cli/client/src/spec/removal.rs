@@ -1,39 +1,33 @@
 //! The `-rm` flags. Each takes whatever names its thing, also the value of its `-add` flag, and fails if that matches
 //! nothing. Removals come before additions.
 
-use super::endpoint::{self, NetworkIds};
-use super::hardware::LABEL_DEVICES;
+use super::endpoint::NetworkIds;
 use super::{network, parse};
 use crate::args::service::UpdateArgs;
 use crate::error::{CliError, Result};
-use bollard_stubs::models::{EndpointPortConfig, ServiceSpec, TaskSpec, TaskSpecContainerSpec};
 use shoal_model::device::Device;
-use std::collections::{BTreeSet, HashMap};
+use shoal_wire::docker::labels::HasSettings;
+use shoal_wire::docker::service::{PortConfig, ServiceSpec};
+use shoal_wire::docker::task_spec::{ContainerSpec, TaskSpec};
+use shoal_wire::docker::value::Labels;
 
 /// The names of a thing. An error shows the first, so that one holds no value.
 type Names = Vec<String>;
 
 /// Removes what the `-rm` flags of an update name. `ids` has every network that they name.
 pub(super) fn apply(spec: &mut ServiceSpec, args: &UpdateArgs, ids: &NetworkIds) -> Result<()> {
-    let labels = spec.labels.get_or_insert_default();
-    if !args.device_rm.is_empty() {
-        let all = labels.remove(LABEL_DEVICES).unwrap_or_default();
-        let mut all = Some(all.split_terminator(',').collect());
-        Flag("--device-rm", &args.device_rm).remove(&mut all, |text| device_names(text))?;
-        let left = all.filter(|all| !all.is_empty());
-        labels.extend(left.map(|all| (LABEL_DEVICES.to_owned(), all.join(","))));
-    }
-    Flag("--label-rm", &args.label_rm).remove_pairs(labels)?;
+    Flag("--device-rm", &args.device_rm).remove(&mut spec.shoal.devices, |it| device_names(it))?;
+    Flag("--label-rm", &args.label_rm).remove_labels(spec, |spec| &mut spec.labels)?;
     ports(spec, &args.publish_rm)?;
-    let task = spec.task_template.get_or_insert_default();
+    let task = &mut spec.task_template;
     placement(task, args)?;
     let id_of = |text: &str| {
-        let name = network::attachment("--network-rm", text)?.target.unwrap_or_default();
+        let name = network::attachment("--network-rm", text)?.target;
         Ok(ids.get(&name).cloned().unwrap_or(name))
     };
     Flag("--network-rm", &args.network_rm)
-        .remove_as(&mut task.networks, id_of, |it| Vec::from_iter(it.target.clone()))?;
-    let container = task.container_spec.get_or_insert_default();
+        .remove_as(&mut task.networks, id_of, |it| vec![it.target.clone()])?;
+    let container = &mut task.container_spec;
     files(container, args)?;
     settings(container, args)?;
     hosts(container, &args.host_rm)
@@ -45,14 +39,24 @@ pub(crate) struct Flag<'a>(pub(crate) &'static str, pub(crate) &'a [String]);
 
 impl Flag<'_> {
     /// Takes `KEY` or `KEY=VALUE`.
-    pub(crate) fn remove_pairs(self, map: &mut HashMap<String, String>) -> Result<()> {
-        let mut pairs = Some(BTreeSet::from_iter(map.drain()).into_iter().collect());
+    pub(crate) fn remove_pairs(self, map: &mut Labels) -> Result<()> {
+        let mut pairs = Vec::from_iter(std::mem::take(map));
         self.remove(&mut pairs, |(key, value)| vec![key.clone(), format!("{key}={value}")])?;
-        map.extend(pairs.into_iter().flatten());
+        map.extend(pairs);
         Ok(())
     }
 
-    fn remove<T>(self, list: &mut Option<Vec<T>>, names: impl Fn(&T) -> Names) -> Result<()> {
+    /// Removes labels of a spec. `inspect` shows Shoal's own settings as labels, so those are removed by that name too.
+    pub(crate) fn remove_labels<T: HasSettings>(self, spec: &mut T, labels: fn(&mut T) -> &mut Labels) -> Result<()> {
+        if self.1.is_empty() {
+            return Ok(());
+        }
+        spec.settings_to_labels();
+        self.remove_pairs(labels(spec))?;
+        spec.labels_to_settings().map_err(|err| CliError::Refused(err.to_string()))
+    }
+
+    fn remove<T>(self, list: &mut Vec<T>, names: impl Fn(&T) -> Names) -> Result<()> {
         self.remove_as(list, |text| Ok(text.to_owned()), names)
     }
 
@@ -60,11 +64,11 @@ impl Flag<'_> {
     /// name. If there are none, it is tried as their second name, and so on.
     fn remove_as<T>(
         self,
-        list: &mut Option<Vec<T>>,
+        list: &mut Vec<T>,
         spelled: impl Fn(&str) -> Result<String>,
         names: impl Fn(&T) -> Names,
     ) -> Result<()> {
-        let all: Vec<Names> = list.iter().flatten().map(names).collect();
+        let all: Vec<Names> = list.iter().map(names).collect();
         let mut gone = vec![false; all.len()];
         for text in self.1 {
             let name = spelled(text)?;
@@ -75,7 +79,7 @@ impl Flag<'_> {
             }
         }
         let mut gone = gone.into_iter();
-        list.iter_mut().for_each(|list| list.retain(|_| gone.next() != Some(true)));
+        list.retain(|_| gone.next() != Some(true));
         Ok(())
     }
 
@@ -125,75 +129,60 @@ fn placement(task: &mut TaskSpec, args: &UpdateArgs) -> Result<()> {
     )?;
     Flag("--placement-pref-rm", &args.placement_pref_rm).remove(
         &mut placement.preferences,
-        |it| {
-            let label =
-                it.spread.as_ref().and_then(|it| it.spread_descriptor.clone()).unwrap_or_default();
-            vec![format!("spread={label}"), label]
-        },
+        |it| vec![format!("spread={}", it.spread.spread_descriptor), it.spread.spread_descriptor.clone()],
     )?;
-    let reserved = task.resources.as_mut().and_then(|it| it.reservations.as_mut());
-    let mut none = None;
+    let reserved = task.resources.as_mut().map(|it| &mut it.reservations);
+    let mut none = Vec::new();
     let generic = reserved.map_or(&mut none, |it| &mut it.generic_resources);
     Flag("--generic-resource-rm", &args.generic_resource_rm).remove(generic, |it| {
         let (discrete, named) = (it.discrete_resource_spec.clone(), it.named_resource_spec.clone());
-        let discrete = discrete.and_then(|it| Some(format!("{}={}", it.kind?, it.value?)));
-        let named = named.and_then(|it| Some(format!("{}={}", it.kind?, it.value?)));
+        let discrete = discrete.map(|it| format!("{}={}", it.kind, it.value));
+        let named = named.map(|it| format!("{}={}", it.kind, it.value));
         key_and_whole(&discrete.or(named).unwrap_or_default(), '=')
     })
 }
 
 /// Mounts, secrets and configs.
-fn files(container: &mut TaskSpecContainerSpec, args: &UpdateArgs) -> Result<()> {
-    use shoal_model::secret::SecretKind::{self, Config, Secret};
+fn files(container: &mut ContainerSpec, args: &UpdateArgs) -> Result<()> {
+    use shoal_model::secret::SecretKind::{Config, Secret};
     let path = |text: &str| text.trim_end_matches('/').to_owned();
     let target = |text: &str| match text.contains('=') && !text.starts_with('/') {
-        true => Ok(path(&super::mount::mount(text)?.target.unwrap_or_default())),
+        true => Ok(path(&super::mount::mount(text)?.target)),
         false => Ok(path(text)),
     };
     Flag("--mount-rm", &args.mount_rm).remove_as(&mut container.mounts, target, |it| {
-        [&it.target, &it.source].map(|text| path(text.as_deref().unwrap_or_default())).into()
+        [&it.target, &it.source].map(|text| path(text)).into()
     })?;
-    // With a target, it names only that use of the secret.
-    let spelled = |kind: SecretKind, text: &str| {
-        let (source, file) = super::secret::file(kind, text)?;
-        let target = kind.path_of(crate::json::text(&file["Name"]));
-        Ok(if text.contains("target=") { format!("{source} {target}") } else { source })
-    };
-    let names = |kind: SecretKind, [name, id, target]: [Option<&String>; 3]| {
-        let [name, id, target] = [name, id, target].map(|it| it.cloned().unwrap_or_default());
-        let path = kind.path_of(&target);
-        vec![name.clone(), id, format!("{name} {path}"), target, path]
-    };
-    Flag("--secret-rm", &args.secret_rm).remove_as(
-        &mut container.secrets,
-        |it| spelled(Secret, it),
-        |it| {
-            let target = it.file.as_ref().and_then(|file| file.name.as_ref());
-            names(Secret, [it.secret_name.as_ref(), it.secret_id.as_ref(), target])
-        },
-    )?;
-    Flag("--config-rm", &args.config_rm).remove_as(
-        &mut container.configs,
-        |it| spelled(Config, it),
-        |it| {
-            let target = it.file.as_ref().and_then(|file| file.name.as_ref());
-            names(Config, [it.config_name.as_ref(), it.config_id.as_ref(), target])
-        },
-    )
+    for (kind, flag, references) in [
+        (Secret, Flag("--secret-rm", &args.secret_rm), &mut container.secrets),
+        (Config, Flag("--config-rm", &args.config_rm), &mut container.configs),
+    ] {
+        // With a target, it names only that use of the secret.
+        let spelled = |text: &str| {
+            let (source, file) = super::secret::file(kind, text)?;
+            let target = kind.path_of(&file.name);
+            Ok(if text.contains("target=") { format!("{source} {target}") } else { source })
+        };
+        flag.remove_as(references, spelled, |it| {
+            let (name, path) = (&it.name, kind.path_of(&it.file.name));
+            vec![name.clone(), it.id.clone(), format!("{name} {path}"), it.file.name.clone(), path]
+        })?;
+    }
+    Ok(())
 }
 
-fn settings(container: &mut TaskSpecContainerSpec, args: &UpdateArgs) -> Result<()> {
+fn settings(container: &mut ContainerSpec, args: &UpdateArgs) -> Result<()> {
     let itself = |text: &String| vec![text.clone()];
     Flag("--env-rm", &args.env_rm).remove(&mut container.env, |it| key_and_whole(it, '='))?;
     Flag("--group-rm", &args.group_rm).remove(&mut container.groups, itself)?;
     Flag("--container-label-rm", &args.container_label_rm)
-        .remove_pairs(container.labels.get_or_insert_default())?;
-    Flag("--sysctl-rm", &args.sysctl_rm).remove_pairs(container.sysctls.get_or_insert_default())?;
+        .remove_pairs(&mut container.labels)?;
+    Flag("--sysctl-rm", &args.sysctl_rm).remove_pairs(&mut container.sysctls)?;
     let name = |text: &str| Ok(text.split('=').next().unwrap_or(text).to_lowercase());
     Flag("--ulimit-rm", &args.ulimit_rm).remove_as(&mut container.ulimits, name, |it| {
-        it.name.iter().map(|name| name.to_lowercase()).collect()
+        vec![it.name.to_lowercase()]
     })?;
-    let dns = container.dns_config.get_or_insert_default();
+    let dns = &mut container.dns_config;
     Flag("--dns-rm", &args.dns_rm).remove(&mut dns.nameservers, itself)?;
     Flag("--dns-search-rm", &args.dns_search_rm).remove(&mut dns.search, itself)?;
     Flag("--dns-option-rm", &args.dns_option_rm)
@@ -201,42 +190,40 @@ fn settings(container: &mut TaskSpecContainerSpec, args: &UpdateArgs) -> Result<
 }
 
 /// A line of /etc/hosts may have several names, and goes with its last one.
-fn hosts(container: &mut TaskSpecContainerSpec, given: &[String]) -> Result<()> {
+fn hosts(container: &mut ContainerSpec, given: &[String]) -> Result<()> {
     if given.is_empty() {
         return Ok(());
     }
     let mut entries = Vec::new();
-    for (number, line) in container.hosts.iter().flatten().enumerate() {
+    for (number, line) in container.hosts.iter().enumerate() {
         let mut words = line.split_whitespace();
         let address = words.next().unwrap_or_default();
         entries.extend(words.map(|name| (number, address, name)));
     }
-    let mut entries = Some(entries);
     Flag("--host-rm", given).remove(&mut entries, |&(_, address, name)| {
         vec![name.into(), format!("{name}:{address}"), format!("{name}={address}"), address.into()]
     })?;
-    let entries = entries.unwrap_or_default();
     let lines = entries.chunk_by(|a, b| a.0 == b.0).map(|line| {
         line.iter().fold(String::new(), |text, (_, address, name)| {
             format!("{} {name}", if text.is_empty() { address } else { text.as_str() })
         })
     });
-    container.hosts = Some(lines.collect());
+    container.hosts = lines.collect();
     Ok(())
 }
 
 /// A single number is a target, as in Docker, or else a published port. The protocol and the mode that are assumed
 /// for a value without them count only where they tell two ports apart.
 fn ports(spec: &mut ServiceSpec, given: &[String]) -> Result<()> {
-    let present = spec.endpoint_spec.as_ref().and_then(|it| it.ports.clone()).unwrap_or_default();
+    let present = spec.ports().to_vec();
     let mut gone = Vec::new();
     for text in given {
         let has_protocol = text.contains('/') || text.contains("protocol=");
         let before = gone.len();
-        for wanted in parse::service_ports(text)?.into_iter().map(|it| it.port) {
-            let rank = |port: &EndpointPortConfig| {
+        for wanted in parse::service_ports(text)? {
+            let rank = |port: &PortConfig| {
                 let is_target = wanted.target_port == port.target_port
-                    && wanted.published_port.is_none_or(|it| Some(it) == port.published_port);
+                    && [0, port.published_port].contains(&wanted.published_port);
                 let is_published =
                     !text.contains(['=', ':']) && wanted.target_port == port.published_port;
                 let other_protocol = wanted.protocol != port.protocol;
@@ -253,11 +240,11 @@ fn ports(spec: &mut ServiceSpec, given: &[String]) -> Result<()> {
             gone.extend(present.iter().filter(|port| best.is_some() && rank(port) == best));
         }
         if gone.len() == before {
-            let keys: Vec<_> = present.iter().map(endpoint::port_key).collect();
+            let keys: Vec<_> = present.iter().map(PortConfig::key).collect();
             Flag("--publish-rm", given).matches_nothing(text, keys.iter())?;
         }
     }
-    endpoint::drop_ports(spec, |port| gone.contains(&port));
+    spec.endpoint_spec.iter_mut().for_each(|it| it.ports.retain(|port| !gone.contains(&port)));
     Ok(())
 }
 
@@ -275,7 +262,7 @@ mod tests {
     }
 
     /// The spec of a service that was created with `flags`, after an update.
-    fn updated(flags: &str, update: &str) -> Result<bollard_stubs::models::ServiceSpec, String> {
+    fn updated(flags: &str, update: &str) -> Result<super::ServiceSpec, String> {
         let (ServiceCommand::Create(create), ServiceCommand::Update(update)) =
             (command(&format!("create {flags}")), command(&format!("update {update}")))
         else {

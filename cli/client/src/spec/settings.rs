@@ -1,0 +1,118 @@
+//! The flags of `service create` and `service update` for Shoal's own settings, and how each changes the spec.
+
+use super::parse;
+use crate::error::Result;
+use clap::Args;
+use clap::builder::{PossibleValuesParser, TypedValueParser as _};
+use shoal_wire::docker::labels::{BYTES, COUNT, Form, MILLISECONDS, MILLISECONDS_OR_ZERO, SECONDS};
+use shoal_wire::docker::settings::{OnPartition, Overlap, Probe, ServiceSettings};
+
+#[derive(Debug, Default, Args)]
+pub(crate) struct SettingFlags {
+    /// Run as a job at these times: "30 2 * * *", @hourly, @daily, "@every 90s", @never
+    #[arg(long)]
+    pub(crate) schedule: Option<String>,
+    /// Time zone of the schedule (e.g. Europe/Berlin; default UTC)
+    #[arg(long)]
+    time_zone: Option<String>,
+    /// When a run is due before the last one has ended: skip (default), queue, replace
+    #[arg(long)]
+    overlap: Option<Overlap>,
+    /// Give the tasks all capabilities and devices of their nodes
+    #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    privileged: Option<bool>,
+    /// Size of /dev/shm
+    #[arg(long)]
+    shm_size: Option<String>,
+    /// Fail an update that makes no progress for this long (default 10m, 0 to disable)
+    #[arg(long, value_name = "DURATION")]
+    update_deadline: Option<String>,
+    /// What a node that loses contact with the managers does with the tasks: keep them (default),
+    /// or stop them after 10s, so that a slot never runs twice
+    #[arg(long, value_parser = PossibleValuesParser::new(["stop", "keep"]).try_map(|it| it.parse::<OnPartition>()))]
+    on_partition: Option<OnPartition>,
+    /// Time a node can be unreachable before its tasks are replaced (default: the cluster's
+    /// setting, 3s)
+    #[arg(long)]
+    down_limit: Option<String>,
+    /// Route each client to the same task until the client has been idle for this long (e.g. 10m; 0
+    /// to disable)
+    #[arg(long, value_name = "DURATION")]
+    sticky: Option<String>,
+    /// Keep a task out of rotation while this fails: http:PORT[/PATH], tcp:PORT,
+    /// grpc:PORT[/SERVICE], cmd:COMMAND or none
+    #[arg(long, value_name = "CHECK")]
+    readiness: Option<String>,
+    /// Time between readiness probes (default 2s)
+    #[arg(long, value_name = "DURATION")]
+    readiness_interval: Option<String>,
+    /// Time that one readiness probe may take (default 2s)
+    #[arg(long, value_name = "DURATION")]
+    readiness_timeout: Option<String>,
+    /// Failures in a row that take a task out of rotation (default 2)
+    #[arg(long, value_name = "COUNT")]
+    readiness_retries: Option<String>,
+    /// Restart a task's container when this fails; written like --readiness
+    #[arg(long, value_name = "CHECK")]
+    liveness: Option<String>,
+    /// Time between liveness probes (default 10s)
+    #[arg(long, value_name = "DURATION")]
+    liveness_interval: Option<String>,
+    /// Time that one liveness probe may take (default 5s)
+    #[arg(long, value_name = "DURATION")]
+    liveness_timeout: Option<String>,
+    /// Failures in a row that restart the container (default 3)
+    #[arg(long, value_name = "COUNT")]
+    liveness_retries: Option<String>,
+    /// How long failures are ignored before the first success (default 60s)
+    #[arg(long, value_name = "DURATION")]
+    liveness_start_period: Option<String>,
+}
+
+impl SettingFlags {
+    /// Changes the settings whose flags were given.
+    pub(super) fn apply(&self, to: &mut ServiceSettings) -> Result<()> {
+        set(&mut to.schedule, self.schedule.clone());
+        set(&mut to.time_zone, self.time_zone.clone());
+        set(&mut to.overlap, self.overlap);
+        set(&mut to.on_partition, self.on_partition);
+        set(&mut to.privileged, self.privileged);
+        set(&mut to.shm_size_bytes, read("--shm-size", &self.shm_size, BYTES)?);
+        set(&mut to.down_limit_ms, read("--down-limit", &self.down_limit, MILLISECONDS)?);
+        let deadline = read("--update-deadline", &self.update_deadline, MILLISECONDS_OR_ZERO)?;
+        set(&mut to.update_deadline_ms, deadline);
+        match read("--sticky", &self.sticky, MILLISECONDS_OR_ZERO)? {
+            Some(0) => to.sticky_seconds = None,
+            _ => set(&mut to.sticky_seconds, read("--sticky", &self.sticky, SECONDS)?),
+        }
+        let flags = [&self.readiness, &self.readiness_interval, &self.readiness_timeout, &self.readiness_retries];
+        probe(&mut to.readiness, "--readiness", flags)?;
+        let flags = [&self.liveness, &self.liveness_interval, &self.liveness_timeout, &self.liveness_retries];
+        probe(&mut to.liveness, "--liveness", flags)?;
+        let start_period = read("--liveness-start-period", &self.liveness_start_period, MILLISECONDS)?;
+        set(&mut to.liveness.start_period_ms, start_period);
+        Ok(())
+    }
+}
+
+fn probe(to: &mut Probe, flag: &str, given: [&Option<String>; 4]) -> Result<()> {
+    let [check, interval, timeout, retries] = given;
+    set(&mut to.check, check.clone());
+    set(&mut to.interval_ms, read(&format!("{flag}-interval"), interval, MILLISECONDS)?);
+    set(&mut to.timeout_ms, read(&format!("{flag}-timeout"), timeout, MILLISECONDS)?);
+    set(&mut to.retries, read(&format!("{flag}-retries"), retries, COUNT)?);
+    Ok(())
+}
+
+/// Sets a field, which may be an `Option`, if its flag was given.
+pub(crate) fn set<F: From<T>, T>(field: &mut F, given: Option<T>) {
+    if let Some(value) = given {
+        *field = value.into();
+    }
+}
+
+/// The value of a flag, if it was given.
+pub(crate) fn read<T>(flag: &str, text: &Option<String>, form: Form<T>) -> Result<Option<T>> {
+    let wrong = |text| parse::invalid(flag, text, &format!("expected {}", form.expected));
+    text.as_deref().map(|text| (form.parse)(text).ok_or_else(|| wrong(text))).transpose()
+}
