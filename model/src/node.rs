@@ -133,11 +133,6 @@ pub enum DiskShortage {
     Inodes,
 }
 
-impl DiskShortage {
-    /// The status that `node ls` shows for a ready node with either shortage.
-    pub const READY_STATUS: &str = "ready (low disk)";
-}
-
 impl std::fmt::Display for DiskShortage {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.pad(match self {

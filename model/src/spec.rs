@@ -51,12 +51,20 @@ pub struct ServiceSpec {
     /// An update that makes no progress for this long has failed. `None`: the default; zero: no deadline.
     #[serde(default, with = "Setting::<3, 81>")]
     pub update_deadline_ms: Option<u64>,
-    /// Objects of Docker's spec that the user did not send, such as `Placement`. Inspections leave them out too.
     #[serde(default, with = "crate::codec::Added::<3, 126>")]
-    pub left_out: Vec<String>,
+    pub omitted: OmittedSections,
     #[cfg(feature = "next-version")]
     #[serde(default, with = "crate::codec::Setting::<{ crate::level::FEATURE_LEVEL }, 1>")]
     pub owner: String,
+}
+
+/// The optional sections of Docker's spec that the user did not send. This changes nothing about the tasks. Docker
+/// answers with a spec as it was sent, and tools rely on that both for an absent section and for an empty one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct OmittedSections {
+    pub endpoint: bool,
+    pub placement: bool,
+    pub resources: bool,
 }
 
 /// The settings of a job.

@@ -18,8 +18,10 @@ const SPAWN: &str = "shoal-spawn";
 const ARROWS: &[(&str, &[&str])] = &[
     (ATOMIC_FILE, &[]),
     (SPAWN, &[]),
-    ("shoal-wire", &[]),
-    ("shoal-model", &[]),
+    ("shoal-units", &[]),
+    ("shoal-wire", &["shoal-units"]),
+    ("shoal-model", &["shoal-units"]),
+    ("shoal-compose", &["shoal-wire", "shoal-model", "shoal-units"]),
     ("shoal-scheduler", &["shoal-model"]),
     ("shoal-transport", &["shoal-model"]),
     ("shoal-overlay-net", &["shoal-model"]),
@@ -60,6 +62,8 @@ const ARROWS: &[(&str, &[&str])] = &[
         "shoal-client",
         &[
             "shoal-wire",
+            "shoal-compose",
+            "shoal-units",
             "shoal-playground",
             "shoal-image",
             "shoal-overlay-net",

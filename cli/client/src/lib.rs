@@ -22,7 +22,6 @@ mod session;
 mod spec;
 mod terminal;
 
-pub use compose::compose_config;
 pub use error::usage;
 
 use args::daemon::{NetdArgs, ShimArgs};

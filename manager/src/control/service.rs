@@ -238,7 +238,6 @@ pub(super) fn pinned(
 ) -> ServiceSpec {
     let pin = |kept: Option<&ServiceSpec>| {
         let mut spec = spec.clone();
-        spec.left_out.retain(|_| state.feature_level() >= shoal_model::level::LEFT_OUT);
         // Docker's client turns `nginx` into `nginx:latest` with every update. That must not replace the tasks.
         let image = |spec: &ServiceSpec| Reference::parse(&spec.task.container.image).ok();
         if let Some(old) = before.filter(|old| image(old).is_some() && image(old) == image(&spec)) {
@@ -258,7 +257,7 @@ pub(super) fn pinned(
         }
         // Clients differ in the empty objects that they send. That alone does not make a new version.
         if let Some(old) = before
-            && (ServiceSpec { left_out: old.left_out.clone(), ..spec.clone() }) == *old
+            && (ServiceSpec { omitted: old.omitted, ..spec.clone() }) == *old
         {
             return old.clone();
         }

@@ -21,7 +21,7 @@ pub(crate) enum BuilderCommand {
     },
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(crate) struct BuildArgs {
     /// A directory, the URL of a git repository or an archive, or - for an archive or a Dockerfile on standard input
     pub(crate) context: String,

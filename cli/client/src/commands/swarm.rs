@@ -7,6 +7,7 @@ use crate::commands::{authority, backup, print};
 use crate::error::{CliError, Result};
 use crate::spec::{parse, settings};
 use hyper::Method;
+use serde_json::Value;
 use shoal_wire::docker::labels::{Form, SECONDS};
 use shoal_wire::docker::node as wire;
 use shoal_wire::docker::swarm::{InitRequest, JoinRequest, Swarm, SwarmSpec};
@@ -111,12 +112,13 @@ const fn role_word(role: Role) -> &'static str {
 }
 
 async fn token(client: &Client, role: Role) -> Result<String> {
-    let tokens = client.get(&["swarm"]).json::<Swarm>().await?.join_tokens.unwrap_or_default();
+    let tokens = client.get(&["swarm"]).json::<Swarm>().await?.join_tokens;
+    let tokens = tokens.ok_or_else(|| CliError::Protocol("the response contains no token".to_owned()))?;
     let token = match role {
         Role::Worker => tokens.worker,
         Role::Manager => tokens.manager,
     };
-    token.ok_or_else(|| CliError::Protocol("the response contains no token".to_owned()))
+    Ok(token.0)
 }
 
 pub(crate) async fn join_token(client: &Client, args: JoinTokenArgs) -> Result<()> {

@@ -60,6 +60,7 @@ pub(crate) fn body(flags: &ContainerFlags, attach: Attach) -> Result<ContainerCr
     env.extend(flags.env.iter().map(|text| parse::variable(text).unwrap_or_else(|| text.clone())));
     let mut healthcheck = None;
     service::health(&mut healthcheck, &flags.health)?;
+    let healthcheck = retyped(healthcheck)?;
     Ok(ContainerCreateBody {
         hostname: flags.hostname.clone(),
         domainname: flags.domainname.clone(),
@@ -138,7 +139,7 @@ fn host_config(flags: &ContainerFlags) -> Result<HostConfig> {
         storage_opt: parse::map(&flags.storage_opt),
         volume_driver: flags.volume_driver.clone(),
         container_id_file: flags.cidfile.as_ref().map(|path| path.display().to_string()),
-        ulimits: parse::each(&flags.ulimits, parse::ulimit)?,
+        ulimits: retyped(parse::each(&flags.ulimits, parse::ulimit)?)?,
         sysctls: parse::map(&flags.sysctls),
         shm_size: resources::bytes("--shm-size", flags.shm_size.as_deref())?,
         oom_score_adj: flags.oom_score_adj,
@@ -147,7 +148,7 @@ fn host_config(flags: &ContainerFlags) -> Result<HostConfig> {
         dns_options: parse::list(&flags.dns_option),
         extra_hosts: parse::each(&flags.hosts, extra_host)?,
         group_add: parse::list(&flags.group_add),
-        mounts: parse::each(&flags.mounts, mount::mount)?,
+        mounts: retyped(parse::each(&flags.mounts, mount::mount)?)?,
         tmpfs: (!flags.tmpfs.is_empty()).then(|| tmpfs(&flags.tmpfs)),
         log_config: (log_config != HostConfigLogConfig::default()).then_some(log_config),
         ..resources::with_devices(resources::limits(&flags.limits)?, &flags.devices)?
@@ -284,6 +285,12 @@ fn volumes(texts: &[String]) -> Result<(Vec<String>, Vec<String>)> {
         }
     }
     Ok((binds, anonymous))
+}
+
+/// A value of the wire crate as the equal one of bollard's types.
+fn retyped<T: serde::de::DeserializeOwned>(value: impl serde::Serialize) -> Result<T> {
+    let same = serde_json::to_value(value).and_then(serde_json::from_value);
+    same.map_err(|err| CliError::Usage(err.to_string()))
 }
 
 #[cfg(test)]

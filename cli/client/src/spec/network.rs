@@ -4,9 +4,10 @@ use super::parse;
 use crate::args::network::{ConnectArgs, CreateArgs, EndpointFlags};
 use crate::error::{CliError, Result};
 use bollard_stubs::models::{
-    ConfigReference, EndpointSettings, Ipam, IpamConfig, NetworkAttachmentConfig,
+    ConfigReference, EndpointSettings, Ipam, IpamConfig,
     NetworkConnectRequest, NetworkCreateRequest,
 };
+use shoal_wire::docker::task_spec::NetworkAttachmentConfig;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// The body of the request that makes a network.
@@ -115,7 +116,8 @@ pub(crate) fn attachment(flag: &str, text: &str) -> Result<NetworkAttachmentConf
         let reason = "a service has no fixed addresses: give only `name`, `alias` and `driver-opt`";
         return Err(parse::invalid(flag, text, reason));
     }
-    Ok(NetworkAttachmentConfig { target: Some(name), aliases, driver_opts })
+    let driver_opts = driver_opts.into_iter().flatten().collect();
+    Ok(NetworkAttachmentConfig { target: name, aliases: aliases.unwrap_or_default(), driver_opts })
 }
 
 /// A network as `run` and services name it.

@@ -1,7 +1,7 @@
-//! Compose files. An input has the form of a case in `cli/client/golden/compose`: `--- NAME` starts each file.
+//! Compose files. An input has the form of a case in `lib/compose/golden`: `--- NAME` starts each file.
 
 use super::target::{Target, files};
-use shoal_client::compose_config;
+use shoal_compose::compose_config;
 use std::io;
 use std::path::Path;
 
@@ -36,7 +36,7 @@ fn run(input: &[u8]) {
 }
 
 fn seeds() -> Vec<Vec<u8>> {
-    let golden = files("cli/client/golden/compose", ".txt").concat();
+    let golden = files("lib/compose/golden", ".txt").concat();
     // A case's files end at its first command.
     let cases = golden.split("=== ").filter_map(|case| case.split_once("\n$ "));
     let cases = cases.filter_map(|(case, _)| Some(format!("{}\n", case.split_once("\n--- ")?.1)));

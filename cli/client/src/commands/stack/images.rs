@@ -7,11 +7,12 @@ use crate::commands::build::build;
 use crate::commands::pin::Pin;
 use crate::commands::{print, registry};
 use crate::compose::{Build, Pull, Service};
+use crate::connection::config::variable;
 use crate::error::{CliError, Result};
-use clap::{Args as _, FromArgMatches as _};
 use futures_util::future;
 use serde_json::{Value, json};
 use shoal_model::reference::Reference;
+use shoal_wire::docker::value::{Labels, Ulimit};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Builds what has to be built, each image once. Returns their names.
@@ -42,8 +43,8 @@ pub(super) async fn build_all(
             continue;
         }
         print(&format!("Building image {image}\n"))?;
-        let outcome = async { build(client, &arguments(wanted, args.quiet)?).await };
-        outcome.await.map_err(|error| failed(&error.text().unwrap_or_default()))?;
+        let outcome = build(client, &arguments(wanted, args.quiet)).await;
+        outcome.map_err(|error| failed(&error.text().unwrap_or_default()))?;
     }
     Ok(built.into_keys().map(str::to_owned).collect())
 }
@@ -56,17 +57,39 @@ async fn exists(client: &Client, image: &str) -> bool {
     matches!(found, Ok(_) | Err(CliError::Daemon { status: 409, .. }))
 }
 
-pub(super) fn arguments(build: &Build, quiet: bool) -> Result<BuildArgs> {
-    let parser = BuildArgs::augment_args(clap::Command::new("build").no_binary_name(true));
-    let parsed =
-        parser.try_get_matches_from(&build.words).and_then(|it| BuildArgs::from_arg_matches(&it));
-    let args = parsed.map_err(|err| CliError::Usage(err.to_string()))?;
-    Ok(BuildArgs {
-        progress: quiet.then(|| "none".to_owned()).or(args.progress),
+/// A build of a Compose file as one of `shoal build`, whose environment variables apply to it too.
+pub(super) fn arguments(build: &Build, quiet: bool) -> BuildArgs {
+    let pairs = |all: &Labels| all.iter().map(|(key, value)| format!("{key}={value}")).collect();
+    let ulimit = |Ulimit { name, soft, hard }: &Ulimit| format!("{name}={soft}:{hard}");
+    let usual = variable("DOCKER_DEFAULT_PLATFORM").filter(|_| build.platforms.is_empty());
+    let platforms = build.platforms.iter().chain(&usual).flat_map(|it| it.split(','));
+    BuildArgs {
+        context: build.context.clone(),
+        file: build.file.clone(),
         dockerfile: build.dockerfile.clone(),
+        tag: build.tags.clone(),
+        target: build.target.clone(),
+        build_arg: pairs(&build.args),
+        label: pairs(&build.labels),
+        build_context: pairs(&build.contexts),
+        platform: platforms.map(str::to_owned).collect(),
+        pull: build.pull,
+        no_cache: build.no_cache,
+        no_cache_filter: build.no_cache_filter.clone(),
+        cache_from: build.cache_from.clone(),
+        cache_to: build.cache_to.clone(),
+        network: build.network.clone(),
+        add_host: build.extra_hosts.clone(),
+        shm_size: build.shm_size_bytes.map(|bytes| bytes.to_string()),
+        ulimit: build.ulimits.iter().map(ulimit).collect(),
+        allow: build.entitlements.clone(),
+        provenance: build.provenance.clone(),
+        sbom: build.sbom.clone(),
+        ssh: build.ssh.clone(),
         given_secrets: build.secrets.clone(),
-        ..args
-    })
+        progress: if quiet { Some("none".to_owned()) } else { variable("BUILDKIT_PROGRESS") },
+        ..BuildArgs::default()
+    }
 }
 
 /// Pins the images in the specs. `present` has the services that exist, by name.

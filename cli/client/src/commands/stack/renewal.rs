@@ -4,12 +4,11 @@ use super::objects::id_of;
 use super::support::Support;
 use crate::client::Client;
 use crate::commands::converge::{self, Goal, Progress};
-use crate::commands::tasks::{self, TaskWithHistory};
+use crate::commands::tasks;
 use crate::compose::Service;
 use crate::error::Result;
 use crate::json::{number, text};
-use crate::spec::mode::LABEL_SCHEDULE;
-use bollard_stubs::models::TaskState;
+use shoal_wire::docker::task::{Task, TaskState};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -43,7 +42,7 @@ pub(super) async fn succeed(
     // New tasks for a job mean that it does its work again. New data is no reason for that: its next run gets the
     // newest anyway. A job with a schedule is never run by a deployment.
     let newest_secrets = support.link(spec, Some(present)) && present["JobStatus"].is_null();
-    let is_scheduled = present["Spec"]["Labels"][LABEL_SCHEDULE].is_string();
+    let is_scheduled = present["Spec"]["Labels"]["shoal.schedule"].is_string();
     let is_forced = !is_scheduled && (follows || has_failed_as_job(client, present).await?);
     spec["TaskTemplate"]["ForceUpdate"] = (forced(present) + i64::from(is_forced)).into();
     Ok(Renewal { is_forced, newest_secrets })
@@ -93,7 +92,7 @@ fn forced(service: &Value) -> i64 {
     number(&service["Spec"]["TaskTemplate"]["ForceUpdate"])
 }
 
-pub(super) fn progress_of(service: &Value, tasks: &[TaskWithHistory]) -> Result<Progress> {
+pub(super) fn progress_of(service: &Value, tasks: &[Task]) -> Result<Progress> {
     let object = serde_json::from_value(service.clone()).map_err(crate::client::protocol)?;
     let mut progress = converge::progress_of(object, tasks, Goal::NewSpec);
     if !progress.done && service["JobStatus"].is_null() && !is_updating(service) {
@@ -107,18 +106,18 @@ pub(super) fn is_updating(service: &Value) -> bool {
 }
 
 /// A service is done, as a job is, once its tasks that don't run have ended and get no successors.
-fn settle(progress: &mut Progress, policy: &Value, tasks: &[TaskWithHistory]) {
+fn settle(progress: &mut Progress, policy: &Value, tasks: &[Task]) {
     let condition = text(&policy["Condition"]);
     // The managers stop wanting a task as soon as they decide to replace it.
     let may_give_up = condition == "none" || number(&policy["MaxAttempts"]) > 0;
     let (mut settled, mut errors) = (0, Vec::new());
-    for found in tasks.iter().filter(|it| it.task.desired_state == Some(TaskState::RUNNING)) {
-        let Some(status) = &found.task.status else { return };
+    for found in tasks.iter().filter(|it| it.desired_state == TaskState::Running) {
+        let status = &found.status;
         match status.state {
-            Some(TaskState::RUNNING) => {}
-            Some(TaskState::COMPLETE) if may_give_up || condition == "on-failure" => {}
-            Some(TaskState::FAILED | TaskState::REJECTED) if may_give_up => {
-                errors.push(status.err.as_deref().unwrap_or_default());
+            TaskState::Running => {}
+            TaskState::Complete if may_give_up || condition == "on-failure" => {}
+            TaskState::Failed | TaskState::Rejected if may_give_up => {
+                errors.push(&status.err);
             }
             _ => return,
         }

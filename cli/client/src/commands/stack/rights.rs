@@ -7,13 +7,12 @@ use crate::args::build::BuildArgs;
 use crate::compose::Stack;
 use crate::error::{CliError, Result};
 use crate::render::plan::printable;
-use crate::spec::hardware::{LABEL_DEVICES, LABEL_PRIVILEGED};
 use crate::spec::parse;
-use bollard_stubs::models::{
-    Mount, MountType, ServiceSpec, TaskSpecContainerSpec,
-    TaskSpecContainerSpecPrivilegesSeccompModeEnum as Seccomp,
-};
 use serde::Deserialize as _;
+use shoal_wire::docker::labels::HasSettings as _;
+use shoal_wire::docker::mount::{Mount, MountType};
+use shoal_wire::docker::service::ServiceSpec;
+use shoal_wire::docker::task_spec::{ContainerSpec, SeccompMode};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
@@ -31,10 +30,11 @@ pub(super) fn of_stack(stack: &Stack, foreign_files: &BTreeSet<PathBuf>) -> Resu
     let mut lines: Vec<_> = foreign_files.iter().map(read).collect();
     for service in &stack.services {
         let refuse = |err| CliError::Refused(format!("{}: {err}", service.place));
-        let spec = ServiceSpec::deserialize(&service.spec).map_err(refuse)?;
+        let mut spec = ServiceSpec::deserialize(&service.spec).map_err(refuse)?;
+        spec.labels_to_settings().map_err(crate::client::protocol)?;
         lines.extend(of_service(spec).iter().map(|it| format!("service {}: {it}", service.name)));
         if let Some(build) = &service.build {
-            let rights = of_build(&images::arguments(build, false)?);
+            let rights = of_build(&images::arguments(build, false));
             lines.extend(rights.iter().map(|it| format!("build of {}: {it}", service.image())));
         }
     }
@@ -46,33 +46,34 @@ pub(super) fn of_stack(stack: &Stack, foreign_files: &BTreeSet<PathBuf>) -> Resu
 }
 
 fn of_service(spec: ServiceSpec) -> Vec<String> {
-    let (labels, task) = (spec.labels.unwrap_or_default(), spec.task_template.unwrap_or_default());
-    let TaskSpecContainerSpec { capability_add, privileges, mounts, .. } =
-        task.container_spec.unwrap_or_default();
-    let (privileges, mut rights) = (privileges.unwrap_or_default(), Vec::new());
-    if labels.get(LABEL_PRIVILEGED).is_some_and(|it| it != "false") {
+    let (settings, task) = (spec.shoal, spec.task_template);
+    let ContainerSpec { capability_add, privileges, mounts, .. } = task.container_spec;
+    let mut rights = Vec::new();
+    if settings.privileged {
         rights.push("is privileged, which is root on its node".to_owned());
     }
-    rights.extend(labels.get(LABEL_DEVICES).map(|list| format!("uses the devices {list}")));
-    rights.extend(capability_add.iter().flatten().map(|it| format!("adds the capability {it}")));
-    match privileges.seccomp.and_then(|it| it.mode) {
-        Some(Seccomp::UNCONFINED) => rights.push("runs without a seccomp profile".to_owned()),
-        Some(Seccomp::CUSTOM) => rights.push("brings its own seccomp profile".to_owned()),
-        _ => {}
+    if !settings.devices.is_empty() {
+        rights.push(format!("uses the devices {}", settings.devices.join(",")));
     }
-    if task.networks.iter().flatten().any(|it| it.target.as_deref() == Some("host")) {
+    rights.extend(capability_add.iter().map(|it| format!("adds the capability {it}")));
+    match privileges.and_then(|it| it.seccomp).unwrap_or_default().mode {
+        SeccompMode::Unconfined => rights.push("runs without a seccomp profile".to_owned()),
+        SeccompMode::Custom => rights.push("brings its own seccomp profile".to_owned()),
+        SeccompMode::Default => {}
+    }
+    if task.networks.iter().any(|it| it.target == "host") {
         rights.push("uses the host network of its node".to_owned());
     }
-    rights.extend(mounts.into_iter().flatten().filter_map(of_mount));
+    rights.extend(mounts.into_iter().filter_map(of_mount));
     rights
 }
 
-fn of_mount(mount: Mount) -> Option<String> {
-    let access = if mount.read_only == Some(true) { "read-only" } else { "writable" };
-    let source = match mount.typ {
-        Some(MountType::BIND) => mount.source?,
+fn of_mount(mut mount: Mount) -> Option<String> {
+    let access = if mount.read_only { "read-only" } else { "writable" };
+    let source = match mount.kind {
+        Some(MountType::Bind) => mount.source,
         // The options of a volume can bind a path too, or mount a disk.
-        _ => mount.volume_options?.driver_config?.options?.remove("device")?,
+        _ => mount.volume_options.driver_config.options.remove("device")?,
     };
     let path = shoal_image::tree::normal(Path::new(&source));
     let has_socket =

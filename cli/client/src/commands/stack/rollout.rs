@@ -9,13 +9,13 @@ use crate::client::{Client, protocol};
 use crate::commands::change::{Attempt, until_current};
 use crate::commands::converge::{Changes, LOOK_AGAIN, NO_ANSWER_MAX, Progress, STABLE_FOR};
 use crate::commands::reasons::Reasons;
-use crate::commands::tasks::{self, TaskWithHistory};
+use crate::commands::tasks;
 use crate::commands::{CALLS_AT_ONCE_MAX, print, registry, spread};
 use crate::compose::{Condition, Service};
 use crate::error::{CliError, INTERRUPTED, Result};
 use crate::json::{number, text};
 use crate::render::list;
-use bollard_stubs::models::TaskState;
+use shoal_wire::docker::task::{Task, TaskState};
 use futures_util::{StreamExt, stream};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -277,7 +277,7 @@ impl<'a> Rollout<'a> {
         let mut by_service = BTreeMap::<_, Vec<_>>::new();
         for found in tasks::fetch(self.client, &filter).await? {
             by_service
-                .entry(found.task.service_id.clone().unwrap_or_default())
+                .entry(found.service_id.clone())
                 .or_default()
                 .push(found);
         }
@@ -344,11 +344,11 @@ impl Entry<'_> {
     fn observe(
         &mut self,
         service: &Value,
-        tasks: &[TaskWithHistory],
+        tasks: &[Task],
         looked_at: Instant,
     ) -> Result<()> {
         let progress = progress_of(service, tasks)?;
-        let has_container = |found: &&TaskWithHistory| {
+        let has_container = |found: &&Task| {
             found.task.desired_state == Some(TaskState::RUNNING)
                 && found
                     .task
