@@ -2,7 +2,9 @@
 
 use crate::error::{CliError, Result};
 use serde_json::{Value, json};
-pub(crate) use shoal_compose::{Build, Condition, FILE_BYTES_MAX, Input, LABEL_STACK, PROJECT_NAME, Pull, load};
+pub(crate) use shoal_compose::{
+    Build, Condition, FILE_BYTES_MAX, Input, LABEL_STACK, PROJECT_NAME, Pull, load,
+};
 use shoal_compose::{Dependency, LABEL_IMAGE, Project};
 use shoal_model::secret::SecretKind;
 use shoal_wire::docker::labels::HasSettings;
@@ -56,8 +58,17 @@ impl From<shoal_compose::Error> for CliError {
 pub(crate) fn convert(project: &Project<'_>, name: &str, with_data: bool) -> Result<Stack> {
     let shoal_compose::Stack { name, networks, secrets, services, disabled, warnings } =
         shoal_compose::convert(project, name, with_data)?;
-    let network = |shoal_compose::Network { name, place, spec }| Network { name, place, spec: spec.map(|it| json!(it)) };
-    let secret = |shoal_compose::Secret { kind, name, place, spec }| Secret { kind, name, place, spec: spec.map(with_labels) };
+    let network = |shoal_compose::Network { name, place, spec }| Network {
+        name,
+        place,
+        spec: spec.map(|it| json!(it)),
+    };
+    let secret = |shoal_compose::Secret { kind, name, place, spec }| Secret {
+        kind,
+        name,
+        place,
+        spec: spec.map(with_labels),
+    };
     let service = |shoal_compose::Service { name, place, spec, dependencies, build, pull }| {
         Service { name, place, spec: with_labels(spec), dependencies, build, pull }
     };

@@ -1,10 +1,10 @@
 //! The further names that `container_name` and `links` give a service in its networks.
 
+use crate::error::Result;
 use crate::fields::each;
 use crate::networks::DEFAULT;
 use crate::node::Node;
 use crate::report::suggestion;
-use crate::error::Result;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Keys of services, by the key of a network and a name in it.

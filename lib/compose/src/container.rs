@@ -149,16 +149,13 @@ fn capabilities(nodes: &[Node]) -> BTreeSet<String> {
 }
 
 /// Applies an item of `security_opt`. One that is unknown is an error, since it may have been meant to protect.
-fn secure(
-    privileges: &mut Privileges,
-    node: &Node,
-    files: &Files<'_>,
-) -> Result<()> {
+fn secure(privileges: &mut Privileges, node: &Node, files: &Files<'_>) -> Result<()> {
     let text = node.text()?;
     let option = match text.split_once(['=', ':']).unwrap_or((text, "")) {
         ("seccomp", file) if file.starts_with('/') => {
             let profile = files.bytes(file.as_ref());
-            let profile = profile.and_then(|it| Ok(serde_json::from_slice::<serde_json::Value>(&it)?));
+            let profile =
+                profile.and_then(|it| Ok(serde_json::from_slice::<serde_json::Value>(&it)?));
             format!(
                 "seccomp={}",
                 profile.map_err(|err| unreadable(Some(node), file.as_ref(), err))?
@@ -181,8 +178,7 @@ fn secure(
     };
     let known = "no-new-privileges, seccomp=…, apparmor=unconfined or label=disable";
     let hint = || suggestion(text, ["no-new-privileges", "no-new-privileges:true"]);
-    privileges.apply_option(&option)
-        .ok_or_else(|| node.expected(&format!("{known}{}", hint())))
+    privileges.apply_option(&option).ok_or_else(|| node.expected(&format!("{known}{}", hint())))
 }
 
 /// An item of `devices`, as a value of `--device`. `None` for a malformed one, which Swarm ignores too.

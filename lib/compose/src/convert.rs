@@ -2,6 +2,7 @@
 //! either client can take over from the other without replacing a task.
 
 use crate::aliases::{self, Aliases};
+use crate::error::{Error, Result};
 use crate::fields::{Fields, Section, word};
 use crate::load::{Project, top_level};
 use crate::mounts::{self, Declared, Volumes};
@@ -11,7 +12,6 @@ use crate::stack::{
     Condition, Dependency, LABEL_IMAGE, Namespace, Network, Pull, Secret, Service, Stack,
 };
 use crate::{build, container, deploy, networks, read};
-use crate::error::{Error, Result};
 use shoal_model::reference::check_name_or_id;
 use shoal_model::secret::SecretKind;
 use shoal_wire::docker::labels::HasSettings as _;

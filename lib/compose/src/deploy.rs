@@ -32,13 +32,16 @@ pub(crate) fn deployment(service: &mut Fields<'_>) -> ServiceSpec {
     }
     let mut hardware = Hardware::default();
     let resources = deploy.inner("resources", |it| resources(it, service, &mut hardware));
-    hardware.devices.extend(each(service.items("devices"), container::device).into_iter().flatten());
+    hardware
+        .devices
+        .extend(each(service.items("devices"), container::device).into_iter().flatten());
     let restart = service.read("restart", restart);
     let placement = Placement {
         platforms: Vec::from_iter(service.with("platform", platform)),
         ..deploy.inner("placement", placement)
     };
-    let endpoint_mode = deploy.word("endpoint_mode", &[EndpointMode::Vip, EndpointMode::DnsRoundRobin]);
+    let endpoint_mode =
+        deploy.word("endpoint_mode", &[EndpointMode::Vip, EndpointMode::DnsRoundRobin]);
     let spec = ServiceSpec {
         mode,
         labels: deploy.read("labels", read::pairs),
@@ -96,7 +99,8 @@ fn mode(deploy: &mut Fields<'_>, service: &mut Fields<'_>) -> ServiceMode {
         Some("global") => mode.global = Some(Global {}),
         Some("global-job") => mode.global_job = Some(Global {}),
         Some("replicated-job") => {
-            mode.replicated_job = Some(ReplicatedJob { max_concurrent: count, total_completions: count });
+            mode.replicated_job =
+                Some(ReplicatedJob { max_concurrent: count, total_completions: count });
         }
         // Without a number, a service that exists keeps its own.
         _ => mode.replicated = Some(Replicated { replicas }),
@@ -127,11 +131,14 @@ fn rollback_config(node: &Node) -> Result<UpdateConfig> {
 }
 
 fn restart(node: &Node) -> Result<Option<RestartPolicy>> {
-    let (condition, max_attempts) = match node.text()?.split_once(':').unwrap_or((node.text()?, "")) {
+    let (condition, max_attempts) = match node.text()?.split_once(':').unwrap_or((node.text()?, ""))
+    {
         ("no" | "false" | "none" | "never", "") => (RestartCondition::None, None),
         ("always" | "unless-stopped", "") => (RestartCondition::Any, None),
         ("on-failure", "" | "0") => (RestartCondition::OnFailure, None),
-        ("on-failure", most) => (RestartCondition::OnFailure, Some(read::count(&node.with_text(most))?)),
+        ("on-failure", most) => {
+            (RestartCondition::OnFailure, Some(read::count(&node.with_text(most))?))
+        }
         ("", "") => return Ok(None),
         // Swarm ignores the whole key.
         (other, _) => {
@@ -161,13 +168,19 @@ fn restart_policy(node: &Node) -> Result<RestartPolicy> {
         window: fields.with("window", read::duration),
     })?;
     let RestartPolicy { delay: delay_ns, max_attempts, window: window_ns, .. } = policy;
-    let stored = shoal_model::spec::RestartPolicy { delay_ns, max_attempts, window_ns, ..Default::default() };
+    let stored = shoal_model::spec::RestartPolicy {
+        delay_ns,
+        max_attempts,
+        window_ns,
+        ..Default::default()
+    };
     stored.unreachable_limit().inspect(|text| node.warn(text));
     Ok(policy)
 }
 
 fn placement(fields: &mut Fields<'_>) -> Placement {
-    let preference = |it: &mut Fields<'_>| PlacementPreference::spread(it.text("spread").unwrap_or_default());
+    let preference =
+        |it: &mut Fields<'_>| PlacementPreference::spread(it.text("spread").unwrap_or_default());
     Placement {
         constraints: fields.read("constraints", read::texts),
         preferences: each(fields.items("preferences"), |node| Fields::whole(node, preference)),
@@ -187,7 +200,10 @@ fn platform(node: &Node) -> Result<Platform> {
 }
 
 fn logging(fields: &mut Fields<'_>) -> LogDriver {
-    LogDriver { name: fields.read("driver", read::text), options: fields.read("options", read::pairs) }
+    LogDriver {
+        name: fields.read("driver", read::text),
+        options: fields.read("options", read::pairs),
+    }
 }
 
 /// The resources that a service requests other than CPU and memory.
@@ -209,8 +225,10 @@ fn resources(
     let pids = either(limits.take("pids"), service.take("pids_limit"), |node| {
         read::integer(node).map(|most| if most == -1 { 0 } else { most })
     });
-    let reserved_memory = either(reserved.take("memory"), service.take("mem_reservation"), read::bytes);
-    hardware.generic = each(reserved.items("generic_resources"), |node| Fields::whole(node, generic));
+    let reserved_memory =
+        either(reserved.take("memory"), service.take("mem_reservation"), read::bytes);
+    hardware.generic =
+        each(reserved.items("generic_resources"), |node| Fields::whole(node, generic));
     each(reserved.items("devices"), |node| hardware.request(node, false));
     service.with("gpus", |node| {
         match node.as_text() {
@@ -248,8 +266,8 @@ fn generic(fields: &mut Fields<'_>) -> GenericResource {
 
 /// The limit that `cpu_quota` and `cpu_period` set, in billionths of a CPU.
 fn cpu_quota(service: &mut Fields<'_>) -> Option<i64> {
-    let [quota, period] =
-        ["cpu_quota", "cpu_period"].map(|key| service.with(key, read::integer).filter(|us| *us > 0));
+    let [quota, period] = ["cpu_quota", "cpu_period"]
+        .map(|key| service.with(key, read::integer).filter(|us| *us > 0));
     Some(quota?.saturating_mul(1_000_000_000) / period.unwrap_or(CPU_PERIOD_DEFAULT_US))
 }
 
@@ -262,7 +280,8 @@ fn swap(node: &Node, memory: Option<i64>) -> Result<Option<i64>> {
     }
     let both = read::bytes(node)?;
     let swap = memory.map(|memory| both - memory).filter(|swap| *swap >= 0);
-    swap.map(Some).ok_or_else(|| node.error("needs a memory limit, and must be at least that limit"))
+    swap.map(Some)
+        .ok_or_else(|| node.error("needs a memory limit, and must be at least that limit"))
 }
 
 impl Hardware {

@@ -2,9 +2,9 @@
 //!
 //! A wrong value goes into the report and counts as absent, so that the other keys are still read.
 
+use crate::error::{Error, Result};
 use crate::node::Node;
 use crate::report::suggestion;
-use crate::error::{Error, Result};
 use std::collections::BTreeMap;
 use std::fmt::Display;
 

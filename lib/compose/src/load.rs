@@ -1,11 +1,11 @@
 //! Makes one tree of many files: variables, `extends`, merging, `include`, profiles and env files.
 
+use crate::error::{Error, Result};
 use crate::fields::{Fields, each};
 use crate::node::{Body, Entries, Files, Node, Source, Variables, joined, unreadable};
 use crate::report::{Report, suggestion};
 use crate::variables::Interpolation;
 use crate::{merge, read, short, yaml};
-use crate::error::{Error, Result};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -192,7 +192,10 @@ impl Loader<'_, '_> {
             }
         }
         let bytes = outer.iter().map(|(name, value)| size_of::<Node>() + name.len() + value.len());
-        self.fill.files.spend(bytes.sum()).map_err(|err| Error::file("load the project in", dir, &err))?;
+        self.fill
+            .files
+            .spend(bytes.sum())
+            .map_err(|err| Error::file("load the project in", dir, &err))?;
         found.extend(outer.clone());
         Ok(found)
     }

@@ -1,11 +1,11 @@
 //! Volumes, secrets and configs, and how a service mounts them.
 
+use crate::error::Result;
 use crate::fields::{Fields, Section, each, word};
 use crate::networks::identity;
 use crate::node::{Files, Node, unreadable};
 use crate::read;
 use crate::stack::Namespace;
-use crate::error::Result;
 use shoal_model::mount::is_tmpfs_flag;
 use shoal_model::secret::SecretKind;
 use shoal_wire::Word as _;
@@ -22,7 +22,11 @@ const DOCKER_SOCKET: &str = "/var/run/docker.sock";
 /// The name of each volume in the cluster, and the options of its mounts.
 pub(crate) type Volumes<'a> = Section<'a, (String, VolumeOptions)>;
 
-pub(crate) fn volume(key: &str, node: &Node, stack: Namespace<'_>) -> Result<(String, VolumeOptions)> {
+pub(crate) fn volume(
+    key: &str,
+    node: &Node,
+    stack: Namespace<'_>,
+) -> Result<(String, VolumeOptions)> {
     let mut fields = Fields::of(node)?;
     let (name, is_external) = identity(&mut fields, key, stack)?;
     let driver = fields.read("driver", |node| {
@@ -43,7 +47,11 @@ pub(crate) fn volume(key: &str, node: &Node, stack: Namespace<'_>) -> Result<(St
 }
 
 /// The mounts of a service.
-pub(crate) fn mounts(service: &mut Fields<'_>, volumes: &Volumes<'_>, files: &Files<'_>) -> Vec<Mount> {
+pub(crate) fn mounts(
+    service: &mut Fields<'_>,
+    volumes: &Volumes<'_>,
+    files: &Files<'_>,
+) -> Vec<Mount> {
     let mut all = each(service.items("volumes"), |node| Ok((node, mount(node, volumes, files)?)));
     all.extend(each(service.items("tmpfs"), |node| Ok((node, tmpfs(node)?))));
     let socket = service.with("use_api_socket", |node| {
@@ -80,7 +88,8 @@ fn mount(node: &Node, volumes: &Volumes<'_>, files: &Files<'_>) -> Result<Mount>
     let mut fields = Fields::of(node)?;
     let read_only = fields.read("read_only", read::flag);
     let consistency = fields.read("consistency", read::text);
-    let kind = word(fields.required("type", node)?, &[Volume, Bind, Tmpfs, Image])?.unwrap_or(Volume);
+    let kind =
+        word(fields.required("type", node)?, &[Volume, Bind, Tmpfs, Image])?.unwrap_or(Volume);
     let target = target(fields.required("target", node)?)?;
     let mut mount = Mount { kind: Some(kind), target, read_only, consistency, ..Mount::default() };
     match kind {
@@ -90,7 +99,8 @@ fn mount(node: &Node, volumes: &Volumes<'_>, files: &Files<'_>) -> Result<Mount>
         }
         Image => {
             mount.source = read::text(fields.required("source", node)?)?;
-            mount.image_options.subpath = fields.inner("image", |it| it.read("subpath", read::text));
+            mount.image_options.subpath =
+                fields.inner("image", |it| it.read("subpath", read::text));
         }
         Tmpfs => fields.inner("tmpfs", |tmpfs| {
             mount.tmpfs_options.size_bytes = tmpfs.read("size", read::bytes);
@@ -152,7 +162,9 @@ fn tmpfs(node: &Node) -> Result<Mount> {
                 tmpfs.size_bytes = read::bytes(&node.with_text(size))?
             }
             ("mode", mode) => tmpfs.mode = read::mode(&node.with_text(mode))?,
-            _ if is_tmpfs_flag(option) => tmpfs.options.push(option.splitn(2, '=').map(str::to_owned).collect()),
+            _ if is_tmpfs_flag(option) => {
+                tmpfs.options.push(option.splitn(2, '=').map(str::to_owned).collect())
+            }
             _ => node.warn(format!("the option `{option}` is not supported, and has no effect")),
         }
     }
@@ -236,7 +248,8 @@ pub(crate) fn references(
     let all = each(nodes, |node| {
         let mut fields = Fields::of(node)?;
         let key = fields.required("source", node)?.text()?;
-        let usual = FileTarget::named(fields.text("target").filter(|it| !it.is_empty()).unwrap_or(key));
+        let usual =
+            FileTarget::named(fields.text("target").filter(|it| !it.is_empty()).unwrap_or(key));
         let file = FileTarget {
             uid: fields.read("uid", owner).to_string(),
             gid: fields.read("gid", owner).to_string(),

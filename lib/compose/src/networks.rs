@@ -1,11 +1,11 @@
 //! Networks, a service's place in them, and its published ports.
 
+use crate::error::Result;
 use crate::fields::{Fields, Section, each, word};
 use crate::node::Node;
 use crate::read;
 use crate::report::suggestion;
 use crate::stack::{Namespace, Network};
-use crate::error::Result;
 use shoal_model::spec::NodeNetwork;
 use shoal_wire::docker::network::{Ipam, IpamConfig, NetworkCreate};
 use shoal_wire::docker::service::{PortConfig, Protocol, PublishMode};
@@ -241,7 +241,8 @@ pub(crate) fn ports(nodes: &[Node], reach: Reach) -> Vec<PortConfig> {
 
 /// The item in a mode that the service's networks allow; `None` if there is none.
 fn within_reach(node: &Node, mut port: Written, reach: Reach) -> Result<Option<Written>> {
-    let (is_local, has_address) = (port.settings.publish_mode == PublishMode::Host, port.address.is_some());
+    let (is_local, has_address) =
+        (port.settings.publish_mode == PublishMode::Host, port.address.is_some());
     let mode = match (reach, is_local, has_address) {
         (Reach::Cluster, false, _)
         | (Reach::Cluster | Reach::OwnNode | Reach::HostNetwork, true, false) => {

@@ -1,7 +1,7 @@
 //! A value of a Compose file that knows where it was written, and the bounds on all of them together.
 
-use crate::report::Report;
 use crate::error::{Error, Result};
+use crate::report::Report;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -108,7 +108,10 @@ impl Node {
 
     /// The error for a text that is not `what`.
     pub(crate) fn expected(&self, what: &str) -> Error {
-        self.error(format!("`{}`: expected {what}", self.as_text().unwrap_or_default().escape_debug()))
+        self.error(format!(
+            "`{}`: expected {what}",
+            self.as_text().unwrap_or_default().escape_debug()
+        ))
     }
 
     /// The value of `result`. An error goes into the report, at the line of this node.

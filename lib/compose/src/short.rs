@@ -2,10 +2,10 @@
 //!
 //! A value of the wrong shape is left as it is: the conversion names it.
 
+use crate::error::Result;
 use crate::fields::each;
 use crate::node::{Body, Entries, Node};
 use crate::report::suggestion;
-use crate::error::Result;
 
 type Rewrite = fn(&mut Node) -> Result<()>;
 

@@ -166,8 +166,9 @@ fn shown(stack: &Stack) -> String {
             spec["TaskTemplate"].as_object_mut().unwrap().remove("ContainerSpec").unwrap();
         let task = spec.as_object_mut().unwrap().remove("TaskTemplate").unwrap();
         for part in [spec, task, container] {
-            lines
-                .extend(part.as_object().unwrap().iter().map(|(key, value)| format!("  {key}: {value}")));
+            lines.extend(
+                part.as_object().unwrap().iter().map(|(key, value)| format!("  {key}: {value}")),
+            );
         }
         lines.extend(service.dependencies.iter().map(|it| format!("  {it:?}")));
         lines.extend(service.build.iter().map(|it| format!("  {it:?}")));

@@ -1,8 +1,8 @@
 //! Variables: `${NAME:-default}` and its relatives, and files of `NAME=VALUE` lines.
 
+use crate::error::{Error, Result};
 use crate::node::{Body, Files, Node, Variables};
 use crate::report::Report;
-use crate::error::{Error, Result};
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::rc::Rc;

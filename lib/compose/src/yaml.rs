@@ -1,9 +1,9 @@
 //! Reads and writes YAML. Anchors and merge keys end here.
 
+use crate::error::Result;
 use crate::indent::indented;
 use crate::node::{Body, Entries, Files, Node, Source, Tag};
 use crate::report::suggestion;
-use crate::error::Result;
 use saphyr_parser::{Event, Parser, ScalarStyle};
 use std::collections::BTreeMap;
 use std::rc::Rc;

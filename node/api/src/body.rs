@@ -53,12 +53,20 @@ impl Place {
     }
 
     fn of(fields: &Fields) -> Self {
-        Self { prefix: fields.path_of(""), warnings: fields.warnings(), ..Self::root(fields.dialect()) }
+        Self {
+            prefix: fields.path_of(""),
+            warnings: fields.warnings(),
+            ..Self::root(fields.dialect())
+        }
     }
 
     /// The object in a field of this one.
     pub(crate) fn field(&self, name: &str) -> Self {
-        Self { prefix: format!("{}{name}.", self.prefix), dialect: self.dialect, warnings: self.warnings() }
+        Self {
+            prefix: format!("{}{name}.", self.prefix),
+            dialect: self.dialect,
+            warnings: self.warnings(),
+        }
     }
 
     /// Converts each item of the list `name`, which `read` gets with its place.

@@ -64,11 +64,7 @@ fn external_ca(text: &str, root: &str) -> Result<ExternalCa> {
             option => drop(service.options.insert(option.to_owned(), value.to_owned())),
         }
     }
-    if service.protocol.is_empty() || service.url.is_empty() {
-        Err(usage())
-    } else {
-        Ok(service)
-    }
+    if service.protocol.is_empty() || service.url.is_empty() { Err(usage()) } else { Ok(service) }
 }
 
 pub(super) async fn update(client: &Client, args: SwarmUpdateArgs) -> Result<()> {
@@ -132,7 +128,8 @@ pub(super) async fn ca(client: &Client, args: CaArgs) -> Result<()> {
         let config = swarm.spec.ca_config.get_or_insert_default();
         if let Some(certificate) = &args.ca_cert {
             config.signing_ca_cert = read(certificate)?;
-            config.signing_ca_key.0 = args.ca_key.as_deref().map(read).transpose()?.unwrap_or_default();
+            config.signing_ca_key.0 =
+                args.ca_key.as_deref().map(read).transpose()?.unwrap_or_default();
         } else if !flags.external_ca.is_empty() {
             return Err(CliError::Usage("`--external-ca` needs its root: `--ca-cert`".to_owned()));
         } else {
@@ -157,9 +154,12 @@ async fn await_rotation(client: &Client, quiet: bool) -> Result<Swarm> {
         let nodes: Vec<Node> = client.get(&["nodes"]).json().await?;
         let late = nodes.into_iter().filter(|node| {
             let held = node.description.tls_info.as_ref().map(|it| &it.trust_root);
-            held != Some(&swarm.tls_info.trust_root) && (rotating || node.status.state == NodeState::Ready)
+            held != Some(&swarm.tls_info.trust_root)
+                && (rotating || node.status.state == NodeState::Ready)
         });
-        let name = |node: Node| Some(node.description.hostname).filter(|it| !it.is_empty()).unwrap_or(node.id);
+        let name = |node: Node| {
+            Some(node.description.hostname).filter(|it| !it.is_empty()).unwrap_or(node.id)
+        };
         let late: Vec<_> = late.map(name).collect();
         if !rotating && late.is_empty() {
             return Ok(swarm);

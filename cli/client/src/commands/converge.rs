@@ -164,9 +164,10 @@ pub(super) fn progress_of(object: Service, tasks: &[Task], goal: Goal) -> Progre
         .filter(|task| matches!(state(task), TaskState::Failed | TaskState::Rejected))
         .collect();
     let is_over = run.is_some() && (running + lost.len()) as u64 == desired;
-    let job_failure = lost.first().filter(|_| is_over).map(|task| {
-        format!("{} of {desired} tasks failed: {}", lost.len(), task.status.err)
-    });
+    let job_failure = lost
+        .first()
+        .filter(|_| is_over)
+        .map(|task| format!("{} of {desired} tasks failed: {}", lost.len(), task.status.err));
     let slots = wanted.iter().map(|task| (task.name.clone(), state(task).to_string())).collect();
     // A task on a node that is down keeps its last state. The standby beside it shows that it is not known to run.
     let has_standby = tasks.iter().any(|found| found.desired_state == TaskState::Ready);

@@ -132,16 +132,20 @@ async fn inspect_each(
 }
 
 /// As [`inspect_each`], or by `describe` if the user has asked for the `pretty` form.
-async fn describe_each(
+async fn describe_each<T: serde::de::DeserializeOwned>(
     names: &[String],
     (format, pretty): (&FormatArgs, bool),
-    describe: fn(&Value) -> String,
+    describe: fn(&T) -> String,
     find: impl AsyncFn(&str) -> Result<Value>,
 ) -> Result<()> {
     if !pretty && format.format.as_deref() != Some("pretty") {
         return inspect_each(names, format, find).await;
     }
-    for_each(names, async |name| print(&describe(&find(name).await?))).await
+    for_each(names, async |name| {
+        let found = serde_json::from_value(find(name).await?).map_err(crate::client::protocol)?;
+        print(&describe(&found))
+    })
+    .await
 }
 
 /// The style of a list whose default format is the user's `setting`, and whose rows have their names in `id`.

@@ -57,8 +57,7 @@ pub(crate) async fn dispatch(client: &Client, command: NodeCommand) -> Result<()
                 let options = [("force", force)];
                 let body = client.delete(&["nodes", name]).query(&options).bytes().await?;
                 // The answer has a body only for a former manager.
-                let answer: Updated =
-                    serde_json::from_slice(&body).unwrap_or_default();
+                let answer: Updated = serde_json::from_slice(&body).unwrap_or_default();
                 answer.warnings.iter().flatten().for_each(|text| eprintln!("WARNING: {text}"));
                 print(&format!("{name}\n"))
             })
@@ -153,12 +152,7 @@ async fn change(
     .await
 }
 
-async fn set_role(
-    client: &Client,
-    nodes: &[String],
-    role: NodeRole,
-    done: &str,
-) -> Result<()> {
+async fn set_role(client: &Client, nodes: &[String], role: NodeRole, done: &str) -> Result<()> {
     for_each(nodes, async |name| {
         let changed = change(client, name, |spec| {
             let differs = spec.role != Some(role);

@@ -76,14 +76,8 @@ impl Reasons {
     }
 
     /// The latest of the tasks that have failed since the last look.
-    fn new_failure<'a>(
-        &mut self,
-        service: &Service,
-        tasks: &'a [Task],
-    ) -> Option<&'a Task> {
-        let has_failed = |task: &&Task| {
-            task.status.state == TaskState::Failed
-        };
+    fn new_failure<'a>(&mut self, service: &Service, tasks: &'a [Task]) -> Option<&'a Task> {
+        let has_failed = |task: &&Task| task.status.state == TaskState::Failed;
         let failed = tasks.iter().filter(has_failed);
         let id = |task: &Task| task.id.clone();
         let ended_at = |task: &Task| human::parse(&task.updated_at);
@@ -113,7 +107,8 @@ impl Reasons {
 /// When the change that is waited for was made. An unfinished update may have written the service again since.
 fn changed_at(service: &Service) -> Option<Timestamp> {
     let update = service.update_status.as_ref();
-    let update = update.filter(|it| !matches!(it.state, UpdateState::Completed | UpdateState::RollbackCompleted));
+    let update = update
+        .filter(|it| !matches!(it.state, UpdateState::Completed | UpdateState::RollbackCompleted));
     human::parse(update.map_or(&service.updated_at, |it| &it.started_at))
 }
 

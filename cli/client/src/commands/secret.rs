@@ -11,7 +11,7 @@ use crate::render::{self, human};
 use crate::spec::parse;
 use crate::spec::removal::Flag;
 use hyper::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 use shoal_model::secret::SecretKind;
 use shoal_wire::docker::secret::{Secret, SecretSpec};
 use shoal_wire::docker::settings::{AS_FIELDS, SecretSettings};
@@ -53,7 +53,7 @@ pub(super) async fn dispatch(
         SecretCommand::Update(args) => update(client, kind, &args).await,
         SecretCommand::Ls(args) => ls(client, kind, &args).await,
         SecretCommand::Inspect { format, pretty, names } => {
-            let describe: fn(&Value) -> String = match kind {
+            let describe: fn(&Secret) -> String = match kind {
                 SecretKind::Secret => render::pretty::secret,
                 SecretKind::Config => render::pretty::config,
             };
@@ -98,7 +98,8 @@ async fn update(client: &Client, kind: SecretKind, args: &UpdateArgs) -> Result<
         spec.data.clone_from(&data);
         Flag("--label-rm", &args.label_rm).remove_labels(&mut spec, |spec| &mut spec.labels)?;
         spec.labels.extend(parse::pairs(&args.label_add));
-        spec.shoal.on_change = args.on_change.as_ref().map(ToString::to_string).or(spec.shoal.on_change);
+        spec.shoal.on_change =
+            args.on_change.as_ref().map(ToString::to_string).or(spec.shoal.on_change);
         let version = version.index;
         let path = format!("/{kind}s/{id}/update?version={version}");
         Attempt::of(version, client.own(Method::POST, &path).body(&spec).send().await)
@@ -111,7 +112,9 @@ async fn ls(client: &Client, kind: SecretKind, args: &ListArgs) -> Result<()> {
     let call = filtered(client.get(&[&format!("{kind}s")]), &args.filters)?;
     let mut all: Vec<Secret> = call.json().await?;
     all.sort_by_cached_key(|one| human::natural_order(&one.spec.name));
-    let ago = |at: &str| human::parse(at).map(|at| human::since(at, std::time::SystemTime::now().into()) + " ago");
+    let ago = |at: &str| {
+        human::parse(at).map(|at| human::since(at, std::time::SystemTime::now().into()) + " ago")
+    };
     let rows = list::rows(all.iter().map(|one| {
         json!({
             "ID": one.id,

@@ -111,9 +111,7 @@ async fn create(client: &Client, args: CreateArgs) -> Result<()> {
     if args.flags.plan {
         // The plan would take an existing service for one to update.
         if let Some(name) = &args.name
-            && inspect_one(client, name)
-                .await
-                .is_ok_and(|it| it.spec.name == *name)
+            && inspect_one(client, name).await.is_ok_and(|it| it.spec.name == *name)
         {
             return Err(CliError::Refused(format!(
                 "service {name} already exists: use `svc update --plan`"
@@ -192,7 +190,7 @@ fn row(service: &Service, no_trunc: bool) -> serde_json::Value {
 }
 
 async fn inspect(client: &Client, args: InspectArgs) -> Result<()> {
-    let describe: fn(&Value) -> String =
+    let describe: fn(&Service) -> String =
         |service| pretty::service(service, std::time::SystemTime::now().into());
     describe_each(&args.services, (&args.format, args.pretty), describe, async |name| {
         client.get(&["services", name]).query(&[("insertDefaults", true)]).json::<Value>().await

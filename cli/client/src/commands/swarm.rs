@@ -38,7 +38,8 @@ pub(crate) async fn init(client: &Client, args: InitArgs) -> Result<()> {
     let mut spec = SwarmSpec::default();
     let block = Form::plain("a block such as 10.20.0.0/16");
     spec.shoal.mesh_pool = settings::read("--mesh-pool", &args.mesh_pool, block)?;
-    spec.shoal.key_rotation_seconds = settings::read("--key-rotation", &args.key_rotation, SECONDS)?;
+    spec.shoal.key_rotation_seconds =
+        settings::read("--key-rotation", &args.key_rotation, SECONDS)?;
     authority::apply_settings(&mut spec, &args.settings)?;
     let request = InitRequest {
         spec,
@@ -113,7 +114,8 @@ const fn role_word(role: Role) -> &'static str {
 
 async fn token(client: &Client, role: Role) -> Result<String> {
     let tokens = client.get(&["swarm"]).json::<Swarm>().await?.join_tokens;
-    let tokens = tokens.ok_or_else(|| CliError::Protocol("the response contains no token".to_owned()))?;
+    let tokens =
+        tokens.ok_or_else(|| CliError::Protocol("the response contains no token".to_owned()))?;
     let token = match role {
         Role::Worker => tokens.worker,
         Role::Manager => tokens.manager,

@@ -46,7 +46,8 @@ pub(crate) async fn fetch(
 pub(crate) async fn node_names(client: &Client) -> Result<BTreeMap<String, String>> {
     let nodes = client.get(&["nodes"]).json::<Vec<Node>>().await?;
     let named = |node: Node| {
-        let name = [node.spec.name, node.description.hostname].into_iter().find(|it| !it.is_empty());
+        let name =
+            [node.spec.name, node.description.hostname].into_iter().find(|it| !it.is_empty());
         Some((node.id, name?))
     };
     Ok(nodes.into_iter().filter_map(named).collect())
@@ -85,11 +86,7 @@ struct RowStyle {
 }
 
 /// Newest first within a slot; older ones are marked as history in the table.
-fn rows(
-    mut tasks: Vec<Task>,
-    nodes: &BTreeMap<String, String>,
-    style: &RowStyle,
-) -> Vec<Row> {
+fn rows(mut tasks: Vec<Task>, nodes: &BTreeMap<String, String>, style: &RowStyle) -> Vec<Row> {
     tasks.sort_by_key(|task| {
         let created = task.created_at.clone();
         let name = task.name.clone();
@@ -155,7 +152,9 @@ fn ago(state: &str, at: &str, now: Timestamp) -> String {
 }
 
 fn ports(task: &Task) -> String {
-    let shown = |port: &PortConfig| format!("*:{}->{}/{}", port.published_port, port.target_port, port.protocol);
+    let shown = |port: &PortConfig| {
+        format!("*:{}->{}/{}", port.published_port, port.target_port, port.protocol)
+    };
     task.status.port_status.ports.iter().map(shown).collect::<Vec<_>>().join(",")
 }
 

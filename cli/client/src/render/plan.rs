@@ -56,7 +56,7 @@ pub(crate) fn change(change: &Value) -> String {
 pub(crate) fn field(change: &Value) -> &str {
     let name = text(&change["Field"]);
     let name = name.strip_prefix("TaskTemplate.").unwrap_or(name);
-    name.strip_prefix("ContainerSpec.").unwrap_or(name)
+    name.strip_prefix("ContainerSpec.").or(name.strip_prefix("Shoal.")).unwrap_or(name)
 }
 
 fn task(task: &Value) -> Vec<String> {

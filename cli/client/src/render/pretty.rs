@@ -1,19 +1,15 @@
 //! `inspect --pretty` of the cluster's objects, in Docker's layout.
 
 use super::human;
-use crate::json::{fields, items, number, shown, text};
-use base64::prelude::{BASE64_STANDARD, Engine as _};
-use serde_json::Value;
 use shoal_model::Timestamp;
+use shoal_wire::docker::node::Node;
+use shoal_wire::docker::secret::Secret;
+use shoal_wire::docker::service::{PortConfig, Service, UpdateConfig, UpdateState};
+use shoal_wire::docker::task_spec::{ContainerSpec, Placement, ResourceRequirements};
+use shoal_wire::docker::value::Labels;
 use std::collections::BTreeMap;
 
 const NS_PER_S: i64 = 1_000_000_000;
-const MODES: [(&str, &str); 4] = [
-    ("Replicated", "Replicated"),
-    ("Global", "Global"),
-    ("ReplicatedJob", "Replicated Job"),
-    ("GlobalJob", "Global Job"),
-];
 
 #[derive(Default)]
 struct Sheet(String);
@@ -39,14 +35,14 @@ impl Sheet {
     }
 
     /// Only if the number is positive.
-    fn amount(&mut self, head: &str, value: &Value, show: fn(i64) -> String) {
-        if number(value) > 0 {
-            self.line(head, &show(number(value)));
+    fn amount(&mut self, head: &str, value: i64, show: fn(i64) -> String) {
+        if value > 0 {
+            self.line(head, &show(value));
         }
     }
 
-    fn pairs(&mut self, title: &str, map: &Value, indent: &str, between: &str) {
-        let lines = fields(map).map(|(key, value)| match text(value) {
+    fn pairs(&mut self, title: &str, map: &Labels, indent: &str, between: &str) {
+        let lines = map.iter().map(|(key, value)| match value.as_str() {
             "" => format!("{indent}{key}"),
             value => format!("{indent}{key}{between}{value}"),
         });
@@ -54,184 +50,194 @@ impl Sheet {
     }
 }
 
-pub(crate) fn secret(secret: &Value) -> String {
-    let (mut sheet, spec) = (Sheet::default(), &secret["Spec"]);
-    sheet.line("ID:              ", text(&secret["ID"]));
-    sheet.line("Name:              ", text(&spec["Name"]));
-    sheet.pairs("Labels:", &spec["Labels"], " - ", "=");
-    sheet.line("Driver:            ", text(&spec["Driver"]["Name"]));
-    sheet.line("Created at:        ", &go_time(&secret["CreatedAt"]));
-    sheet.line("Updated at:        ", &go_time(&secret["UpdatedAt"]));
+pub(crate) fn secret(secret: &Secret) -> String {
+    let (mut sheet, spec) = (Sheet::default(), &secret.spec);
+    sheet.line("ID:              ", &secret.id);
+    sheet.line("Name:              ", &spec.name);
+    sheet.pairs("Labels:", &spec.labels, " - ", "=");
+    sheet.line("Driver:            ", spec.driver.as_ref().map_or("", |it| &it.name));
+    sheet.line("Created at:        ", &go_time(&secret.created_at));
+    sheet.line("Updated at:        ", &go_time(&secret.updated_at));
     sheet.0
 }
 
-pub(crate) fn config(config: &Value) -> String {
-    let (mut sheet, spec) = (Sheet::default(), &config["Spec"]);
-    sheet.line("ID:\t\t\t", text(&config["ID"]));
-    sheet.line("Name:\t\t\t", text(&spec["Name"]));
-    sheet.pairs("Labels:", &spec["Labels"], " - ", "=");
-    sheet.line("Created at:            \t", &go_time(&config["CreatedAt"]));
-    sheet.line("Updated at:            \t", &go_time(&config["UpdatedAt"]));
-    let data = BASE64_STANDARD.decode(text(&spec["Data"])).unwrap_or_default();
-    sheet.line("Data:\n", &String::from_utf8_lossy(&data));
+pub(crate) fn config(config: &Secret) -> String {
+    let (mut sheet, spec) = (Sheet::default(), &config.spec);
+    sheet.line("ID:\t\t\t", &config.id);
+    sheet.line("Name:\t\t\t", &spec.name);
+    sheet.pairs("Labels:", &spec.labels, " - ", "=");
+    sheet.line("Created at:            \t", &go_time(&config.created_at));
+    sheet.line("Updated at:            \t", &go_time(&config.updated_at));
+    sheet.line("Data:\n", &String::from_utf8_lossy(&spec.data.clone().unwrap_or_default().0));
     sheet.0
 }
 
-pub(crate) fn node(node: &Value) -> String {
-    let (mut sheet, spec, about) = (Sheet::default(), &node["Spec"], &node["Description"]);
-    let word = |value: &Value| human::capitalised(text(value));
-    sheet.line("ID:\t\t\t", text(&node["ID"]));
-    sheet.some("Name:\t\t\t", text(&spec["Name"]));
-    sheet.pairs("Labels:", &spec["Labels"], " - ", "=");
-    sheet.line("Hostname:              \t", text(&about["Hostname"]));
-    sheet.line("Joined at:             \t", &go_time(&node["CreatedAt"]));
-    sheet.line("Status:\n State:\t\t\t", &word(&node["Status"]["State"]));
-    sheet.some(" Message:              \t", &word(&node["Status"]["Message"]));
-    sheet.line(" Availability:         \t", &word(&spec["Availability"]));
-    sheet.some(" Address:\t\t", text(&node["Status"]["Addr"]));
-    if let Some(manager) = node.get("ManagerStatus") {
-        sheet.line("Manager Status:\n Address:\t\t", text(&manager["Addr"]));
-        sheet.line(" Raft Status:\t\t", &word(&manager["Reachability"]));
-        sheet.line(" Leader:\t\t", if manager["Leader"] == true { "Yes" } else { "No" });
+pub(crate) fn node(node: &Node) -> String {
+    let (mut sheet, spec, about) = (Sheet::default(), &node.spec, &node.description);
+    let word = human::capitalised;
+    sheet.line("ID:\t\t\t", &node.id);
+    sheet.some("Name:\t\t\t", &spec.name);
+    sheet.pairs("Labels:", &spec.labels, " - ", "=");
+    sheet.line("Hostname:              \t", &about.hostname);
+    sheet.line("Joined at:             \t", &go_time(&node.created_at));
+    sheet.line("Status:\n State:\t\t\t", &word(node.status.state.as_str()));
+    sheet.some(" Message:              \t", &word(&node.status.message));
+    sheet.line(" Availability:         \t", &word(&shown(spec.availability)));
+    sheet.some(" Address:\t\t", &node.status.addr);
+    if let Some(manager) = &node.manager_status {
+        sheet.line("Manager Status:\n Address:\t\t", &manager.addr);
+        sheet.line(" Raft Status:\t\t", &word(manager.reachability.as_str()));
+        sheet.line(" Leader:\t\t", if manager.leader { "Yes" } else { "No" });
     }
-    sheet.line("Platform:\n Operating System:\t", text(&about["Platform"]["OS"]));
-    sheet.line(" Architecture:\t\t", text(&about["Platform"]["Architecture"]));
-    let cpus = number(&about["Resources"]["NanoCPUs"]) / NS_PER_S;
-    sheet.line("Resources:\n CPUs:\t\t\t", &cpus.to_string());
-    sheet.line(" Memory:\t\t", &human::binary_size(number(&about["Resources"]["MemoryBytes"])));
+    sheet.line("Platform:\n Operating System:\t", &about.platform.os);
+    sheet.line(" Architecture:\t\t", &about.platform.architecture);
+    sheet.line("Resources:\n CPUs:\t\t\t", &(about.resources.nano_cpus / NS_PER_S).to_string());
+    sheet.line(" Memory:\t\t", &human::binary_size(about.resources.memory_bytes));
     let mut plugins = BTreeMap::<&str, Vec<&str>>::new();
-    for plugin in items(&about["Engine"]["Plugins"]) {
-        plugins.entry(text(&plugin["Type"])).or_default().push(text(&plugin["Name"]));
+    for plugin in &about.engine.plugins {
+        plugins.entry(&plugin.kind).or_default().push(&plugin.name);
     }
     let plugins = plugins.iter().map(|(kind, names)| format!(" {kind}:\t\t{}", names.join(", ")));
     sheet.section("Plugins:", plugins.collect());
-    sheet.line("Engine Version:\t\t", text(&about["Engine"]["EngineVersion"]));
-    sheet.pairs("Engine Labels:", &about["Engine"]["Labels"], " - ", "=");
-    sheet.some("TLS Info:\n TrustRoot:\n", text(&about["TLSInfo"]["TrustRoot"]));
-    sheet.some(" Issuer Subject:\t", text(&about["TLSInfo"]["CertIssuerSubject"]));
-    sheet.some(" Issuer Public Key:\t", text(&about["TLSInfo"]["CertIssuerPublicKey"]));
+    sheet.line("Engine Version:\t\t", &about.engine.engine_version);
+    sheet.pairs("Engine Labels:", &about.engine.labels, " - ", "=");
+    let tls = about.tls_info.clone().unwrap_or_default();
+    sheet.some("TLS Info:\n TrustRoot:\n", &tls.trust_root);
+    sheet.some(" Issuer Subject:\t", &tls.cert_issuer_subject.encoded());
+    sheet.some(" Issuer Public Key:\t", &tls.cert_issuer_public_key.encoded());
     sheet.0
 }
 
-pub(crate) fn service(service: &Value, now: Timestamp) -> String {
-    let (mut sheet, spec) = (Sheet::default(), &service["Spec"]);
-    let task = &spec["TaskTemplate"];
-    sheet.line("\nID:\t\t", text(&service["ID"]));
-    sheet.line("Name:\t\t", text(&spec["Name"]));
-    sheet.pairs("Labels:", &spec["Labels"], " ", "=");
-    let mode = MODES.iter().find(|(key, _)| spec["Mode"][*key].is_object());
-    sheet.line("Service Mode:\t", mode.map_or("", |mode| mode.1));
-    sheet.some(" Replicas:\t", &shown(&spec["Mode"]["Replicated"]["Replicas"]));
-    if let Some(update) = service.get("UpdateStatus") {
-        let ago = |at: &Value| human::parse(text(at)).map(|at| human::since(at, now) + " ago");
-        let completed = ago(&update["CompletedAt"]).filter(|_| update["State"] == "completed");
-        sheet.line("UpdateStatus:\n State:\t\t", text(&update["State"]));
-        sheet.some(" Started:\t", &ago(&update["StartedAt"]).unwrap_or_default());
-        sheet.some(" Completed:\t", &completed.unwrap_or_default());
-        sheet.line(" Message:\t", text(&update["Message"]));
+pub(crate) fn service(service: &Service, now: Timestamp) -> String {
+    let (mut sheet, spec) = (Sheet::default(), &service.spec);
+    let task = &spec.task_template;
+    sheet.line("\nID:\t\t", &service.id);
+    sheet.line("Name:\t\t", &spec.name);
+    sheet.pairs("Labels:", &spec.labels, " ", "=");
+    sheet.line("Service Mode:\t", crate::spec::mode::of(spec).0);
+    sheet.some(" Replicas:\t", &shown(spec.mode.replicated.as_ref().and_then(|it| it.replicas)));
+    if let Some(update) = &service.update_status {
+        let ago = |at: &str| human::parse(at).map(|at| human::since(at, now) + " ago");
+        let completed =
+            update.completed_at.as_deref().filter(|_| update.state == UpdateState::Completed);
+        sheet.line("UpdateStatus:\n State:\t\t", update.state.as_str());
+        sheet.some(" Started:\t", &shown(ago(&update.started_at)));
+        sheet.some(" Completed:\t", &shown(completed.and_then(ago)));
+        sheet.line(" Message:\t", &update.message);
     }
-    placement(&mut sheet, &task["Placement"]);
-    for (name, order) in
-        [("UpdateConfig", "Update order:  "), ("RollbackConfig", "Rollback order:")]
-    {
-        let Some(config) = spec.get(name) else { continue };
-        sheet.line(&format!("{name}:\n Parallelism:\t"), &shown(&config["Parallelism"]));
-        sheet.amount(" Delay:\t\t", &config["Delay"], go_duration);
-        sheet.line(" On failure:\t", text(&config["FailureAction"]));
-        sheet.amount(" Monitoring Period: ", &config["Monitor"], go_duration);
-        let ratio = config["MaxFailureRatio"].as_f64().unwrap_or_default();
-        sheet.line(" Max failure ratio: ", &ratio.to_string());
-        sheet.line(&format!(" {order}    "), text(&config["Order"]));
-    }
-    container(&mut sheet, &task["ContainerSpec"]);
-    if let Some(log) = task.get("LogDriver") {
+    placement(&mut sheet, &task.placement.clone().unwrap_or_default());
+    update_config(&mut sheet, ("UpdateConfig", "Update order:  "), &spec.update_config);
+    update_config(&mut sheet, ("RollbackConfig", "Rollback order:"), &spec.rollback_config);
+    container(&mut sheet, &task.container_spec);
+    if let Some(log) = &task.log_driver {
         sheet.line("Log Driver:", "");
-        sheet.some(" Name:\t\t", text(&log["Name"]));
-        sheet.pairs(" LogOpts:", &log["Options"], "  ", ":       ");
+        sheet.some(" Name:\t\t", &log.name);
+        sheet.pairs(" LogOpts:", &log.options, "  ", ":       ");
         sheet.line("", "");
     }
-    resources(&mut sheet, &task["Resources"]);
-    sheet.some("Networks: ", &spaced(items(&task["Networks"]).iter().map(|it| &it["Target"])));
-    sheet.line("Endpoint Mode:\t", text(&spec["EndpointSpec"]["Mode"]));
-    let ports = items(&service["Endpoint"]["Ports"]).iter().map(|port| {
-        let keys = ["PublishedPort", "Protocol", "TargetPort", "PublishMode"];
-        format!(" {}", keys.map(|key| format!("{key} = {}", shown(&port[key]))).join("\n  "))
+    resources(&mut sheet, &task.resources.clone().unwrap_or_default());
+    sheet.some("Networks: ", &spaced(task.networks.iter().map(|it| &it.target)));
+    sheet.line("Endpoint Mode:\t", &shown(spec.endpoint_spec.as_ref().and_then(|it| it.mode)));
+    let ports = service.endpoint.ports.iter().map(|port| {
+        let PortConfig { protocol, target_port: target, publish_mode: mode, .. } = port;
+        let published = shown(Some(port.published_port).filter(|port| *port != 0));
+        format!(" PublishedPort = {published}\n  Protocol = {protocol}\n  TargetPort = {target}\n  PublishMode = {mode}")
     });
     sheet.section("Ports:", ports.collect());
-    if let Some(check) = task["ContainerSpec"].get("Healthcheck") {
-        sheet.line(" Healthcheck:\n  Interval = ", &go_duration(number(&check["Interval"])));
-        sheet.line("  Retries = ", &number(&check["Retries"]).to_string());
-        sheet.line("  StartPeriod =\t", &go_duration(number(&check["StartPeriod"])));
-        sheet.line("  Timeout =\t", &go_duration(number(&check["Timeout"])));
-        let words = items(&check["Test"]).iter().map(|word| format!("\t Test = {}", text(word)));
-        sheet.section("  Tests:", words.collect());
+    if let Some(check) = &task.container_spec.healthcheck {
+        sheet.line(" Healthcheck:\n  Interval = ", &go_duration(check.interval));
+        sheet.line("  Retries = ", &check.retries.to_string());
+        sheet.line("  StartPeriod =\t", &go_duration(check.start_period));
+        sheet.line("  Timeout =\t", &go_duration(check.timeout));
+        sheet.section(
+            "  Tests:",
+            check.test.iter().map(|word| format!("\t Test = {word}")).collect(),
+        );
     }
     sheet.0 + "\n"
 }
 
-fn placement(sheet: &mut Sheet, placement: &Value) {
-    let spread = |it: &Value| format!("spread={}", text(&it["Spread"]["SpreadDescriptor"]));
-    let constraints: Vec<_> = items(&placement["Constraints"]).iter().map(shown).collect();
-    let preferences: Vec<_> = items(&placement["Preferences"]).iter().map(spread).collect();
+fn update_config(sheet: &mut Sheet, (name, order): (&str, &str), config: &Option<UpdateConfig>) {
+    let Some(config) = config else { return };
+    sheet.line(&format!("{name}:\n Parallelism:\t"), &config.parallelism.to_string());
+    sheet.amount(" Delay:\t\t", config.delay.cast_signed(), go_duration);
+    sheet.line(" On failure:\t", config.failure_action.as_str());
+    sheet.amount(" Monitoring Period: ", config.monitor.cast_signed(), go_duration);
+    sheet.line(" Max failure ratio: ", &config.max_failure_ratio.to_string());
+    sheet.line(&format!(" {order}    "), config.order.as_str());
+}
+
+fn placement(sheet: &mut Sheet, placement: &Placement) {
+    let spread =
+        placement.preferences.iter().map(|it| format!("spread={}", it.spread.spread_descriptor));
     sheet.line("Placement:", "");
-    for (head, list) in [(" Constraints:\t", constraints), (" Preferences:   ", preferences)] {
+    for (head, list) in
+        [(" Constraints:\t", &placement.constraints), (" Preferences:   ", &spread.collect())]
+    {
         if !list.is_empty() {
             sheet.line(head, &format!("[{}]", list.join(" ")));
         }
     }
-    sheet.some(" Max Replicas Per Node:   ", &shown(&placement["MaxReplicas"]));
+    sheet.amount(" Max Replicas Per Node:   ", placement.max_replicas.cast_signed(), |it| {
+        it.to_string()
+    });
 }
 
-fn container(sheet: &mut Sheet, spec: &Value) {
-    sheet.line("ContainerSpec:\n Image:\t\t", text(&spec["Image"]));
-    sheet.some(" Args:\t\t", &spaced(items(&spec["Args"]).iter()));
-    sheet.some(" Env:\t\t", &spaced(items(&spec["Env"]).iter()));
-    sheet.some(" Dir:\t\t", text(&spec["Dir"]));
-    sheet.some(" Init:\t\t", &shown(&spec["Init"]));
-    sheet.some(" User: ", text(&spec["User"]));
-    let capabilities = ["Add", "Drop"].into_iter().filter_map(|verb| {
-        let names: Vec<_> = items(&spec[format!("Capability{verb}")]).iter().map(text).collect();
-        (!names.is_empty()).then(|| format!(" {verb}: {}", names.join(", ")))
-    });
-    sheet.section("Capabilities:", capabilities.collect());
-    sheet.pairs("SysCtls:", &spec["Sysctls"], " ", ": ");
-    let ulimits = items(&spec["Ulimits"]).iter().map(|it| {
-        format!(" {}: {}:{}", text(&it["Name"]), number(&it["Soft"]), number(&it["Hard"]))
-    });
+fn container(sheet: &mut Sheet, spec: &ContainerSpec) {
+    sheet.line("ContainerSpec:\n Image:\t\t", &spec.image);
+    sheet.some(" Args:\t\t", &spaced(spec.args.iter()));
+    sheet.some(" Env:\t\t", &spaced(spec.env.iter()));
+    sheet.some(" Dir:\t\t", &spec.dir);
+    sheet.some(" Init:\t\t", &shown(spec.init));
+    sheet.some(" User: ", &spec.user);
+    let capabilities = [("Add", &spec.capability_add), ("Drop", &spec.capability_drop)].into_iter();
+    let capabilities = capabilities.filter(|(_, names)| !names.is_empty());
+    sheet.section(
+        "Capabilities:",
+        capabilities.map(|(verb, names)| format!(" {verb}: {}", names.join(", "))).collect(),
+    );
+    sheet.pairs("SysCtls:", &spec.sysctls, " ", ": ");
+    let ulimits = spec.ulimits.iter().map(|it| format!(" {}: {}:{}", it.name, it.soft, it.hard));
     sheet.section("Ulimits:", ulimits.collect());
-    let placed = |target: &Value, source: &Value| {
-        format!(" Target:\t{}\n  Source:\t{}", text(target), text(source))
-    };
-    let mounts = items(&spec["Mounts"]).iter().map(|it| {
-        let (place, read_only) = (placed(&it["Target"], &it["Source"]), it["ReadOnly"] == true);
-        format!("{place}\n  ReadOnly:\t{read_only}\n  Type:\t\t{}", text(&it["Type"]))
+    let placed = |target: &str, source: &str| format!(" Target:\t{target}\n  Source:\t{source}");
+    let mounts = spec.mounts.iter().map(|it| {
+        let place = placed(&it.target, &it.source);
+        format!("{place}\n  ReadOnly:\t{}\n  Type:\t\t{}", it.read_only, shown(it.kind))
     });
     sheet.section("Mounts:", mounts.collect());
-    for (list, name) in [("Configs", "ConfigName"), ("Secrets", "SecretName")] {
-        let files = items(&spec[list]).iter().map(|it| placed(&it["File"]["Name"], &it[name]));
-        sheet.section(&format!("{list}:"), files.collect());
+    for (title, files) in [("Configs:", &spec.configs), ("Secrets:", &spec.secrets)] {
+        sheet.section(title, files.iter().map(|it| placed(&it.file.name, &it.name)).collect());
     }
 }
 
-fn resources(sheet: &mut Sheet, resources: &Value) {
+fn resources(sheet: &mut Sheet, resources: &ResourceRequirements) {
+    let ResourceRequirements { limits, reservations, .. } = resources;
     sheet.line("Resources:", "");
-    for name in ["Reservations", "Limits"] {
-        let (mut part, amounts) = (Sheet::default(), &resources[name]);
-        part.amount("  CPU:\t\t", &amounts["NanoCPUs"], |nano| (nano as f64 / 1e9).to_string());
-        part.amount("  Memory:\t", &amounts["MemoryBytes"], human::binary_size);
-        part.some("  PIDs:\t\t", &shown(&amounts["Pids"]));
+    for (name, cpus, memory, pids) in [
+        ("Reservations", reservations.nano_cpus, reservations.memory_bytes, 0),
+        ("Limits", limits.nano_cpus, limits.memory_bytes, limits.pids),
+    ] {
+        let mut part = Sheet::default();
+        part.amount("  CPU:\t\t", cpus, |nano| (nano as f64 / 1e9).to_string());
+        part.amount("  Memory:\t", memory, human::binary_size);
+        part.amount("  PIDs:\t\t", pids, |count| count.to_string());
         sheet.some(&format!(" {name}:\n"), part.0.trim_end());
     }
 }
 
-/// Each with a blank behind it.
-fn spaced<'a>(words: impl Iterator<Item = &'a Value>) -> String {
-    words.flat_map(|word| [text(word), " "]).collect()
+/// An absent value is the empty text.
+fn shown(value: Option<impl ToString>) -> String {
+    value.map(|it| it.to_string()).unwrap_or_default()
+}
+
+/// Each word with a blank behind it.
+fn spaced<'a>(words: impl Iterator<Item = &'a String>) -> String {
+    words.flat_map(|word| [word.as_str(), " "]).collect()
 }
 
 /// `2026-01-02 03:04:05.6 +0000 utc`
-fn go_time(at: &Value) -> String {
-    let at = text(at).trim_end_matches('Z').replace('T', " ");
+fn go_time(at: &str) -> String {
+    let at = at.trim_end_matches('Z').replace('T', " ");
     let (whole, fraction) = at.split_once('.').unwrap_or((&at, ""));
     match fraction.trim_end_matches('0') {
         "" => format!("{whole} +0000 utc"),
@@ -260,7 +266,7 @@ mod tests {
     fn times_and_durations_read_as_in_go() {
         let spans = [0, 1_500_000, 90 * NS_PER_S, 3_600 * NS_PER_S].map(go_duration);
         assert_eq!(spans, ["0s", "1.5ms", "1m30s", "1h0m0s"]);
-        let at = Value::from("2026-01-02T03:04:10.600000000Z");
-        assert_eq!(go_time(&at), "2026-01-02 03:04:10.6 +0000 utc");
+        let at = "2026-01-02T03:04:10.600000000Z";
+        assert_eq!(go_time(at), "2026-01-02 03:04:10.6 +0000 utc");
     }
 }

@@ -4,7 +4,9 @@ use super::parse::{self, given};
 use super::settings::set;
 use crate::args::service::{Mode, SpecFlags};
 use crate::error::{CliError, Result};
-use shoal_wire::docker::service::{Global, Replicated, ReplicatedJob, ServiceMode, ServiceSpec, UpdateConfig};
+use shoal_wire::docker::service::{
+    Global, Replicated, ReplicatedJob, ServiceMode, ServiceSpec, UpdateConfig,
+};
 
 /// The mode of a new service. As with `docker`, all tasks of a job run at once unless `--max-concurrent` follows.
 pub(super) fn first(mode: Mode, flags: &SpecFlags) -> Result<ServiceMode> {
@@ -35,8 +37,12 @@ pub(crate) fn of(spec: &ServiceSpec) -> (&'static str, Option<u64>) {
     match &spec.mode {
         ServiceMode { global: Some(_), .. } => ("Global", None),
         ServiceMode { global_job: Some(_), .. } => ("Global Job", None),
-        ServiceMode { replicated_job: Some(job), .. } => ("Replicated Job", job.total_completions.or(Some(1))),
-        ServiceMode { replicated, .. } => ("Replicated", replicated.as_ref().and_then(|it| it.replicas).or(Some(1))),
+        ServiceMode { replicated_job: Some(job), .. } => {
+            ("Replicated Job", job.total_completions.or(Some(1)))
+        }
+        ServiceMode { replicated, .. } => {
+            ("Replicated", replicated.as_ref().and_then(|it| it.replicas).or(Some(1)))
+        }
     }
 }
 
@@ -62,10 +68,20 @@ pub(super) fn apply_flags(spec: &mut ServiceSpec, flags: &SpecFlags) -> Result<(
         let job = spec.mode.replicated_job.as_mut();
         job.ok_or_else(|| CliError::Usage(text.to_owned()))?.max_concurrent = Some(most);
     }
-    let words = [&flags.update_delay, &flags.update_monitor, &flags.update_failure_action, &flags.update_order];
+    let words = [
+        &flags.update_delay,
+        &flags.update_monitor,
+        &flags.update_failure_action,
+        &flags.update_order,
+    ];
     let numbers = (flags.update_parallelism, flags.update_max_failure_ratio);
     apply_config(&mut spec.update_config, "--update", words, numbers)?;
-    let words = [&flags.rollback_delay, &flags.rollback_monitor, &flags.rollback_failure_action, &flags.rollback_order];
+    let words = [
+        &flags.rollback_delay,
+        &flags.rollback_monitor,
+        &flags.rollback_failure_action,
+        &flags.rollback_order,
+    ];
     let numbers = (flags.rollback_parallelism, flags.rollback_max_failure_ratio);
     apply_config(&mut spec.rollback_config, "--rollback", words, numbers)
 }
@@ -87,7 +103,8 @@ fn apply_config(
     set(&mut config.delay, given(&format!("{prefix}-delay"), delay, parse::nanos)?);
     set(&mut config.monitor, given(&format!("{prefix}-monitor"), monitor, parse::nanos)?);
     // The command line has checked these words.
-    config.failure_action = failure_action.as_ref().and_then(|it| it.parse().ok()).unwrap_or(config.failure_action);
+    config.failure_action =
+        failure_action.as_ref().and_then(|it| it.parse().ok()).unwrap_or(config.failure_action);
     config.order = order.as_ref().and_then(|it| it.parse().ok()).unwrap_or(config.order);
     Ok(())
 }

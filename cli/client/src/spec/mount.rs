@@ -20,20 +20,14 @@ pub(crate) fn mount(text: &str) -> Result<Mount> {
             "target" | "dst" | "destination" => mount.target = value.to_owned(),
             "readonly" | "ro" => mount.read_only = is_true(FLAG, value)?,
             "consistency" => mount.consistency = value.to_lowercase(),
-            "image-subpath" => {
-                mount.image_options.subpath = value.to_owned()
-            }
-            "tmpfs-size" => {
-                mount.tmpfs_options.size_bytes = parse::bytes(FLAG, value)?
-            }
+            "image-subpath" => mount.image_options.subpath = value.to_owned(),
+            "tmpfs-size" => mount.tmpfs_options.size_bytes = parse::bytes(FLAG, value)?,
             "tmpfs-mode" => {
                 let mode = u32::from_str_radix(value, 8)
                     .map_err(|_| invalid(FLAG, value, "the mode must be octal"))?;
                 mount.tmpfs_options.mode = mode;
             }
-            key if key.starts_with("bind-") => {
-                bind_option(&mut mount.bind_options, key, value)?
-            }
+            key if key.starts_with("bind-") => bind_option(&mut mount.bind_options, key, value)?,
             key => volume_option(&mut mount.volume_options, key, value)?,
         }
     }
@@ -78,13 +72,8 @@ fn volume_option(volume: &mut VolumeOptions, key: &str, value: &str) -> Result<(
         "volume-nocopy" => volume.no_copy = is_true(FLAG, value)?,
         "volume-subpath" => volume.subpath = value.to_owned(),
         "volume-label" => volume.labels.extend(pair()),
-        "volume-driver" => {
-            volume.driver_config.name = value.to_owned()
-        }
-        "volume-opt" => volume
-            .driver_config
-            .options
-            .extend(pair()),
+        "volume-driver" => volume.driver_config.name = value.to_owned(),
+        "volume-opt" => volume.driver_config.options.extend(pair()),
         _ => return Err(invalid(FLAG, key, "unknown field")),
     }
     Ok(())

@@ -4,8 +4,8 @@ use super::parse;
 use crate::args::network::{ConnectArgs, CreateArgs, EndpointFlags};
 use crate::error::{CliError, Result};
 use bollard_stubs::models::{
-    ConfigReference, EndpointSettings, Ipam, IpamConfig,
-    NetworkConnectRequest, NetworkCreateRequest,
+    ConfigReference, EndpointSettings, Ipam, IpamConfig, NetworkConnectRequest,
+    NetworkCreateRequest,
 };
 use shoal_wire::docker::task_spec::NetworkAttachmentConfig;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

@@ -47,7 +47,11 @@ impl Flag<'_> {
     }
 
     /// Removes labels of a spec. `inspect` shows Shoal's own settings as labels, so those are removed by that name too.
-    pub(crate) fn remove_labels<T: HasSettings>(self, spec: &mut T, labels: fn(&mut T) -> &mut Labels) -> Result<()> {
+    pub(crate) fn remove_labels<T: HasSettings>(
+        self,
+        spec: &mut T,
+        labels: fn(&mut T) -> &mut Labels,
+    ) -> Result<()> {
         if self.1.is_empty() {
             return Ok(());
         }
@@ -129,7 +133,12 @@ fn placement(task: &mut TaskSpec, args: &UpdateArgs) -> Result<()> {
     )?;
     Flag("--placement-pref-rm", &args.placement_pref_rm).remove(
         &mut placement.preferences,
-        |it| vec![format!("spread={}", it.spread.spread_descriptor), it.spread.spread_descriptor.clone()],
+        |it| {
+            vec![
+                format!("spread={}", it.spread.spread_descriptor),
+                it.spread.spread_descriptor.clone(),
+            ]
+        },
     )?;
     let reserved = task.resources.as_mut().map(|it| &mut it.reservations);
     let mut none = Vec::new();
@@ -175,13 +184,11 @@ fn settings(container: &mut ContainerSpec, args: &UpdateArgs) -> Result<()> {
     let itself = |text: &String| vec![text.clone()];
     Flag("--env-rm", &args.env_rm).remove(&mut container.env, |it| key_and_whole(it, '='))?;
     Flag("--group-rm", &args.group_rm).remove(&mut container.groups, itself)?;
-    Flag("--container-label-rm", &args.container_label_rm)
-        .remove_pairs(&mut container.labels)?;
+    Flag("--container-label-rm", &args.container_label_rm).remove_pairs(&mut container.labels)?;
     Flag("--sysctl-rm", &args.sysctl_rm).remove_pairs(&mut container.sysctls)?;
     let name = |text: &str| Ok(text.split('=').next().unwrap_or(text).to_lowercase());
-    Flag("--ulimit-rm", &args.ulimit_rm).remove_as(&mut container.ulimits, name, |it| {
-        vec![it.name.to_lowercase()]
-    })?;
+    Flag("--ulimit-rm", &args.ulimit_rm)
+        .remove_as(&mut container.ulimits, name, |it| vec![it.name.to_lowercase()])?;
     let dns = &mut container.dns_config;
     Flag("--dns-rm", &args.dns_rm).remove(&mut dns.nameservers, itself)?;
     Flag("--dns-search-rm", &args.dns_search_rm).remove(&mut dns.search, itself)?;

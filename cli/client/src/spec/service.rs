@@ -24,7 +24,11 @@ pub(crate) fn create(args: &CreateArgs) -> Result<ServiceSpec> {
         preferences: each(&args.placement_prefs, preference)?,
         ..Placement::default()
     };
-    let task = TaskSpec { container_spec: container(args)?, placement: Some(placement), ..TaskSpec::default() };
+    let task = TaskSpec {
+        container_spec: container(args)?,
+        placement: Some(placement),
+        ..TaskSpec::default()
+    };
     let mut spec = ServiceSpec {
         name: args.name.clone().unwrap_or_default(),
         labels: parse::pairs(&args.labels).into_iter().collect(),
@@ -74,7 +78,9 @@ fn host_line(text: &str) -> Result<String> {
 
 fn preference(text: &str) -> Result<PlacementPreference> {
     let error = || format!("invalid placement preference \"{text}\": expected spread=LABEL");
-    text.strip_prefix("spread=").map(PlacementPreference::spread).ok_or_else(|| CliError::Usage(error()))
+    text.strip_prefix("spread=")
+        .map(PlacementPreference::spread)
+        .ok_or_else(|| CliError::Usage(error()))
 }
 
 /// The changed spec of a service. `ids` has every network that the flags name.
@@ -259,7 +265,8 @@ fn apply_container(container: &mut ContainerSpec, flags: &SpecFlags) -> Result<(
     set(&mut container.stop_grace_period, grace);
     for text in &flags.security_opt {
         let privileges = container.privileges.get_or_insert_default();
-        let wrong = || parse::invalid("--security-opt", text, "not an option of services: see --help");
+        let wrong =
+            || parse::invalid("--security-opt", text, "not an option of services: see --help");
         privileges.apply_option(&parse::security_option(text)?).ok_or_else(wrong)?;
     }
     health(&mut container.healthcheck, &flags.health)
@@ -314,8 +321,12 @@ fn apply_resources(task: &mut TaskSpec, flags: &SpecFlags) -> Result<()> {
     set(&mut limits.memory_bytes, given("--limit-memory", &flags.limit_memory, parse::bytes)?);
     set(&mut limits.pids, flags.limit_pids);
     set(&mut reserved.nano_cpus, given("--reserve-cpu", &flags.reserve_cpu, parse::nano_cpus)?);
-    set(&mut reserved.memory_bytes, given("--reserve-memory", &flags.reserve_memory, parse::bytes)?);
-    let swap = |flag: &str, text: &str| if text == "-1" { Ok(-1) } else { parse::bytes(flag, text) };
+    set(
+        &mut reserved.memory_bytes,
+        given("--reserve-memory", &flags.reserve_memory, parse::bytes)?,
+    );
+    let swap =
+        |flag: &str, text: &str| if text == "-1" { Ok(-1) } else { parse::bytes(flag, text) };
     set(&mut resources.swap_bytes, given("--memory-swap", &flags.memory_swap, swap)?);
     set(&mut resources.memory_swappiness, flags.memory_swappiness);
     if task.resources.is_some() || !is_default(&resources) {

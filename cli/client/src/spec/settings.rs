@@ -85,11 +85,22 @@ impl SettingFlags {
             Some(0) => to.sticky_seconds = None,
             _ => set(&mut to.sticky_seconds, read("--sticky", &self.sticky, SECONDS)?),
         }
-        let flags = [&self.readiness, &self.readiness_interval, &self.readiness_timeout, &self.readiness_retries];
+        let flags = [
+            &self.readiness,
+            &self.readiness_interval,
+            &self.readiness_timeout,
+            &self.readiness_retries,
+        ];
         probe(&mut to.readiness, "--readiness", flags)?;
-        let flags = [&self.liveness, &self.liveness_interval, &self.liveness_timeout, &self.liveness_retries];
+        let flags = [
+            &self.liveness,
+            &self.liveness_interval,
+            &self.liveness_timeout,
+            &self.liveness_retries,
+        ];
         probe(&mut to.liveness, "--liveness", flags)?;
-        let start_period = read("--liveness-start-period", &self.liveness_start_period, MILLISECONDS)?;
+        let start_period =
+            read("--liveness-start-period", &self.liveness_start_period, MILLISECONDS)?;
         set(&mut to.liveness.start_period_ms, start_period);
         Ok(())
     }

@@ -73,14 +73,18 @@ pub const MILLISECONDS: Form<u64> = Form {
 
 /// Like [`MILLISECONDS`], or zero.
 pub const MILLISECONDS_OR_ZERO: Form<u64> = Form {
-    parse: |text| shoal_units::parse_nanos(text).filter(|ns| *ns == 0).or((MILLISECONDS.parse)(text)),
+    parse: |text| {
+        shoal_units::parse_nanos(text).filter(|ns| *ns == 0).or((MILLISECONDS.parse)(text))
+    },
     ..MILLISECONDS
 };
 
 /// A duration of whole seconds, at least one.
 pub const SECONDS: Form<u32> = Form {
     expected: "whole seconds, such as 30s or 10m",
-    parse: |text| ((MILLISECONDS.parse)(text).filter(|ms| ms % MS_PER_S == 0)? / MS_PER_S).try_into().ok(),
+    parse: |text| {
+        ((MILLISECONDS.parse)(text).filter(|ms| ms % MS_PER_S == 0)? / MS_PER_S).try_into().ok()
+    },
     show: |seconds| format!("{seconds}s"),
 };
 

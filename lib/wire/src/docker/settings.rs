@@ -2,7 +2,10 @@
 //!
 //! Each setting also has a label, by which Docker's client reaches it: see [`super::labels`].
 
-use super::labels::{BLOCKS, BYTES, COUNT, Form, LIST, LabelError, MILLISECONDS, MILLISECONDS_OR_ZERO, SECONDS, TEXT, Transfer};
+use super::labels::{
+    BLOCKS, BYTES, COUNT, Form, LIST, LabelError, MILLISECONDS, MILLISECONDS_OR_ZERO, SECONDS,
+    TEXT, Transfer,
+};
 use crate::define::{objects, words};
 use ipnet::{IpNet, Ipv4Net};
 
@@ -131,7 +134,8 @@ impl PortSettings {
             to.plain(&format!("shoal.publish.{key}.addr"), &mut port.addresses, BLOCKS)?;
             to.plain(&format!("shoal.publish.{key}.allow"), &mut port.allow, BLOCKS)?;
         }
-        let reason = "the service publishes no such port, or the name ends in neither .addr nor .allow";
+        let reason =
+            "the service publishes no such port, or the name ends in neither .addr nor .allow";
         to.refuse_rest("shoal.publish.", reason)
     }
 }
@@ -141,7 +145,11 @@ impl ClusterSettings {
         to.optional("shoal.lease", &mut self.lease_ms, MILLISECONDS)?;
         to.optional("shoal.down-limit", &mut self.down_limit_ms, MILLISECONDS)?;
         to.optional("shoal.fence-timeout", &mut self.fence_timeout_ms, MILLISECONDS)?;
-        to.optional("shoal.mesh-pool", &mut self.mesh_pool, Form::plain("a block such as 10.20.0.0/16"))?;
+        to.optional(
+            "shoal.mesh-pool",
+            &mut self.mesh_pool,
+            Form::plain("a block such as 10.20.0.0/16"),
+        )?;
         to.optional("shoal.key-rotation", &mut self.key_rotation_seconds, SECONDS)
     }
 }

@@ -37,7 +37,8 @@ pub(crate) fn read_spec(
     let (own, raft) = (body.shoal, body.raft);
     let history = body.orchestration.task_history_retention_limit;
     let history = history.map(|limit| u64::try_from(limit).unwrap_or(TASK_HISTORY_ALL));
-    let mesh_pool = own.mesh_pool.map(|it| pool(&it.to_string(), "Shoal.MeshPool", at)).transpose()?;
+    let mesh_pool =
+        own.mesh_pool.map(|it| pool(&it.to_string(), "Shoal.MeshPool", at)).transpose()?;
     let mut spec = ClusterSpec {
         labels: body.labels,
         lease_ms: own.lease_ms.unwrap_or(base.lease_ms),
@@ -67,7 +68,11 @@ pub(crate) fn read_spec(
     Ok((spec, signing_ca))
 }
 
-fn authority(config: wire::CaConfig, spec: &mut ClusterSpec, at: &Place) -> ApiResult<Option<RootCa>> {
+fn authority(
+    config: wire::CaConfig,
+    spec: &mut ClusterSpec,
+    at: &Place,
+) -> ApiResult<Option<RootCa>> {
     non_zero(config.node_cert_expiry / NS_PER_S, &mut spec.node_cert_expiry_s);
     non_zero(config.force_rotate, &mut spec.force_rotate);
     // Go leaves an empty list out, so an absent one removes them all.
@@ -91,7 +96,11 @@ fn external_ca(service: wire::ExternalCa, at: &Place) -> ApiResult<ExternalCa> {
 }
 
 /// Reads the pools for network subnets, which are set once, when the cluster is created.
-pub(crate) fn address_pools(body: &wire::InitRequest, spec: &mut ClusterSpec, at: &Place) -> ApiResult<()> {
+pub(crate) fn address_pools(
+    body: &wire::InitRequest,
+    spec: &mut ClusterSpec,
+    at: &Place,
+) -> ApiResult<()> {
     let (pools, size) = (&body.default_addr_pool, body.subnet_size);
     if size != 0 {
         if !(SUBNET_SIZE_MIN..=SUBNET_SIZE_MAX).contains(&size) {
@@ -149,7 +158,9 @@ fn write_spec(spec: &ClusterSpec) -> wire::SwarmSpec {
             election_tick: spec.raft_ticks.election,
             heartbeat_tick: spec.raft_ticks.heartbeat,
         },
-        dispatcher: wire::Dispatcher { heartbeat_period: spec.heartbeat_period_ms.saturating_mul(NS_PER_MS) },
+        dispatcher: wire::Dispatcher {
+            heartbeat_period: spec.heartbeat_period_ms.saturating_mul(NS_PER_MS),
+        },
         ca_config: Some(wire::CaConfig {
             node_cert_expiry: spec.node_cert_expiry_s.saturating_mul(NS_PER_S),
             force_rotate: spec.force_rotate,
@@ -190,7 +201,10 @@ pub(crate) fn write(cluster: &Cluster, shoal_fields: bool) -> wire::Swarm {
         root_rotation_in_progress: cluster.root_rotation.is_some(),
         default_addr_pool: cluster.spec.address_pools.iter().map(ToString::to_string).collect(),
         subnet_size: cluster.spec.subnet_prefix_len,
-        data_path_port: cluster.spec.data_path_port.unwrap_or(shoal_model::cluster::FORMER_DATA_PATH_PORT),
+        data_path_port: cluster
+            .spec
+            .data_path_port
+            .unwrap_or(shoal_model::cluster::FORMER_DATA_PATH_PORT),
         join_tokens: None,
     }
 }

@@ -11,14 +11,19 @@ use shoal_wire::docker::health::HealthConfig;
 use shoal_wire::docker::value::{self as wire, Time, Version};
 
 pub(crate) fn read_healthcheck(mut check: HealthConfig, at: &Place) -> ApiResult<Healthcheck> {
-    if check.test.first().is_some_and(|it| !matches!(it.as_str(), "" | "NONE" | "CMD" | "CMD-SHELL")) {
+    if check
+        .test
+        .first()
+        .is_some_and(|it| !matches!(it.as_str(), "" | "NONE" | "CMD" | "CMD-SHELL"))
+    {
         // Docker runs the container without a check too.
         at.warn("the health check is off: its first word must be NONE, CMD or CMD-SHELL");
         check.test = HealthConfig::disabled().test;
     }
     let amount = |name: &str, value: i64| {
         let bound = if name == "Retries" { "negative" } else { "less than 1ms" };
-        u64::try_from(value).map_err(|_| at.error(name, format!("{name} in Healthcheck cannot be {bound}")))
+        u64::try_from(value)
+            .map_err(|_| at.error(name, format!("{name} in Healthcheck cannot be {bound}")))
     };
     Ok(Healthcheck {
         test: check.test,
@@ -43,11 +48,18 @@ pub(crate) fn write_healthcheck(check: &Healthcheck) -> HealthConfig {
 }
 
 pub(crate) fn read_ulimits(ulimits: Vec<wire::Ulimit>) -> Vec<Ulimit> {
-    ulimits.into_iter().map(|wire::Ulimit { name, soft, hard }| Ulimit { name, soft, hard }).collect()
+    ulimits
+        .into_iter()
+        .map(|wire::Ulimit { name, soft, hard }| Ulimit { name, soft, hard })
+        .collect()
 }
 
 pub(crate) fn write_ulimits(ulimits: &[Ulimit]) -> Vec<wire::Ulimit> {
-    ulimits.iter().cloned().map(|Ulimit { name, soft, hard }| wire::Ulimit { name, soft, hard }).collect()
+    ulimits
+        .iter()
+        .cloned()
+        .map(|Ulimit { name, soft, hard }| wire::Ulimit { name, soft, hard })
+        .collect()
 }
 
 /// Reads the health check in the field `name`.

@@ -18,7 +18,10 @@ pub(crate) fn of_container(fields: &mut Fields) -> ApiResult<Vec<ContainerMount>
 }
 
 /// Reads the `Mounts` of a service's container.
-pub(super) fn of_service(given: Vec<wire::Mount>, at: &Place) -> ApiResult<(Vec<Mount>, Vec<ImageMount>)> {
+pub(super) fn of_service(
+    given: Vec<wire::Mount>,
+    at: &Place,
+) -> ApiResult<(Vec<Mount>, Vec<ImageMount>)> {
     let (mut mounts, mut images) = (Vec::new(), Vec::new());
     at.each("Mounts", given, |mount, at| {
         let ContainerMount { kind, target, read_only, options } = read(mount, at)?;
@@ -69,7 +72,9 @@ pub(super) fn read(mount: wire::Mount, at: &Place) -> ApiResult<ContainerMount> 
         (MountType::Image, "ImageOptions", is_default(&mount.image_options)),
     ] {
         if kind != own && !is_empty {
-            return Err(at.error(field, format!("{field} must not be specified on mount type \"{own}\"")));
+            return Err(
+                at.error(field, format!("{field} must not be specified on mount type \"{own}\""))
+            );
         }
     }
     at.disregard("ClusterOptions", mount.cluster_options.is_set(), "there are no cluster volumes");
@@ -78,10 +83,17 @@ pub(super) fn read(mount: wire::Mount, at: &Place) -> ApiResult<ContainerMount> 
     let kind = match own {
         MountType::Bind => MountSource::Common(bind(source, &mount.bind_options, &mut options)?),
         MountType::Volume => {
-            let wire::VolumeOptions { no_copy, labels, subpath, driver_config } = mount.volume_options;
+            let wire::VolumeOptions { no_copy, labels, subpath, driver_config } =
+                mount.volume_options;
             options.subpath = subpath;
             let Driver { name: driver, options } = driver_config;
-            MountSource::Common(MountKind::Volume { name: source, driver, options, labels, no_copy })
+            MountSource::Common(MountKind::Volume {
+                name: source,
+                driver,
+                options,
+                labels,
+                no_copy,
+            })
         }
         MountType::Image => {
             options.subpath = mount.image_options.subpath;
@@ -99,7 +111,11 @@ pub(super) fn read(mount: wire::Mount, at: &Place) -> ApiResult<ContainerMount> 
     Ok(ContainerMount { kind, target: mount.target, read_only: mount.read_only, options })
 }
 
-fn bind(source: String, given: &wire::BindOptions, options: &mut MountOptions) -> ApiResult<MountKind> {
+fn bind(
+    source: String,
+    given: &wire::BindOptions,
+    options: &mut MountOptions,
+) -> ApiResult<MountKind> {
     options.create_source = given.create_mountpoint;
     let (writable, forced) = (given.read_only_non_recursive, given.read_only_force_recursive);
     options.submounts = match (given.non_recursive, writable, forced) {
@@ -139,7 +155,8 @@ pub(crate) fn write(mount: &ContainerMount) -> wire::Mount {
             (MountType::Volume, name)
         }
         MountSource::Common(MountKind::Tmpfs { size_bytes, mode }) => {
-            let options = tmpfs_flags.iter().map(|it| it.splitn(2, '=').map(str::to_owned).collect());
+            let options =
+                tmpfs_flags.iter().map(|it| it.splitn(2, '=').map(str::to_owned).collect());
             out.tmpfs_options = wire::TmpfsOptions { size_bytes, mode, options: options.collect() };
             (MountType::Tmpfs, String::new())
         }

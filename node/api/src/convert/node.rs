@@ -47,7 +47,11 @@ pub(crate) fn write(view: &NodeView) -> wire::Node {
             message: messages.join("; "),
         },
         manager_status: node.manager.as_ref().map(|manager| wire::ManagerStatus {
-            reachability: if view.reachable { Reachability::Reachable } else { Reachability::Unreachable },
+            reachability: if view.reachable {
+                Reachability::Reachable
+            } else {
+                Reachability::Unreachable
+            },
             addr: manager.addr.to_string(),
             leader: view.leader,
         }),
@@ -61,7 +65,9 @@ fn description(description: &NodeDescription) -> wire::NodeDescription {
     let kinds =
         [("Log", &LOG_DRIVERS[..]), ("Network", &NETWORK_DRIVERS[..]), ("Volume", &["local"][..])];
     let plugins = kinds.into_iter().flat_map(|(kind, names)| {
-        names.iter().map(move |name| wire::Plugin { kind: kind.to_owned(), name: (*name).to_owned() })
+        names
+            .iter()
+            .map(move |name| wire::Plugin { kind: kind.to_owned(), name: (*name).to_owned() })
     });
     let trust = description.trust.as_ref();
     wire::NodeDescription {

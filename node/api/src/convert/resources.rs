@@ -16,7 +16,10 @@ pub(super) fn read(
     let requirements = ResourceRequirements {
         limits: Resources { nano_cpus: limits.nano_cpus, memory_bytes: limits.memory_bytes },
         pids_limit: limits.pids,
-        reservations: Resources { nano_cpus: reservations.nano_cpus, memory_bytes: reservations.memory_bytes },
+        reservations: Resources {
+            nano_cpus: reservations.nano_cpus,
+            memory_bytes: reservations.memory_bytes,
+        },
         swap_bytes,
         swappiness: memory_swappiness.filter(|percent| *percent != -1),
     };
@@ -31,19 +34,26 @@ pub(super) fn read(
             }
             None => ("DiscreteResourceSpec.Kind", discrete.kind, discrete.value),
         };
-        generic.insert(key, count).map_or(Ok(()), |_| Err(at.error(field, "duplicate generic resource")))
+        generic
+            .insert(key, count)
+            .map_or(Ok(()), |_| Err(at.error(field, "duplicate generic resource")))
     })?;
     Ok((requirements, generic))
 }
 
 pub(super) fn write(spec: &TaskSpec) -> wire::ResourceRequirements {
-    let ResourceRequirements { limits, pids_limit, reservations, swap_bytes, swappiness } = spec.resources;
+    let ResourceRequirements { limits, pids_limit, reservations, swap_bytes, swappiness } =
+        spec.resources;
     let generic = spec.generic_resources.iter().map(|(key, count)| match key.split_once('=') {
         Some((kind, name)) => GenericResource::named(kind, name),
         None => GenericResource::discrete(key, *count),
     });
     wire::ResourceRequirements {
-        limits: wire::Limits { nano_cpus: limits.nano_cpus, memory_bytes: limits.memory_bytes, pids: pids_limit },
+        limits: wire::Limits {
+            nano_cpus: limits.nano_cpus,
+            memory_bytes: limits.memory_bytes,
+            pids: pids_limit,
+        },
         reservations: amounts(reservations, generic.collect()),
         swap_bytes,
         memory_swappiness: swappiness,

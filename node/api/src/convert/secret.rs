@@ -49,7 +49,9 @@ pub(crate) fn write(secret: &Secret) -> wire::Secret {
         data: (kind == SecretKind::Config).then(|| Base64(secret.newest.data.0.clone())),
         templating: templated.then(|| Driver { name: GOLANG.to_owned(), ..Driver::default() }),
         driver: None,
-        shoal: SecretSettings { on_change: (on_change != OnChange::Restart).then(|| on_change.to_string()) },
+        shoal: SecretSettings {
+            on_change: (on_change != OnChange::Restart).then(|| on_change.to_string()),
+        },
     };
     let (version, created_at, updated_at) = common::meta(&secret.meta);
     let shoal = wire::SecretDetails { revision: secret.newest.number };
@@ -71,11 +73,17 @@ pub(super) fn read_references(
             Ok(id) => id,
             // A plan may name one that has no id yet.
             Err(_) if id.is_empty() && at.is_own_dialect() => SecretId::MIN,
-            Err(_) => return Err(at.error(&format!("{}ID", kind.field()), format!("{kind} not found: {id}"))),
+            Err(_) => {
+                return Err(
+                    at.error(&format!("{}ID", kind.field()), format!("{kind} not found: {id}"))
+                );
+            }
         };
         let owner = |field, text: &str| match text {
             "" => Ok(0),
-            text => text.parse().map_err(|_| at.error(field, format!("`{text}`: expected a number"))),
+            text => {
+                text.parse().map_err(|_| at.error(field, format!("`{text}`: expected a number")))
+            }
         };
         let (uid, gid) = (owner("File.UID", &file.uid)?, owner("File.GID", &file.gid)?);
         Ok(SecretRef { kind, id, name, uid, gid, target: file.name, mode: file.mode, revision: 0 })

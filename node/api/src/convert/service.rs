@@ -39,7 +39,8 @@ pub(crate) fn write(view: &ServiceView, detail: ServiceDetail) -> wire::Service 
     let write_spec = if detail.defaults { with_defaults } else { service_spec::write };
     let spec = for_client(write_spec(&service.spec));
     // The object's ports have the numbers that were assigned.
-    let ports = if service.ports.is_empty() { &service.spec.endpoint.ports } else { &service.ports };
+    let ports =
+        if service.ports.is_empty() { &service.spec.endpoint.ports } else { &service.ports };
     let secrets = service.spec.task.container.secrets.iter();
     let (version, created_at, updated_at) = common::meta(&service.meta);
     wire::Service {
@@ -53,7 +54,10 @@ pub(crate) fn write(view: &ServiceView, detail: ServiceDetail) -> wire::Service 
             virtual_ips: service.vips.iter().flat_map(virtual_ips).collect(),
         },
         spec,
-        previous_spec: service.previous_spec.as_deref().map(|it| for_client(service_spec::write(it)).into()),
+        previous_spec: service
+            .previous_spec
+            .as_deref()
+            .map(|it| for_client(service_spec::write(it)).into()),
         update_status: service.update_status.as_ref().map(update_status),
         job_status: service.spec.job.map(|_| wire::JobStatus {
             job_iteration: Version { index: service.spec_version },
@@ -88,7 +92,9 @@ fn with_defaults(spec: &ServiceSpec) -> wire::ServiceSpec {
 /// A virtual address belongs to no subnet's link, so each is written as a block of one address.
 fn virtual_ips(vip: &ServiceVip) -> impl Iterator<Item = wire::VirtualIp> {
     let both = [Some(format!("{}/32", vip.ipv4)), vip.ipv6.map(|ipv6| format!("{ipv6}/128"))];
-    both.into_iter().flatten().map(|addr| wire::VirtualIp { network_id: vip.network_id.to_string(), addr })
+    both.into_iter()
+        .flatten()
+        .map(|addr| wire::VirtualIp { network_id: vip.network_id.to_string(), addr })
 }
 
 fn update_status(status: &UpdateStatus) -> wire::UpdateStatus {

@@ -28,11 +28,12 @@ pub(super) fn read(entry: NetworkAttachmentConfig, at: &Place) -> ApiResult<Name
 }
 
 pub(super) fn write(spec: &TaskSpec) -> Vec<NetworkAttachmentConfig> {
-    let entry = |target: String, aliases: &[String], options: Option<&Labels>| NetworkAttachmentConfig {
-        target,
-        aliases: aliases.to_vec(),
-        driver_opts: options.cloned().unwrap_or_default(),
-    };
+    let entry =
+        |target: String, aliases: &[String], options: Option<&Labels>| NetworkAttachmentConfig {
+            target,
+            aliases: aliases.to_vec(),
+            driver_opts: options.cloned().unwrap_or_default(),
+        };
     if let Some(network) = spec.node_network {
         return vec![entry(network.as_str().to_owned(), &[], None)];
     }
@@ -40,7 +41,9 @@ pub(super) fn write(spec: &TaskSpec) -> Vec<NetworkAttachmentConfig> {
         entry(it.network_id.to_string(), &it.aliases, spec.network_options.get(&it.network_id))
     });
     let local = spec.local_networks.iter();
-    overlays.chain(local.map(|it| entry(it.network_id.to_string(), &it.aliases, Some(&it.options)))).collect()
+    overlays
+        .chain(local.map(|it| entry(it.network_id.to_string(), &it.aliases, Some(&it.options))))
+        .collect()
 }
 
 /// Puts a task into its networks. Those of the cluster are found by id, then by name, then by a prefix of the id.

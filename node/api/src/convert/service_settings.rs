@@ -17,7 +17,8 @@ pub(super) fn read(settings: ServiceSettings, spec: &mut ServiceSpec, at: &Place
     spec.down_limit_ms = settings.down_limit_ms;
     spec.update_deadline_ms = settings.update_deadline_ms;
     spec.endpoint.sticky_s = settings.sticky_seconds;
-    spec.task.readiness = read_probe(settings.readiness, ProbeKind::Readiness, &at.field("Readiness"))?;
+    spec.task.readiness =
+        read_probe(settings.readiness, ProbeKind::Readiness, &at.field("Readiness"))?;
     spec.task.liveness = read_probe(settings.liveness, ProbeKind::Liveness, &at.field("Liveness"))?;
     spec.task.container.privileged = settings.privileged;
     spec.task.container.devices = settings.devices;

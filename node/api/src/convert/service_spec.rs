@@ -115,7 +115,8 @@ pub(super) fn write_whole(spec: &ServiceSpec) -> wire::ServiceSpec {
 }
 
 fn read_mode(mode: &wire::ServiceMode, at: &Place) -> ApiResult<(ServiceMode, Option<Job>)> {
-    let replicated = |it: &wire::Replicated| ServiceMode::Replicated { replicas: it.replicas.unwrap_or(1) };
+    let replicated =
+        |it: &wire::Replicated| ServiceMode::Replicated { replicas: it.replicas.unwrap_or(1) };
     let job = |it: &wire::ReplicatedJob| {
         let max_concurrent = it.max_concurrent.unwrap_or(1);
         let replicas = it.total_completions.unwrap_or(max_concurrent);
@@ -192,7 +193,8 @@ fn read_port(port: wire::PortConfig, at: &Place) -> ApiResult<PortConfig> {
         wire::Protocol::Tcp => Protocol::Tcp,
         wire::Protocol::Udp => Protocol::Udp,
         wire::Protocol::Sctp => {
-            let reason = "a service can't publish SCTP: put it into the network `host`, without ports";
+            let reason =
+                "a service can't publish SCTP: put it into the network `host`, without ports";
             return Err(at.error("Protocol", reason));
         }
     };

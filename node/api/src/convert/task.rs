@@ -15,7 +15,8 @@ pub(crate) fn write(task: &Task, networks: &BTreeMap<NetworkId, Network>) -> wir
     let mut spec = task_spec::write(&task.spec);
     task_spec::add_healthcheck_alias(&mut spec);
     let (version, created_at, updated_at) = common::meta(&task.meta);
-    let attachments = task.endpoints.iter().map(|end| attachment(end, networks.get(&end.network_id)));
+    let attachments =
+        task.endpoints.iter().map(|end| attachment(end, networks.get(&end.network_id)));
     wire::Task {
         id: task.id.to_string(),
         version,
@@ -31,7 +32,10 @@ pub(crate) fn write(task: &Task, networks: &BTreeMap<NetworkId, Network>) -> wir
         slot: (task.slot != 0).then(|| task.slot - u64::from(task.of_job)),
         job_iteration: task.of_job.then_some(Version { index: task.spec_version }),
         node_id: task.node_id.map(|id| id.to_string()).unwrap_or_default(),
-        assigned_generic_resources: task.node_id.map(|_| resources::of_task(task)).unwrap_or_default(),
+        assigned_generic_resources: task
+            .node_id
+            .map(|_| resources::of_task(task))
+            .unwrap_or_default(),
         networks_attachments: attachments.collect(),
         shoal: wire::TaskDetails {
             ready: task.status.ready,
@@ -63,7 +67,9 @@ fn status(task: &Task) -> wire::TaskStatus {
             pid: container.pid.into(),
             exit_code: container.exit_code.into(),
         }),
-        port_status: wire::PortStatus { ports: status.ports.iter().map(service_spec::write_published).collect() },
+        port_status: wire::PortStatus {
+            ports: status.ports.iter().map(service_spec::write_published).collect(),
+        },
     }
 }
 
@@ -119,7 +125,10 @@ fn swarm_network(network: &Network) -> wire::SwarmNetwork {
         spec: Some(wire::SwarmNetworkSpec {
             name: spec.name.clone(),
             labels: spec.labels.clone(),
-            driver_configuration: wire::NetworkDriver { name: "overlay".to_owned(), options: spec.options.clone() },
+            driver_configuration: wire::NetworkDriver {
+                name: "overlay".to_owned(),
+                options: spec.options.clone(),
+            },
             ipv6_enabled: network.subnets.ipv6.is_some(),
             internal: spec.internal,
             attachable: spec.attachable,
@@ -128,7 +137,10 @@ fn swarm_network(network: &Network) -> wire::SwarmNetwork {
             scope: "swarm".to_owned(),
         }),
         driver_state: driver("overlay"),
-        ipam_options: wire::IpamOptions { driver: driver("default"), configs: subnets(&network.subnets) },
+        ipam_options: wire::IpamOptions {
+            driver: driver("default"),
+            configs: subnets(&network.subnets),
+        },
     }
 }
 
@@ -136,7 +148,11 @@ fn subnets(subnets: &Subnets) -> Vec<wire::Subnet> {
     let ipv4 = wire::Subnet {
         subnet: subnets.ipv4.to_string(),
         gateway: subnets.gateway.to_string(),
-        ip_range: if subnets.range == subnets.ipv4 { String::new() } else { subnets.range.to_string() },
+        ip_range: if subnets.range == subnets.ipv4 {
+            String::new()
+        } else {
+            subnets.range.to_string()
+        },
     };
     let ipv6 = subnets.ipv6.zip(subnets.gateway_ipv6).map(|(subnet, gateway)| wire::Subnet {
         subnet: subnet.to_string(),

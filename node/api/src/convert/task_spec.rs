@@ -13,7 +13,9 @@ use shoal_wire::docker::task_spec::{self as wire, AppArmorMode, SeccompMode};
 /// Reads the template, and the networks that it names.
 pub(super) fn read(spec: wire::TaskSpec, at: &Place) -> ApiResult<(TaskSpec, Vec<NamedNetwork>)> {
     if !matches!(spec.runtime.as_str(), "" | "container") {
-        return Err(at.error("Runtime", format!("`{}`: only containers are supported", spec.runtime)));
+        return Err(
+            at.error("Runtime", format!("`{}`: only containers are supported", spec.runtime))
+        );
     }
     let container = read_container(spec.container_spec, &at.field("ContainerSpec"))?;
     at.refuse("PluginSpec", spec.plugin_spec.is_set(), "plugins are not supported")?;
@@ -79,7 +81,9 @@ fn read_container(spec: wire::ContainerSpec, at: &Place) -> ApiResult<ContainerS
             }
             Some(common::read_healthcheck(check, &at.field("Healthcheck"))?)
         }
-        (None, alias) => alias.map(|it| common::read_healthcheck(it, &at.field("HealthCheck"))).transpose()?,
+        (None, alias) => {
+            alias.map(|it| common::read_healthcheck(it, &at.field("HealthCheck"))).transpose()?
+        }
     };
     let privileges = spec.privileges.unwrap_or_default();
     let (mounts, image_mounts) = mount::of_service(spec.mounts, at)?;
@@ -168,7 +172,9 @@ fn read_security_options(privileges: wire::Privileges, at: &Place) -> ApiResult<
         options.push(format!("seccomp={}", String::from_utf8_lossy(&profile)));
     } else {
         at.refuse("Seccomp.Profile", !profile.is_empty(), "it needs the mode `custom`")?;
-        options.extend((seccomp.mode == SeccompMode::Unconfined).then(|| "seccomp=unconfined".to_owned()));
+        options.extend(
+            (seccomp.mode == SeccompMode::Unconfined).then(|| "seccomp=unconfined".to_owned()),
+        );
     }
     if privileges.app_armor.is_some_and(|it| it.mode == AppArmorMode::Disabled) {
         options.push("apparmor=unconfined".to_owned());
@@ -180,12 +186,17 @@ fn read_security_options(privileges: wire::Privileges, at: &Place) -> ApiResult<
     if let Some((name, _)) = context.iter().find(|(_, text)| !text.is_empty()) {
         return Err(at.field("SELinuxContext").error(name, "SELinux is not supported"));
     }
-    at.disregard("CredentialSpec", privileges.credential_spec.is_set(), "it only applies to Windows");
+    at.disregard(
+        "CredentialSpec",
+        privileges.credential_spec.is_set(),
+        "it only applies to Windows",
+    );
     Ok(options)
 }
 
 fn write_privileges(spec: &ContainerSpec) -> Option<wire::Privileges> {
-    let mut out = wire::Privileges { no_new_privileges: spec.no_new_privileges, ..Default::default() };
+    let mut out =
+        wire::Privileges { no_new_privileges: spec.no_new_privileges, ..Default::default() };
     for option in &spec.security_options {
         out.apply_option(option);
     }
@@ -193,9 +204,11 @@ fn write_privileges(spec: &ContainerSpec) -> Option<wire::Privileges> {
 }
 
 fn read_placement(placement: wire::Placement, at: &Place) -> Placement {
-    let spread: Vec<_> = placement.preferences.into_iter().map(|it| it.spread.spread_descriptor).collect();
+    let spread: Vec<_> =
+        placement.preferences.into_iter().map(|it| it.spread.spread_descriptor).collect();
     // Docker takes any text, so stack files have such entries.
-    let is_known = |text: &str| ["node.", "engine.labels."].iter().any(|start| text.starts_with(start));
+    let is_known =
+        |text: &str| ["node.", "engine.labels."].iter().any(|start| text.starts_with(start));
     for descriptor in spread.iter().filter(|it| !is_known(&it.to_lowercase())) {
         at.warn(format!(
             "the placement preference `{descriptor}` has no effect: spread over \
@@ -215,7 +228,11 @@ fn write_placement(placement: &Placement) -> wire::Placement {
     let platform = |Platform { os, architecture }| wire::Platform { os, architecture };
     wire::Placement {
         constraints: placement.constraints.clone(),
-        preferences: placement.spread.iter().map(|it| wire::PlacementPreference::spread(it)).collect(),
+        preferences: placement
+            .spread
+            .iter()
+            .map(|it| wire::PlacementPreference::spread(it))
+            .collect(),
         max_replicas: placement.max_replicas_per_node,
         platforms: placement.platforms.iter().cloned().map(platform).collect(),
     }

@@ -1,8 +1,6 @@
 //! Input from real clients is parsed and preserved; output matches Docker's types.
 
-use super::{
-    cluster, container_in, container_out, local_out, node, service, service_spec, task,
-};
+use super::{cluster, container_in, container_out, local_out, node, service, service_spec, task};
 use crate::body::{Place, Typed};
 use crate::error::ApiResult;
 use crate::fields::Fields;
@@ -48,7 +46,10 @@ fn fields(body: &Value) -> Fields {
 }
 
 /// Decodes a body, and converts it with `convert`.
-fn read<T: DeserializeOwned, U>(body: &Value, convert: impl FnOnce(T, &Place) -> ApiResult<U>) -> ApiResult<U> {
+fn read<T: DeserializeOwned, U>(
+    body: &Value,
+    convert: impl FnOnce(T, &Place) -> ApiResult<U>,
+) -> ApiResult<U> {
     let Typed(value, at) = Typed::of(fields(body))?;
     convert(value, &at)
 }
@@ -144,11 +145,11 @@ fn what_docker_clients_send_is_accepted() {
             "/containers/c/update" => container_in::container_update(body).map(drop),
             "/containers/c/exec" => container_in::exec_config(body).map(drop),
             "/nodes/n1/update" => read(&sent.body, node::read_spec).map(drop),
-            "/swarm/init" => {
-                read(&sent.body["Spec"], |spec, at| cluster::read_spec(spec, &ClusterSpec::default(), at))
-                    .map(|(spec, _)| spec)
-                    .map(|spec| assert_eq!(spec, ClusterSpec::default()))
-            }
+            "/swarm/init" => read(&sent.body["Spec"], |spec, at| {
+                cluster::read_spec(spec, &ClusterSpec::default(), at)
+            })
+            .map(|(spec, _)| spec)
+            .map(|spec| assert_eq!(spec, ClusterSpec::default())),
             "/exec/e1/start" => Ok(()),
             _ => read(&sent.body, service_spec::read).map(drop),
         };
@@ -178,8 +179,10 @@ fn full_service() -> ServiceSpec {
     spec.down_limit_ms = Some(4_500);
     spec.has_rollback = true;
     spec.update_deadline_ms = Some(0);
-    let probe = shoal_model::probe::Probe { check: "tcp:1".into(), retries: 2, ..Default::default() };
-    spec.task.liveness = Some(shoal_model::probe::Probe { start_period_ms: 1_500, ..probe.clone() });
+    let probe =
+        shoal_model::probe::Probe { check: "tcp:1".into(), retries: 2, ..Default::default() };
+    spec.task.liveness =
+        Some(shoal_model::probe::Probe { start_period_ms: 1_500, ..probe.clone() });
     spec.task.readiness = Some(probe);
     spec.task.container.privileged = true;
     spec.task.container.devices = vec!["/dev/a".into(), "/dev/b:/dev/c".into()];
@@ -597,7 +600,8 @@ fn the_cluster_is_written_and_read_in_dockers_types() {
     };
     let written = json!(cluster::write(&cluster, false));
     conforms::<docker::Swarm>(&written);
-    let read = read(&written["Spec"], |spec, at| cluster::read_spec(spec, &cluster.spec, at)).unwrap();
+    let read =
+        read(&written["Spec"], |spec, at| cluster::read_spec(spec, &cluster.spec, at)).unwrap();
     assert_eq!(read, (cluster.spec.clone(), None));
     let pem = written["TLSInfo"]["TrustRoot"].as_str().unwrap();
     assert!(pem.lines().all(|line| line.len() <= 64), "{pem}");

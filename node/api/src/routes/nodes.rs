@@ -12,9 +12,9 @@ use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
 use http::{HeaderMap, StatusCode, header};
+use shoal_model::Labels;
 use shoal_model::control::NodeView;
 use shoal_model::control::request::{RemoveNode, UpdateNode};
-use shoal_model::Labels;
 use shoal_wire::docker::node::{NodeSpec, NodeState};
 use shoal_wire::docker::value::Updated;
 
@@ -39,8 +39,7 @@ async fn list(State(api): State<Api>, params: Params, headers: HeaderMap) -> Api
         }
         out
     };
-    let nodes: Vec<_> =
-        nodes.iter().filter(|view| matches(view, &filters)).map(shown).collect();
+    let nodes: Vec<_> = nodes.iter().filter(|view| matches(view, &filters)).map(shown).collect();
     Ok(Json(nodes).into_response())
 }
 

@@ -58,14 +58,23 @@ fn written(secret: &Secret, params: &Params) -> wire::Secret {
     out
 }
 
-async fn create(State(api): State<Api>, uri: Uri, Typed(body, at): Typed<wire::SecretSpec>) -> ApiResult {
+async fn create(
+    State(api): State<Api>,
+    uri: Uri,
+    Typed(body, at): Typed<wire::SecretSpec>,
+) -> ApiResult {
     let (spec, data) = convert::read(kind_of(&uri), body, &at)?;
     let id = SecretId::from_bits(rand::random());
     ask(&api, CreateSecret { id, spec, data }).await?;
     Ok((StatusCode::CREATED, Json(Created { id: id.to_string() })).into_response())
 }
 
-async fn inspect(State(api): State<Api>, uri: Uri, Path(text): Path<String>, params: Params) -> ApiResult {
+async fn inspect(
+    State(api): State<Api>,
+    uri: Uri,
+    Path(text): Path<String>,
+    params: Params,
+) -> ApiResult {
     let kind = kind_of(&uri);
     let id = Some(cluster::secret_id(&api, kind, &text).await?);
     let found = ask(&api, ListSecrets { id, config_data: true }).await?.pop();

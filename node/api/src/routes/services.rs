@@ -99,7 +99,11 @@ async fn fencing_warnings(
     Ok(warnings)
 }
 
-async fn create(State(api): State<Api>, headers: HeaderMap, Typed(body, at): Typed<wire::ServiceSpec>) -> ApiResult {
+async fn create(
+    State(api): State<Api>,
+    headers: HeaderMap,
+    Typed(body, at): Typed<wire::ServiceSpec>,
+) -> ApiResult {
     let registry_auth = registry_auth(&headers)?;
     cluster::require_manager(&api)?;
     let warnings = at.warnings();

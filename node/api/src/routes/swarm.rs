@@ -40,7 +40,8 @@ async fn inspect(State(api): State<Api>, params: Params) -> ApiResult {
     let cluster = cluster::cluster(&api).await?;
     let token = |role| Sensitive(api.cluster.join_token(&cluster, role));
     let mut swarm = convert::write(&cluster, params.flag(AS_FIELDS));
-    swarm.join_tokens = Some(JoinTokens { worker: token(NodeRole::Worker), manager: token(NodeRole::Manager) });
+    swarm.join_tokens =
+        Some(JoinTokens { worker: token(NodeRole::Worker), manager: token(NodeRole::Manager) });
     Ok(Json(swarm).into_response())
 }
 
@@ -159,7 +160,11 @@ pub(super) fn version(params: &Params) -> ApiResult<Version> {
     }
 }
 
-async fn update(State(api): State<Api>, params: Params, Typed(body, at): Typed<SwarmSpec>) -> ApiResult {
+async fn update(
+    State(api): State<Api>,
+    params: Params,
+    Typed(body, at): Typed<SwarmSpec>,
+) -> ApiResult {
     require_manager(&api)?;
     let current = cluster::cluster(&api).await?;
     let (spec, signing_ca) = convert::read_spec(body, &current.spec, &at)?;

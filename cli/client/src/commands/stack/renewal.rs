@@ -8,8 +8,8 @@ use crate::commands::tasks;
 use crate::compose::Service;
 use crate::error::Result;
 use crate::json::{number, text};
-use shoal_wire::docker::task::{Task, TaskState};
 use serde_json::Value;
+use shoal_wire::docker::task::{Task, TaskState};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// Begins a label of a service that others follow with `restart: true`. The follower's id ends it. The value is the

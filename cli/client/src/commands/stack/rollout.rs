@@ -15,9 +15,9 @@ use crate::compose::{Condition, Service};
 use crate::error::{CliError, INTERRUPTED, Result};
 use crate::json::{number, text};
 use crate::render::list;
-use shoal_wire::docker::task::{Task, TaskState};
 use futures_util::{StreamExt, stream};
 use serde_json::{Value, json};
+use shoal_wire::docker::task::{Task, TaskState};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
@@ -276,10 +276,7 @@ impl<'a> Rollout<'a> {
         let filter = HashMap::from([("label".to_owned(), vec![objects::label(&self.args.stack)])]);
         let mut by_service = BTreeMap::<_, Vec<_>>::new();
         for found in tasks::fetch(self.client, &filter).await? {
-            by_service
-                .entry(found.service_id.clone())
-                .or_default()
-                .push(found);
+            by_service.entry(found.service_id.clone()).or_default().push(found);
         }
         let tells = !self.board.is_live && !self.args.quiet;
         let looked_at = Instant::now();
@@ -341,20 +338,10 @@ impl Entry<'_> {
         self.progress.as_ref().is_some_and(|progress| progress.done)
     }
 
-    fn observe(
-        &mut self,
-        service: &Value,
-        tasks: &[Task],
-        looked_at: Instant,
-    ) -> Result<()> {
+    fn observe(&mut self, service: &Value, tasks: &[Task], looked_at: Instant) -> Result<()> {
         let progress = progress_of(service, tasks)?;
         let has_container = |found: &&Task| {
-            found.task.desired_state == Some(TaskState::RUNNING)
-                && found
-                    .task
-                    .status
-                    .as_ref()
-                    .is_some_and(|status| status.container_status.is_some())
+            found.desired_state == TaskState::Running && found.status.container_status.is_some()
         };
         let started = tasks.iter().filter(has_container).count() as u64;
         self.has_started =
