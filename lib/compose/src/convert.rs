@@ -25,11 +25,6 @@ const SERVICES_MAX: usize = 1_000;
 const DISREGARDED: &[(&str, &str)] = &[
     ("external_links", "what shares a network with the service is reached by its own name"),
     ("mac_address", "each task gets its own address"),
-    (
-        "cpu_count cpu_percent cpu_shares cpu_rt_period cpu_rt_runtime cpuset blkio_config \
-         oom_kill_disable storage_opt cgroup_parent",
-        "services have only the limits of `deploy.resources`",
-    ),
     ("device_cgroup_rules", "name each device under `devices`"),
     (
         "pid ipc uts cgroup cgroupns_mode userns_mode",

@@ -251,6 +251,11 @@ fn resources(
         memory_swappiness: service.with("mem_swappiness", read::integer),
         swap_bytes: service.read("memswap_limit", |node| swap(node, memory)),
     };
+    service.disregard(
+        "cpu_count cpu_percent cpu_shares cpu_rt_period cpu_rt_runtime cpuset blkio_config \
+         oom_kill_disable storage_opt cgroup_parent",
+        "services have only the limits of `deploy.resources`",
+    );
     limits.done();
     reserved.done();
     spec
