@@ -95,7 +95,7 @@ pub(crate) fn write(spec: &ServiceSpec) -> wire::ServiceSpec {
     out
 }
 
-/// Like [`write`], with every section.
+/// Like [`write()`], with every section.
 pub(super) fn write_whole(spec: &ServiceSpec) -> wire::ServiceSpec {
     let endpoint = &spec.endpoint;
     wire::ServiceSpec {
