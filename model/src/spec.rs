@@ -216,6 +216,9 @@ pub struct ContainerSpec {
     /// Size of /dev/shm; zero: the node's default.
     #[serde(default, with = "Setting::<3, 45>")]
     pub shm_size_bytes: i64,
+    /// Its weight when containers compete for a node's CPUs; zero: 1024.
+    #[serde(default)]
+    pub cpu_shares: u16,
     #[serde(default, with = "Setting::<3, 150>")]
     pub image_mounts: Vec<crate::mount::ImageMount>,
 }

@@ -15,7 +15,7 @@ fn root_services_get_devices_privileges_and_networks_of_their_node() {
     let script = r#"
         idle='--stop-signal KILL busybox sleep 600'
         mknod log c 1 11
-        shoal svc create -d --name a --device $PWD/log:/dev/log:w --shm-size 8m --security-opt no-new-privileges $idle
+        shoal svc create -d --name a --device $PWD/log:/dev/log:w --shm-size 8m --cpu-shares 2048 --security-opt no-new-privileges $idle
         docker service create -d --no-resolve-image --name b --network host -l shoal.privileged=true $idle
         docker network create -d overlay net
         docker network create -d overlay unused
@@ -30,6 +30,7 @@ fn root_services_get_devices_privileges_and_networks_of_their_node() {
         before=$(docker service ps -q a b c | sort)
         for name in a b c; do docker service update -d --no-resolve-image --label-add x=y $name; done
         is "$before" eval 'docker service ps -q a b c | sort'
+        is 2048 eval 'docker inspect -f {{.HostConfig.CpuShares}} $(docker ps -q -f label=com.docker.swarm.service.name=a)'
         shoal svc update -d --device-rm $PWD/log a
         soon task a test ! -e /dev/log
 

@@ -1,4 +1,4 @@
-//! A task's node resources other than CPU and memory: devices, generic resources, and tuned interfaces.
+//! A task's node resources other than its limits: its CPU weight, devices, generic resources, and tuned interfaces.
 
 use shoal_engine::{ContainerConfig, DeviceMapping, DeviceRequest, HostConfig, NetworkMode};
 use shoal_model::Task;
@@ -12,6 +12,7 @@ pub(crate) fn grant(task: &Task, config: &mut ContainerConfig) {
     let (spec, host) = (&task.spec.container, &mut config.host);
     host.privileged = spec.privileged;
     host.shm_size_bytes = spec.shm_size_bytes;
+    host.resources.cpu_shares = spec.cpu_shares.into();
     for device in spec.devices.iter().filter_map(|text| Device::parse(text)) {
         add_device(host, device);
     }

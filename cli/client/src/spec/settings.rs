@@ -24,6 +24,9 @@ pub(crate) struct SettingFlags {
     /// Size of /dev/shm
     #[arg(long)]
     shm_size: Option<String>,
+    /// Weight of each task when containers compete for a node's CPUs (default 1024)
+    #[arg(long)]
+    cpu_shares: Option<u16>,
     /// Fail an update that makes no progress for this long (default 10m, 0 to disable)
     #[arg(long, value_name = "DURATION")]
     update_deadline: Option<String>,
@@ -78,6 +81,7 @@ impl SettingFlags {
         set(&mut to.on_partition, self.on_partition);
         set(&mut to.privileged, self.privileged);
         set(&mut to.shm_size_bytes, read("--shm-size", &self.shm_size, BYTES)?);
+        set(&mut to.cpu_shares, self.cpu_shares);
         set(&mut to.down_limit_ms, read("--down-limit", &self.down_limit, MILLISECONDS)?);
         let deadline = read("--update-deadline", &self.update_deadline, MILLISECONDS_OR_ZERO)?;
         set(&mut to.update_deadline_ms, deadline);

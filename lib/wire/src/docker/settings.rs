@@ -43,6 +43,8 @@ objects! {
         devices: Vec<String>,
         /// The size of /dev/shm; zero: the node's default.
         shm_size_bytes: i64,
+        /// A task's weight when containers compete for a node's CPUs; zero: 1024.
+        cpu_shares: u16,
         /// Keeps a task out of rotation while it fails.
         readiness: Probe,
         /// Restarts a task's container when it fails.
@@ -107,6 +109,7 @@ impl ServiceSettings {
         to.plain("shoal.privileged", &mut self.privileged, Form::plain("true or false"))?;
         to.plain("shoal.devices", &mut self.devices, LIST)?;
         to.plain("shoal.shm-size", &mut self.shm_size_bytes, BYTES)?;
+        to.plain("shoal.cpu-shares", &mut self.cpu_shares, Form::plain("a weight up to 65535"))?;
         self.readiness.transfer("shoal.readiness", to)?;
         self.liveness.transfer("shoal.liveness", to)
     }

@@ -23,6 +23,7 @@ pub(super) fn read(settings: ServiceSettings, spec: &mut ServiceSpec, at: &Place
     spec.task.container.privileged = settings.privileged;
     spec.task.container.devices = settings.devices;
     spec.task.container.shm_size_bytes = settings.shm_size_bytes;
+    spec.task.container.cpu_shares = settings.cpu_shares;
     Ok(())
 }
 
@@ -41,6 +42,7 @@ pub(super) fn write(spec: &ServiceSpec) -> ServiceSettings {
         privileged: container.privileged,
         devices: container.devices.clone(),
         shm_size_bytes: container.shm_size_bytes,
+        cpu_shares: container.cpu_shares,
     }
 }
 
