@@ -11,7 +11,7 @@ use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::session::NodeVolumes;
 use shoal_model::{
     Node, NodeDescription, NodeId, NodeState, NodeStatus, TaskId, TaskState, TaskStatus, Volume,
-    codec, level,
+    codec,
 };
 use std::net::IpAddr;
 use std::time::Duration;
@@ -142,9 +142,6 @@ impl Backlog {
             actions.push(StoreAction::SetNodeStatus { node_id, status, description: news });
         }
         if let Some(NodeVolumes { present, removed }) = &self.volumes {
-            if node.hold_until.is_some() && state.feature_level() < level::HELD_LEASES {
-                actions.push(StoreAction::SetNodeHold { node_id, until: None });
-            }
             actions.extend(removed.iter().filter_map(|name| volume_removed(state, node_id, name)));
             actions.extend(materialized(state, node_id, present.iter().cloned()));
         }

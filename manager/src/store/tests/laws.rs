@@ -11,7 +11,6 @@ use shoal_model::command::{Command, Object, ObjectKey, Outcome, StoreAction};
 use shoal_model::network::{MeshAddress, ServiceVip};
 use shoal_model::node::ManagerStatus;
 use shoal_model::spec::{PortConfig, PublishMode};
-use shoal_model::volume::SlotKey;
 use shoal_model::{
     ContainerId, NetworkId, NodeId, NodeRole, NodeState, NodeStatus, RaftNodeId, ServiceId, TaskId,
     TaskState, Timestamp, Version, VolumeId,
@@ -64,11 +63,7 @@ fn action(state: &State, draft: &Draft) -> StoreAction {
             }),
         },
         17 => StoreAction::SetVolumesMaterialized { node_id, names: vec!["data".to_owned()] },
-        18 => StoreAction::UnbindVolume {
-            volume_id: state.volumes().next().map_or(VolumeId::MIN, |volume| volume.id),
-            slot: SlotKey { service_id: ServiceId::from_bits(1), slot: u64::from(draft.a) },
-        },
-        19..=30 => network_action(state, draft),
+        18..=30 => network_action(state, draft),
         _ => StoreAction::SetTaskStatus { task_id, status: Box::new(status(TaskState::Orphaned)) },
     }
 }

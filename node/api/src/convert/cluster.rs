@@ -204,7 +204,7 @@ pub(crate) fn write(cluster: &Cluster, shoal_fields: bool) -> wire::Swarm {
         data_path_port: cluster
             .spec
             .data_path_port
-            .unwrap_or(shoal_model::cluster::FORMER_DATA_PATH_PORT),
+            .unwrap_or(shoal_model::cluster::DEFAULT_DATA_PATH_PORT),
         join_tokens: None,
     }
 }
