@@ -99,11 +99,6 @@ impl Fields {
         self.is_absent
     }
 
-    /// Whether the body belongs to `/shoal/v1`.
-    pub(crate) fn is_own_dialect(&self) -> bool {
-        matches!(self.dialect, Dialect::Shoal)
-    }
-
     /// The version of the API that the client speaks.
     pub(crate) fn version(&self) -> ApiVersion {
         match self.dialect {
@@ -197,17 +192,6 @@ impl Fields {
     /// A whole number; absent: zero.
     pub(crate) fn int<T: TryFrom<i128> + Default>(&mut self, name: &str) -> ApiResult<T> {
         Ok(self.opt_int(name)?.unwrap_or_default())
-    }
-
-    /// A number with a fraction, if it is there.
-    pub(crate) fn opt_f64(&mut self, name: &str) -> ApiResult<Option<f64>> {
-        match self.take(name) {
-            None => Ok(None),
-            Some(value) => match value.as_f64() {
-                Some(number) => Ok(Some(number)),
-                None => Err(wrong(&self.path_of(name), "a number", &value)),
-            },
-        }
     }
 
     /// A list of texts; absent: empty.
@@ -398,11 +382,6 @@ impl Fields {
             }
         }
         Ok(())
-    }
-
-    /// Rejects any unread field that is not zero.
-    pub(crate) fn refuse_rest(self, why: &str) -> ApiResult<()> {
-        self.unread().next().map_or(Ok(()), |name| Err(self.error(name, why)))
     }
 
     /// Finishes reading. The [`Dialect`] decides how unread fields are handled.

@@ -9,8 +9,8 @@ use crate::commands::change::{Attempt, until_current};
 use crate::commands::converge::Goal;
 use crate::commands::pin::Pin;
 use crate::commands::{
-    converge, describe_each, explain, filters, for_each, logs, plan, print, registry, rollout,
-    secret, short_id, style, tasks, until_interrupted,
+    converge, describe_each, explain, for_each, logs, plan, print, registry, rollout, secret,
+    short_id, style, tasks, until_interrupted,
 };
 use crate::error::{CliError, Result};
 use crate::render::list::{self, Column, Row};

@@ -267,11 +267,11 @@ mod tests {
     #[test]
     fn networks_of_services_in_both_forms() {
         let short = attachment("--network", "back").unwrap();
-        assert_eq!(short.target.as_deref(), Some("back"));
-        assert_eq!(short.aliases, None);
+        assert_eq!(short.target, "back");
+        assert_eq!(short.aliases, [""; 0]);
         let long = attachment("--network", "name=back,alias=db,alias=main").unwrap();
-        assert_eq!(long.target.as_deref(), Some("back"));
-        assert_eq!(long.aliases.unwrap(), ["db", "main"]);
+        assert_eq!(long.target, "back");
+        assert_eq!(long.aliases, ["db", "main"]);
         for (wrong, expected) in [
             ("", "no network specified"),
             ("alias=db", "name is required"),

@@ -1,8 +1,8 @@
 //! Networks are read as Docker's clients mean them, and written as Docker's types have them.
 
-use super::network_in::{self, NamedNetwork};
 use super::network_out::{self, Around};
-use super::{container_in, container_out, service, task};
+use super::service_networks::{self, NamedNetwork};
+use super::{container_in, container_out, network_in, service, task};
 use crate::fields::Fields;
 use bollard_stubs::models as docker;
 use serde_json::{Value, json};
@@ -141,7 +141,8 @@ fn networks_are_found_by_id_then_name_then_prefix() {
         let named =
             NamedNetwork { target: text.to_owned(), aliases: Vec::new(), options: BTreeMap::new() };
         let mut task = shoal_model::TaskSpec::default();
-        network_in::resolve(vec![named], &known, &mut task).map(|()| task.networks[0].network_id)
+        service_networks::resolve(vec![named], &known, &mut task)
+            .map(|()| task.networks[0].network_id)
     };
     let id = NetworkId::from_bits(1);
     assert_eq!(find("back"), Ok(NetworkId::from_bits(2)));
@@ -343,7 +344,7 @@ fn a_task_shows_its_networks_with_their_prefixes() {
     assert_eq!(written[0]["Network"]["Spec"]["Name"], "backend");
     assert_eq!(written[0]["Addresses"], json!(["10.0.5.131/24", "fd00:5::83/64"]));
     // A network that is being removed: the addresses stand on their own.
-    let written = network_out::attachments(&[place(131)], &BTreeMap::new());
+    let written = json!([task::attachment(&place(131), None)]);
     assert_eq!(written[0]["Addresses"], json!(["10.0.5.131/32", "fd00:5::83/128"]));
 }
 

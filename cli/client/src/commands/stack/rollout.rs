@@ -254,7 +254,7 @@ impl<'a> Rollout<'a> {
             if is_same && is_well && !renewal.replaces_tasks() && auth.is_none() {
                 return Ok(Attempt::Done(None));
             }
-            let version = number(&before["Version"]["Index"]);
+            let version = number(&before["Version"]["Index"]).unsigned_abs();
             let query = json!({ "version": version, "newestSecrets": renewal.newest_secrets });
             let call = client.post(&["services", &entry.id, "update"]).query(&query);
             let answer = call.body(&spec).registry_auth(auth.clone()).json::<Value>().await;
