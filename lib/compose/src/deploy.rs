@@ -58,6 +58,7 @@ pub(crate) fn deployment(service: &mut Fields<'_>) -> ServiceSpec {
         shoal: ServiceSettings {
             privileged: service.read("privileged", read::flag),
             shm_size_bytes: service.read("shm_size", read::bytes),
+            cpu_shares: service.read("cpu_shares", cpu_shares),
             devices: hardware.devices,
             ..ServiceSettings::default()
         },
@@ -252,7 +253,7 @@ fn resources(
         swap_bytes: service.read("memswap_limit", |node| swap(node, memory)),
     };
     service.disregard(
-        "cpu_count cpu_percent cpu_shares cpu_rt_period cpu_rt_runtime cpuset blkio_config \
+        "cpu_count cpu_percent cpu_rt_period cpu_rt_runtime cpuset blkio_config \
          oom_kill_disable storage_opt cgroup_parent",
         "services have only the limits of `deploy.resources`",
     );
@@ -267,6 +268,14 @@ fn generic(fields: &mut Fields<'_>) -> GenericResource {
         value: it.read("value", read::count),
     });
     GenericResource { discrete_resource_spec: Some(discrete), named_resource_spec: None }
+}
+
+/// Swarm ignores the key, so a weight that is too large is lowered and not refused.
+fn cpu_shares(node: &Node) -> Result<u16> {
+    Ok(read::count(node)?.try_into().unwrap_or_else(|_| {
+        node.warn(format!("the weight is lowered to {}, the largest that a service has", u16::MAX));
+        u16::MAX
+    }))
 }
 
 /// The limit that `cpu_quota` and `cpu_period` set, in billionths of a CPU.

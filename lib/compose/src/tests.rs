@@ -50,6 +50,7 @@ fn a_later_file_overrides_what_an_earlier_one_includes() {
     let included = "services: {a: {image: x, ports: ['80:80'], secrets: [s], extra_hosts: ['h:10.0.0.1']}}\n\
                     secrets: {s: {external: true}, t: {external: true}}\nvolumes: {v: {}}";
     for (service, expected, count) in [
+        ("cpu_shares: 512", r#""CpuShares":512"#, 1),
         ("image: later", r#"Image: "later"#, 1),
         ("secrets: [{source: t, target: /run/secrets/s}]", r#""SecretName""#, 1),
         ("extra_hosts: ['h=10.0.0.1', 'h=10.0.0.2']", "10.0.0.", 2),
