@@ -1,21 +1,22 @@
 //! The engine's start and end.
 
 use crate::actors::Arbiters;
+use crate::config::policy::Policy;
 use crate::container::boot::StartAtBoot;
+use crate::container::directory::Directory;
 use crate::container::recover::{self, Found};
+use crate::container::supervisor::{Adopt, Supervisor};
 use crate::disk;
 use crate::env::Env;
 use crate::error::{EngineError, ErrorKind, Result, chain};
-use crate::event_bus::EventBus;
+use crate::event::bus::EventBus;
 use crate::host::{self, HostFacts};
 use crate::images::ImageActor;
 use crate::info::ContainerStatus;
 use crate::network::Networks;
 use crate::network::overlay::Overlay;
 use crate::options::EngineOptions;
-use crate::policy::Policy;
-use crate::sources::Sources;
-use crate::supervisor::{Adopt, Supervisor};
+use crate::volume::sources::Sources;
 use crate::volume::{VolumeActor, VolumeDir};
 use actix::Addr;
 use shoal_image::{ImageStore, ImageStoreOptions};
@@ -67,16 +68,17 @@ impl Engine {
             images: images.clone(),
             networks,
             overlay: Overlay::open(&options)?,
-            supervisor: OnceLock::new(),
+            directory: OnceLock::new(),
             containers_dir,
             closing: false.into(),
-            base_layer: crate::base_layer::ensure(&options.data_root),
+            base_layer: crate::images::base_layer::ensure(&options.data_root),
             accounts: Mutex::new(BTreeMap::new()),
             options,
         });
         let supervisor =
             arbiters.start_shared(Supervisor::new(Arc::clone(&env), Arc::clone(&arbiters)));
-        if env.supervisor.set(supervisor.clone()).is_err() {
+        let (find, forget) = (supervisor.clone().recipient(), supervisor.clone().recipient());
+        if env.directory.set(Directory { find, forget }).is_err() {
             return Err(EngineError::ShuttingDown);
         }
         let engine = Self {
@@ -129,7 +131,7 @@ impl Engine {
 
     /// Counts containers by state: in all, running, paused, stopped.
     pub(crate) async fn counts(&self) -> Result<[usize; 4]> {
-        let entries = self.supervisor.send(crate::supervisor::All).await?;
+        let entries = self.supervisor.send(crate::container::supervisor::All).await?;
         let mut counts = [entries.len(), 0, 0, 0];
         for entry in entries {
             match entry.info().state.status {

@@ -2,21 +2,23 @@
 //!
 //! Nothing here knows actors: a container is an id, a name, a configuration and a [`Lease`].
 
+mod allocate;
 mod attacher;
 mod catalogue;
 mod default_bridge;
 mod definition;
+pub(crate) mod etc_files;
 mod give_back;
 pub(crate) mod hosts;
 mod ipam;
 pub(crate) mod lease;
 mod networks;
 mod object;
+pub(crate) mod options;
 pub(crate) mod overlay;
 mod ports;
 pub(crate) mod request;
 mod restore;
-mod seats;
 mod subnets;
 mod wiring;
 mod wish;

@@ -2,7 +2,7 @@
 
 use super::wish::DEFAULT_NETWORK;
 use crate::error::{EngineError, Result};
-use crate::network_options::BRIDGE_MTU_DEFAULT;
+use crate::network::options::BRIDGE_MTU_DEFAULT;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use shoal_model::{Labels, Timestamp};
@@ -201,7 +201,7 @@ impl Network {
         }
     }
 
-    /// Its bridge. An empty one also stands in for a parent that was not named.
+    /// The network's bridge. An empty one also stands in for a parent that was not named.
     pub(super) fn bridge(&self) -> Option<BridgeSpec> {
         let real = self.driver == Driver::Bridge;
         let subnets = self.pools.iter().filter(|_| real).map(|pool| BridgeSubnet {

@@ -4,10 +4,10 @@ use super::{VolumeDir, VolumeRecord};
 use crate::actors::{AbortOnPanic, MAILBOX_CAPACITY, message};
 use crate::disk::blocking;
 use crate::error::{EngineError, ErrorKind, Result};
+use crate::event::bus::{self, EventBus};
 use crate::event::{Event, EventType};
-use crate::event_bus::{self, EventBus};
 use crate::info::VolumeInfo;
-use crate::mounts::{VolumeWish, check_volume_name};
+use crate::volume::mounts::{VolumeRequest, check_volume_name};
 use actix::{Actor, ActorFutureExt as _, Addr, AtomicResponse, Context, Handler, WrapFuture as _};
 use shoal_model::ContainerId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,9 +58,9 @@ impl Actor for VolumeActor {
 /// Ensures that the named volume exists; an empty name creates an anonymous one.
 pub(crate) struct EnsureVolume {
     pub(crate) name: String,
-    /// It belongs to one container, which has chosen a random name for it.
+    /// Whether the volume belongs to one container, which has chosen a random name for it.
     pub(crate) anonymous: bool,
-    pub(crate) wish: VolumeWish,
+    pub(crate) request: VolumeRequest,
 }
 message!(EnsureVolume => Result<VolumeInfo>);
 
@@ -68,23 +68,23 @@ impl Handler<EnsureVolume> for VolumeActor {
     type Result = AtomicResponse<Self, Result<VolumeInfo>>;
 
     fn handle(&mut self, message: EnsureVolume, _: &mut Self::Context) -> Self::Result {
-        let EnsureVolume { name, anonymous, mut wish } = message;
+        let EnsureVolume { name, anonymous, mut request } = message;
         let known = match self.volumes.get(&name) {
             Some(record) => Some(Ok(self.info(record))),
-            None => check(&name, &wish).err().map(Err),
+            None => check(&name, &request).err().map(Err),
         };
         if let Some(answer) = known {
             return AtomicResponse::new(Box::pin(std::future::ready(answer).into_actor(self)));
         }
         let unnamed = name.is_empty();
         if anonymous || unnamed {
-            wish.labels.insert(ANONYMOUS_LABEL.to_owned(), String::new());
+            request.labels.insert(ANONYMOUS_LABEL.to_owned(), String::new());
         }
         let record = VolumeRecord {
             name: if unnamed { crate::clock::hex_id() } else { name },
             created: crate::clock::now(),
-            labels: wish.labels,
-            options: wish.options,
+            labels: request.labels,
+            options: request.options,
             anonymous: anonymous || unnamed,
         };
         let (dir, events) = (self.dir.clone(), self.events.clone());
@@ -92,7 +92,7 @@ impl Handler<EnsureVolume> for VolumeActor {
             let made = record.clone();
             blocking("volume creation", move || dir.create(&made)).await?;
             let event = Event::new(EventType::Volume, "create", &record.name, record.created);
-            event_bus::publish(&events, event.with("driver", "local")).await;
+            bus::publish(&events, event.with("driver", "local")).await;
             Ok(record)
         };
         AtomicResponse::new(Box::pin(work.into_actor(self).map(|made: Result<_>, actor, _| {
@@ -104,18 +104,18 @@ impl Handler<EnsureVolume> for VolumeActor {
     }
 }
 
-fn check(name: &str, wish: &VolumeWish) -> Result<()> {
+fn check(name: &str, request: &VolumeRequest) -> Result<()> {
     if !name.is_empty() {
         check_volume_name(name)?;
     }
-    if !matches!(wish.driver.as_str(), "" | "local") {
+    if !matches!(request.driver.as_str(), "" | "local") {
         let message = format!(
             "create {name}: plugin {:?} not found; the only volume driver is `local`",
-            wish.driver
+            request.driver
         );
         return Err(EngineError::Setting { kind: ErrorKind::NotFound, message });
     }
-    super::options::check(&wish.options)
+    super::options::check(&request.options)
 }
 
 /// A volume by name.
@@ -205,7 +205,7 @@ impl Handler<RemoveVolume> for VolumeActor {
             let gone = name.clone();
             blocking("volume removal", move || dir.remove(&gone)).await?;
             let event = Event::new(EventType::Volume, "destroy", &name, crate::clock::now());
-            event_bus::publish(&events, event.with("driver", "local")).await;
+            bus::publish(&events, event.with("driver", "local")).await;
             Ok(name)
         };
         AtomicResponse::new(Box::pin(work.into_actor(self).map(

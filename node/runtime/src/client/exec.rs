@@ -1,7 +1,7 @@
 //! Exec'ed processes: their ends of pipes or terminal come over the connection, no byte passes through the shim.
 
 use super::conn::Conn;
-use super::{ShimError, unexpected};
+use super::error::{ShimError, unexpected};
 use crate::proto::{ExecDescription, ExecRequest, Request, Response};
 use crate::stream_fd::StreamFd;
 use crate::{Bundle, Failure, Stage};
@@ -25,7 +25,7 @@ pub struct ExecSpec {
 /// How an exec'ed process ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ExecExit {
-    /// Its own code, or 128 + signal.
+    /// The process's exit code, or 128 + signal.
     pub code: i32,
 }
 

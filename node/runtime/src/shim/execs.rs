@@ -2,35 +2,19 @@
 
 use super::connection::Role;
 use super::setup::{cgroup_failure, not_in_proc, set_oom_score};
-use super::state::Shim;
-use super::{host_pid, streams};
-use crate::container::{self, ChildStdio, ExecContext, Message, ShimSide};
+use super::state::{ExecProcess, Shim};
+use super::streams;
+use crate::container::{self, ChildStdio, ExecContext, Message};
+use crate::procfs::host_pid;
 use crate::proto::{ExecDescription, ExecRequest, Phase, RefusalKind, Response};
 use crate::{Failure, Stage};
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::fd::AsFd as _;
 
 /// Exec'ed processes at the same time in one container.
 const EXECS_MAX: usize = 256;
-
-#[derive(Debug)]
-pub(super) struct ExecProcess {
-    /// The shim's child: first the process that enters the container, then the supervisor.
-    pub(super) pid: i32,
-    /// The supervisor, until the first process has exited.
-    successor: Option<i32>,
-    /// The program, once it exists.
-    pidfd: OwnedFd,
-    host_pid: u32,
-    /// Open until the program is executed.
-    pub(super) sync: Option<ShimSide>,
-    connection: u64,
-    /// The client's ends, until they are sent.
-    fds: Vec<OwnedFd>,
-    failure: Option<Failure>,
-}
 
 impl Shim {
     pub(super) fn start_exec(&mut self, id: u64, request: &ExecRequest) {
@@ -97,13 +81,13 @@ impl Shim {
             .ok_or_else(not_in_proc)
             .and_then(|pid| set_oom_score(pid, self.basis.oom_score))
             .and_then(|()| self.cgroup.entrances().map_err(group_failed));
-        let told = entrances.and_then(|entrances| match &exec.sync {
+        let sent = entrances.and_then(|entrances| match &exec.sync {
             Some(sync) => sync
                 .send_placed(&entrances)
                 .map_err(|e| Failure::os(Stage::Exec, "talk to the process", e as i32)),
             None => Ok(()),
         });
-        match told {
+        match sent {
             Ok(()) => Ok(exec),
             Err(failure) => {
                 // It waits for our word; the loop reaps it as an unknown child.

@@ -1,0 +1,151 @@
+//! Events, in Docker's terms.
+
+pub(crate) mod bus;
+
+use crate::config::ContainerConfig;
+use shoal_model::reference::split_tag;
+use shoal_model::{ContainerId, Timestamp};
+use std::collections::BTreeMap;
+
+/// Kind of object that an event is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum EventType {
+    Container,
+    Image,
+    Volume,
+    Network,
+    Daemon,
+    Builder,
+    Service,
+    Node,
+    Secret,
+    Config,
+}
+
+impl EventType {
+    /// The word in Docker's API.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Container => "container",
+            Self::Image => "image",
+            Self::Volume => "volume",
+            Self::Network => "network",
+            Self::Daemon => "daemon",
+            Self::Builder => "builder",
+            Self::Service => "service",
+            Self::Node => "node",
+            Self::Secret => "secret",
+            Self::Config => "config",
+        }
+    }
+}
+
+/// One event.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Event {
+    /// Kind of object.
+    pub kind: EventType,
+    /// `create`, `start`, `die`, `health_status: healthy`…
+    pub action: String,
+    /// Id or name of the object.
+    pub actor_id: String,
+    /// Name, image, labels, exit code…
+    pub attributes: BTreeMap<String, String>,
+    pub time: Timestamp,
+    /// `local`, or `swarm` for an object of the cluster.
+    pub scope: &'static str,
+}
+
+impl Event {
+    /// An event without attributes.
+    pub fn new(
+        kind: EventType,
+        action: impl Into<String>,
+        actor_id: impl Into<String>,
+        time: Timestamp,
+    ) -> Self {
+        Self {
+            kind,
+            action: action.into(),
+            actor_id: actor_id.into(),
+            attributes: BTreeMap::new(),
+            time,
+            scope: "local",
+        }
+    }
+
+    /// An event of this moment, with Docker's attributes of a container.
+    pub(crate) fn of_container(
+        id: ContainerId,
+        name: &str,
+        config: &ContainerConfig,
+        action: &str,
+    ) -> Self {
+        let event = Self::new(EventType::Container, action, id.to_string(), crate::clock::now());
+        Self { attributes: config.labels.clone(), ..event }
+            .with("image", &config.image)
+            .with("name", name)
+    }
+
+    /// Bytes of its texts.
+    pub(crate) fn text_bytes(&self) -> usize {
+        let attributes = self.attributes.iter().map(|(key, value)| key.len() + value.len());
+        self.action.len() + attributes.sum::<usize>()
+    }
+
+    /// Adds an attribute.
+    #[must_use]
+    pub fn with(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
+        self.attributes.insert(key.into(), value.into());
+        self
+    }
+
+    /// Whether Docker's filters let this event through: any value within a key, all keys.
+    pub fn matches(&self, filters: &BTreeMap<String, Vec<String>>) -> bool {
+        filters.iter().all(|(key, values)| values.is_empty() || self.matches_one(key, values))
+    }
+
+    fn matches_one(&self, key: &str, values: &[String]) -> bool {
+        let name = self.attributes.get("name").map_or("", String::as_str);
+        // As in Docker, the beginning of an id or a name is enough.
+        let names_it = |value: &String| self.actor_id.starts_with(value) || name.starts_with(value);
+        match key {
+            "type" => values.iter().any(|value| value == self.kind.as_str()),
+            "event" => values.iter().any(|value| {
+                self.action == *value
+                    || self.action.split_once(':').is_some_and(|(head, _)| head == value)
+            }),
+            "container" | "volume" | "network" | "daemon" | "service" | "node" | "secret"
+            | "config" => self.kind.as_str() == key && values.iter().any(names_it),
+            "image" => {
+                let key = if self.kind == EventType::Image { "name" } else { "image" };
+                let mut images = self.attributes.get(key).into_iter().chain([&self.actor_id]);
+                images.any(|image| values.iter().any(|it| it == image || it == split_tag(image).0))
+            }
+            "label" => values.iter().all(|value| match value.split_once('=') {
+                Some((name, wanted)) => self.attributes.get(name).is_some_and(|v| v == wanted),
+                None => self.attributes.contains_key(value),
+            }),
+            "scope" => values.iter().any(|value| value == self.scope),
+            _ => false,
+        }
+    }
+}
+
+/// Filter keys that [`Event::matches`] understands.
+pub const EVENT_FILTER_KEYS: [&str; 14] = [
+    "type",
+    "event",
+    "container",
+    "image",
+    "volume",
+    "network",
+    "label",
+    "daemon",
+    "scope",
+    "service",
+    "node",
+    "secret",
+    "config",
+    "plugin",
+];

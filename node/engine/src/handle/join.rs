@@ -1,0 +1,87 @@
+//! The engine's interface for cluster networks: the node joining or leaving.
+
+use crate::container::supervisor::All;
+use crate::error::{Result, chain};
+use crate::handle::EngineHandle;
+use crate::network::overlay::Joined;
+use crate::network::{Attacher, Lease, Wiring};
+use futures_util::future::BoxFuture;
+use shoal_overlay_net::{OverlayAttach, OverlayHandle};
+use std::sync::Arc;
+
+/// The networks of the cluster.
+impl EngineHandle {
+    /// Gives the node an overlay. Running containers are registered with it first; then containers may be attached.
+    ///
+    /// # Errors
+    /// When the engine stops.
+    pub fn join_overlay(
+        &self,
+        overlay: OverlayHandle,
+        attacher: Arc<dyn Attacher>,
+    ) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let env = &self.engine.env;
+            let running = self.attached().await?;
+            if let Err(err) = overlay.reconcile(&running).await {
+                // Leftovers are harmless; the containers' owners report anything missing.
+                tracing::error!(
+                    err = chain(&err),
+                    "failed to reconcile the networks of running containers"
+                );
+            }
+            env.overlay.install(Joined { handle: overlay, attacher: Arc::clone(&attacher) }).await;
+            let returns = Arc::clone(&env.overlay.returns).run(attacher);
+            env.overlay.give_back_in(shoal_spawn::spawn_on(&env.runtime, returns));
+            Ok(())
+        })
+    }
+
+    /// The node is in a cluster and can't have its networks: containers that need one are refused with `reason`.
+    pub fn refuse_overlay(&self, reason: String) {
+        self.engine.env.overlay.refuse(reason);
+    }
+
+    /// The node has left its cluster. Containers run on without the cluster's networks.
+    ///
+    /// # Errors
+    /// When the record of addresses to give back can't be written.
+    pub fn leave_overlay(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let overlay = &self.engine.env.overlay;
+            overlay.remove();
+            overlay.stop_giving_back();
+            overlay.returns.clear().await
+        })
+    }
+
+    /// The overlay, while the node has one.
+    pub fn overlay(&self) -> Option<OverlayHandle> {
+        self.engine.env.overlay.now().map(|joined| joined.handle)
+    }
+
+    /// Running containers that are in networks of the cluster.
+    async fn attached(&self) -> Result<Vec<OverlayAttach>> {
+        let env = &self.engine.env;
+        let entries = self.engine.supervisor.send(All).await?;
+        Ok(entries
+            .iter()
+            .filter_map(|entry| {
+                let info = entry.info();
+                let lease = Lease {
+                    endpoints: info.network.endpoints.clone(),
+                    netns: info.network.sandbox.clone(),
+                    ..Lease::default()
+                };
+                Wiring {
+                    networks: &env.networks,
+                    overlay: &env.overlay,
+                    id: info.id,
+                    name: &info.name,
+                    config: &info.config,
+                }
+                .overlay_spec(&lease)
+            })
+            .collect())
+    }
+}

@@ -1,0 +1,569 @@
+//! The engine's single entry point: startup and all container operations.
+
+pub(crate) mod commit;
+pub(crate) mod filters;
+pub(crate) mod halt;
+pub(crate) mod handover;
+pub(crate) mod inside;
+pub(crate) mod join;
+pub(crate) mod list;
+pub(crate) mod networks;
+pub(crate) mod objects;
+pub(crate) mod observe;
+
+use crate::config::signal;
+use crate::config::{ContainerConfig, Fencing, TerminalSize};
+use crate::container::directory::{Rewire, Snapshot};
+use crate::container::exec::{CreateExec, InspectExec, ResizeExec, StartExec};
+use crate::container::lifecycle::{
+    self, Attach, Freeze, GetShim, Purpose, Remove, Rename, Renew, Signal, Start, Update,
+};
+use crate::container::logs;
+use crate::container::stdio::{AttachStreams, Log, Output};
+use crate::container::supervisor::{
+    All, Create, Entry, FindExec, FreeName, NoteExec, ReserveName, Resolve,
+};
+use crate::engine::Engine;
+use crate::error::{EngineError, Result, chain};
+use crate::event::EventType;
+use crate::info::{ContainerInfo, ContainerStatus, ExecInfo};
+use crate::options::EngineOptions;
+use crate::requests::{
+    AttachOptions, ContainerUpdate, Created, ExecConfig, ListFilter, LogEntry, LogOptions, Pruned,
+    RemoveOptions, WaitCondition, WaitResult,
+};
+use futures_util::future::BoxFuture;
+use futures_util::stream::{BoxStream, StreamExt as _};
+use shoal_model::ContainerId;
+use shoal_model::Opaque;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a killed container may take to exit before the caller gets an error.
+const KILL_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A running engine. Cheap to clone; the containers outlive it.
+#[derive(Clone)]
+pub struct EngineHandle {
+    pub(crate) engine: Opaque<Engine>,
+}
+
+impl std::fmt::Debug for EngineHandle {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("EngineHandle")
+            .field("data_root", &self.engine.env.options.data_root)
+            .finish_non_exhaustive()
+    }
+}
+
+impl EngineHandle {
+    /// Recovers the state of an earlier engine, cleans up its unfinished work, and starts.
+    ///
+    /// # Errors
+    /// When a directory can't be used, or the local networks can't be brought in order.
+    pub fn start(options: EngineOptions) -> BoxFuture<'static, Result<Self>> {
+        Box::pin(async move {
+            let engine = Engine::start(options).await?;
+            Ok(Self { engine: Opaque::new(engine) })
+        })
+    }
+
+    pub(crate) async fn entry(&self, name: &str) -> Result<Entry> {
+        self.engine.supervisor.send(Resolve(name.to_owned())).await?
+    }
+
+    /// Like [`Self::entry`], for actions that need a working shim or a complete record.
+    pub(crate) async fn controllable(&self, name: &str, action: &'static str) -> Result<Entry> {
+        let entry = self.entry(name).await?;
+        let info = entry.info();
+        if info.state.uncontrollable {
+            return Err(EngineError::Runtime {
+                action,
+                id: entry.id,
+                reason: info.state.error.clone(),
+            });
+        }
+        Ok(entry)
+    }
+
+    /// Makes a container. Without a name it gets a generated one.
+    ///
+    /// # Errors
+    /// The request is invalid; no partial state remains.
+    pub async fn create(&self, name: Option<String>, config: ContainerConfig) -> Result<Created> {
+        if let Some(name) = &name
+            && let Ok(holder) = self.entry(name).await
+        {
+            hasten_removal(&holder).await;
+        }
+        self.engine.supervisor.send(Create { name, config }).await?
+    }
+
+    /// Starts a container.
+    ///
+    /// # Errors
+    /// [`EngineError::Start`] carries the exit code that `docker run` ends with; nothing of the attempt is left.
+    pub async fn start_container(&self, name: &str) -> Result<()> {
+        self.controllable(name, "start").await?.ask(Start).await
+    }
+
+    /// Asks a container to stop and kills it after the grace. `None`: the container's own grace and signal.
+    ///
+    /// # Errors
+    /// `NotModified` when it does not run.
+    pub async fn stop(
+        &self,
+        name: &str,
+        grace: Option<Duration>,
+        signal: Option<&str>,
+    ) -> Result<()> {
+        let entry = self.entry(name).await?;
+        if !entry.info().state.status.is_active() {
+            hasten_removal(&entry).await;
+            return Err(EngineError::NotModified {
+                name: entry.info().name.clone(),
+                state: "stopped",
+            });
+        }
+        self.stop_entry(&entry, grace, signal, Purpose::Stop).await
+    }
+
+    async fn stop_entry(
+        &self,
+        entry: &Entry,
+        grace: Option<Duration>,
+        by: Option<&str>,
+        purpose: Purpose,
+    ) -> Result<()> {
+        let info = entry.info();
+        let number = match by {
+            Some(text) if !text.is_empty() => signal::parse(text)?,
+            _ => info.config.stop_signal_number(),
+        };
+        // A negative grace of the container's means for ever.
+        let grace = match (grace, info.config.stop_timeout_s) {
+            (Some(grace), _) => Some(grace),
+            (None, None) => Some(self.engine.env.options.stop_timeout),
+            (None, Some(seconds)) => u64::try_from(seconds).ok().map(Duration::from_secs),
+        };
+        signal_or_gone(entry, Signal { number, purpose }).await?;
+        if tokio::time::timeout(grace.unwrap_or(Duration::MAX), end_of_run(entry)).await.is_err() {
+            kill_and_wait(entry).await?;
+        }
+        self.engine.env.publish(info.event("stop")).await;
+        Ok(())
+    }
+
+    /// Reports that a client has typed the keys that detach it from a container, or from one of its execs.
+    pub async fn note_detach(&self, name: &str, exec_id: Option<&str>) {
+        let Ok(entry) = self.entry(name).await else { return };
+        let event = match exec_id {
+            Some(id) => entry.info().event("exec_detach").with("execID", id),
+            None => entry.info().event("detach"),
+        };
+        self.engine.env.publish(event).await;
+    }
+
+    /// Sends a signal (`KILL`, `SIGTERM`, `9`).
+    ///
+    /// # Errors
+    /// When the container does not run.
+    pub async fn kill(&self, name: &str, signal: &str) -> Result<()> {
+        let number = if signal.is_empty() { libc::SIGKILL } else { signal::parse(signal)? };
+        let message = Signal { number, purpose: Purpose::Kill };
+        let entry = self.entry(name).await?;
+        entry.ask(message).await?;
+        // As in Docker, the container has ended when the answer comes.
+        if number == libc::SIGKILL
+            && tokio::time::timeout(KILL_TIMEOUT, end_of_run(&entry)).await.is_err()
+        {
+            return Err(did_not_end(&entry));
+        }
+        Ok(())
+    }
+
+    /// Stops if it runs, then starts.
+    ///
+    /// # Errors
+    /// Any error from stopping or starting.
+    pub async fn restart(
+        &self,
+        name: &str,
+        grace: Option<Duration>,
+        signal: Option<&str>,
+    ) -> Result<()> {
+        let entry = self.controllable(name, "restart").await?;
+        if entry.info().state.status.is_active() {
+            self.stop_entry(&entry, grace, signal, Purpose::Restart).await?;
+        }
+        match entry.ask(Start).await {
+            // Another client may have started it meanwhile.
+            Ok(()) | Err(EngineError::NotModified { .. }) => {}
+            Err(err) => return Err(err),
+        }
+        self.engine.env.publish(entry.info().event("restart")).await;
+        Ok(())
+    }
+
+    /// Freezes a container's processes.
+    ///
+    /// # Errors
+    /// When it does not run or is frozen.
+    pub async fn pause(&self, name: &str) -> Result<()> {
+        self.controllable(name, "pause").await?.ask(Freeze::On).await
+    }
+
+    /// Thaws a paused container.
+    ///
+    /// # Errors
+    /// When the container is not paused.
+    pub async fn unpause(&self, name: &str) -> Result<()> {
+        self.controllable(name, "unpause").await?.ask(Freeze::Off).await
+    }
+
+    /// Renames a container.
+    ///
+    /// # Errors
+    /// When the name is bad or taken.
+    pub async fn rename(&self, name: &str, new_name: &str) -> Result<()> {
+        let entry = self.controllable(name, "rename").await?;
+        let old = entry.info().name.clone();
+        let reserve = ReserveName { id: entry.id, name: new_name.to_owned() };
+        let reserved = self.engine.supervisor.send(reserve).await??;
+        let renamed = entry.address.send(Rename(reserved.clone())).await?;
+        let free = if renamed.is_ok() { old } else { reserved };
+        self.engine.supervisor.send(FreeName(free)).await?;
+        if renamed.is_ok() && !entry.info().config.wishes().is_empty() {
+            // Its neighbours find it by the new name.
+            entry.address.send(Rewire).await??;
+        }
+        renamed
+    }
+
+    /// Waits until the condition holds.
+    ///
+    /// # Errors
+    /// An unknown container.
+    pub async fn wait(&self, name: &str, condition: WaitCondition) -> Result<WaitResult> {
+        Ok(self.wait_begin(name, condition).await?.await)
+    }
+
+    /// As [`EngineHandle::wait`], in two parts: once this returns, the wait is registered, and no end is missed.
+    ///
+    /// # Errors
+    /// An unknown container.
+    pub async fn wait_begin(
+        &self,
+        name: &str,
+        condition: WaitCondition,
+    ) -> Result<impl Future<Output = WaitResult> + Send + 'static> {
+        let mut snapshots = self.entry(name).await?.snapshots;
+        let before = snapshots.borrow_and_update().exits;
+        snapshots.borrow().awaited.notify_one();
+        Ok(async move {
+            let holds = |now: &Snapshot| match condition {
+                _ if now.gone => true,
+                WaitCondition::NotRunning => {
+                    now.exits > before || !now.info.state.status.is_active()
+                }
+                WaitCondition::NextExit => now.exits > before,
+                WaitCondition::Removed => now.info.state.status == ContainerStatus::Dead,
+            };
+            // Without a sender the actor has ended: the last snapshot is the last word.
+            drop(snapshots.wait_for(holds).await);
+            let last = snapshots.borrow();
+            // The client that started it already has the start error. Clients would print it twice.
+            let removed = last.gone && matches!(condition, WaitCondition::Removed);
+            let error = if removed { String::new() } else { last.info.state.error.clone() };
+            WaitResult { exit_code: last.last_exit_code, error }
+        })
+    }
+
+    /// Removes a container.
+    ///
+    /// # Errors
+    /// When it runs and `force` is not given.
+    pub async fn remove(&self, name: &str, options: RemoveOptions) -> Result<()> {
+        let entry = self.entry(name).await?;
+        if options.force && entry.info().state.status.is_active() {
+            kill_and_wait(&entry).await?;
+        }
+        let volumes = options.volumes;
+        match entry.address.send(Remove { volumes }).await {
+            Ok(removed) => removed,
+            // With --rm its end has removed it already.
+            Err(_) if entry.snapshots.borrow().gone => Ok(()),
+            Err(err) => Err(err.into()),
+        }
+    }
+
+    /// Everything about one container; by id, name, or unique prefix of an id.
+    ///
+    /// # Errors
+    /// An unknown container.
+    pub async fn inspect(&self, name: &str) -> Result<ContainerInfo> {
+        Ok((*self.entry(name).await?.info()).clone())
+    }
+
+    /// The id of the container with that name or unique prefix.
+    ///
+    /// # Errors
+    /// An unknown container.
+    pub async fn resolve(&self, name: &str) -> Result<ContainerId> {
+        Ok(self.entry(name).await?.id)
+    }
+
+    /// Containers, newest first.
+    ///
+    /// # Errors
+    /// A bad filter.
+    pub async fn list(&self, filter: ListFilter) -> Result<Vec<ContainerInfo>> {
+        Ok(self.list_shared(filter).await?.into_iter().map(Arc::unwrap_or_clone).collect())
+    }
+
+    /// Like [`Self::list`], without copies. A container has the same pointer until it changes.
+    ///
+    /// # Errors
+    /// A bad filter.
+    pub async fn list_shared(&self, filter: ListFilter) -> Result<Vec<Arc<ContainerInfo>>> {
+        let entries = self.engine.supervisor.send(All).await?;
+        let infos = entries.iter().map(Entry::info).collect();
+        list::select(infos, &filter, &self.engine.env.images)
+    }
+
+    /// Reads the container's log.
+    ///
+    /// # Errors
+    /// When the driver keeps none.
+    pub fn logs<'a>(
+        &'a self,
+        name: &'a str,
+        options: LogOptions,
+    ) -> BoxFuture<'a, Result<BoxStream<'static, Result<LogEntry>>>> {
+        Box::pin(async move {
+            let log = Box::new(self.open_log(name, options).await?);
+            Ok(futures_util::stream::unfold(log, |mut log| async {
+                Some((log.next().await?, log))
+            })
+            .boxed())
+        })
+    }
+
+    /// Like [`Self::logs`], in a form that can outlive the engine.
+    ///
+    /// # Errors
+    /// When the driver keeps no log.
+    pub async fn open_log(&self, name: &str, options: LogOptions) -> Result<Log> {
+        let entry = self.entry(name).await?;
+        logs::read(&entry.info(), &options, entry.ended.clone())
+    }
+
+    /// Attaches to a container's standard streams. Before the start the streams wait for it, so that nothing is missed.
+    ///
+    /// # Errors
+    /// When the container is paused.
+    pub async fn attach(&self, name: &str, options: AttachOptions) -> Result<AttachStreams> {
+        let entry = self.controllable(name, "attach to").await?;
+        let past = if options.logs && (options.stdout || options.stderr) {
+            let wanted = LogOptions {
+                stdout: options.stdout,
+                stderr: options.stderr,
+                ..LogOptions::default()
+            };
+            Some(logs::read(&entry.info(), &wanted, entry.ended.clone())?)
+        } else {
+            None
+        };
+        let tty = entry.info().config.tty;
+        let mut live = if options.stream {
+            let reported = entry.next_exit();
+            let mut live = entry.ask(Attach(options)).await?;
+            live.output.reported = Some(reported);
+            live
+        } else {
+            AttachStreams { stdin: None, output: Output::default(), tty }
+        };
+        live.output.past = past.map(Box::new);
+        Ok(live)
+    }
+
+    /// Sets the size of its terminal, if it has one.
+    ///
+    /// # Errors
+    /// When the container does not run.
+    pub async fn resize(&self, name: &str, size: TerminalSize) -> Result<()> {
+        let entry = self.controllable(name, "resize").await?;
+        let shim = entry.ask(GetShim("cannot resize")).await?;
+        let info = entry.info();
+        if info.config.tty {
+            let resized = shim.resize(size.width, size.height).await;
+            resized
+                .map_err(|err| EngineError::conflict(format!("cannot resize: {}", chain(&err))))?;
+        }
+        let event = info.event("resize").with("height", size.height.to_string());
+        self.engine.env.publish(event.with("width", size.width.to_string())).await;
+        Ok(())
+    }
+
+    /// Prepares an additional process.
+    ///
+    /// # Errors
+    /// When the container does not run.
+    pub async fn exec_create(&self, name: &str, config: ExecConfig) -> Result<String> {
+        let entry = self.controllable(name, "exec in").await?;
+        let id = entry.ask(CreateExec(config)).await?;
+        let note = NoteExec { exec: id.clone(), container: entry.id };
+        self.engine.supervisor.send(note).await?;
+        Ok(id)
+    }
+
+    async fn exec_entry(&self, exec_id: &str) -> Result<Entry> {
+        self.engine.supervisor.send(FindExec(exec_id.to_owned())).await?
+    }
+
+    /// Starts an exec; with `detach` nothing is attached and the streams are empty.
+    ///
+    /// # Errors
+    /// [`EngineError::Start`] when the program can't be run.
+    pub async fn exec_start(&self, exec_id: &str, detach: bool) -> Result<AttachStreams> {
+        let id = exec_id.to_owned();
+        self.exec_entry(exec_id).await?.ask(StartExec { id, detach }).await
+    }
+
+    /// The state of an exec.
+    ///
+    /// # Errors
+    /// An unknown exec instance.
+    pub async fn exec_inspect(&self, exec_id: &str) -> Result<ExecInfo> {
+        let id = exec_id.to_owned();
+        self.exec_entry(exec_id).await?.ask(InspectExec(id)).await
+    }
+
+    /// Sets the size of its terminal, if it has one.
+    ///
+    /// # Errors
+    /// When the container does not run.
+    pub async fn exec_resize(&self, exec_id: &str, size: TerminalSize) -> Result<()> {
+        let id = exec_id.to_owned();
+        self.exec_entry(exec_id).await?.ask(ResizeExec { id, size }).await
+    }
+
+    /// Changes limits or restart policy; warnings come back.
+    ///
+    /// # Errors
+    /// A limit that is out of bounds, or that the kernel refuses.
+    pub async fn update(&self, name: &str, update: ContainerUpdate) -> Result<Vec<String>> {
+        let entry = self.controllable(name, "update").await?;
+        let warnings = entry.address.send(Update(update)).await??;
+        entry.address.send(lifecycle::SyncState).await??;
+        Ok(warnings)
+    }
+
+    /// The daemon's present defaults for containers.
+    pub fn policy(&self) -> Arc<crate::config::policy::Policy> {
+        self.engine.env.policy()
+    }
+
+    /// Replaces the defaults. Running processes keep theirs.
+    ///
+    /// # Errors
+    /// A bad value; nothing changes then.
+    pub fn set_container_defaults(
+        &self,
+        defaults: crate::config::defaults::ContainerDefaults,
+    ) -> Result<()> {
+        self.engine
+            .env
+            .policy
+            .send_replace(Arc::new(crate::config::policy::Policy::load(defaults)?));
+        Ok(())
+    }
+
+    /// Sets until when a fenced container may run; `None`: for ever.
+    ///
+    /// # Errors
+    /// When the deadline has passed already.
+    pub async fn renew_fencing(&self, name: &str, fencing: Option<Fencing>) -> Result<()> {
+        self.entry(name).await?.address.send(Renew(fencing)).await?
+    }
+
+    /// Removes the containers that have ended and match (`label`, `until`).
+    ///
+    /// # Errors
+    /// A bad filter.
+    pub async fn prune_containers(&self, filters: BTreeMap<String, Vec<String>>) -> Result<Pruned> {
+        let until = crate::handle::filters::prune_filters(&filters)?;
+        let labels: BTreeMap<_, _> =
+            filters.into_iter().filter(|(key, _)| key.starts_with("label")).collect();
+        let all = ListFilter { all: true, limit: 0, filters: labels };
+        let mut pruned = Pruned::default();
+        for info in self.list(all).await? {
+            let ended = matches!(
+                info.state.status,
+                ContainerStatus::Created | ContainerStatus::Exited | ContainerStatus::Dead
+            );
+            if !ended || until.is_some_and(|until| info.created > until) {
+                continue;
+            }
+            let size = crate::host::tree_size::tree_bytes(info.upper_dir).await?;
+            match self.remove(&info.id.to_string(), RemoveOptions::default()).await {
+                Ok(()) => {
+                    pruned.removed.push(info.id.to_string());
+                    pruned.reclaimed_bytes += size;
+                }
+                // Started or removed by another caller in the meantime.
+                Err(EngineError::Conflict { .. } | EngineError::NoSuch { .. }) => {}
+                Err(err) => return Err(err),
+            }
+        }
+        self.tell_of_prune(EventType::Container, pruned.reclaimed_bytes).await;
+        Ok(pruned)
+    }
+}
+
+/// Sends a stop signal; a container that has just ended is fine.
+async fn signal_or_gone(entry: &Entry, signal: Signal) -> Result<()> {
+    match entry.ask(signal).await {
+        Err(EngineError::Conflict { .. } | EngineError::NoSuch { .. }) => Ok(()),
+        answer => answer,
+    }
+}
+
+async fn kill_and_wait(entry: &Entry) -> Result<()> {
+    signal_or_gone(entry, Signal { number: libc::SIGKILL, purpose: Purpose::Stop }).await?;
+    tokio::time::timeout(KILL_TIMEOUT, end_of_run(entry)).await.map_err(|_| did_not_end(entry))
+}
+
+fn did_not_end(entry: &Entry) -> EngineError {
+    EngineError::conflict(format!(
+        "container {} was killed but did not exit within {KILL_TIMEOUT:?}; one of its processes \
+         may be stuck in the kernel",
+        entry.id
+    ))
+}
+
+/// Waits for the removal of a container with `--rm` that has ended, and stays only for the sake of its client.
+async fn hasten_removal(entry: &Entry) {
+    let is_due = |now: &Snapshot| {
+        let status = now.info.state.status;
+        let has_ended = matches!(status, ContainerStatus::Exited | ContainerStatus::Removing);
+        now.info.config.host.auto_remove && has_ended && !now.gone
+    };
+    let mut snapshots = entry.snapshots.clone();
+    if is_due(&snapshots.borrow()) {
+        snapshots.borrow().awaited.notify_one();
+        // The caller reports anything that is left.
+        drop(tokio::time::timeout(KILL_TIMEOUT, snapshots.wait_for(|now| !is_due(now))).await);
+    }
+}
+
+/// Waits until the present run has ended and given back all that it held. A later run does not count.
+async fn end_of_run(entry: &Entry) {
+    let mut snapshots = entry.snapshots.clone();
+    let before = snapshots.borrow().exits;
+    let is_over =
+        |now: &Snapshot| now.gone || now.exits > before || !now.info.state.status.is_running();
+    // An error means that the actor is gone, and the run with it.
+    drop(snapshots.wait_for(is_over).await);
+}

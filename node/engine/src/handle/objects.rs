@@ -1,0 +1,438 @@
+//! The rest of the engine's interface: images, volumes, events, facts.
+
+use crate::container::recover;
+use crate::error::{EngineError, ErrorKind, Result, chain};
+use crate::event::Event;
+use crate::event::bus;
+use crate::handle::EngineHandle;
+use crate::handle::filters::{Filters, check_keys};
+use crate::handle::list::{NamePatterns, labels_match};
+use crate::host;
+use crate::images::{self, Pull, PullRequest, image_error, image_event};
+use crate::info::{EngineInfo, VolumeInfo};
+use crate::requests::{EventFilter, Pruned, VolumeCreate};
+use crate::volume::mounts::VolumeRequest;
+use crate::volume::{EnsureVolume, GetVolume, ListVolumes, RemoveVolume};
+use futures_util::stream::BoxStream;
+use shoal_image::{
+    Distribution, Image, ImageStore, LoadedImage, Progress, ProgressSink, Push, PushError, Pushed,
+    Reference, RegistryAuth, RegistryError, Removed,
+};
+use shoal_model::spec::Platform;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::io::AsyncRead;
+use tokio::sync::mpsc;
+
+/// Timeout for resolving a name in a registry.
+const DISTRIBUTION_WAIT_MAX: Duration = Duration::from_secs(5);
+
+fn reference(text: &str) -> Result<Reference> {
+    Reference::parse(text).map_err(|err| EngineError::Image {
+        kind: ErrorKind::InvalidArgument,
+        message: chain(&err),
+    })
+}
+
+/// The name was given to an image here, and none came from its repository.
+fn is_home_made(images: &[Image], reference: &Reference) -> bool {
+    let (name, repository) = (reference.familiar(), reference.familiar_name() + "@");
+    let named = images.iter().find(|image| image.repo_tags.contains(&name));
+    named.is_some_and(|image| {
+        !image.repo_digests.iter().any(|digest| digest.starts_with(&repository))
+    })
+}
+
+impl EngineHandle {
+    /// The options that it was started with.
+    pub fn options(&self) -> &crate::options::EngineOptions {
+        &self.engine.env.options
+    }
+
+    /// The store itself, for readers.
+    pub fn image_store(&self) -> &ImageStore {
+        &self.engine.env.images
+    }
+
+    /// Fetches an image; the same image asked for twice at once is fetched once.
+    ///
+    /// # Errors
+    /// The registry's answer, or why it can't be reached.
+    pub async fn image_pull(
+        &self,
+        name: &str,
+        platform: Platform,
+        auth: Option<RegistryAuth>,
+        progress: mpsc::Sender<Progress>,
+    ) -> Result<Image> {
+        let request = PullRequest { reference: reference(name)?, platform, auth };
+        let answer = self.engine.images.send(Pull(request, progress)).await??;
+        answer.map_err(|(kind, message)| EngineError::Image { kind, message })
+    }
+
+    /// Sends an image to the registry of `target`. Dropping the future ends the push.
+    ///
+    /// # Errors
+    /// The registry's answer, or why it can't be reached.
+    pub async fn image_push(
+        &self,
+        image: &Image,
+        target: &Reference,
+        how: Push,
+        progress: ProgressSink,
+    ) -> Result<Pushed> {
+        let pushed = self.image_store().push(image, target, how, progress).await;
+        let pushed = pushed.map_err(|err| {
+            let kind = match err {
+                PushError::Denied { .. } | PushError::Resolve(_) => ErrorKind::NotFound,
+                PushError::Registry(_) => ErrorKind::Unavailable,
+                PushError::Content(_) | PushError::Thread(_) => ErrorKind::Internal,
+            };
+            image_error(kind)(&err)
+        })?;
+        let event = Event::new(
+            crate::event::EventType::Image,
+            "push",
+            target.familiar(),
+            crate::clock::now(),
+        );
+        self.engine.env.publish(event.with("name", target.familiar_name())).await;
+        Ok(pushed)
+    }
+
+    /// Resolves a name in its registry. A name that was only ever assigned on this node is not looked up, because no
+    /// registry has that image.
+    ///
+    /// # Errors
+    /// The registry does not answer within five seconds, or does not know the image.
+    pub async fn image_distribution(
+        &self,
+        name: &str,
+        auth: Option<RegistryAuth>,
+    ) -> Result<Distribution> {
+        let reference = reference(name)?;
+        let shown = reference.familiar();
+        if is_home_made(&self.image_list(), &reference) {
+            let message = format!("`{shown}` was created on this node, not pulled from a registry");
+            return Err(EngineError::Image { kind: ErrorKind::NotFound, message });
+        }
+        let asked = self.image_store().distribution(&reference, auth);
+        match tokio::time::timeout(DISTRIBUTION_WAIT_MAX, asked).await {
+            Ok(Ok(found)) => Ok(found),
+            Ok(Err(err)) => {
+                let kind = match err.is_retryable() {
+                    true => ErrorKind::Unavailable,
+                    false => ErrorKind::NotFound,
+                };
+                Err(image_error(kind)(&err))
+            }
+            Err(_) => Err(EngineError::Image {
+                kind: ErrorKind::Unavailable,
+                message: format!(
+                    "the registry of `{shown}` did not respond within {} s",
+                    DISTRIBUTION_WAIT_MAX.as_secs()
+                ),
+            }),
+        }
+    }
+
+    /// Asks a registry, `host[:port]`, whether it takes these credentials. `None`: it does; else its answer.
+    ///
+    /// # Errors
+    /// The name is invalid, or the registry can't be reached.
+    pub async fn registry_login(
+        &self,
+        registry: &str,
+        auth: RegistryAuth,
+    ) -> Result<Option<String>> {
+        let reference = reference(&format!("{registry}/login"))?;
+        match self.image_store().check_credentials(&reference, auth).await {
+            Ok(()) => Ok(None),
+            Err(RegistryError::Denied { message, .. }) => Ok(Some(message)),
+            Err(err) => Err(image_error(ErrorKind::Unavailable)(&err)),
+        }
+    }
+
+    /// Takes in a docker-archive or OCI archive.
+    ///
+    /// # Errors
+    /// The archive is invalid.
+    pub async fn image_load(
+        &self,
+        tar: impl AsyncRead + Send + Unpin + 'static,
+        platforms: Vec<Platform>,
+        progress: ProgressSink,
+    ) -> Result<Vec<LoadedImage>> {
+        let loaded = self.image_store().load_platforms(tar, platforms, progress).await;
+        self.loaded(loaded.map_err(|err| image_error(ErrorKind::InvalidArgument)(&err))?).await
+    }
+
+    async fn loaded(&self, images: Vec<LoadedImage>) -> Result<Vec<LoadedImage>> {
+        for loaded in &images {
+            self.tell_of_image(&loaded.image, "load", loaded.names.first()).await;
+        }
+        Ok(images)
+    }
+
+    /// Makes an image of a root file system.
+    ///
+    /// # Errors
+    /// The archive, the name or a change is invalid.
+    pub async fn image_import(
+        &self,
+        tar: impl AsyncRead + Send + Unpin + 'static,
+        import: shoal_image::Import,
+    ) -> Result<Image> {
+        let image = self.image_store().import(tar, import).await?;
+        self.tell_of_image(&image, "import", None).await;
+        Ok(image)
+    }
+
+    /// Gives an image another name.
+    ///
+    /// # Errors
+    /// An unknown image, a malformed name.
+    pub async fn image_tag(&self, name: &str, new_name: &str) -> Result<()> {
+        let image = self.image_inspect(name)?;
+        let target = images::new_tag(new_name)?;
+        let tagged = self.image_store().tag(&image.id, &target).await;
+        tagged.map_err(|err| image_error(ErrorKind::InvalidArgument)(&err))?;
+        self.tell_of_image(&image, "tag", Some(&target)).await;
+        Ok(())
+    }
+
+    /// Takes a name away, and with the last one the image.
+    ///
+    /// # Errors
+    /// When a container uses it.
+    pub async fn image_remove(
+        &self,
+        name: &str,
+        mut how: shoal_image::Removal,
+    ) -> Result<Vec<Removed>> {
+        use shoal_image::RemoveError;
+        for info in self
+            .engine
+            .supervisor
+            .send(crate::container::supervisor::All)
+            .await?
+            .iter()
+            .map(|entry| entry.info())
+        {
+            if !info.state.status.is_running() {
+                how.stopped.insert(info.id.to_string());
+            }
+        }
+        let before = self.image_list();
+        let named = self.image_inspect(name).ok();
+        let removed = self.image_store().remove(name, how).await.map_err(|err| match err {
+            RemoveError::Resolve(err) => images::resolve_error(name, err),
+            RemoveError::LastName { .. } | RemoveError::Needed { .. } => {
+                image_error(ErrorKind::Conflict)(&err)
+            }
+            RemoveError::Content(_) | RemoveError::Thread(_) => {
+                image_error(ErrorKind::Internal)(&err)
+            }
+        })?;
+        for step in &removed {
+            let (action, image) = match step {
+                Removed::Untagged(_) => ("untag", named.as_ref()),
+                Removed::Deleted(id) => ("delete", before.iter().find(|image| image.id == *id)),
+            };
+            if let Some(image) = image {
+                self.tell_of_image(image, action, None).await;
+            }
+        }
+        Ok(removed)
+    }
+
+    /// Publishes the event of a prune.
+    pub async fn tell_of_prune(&self, kind: crate::event::EventType, reclaimed_bytes: u64) {
+        let event = Event::new(kind, "prune", "", crate::clock::now());
+        self.engine.env.publish(event.with("reclaimed", reclaimed_bytes.to_string())).await;
+    }
+
+    /// Publishes an event about an image.
+    pub async fn tell_of_image(&self, image: &Image, action: &str, name: Option<&Reference>) {
+        self.engine.env.publish(image_event(image, action, name)).await;
+    }
+
+    /// Every image.
+    pub fn image_list(&self) -> Vec<Image> {
+        self.image_store().list()
+    }
+
+    /// An image by name, id or unique prefix.
+    ///
+    /// # Errors
+    /// An unknown image.
+    pub fn image_inspect(&self, name: &str) -> Result<Image> {
+        match self.image_store().resolve(name) {
+            Ok(image) if image.retired => {
+                Err(EngineError::NoSuch { object: "image", name: name.to_owned() })
+            }
+            found => found.map_err(|err| images::resolve_error(name, err)),
+        }
+    }
+}
+
+impl EngineHandle {
+    /// Makes a volume; an existing one of the same name is given back.
+    ///
+    /// # Errors
+    /// A bad name, another driver, options that can't be honoured.
+    pub async fn volume_create(&self, request: VolumeCreate) -> Result<VolumeInfo> {
+        let VolumeCreate { name, driver, options, labels } = request;
+        let request = VolumeRequest { driver, options, labels };
+        self.engine.env.volumes.send(EnsureVolume { name, anonymous: false, request }).await?
+    }
+
+    /// A volume by name.
+    ///
+    /// # Errors
+    /// An unknown volume.
+    pub async fn volume_inspect(&self, name: &str) -> Result<VolumeInfo> {
+        self.engine.env.volumes.send(GetVolume(name.to_owned())).await?.map_err(no_such_volume)
+    }
+
+    /// Volumes by name; filters `name label dangling driver`.
+    ///
+    /// # Errors
+    /// A bad filter.
+    pub async fn volume_list(&self, filters: Filters) -> Result<Vec<VolumeInfo>> {
+        check_keys(&filters, &["name", "label", "dangling", "driver"])?;
+        let names = filters.get("name").map_or(&[][..], Vec::as_slice);
+        let patterns = NamePatterns::parse(names)?;
+        let dangling = crate::handle::filters::switch(&filters, "dangling")?;
+        let mut volumes = self.engine.env.volumes.send(ListVolumes).await?;
+        volumes.retain(|volume| {
+            filters.iter().all(|(key, values)| match key.as_str() {
+                "name" => patterns.matches(&volume.name),
+                "label" => labels_match(&volume.labels, values),
+                "driver" => values.contains(&volume.driver),
+                _ => dangling.is_none_or(|wanted| wanted == volume.used_by.is_empty()),
+            })
+        });
+        Ok(volumes)
+    }
+
+    /// Removes an unused volume. With `force`, a missing volume is not an error.
+    ///
+    /// # Errors
+    /// When a container uses it.
+    pub async fn volume_remove(&self, name: &str, force: bool) -> Result<()> {
+        match self.engine.env.volumes.send(RemoveVolume(name.to_owned())).await? {
+            Err(EngineError::NoSuch { .. }) if force => Ok(()),
+            other => other.map_err(no_such_volume),
+        }
+    }
+
+    /// Removes unused anonymous volumes; with filter `all=true` named ones too. Other filters: `label`, `label!`.
+    /// The volumes named in `keep` stay.
+    ///
+    /// # Errors
+    /// An invalid filter. As in Docker, that includes `until`, because a volume's last use is not recorded.
+    pub async fn volume_prune(&self, filters: Filters, keep: &BTreeSet<String>) -> Result<Pruned> {
+        check_keys(&filters, &["label", "label!", "all"])?;
+        let every = crate::handle::filters::switch(&filters, "all")? == Some(true);
+        let mut pruned = Pruned::default();
+        for volume in self.engine.env.volumes.send(ListVolumes).await? {
+            let wanted = filters
+                .get("label")
+                .is_none_or(|values| labels_match(&volume.labels, values))
+                && filters.get("label!").is_none_or(|values| !labels_match(&volume.labels, values));
+            // As in Docker: removing a volume with a device frees no space, and loses the options.
+            let wanted = wanted
+                && !keep.contains(&volume.name)
+                && !crate::volume::has_device(&volume.options);
+            if !volume.used_by.is_empty() || !(every || volume.anonymous) || !wanted {
+                continue;
+            }
+            let size = crate::host::tree_size::tree_bytes(volume.mountpoint).await?;
+            match self.volume_remove(&volume.name, true).await {
+                Ok(()) => {
+                    pruned.removed.push(volume.name);
+                    pruned.reclaimed_bytes += size;
+                }
+                // Taken into use meanwhile.
+                Err(EngineError::Conflict { .. }) => {}
+                Err(err) => return Err(err),
+            }
+        }
+        let event = Event::new(crate::event::EventType::Volume, "prune", "", crate::clock::now());
+        self.engine.env.publish(event.with("reclaimed", pruned.reclaimed_bytes.to_string())).await;
+        Ok(pruned)
+    }
+}
+
+/// Docker words this for volumes unlike for other objects.
+fn no_such_volume(err: EngineError) -> EngineError {
+    let EngineError::NoSuch { name, .. } = err else { return err };
+    EngineError::Setting {
+        kind: ErrorKind::NotFound,
+        message: format!("get {name}: no such volume"),
+    }
+}
+
+/// Events, facts.
+impl EngineHandle {
+    /// Streams new events (with `since`, buffered ones first). A reader that falls behind gets an error, and its stream
+    /// ends.
+    ///
+    /// # Errors
+    /// A bad filter.
+    pub async fn events(&self, filter: EventFilter) -> Result<BoxStream<'static, Result<Event>>> {
+        bus::listen(&self.engine.env.events, filter).await
+    }
+
+    /// Counts and facts of the machine.
+    ///
+    /// # Errors
+    /// When the engine stops.
+    pub async fn info(&self) -> Result<EngineInfo> {
+        let [containers, running, paused, stopped] = self.engine.counts().await?;
+        let facts = &self.engine.facts;
+        let options = &self.engine.env.options;
+        Ok(EngineInfo {
+            containers,
+            containers_running: running,
+            containers_paused: paused,
+            containers_stopped: stopped,
+            images: self.image_list().len(),
+            event_listeners: self.engine.env.events.send(bus::CountListeners).await?,
+            kernel_version: facts.kernel_version.clone(),
+            operating_system: facts.operating_system.clone(),
+            os_version: facts.os_version.clone(),
+            architecture: facts.architecture.clone(),
+            cpus: facts.cpus,
+            memory_bytes: facts.memory_bytes,
+            cgroup_version: facts.cgroup_version,
+            cgroup_driver: "cgroupfs",
+            storage_driver: "overlay2",
+            log_driver: options.log_driver.clone(),
+            hostname: facts.hostname.clone(),
+            data_root: options.data_root.clone(),
+            ipv4_forwarding: host::forwards_ipv4(),
+            warnings: [
+                recover::warnings(&options.data_root, self.image_store()).await?,
+                self.engine.env.networks.firewall_warnings().await,
+            ]
+            .concat(),
+        })
+    }
+
+    /// Checks a log configuration as `create` would.
+    pub fn check_log(&self, log: &crate::config::LogConfig) -> Result<()> {
+        log.with_defaults(&self.engine.env.options).check()
+    }
+
+    /// Publishes an event of the daemon.
+    pub async fn announce(&self, event: Event) {
+        self.engine.env.publish(event).await;
+    }
+
+    /// Ends the actors. The containers live on.
+    pub async fn shutdown(&self) {
+        self.engine.stop().await;
+    }
+}
