@@ -46,8 +46,16 @@ pub struct ServiceSpec {
     pub schedule: Option<Schedule>,
     /// An update that makes no progress for this long has failed. `None`: the default; zero: no deadline.
     pub update_deadline_ms: Option<u64>,
-    /// Objects of Docker's spec that the user did not send, such as `Placement`. Inspections leave them out too.
-    pub left_out: Vec<String>,
+    pub omitted: OmittedSections,
+}
+
+/// The optional sections of Docker's spec that the user did not send. This changes nothing about the tasks. Docker
+/// answers with a spec as it was sent, and tools rely on that both for an absent section and for an empty one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct OmittedSections {
+    pub endpoint: bool,
+    pub placement: bool,
+    pub resources: bool,
 }
 
 /// The settings of a job.
@@ -188,6 +196,8 @@ pub struct ContainerSpec {
     pub devices: Vec<String>,
     /// Size of /dev/shm; zero: the node's default.
     pub shm_size_bytes: i64,
+    /// Its weight when containers compete for a node's CPUs; zero: 1024.
+    pub cpu_shares: u16,
     pub image_mounts: Vec<crate::mount::ImageMount>,
 }
 

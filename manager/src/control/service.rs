@@ -254,7 +254,7 @@ pub(super) fn pinned(
         }
         // Clients differ in the empty objects that they send. That alone does not make a new version.
         if let Some(old) = before
-            && (ServiceSpec { left_out: old.left_out.clone(), ..spec.clone() }) == *old
+            && (ServiceSpec { omitted: old.omitted, ..spec.clone() }) == *old
         {
             return old.clone();
         }

@@ -42,6 +42,14 @@ impl Warnings {
         Some(self.take()).filter(|warnings| !warnings.is_empty())
     }
 
+    /// Adds a warning about a part of the body, unless there are too many.
+    pub(crate) fn add(&self, text: String) {
+        let mut warnings = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if warnings.len() < WARNINGS_MAX {
+            warnings.push(text);
+        }
+    }
+
     /// Adds warnings that concern the request as a whole.
     pub(crate) fn extend(&self, warnings: Vec<String>) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).extend(warnings);
@@ -91,11 +99,6 @@ impl Fields {
         self.is_absent
     }
 
-    /// Whether the body belongs to `/shoal/v1`.
-    pub(crate) fn is_own_dialect(&self) -> bool {
-        matches!(self.dialect, Dialect::Shoal)
-    }
-
     /// The version of the API that the client speaks.
     pub(crate) fn version(&self) -> ApiVersion {
         match self.dialect {
@@ -111,10 +114,16 @@ impl Fields {
 
     /// Adds a warning for the client.
     pub(crate) fn warn(&self, text: impl Into<String>) {
-        let mut warnings = self.warnings.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if warnings.len() < WARNINGS_MAX {
-            warnings.push(text.into());
-        }
+        self.warnings.add(text.into());
+    }
+
+    pub(crate) fn dialect(&self) -> Dialect {
+        self.dialect
+    }
+
+    /// The fields that have not been read.
+    pub(crate) fn into_value(self) -> Value {
+        Value::Object(self.map)
     }
 
     /// Takes a field that Docker accepts and that has no effect here, with a warning if it is set.
@@ -134,7 +143,7 @@ impl Fields {
         ApiError::field(&self.path_of(name), reason)
     }
 
-    fn take(&mut self, name: &str) -> Option<Value> {
+    pub(crate) fn take(&mut self, name: &str) -> Option<Value> {
         if let Some(value) = self.map.remove(name).filter(|value| !value.is_null()) {
             return Some(value);
         }
@@ -183,17 +192,6 @@ impl Fields {
     /// A whole number; absent: zero.
     pub(crate) fn int<T: TryFrom<i128> + Default>(&mut self, name: &str) -> ApiResult<T> {
         Ok(self.opt_int(name)?.unwrap_or_default())
-    }
-
-    /// A number with a fraction, if it is there.
-    pub(crate) fn opt_f64(&mut self, name: &str) -> ApiResult<Option<f64>> {
-        match self.take(name) {
-            None => Ok(None),
-            Some(value) => match value.as_f64() {
-                Some(number) => Ok(Some(number)),
-                None => Err(wrong(&self.path_of(name), "a number", &value)),
-            },
-        }
     }
 
     /// A list of texts; absent: empty.
@@ -384,11 +382,6 @@ impl Fields {
             }
         }
         Ok(())
-    }
-
-    /// Rejects any unread field that is not zero.
-    pub(crate) fn refuse_rest(self, why: &str) -> ApiResult<()> {
-        self.unread().next().map_or(Ok(()), |name| Err(self.error(name, why)))
     }
 
     /// Finishes reading. The [`Dialect`] decides how unread fields are handled.

@@ -1,0 +1,195 @@
+//! The conversion, by files and results. Each file in `golden` has cases, and each case has files, a command
+//! and its result:
+//!
+//! ```text
+//! === what it shows
+//! --- compose.yaml
+//! …
+//! $ deploy [-c FILE]… [--profile NAME]… [--env-file FILE]… [NAME=VALUE]…
+//! the result
+//! ```
+//! `config` and `config-raw` take the place of `deploy`.
+
+use super::{Input, Stack, convert, load};
+use crate::error::Result;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+
+type Disk = BTreeMap<PathBuf, String>;
+
+#[test]
+fn golden_results_of_compose_files() {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden");
+    for entry in std::fs::read_dir(dir).unwrap().map(io::Result::unwrap) {
+        let (mut disk, mut file, mut found) = (Disk::new(), None, String::new());
+        let expected = std::fs::read_to_string(entry.path()).unwrap();
+        for line in expected.lines() {
+            let mut result = String::new();
+            match (line.split_once(' ').unwrap_or_default(), &file) {
+                (("===", _), _) => disk.clear(),
+                (("---", name), _) => file = Some(Path::new("/app").join(name)),
+                (("$", command), _) => (file, result) = (None, outcome(&disk, command)),
+                (_, Some(file)) => disk.entry(file.clone()).or_default().extend([line, "\n"]),
+                // The result of last time.
+                (_, None) => continue,
+            }
+            found.extend([line, "\n", &result]);
+        }
+        if std::env::var_os("SHOAL_UPDATE_GOLDEN").is_some() {
+            std::fs::write(entry.path(), found).unwrap();
+        } else {
+            assert_eq!(found, expected, "SHOAL_UPDATE_GOLDEN=1 regenerates {:?}", entry.path());
+        }
+    }
+}
+
+#[test]
+fn a_later_file_overrides_what_an_earlier_one_includes() {
+    let included = "services: {a: {image: x, ports: ['80:80'], secrets: [s], extra_hosts: ['h:10.0.0.1']}}\n\
+                    secrets: {s: {external: true}, t: {external: true}}\nvolumes: {v: {}}";
+    for (service, expected, count) in [
+        ("cpu_shares: 512", r#""CpuShares":512"#, 1),
+        ("image: later", r#"Image: "later"#, 1),
+        ("secrets: [{source: t, target: /run/secrets/s}]", r#""SecretName""#, 1),
+        ("extra_hosts: ['h=10.0.0.1', 'h=10.0.0.2']", "10.0.0.", 2),
+        ("ports: [':81:80']", r#""PublishedPort":81"#, 1),
+        ("ports: ['127.0.0.1:80:80']", "both on one address and on all", 1),
+        (
+            "volumes: [{type: volume, source: v, target: /v, volume: {subpath: part}}]",
+            r#""Subpath":"part""#,
+            1,
+        ),
+    ] {
+        let disk = Disk::from([
+            ("/app/included".into(), included.to_owned()),
+            ("/app/one".into(), "include: [included]".to_owned()),
+            ("/app/two".into(), format!("services: {{a: {{{service}}}}}")),
+        ]);
+        let said = outcome(&disk, "deploy -c one -c two");
+        assert_eq!(said.matches(expected).count(), count, "{service}: {said}");
+    }
+}
+
+#[test]
+fn small_files_cannot_fill_the_memory_or_the_stack() {
+    let lines = |line: &dyn Fn(usize) -> String| (1..200).map(line).collect::<String>();
+    let aliases = lines(&|n| format!("x-{n}: &a{n} [*a{0}, *a{0}]\n", n - 1));
+    let nesting = lines(&|n| format!("x-{n}: &a{n} [[[*a{}]]]\n", n - 1));
+    let chain = lines(&|n| format!("  s{n}: {{extends: s{}}}\n", n + 1));
+    let doubling = lines(&|_| "A=$A$A\n".to_owned());
+    for (text, variables, problem) in [
+        (format!("x-0: &a0 x\n{aliases}"), String::new(), "more than 64 MiB"),
+        (format!("x-0: &a0 x\n{nesting}"), String::new(), "nested more than 64"),
+        ("- ".repeat(100_000), String::new(), "nested more than 64"),
+        (format!("services:\n{chain}"), String::new(), "too long a chain"),
+        (
+            format!("x: '{}{}'", "${A:-".repeat(100), "}".repeat(100)),
+            String::new(),
+            "nested more than 32",
+        ),
+        ("services: {}".to_owned(), format!("A=x\n{doubling}"), "more than 64 MiB"),
+        ("#".repeat(5 << 20), String::new(), "larger than 4 MiB"),
+    ] {
+        let disk =
+            Disk::from([("/app/compose.yaml".into(), text), ("/app/.env".into(), variables)]);
+        let said = outcome(&disk, "deploy");
+        assert!(said.contains(problem), "{problem}: {said}");
+    }
+    let mut disk: Disk = (0..30)
+        .map(|n| (format!("/app/{n}").into(), format!("include: ['{0}', '{0}']", n + 1)))
+        .collect();
+    disk.insert("/app/30".into(), "services: {}".to_owned());
+    assert!(outcome(&disk, "deploy -c 0").contains("more than 64 MiB"));
+}
+
+#[test]
+fn the_examples_convert_and_mean_the_same_after_config() {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples/stacks");
+    let files = std::fs::read_dir(dir).unwrap().map(|it| it.unwrap().path().join("compose.yaml"));
+    let files: Vec<_> = files.filter(|file| file.exists()).collect();
+    assert_eq!(files.len(), 10);
+    for file in files {
+        let command = format!("-c {} PASSWORD=a$b", file.display());
+        let run = |verb, disk: &Disk| run(disk, &format!("{verb} {command}"), true).unwrap();
+        let printed =
+            Disk::from([(super::node::joined(Path::new("/"), &file), run("config", &Disk::new()))]);
+        assert_eq!(run("deploy", &printed), run("deploy", &Disk::new()));
+    }
+}
+
+fn outcome(disk: &Disk, command: &str) -> String {
+    run(disk, command, false).unwrap_or_else(|error| format!("{error}\n"))
+}
+
+fn run(disk: &Disk, command: &str, with_real_files: bool) -> Result<String> {
+    let words: Vec<_> = command.split(' ').collect();
+    let after = |flag| words.windows(2).filter(move |pair| pair[0] == flag).map(|pair| pair[1]);
+    let (files, usual): (Vec<_>, _) =
+        (after("-c").map(PathBuf::from).collect(), ["compose.yaml".into()]);
+    let variables = words.iter().filter_map(|word| word.split_once('='));
+    let read = |path: &Path| match disk.get(&Path::new("/app").join(path)) {
+        Some(text) => Ok(text.clone().into_bytes()),
+        None if with_real_files => std::fs::read(path),
+        None => Err(io::ErrorKind::NotFound.into()),
+    };
+    load(&Input {
+        dir: "/app".into(),
+        files: if files.is_empty() { &usual } else { &files },
+        env_files: &after("--env-file").map(PathBuf::from).collect::<Vec<_>>(),
+        profiles: &after("--profile").map(str::to_owned).collect::<Vec<_>>(),
+        variables: variables.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+        interpolate: words[0] != "config-raw",
+        read: &read,
+        check_link: &|_, _| Ok(()),
+    })
+    .and_then(|project| {
+        let result = match words[0] {
+            "deploy" => shown(&convert(&project, "s", true)?),
+            _ => project.to_yaml()?,
+        };
+        Ok(project.warnings().iter().map(|it| format!("warning: {it}\n")).collect::<String>()
+            + &result)
+    })
+}
+
+fn shown(stack: &Stack) -> String {
+    let networks =
+        stack.networks.iter().map(|it| format!("network {} {}", it.name, compact(&it.spec)));
+    let secrets =
+        stack.secrets.iter().map(|it| format!("{} {} {}", it.kind, it.name, compact(&it.spec)));
+    let mut lines: Vec<_> = networks.chain(secrets).collect();
+    for service in &stack.services {
+        lines.push(format!("service {}", service.name));
+        let mut spec = compact(&service.spec);
+        let container =
+            spec["TaskTemplate"].as_object_mut().unwrap().remove("ContainerSpec").unwrap();
+        let task = spec.as_object_mut().unwrap().remove("TaskTemplate").unwrap();
+        for part in [spec, task, container] {
+            lines.extend(
+                part.as_object().unwrap().iter().map(|(key, value)| format!("  {key}: {value}")),
+            );
+        }
+        lines.extend(service.dependencies.iter().map(|it| format!("  {it:?}")));
+        lines.extend(service.build.iter().map(|it| format!("  {it:?}")));
+        lines.extend(service.pull.iter().map(|it| format!("  pull: {it:?}")));
+    }
+    lines.join("\n") + "\n"
+}
+
+/// A spec as JSON, without the fields that are zero.
+fn compact(spec: &impl serde::Serialize) -> Value {
+    fn drop_zeros(value: &mut Value) {
+        value.as_array_mut().into_iter().flatten().for_each(drop_zeros);
+        if let Some(fields) = value.as_object_mut() {
+            // An empty object is how a mode is chosen, and a parallelism of zero means "all".
+            let says_something = |key: &str| matches!(key, "Mode" | "Parallelism" | "Init");
+            fields.retain(|key, field| says_something(key) || !shoal_wire::go::is_zero(field));
+            fields.iter_mut().filter(|it| it.0 != "Mode").for_each(|(_, field)| drop_zeros(field));
+        }
+    }
+    let mut value = json!(spec);
+    drop_zeros(&mut value);
+    value
+}
