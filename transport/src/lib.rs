@@ -45,4 +45,4 @@ pub use join::join;
 pub use rpc::{CallError, Connector, Expect, Peer, RpcHandler, TransportError, call};
 pub use stream::{RpcReceiver, RpcSender, RpcStream, StreamError};
 pub use token::JoinToken;
-pub use x509::X509Error;
+pub use x509::{X509Error, common_name};

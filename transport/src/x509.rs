@@ -112,6 +112,12 @@ pub(crate) fn name(attributes: &[(ObjectIdentifier, &str)]) -> der::Result<Name>
     parts.collect::<der::Result<_>>().map(RdnSequence)
 }
 
+/// The common name in the subject of a certificate.
+pub fn common_name(certificate_der: &[u8]) -> Option<String> {
+    let certificate = <x509_cert::Certificate as der::Decode>::from_der(certificate_der).ok()?;
+    attribute(&certificate.tbs_certificate.subject, der::oid::db::rfc4519::CN).map(str::to_owned)
+}
+
 /// The first attribute of a kind in a distinguished name.
 pub(crate) fn attribute(name: &Name, oid: ObjectIdentifier) -> Option<&str> {
     let found = name.0.iter().flat_map(|part| part.0.iter()).find(|found| found.oid == oid)?;

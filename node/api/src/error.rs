@@ -1,17 +1,19 @@
-//! Errors as clients see them: a status and `{"message": …}`.
+//! Errors as clients see them: a status, a code and `{"message": …}`.
 
 use crate::json::Json;
 use axum::response::{IntoResponse, Response};
-use http::StatusCode;
+use http::{HeaderValue, StatusCode};
 use shoal_engine::{EngineError, ErrorKind};
 pub(crate) use shoal_model::error::chain;
-use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_model::rpc::{ErrorCode as Rpc, RpcError};
+use shoal_wire::v1::{self, ERROR_CODE_HEADER, ErrorCode};
 
 /// A refused request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct ApiError {
     status: StatusCode,
+    code: ErrorCode,
     message: String,
 }
 
@@ -21,7 +23,17 @@ pub(crate) type ApiResult<T = Response> = Result<T, ApiError>;
 impl ApiError {
     /// An error with that status.
     pub(crate) fn new(status: StatusCode, message: impl Into<String>) -> Self {
-        Self { status, message: message.into() }
+        Self { status, code: ErrorCode::of_status(status.as_u16()), message: message.into() }
+    }
+
+    /// Replaces the general code of its status by a more specific one.
+    pub(crate) fn with_code(self, code: ErrorCode) -> Self {
+        Self { code, ..self }
+    }
+
+    /// The error as `/shoal/v1` writes it.
+    pub(crate) fn to_v1(&self) -> v1::Error {
+        v1::Error { code: self.code, message: self.message.clone() }
     }
 
     /// The request is wrong.
@@ -71,8 +83,20 @@ impl IntoResponse for ApiError {
             return self.status.into_response();
         }
         let body = Json(serde_json::json!({ "message": self.message }));
-        (self.status, body).into_response()
+        let mut response = (self.status, body).into_response();
+        if let Ok(code) = HeaderValue::try_from(v1::word(&self.code)) {
+            response.headers_mut().insert(ERROR_CODE_HEADER, code);
+        }
+        response.extensions_mut().insert(self);
+        response
     }
+}
+
+/// Gives a failed response the body of `/shoal/v1`, which also has the code.
+pub(crate) fn with_v1_body(mut response: Response) -> Response {
+    let Some(error) = response.extensions_mut().remove::<ApiError>() else { return response };
+    response.headers_mut().remove(http::header::CONTENT_LENGTH);
+    response.map(|_| Json(error.to_v1()).into_response().into_body())
 }
 
 impl From<EngineError> for ApiError {
@@ -82,7 +106,16 @@ impl From<EngineError> for ApiError {
             EngineError::Image { kind: ErrorKind::Unavailable, .. } => ErrorKind::Internal,
             _ => err.kind(),
         };
-        Self::of_kind(kind, chain(&err))
+        let error = Self::of_kind(kind, chain(&err));
+        let code = match err {
+            EngineError::Image { kind: ErrorKind::NotFound, .. }
+            | EngineError::NoSuch { object: "image", .. } => ErrorCode::NoSuchImage,
+            EngineError::NameTaken { .. } => ErrorCode::AlreadyExists,
+            EngineError::Start { exit_code: 126, .. } => ErrorCode::CommandNotExecutable,
+            EngineError::Start { exit_code: 127, .. } => ErrorCode::CommandNotFound,
+            _ => error.code,
+        };
+        error.with_code(code)
     }
 }
 
@@ -111,18 +144,20 @@ impl ApiError {
 impl From<RpcError> for ApiError {
     fn from(err: RpcError) -> Self {
         // As moby maps the codes of its managers, but for a stale version, which is a conflict and no fault of ours.
-        let status = match err.code {
-            ErrorCode::InvalidArgument
-            | ErrorCode::FailedPrecondition
-            | ErrorCode::ResourceExhausted => StatusCode::BAD_REQUEST,
-            ErrorCode::NotFound => StatusCode::NOT_FOUND,
-            ErrorCode::AlreadyExists | ErrorCode::Conflict => StatusCode::CONFLICT,
-            ErrorCode::PermissionDenied => StatusCode::FORBIDDEN,
-            ErrorCode::Unavailable | ErrorCode::NotLeader | ErrorCode::OutcomeUnknown => {
-                StatusCode::SERVICE_UNAVAILABLE
+        let (status, code) = match err.code {
+            Rpc::InvalidArgument => (StatusCode::BAD_REQUEST, ErrorCode::InvalidArgument),
+            Rpc::FailedPrecondition => (StatusCode::BAD_REQUEST, ErrorCode::FailedPrecondition),
+            Rpc::ResourceExhausted => (StatusCode::BAD_REQUEST, ErrorCode::ResourceExhausted),
+            Rpc::NotFound => (StatusCode::NOT_FOUND, ErrorCode::NotFound),
+            Rpc::AlreadyExists => (StatusCode::CONFLICT, ErrorCode::AlreadyExists),
+            Rpc::Conflict => (StatusCode::CONFLICT, ErrorCode::OutOfDate),
+            Rpc::PermissionDenied => (StatusCode::FORBIDDEN, ErrorCode::PermissionDenied),
+            Rpc::Unavailable | Rpc::NotLeader => {
+                (StatusCode::SERVICE_UNAVAILABLE, ErrorCode::Unavailable)
             }
-            ErrorCode::Internal => StatusCode::INTERNAL_SERVER_ERROR,
+            Rpc::OutcomeUnknown => (StatusCode::SERVICE_UNAVAILABLE, ErrorCode::OutcomeUnknown),
+            Rpc::Internal => (StatusCode::INTERNAL_SERVER_ERROR, ErrorCode::Internal),
         };
-        Self::new(status, err.message)
+        Self { status, code, message: err.message }
     }
 }

@@ -12,7 +12,7 @@ mod buildkit;
 mod cluster;
 mod connections;
 mod convert;
-mod door;
+mod edge;
 mod error;
 mod feed;
 mod fields;
@@ -22,16 +22,13 @@ mod hangup;
 mod hijack;
 mod json;
 mod keeper;
-mod listener;
 mod metrics;
 mod neighbours;
 mod ops;
-mod peer;
 mod ps;
 mod refusal;
 mod request;
 mod routes;
-mod routing;
 mod server;
 mod settings;
 mod socket_file;
@@ -43,15 +40,16 @@ mod time;
 mod upload;
 mod version;
 
-pub use door::{TaskDoor, Visits};
+pub use edge::listener::{BindError, Listener, TlsFiles};
+pub use edge::tunnel::{TaskTunnels, TunnelClients};
 pub use error::ApiError;
 pub use handover::OpenStreams;
 pub use keeper::streams_main;
-pub use listener::{BindError, Listener, TlsFiles};
 pub use metrics::{MetricsBindError, MetricsServer};
 pub use ops::{
-    ClusterOps, ControlFrames, InitOptions, JoinOptions, LocalNode, LocalState, StateSummary,
+    ClusterOps, ControlFrames, InitOptions, JoinOptions, LocalNode, LocalState,
 };
+pub use routes::{openapi_document, permission_rows};
 pub use server::{ApiOptions, ApiServer, BuildCache};
 pub use settings::DaemonSettings;
 pub use socket_file::SocketFile;

@@ -3,6 +3,7 @@
 use crate::version::API_VERSION;
 use http::StatusCode;
 use shoal_spawn::JoinHandle;
+use shoal_wire::v1::{self, ERROR_CODE_HEADER, ErrorCode};
 use std::collections::VecDeque;
 use std::io;
 use std::time::Duration;
@@ -38,9 +39,10 @@ async fn answer(mut client: UnixStream, status: StatusCode, body: String) -> io:
     // Clients discard an answer that arrives before they have sent their request.
     let mut method = [0; 4];
     client.read_exact(&mut method).await?;
+    let code = v1::word(&ErrorCode::of_status(status.as_u16()));
     let response = format!(
         "HTTP/1.1 {status}\r\nApi-Version: {API_VERSION}\r\nContent-Type: application/json\r\n\
-         Content-Length: {}\r\nConnection: close\r\n\r\n{}",
+         {ERROR_CODE_HEADER}: {code}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{}",
         body.len(),
         if method == *b"HEAD" { "" } else { &body },
     );

@@ -169,28 +169,30 @@ impl<S: Sync> FromRequest<S> for JsonBody {
             true => Dialect::Shoal,
             false => Dialect::Docker(ApiVersion::of(&head.extensions)),
         };
-        let body = Limited::new(body, BODY_BYTES_MAX);
-        let bytes = match body.collect().await {
-            Ok(body) => body.to_bytes(),
-            Err(err) if err.downcast_ref::<LengthLimitError>().is_some() => {
-                return Err(ApiError::new(
-                    StatusCode::PAYLOAD_TOO_LARGE,
-                    format!("the request body is larger than {BODY_BYTES_MAX} bytes"),
-                ));
-            }
-            Err(err) => {
-                return Err(ApiError::bad_request(format!(
-                    "failed to read the request body: {err}"
-                )));
-            }
-        };
-        let mut value = Value::Null;
-        if !bytes.trim_ascii().is_empty() {
-            check_media_type(&head)?;
-            value = parse_json(&String::from_utf8_lossy(&bytes))?;
-        }
+        let value = read_json(&head, body).await?;
         Ok(Self(Fields::of(value)?.in_dialect(dialect)))
     }
+}
+
+/// Reads a JSON body of at most [`BODY_BYTES_MAX`]. An empty body is null.
+pub(crate) async fn read_json(head: &Parts, body: axum::body::Body) -> ApiResult<Value> {
+    let bytes = match Limited::new(body, BODY_BYTES_MAX).collect().await {
+        Ok(body) => body.to_bytes(),
+        Err(err) if err.downcast_ref::<LengthLimitError>().is_some() => {
+            return Err(ApiError::new(
+                StatusCode::PAYLOAD_TOO_LARGE,
+                format!("the request body is larger than {BODY_BYTES_MAX} bytes"),
+            ));
+        }
+        Err(err) => {
+            return Err(ApiError::bad_request(format!("failed to read the request body: {err}")));
+        }
+    };
+    if bytes.trim_ascii().is_empty() {
+        return Ok(Value::Null);
+    }
+    check_media_type(head)?;
+    parse_json(&String::from_utf8_lossy(&bytes))
 }
 
 /// Clients put a container's name into paths as they have read it: with a slash before it.

@@ -2,17 +2,19 @@
 
 use crate::buildkit::tables::Tables;
 use crate::connections::{self, Connection, Connections, IDLE_MAX};
-use crate::door::{Visitor, Visits};
+use crate::edge::caller::{Caller, Permission};
+use crate::edge::listener::{Client, Listener};
+use crate::edge::table::Table;
+use crate::edge::tunnel::{self, TunnelClients};
+use crate::error::{ApiResult, with_v1_body};
 use crate::first_line::FirstLine;
 use crate::handover::{OpenStreams, Parking, Socket, Unfinished};
 use crate::hangup;
-use crate::listener::Listener;
 use crate::ops::ClusterOps;
 use crate::routes;
 use crate::state::Api;
 use crate::upload::Rest;
 use crate::version::{API_VERSION, ApiVersion};
-use axum::Router;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt as _;
@@ -32,9 +34,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::Interest;
 use tokio::net::UnixStream;
+use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tower_service::Service;
 
 /// The largest query and JSON body that are handled on the threads of the runtime.
 const SMALL_QUERY_BYTES_MAX: usize = 512;
@@ -42,6 +44,8 @@ const SMALL_BODY_BYTES_MAX: usize = 16 << 10;
 
 /// Most HTTP connections at a time. Attached clients have left HTTP and do not count.
 const CONNECTIONS_MAX: u64 = 4096;
+/// The same for the read-only socket. It has a limit of its own, so that its clients can't lock the others out.
+const READER_CONNECTIONS_MAX: usize = 256;
 /// How long a stopping server waits for a connection that has no request in progress.
 const STOP_GRACE: Duration = Duration::from_secs(1);
 /// How long a stopping server waits for requests in progress. A `stop` with the default grace fits.
@@ -65,7 +69,7 @@ pub struct ApiOptions {
 pub struct ApiServer {
     listeners: Vec<Listener>,
     api: Api,
-    visits: Option<Visits>,
+    tunnels: Option<TunnelClients>,
 }
 
 /// The cache of a server's builds.
@@ -85,11 +89,14 @@ impl BuildCache {
     }
 }
 
-/// Where a connection's requests go.
-#[derive(Clone)]
-struct Endpoints {
-    router: Router,
-    cluster: Arc<dyn ClusterOps>,
+/// What all connections share.
+struct Serving {
+    api: Api,
+    table: Table,
+    connections: Connections,
+    reader_connections: Connections,
+    parking: Arc<Parking>,
+    tracker: TaskTracker,
 }
 
 impl ApiServer {
@@ -97,8 +104,10 @@ impl ApiServer {
     pub fn new(options: ApiOptions) -> Self {
         Self {
             listeners: options.listeners,
-            visits: None,
+            tunnels: None,
             api: Api {
+                // Each connection replaces this with its own caller.
+                caller: Caller::new("", Permission::Read),
                 builder: crate::neighbours::builder(options.engine.clone(), &options.cluster),
                 buildkit: Arc::new(Tables::new()),
                 engine: options.engine,
@@ -117,67 +126,72 @@ impl ApiServer {
 
     /// Also serves the managers that reach into this node's tasks.
     #[must_use]
-    pub fn with_visits(self, visits: Visits) -> Self {
-        Self { visits: Some(visits), ..self }
+    pub fn with_tunnels(self, tunnels: TunnelClients) -> Self {
+        Self { tunnels: Some(tunnels), ..self }
     }
 
     /// Serves until `stop` is cancelled; then returns the streams that can carry on.
-    pub fn serve(mut self, stop: CancellationToken) -> BoxFuture<'static, OpenStreams> {
-        Box::pin(async move {
-            let open = OpenStreams::new(
-                self.api.engine.clone(),
-                self.listeners
-                    .iter()
-                    .find_map(|listener| listener.path.clone())
-                    .unwrap_or_default(),
-                self.api.stopping.clone(),
-            );
-            let cluster = Arc::clone(&self.api.cluster);
-            let router = Endpoints { router: routes::router(self.api.clone()), cluster };
-            let connections = Connections::new(connections_max());
-            let tracker = TaskTracker::new();
-            let builder = Arc::clone(&self.api.builder);
-            tracker.spawn(async move { *builder.recover().await }.boxed());
-            let (admitted, mut clients) = tokio::sync::mpsc::channel(1);
-            let admitting = self.listeners.iter().map(|listener| listener.admit(&admitted));
-            let admitting = futures_util::future::join_all(admitting);
-            let mut visits = self.visits.take();
-            let serving = async {
-                loop {
-                    let (stream, visitor) = tokio::select! {
-                        Some(stream) = clients.recv() => (stream, None),
-                        Some(visit) = async { visits.as_mut()?.next().await } => visit,
-                        else => break,
-                    };
-                    let (router, parking) = (router.clone(), Arc::clone(&open.parking));
-                    let (api, admitted) = (self.api.clone(), connections.admit());
-                    tracker.spawn(
-                        async move {
-                            match is_http2(&stream, &admitted, &api.stopping).await {
-                                Some(false) => {
-                                    serve_connection(stream, visitor, admitted, router, parking)
-                                        .await
-                                }
-                                // Like an upgraded connection, it no longer counts.
-                                Some(true) if visitor.is_none() => drop(shoal_spawn::spawn(
-                                    routes::serve_grpc(api, Box::new(stream)),
-                                )),
-                                Some(true) | None => {}
-                            }
-                        }
-                        .boxed(),
-                    );
-                }
-            };
-            stop.run_until_cancelled(futures_util::future::join(admitting, serving)).await;
-            drop(visits);
-            self.api.stopping.cancel();
-            tracker.close();
-            if tokio::time::timeout(DRAIN_MAX, tracker.wait()).await.is_err() {
-                tracing::warn!(count = tracker.len(), "unfinished requests end with the daemon");
+    pub fn serve(self, stop: CancellationToken) -> BoxFuture<'static, OpenStreams> {
+        Box::pin(self.run(stop))
+    }
+
+    async fn run(self, stop: CancellationToken) -> OpenStreams {
+        let Self { listeners, api, tunnels } = self;
+        let socket = listeners.iter().find_map(|listener| listener.path.clone());
+        let open =
+            OpenStreams::new(api.engine.clone(), socket.unwrap_or_default(), api.stopping.clone());
+        let serving = Serving {
+            table: Table::new(routes::table()),
+            connections: Connections::new(connections_max()),
+            reader_connections: Connections::new(READER_CONNECTIONS_MAX.min(connections_max() / 8)),
+            parking: Arc::clone(&open.parking),
+            tracker: TaskTracker::new(),
+            api,
+        };
+        let builder = Arc::clone(&serving.api.builder);
+        serving.tracker.spawn(async move { *builder.recover().await }.boxed());
+        stop.run_until_cancelled(serving.accept(&listeners, tunnels)).await;
+        serving.api.stopping.cancel();
+        serving.tracker.close();
+        if tokio::time::timeout(DRAIN_MAX, serving.tracker.wait()).await.is_err() {
+            let count = serving.tracker.len();
+            tracing::warn!(count, "unfinished requests end with the daemon");
+        }
+        open
+    }
+}
+
+impl Serving {
+    /// Serves every client that the listeners and the tunnels let in. Never returns.
+    async fn accept(&self, listeners: &[Listener], tunnels: Option<TunnelClients>) {
+        let (admitted, mut clients) = mpsc::channel(1);
+        let listening = listeners.iter().map(|listener| listener.admit(&admitted));
+        let tunnelling = async {
+            if let Some(mut tunnels) = tunnels {
+                tunnels.admit(&admitted).await;
             }
-            open
-        })
+        };
+        let starting = async {
+            while let Some(client) = clients.recv().await {
+                self.start(client);
+            }
+        };
+        tokio::join!(futures_util::future::join_all(listening), tunnelling, starting);
+    }
+
+    fn start(&self, (stream, caller): Client) {
+        let pool = if caller.is_reader() { &self.reader_connections } else { &self.connections };
+        let (admitted, api) = (pool.admit(), Api { caller, ..self.api.clone() });
+        let (table, parking) = (self.table.clone(), Arc::clone(&self.parking));
+        let serve = async move {
+            match is_http2(&stream, &admitted, &api.stopping).await {
+                Some(false) => serve_connection(stream, api, admitted, table, parking).await,
+                // Like an upgraded connection, a gRPC connection does not count towards the limit.
+                Some(true) => drop(table.serve_grpc(api, Box::new(stream)).map(shoal_spawn::spawn)),
+                None => {}
+            }
+        };
+        self.tracker.spawn(serve.boxed());
     }
 }
 
@@ -207,9 +221,9 @@ async fn is_http2(
 
 async fn serve_connection(
     stream: UnixStream,
-    visitor: Option<Visitor>,
+    api: Api,
     admitted: Arc<Connection>,
-    router: Endpoints,
+    table: Table,
     parking: Arc<Parking>,
 ) {
     let socket = match stream.as_fd().try_clone_to_owned() {
@@ -223,18 +237,20 @@ async fn serve_connection(
     let unfinished = &Unfinished::new(parking, Arc::clone(&socket));
     let (ending, requests) = (stopping.clone(), Arc::clone(&admitted));
     let service = service_fn(move |request: http::Request<Incoming>| {
-        let (router, socket, visitor) = (router.clone(), Arc::clone(&socket), visitor.clone());
+        let (table, socket, api) = (table.clone(), Arc::clone(&socket), api.clone());
         let (rest, version) = (Rest::default(), request.version());
         let request = request.map(|body| rest.watch(body, &ending));
+        let is_v1 = request.uri().path().starts_with(shoal_wire::v1::PREFIX);
         let busy = requests.begin_request();
         async move {
             let response = match &busy {
-                Ok(_) => answer(router, visitor, request).await,
+                Ok(_) => answer(table, api, request).await.into_response(),
                 Err(err) => {
                     drop(request);
                     err.clone().into_response()
                 }
             };
+            let response = if is_v1 { with_v1_body(response) } else { response };
             rest.taken().await;
             // The body owns the guard, so a streamed response counts until it ends.
             let hold = move |err| {
@@ -278,25 +294,18 @@ async fn serve_connection(
     }
 }
 
-async fn answer(to: Endpoints, visitor: Option<Visitor>, mut request: Request) -> Response {
-    let Endpoints { router, cluster } = to;
-    match ApiVersion::strip(request.uri_mut()) {
-        Ok(version) => {
-            request.extensions_mut().insert(version);
-            crate::request::drop_slash_of_name(request.uri_mut());
-            if let Some((visitor, uri)) = visitor.map(|visitor| (visitor, request.uri().clone()))
-                && let Err(err) = visitor.admit(uri.path()).await
-            {
-                return err.into_response();
-            }
-            let first = request.uri().path().split('/').nth(1).unwrap_or_default();
-            if CLUSTER_PATHS.contains(&first) {
-                cluster.resumed().await;
-            }
-            crate::stream::typed_for(version, route(router, request).await)
-        }
-        Err(err) => err.into_response(),
+async fn answer(table: Table, api: Api, mut request: Request) -> ApiResult {
+    let version = ApiVersion::strip(request.uri_mut())?;
+    request.extensions_mut().insert(version);
+    crate::request::drop_slash_of_name(request.uri_mut());
+    let uri = request.uri().clone();
+    if let Some(task_id) = api.caller.task {
+        tunnel::confine(&api.engine, task_id, uri.path()).await?;
     }
+    if CLUSTER_PATHS.contains(&uri.path().split('/').nth(1).unwrap_or_default()) {
+        api.cluster.resumed().await;
+    }
+    Ok(crate::stream::typed_for(version, route(table, api, request).await))
 }
 
 fn with_daemon_headers(mut response: Response) -> Response {
@@ -314,7 +323,7 @@ fn with_daemon_headers(mut response: Response) -> Response {
 
 /// Parsing and filtering take as long as the request says. A large one therefore leaves the runtime's threads, which also
 /// send the node's heartbeats.
-async fn route(mut router: Router, request: Request) -> Response {
+async fn route(table: Table, api: Api, request: Request) -> Response {
     let kind = request.headers().get(http::header::CONTENT_TYPE);
     let is_json =
         kind.is_some_and(|it| it.as_bytes().to_ascii_lowercase().starts_with(b"application/json"));
@@ -322,10 +331,6 @@ async fn route(mut router: Router, request: Request) -> Response {
     let length = length.and_then(|it| it.to_str().ok()?.parse::<usize>().ok());
     let is_large = request.uri().query().is_some_and(|query| query.len() > SMALL_QUERY_BYTES_MAX)
         || (is_json && length.is_none_or(|bytes| bytes > SMALL_BODY_BYTES_MAX));
-    let answering = router.call(request);
-    let Ok(response) = match is_large {
-        true => shoal_spawn::poll_blocking(Box::pin(answering)).await,
-        false => answering.await,
-    };
-    response
+    let answering = table.answer(api, request);
+    if is_large { shoal_spawn::poll_blocking(answering).await } else { answering.await }
 }

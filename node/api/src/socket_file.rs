@@ -9,7 +9,6 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 use std::time::Duration;
 
-const SOCKET_MODE: u32 = 0o660;
 /// Wait before a keeper that has ended is replaced.
 const KEEPER_RESTART_PAUSE: Duration = Duration::from_millis(500);
 
@@ -29,6 +28,7 @@ impl SocketFile {
     pub(crate) fn open(
         path: &Path,
         gid: Option<u32>,
+        mode: u32,
         kept: Option<(OwnedFd, UnixStream)>,
     ) -> io::Result<(UnixListener, Self)> {
         let path = std::path::absolute(path)?;
@@ -42,7 +42,7 @@ impl SocketFile {
                 (UnixListener::bind(&temporary)?.into(), None, temporary)
             }
         };
-        std::fs::set_permissions(&hidden, std::fs::Permissions::from_mode(SOCKET_MODE))?;
+        std::fs::set_permissions(&hidden, std::fs::Permissions::from_mode(mode))?;
         let gid = gid.unwrap_or_else(|| nix::unistd::getegid().as_raw());
         std::os::unix::fs::chown(&hidden, None, Some(gid))?;
         let inode = hidden.symlink_metadata()?.ino();

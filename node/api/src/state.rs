@@ -1,6 +1,7 @@
 //! State shared by the server and all handlers.
 
 use crate::buildkit::tables::Tables;
+use crate::edge::caller::Caller;
 use crate::ops::ClusterOps;
 use shoal_engine::EngineHandle;
 use std::sync::Arc;
@@ -9,6 +10,8 @@ use tokio_util::sync::CancellationToken;
 /// State shared by all handlers.
 #[derive(Clone)]
 pub(crate) struct Api {
+    /// The client of the connection that this copy serves.
+    pub(crate) caller: Caller,
     pub(crate) engine: EngineHandle,
     pub(crate) builder: Arc<shoal_build::Builder>,
     pub(crate) buildkit: Arc<Tables>,

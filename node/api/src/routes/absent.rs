@@ -3,18 +3,18 @@
 
 use crate::error::ApiError;
 use crate::json::Json;
-use crate::routing::{any, get};
-use crate::state::Api;
-use axum::Router;
+use crate::edge::caller::Permission::{Read};
+use crate::edge::table::{Route, get, on};
 use axum::extract::Path;
 use serde_json::json;
 
-pub(super) fn routes() -> Router<Api> {
-    Router::new()
-        .route("/plugins", get(|| async { Json(json!([])) }))
-        .route("/plugins/{*rest}", any(plugin))
-        .route("/containers/{id}/checkpoints", any(checkpoint))
-        .route("/containers/{id}/checkpoints/{name}", any(checkpoint))
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+get("/plugins", Read, || async { Json(json!([])) }),
+on(None, "/plugins/{*rest}", Read, plugin),
+on(None, "/containers/{id}/checkpoints", Read, checkpoint),
+on(None, "/containers/{id}/checkpoints/{name}", Read, checkpoint),
+]
 }
 
 async fn plugin(Path(rest): Path<String>) -> ApiError {

@@ -4,10 +4,10 @@ use crate::convert::image_in::body_reader;
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::request::Params;
-use crate::routing::{get, head, put};
+use crate::edge::caller::Permission::{ReadSensitive, Write};
+use crate::edge::table::{Route, get, on};
 use crate::state::Api;
 use crate::stream::tar_response;
-use axum::Router;
 use axum::extract::{Path, Request, State};
 use axum::response::IntoResponse;
 use base64::Engine as _;
@@ -18,14 +18,14 @@ use shoal_engine::{ArchivePutOptions, PathStat};
 
 const PATH_STAT: HeaderName = HeaderName::from_static("x-docker-container-path-stat");
 
-pub(super) fn routes() -> Router<Api> {
-    Router::new()
-        .route(
-            "/containers/{id}/archive",
-            head(archive_stat).merge(get(archive_get)).merge(put(archive_put)),
-        )
-        .route("/containers/{id}/changes", get(changes))
-        .route("/containers/{id}/export", get(export))
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+on(Some(http::Method::HEAD), "/containers/{id}/archive", ReadSensitive, archive_stat),
+get("/containers/{id}/archive", ReadSensitive, archive_get),
+on(Some(http::Method::PUT), "/containers/{id}/archive", Write, archive_put),
+get("/containers/{id}/changes", ReadSensitive, changes),
+get("/containers/{id}/export", ReadSensitive, export),
+]
 }
 
 fn path(params: &Params) -> ApiResult<&str> {

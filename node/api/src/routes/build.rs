@@ -11,11 +11,11 @@ use crate::convert::{build_in, image_out};
 use crate::error::{ApiError, ApiResult, chain};
 use crate::json::Json;
 use crate::request::{Params, passes};
-use crate::routing::post;
+use crate::edge::caller::Permission::{Write};
+use crate::edge::table::{Route, post};
 use crate::state::Api;
 use crate::stream::json_line;
 use crate::time::{now, parse_time, rfc3339};
-use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
@@ -44,11 +44,12 @@ use tokio_util::sync::CancellationToken;
 /// Events that wait for the client. Then the build waits.
 const EVENTS_MAX: usize = 64;
 
-pub(super) fn routes() -> Router<Api> {
-    Router::new()
-        .route("/build", post(build))
-        .route("/build/cancel", post(cancel))
-        .route("/build/prune", post(prune))
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+post("/build", Write, build),
+post("/build/cancel", Write, cancel),
+post("/build/prune", Write, prune),
+]
 }
 
 async fn build(State(api): State<Api>, params: Params, request: Request) -> ApiResult {

@@ -5,9 +5,9 @@ use crate::buildkit::control::{self, SESSION_HEADER};
 use crate::buildkit::gateway;
 use crate::error::{ApiError, ApiResult};
 use crate::request::Params;
-use crate::routing::post;
+use crate::edge::caller::Permission::{Write};
+use crate::edge::table::{self, Route, post};
 use crate::state::Api;
-use axum::Router;
 use axum::extract::{Request, State};
 use axum::response::IntoResponse;
 use futures_util::future::BoxFuture;
@@ -19,8 +19,12 @@ use shoal_transport::grpc::{self, Call, Connection, Status};
 use shoal_transport::protobuf::{Encoded, Message, message};
 use std::sync::Arc;
 
-pub(super) fn routes() -> Router<Api> {
-    Router::new().route("/grpc", post(grpc)).route("/session", post(session))
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+post("/grpc", Write, grpc),
+post("/session", Write, session),
+table::grpc(Write, serve_grpc),
+]
 }
 
 async fn grpc(State(api): State<Api>, request: Request) -> ApiResult {
@@ -56,7 +60,7 @@ fn upgrade(mut request: Request, protocol: Protocol) -> ApiResult {
 }
 
 /// Answers gRPC calls until the connection ends.
-pub(crate) fn serve_grpc(api: Api, connection: Box<dyn Connection>) -> BoxFuture<'static, ()> {
+fn serve_grpc(api: Api, connection: Box<dyn Connection>) -> BoxFuture<'static, ()> {
     let stop = api.stopping.clone();
     Box::pin(grpc::serve(
         connection,

@@ -7,10 +7,10 @@ use crate::feed::Feed;
 use crate::hijack::{Client, DetachKeys};
 use crate::json::Json;
 use crate::request::{JsonBody, Params};
-use crate::routing::{get, post};
+use crate::edge::caller::Permission::{ReadSensitive, Write};
+use crate::edge::table::{Route, get, post};
 use crate::state::Api;
 use crate::stream::output_type;
-use axum::Router;
 use axum::extract::{FromRequest, Path, Request, State};
 use axum::response::IntoResponse;
 use futures_util::FutureExt as _;
@@ -20,15 +20,16 @@ use shoal_engine::{
     AttachOptions, AttachStreams, EngineError, LogOptions, Output, OutputChunk, StdStream,
 };
 
-pub(super) fn routes() -> Router<Api> {
-    Router::new()
-        .route("/containers/{id}/attach", post(attach))
-        .route("/containers/{id}/attach/ws", get(attach))
-        .route("/containers/{id}/logs", get(logs))
-        .route("/containers/{id}/exec", post(exec_create))
-        .route("/exec/{id}/start", post(exec_start))
-        .route("/exec/{id}/json", get(exec_inspect))
-        .route("/exec/{id}/resize", post(exec_resize))
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+post("/containers/{id}/attach", Write, attach),
+get("/containers/{id}/attach/ws", Write, attach),
+get("/containers/{id}/logs", ReadSensitive, logs),
+post("/containers/{id}/exec", Write, exec_create),
+post("/exec/{id}/start", Write, exec_start),
+get("/exec/{id}/json", ReadSensitive, exec_inspect),
+post("/exec/{id}/resize", Write, exec_resize),
+]
 }
 
 async fn attach(

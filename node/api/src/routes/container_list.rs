@@ -3,11 +3,11 @@
 use crate::convert::container_out;
 use crate::error::ApiResult;
 use crate::request::Params;
-use crate::routing::get;
+use crate::edge::caller::Permission::{Read};
+use crate::edge::table::{Route, get};
 use crate::state::Api;
 use crate::stream::JSON;
 use crate::version::ApiVersion;
-use axum::Router;
 use axum::extract::State;
 use axum::response::IntoResponse;
 use serde_json::{Value, json};
@@ -19,10 +19,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 /// The fields of a row that change while the container stays as it is.
 const CHANGING: [&str; 3] = ["Names", "Image", "Status"];
 
-pub(super) fn routes() -> Router<Api> {
+pub(super) fn routes() -> Vec<Route> {
     let rows = Arc::new(Rows::default());
     let list = move |State(api): State<Api>, params: Params| list(api, params, Arc::clone(&rows));
-    Router::new().route("/containers/json", get(list))
+    vec![
+get("/containers/json", Read, list),
+]
 }
 
 async fn list(api: Api, params: Params, rows: Arc<Rows>) -> ApiResult {

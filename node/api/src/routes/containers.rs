@@ -5,9 +5,9 @@ use crate::error::{ApiError, ApiResult};
 use crate::feed::{Feed, Wait};
 use crate::json::Json;
 use crate::request::{Filters, JsonBody, Params};
-use crate::routing::{delete, get, post};
+use crate::edge::caller::Permission::{Read, ReadSensitive, Write};
+use crate::edge::table::{Route, delete, get, post};
 use crate::state::Api;
-use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt;
@@ -18,30 +18,25 @@ use shoal_model::spec::Platform;
 use std::num::IntErrorKind;
 use std::time::Duration;
 
-pub(super) fn routes() -> Router<Api> {
-    Router::new()
-        .route("/containers/create", post(create))
-        .route("/containers/prune", post(prune))
-        .route("/containers/{id}", delete(remove))
-        .route("/containers/{id}/json", get(inspect))
-        .route(
-            "/containers/{id}/{alias}",
-            delete(|api, link, params| remove(api, link_name(link), params)),
-        )
-        .route(
-            "/containers/{id}/{alias}/json",
-            get(|api, link, params| inspect(api, link_name(link), params)),
-        )
-        .route("/containers/{id}/start", post(start))
-        .route("/containers/{id}/stop", post(stop))
-        .route("/containers/{id}/restart", post(restart))
-        .route("/containers/{id}/kill", post(kill))
-        .route("/containers/{id}/pause", post(pause))
-        .route("/containers/{id}/unpause", post(unpause))
-        .route("/containers/{id}/rename", post(rename))
-        .route("/containers/{id}/wait", post(wait))
-        .route("/containers/{id}/resize", post(resize))
-        .route("/containers/{id}/update", post(update))
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+post("/containers/create", Write, create),
+post("/containers/prune", Write, prune),
+delete("/containers/{id}", Write, remove),
+get("/containers/{id}/json", Read, inspect),
+delete("/containers/{id}/{alias}", Write, |api, link, params| remove(api, link_name(link), params)),
+get("/containers/{id}/{alias}/json", Read, |api, link, params| inspect(api, link_name(link), params)),
+post("/containers/{id}/start", Write, start),
+post("/containers/{id}/stop", Write, stop),
+post("/containers/{id}/restart", Write, restart),
+post("/containers/{id}/kill", Write, kill),
+post("/containers/{id}/pause", Write, pause),
+post("/containers/{id}/unpause", Write, unpause),
+post("/containers/{id}/rename", Write, rename),
+post("/containers/{id}/wait", ReadSensitive, wait),
+post("/containers/{id}/resize", Write, resize),
+post("/containers/{id}/update", Write, update),
+]
 }
 
 async fn create(State(api): State<Api>, params: Params, JsonBody(body): JsonBody) -> ApiResult {

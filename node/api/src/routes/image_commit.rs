@@ -6,9 +6,9 @@ use crate::error::{ApiError, ApiResult};
 use crate::fields::Fields;
 use crate::json::Json;
 use crate::request::{JsonBody, Params};
-use crate::routing::post;
+use crate::edge::caller::Permission::{Write};
+use crate::edge::table::{Route, post};
 use crate::state::Api;
-use axum::Router;
 use axum::extract::State;
 use axum::response::IntoResponse;
 use http::StatusCode;
@@ -16,8 +16,10 @@ use serde_json::json;
 use shoal_engine::Commit;
 use shoal_engine::image::dockerfile::Settings;
 
-pub(super) fn routes() -> Router<Api> {
-    Router::new().route("/commit", post(commit))
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+post("/commit", Write, commit),
+]
 }
 
 async fn commit(State(api): State<Api>, params: Params, JsonBody(body): JsonBody) -> ApiResult {

@@ -5,10 +5,11 @@ use crate::convert::image_out;
 use crate::error::{ApiError, ApiResult, chain};
 use crate::json::Json;
 use crate::request::Params;
-use crate::routing::{delete, get};
+use crate::edge::caller::Permission::{ReadSensitive, Write};
+use crate::edge::table::{Route};
+use crate::edge::v1::{V1, v1};
 use crate::state::Api;
 use crate::stream::json_lines;
-use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
@@ -16,10 +17,13 @@ use http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
 use shoal_engine::image::{Codec, Image, ProgressSink, Push, Pushed, Reference, RegistryError};
 
-pub(super) fn routes() -> Router<Api> {
-    Router::new()
-        .route("/shoal/v1/registry/{list}", get(list))
-        .route("/shoal/v1/registry/manifest", delete(remove))
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+v1(&image::REPOSITORIES, ReadSensitive, repositories),
+v1(&image::TAGS, ReadSensitive, tags),
+v1(&image::REFERRERS, ReadSensitive, referrers),
+v1(&image::DELETE_MANIFEST, Write, remove),
+]
 }
 
 pub(super) fn push(api: &Api, name: &str, params: &Params, headers: &HeaderMap) -> ApiResult {

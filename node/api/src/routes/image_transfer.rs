@@ -5,10 +5,10 @@ use crate::convert::image_out::{self, progress_lines};
 use crate::error::{ApiError, ApiResult, chain};
 use crate::json::Json;
 use crate::request::Params;
-use crate::routing::{get, post};
+use crate::edge::caller::Permission::{ReadSensitive, Write};
+use crate::edge::table::{Route, get, post};
 use crate::state::Api;
 use crate::stream::{json_lines, tar_response};
-use axum::Router;
 use axum::extract::{Path, Request, State};
 use axum::response::IntoResponse;
 use futures_util::stream::{self, BoxStream};
@@ -23,13 +23,14 @@ use tokio::io::AsyncRead;
 use tokio::sync::mpsc;
 use tokio_util::io::StreamReader;
 
-pub(super) fn routes() -> Router<Api> {
-    Router::new()
-        .route("/images/create", post(create))
-        .route("/images/load", post(load))
-        .route("/images/search", get(search))
-        .route("/images/get", get(save_many))
-        .route("/distribution/{*rest}", get(distribution))
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+post("/images/create", Write, create),
+post("/images/load", Write, load),
+get("/images/search", ReadSensitive, search),
+get("/images/get", ReadSensitive, save_many),
+get("/distribution/{*rest}", ReadSensitive, distribution),
+]
 }
 
 /// Resolves a name in its registry, for clients that pin it.

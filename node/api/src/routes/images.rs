@@ -6,9 +6,9 @@ use crate::convert::image_out;
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::request::{Filters, Params, labels_allow_pruning, labels_match, until};
-use crate::routing::{any, delete, get, post};
+use crate::edge::caller::Permission::{Read, ReadSensitive, Write};
+use crate::edge::table::{Route, delete, get, on, post};
 use crate::state::Api;
-use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
 use http::{HeaderMap, Method, StatusCode};
@@ -20,12 +20,14 @@ use shoal_engine::{ContainerInfo, ErrorKind, ListFilter};
 use shoal_model::Timestamp;
 use std::collections::BTreeMap;
 
-pub(super) fn routes() -> Router<Api> {
-    Router::new()
-        .route("/images/json", get(list))
-        .route("/images/prune", post(prune))
-        .route("/images/", delete(async || blank_name()))
-        .route("/images/{*rest}", any(by_name))
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+get("/images/json", Read, list),
+post("/images/prune", Write, prune),
+delete("/images/", Write, async || blank_name()),
+get("/images/{*rest}", ReadSensitive, by_name),
+on(None, "/images/{*rest}", Write, by_name),
+]
 }
 
 fn blank_name() -> ApiError {

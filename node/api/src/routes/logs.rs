@@ -5,11 +5,11 @@ use super::log_lines::{LineFormat, Subject, attributes, failure_bytes, line_byte
 use crate::cluster;
 use crate::error::{ApiError, ApiResult};
 use crate::request::Params;
-use crate::routing::get;
+use crate::edge::caller::Permission::{ReadSensitive};
+use crate::edge::table::{Route, get};
 use crate::state::Api;
 use crate::stream::{output_type, streaming};
 use crate::task_list::{Origin, Row};
-use axum::Router;
 use axum::extract::{Path, State};
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
@@ -20,10 +20,11 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use tokio::sync::mpsc;
 
-pub(super) fn routes() -> Router<Api> {
-    Router::new()
-        .route("/tasks/{id}/logs", get(task_logs))
-        .route("/services/{id}/logs", get(service_logs))
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+get("/tasks/{id}/logs", ReadSensitive, task_logs),
+get("/services/{id}/logs", ReadSensitive, service_logs),
+]
 }
 
 async fn task_logs(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {

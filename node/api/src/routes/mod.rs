@@ -28,51 +28,55 @@ mod system;
 mod tasks;
 mod usage;
 mod volumes;
+mod watch;
 
-pub(crate) use buildkit::serve_grpc;
+use crate::edge::caller::Permission::Read;
+use crate::edge::openapi;
+use crate::edge::table::Route;
+use crate::edge::v1::v1;
+use shoal_wire::v1::cluster::OPENAPI;
 
-use crate::error::{ApiError, ApiResult};
-use crate::state::Api;
-use axum::Router;
-
-/// All endpoints, without the version prefix.
-pub(crate) fn router(api: Api) -> Router {
-    Router::new()
-        .merge(absent::routes())
-        .merge(archive::routes())
-        .merge(build::routes())
-        .merge(buildkit::routes())
-        .merge(container_io::routes())
-        .merge(container_list::routes())
-        .merge(containers::routes())
-        .merge(image_commit::routes())
-        .merge(image_push::routes())
-        .merge(image_transfer::routes())
-        .merge(images::routes())
-        .merge(logs::routes())
-        .merge(networks::routes())
-        .merge(nodes::routes())
-        .merge(observe::routes())
-        .merge(reach::routes())
-        .merge(recovery::routes())
-        .merge(rollouts::routes())
-        .merge(secrets::routes())
-        .merge(services::routes())
-        .merge(shoal::routes())
-        .merge(swarm::routes())
-        .merge(system::routes())
-        .merge(tasks::routes())
-        .merge(usage::routes())
-        .merge(volumes::routes())
-        .fallback(unknown)
-        .method_not_allowed_fallback(unknown)
-        .with_state(api)
+/// The route table: every route with its permission. docs/reference/permissions.md is generated from it.
+pub(crate) fn table() -> Vec<Route> {
+    let modules = [
+        absent::routes,
+        archive::routes,
+        build::routes,
+        buildkit::routes,
+        container_io::routes,
+        container_list::routes,
+        containers::routes,
+        image_commit::routes,
+        image_push::routes,
+        image_transfer::routes,
+        images::routes,
+        logs::routes,
+        networks::routes,
+        nodes::routes,
+        observe::routes,
+        reach::routes,
+        recovery::routes,
+        rollouts::routes,
+        secrets::routes,
+        services::routes,
+        shoal::routes,
+        swarm::routes,
+        system::routes,
+        tasks::routes,
+        usage::routes,
+        volumes::routes,
+        watch::routes,
+    ];
+    let document = v1(&OPENAPI, Read, |_, _| async { Ok(openapi_document()) });
+    modules.iter().flat_map(|routes| routes()).chain([document]).collect()
 }
 
-async fn unknown(method: http::Method) -> ApiResult<()> {
-    if method == http::Method::OPTIONS {
-        Ok(())
-    } else {
-        Err(ApiError::not_found("page not found"))
-    }
+/// The OpenAPI document of `/shoal/v1`.
+pub fn openapi_document() -> serde_json::Value {
+    openapi::document(&table())
+}
+
+/// The rows of a Markdown table that has every route with its permission.
+pub fn permission_rows() -> String {
+    openapi::permissions(&table())
 }

@@ -6,9 +6,9 @@ use crate::convert::{endpoint_in, local_network, network_in};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::request::{Filters, JsonBody, Params, labels_allow_pruning, labels_match, passes};
-use crate::routing::{delete, get, post};
+use crate::edge::caller::Permission::{Read, Write};
+use crate::edge::table::{Route, delete, get, post};
 use crate::state::Api;
-use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
 use http::StatusCode;
@@ -28,15 +28,17 @@ const MANAGERS_TIMEOUT: Duration = Duration::from_secs(2);
 
 const FILTERS: [&str; 7] = ["name", "id", "driver", "type", "scope", "label", "dangling"];
 
-pub(super) fn routes() -> Router<Api> {
-    Router::new()
-        .route("/networks", get(list))
-        .route("/networks/", get(list))
-        .route("/networks/create", post(create))
-        .route("/networks/prune", post(prune))
-        .route("/networks/{id}", get(inspect).merge(delete(remove)))
-        .route("/networks/{id}/connect", post(connect))
-        .route("/networks/{id}/disconnect", post(disconnect))
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+get("/networks", Read, list),
+get("/networks/", Read, list),
+post("/networks/create", Write, create),
+post("/networks/prune", Write, prune),
+get("/networks/{id}", Read, inspect),
+delete("/networks/{id}", Write, remove),
+post("/networks/{id}/connect", Write, connect),
+post("/networks/{id}/disconnect", Write, disconnect),
+]
 }
 
 async fn list(State(api): State<Api>, params: Params) -> ApiResult {

@@ -5,9 +5,9 @@ use crate::convert::node as convert;
 use crate::error::ApiResult;
 use crate::json::Json;
 use crate::request::{Filters, JsonBody, Params, labels_match, passes};
-use crate::routing::{delete, get, post};
+use crate::edge::caller::Permission::{Read, Write};
+use crate::edge::table::{Route, delete, get, post};
 use crate::state::Api;
-use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
 use http::{HeaderMap, StatusCode, header};
@@ -18,11 +18,13 @@ use shoal_model::node::DiskShortage;
 use shoal_model::{Labels, NodeState};
 use std::collections::BTreeMap;
 
-pub(super) fn routes() -> Router<Api> {
-    Router::new()
-        .route("/nodes", get(list))
-        .route("/nodes/{id}", get(inspect).merge(delete(remove)))
-        .route("/nodes/{id}/update", post(update))
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+get("/nodes", Read, list),
+get("/nodes/{id}", Read, inspect),
+delete("/nodes/{id}", Write, remove),
+post("/nodes/{id}/update", Write, update),
+]
 }
 
 async fn list(State(api): State<Api>, params: Params, headers: HeaderMap) -> ApiResult {

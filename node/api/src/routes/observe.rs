@@ -5,10 +5,10 @@ use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::ps;
 use crate::request::Params;
-use crate::routing::get;
+use crate::edge::caller::Permission::{Read, ReadSensitive};
+use crate::edge::table::{Route, get};
 use crate::state::Api;
 use crate::stream::{JSON, json_records};
-use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
 use futures_util::{StreamExt as _, stream};
@@ -20,10 +20,11 @@ use std::time::Duration;
 /// Time between two samples of statistics.
 const STATS_PERIOD: Duration = Duration::from_secs(1);
 
-pub(super) fn routes() -> Router<Api> {
-    Router::new()
-        .route("/containers/{id}/stats", get(stats))
-        .route("/containers/{id}/top", get(top))
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+get("/containers/{id}/stats", Read, stats),
+get("/containers/{id}/top", ReadSensitive, top),
+]
 }
 
 async fn stats(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {

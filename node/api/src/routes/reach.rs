@@ -4,9 +4,10 @@ use crate::cluster::{self, ask};
 use crate::error::{ApiError, ApiResult, chain};
 use crate::json::Json;
 use crate::request::Params;
-use crate::routing::{get, post};
+use crate::edge::caller::Permission::{Read, Write};
+use crate::edge::table::{Route};
+use crate::edge::v1::{V1, v1, v1_raw};
 use crate::state::Api;
-use axum::Router;
 use axum::extract::{Path, Request, State};
 use axum::response::IntoResponse;
 use futures_util::future::{Either, select};
@@ -34,10 +35,11 @@ const ANSWER_TIME_MAX: Duration = Duration::from_secs(20);
 const ANSWER_BYTES_MAX: usize = 4 << 10;
 const PASS_BYTES: usize = 64 << 10;
 
-pub(super) fn routes() -> Router<Api> {
-    Router::new()
-        .route("/shoal/v1/tasks/{name}", get(choose))
-        .route("/shoal/v1/tasks/{name}/tunnel", post(tunnel))
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+v1(&CHOOSE_TASK, Read, choose),
+v1_raw(&TUNNEL, Write, tunnel),
+]
 }
 
 async fn choose(State(api): State<Api>, Path(name): Path<String>) -> ApiResult {

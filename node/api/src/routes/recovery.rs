@@ -5,9 +5,10 @@ use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::ops::{InitOptions, LocalState, StateSummary};
 use crate::request::{JsonBody, Params};
-use crate::routing::{get, post};
+use crate::edge::caller::Permission::{ReadSensitive, Write};
+use crate::edge::table::{Route, get, post};
+use crate::edge::v1::{V1, v1, v1_raw};
 use crate::state::Api;
-use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
@@ -29,13 +30,15 @@ const BACKUP_BYTES_MAX: usize = 2 << 30;
 /// Attempts to put a key in force while others change the cluster.
 const ATTEMPTS_MAX: u32 = 5;
 
-pub(super) fn routes() -> Router<Api> {
-    Router::new()
-        .route("/swarm/unlockkey", get(unlock_key))
-        .route("/swarm/unlock", post(unlock))
-        .route("/shoal/v1/swarm/survivor", get(preview))
-        .route("/shoal/v1/swarm/backup", get(backup))
-        .route("/shoal/v1/swarm/restore", post(restore))
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+// Reading a new key puts it in force.
+get("/swarm/unlockkey", Write, unlock_key),
+post("/swarm/unlock", Write, unlock),
+v1(&SURVIVOR, ReadSensitive, preview),
+v1_raw(&BACKUP, ReadSensitive, backup),
+v1_raw(&RESTORE, Write, restore),
+]
 }
 
 /// A new key is put in force after it was sent, and before the response ends. A crash then never leaves a manager

@@ -7,10 +7,11 @@ use crate::error::{ApiError, ApiResult};
 use crate::fields::Fields;
 use crate::json::Json;
 use crate::request::{JsonBody, Params};
-use crate::routing::{get, post};
+use crate::edge::caller::Permission::{Read, ReadSensitive, Write};
+use crate::edge::table::{Route};
+use crate::edge::v1::{V1, v1, v1_raw};
 use crate::state::Api;
 use crate::time::rfc3339;
-use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
 use http::StatusCode;
@@ -28,13 +29,15 @@ use std::collections::BTreeMap;
 
 type NetworkNames = [(NetworkId, NetworkSpec)];
 
-pub(super) fn routes() -> Router<Api> {
-    Router::new()
-        .route("/shoal/v1/plan", post(plan))
-        .route("/shoal/v1/services/{id}/history", get(history))
-        .route("/shoal/v1/services/{id}/diff", get(diff))
-        .route("/shoal/v1/services/{id}/rollout", post(steer))
-        .route("/shoal/v1/services/{id}/runs", get(runs).merge(post(run)))
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+v1_raw(&PLAN, ReadSensitive, plan),
+v1(&wire::HISTORY, ReadSensitive, history),
+v1(&wire::DIFF, ReadSensitive, diff),
+v1(&wire::STEER, Write, steer),
+v1(&wire::RUNS, Read, runs),
+v1(&wire::RUN_NOW, Write, run),
+]
 }
 
 /// The body is described in docs/reference/updates.md.

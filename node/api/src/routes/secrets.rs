@@ -5,9 +5,10 @@ use crate::convert::secret as convert;
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::request::{JsonBody, Params, labels_match, passes};
-use crate::routing::{delete, get, post};
+use crate::edge::caller::Permission::{Read, Write};
+use crate::edge::table::{Route, delete, get, post};
+use crate::edge::v1::{v1_raw};
 use crate::state::Api;
-use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
 use http::{StatusCode, Uri};
@@ -19,15 +20,21 @@ use shoal_model::{Secret, SecretId};
 /// An update under this prefix may bring new data. Docker's may not.
 const OWN: &str = "/shoal/v1";
 
-pub(super) fn routes() -> Router<Api> {
-    convert::KINDS.into_iter().fold(Router::new(), |router, kind| {
-        router
-            .route(&format!("/{kind}s"), get(list))
-            .route(&format!("/{kind}s/create"), post(create))
-            .route(&format!("/{kind}s/{{id}}"), get(inspect).merge(delete(remove)))
-            .route(&format!("/{kind}s/{{id}}/update"), post(update))
-            .route(&format!("{OWN}/{kind}s/{{id}}/update"), post(update))
-    })
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+get("/secrets", Read, list),
+post("/secrets/create", Write, create),
+get("/secrets/{id}", Read, inspect),
+delete("/secrets/{id}", Write, remove),
+post("/secrets/{id}/update", Write, update),
+v1_raw(&UPDATE_SECRET, Write, update),
+get("/configs", Read, list),
+post("/configs/create", Write, create),
+get("/configs/{id}", Read, inspect),
+delete("/configs/{id}", Write, remove),
+post("/configs/{id}/update", Write, update),
+v1_raw(&UPDATE_CONFIG, Write, update),
+]
 }
 
 async fn list(State(api): State<Api>, uri: Uri, params: Params) -> ApiResult {

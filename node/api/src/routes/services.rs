@@ -7,9 +7,9 @@ use crate::error::{ApiError, ApiResult};
 use crate::fields::Fields;
 use crate::json::Json;
 use crate::request::{Filters, JsonBody, Params, labels_match, passes};
-use crate::routing::{delete, get, post};
+use crate::edge::caller::Permission::{Read, Write};
+use crate::edge::table::{Route, delete, get, post};
 use crate::state::Api;
-use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
 use http::{HeaderMap, StatusCode};
@@ -28,12 +28,14 @@ const REGISTRY_AUTH_BYTES_MAX: usize = 16 << 10;
 /// Digits of the id in the name of a service that the user has not named.
 const GENERATED_NAME_DIGITS: usize = 12;
 
-pub(super) fn routes() -> Router<Api> {
-    Router::new()
-        .route("/services", get(list))
-        .route("/services/create", post(create))
-        .route("/services/{id}", get(inspect).merge(delete(remove)))
-        .route("/services/{id}/update", post(update))
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+get("/services", Read, list),
+post("/services/create", Write, create),
+get("/services/{id}", Read, inspect),
+delete("/services/{id}", Write, remove),
+post("/services/{id}/update", Write, update),
+]
 }
 
 async fn list(State(api): State<Api>, params: Params) -> ApiResult {

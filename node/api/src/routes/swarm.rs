@@ -7,9 +7,9 @@ use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::ops::{InitOptions, JoinOptions, LocalState};
 use crate::request::{JsonBody, Params};
-use crate::routing::{get, post};
+use crate::edge::caller::Permission::{ReadSensitive, Write};
+use crate::edge::table::{Route, get, post};
 use crate::state::Api;
-use axum::Router;
 use axum::extract::State;
 use axum::response::IntoResponse;
 use http::StatusCode;
@@ -23,13 +23,14 @@ use std::time::Duration;
 const READY_WAIT_MAX: Duration = Duration::from_secs(2);
 const READY_PERIOD: Duration = Duration::from_millis(5);
 
-pub(super) fn routes() -> Router<Api> {
-    Router::new()
-        .route("/swarm", get(inspect))
-        .route("/swarm/init", post(init))
-        .route("/swarm/join", post(join))
-        .route("/swarm/leave", post(leave))
-        .route("/swarm/update", post(update))
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+get("/swarm", ReadSensitive, inspect),
+post("/swarm/init", Write, init),
+post("/swarm/join", Write, join),
+post("/swarm/leave", Write, leave),
+post("/swarm/update", Write, update),
+]
 }
 
 async fn inspect(State(api): State<Api>) -> ApiResult {

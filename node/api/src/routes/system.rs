@@ -5,11 +5,11 @@ use crate::convert::{self, local_out};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::request::{JsonBody, Params};
-use crate::routing::{get, post};
+use crate::edge::caller::Permission::{Read, Write};
+use crate::edge::table::{Route, get, post};
 use crate::state::Api;
 use crate::stream::{json_records, json_stream_type};
 use crate::version::{API_VERSION, API_VERSION_MIN, ApiVersion};
-use axum::Router;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use futures_util::StreamExt;
@@ -26,14 +26,15 @@ use shoal_model::reference::registry_of_server;
 use shoal_model::{Node, NodeState, SERVER_VERSION};
 use std::time::Duration;
 
-pub(super) fn routes() -> Router<Api> {
-    Router::new()
-        .route("/_ping", get(ping))
-        .route("/version", get(version))
-        .route("/info", get(info))
-        .route("/events", get(events))
-        .route("/metrics", get(metrics))
-        .route("/auth", post(login))
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+get("/_ping", Read, ping),
+get("/version", Read, version),
+get("/info", Read, info),
+get("/events", Read, events),
+get("/metrics", Read, metrics),
+post("/auth", Write, login),
+]
 }
 
 async fn metrics(State(api): State<Api>) -> Response {

@@ -5,10 +5,10 @@ use crate::convert::task_out;
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::request::{Filters, Params, labels_match, passes};
-use crate::routing::get;
+use crate::edge::caller::Permission::{Read};
+use crate::edge::table::{Route, get};
 use crate::state::Api;
 use crate::task_list::{self, Row};
-use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
 use serde_json::Value;
@@ -34,8 +34,11 @@ const DESIRED_STATES: [&str; 14] = [
     "orphaned",
 ];
 
-pub(super) fn routes() -> Router<Api> {
-    Router::new().route("/tasks", get(list)).route("/tasks/{id}", get(inspect))
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+get("/tasks", Read, list),
+get("/tasks/{id}", Read, inspect),
+]
 }
 
 async fn list(State(api): State<Api>, params: Params) -> ApiResult {

@@ -4,18 +4,20 @@ use crate::convert::{container_out, image_out, local_out};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::request::{Filters, Params};
-use crate::routing::get;
+use crate::edge::caller::Permission::{ReadSensitive};
+use crate::edge::table::{Route, get};
 use crate::state::Api;
 use crate::version::ApiVersion;
-use axum::Router;
 use axum::extract::State;
 use axum::response::IntoResponse;
 use serde_json::{Value, json};
 use shoal_engine::{ContainerInfo, ListFilter, tree_bytes};
 use std::collections::BTreeMap;
 
-pub(super) fn routes() -> Router<Api> {
-    Router::new().route("/system/df", get(disk_usage))
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+get("/system/df", ReadSensitive, disk_usage),
+]
 }
 
 /// The objects of one kind.

@@ -4,21 +4,24 @@ use crate::convert::local_out;
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::request::{JsonBody, Params};
-use crate::routing::{delete, get, post, put};
+use crate::edge::caller::Permission::{Read, Write};
+use crate::edge::table::{Route, delete, get, on, post};
 use crate::state::Api;
-use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
 use http::StatusCode;
 use serde_json::{Value, json};
 use shoal_engine::VolumeCreate;
 
-pub(super) fn routes() -> Router<Api> {
-    Router::new()
-        .route("/volumes", get(list))
-        .route("/volumes/create", post(create))
-        .route("/volumes/prune", post(prune))
-        .route("/volumes/{name}", get(inspect).merge(put(update)).merge(delete(remove)))
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+get("/volumes", Read, list),
+post("/volumes/create", Write, create),
+post("/volumes/prune", Write, prune),
+get("/volumes/{name}", Read, inspect),
+on(Some(http::Method::PUT), "/volumes/{name}", Write, update),
+delete("/volumes/{name}", Write, remove),
+]
 }
 
 async fn list(State(api): State<Api>, params: Params) -> ApiResult {

@@ -1,5 +1,7 @@
 //! The node's side of `svc exec`, `svc cp` and `svc port-forward`: lets a manager into one task, and nowhere else.
 
+use super::caller::{Caller, Permission};
+use super::listener::Client;
 use crate::error::{ApiError, ApiResult, chain};
 use futures_util::future::BoxFuture;
 use http::StatusCode;
@@ -18,23 +20,16 @@ use tokio::sync::{Semaphore, mpsc};
 const TUNNELS_MAX: usize = 128;
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Opens tunnels into the tasks of this node. The caller decides who may ask.
+/// Opens tunnels into the tasks of this node. The daemon decides who may ask.
 #[derive(Clone)]
-pub struct TaskDoor {
+pub struct TaskTunnels {
     engine: EngineHandle,
-    visits: mpsc::Sender<(Visitor, std::os::unix::net::UnixStream)>,
-    places: Arc<Semaphore>,
+    clients: mpsc::Sender<(TaskId, std::os::unix::net::UnixStream)>,
+    permits: Arc<Semaphore>,
 }
 
-/// The connections to the API that come through a [`TaskDoor`].
-pub struct Visits(mpsc::Receiver<(Visitor, std::os::unix::net::UnixStream)>);
-
-/// A client that may only run programs in one task, and copy its files.
-#[derive(Clone)]
-pub(crate) struct Visitor {
-    engine: EngineHandle,
-    task_id: TaskId,
-}
+/// The connections to the API that come through [`TaskTunnels`].
+pub struct TunnelClients(mpsc::Receiver<(TaskId, std::os::unix::net::UnixStream)>);
 
 enum FarEnd {
     Api(UnixStream),
@@ -47,11 +42,12 @@ struct PortEnd {
     is_whole: bool,
 }
 
-impl TaskDoor {
-    /// The API's server must be given the second half.
-    pub fn new(engine: EngineHandle) -> (Self, Visits) {
-        let (visits, waiting) = mpsc::channel(1);
-        (Self { engine, visits, places: Arc::new(Semaphore::new(TUNNELS_MAX)) }, Visits(waiting))
+impl TaskTunnels {
+    /// The second value must be given to the API's server.
+    pub fn new(engine: EngineHandle) -> (Self, TunnelClients) {
+        let (clients, waiting) = mpsc::channel(1);
+        let permits = Arc::new(Semaphore::new(TUNNELS_MAX));
+        (Self { engine, clients, permits }, TunnelClients(waiting))
     }
 
     /// Serves one call of `Method::Reach`. Dropping the future breaks the tunnel.
@@ -61,8 +57,8 @@ impl TaskDoor {
     pub fn serve(&self, mut stream: RpcStream) -> BoxFuture<'_, Result<(), StreamError>> {
         Box::pin(async move {
             let Some(request) = stream.recv().await? else { return Ok(()) };
-            let place = self.places.try_acquire();
-            let opened = match place {
+            let permit = self.permits.try_acquire();
+            let opened = match permit {
                 Ok(_) => self.open(request).await,
                 Err(_) => Err(refusal(format!("it has {TUNNELS_MAX} tunnels open: close some"))),
             };
@@ -87,18 +83,17 @@ impl TaskDoor {
         &self,
         ReachRequest { task_id, target }: ReachRequest,
     ) -> Result<FarEnd, RpcError> {
-        let visitor = Visitor { engine: self.engine.clone(), task_id };
         let Target::Port { container_id, port } = target else {
             let pair = UnixStream::pair().and_then(|(ours, theirs)| Ok((ours, theirs.into_std()?)));
             let (ours, theirs) = pair.map_err(refusal)?;
-            self.visits
-                .send((visitor, theirs))
+            self.clients
+                .send((task_id, theirs))
                 .await
                 .map_err(|_| refusal("its daemon is stopping"))?;
             return Ok(FarEnd::Api(ours));
         };
         let denied = |err: ApiError| RpcError::new(ErrorCode::PermissionDenied, err.message());
-        visitor.owns(container_id).await.map_err(denied)?;
+        require_owner(&self.engine, task_id, container_id).await.map_err(denied)?;
         let container = container_id.to_string();
         let connecting = self.engine.connect_inside(&container, port);
         let answer = tokio::time::timeout(CONNECT_TIME_MAX, connecting).await;
@@ -123,42 +118,42 @@ impl Drop for PortEnd {
     }
 }
 
-impl Visits {
-    /// The next connection, on the caller's runtime.
-    pub(crate) async fn next(&mut self) -> Option<(UnixStream, Option<Visitor>)> {
-        loop {
-            let (visitor, socket) = self.0.recv().await?;
+impl TunnelClients {
+    /// Passes the connections on to the server, on the server's runtime.
+    pub(crate) async fn admit(&mut self, clients: &mpsc::Sender<Client>) {
+        while let Some((task_id, socket)) = self.0.recv().await {
+            let caller = Caller { task: Some(task_id), ..Caller::new("", Permission::Write) };
             match UnixStream::from_std(socket) {
-                Ok(socket) => return Some((socket, Some(visitor))),
+                // Sending fails only while the server stops, and the manager then sees the tunnel close.
+                Ok(socket) => drop(clients.send((socket, caller)).await),
                 Err(err) => tracing::warn!(%err, "a tunnel into a task was dropped"),
             }
         }
     }
 }
 
-impl Visitor {
-    /// Checks a request by its path, which has no version. Only whole ids count, so the route finds what was checked.
-    pub(crate) async fn admit(&self, path: &str) -> ApiResult<()> {
-        let container_id = match path.split('/').collect::<Vec<_>>()[..] {
-            ["", "containers", id, "exec" | "archive"] => {
-                id.parse::<ContainerId>().ok().filter(|parsed| parsed.to_string() == id)
-            }
-            ["", "exec", id, "start" | "resize" | "json"] => {
-                Some(self.engine.exec_inspect(id).await?.container_id)
-            }
-            _ => None,
-        };
-        let closed =
-            "only the execs and files of a task's containers can be reached from another node";
-        self.owns(container_id.ok_or_else(|| ApiError::new(StatusCode::FORBIDDEN, closed))?).await
-    }
-
-    async fn owns(&self, id: ContainerId) -> ApiResult<()> {
-        let info = self.engine.inspect(&id.to_string()).await?;
-        if info.id == id && info.config.owner.task() == Some(self.task_id) {
-            return Ok(());
+/// Refuses a path that does not lead to the execs or files of the task. The path has no version prefix. Only whole ids
+/// are accepted, so the route finds the container that was checked.
+pub(crate) async fn confine(engine: &EngineHandle, task_id: TaskId, path: &str) -> ApiResult<()> {
+    let container_id = match path.split('/').collect::<Vec<_>>()[..] {
+        ["", "containers", id, "exec" | "archive"] => {
+            id.parse::<ContainerId>().ok().filter(|parsed| parsed.to_string() == id)
         }
-        let text = format!("container {id} does not belong to task {}", self.task_id);
-        Err(ApiError::new(StatusCode::FORBIDDEN, text))
+        ["", "exec", id, "start" | "resize" | "json"] => {
+            Some(engine.exec_inspect(id).await?.container_id)
+        }
+        _ => None,
+    };
+    let closed = "only the execs and files of a task's containers can be reached from another node";
+    let container_id = container_id.ok_or_else(|| ApiError::new(StatusCode::FORBIDDEN, closed))?;
+    require_owner(engine, task_id, container_id).await
+}
+
+async fn require_owner(engine: &EngineHandle, task_id: TaskId, id: ContainerId) -> ApiResult<()> {
+    let info = engine.inspect(&id.to_string()).await?;
+    if info.id == id && info.config.owner.task() == Some(task_id) {
+        return Ok(());
     }
+    let text = format!("container {id} does not belong to task {task_id}");
+    Err(ApiError::new(StatusCode::FORBIDDEN, text))
 }

@@ -1,10 +1,12 @@
 //! Where the API listens, and who may connect: unix sockets by credentials, TCP by client certificate only.
 //!
-//! The server sees every client as a unix stream. A TLS client is relayed through a socket pair.
+//! The server sees every client as a unix stream with its [`Caller`]. A TLS client is relayed through a socket pair.
 
+use super::caller::{Caller, Permission};
+use super::peer;
 use crate::refusal::Refusals;
 use crate::socket_file::SocketFile;
-use crate::{hangup, peer, socket_keeper};
+use crate::{hangup, socket_keeper};
 use http::StatusCode;
 use nix::sys::socket::{setsockopt, sockopt};
 use rustls::pki_types::pem::PemObject as _;
@@ -14,7 +16,7 @@ use shoal_spawn::JoinHandle;
 use std::collections::VecDeque;
 use std::io;
 use std::os::fd::{AsFd as _, OwnedFd};
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +30,13 @@ const HANDSHAKES_MAX: usize = 256;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const KEEPALIVE_IDLE_S: u32 = 30;
 const RELAY_BUFFER_BYTES: usize = 32 << 10;
+const SOCKET_MODE: u32 = 0o660;
+/// The read-only socket is guarded by its directory. Any user of a container that has the file mounted can then use it.
+const READ_ONLY_SOCKET_MODE: u32 = 0o666;
+const READ_ONLY_DIRECTORY_MODE: u32 = 0o750;
+
+/// A connection that a listener has let in.
+pub(crate) type Client = (UnixStream, Caller);
 
 /// Why a socket could not be bound.
 #[derive(Debug, thiserror::Error)]
@@ -97,34 +106,38 @@ impl TlsFiles {
 /// A listening socket. Clients wait in its queue until a server takes it. Its constructors need a runtime.
 pub struct Listener {
     kind: Kind,
-    /// Set for a unix socket.
+    /// Set for a unix socket with full access.
     pub(crate) path: Option<PathBuf>,
 }
 
 enum Kind {
     Unix { listener: UnixListener, gid: u32 },
+    ReadOnly(UnixListener),
     Tls { listener: TcpListener, acceptor: TlsAcceptor },
 }
 
 impl Listener {
     /// Listens at `socket` for root and `group`. The path leads here until the [`SocketFile`] is dropped.
     pub fn unix(socket: &Path, group: Option<&str>) -> Result<(Self, SocketFile), BindError> {
-        let failed = &failed("listen on", &socket.to_string_lossy());
-        let gid = group.map(|name| peer::group_id(name).ok_or(BindError::NoGroup(name.into())));
-        let gid = gid.transpose()?;
-        // This comes first: the keeper frees the path of a daemon that was killed before it answers.
-        let kept = socket_keeper::take(socket).unwrap_or_else(|err| {
-            tracing::warn!(%err, path = %socket.display(), "failed to get the socket from its keeper");
-            None
-        });
-        if std::os::unix::net::UnixStream::connect(socket).is_ok() {
-            return Err(BindError::InUse(socket.to_owned()));
-        }
-        let (listener, file) = SocketFile::open(socket, gid, kept).map_err(failed)?;
-        listener.set_nonblocking(true).map_err(failed)?;
-        let listener = UnixListener::from_std(listener).map_err(failed)?;
+        let gid = group_id(group)?;
+        let (listener, file) = bind(socket, gid, SOCKET_MODE)?;
         let kind = Kind::Unix { listener, gid: gid.unwrap_or(0) };
         Ok((Self { kind, path: Some(socket.to_owned()) }, file))
+    }
+
+    /// Listens at `socket` for callers that may only read. The socket's directory must be used for nothing else: it is
+    /// created if it is missing, and closed to all but root and `group`.
+    pub fn read_only(socket: &Path, group: Option<&str>) -> Result<(Self, SocketFile), BindError> {
+        let gid = group_id(group)?.unwrap_or_else(|| nix::unistd::getegid().as_raw());
+        let directory = socket.parent().unwrap_or(socket);
+        let failed = &failed("create", &directory.to_string_lossy());
+        // Others may pass through the directories above it, as the engine's run root allows.
+        std::fs::DirBuilder::new().recursive(true).mode(0o711).create(directory).map_err(failed)?;
+        std::os::unix::fs::chown(directory, None, Some(gid)).map_err(failed)?;
+        let mode = std::fs::Permissions::from_mode(READ_ONLY_DIRECTORY_MODE);
+        std::fs::set_permissions(directory, mode).map_err(failed)?;
+        let (listener, file) = bind(socket, Some(gid), READ_ONLY_SOCKET_MODE)?;
+        Ok((Self { kind: Kind::ReadOnly(listener), path: None }, file))
     }
 
     /// Binds `HOST:PORT`.
@@ -150,7 +163,7 @@ impl Listener {
     }
 
     /// Passes on the clients that may use the API. Never returns.
-    pub(crate) async fn admit(&self, clients: &mpsc::Sender<UnixStream>) {
+    pub(crate) async fn admit(&self, clients: &mpsc::Sender<Client>) {
         let (mut handshakes, mut failing) = (VecDeque::new(), false);
         let mut refusals = Refusals::default();
         loop {
@@ -168,7 +181,7 @@ impl Listener {
 
     async fn admit_one(
         &self,
-        clients: &mpsc::Sender<UnixStream>,
+        clients: &mpsc::Sender<Client>,
         handshakes: &mut VecDeque<JoinHandle<()>>,
         refusals: &mut Refusals,
     ) -> io::Result<()> {
@@ -176,12 +189,15 @@ impl Listener {
             Kind::Unix { listener, gid } => {
                 let (stream, _) = listener.accept().await?;
                 match peer::check(&stream, *gid) {
-                    Ok(()) => clients.send(stream).await.map_err(io::Error::other)?,
+                    Ok(()) => pass_on(stream, Permission::Write, clients).await?,
                     Err(reason) => {
                         tracing::warn!(%reason, "refused a connection to the API socket");
                         refusals.send(stream, StatusCode::FORBIDDEN, &reason);
                     }
                 }
+            }
+            Kind::ReadOnly(listener) => {
+                pass_on(listener.accept().await?.0, Permission::Read, clients).await?;
             }
             Kind::Tls { listener, acceptor } => {
                 let (stream, peer) = listener.accept().await?;
@@ -203,15 +219,42 @@ impl Listener {
     }
 }
 
-async fn relay(mut tls: TlsStream<TcpStream>, clients: mpsc::Sender<UnixStream>) -> io::Result<()> {
-    let (tcp, _) = tls.get_ref();
+fn group_id(group: Option<&str>) -> Result<Option<u32>, BindError> {
+    group.map(|name| peer::group_id(name).ok_or(BindError::NoGroup(name.into()))).transpose()
+}
+
+fn bind(socket: &Path, gid: Option<u32>, mode: u32) -> Result<(UnixListener, SocketFile), BindError> {
+    let failed = &failed("listen on", &socket.to_string_lossy());
+    // This comes first: the keeper frees the path of a daemon that was killed before it answers.
+    let kept = socket_keeper::take(socket).unwrap_or_else(|err| {
+        tracing::warn!(%err, path = %socket.display(), "failed to get the socket from its keeper");
+        None
+    });
+    if std::os::unix::net::UnixStream::connect(socket).is_ok() {
+        return Err(BindError::InUse(socket.to_owned()));
+    }
+    let (listener, file) = SocketFile::open(socket, gid, mode, kept).map_err(failed)?;
+    listener.set_nonblocking(true).map_err(failed)?;
+    Ok((UnixListener::from_std(listener).map_err(failed)?, file))
+}
+
+async fn pass_on(stream: UnixStream, permission: Permission, clients: &mpsc::Sender<Client>) -> io::Result<()> {
+    let caller = Caller::new(&peer::user_name(&stream), permission);
+    clients.send((stream, caller)).await.map_err(io::Error::other)
+}
+
+async fn relay(mut tls: TlsStream<TcpStream>, clients: mpsc::Sender<Client>) -> io::Result<()> {
+    let (tcp, session) = tls.get_ref();
+    let certificate = session.peer_certificates().and_then(|chain| chain.first());
+    let name = certificate.and_then(|der| shoal_transport::common_name(der));
+    let caller = Caller::new(name.as_deref().unwrap_or("unnamed certificate"), Permission::Write);
     tcp.set_nodelay(true)?;
     // Only a probe tells a client that is gone from one that has nothing more to send.
     setsockopt(tcp, sockopt::KeepAlive, &true)?;
     setsockopt(tcp, sockopt::TcpKeepIdle, &KEEPALIVE_IDLE_S)?;
     let gone = hangup::gone(Arc::new(tcp.as_fd().try_clone_to_owned()?))?;
     let (mut ours, theirs) = UnixStream::pair()?;
-    clients.send(theirs).await.map_err(io::Error::other)?;
+    clients.send((theirs, caller)).await.map_err(io::Error::other)?;
     let (mut from_client, mut to_client) = tokio::io::split(&mut tls);
     let (from_server, mut to_server) = ours.split();
     let requests = async {

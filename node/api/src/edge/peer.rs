@@ -8,7 +8,8 @@ const GROUPS_MAX: usize = 65_536;
 /// Initial size of the group buffer; few processes have more.
 const GROUPS_FIRST: usize = 64;
 
-/// Lets root, the user that runs this daemon, and members of the socket's group in. The reason is for the client and the log.
+/// Lets root, the user that runs this daemon, and members of the socket's group in. The error is the reason, for the
+/// client and the log.
 pub(crate) fn check(stream: &UnixStream, socket_gid: u32) -> Result<(), String> {
     let peer = stream
         .peer_cred()
@@ -65,6 +66,15 @@ fn peer_groups(stream: &UnixStream) -> std::io::Result<Vec<libc::gid_t>> {
         }
         groups.resize(count, 0);
     }
+}
+
+/// The name of the peer's user, from /etc/passwd. A user without an entry there is called by number, as in `uid 1000`.
+pub(crate) fn user_name(stream: &UnixStream) -> String {
+    let Ok(peer) = stream.peer_cred() else { return "unknown".to_owned() };
+    let uid = peer.uid().to_string();
+    let users = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
+    let entry = users.lines().find(|line| line.split(':').nth(2) == Some(&uid));
+    entry.and_then(|line| line.split(':').next()).map_or_else(|| format!("uid {uid}"), Into::into)
 }
 
 /// The number of a group, from /etc/group: a static binary can't ask the name service switch.

@@ -1,0 +1,149 @@
+//! The rows of the route table, and the router that enforces their permissions.
+//!
+//! A handler can be reached only through a [`Route`], and every constructor of one takes a [`Permission`].
+
+use super::caller::Permission;
+use crate::error::{ApiError, ApiResult};
+use crate::state::Api;
+use axum::Router;
+use axum::extract::Request;
+use axum::handler::Handler;
+use axum::response::{IntoResponse, Response};
+use axum::routing::{self, MethodFilter};
+use futures_util::future::BoxFuture;
+use http::Method;
+use schemars::{Schema, SchemaGenerator};
+use shoal_transport::grpc::Connection;
+use shoal_wire::v1::Operation;
+use std::sync::Arc;
+
+type Answer = dyn Fn(Request, Api) -> BoxFuture<'static, Response> + Send + Sync;
+type ServeGrpc = fn(Api, Box<dyn Connection>) -> BoxFuture<'static, ()>;
+
+/// One row of the table.
+#[derive(Clone)]
+pub(crate) struct Route {
+    /// `None` stands for every method that has no row of its own.
+    pub(super) method: Option<Method>,
+    /// Without the version prefix, in axum's syntax.
+    pub(super) path: String,
+    pub(super) permission: Permission,
+    /// Set for the routes of `/shoal/v1`.
+    pub(super) description: Option<Description>,
+    target: Target,
+}
+
+#[derive(Clone)]
+enum Target {
+    Http(Arc<Answer>),
+    Grpc(ServeGrpc),
+}
+
+/// What the OpenAPI document says about a route. A schema is `None` where the route has no such part.
+#[derive(Clone, Copy)]
+pub(super) struct Description {
+    pub(super) operation: Operation,
+    pub(super) query: fn(&mut SchemaGenerator) -> Option<Schema>,
+    pub(super) body: fn(&mut SchemaGenerator) -> Option<Schema>,
+    pub(super) answer: fn(&mut SchemaGenerator) -> Option<Schema>,
+}
+
+/// A row for one method, or for all that have no other row.
+pub(crate) fn on<T>(
+    method: Option<Method>,
+    path: &str,
+    permission: Permission,
+    handler: impl Handler<T, Api>,
+) -> Route {
+    let answer: Arc<Answer> =
+        Arc::new(move |request, api| Box::pin(handler.clone().call(request, api)));
+    let target = Target::Http(answer);
+    Route { method, path: path.to_owned(), permission, description: None, target }
+}
+
+/// Also answers `HEAD`, unless that has a row of its own.
+pub(crate) fn get<T>(path: &str, permission: Permission, handler: impl Handler<T, Api>) -> Route {
+    on(Some(Method::GET), path, permission, handler)
+}
+
+pub(crate) fn post<T>(path: &str, permission: Permission, handler: impl Handler<T, Api>) -> Route {
+    on(Some(Method::POST), path, permission, handler)
+}
+
+pub(crate) fn delete<T>(
+    path: &str,
+    permission: Permission,
+    handler: impl Handler<T, Api>,
+) -> Route {
+    on(Some(Method::DELETE), path, permission, handler)
+}
+
+/// The row for all gRPC calls on a connection that speaks HTTP/2 from its first byte.
+pub(crate) fn grpc(permission: Permission, serve: ServeGrpc) -> Route {
+    let (path, target) = ("gRPC".to_owned(), Target::Grpc(serve));
+    Route { method: None, path, permission, description: None, target }
+}
+
+/// All routes, ready to serve.
+#[derive(Clone)]
+pub(crate) struct Table {
+    router: Router,
+    grpc: Option<(Permission, ServeGrpc)>,
+}
+
+impl Table {
+    pub(crate) fn new(routes: Vec<Route>) -> Self {
+        let (mut router, mut grpc) = (Router::new(), None);
+        for Route { method, path, permission, target, .. } in routes {
+            let answer = match target {
+                Target::Http(answer) => answer,
+                Target::Grpc(serve) => {
+                    grpc = Some((permission, serve));
+                    continue;
+                }
+            };
+            let checked = move |request: Request| check(permission, Arc::clone(&answer), request);
+            let methods = match method.and_then(|method| MethodFilter::try_from(method).ok()) {
+                Some(filter) => routing::on(filter, checked),
+                None => routing::any(checked),
+            };
+            router = router.route(&path, methods);
+        }
+        Self { router: router.fallback(unknown).method_not_allowed_fallback(unknown), grpc }
+    }
+
+    /// Answers a request of the caller in `api`.
+    pub(crate) fn answer(&self, api: Api, mut request: Request) -> BoxFuture<'static, Response> {
+        request.extensions_mut().insert(api);
+        let answering = tower_service::Service::call(&mut self.router.clone(), request);
+        Box::pin(async move {
+            let Ok(response) = answering.await;
+            response
+        })
+    }
+
+    /// Serves gRPC on a connection. `None` if the caller may not use it, and the connection is then closed.
+    pub(crate) fn serve_grpc(
+        &self,
+        api: Api,
+        connection: Box<dyn Connection>,
+    ) -> Option<BoxFuture<'static, ()>> {
+        let (permission, serve) = self.grpc?;
+        let is_allowed = api.caller.permission >= permission && api.caller.task.is_none();
+        is_allowed.then(|| serve(api, connection))
+    }
+}
+
+async fn check(needed: Permission, answer: Arc<Answer>, mut request: Request) -> ApiResult {
+    let api = request.extensions_mut().remove::<Api>();
+    let api = api.ok_or_else(|| ApiError::internal("the request has no caller"))?;
+    api.caller.require(needed, &format!("{} {}", request.method(), request.uri().path()))?;
+    Ok(answer(request, api).await)
+}
+
+async fn unknown(method: Method) -> Response {
+    if method == Method::OPTIONS {
+        return ().into_response();
+    }
+    ApiError::not_found("page not found").into_response()
+}
