@@ -181,7 +181,7 @@ fn root_only_managers_reach_in_and_only_into_the_task() {
             (format!("POST /containers/{own}/kill"), "403"),
             (format!("GET /containers/{own}/../{other}/archive?path=/etc"), "403"),
             ("POST /containers/create".to_owned(), "403"),
-            ("GET /shoal/v1/debug/actors".to_owned(), "403"),
+            ("GET /shoal/v1/tokens".to_owned(), "403"),
         ] {
             let mut api = open(&manager, Target::Api).await.unwrap();
             api.write_all(format!("{request} HTTP/1.1\r\n\r\n").as_bytes()).await.unwrap();

@@ -47,6 +47,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         "shoal-daemon",
         &[
             "shoal-api",
+            "shoal-wire",
             "shoal-agent",
             "shoal-engine",
             "shoal-manager",

@@ -1,22 +1,23 @@
-//! Queries to the managers: access checks, paging, and finding an object by a user-supplied name.
+//! Requests to the managers. Their answers are redacted here if the caller may only read.
 
+use crate::edge::redact;
 use crate::error::{ApiError, ApiResult};
 use crate::ops::LocalState;
 use crate::state::Api;
 use crate::task_list::{self, Row};
-use futures_util::TryStreamExt;
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use shoal_model::control::request::{
-    GetCluster, GetNetwork, GetNode, GetService, GetTask, ListNetworks, ListNodes, ListSecrets,
-    ListServices, ListTasks, ListVolumes,
+    FindNetwork, FindNode, FindSecret, FindService, FindTask, FindVolume, GetCluster,
+    ListNetworks, ListNodes, ListRepairedTasks, ListServices, ListTasks, ListVolumes,
 };
 use shoal_model::control::{
-    ControlRequest, ControlResponse, NetworkView, NodeView, Request, Response, ServiceView,
+    NetworkView, NodeView, Request, Response, ServiceView, WatchEvent, WatchRequest, only_match,
 };
-use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_model::rpc::RpcError;
 use shoal_model::secret::SecretKind;
-use shoal_model::{Cluster, NetworkId, NodeId, SecretId, ServiceId, Task, TaskId, Volume};
-use std::fmt::Display;
-use std::str::FromStr;
+use shoal_model::{Cluster, NodeId, SecretId, ServiceId, Task, Volume};
+use shoal_wire::v1::ErrorCode;
 
 /// Refuses, in Docker's words, requests that only a manager can answer.
 pub(crate) fn require_manager(api: &Api) -> ApiResult<()> {
@@ -24,17 +25,17 @@ pub(crate) fn require_manager(api: &Api) -> ApiResult<()> {
     if local.control_available {
         return Ok(());
     }
-    let trouble = match (&local.state, &local.manager_trouble) {
+    let fault = match (&local.state, &local.manager_trouble) {
         (LocalState::Error(reason), _) => {
             Some(format!("this node is not an active member of its cluster: {reason}"))
         }
         (_, Some(trouble)) => Some(format!("the manager of this node is not running: {trouble}")),
         _ => None,
     };
-    if let Some(trouble) = trouble {
-        return Err(ApiError::unavailable(trouble));
+    if let Some(fault) = fault {
+        return Err(ApiError::unavailable(fault));
     }
-    Err(ApiError::unavailable(match local.state {
+    let error = ApiError::unavailable(match local.state {
         LocalState::Locked => {
             "Swarm is encrypted and needs to be unlocked before it can be used. Please use \"docker swarm unlock\" to \
              unlock it."
@@ -51,26 +52,31 @@ pub(crate) fn require_manager(api: &Api) -> ApiResult<()> {
             "This node is not a swarm manager. Use \"docker swarm init\" or \"docker swarm join\" to connect this node \
              to swarm and try again."
         }
-    }))
+    });
+    let is_lasting = matches!(local.state, LocalState::Active | LocalState::Inactive);
+    Err(if is_lasting { error.with_code(ErrorCode::NotAManager) } else { error })
 }
 
 /// Sends a request to the managers and reads its whole response.
 pub(crate) async fn ask<R: Request>(api: &Api, request: R) -> ApiResult<R::Response> {
-    Ok(Response::from_frames(frames(api, request.into(), R::Response::IS_LIST).await?)?)
+    require_manager(api)?;
+    let mut frames = api.cluster.control(&api.caller.name, request.into()).await?;
+    if api.caller.is_reader() {
+        let redacted: Option<_> = frames.into_iter().map(redact::frame).collect();
+        let refusal = "permission denied: the read-only socket does not show this";
+        frames = redacted.ok_or_else(|| ApiError::new(http::StatusCode::FORBIDDEN, refusal))?;
+    }
+    Ok(Response::from_frames(frames)?)
 }
 
-async fn frames(
+/// Watches the store of this node's manager.
+pub(crate) fn watch(
     api: &Api,
-    request: ControlRequest,
-    is_list: bool,
-) -> ApiResult<Vec<ControlResponse>> {
+    request: WatchRequest,
+) -> ApiResult<BoxStream<'static, Result<WatchEvent, RpcError>>> {
     require_manager(api)?;
-    let mut frames = api.cluster.control(request).await?;
-    if is_list {
-        return Ok(frames.try_collect().await?);
-    }
-    // The first frame acknowledges a write, even if the stream breaks after it.
-    Ok(frames.try_next().await?.into_iter().collect())
+    let caller = api.caller.clone();
+    Ok(api.cluster.watch(request)?.map_ok(move |event| caller.visible(event)).boxed())
 }
 
 /// The cluster object.
@@ -110,69 +116,32 @@ pub(crate) async fn networks(api: &Api) -> ApiResult<Vec<NetworkView>> {
 
 /// A network of the cluster by id, name, or unique prefix of an id, with its members.
 pub(crate) async fn network(api: &Api, text: &str) -> ApiResult<NetworkView> {
-    if let Ok(id) = NetworkId::from_str(text) {
-        match ask(api, GetNetwork(id)).await {
-            Err(err) if err.status() == http::StatusCode::NOT_FOUND => {}
-            other => return other,
-        }
-    }
-    let found = find(
-        "network",
-        text,
-        networks(api).await?,
-        |view| view.network.id,
-        |view| view.network.spec.name.clone(),
-    )?;
-    ask(api, GetNetwork(found.network.id)).await
+    ask(api, FindNetwork(text.to_owned())).await
 }
 
 /// A service by id, name, or unique prefix of an id.
 pub(crate) async fn service(api: &Api, text: &str) -> ApiResult<ServiceView> {
-    if let Ok(id) = ServiceId::from_str(text) {
-        match ask(api, GetService(id)).await {
-            Err(err) if err.status() == http::StatusCode::NOT_FOUND => {}
-            other => return other,
-        }
-    }
-    find(
-        "service",
-        text,
-        services(api).await?,
-        |view| view.service.id,
-        |view| view.service.spec.name.clone(),
-    )
+    ask(api, FindService(text.to_owned())).await
 }
 
 /// A node by id, name, unique prefix of an id, or `self`.
 pub(crate) async fn node(api: &Api, text: &str) -> ApiResult<NodeView> {
-    let id = match text {
-        "self" => api.cluster.local().node_id,
-        _ => NodeId::from_str(text).ok(),
-    };
-    if let Some(id) = id {
-        match ask(api, GetNode(id)).await {
-            Err(err) if err.status() == http::StatusCode::NOT_FOUND => {}
-            other => return other,
-        }
-    }
-    find("node", text, nodes(api).await?, |view| view.node.id, |view| view.node.display_name())
+    let own = (text == "self").then(|| api.cluster.local().node_id).flatten();
+    ask(api, FindNode(own.map_or_else(|| text.to_owned(), |id| id.to_string()))).await
 }
 
-/// A task by id or unique prefix of an id.
+/// A task by id, name, or unique prefix of an id.
 pub(crate) async fn task(api: &Api, text: &str) -> ApiResult<Task> {
-    if let Ok(id) = TaskId::from_str(text) {
-        return ask(api, GetTask(id)).await;
-    }
-    let tasks = tasks(api, None, None).await?;
-    find("task", text, tasks, |task| task.id, Task::name)
+    ask(api, FindTask(text.to_owned())).await
 }
 
 /// A row of the task list by id or unique prefix of an id: a task, or one of its replaced containers.
 pub(crate) async fn task_row(api: &Api, text: &str) -> ApiResult<Row> {
     match task(api, text).await {
-        Err(err) if err.status() == http::StatusCode::NOT_FOUND => {
-            let rows = tasks(api, None, None).await?.into_iter().flat_map(task_list::rows);
-            find("task", text, rows.collect(), |row| row.task.id, |row| row.task.name())
+        Err(err) if err.status() == http::StatusCode::NOT_FOUND && !text.is_empty() => {
+            let rows = ask(api, ListRepairedTasks).await?.into_iter().flat_map(task_list::rows);
+            let rows = rows.filter(|row| row.task.id.to_string().starts_with(text));
+            Ok(only_match("task", text, rows)?)
         }
         found => Ok(Row { task: found?, origin: None }),
     }
@@ -180,44 +149,10 @@ pub(crate) async fn task_row(api: &Api, text: &str) -> ApiResult<Row> {
 
 /// A volume of the cluster by id, unique prefix of an id, or a name that only one node has.
 pub(crate) async fn volume(api: &Api, text: &str) -> ApiResult<Volume> {
-    let volumes = volumes(api).await?;
-    find("volume", text, volumes, |volume| volume.id, |volume| volume.name.clone())
+    ask(api, FindVolume(text.to_owned())).await
 }
 
 /// A secret or config by id, name, or unique prefix of an id.
 pub(crate) async fn secret_id(api: &Api, kind: SecretKind, text: &str) -> ApiResult<SecretId> {
-    let mut all = ask(api, ListSecrets { id: None, config_data: false }).await?;
-    all.retain(|secret| secret.spec.kind == kind);
-    Ok(find(kind.as_str(), text, all, |it| it.id, |it| it.spec.name.clone())?.id)
-}
-
-/// Docker's order: the whole id, then the name, then a prefix of the id.
-fn find<T, I: Display>(
-    kind: &str,
-    text: &str,
-    objects: Vec<T>,
-    id: impl Fn(&T) -> I,
-    name: impl Fn(&T) -> String,
-) -> ApiResult<T> {
-    let is_id = |object: &T| id(object).to_string() == text;
-    let is_name = |object: &T| name(object) == text;
-    let is_prefix = |object: &T| id(object).to_string().starts_with(text);
-    let rules: [&dyn Fn(&T) -> bool; 3] = [&is_id, &is_name, &is_prefix];
-    let Some(rule) = rules.into_iter().find(|rule| !text.is_empty() && objects.iter().any(rule))
-    else {
-        return Err(ApiError::not_found(format!("{kind} {text} not found")));
-    };
-    let mut matches = objects.into_iter().filter(|object| rule(object));
-    match (matches.next(), matches.count()) {
-        (Some(object), 0) => Ok(object),
-        (_, more) => Err(ApiError::bad_request(format!(
-            "{kind} {text} is ambiguous ({} matches found)",
-            more + 1
-        ))),
-    }
-}
-
-/// Whether the managers can't be reached just now, so that an overview should go on without them.
-pub(crate) fn no_answer(message: impl Into<String>) -> RpcError {
-    RpcError::new(ErrorCode::Unavailable, message)
+    ask(api, FindSecret { kind, text: text.to_owned() }).await
 }

@@ -16,11 +16,10 @@ use shoal_model::{
 };
 use shoal_overlay_net::NodeNetCheck;
 use shoal_transport::RpcStream;
+use shoal_wire::v1::cluster::StateSummary;
+use shoal_wire::v1::usage::Reading;
 use std::net::{IpAddr, SocketAddr};
 use tokio::sync::mpsc;
-
-/// Frames of an answer of the managers: one frame, or the pages of a list without the closing `End`.
-pub type ControlFrames = BoxStream<'static, Result<ControlResponse, RpcError>>;
 
 /// Whether this node is part of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -89,22 +88,6 @@ pub struct InitOptions {
     pub availability: Availability,
 }
 
-/// The state that a recovered cluster starts from.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct StateSummary {
-    pub cluster_id: String,
-    /// The newest change of an object in it, in RFC 3339. Later changes are lost.
-    pub changed_at: String,
-    /// Service names.
-    pub services: Vec<String>,
-    pub nodes: usize,
-    pub networks: usize,
-    /// Secrets and configs.
-    pub secrets: usize,
-    /// The names of the managers that become workers.
-    pub demoted: Vec<String>,
-}
-
 /// `swarm join`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinOptions {
@@ -162,11 +145,12 @@ pub trait ClusterOps: Send + Sync + 'static {
         options: Option<InitOptions>,
     ) -> Result<StateSummary, RpcError>;
 
-    /// Asks the managers. The stream ends after the answer; the closing `End` of a list is not part of it.
-    async fn control(&self, request: ControlRequest) -> Result<ControlFrames, RpcError>;
+    /// Asks the managers on behalf of `user`, whom the store records as the author of any change. Returns all frames of
+    /// the answer. The request is carried out even if the future is dropped.
+    async fn control(&self, user: &str, request: ControlRequest) -> Result<Vec<ControlResponse>, RpcError>;
 
-    /// Watches the managers' store.
-    async fn watch(
+    /// Watches the store of this node's manager.
+    fn watch(
         &self,
         request: WatchRequest,
     ) -> Result<BoxStream<'static, Result<WatchEvent, RpcError>>, RpcError>;
@@ -188,8 +172,8 @@ pub trait ClusterOps: Send + Sync + 'static {
     /// Queries the node at `addr` (its bulk port) for its paths to its peers and the rest of its network report.
     async fn net_check(&self, node_id: NodeId, addr: SocketAddr) -> Result<NodeNetCheck, RpcError>;
 
-    /// Queries the node at `addr` (its bulk port) for its counters and those of its containers: a JSON object.
-    async fn usage(&self, node_id: NodeId, addr: SocketAddr) -> Result<String, RpcError>;
+    /// Queries the node at `addr` (its bulk port) for its counters and those of its containers.
+    async fn usage(&self, node_id: NodeId, addr: SocketAddr) -> Result<Reading, RpcError>;
 
     /// The image that a service with this name would run. `None`: only the registry can tell.
     async fn resolve_image(
@@ -222,7 +206,4 @@ pub trait ClusterOps: Send + Sync + 'static {
 
     /// The daemon's numbers for monitoring, in the Prometheus text format.
     async fn metrics(&self) -> String;
-
-    /// State of the daemon's actors and loops for `GET /shoal/v1/debug/actors`.
-    async fn debug(&self) -> serde_json::Value;
 }

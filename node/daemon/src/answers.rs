@@ -2,10 +2,10 @@
 //!
 //! These answers are claims too, but they don't pass the leader, where [`shoal_manager::claims`] checks the others.
 
-use serde_json::Value;
 use shoal_manager::claims::printable;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_overlay_net::NodeNetCheck;
+use shoal_wire::v1::usage::Reading;
 
 /// Bytes of a name or a message.
 const ANSWER_TEXT_BYTES_MAX: usize = 1_024;
@@ -13,7 +13,7 @@ const ANSWER_TEXT_BYTES_MAX: usize = 1_024;
 /// Peers, and taken ports, in one network check.
 const ANSWER_ENTRIES_MAX: usize = 4_096;
 
-/// Bytes of one reading of a node's counters: about 3,000 containers. Parsed JSON takes many times the room.
+/// Bytes of one reading of a node's counters: about 3,000 containers.
 const USAGE_BYTES_MAX: usize = 1 << 20;
 
 pub(crate) fn error(RpcError { code, message }: RpcError) -> RpcError {
@@ -29,37 +29,35 @@ pub(crate) fn net_check(NodeNetCheck { mut peers, taken_ports }: NodeNetCheck) -
     NodeNetCheck { peers, taken_ports: taken_ports.into_iter().take(ANSWER_ENTRIES_MAX).collect() }
 }
 
-/// A reading is JSON of any shape, so that any version may add a counter.
-pub(crate) fn usage(text: &str) -> Result<String, RpcError> {
+/// A reading travels as JSON, so that any version may add a counter.
+pub(crate) fn usage(text: &str) -> Result<Reading, RpcError> {
     if text.len() > USAGE_BYTES_MAX {
         let message = "its reading is larger than 1 MiB: run `shoal stats` on that node";
         return Err(RpcError::new(ErrorCode::ResourceExhausted, message));
     }
-    let mut reading = serde_json::from_str(text).map_err(|err| {
-        RpcError::new(ErrorCode::Internal, format!("its reading is not valid JSON: {err}"))
+    let mut reading: Reading = serde_json::from_str(text).map_err(|err| {
+        RpcError::new(ErrorCode::Internal, printable(&format!("its reading is not valid: {err}"), ANSWER_TEXT_BYTES_MAX))
     })?;
-    make_printable(&mut reading);
-    Ok(reading.to_string())
-}
-
-/// The parser limits the depth of a value, and with it this recursion.
-fn make_printable(value: &mut Value) {
-    match value {
-        Value::String(text) => *text = printable(text, ANSWER_TEXT_BYTES_MAX),
-        Value::Array(items) => items.iter_mut().for_each(make_printable),
-        Value::Object(fields) => fields.values_mut().for_each(make_printable),
-        Value::Null | Value::Bool(_) | Value::Number(_) => {}
+    for container in &mut reading.containers {
+        let texts = [&mut container.id, &mut container.name].into_iter();
+        for text in texts.chain(&mut container.service) {
+            *text = printable(text, ANSWER_TEXT_BYTES_MAX);
+        }
     }
+    Ok(reading)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use shoal_wire::v1::usage::ContainerUsage;
 
     #[test]
     fn a_nodes_answers_are_bounded_and_can_not_drive_a_terminal() {
-        let reading = usage(r#"{"containers":[{"cpu_ns":7,"name":"a\u001b[2J"}]}"#).unwrap();
-        assert_eq!(reading, "{\"containers\":[{\"cpu_ns\":7,\"name\":\"a\u{fffd}[2J\"}]}");
+        let container = ContainerUsage { name: "a\x1b[2J".to_owned(), ..Default::default() };
+        let reading = Reading { containers: vec![container], ..Reading::default() };
+        let reading = usage(&serde_json::to_string(&reading).unwrap()).unwrap();
+        assert_eq!(reading.containers[0].name, "a\u{fffd}[2J");
         let huge = format!("[{}0]", "0,".repeat(USAGE_BYTES_MAX));
         assert_eq!(usage(&huge).unwrap_err().code, ErrorCode::ResourceExhausted);
         assert!(usage(&"[".repeat(100_000)).is_err());

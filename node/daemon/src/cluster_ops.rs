@@ -7,14 +7,14 @@ use async_trait::async_trait;
 use futures_util::stream::BoxStream;
 use shoal_agent::images::Spread;
 use shoal_api::{
-    ClusterOps, ControlFrames, DaemonSettings, InitOptions, JoinOptions, LocalNode, LocalState,
-    StateSummary, TaskDoor,
+    ClusterOps, DaemonSettings, InitOptions, JoinOptions, LocalNode, LocalState,
+    TaskTunnels,
 };
 use shoal_engine::EngineHandle;
 use shoal_engine::image::share::{Step, StepLookup};
 use shoal_engine::image::{Digest, Distribution, Layer, Reference, RegistryAuth};
 use shoal_model::cluster::UnlockKey;
-use shoal_model::control::{ControlRequest, LogLine, LogsRequest, WatchEvent, WatchRequest};
+use shoal_model::control::{ControlRequest, ControlResponse, LogLine, LogsRequest, WatchEvent, WatchRequest};
 use shoal_model::error::chain;
 use shoal_model::images::{Needs, SecondCopy, Source};
 use shoal_model::level;
@@ -22,6 +22,8 @@ use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_model::{Cluster, NodeId, NodeRole, ServiceId, TaskId};
 use shoal_overlay_net::NodeNetCheck;
 use shoal_transport::{CallError, Connector, Expect, RpcStream, call};
+use shoal_wire::v1::cluster::StateSummary;
+use shoal_wire::v1::usage::Reading;
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -33,7 +35,7 @@ pub(crate) struct Daemon {
     pub(crate) lifecycle: Lifecycle,
     pub(crate) engine: EngineHandle,
     pub(crate) spread: Spread,
-    pub(crate) door: TaskDoor,
+    pub(crate) tunnels: TaskTunnels,
     pub(crate) disk: DiskWatch,
     pub(crate) settings: tokio::sync::watch::Sender<std::sync::Arc<DaemonSettings>>,
 }
@@ -89,17 +91,18 @@ impl ClusterOps for Daemon {
         self.lifecycle.restore(backup, key, options).await
     }
 
-    async fn control(&self, request: ControlRequest) -> Result<ControlFrames, RpcError> {
-        let (manager, caller) = self.lifecycle.state().require_manager()?;
-        calls::control(manager, caller, request).await
+    async fn control(&self, user: &str, request: ControlRequest) -> Result<Vec<ControlResponse>, RpcError> {
+        let (manager, user) = (self.lifecycle.state().require_manager()?.0, user.to_owned());
+        // A change of several Raft entries must not stop halfway when its client hangs up.
+        let answering = shoal_spawn::spawn(async move { manager.control().answer_user(user, request).await });
+        answering.await.map_err(|err| RpcError::new(ErrorCode::OutcomeUnknown, chain(&err)))?
     }
 
-    async fn watch(
+    fn watch(
         &self,
         request: WatchRequest,
     ) -> Result<BoxStream<'static, Result<WatchEvent, RpcError>>, RpcError> {
-        let (manager, caller) = self.lifecycle.state().require_manager()?;
-        calls::watch(manager, caller, request).await
+        Ok(self.lifecycle.state().require_manager()?.0.control().watch(request))
     }
 
     async fn task_logs(
@@ -123,9 +126,9 @@ impl ClusterOps for Daemon {
         if node_id != member.node_id {
             return self.open(member.ports.long_calls(), node_id, addr, Method::Reach).await;
         }
-        let ([ours, served], door) = (calls::pair(), self.door.clone());
+        let ([ours, served], tunnels) = (calls::pair(), self.tunnels.clone());
         // The caller sees a failure by itself.
-        shoal_spawn::spawn(async move { drop(door.serve(served).await) });
+        shoal_spawn::spawn(async move { drop(tunnels.serve(served).await) });
         Ok(ours)
     }
 
@@ -137,7 +140,7 @@ impl ClusterOps for Daemon {
         self.report(node_id, addr, Method::NetCheck).await.map(answers::net_check)
     }
 
-    async fn usage(&self, node_id: NodeId, addr: SocketAddr) -> Result<String, RpcError> {
+    async fn usage(&self, node_id: NodeId, addr: SocketAddr) -> Result<Reading, RpcError> {
         if node_id == self.lifecycle.state().require_member()?.node_id {
             return usage::read(&self.engine).await;
         }
@@ -197,15 +200,6 @@ impl ClusterOps for Daemon {
 
     async fn metrics(&self) -> String {
         metrics::render(&self.engine, &self.lifecycle, &self.disk).await
-    }
-
-    async fn debug(&self) -> serde_json::Value {
-        let local = self.local();
-        serde_json::json!({
-            "state": local.state.as_str(),
-            "role": local.role.as_str(),
-            "manager": local.control_available,
-        })
     }
 }
 

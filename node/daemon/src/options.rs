@@ -80,6 +80,9 @@ pub(crate) struct DaemonOptions {
     pub(crate) pidfile: Option<PathBuf>,
     pub(crate) hosts: Vec<Host>,
     pub(crate) group: Option<String>,
+    pub(crate) read_only_socket: bool,
+    /// `None`: the same as `group`.
+    pub(crate) read_only_group: Option<String>,
     pub(crate) tls: bool,
     pub(crate) tls_verify: Option<bool>,
     pub(crate) tls_files: TlsFiles,
@@ -122,6 +125,8 @@ impl DaemonOptions {
             pidfile: is_dockerd.then(|| "/var/run/docker.pid".into()),
             hosts: Vec::new(),
             group: is_dockerd.then(|| "docker".into()),
+            read_only_socket: !is_dockerd,
+            read_only_group: None,
             tls: is_dockerd && variable("DOCKER_TLS_VERIFY").is_some(),
             tls_verify: None,
             tls_files: TlsFiles {

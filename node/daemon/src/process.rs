@@ -13,7 +13,7 @@ use crate::roots;
 use crate::service::{self, PidFile};
 use shoal_agent::images::Spread;
 use shoal_api::{
-    ApiOptions, ApiServer, DaemonSettings, MetricsServer, SocketFile, TaskDoor, Visits,
+    ApiOptions, ApiServer, DaemonSettings, MetricsServer, SocketFile, TaskTunnels, TunnelClients,
 };
 use shoal_engine::info::MountPoint;
 use shoal_engine::{ContainerDefaults, EngineHandle, EngineOptions, Event, EventType, ListFilter};
@@ -118,7 +118,7 @@ fn node_options(options: &DaemonOptions) -> Result<NodeOptions, Failure> {
     })
 }
 
-async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, Visits), Failure> {
+async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), Failure> {
     let failed = |err| format!("failed to start the engine: {}", chain(&err));
     let (data_root, boot) = (&options.engine.data_root, SystemTime::now().into());
     // An unreadable record is reported when the node returns to its cluster.
@@ -130,18 +130,18 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, Visits), Failure
     }
     let overlay = OverlaySettings::new(options, options.engine.exe.clone());
     let spread = Spread::new(engine.clone(), options.spread, &agent_folder(data_root));
-    let (door, visits) = TaskDoor::new(engine.clone());
+    let (tunnels, tunnel_clients) = TaskTunnels::new(engine.clone());
     let disk = DiskWatch::new(data_root, options.min_free_disk_percent).await;
     let machine = LinuxMachine {
         disk: disk.clone(),
         engine: engine.clone(),
         spread: spread.clone(),
-        door: door.clone(),
+        tunnels: tunnels.clone(),
         overlay,
     };
     let lifecycle = Lifecycle::open(node_options(options)?, Arc::new(machine));
     let settings = tokio::sync::watch::Sender::new(shown(options, roots::engine_id(data_root)));
-    Ok((Arc::new(Daemon { lifecycle, engine, spread, door, disk, settings }), visits))
+    Ok((Arc::new(Daemon { lifecycle, engine, spread, tunnels, disk, settings }), tunnel_clients))
 }
 
 async fn run(
@@ -156,7 +156,7 @@ async fn run(
     let (listeners, mut sockets) = service::listen(options, inherited)
         .map_err(|err| format!("failed to serve the API: {err}"))?;
     sockets.iter_mut().for_each(SocketFile::keep);
-    let (daemon, visits) = start(options).await?;
+    let (daemon, tunnel_clients) = start(options).await?;
     let Daemon { lifecycle, engine, .. } = &*daemon;
     sockets.iter_mut().for_each(|socket| socket.set_needed(true));
     warn_of_lost_sockets(engine, &sockets).await;
@@ -178,7 +178,7 @@ async fn run(
     // The API answers while the node finds its way back into its cluster. Requests about the cluster wait for that.
     let resuming = shoal_spawn::spawn(lifecycle.resume());
     tracing::info!(hosts = ?options.hosts, data_root = %options.engine.data_root.display(), "serving the API");
-    let serving = shoal_spawn::spawn(server.with_visits(visits).serve(stop.clone()));
+    let serving = shoal_spawn::spawn(server.with_tunnels(tunnel_clients).serve(stop.clone()));
     let mut reloaded = None;
     service::notify("READY=1");
     while signals.asks_for_reload().await {

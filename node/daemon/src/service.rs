@@ -13,6 +13,9 @@ use std::path::{Path, PathBuf};
 /// sd_listen_fds(3).
 const INHERITED_FIRST: i32 = 3;
 
+/// Below the run root.
+const READ_ONLY_SOCKET: &str = "read-only/shoal.sock";
+
 /// Holds this process's id until it is dropped.
 pub(crate) struct PidFile {
     path: PathBuf,
@@ -76,7 +79,7 @@ pub(crate) fn listen(
     for host in &options.hosts {
         match host {
             Host::Unix(path) => {
-                let (listener, file) = unix(options, path).map_err(|err| chain(&err))?;
+                let (listener, file) = with_group(options, options.group.as_deref(), |group| Listener::unix(path, group)).map_err(|err| chain(&err))?;
                 all.push(Ok(listener));
                 files.push(file);
             }
@@ -92,17 +95,36 @@ pub(crate) fn listen(
             }
         }
     }
+    if options.read_only_socket {
+        let path = options.engine.run_root.join(READ_ONLY_SOCKET);
+        let group = options.read_only_group.as_deref().or(options.group.as_deref());
+        match with_group(options, group, |group| Listener::read_only(&path, group)) {
+            Ok((listener, file)) => {
+                all.push(Ok(listener));
+                files.push(file);
+            }
+            // The run root may be too long for the path of a socket, and nothing but monitoring depends on this one.
+            Err(err @ BindError::Socket { .. }) => {
+                tracing::error!(err = chain(&err), "failed to open the read-only socket");
+            }
+            Err(err) => return Err(chain(&err)),
+        }
+    }
     let listeners: Result<_, _> = all.into_iter().collect();
     Ok((listeners.map_err(|err| chain(&err))?, files))
 }
 
-fn unix(options: &DaemonOptions, path: &Path) -> Result<(Listener, SocketFile), BindError> {
-    match Listener::unix(path, options.group.as_deref()) {
+fn with_group(
+    options: &DaemonOptions,
+    group: Option<&str>,
+    bind: impl Fn(Option<&str>) -> Result<(Listener, SocketFile), BindError>,
+) -> Result<(Listener, SocketFile), BindError> {
+    match bind(group) {
         Err(BindError::NoGroup(name))
             if options.program == Program::Dockerd && name == "docker" =>
         {
             tracing::info!("there is no group `docker`, so only root may use the socket");
-            Listener::unix(path, None)
+            bind(None)
         }
         bound => bound,
     }

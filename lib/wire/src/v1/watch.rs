@@ -3,6 +3,7 @@
 use super::cluster::Volume;
 use super::endpoint::{DockerObject, Endpoint, Lines, Method};
 use super::error::Error;
+use crate::docker::network::Network;
 use crate::docker::node::Node;
 use crate::docker::secret::Secret;
 use crate::docker::service::Service;
@@ -46,7 +47,7 @@ pub enum WatchLine {
     Task(#[schemars(with = "DockerObject")] Box<Task>),
     Node(#[schemars(with = "DockerObject")] Box<Node>),
     /// A network as `GET /networks` lists it.
-    Network(#[schemars(with = "DockerObject")] serde_json::Value),
+    Network(#[schemars(with = "DockerObject")] Box<Network>),
     Volume(Box<Volume>),
     /// A secret without its data.
     Secret(#[schemars(with = "DockerObject")] Box<Secret>),

@@ -4,6 +4,7 @@ use super::service_out;
 use serde_json::{Value, json};
 use shoal_model::network::NetworkSpec;
 use shoal_model::{NetworkId, ServiceSpec};
+use shoal_wire::v1::plan::Change;
 use std::collections::{BTreeMap, BTreeSet};
 
 const CONTAINER: &str = "TaskTemplate.ContainerSpec";
@@ -15,7 +16,7 @@ pub(crate) fn changes(
     old: Option<&ServiceSpec>,
     new: &ServiceSpec,
     networks: &[(NetworkId, NetworkSpec)],
-) -> Vec<Value> {
+) -> Vec<Change> {
     let mut plain = ServiceSpec { name: new.name.clone(), ..ServiceSpec::default() };
     plain.update.monitor_ns = 0;
     let (before, after) = (leaves(old.unwrap_or(&plain), networks), leaves(new, networks));
@@ -23,13 +24,14 @@ pub(crate) fn changes(
     let changed = fields.into_iter().filter_map(|field| {
         let (was, is) = (before.get(field), after.get(field));
         let shown = was.filter(|_| old.is_some());
-        (was != is && shown != is).then(|| json!({ "Field": field, "Old": shown, "New": is }))
+        let [old, new] = [shown, is].map(|value| value.cloned().unwrap_or_default());
+        (was != is && shown != is).then(|| Change { field: field.clone(), old, new })
     });
     let mut changes: Vec<_> = changed.collect();
     // Even a new order replaces the tasks.
     if changes.is_empty() && old.is_some_and(|old| old.task != new.task) {
-        let orders = json!({ "Field": "TaskTemplate", "Old": null, "New": "in another order" });
-        changes.push(orders);
+        let (field, new) = ("TaskTemplate".to_owned(), "in another order".into());
+        changes.push(Change { field, old: Value::Null, new });
     }
     changes
 }

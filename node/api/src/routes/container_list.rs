@@ -36,7 +36,7 @@ async fn list(api: Api, params: Params, rows: Arc<Rows>) -> ApiResult {
         filters: params.filters(LIST_FILTER_KEYS)?,
     };
     let (with_size, now) = (params.flag("size"), crate::time::now());
-    let infos = api.engine.list_shared(filter).await?;
+    let infos = api.caller.visible(api.engine.list_shared(filter).await?);
     let links = api.engine.link_names().await?;
     rows.lock().retain(|_, row| row.of.strong_count() > 0);
     let (mut body, mut image_ids) = (String::from("["), BTreeMap::new());

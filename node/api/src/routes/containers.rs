@@ -74,7 +74,7 @@ fn check_platform(api: &Api, name: &str, wanted: Option<Platform>) -> ApiResult<
 }
 
 async fn inspect(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
-    let mut info = api.engine.inspect(&id).await?;
+    let mut info = api.caller.visible(api.engine.inspect(&id).await?);
     for at in 0..info.config.host.links.len() {
         // A link follows its container through a rename.
         if let Some(id) = info.config.host.links[at].id

@@ -14,7 +14,7 @@ use futures_util::{Stream, StreamExt, future};
 use http::StatusCode;
 use shoal_model::control::request::{GetService, GetTask};
 use shoal_model::control::{LogLine, LogsRequest};
-use shoal_model::control::{WatchEvent, WatchRequest};
+use shoal_model::control::{WatchEvent, WatchKind, WatchRequest, WatchStart};
 use shoal_model::rpc::RpcError;
 use shoal_model::{NodeId, ServiceId, Task, TaskId, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
@@ -170,6 +170,7 @@ impl Follower {
 
     fn changed(&mut self, change: Option<Result<WatchEvent, RpcError>>) {
         match change {
+            Some(Ok(WatchEvent::Synced(_))) => {}
             Some(Ok(_)) => {
                 self.look_at = self.look_at.min(Instant::now() + LOOK_SPACING);
             }
@@ -332,9 +333,10 @@ impl Follower {
 
 async fn look_at(api: Api, subject: Subject, service_id: ServiceId, rewatch: bool) -> Look {
     let watch = if rewatch {
-        let service_id = Some(service_id);
+        let kinds = [WatchKind::Service, WatchKind::Task].into();
+        let request = WatchRequest { kinds, service_id: Some(service_id), start: WatchStart::Now };
         // Without a watch the tasks are looked at again and again.
-        api.cluster.watch(WatchRequest { service_id }).await.ok()
+        cluster::watch(&api, request).ok()
     } else {
         None
     };

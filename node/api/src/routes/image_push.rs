@@ -3,19 +3,17 @@
 use crate::convert::image_in::{self, registry_auth, with_tag};
 use crate::convert::image_out;
 use crate::error::{ApiError, ApiResult, chain};
-use crate::json::Json;
 use crate::request::Params;
 use crate::edge::caller::Permission::{ReadSensitive, Write};
 use crate::edge::table::{Route};
 use crate::edge::v1::{V1, v1};
 use crate::state::Api;
 use crate::stream::json_lines;
-use axum::extract::{Path, State};
-use axum::response::IntoResponse;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
 use shoal_engine::image::{Codec, Image, ProgressSink, Push, Pushed, Reference, RegistryError};
+use shoal_wire::v1::image::{self, ImageQuery};
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -105,38 +103,50 @@ fn last_lines(target: &Reference, pushed: &Pushed) -> Vec<Value> {
     [status].into_iter().chain(aux).collect()
 }
 
-fn name(params: &Params) -> ApiResult<Reference> {
-    Reference::parse(&params.text("name")).map_err(|err| ApiError::field("name", err))
+fn name(call: &V1<ImageQuery>) -> ApiResult<Reference> {
+    Reference::parse(&call.query.name).map_err(|err| ApiError::field("name", err))
 }
 
-/// The repositories of the registry of `name`, the tags of its repository, or the artifacts that refer to it.
-async fn list(
-    State(api): State<Api>,
-    Path(list): Path<String>,
-    params: Params,
-    headers: HeaderMap,
-) -> ApiResult {
-    let (store, name, auth) = (api.engine.image_store(), name(&params)?, registry_auth(&headers));
-    let found = match list.as_str() {
-        "repositories" => store.catalogue(&name, auth.as_ref()).await.map(Value::from),
-        "tags" => store.tags(&name, auth.as_ref()).await.map(Value::from),
-        "referrers" => store.referrers(&name, auth).await.map(Value::from),
-        _ => return Err(ApiError::not_found("page not found")),
-    };
-    let what = match list.as_str() {
-        "repositories" => name.registry().to_owned(),
-        "tags" => name.familiar_name(),
-        _ => name.familiar(),
-    };
-    let found = found.map_err(|err| failure(&format!("list the {list} of `{what}`"), &err))?;
-    Ok(Json(found).into_response())
+async fn repositories(api: Api, call: V1<ImageQuery>) -> ApiResult<Vec<String>> {
+    let (name, auth) = (name(&call)?, registry_auth(&call.headers));
+    let found = api.engine.image_store().catalogue(&name, auth.as_ref()).await;
+    let action = format!("list the repositories of `{}`", name.registry());
+    Ok(texts(found.map_err(|err| failure(&action, &err))?))
 }
 
-async fn remove(State(api): State<Api>, params: Params, headers: HeaderMap) -> ApiResult {
-    let name = name(&params)?;
-    let deleted = api.engine.image_store().delete_remote(&name, registry_auth(&headers)).await;
+async fn tags(api: Api, call: V1<ImageQuery>) -> ApiResult<Vec<String>> {
+    let (name, auth) = (name(&call)?, registry_auth(&call.headers));
+    let found = api.engine.image_store().tags(&name, auth.as_ref()).await;
+    let action = format!("list the tags of `{}`", name.familiar_name());
+    Ok(texts(found.map_err(|err| failure(&action, &err))?))
+}
+
+fn texts(listed: Vec<Value>) -> Vec<String> {
+    listed.iter().filter_map(Value::as_str).map(str::to_owned).collect()
+}
+
+async fn referrers(api: Api, call: V1<ImageQuery>) -> ApiResult<Vec<image::Referrer>> {
+    let name = name(&call)?;
+    let found = api.engine.image_store().referrers(&name, registry_auth(&call.headers)).await;
+    let action = format!("list the referrers of `{}`", name.familiar());
+    // A registry is not trusted, so a field of the wrong type is read as empty.
+    let write = |descriptor: &Value| {
+        let text = |key| descriptor.get(key).and_then(Value::as_str).unwrap_or_default().to_owned();
+        image::Referrer {
+            digest: text("digest"),
+            artifact_type: text("artifactType"),
+            media_type: text("mediaType"),
+            size: descriptor.get("size").and_then(Value::as_u64).unwrap_or_default(),
+        }
+    };
+    Ok(found.map_err(|err| failure(&action, &err))?.iter().map(write).collect())
+}
+
+async fn remove(api: Api, call: V1<ImageQuery>) -> ApiResult<image::Deleted> {
+    let name = name(&call)?;
+    let deleted = api.engine.image_store().delete_remote(&name, registry_auth(&call.headers)).await;
     let digest = deleted.map_err(|err| failure(&format!("delete `{}`", name.familiar()), &err))?;
-    Ok(Json(json!({ "Deleted": name.with_digest(digest).familiar() })).into_response())
+    Ok(image::Deleted { deleted: name.with_digest(digest).familiar() })
 }
 
 /// The store's errors speak of pulls.

@@ -2,11 +2,9 @@
 
 use crate::cluster::{self, ask};
 use crate::error::{ApiError, ApiResult, chain};
-use crate::json::Json;
-use crate::request::Params;
 use crate::edge::caller::Permission::{Read, Write};
 use crate::edge::table::{Route};
-use crate::edge::v1::{V1, v1, v1_raw};
+use crate::edge::v1::{V1, query, v1, v1_raw};
 use crate::state::Api;
 use axum::extract::{Path, Request, State};
 use axum::response::IntoResponse;
@@ -14,7 +12,6 @@ use futures_util::future::{Either, select};
 use http::{StatusCode, header};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use serde_json::json;
 use shoal_model::control::request::{GetNode, GetTask};
 use shoal_model::error::printable;
 use shoal_model::reach::{ReachRequest, Target};
@@ -22,8 +19,8 @@ use shoal_model::rpc::RpcError;
 use shoal_model::{ContainerId, Node, NodeState, Task, TaskState};
 use shoal_transport::stream::{ReadHalf, Refused, StreamError, WriteHalf};
 use shoal_transport::tunnel::LINGER_MAX;
+use shoal_wire::v1::service::{CHOOSE_TASK, ChosenTask, TUNNEL, TunnelQuery};
 use std::cmp::Reverse;
-use std::num::NonZeroU16;
 use std::pin::pin;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader};
@@ -42,27 +39,23 @@ v1_raw(&TUNNEL, Write, tunnel),
 ]
 }
 
-async fn choose(State(api): State<Api>, Path(name): Path<String>) -> ApiResult {
-    let (task, container_id) = find(&api, &name).await?;
-    let chosen = json!({
-        "ID": task.id.to_string(),
-        "Name": task.name(),
-        "ContainerID": container_id.to_string(),
-    });
-    Ok(Json(chosen).into_response())
+async fn choose(api: Api, call: V1) -> ApiResult<ChosenTask> {
+    let (task, container_id) = find(&api, &call.name).await?;
+    let (id, container_id) = (task.id.to_string(), container_id.to_string());
+    Ok(ChosenTask { id, name: task.name(), container_id })
 }
 
 /// The connection becomes a [tunnel](shoal_transport::tunnel) to `port` of the task, or else to its part of its node's API.
 async fn tunnel(
     State(api): State<Api>,
     Path(name): Path<String>,
-    params: Params,
     mut request: Request,
 ) -> ApiResult {
     if !request.headers().contains_key(header::UPGRADE) {
         return Err(ApiError::bad_request("a tunnel needs the header `Upgrade: tcp`"));
     }
-    let (upgrade, port) = (hyper::upgrade::on(&mut request), params.number::<NonZeroU16>("port")?);
+    let TunnelQuery { port } = query(request.uri())?;
+    let upgrade = hyper::upgrade::on(&mut request);
     let (task, container_id) = find(&api, &name).await?;
     let target = port.map_or(Target::Api, |port| Target::Port { container_id, port: port.get() });
     let node = ask(&api, GetNode(task.node_id.unwrap_or_default())).await?.node;

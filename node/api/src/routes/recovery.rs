@@ -3,28 +3,29 @@
 use crate::cluster::{self, ask, require_manager};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
-use crate::ops::{InitOptions, LocalState, StateSummary};
-use crate::request::{JsonBody, Params};
+use crate::ops::{InitOptions, LocalState};
+use crate::request::JsonBody;
 use crate::edge::caller::Permission::{ReadSensitive, Write};
 use crate::edge::table::{Route, get, post};
-use crate::edge::v1::{V1, v1, v1_raw};
+use crate::edge::v1::{V1, query, v1, v1_raw};
 use crate::state::Api;
 use axum::body::Body;
 use axum::extract::State;
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use futures_util::{StreamExt as _, stream};
-use http::{HeaderMap, StatusCode, header};
+use http::{HeaderMap, StatusCode, Uri, header};
 use serde_json::json;
 use shoal_model::cluster::{Redacted, UnlockKey};
 use shoal_model::control::request::UpdateCluster;
+use shoal_wire::v1::cluster::{
+    BACKUP, BACKUP_KEY_HEADER, BackupQuery, RESTORE, RestoreQuery, SURVIVOR, StateSummary,
+};
 use std::io;
 
 /// As in Docker, since scripts look for it.
 const KEY_PREFIX: &str = "SWMKEY-1-";
-/// Carries the key of a backup.
-const KEY_HEADER: &str = "x-shoal-backup-key";
 /// Maximum bytes of a backup that is restored. It is checked in memory.
 const BACKUP_BYTES_MAX: usize = 2 << 30;
 /// Attempts to put a key in force while others change the cluster.
@@ -96,47 +97,36 @@ async fn unlock(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResu
     Ok(StatusCode::OK.into_response())
 }
 
-async fn preview(State(api): State<Api>) -> ApiResult {
+async fn preview(api: Api, _: V1) -> ApiResult<StateSummary> {
     require_manager(&api)?;
-    Ok(summary(&api.cluster.preview_new_cluster().await?))
+    Ok(api.cluster.preview_new_cluster().await?)
 }
 
 fn backup_key(headers: &HeaderMap) -> ApiResult<UnlockKey> {
-    parse_key(headers.get(KEY_HEADER).and_then(|value| value.to_str().ok()).unwrap_or_default())
+    parse_key(headers.get(BACKUP_KEY_HEADER).and_then(|value| value.to_str().ok()).unwrap_or_default())
 }
 
-async fn backup(State(api): State<Api>, params: Params, headers: HeaderMap) -> ApiResult {
+async fn backup(State(api): State<Api>, uri: Uri, headers: HeaderMap) -> ApiResult {
+    let BackupQuery { force } = query(&uri)?;
     require_manager(&api)?;
-    Ok(api.cluster.backup(backup_key(&headers)?, params.flag("force")).await?.into_response())
+    Ok(api.cluster.backup(backup_key(&headers)?, force).await?.into_response())
 }
 
 async fn restore(
     State(api): State<Api>,
-    params: Params,
+    uri: Uri,
     headers: HeaderMap,
     body: Body,
 ) -> ApiResult {
+    let RestoreQuery { dry_run, listen_addr, advertise_addr } = query(&uri)?;
     let key = backup_key(&headers)?;
     let backup = axum::body::to_bytes(body, BACKUP_BYTES_MAX).await;
     let backup =
         backup.map_err(|err| ApiError::bad_request(format!("failed to read the backup: {err}")))?;
-    let options = (!params.flag("dryRun")).then(|| InitOptions {
-        listen_addr: params.text("listenAddr"),
-        advertise_addr: params.text("advertiseAddr"),
+    let options = (!dry_run).then(|| InitOptions {
+        listen_addr: listen_addr.unwrap_or_default(),
+        advertise_addr: advertise_addr.unwrap_or_default(),
         ..InitOptions::default()
     });
-    Ok(summary(&api.cluster.restore(backup.into(), key, options).await?))
-}
-
-fn summary(state: &StateSummary) -> Response {
-    Json(json!({
-        "ClusterID": state.cluster_id,
-        "ChangedAt": state.changed_at,
-        "Services": state.services,
-        "Nodes": state.nodes,
-        "Networks": state.networks,
-        "Secrets": state.secrets,
-        "Demoted": state.demoted,
-    }))
-    .into_response()
+    Ok(Json(api.cluster.restore(backup.into(), key, options).await?).into_response())
 }

@@ -1,30 +1,32 @@
 //! Extensions to Docker's API for updates: plans, the versions of a spec, steering, and the runs of scheduled jobs.
 
 use super::services::{complete, generated_name, network_names};
+use super::shoal::write_refusal;
 use crate::cluster::{self, ask};
 use crate::convert::{local_network, network_in, secret, service_in, service_out, spec_diff};
 use crate::error::{ApiError, ApiResult};
 use crate::fields::Fields;
 use crate::json::Json;
-use crate::request::{JsonBody, Params};
+use crate::request::JsonBody;
 use crate::edge::caller::Permission::{Read, ReadSensitive, Write};
 use crate::edge::table::{Route};
 use crate::edge::v1::{V1, v1, v1_raw};
 use crate::state::Api;
 use crate::time::rfc3339;
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::response::IntoResponse;
-use http::StatusCode;
-use serde_json::{Value, json};
 use shoal_engine::Driver;
 use shoal_model::control::request::{
     CreateNetwork, CreateSecret, CreateService, GetService, ListSecrets, PlanChanges, SteerService,
 };
-use shoal_model::control::{ServicePlan, Steering};
-use shoal_model::history::{SpecVersion, restored};
+use shoal_model::control::{PlannedTask, ServicePlan, Steering, TaskStep};
+use shoal_model::history::{Rollout, SpecVersion, restored};
+use shoal_model::schedule::{Run, RunState};
 use shoal_model::network::NetworkSpec;
 use shoal_model::secret::SecretKind;
-use shoal_model::{NetworkId, SecretId, Service, ServiceId};
+use shoal_model::{NetworkId, SecretId, ServiceId};
+use shoal_wire::v1::plan::{self as planned, Change, PLAN};
+use shoal_wire::v1::service as wire;
 use std::collections::BTreeMap;
 
 type NetworkNames = [(NetworkId, NetworkSpec)];
@@ -85,9 +87,9 @@ async fn plan(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult
     let warnings = body.warnings();
     body.done()?;
     let plans = ask(&api, request).await?;
-    let mut plans: Vec<_> = plans.iter().map(|plan| write_plan(plan, &networks)).collect();
-    plans.sort_by_cached_key(|plan| plan["Name"].as_str().map(str::to_owned));
-    Ok(Json(json!({ "Services": plans, "Warnings": warnings.take() })).into_response())
+    let mut services: Vec<_> = plans.into_iter().map(|plan| write_plan(plan, &networks)).collect();
+    services.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(Json(planned::Plan { services, warnings: warnings.take() }).into_response())
 }
 
 /// A network of the cluster. It is an overlay unless it names another driver.
@@ -125,71 +127,71 @@ async fn read_secrets(
     Ok(ids)
 }
 
-fn write_plan(plan: &ServicePlan, networks: &NetworkNames) -> Value {
+fn write_plan(plan: ServicePlan, networks: &NetworkNames) -> planned::ServicePlan {
     let (before, after) = (plan.before.as_ref(), plan.after.as_ref());
     let changes = after.map(|after| spec_diff::changes(before, after, networks));
-    let action = match (before, after) {
-        (None, _) => "create",
-        (_, None) => "remove",
-        _ if before == after => "none",
-        _ => "update",
+    let task = |task: PlannedTask| planned::PlannedTask {
+        name: task.name,
+        step: match task.step {
+            TaskStep::Start => planned::TaskStep::Start,
+            TaskStep::Stop => planned::TaskStep::Stop,
+            TaskStep::Replace => planned::TaskStep::Replace,
+            TaskStep::Move => planned::TaskStep::Move,
+            TaskStep::Wait => planned::TaskStep::Wait,
+        },
+        from: task.from,
+        to: task.to,
+        refusals: task.refusals.into_iter().map(write_refusal).collect(),
     };
-    let tasks = plan.tasks.iter().map(|task| {
-        let refusals = task.refusals.iter().map(|it| json!({ "Reason": it.reason, "Fix": it.fix }));
-        json!({
-            "Name": task.name,
-            "Step": task.step,
-            "From": task.from,
-            "To": task.to,
-            "Refusals": refusals.collect::<Value>(),
-        })
-    });
-    json!({
-        "Name": after.or(before).map(|spec| &spec.name),
-        "Action": action,
-        "Changes": changes.unwrap_or_default(),
-        "Tasks": tasks.collect::<Value>(),
-        "UnlistedTasks": plan.unlisted,
-        "KeptTasks": plan.kept,
-        "ServingMin": after.filter(|it| it.job.is_none()).and(before).map(|_| plan.serving_min),
-        "WaitSeconds": plan.waits_s,
-        "NextRun": plan.next_run.map(rfc3339),
-        "StartsRun": plan.starts_run,
-        "Obstacle": plan.obstacle,
-        "Unfinished": plan.unfinished,
-    })
+    planned::ServicePlan {
+        name: after.or(before).map(|spec| spec.name.clone()).unwrap_or_default(),
+        action: match (before, after) {
+            (None, _) => planned::Action::Create,
+            (_, None) => planned::Action::Remove,
+            _ if before == after => planned::Action::None,
+            _ => planned::Action::Update,
+        },
+        changes: changes.unwrap_or_default(),
+        tasks: plan.tasks.into_iter().map(task).collect(),
+        unlisted_tasks: plan.unlisted,
+        kept_tasks: plan.kept,
+        serving_min: after.filter(|it| it.job.is_none()).and(before).map(|_| plan.serving_min),
+        wait_seconds: plan.waits_s,
+        next_run: plan.next_run.map(rfc3339),
+        starts_run: plan.starts_run,
+        obstacle: plan.obstacle,
+        unfinished: plan.unfinished,
+    }
 }
 
-/// With its history and its runs, which a list of services leaves out.
-async fn whole_service(api: &Api, text: &str) -> ApiResult<Service> {
-    let id = cluster::service(api, text).await?.service.id;
-    Ok(ask(api, GetService(id)).await?.service)
-}
-
-fn between(old: &SpecVersion, new: &SpecVersion, networks: &NetworkNames) -> Vec<Value> {
+fn between(old: &SpecVersion, new: &SpecVersion, networks: &NetworkNames) -> Vec<Change> {
     spec_diff::changes(Some(&restored(&old.spec, &new.spec)), &new.spec, networks)
 }
 
-/// Oldest first. `Changes` compares a version with the one before, if that is kept.
-async fn history(State(api): State<Api>, Path(id): Path<String>) -> ApiResult {
-    let versions: Vec<_> = whole_service(&api, &id).await?.versions().collect();
+async fn history(api: Api, call: V1) -> ApiResult<Vec<wire::SpecVersion>> {
+    let versions: Vec<_> = cluster::service(&api, &call.name).await?.service.versions().collect();
     let networks = network_names(&api).await?;
     let rows = versions.iter().map(|version| {
         let before = versions.iter().find(|it| it.number + 1 == version.number);
-        json!({
-            "Version": version.number,
-            "CreatedAt": rfc3339(version.created_at),
-            "Rollout": version.rollout,
-            "Spec": service_out::service_spec(&version.spec),
-            "Changes": before.map(|before| between(before, version, &networks)),
-        })
+        wire::SpecVersion {
+            version: version.number,
+            created_at: rfc3339(version.created_at),
+            author: version.author.as_ref().map(ToString::to_string),
+            rollout: match version.rollout {
+                Rollout::Completed => wire::Rollout::Completed,
+                Rollout::Unfinished => wire::Rollout::Unfinished,
+                Rollout::Paused => wire::Rollout::Paused,
+                Rollout::Failed => wire::Rollout::Failed,
+            },
+            spec: crate::json::typed(service_out::service_spec(&version.spec)),
+            changes: before.map(|before| between(before, version, &networks)),
+        }
     });
-    Ok(Json(rows.collect::<Value>()).into_response())
+    Ok(rows.collect())
 }
 
-/// `to` is the current version unless it is given, and `from` the one before `to`.
-async fn diff(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
-    let service = whole_service(&api, &id).await?;
+async fn diff(api: Api, call: V1<wire::DiffQuery>) -> ApiResult<Vec<Change>> {
+    let service = cluster::service(&api, &call.name).await?.service;
     let version = |number: u64| {
         let name = &service.spec.name;
         service.versions().find(|version| version.number == number).ok_or_else(|| {
@@ -198,52 +200,52 @@ async fn diff(State(api): State<Api>, Path(id): Path<String>, params: Params) ->
             ))
         })
     };
-    let to = version(params.number("to")?.unwrap_or(service.history.replaced + 1))?;
-    let from = version(params.number("from")?.unwrap_or((to.number - 1).max(1)))?;
-    Ok(Json(between(&from, &to, &network_names(&api).await?)).into_response())
+    let to = version(call.query.to.unwrap_or(service.history.replaced + 1))?;
+    let from = version(call.query.from.unwrap_or((to.number - 1).max(1)))?;
+    Ok(between(&from, &to, &network_names(&api).await?))
 }
 
-async fn steer(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
-    let steering = match (params.get("action"), params.number("to")?) {
-        (Some("pause"), None) => Steering::Pause,
-        (Some("resume"), None) => Steering::Resume,
-        (Some("abort"), None) => Steering::Abort,
-        (Some("rollback"), Some(number)) => Steering::RollBackTo(number),
-        _ => {
-            let reason = "expected pause, resume, abort, or rollback with `to`";
-            return Err(ApiError::field("action", reason));
-        }
+async fn steer(api: Api, call: V1<wire::SteerQuery>) -> ApiResult<()> {
+    let steering = match (call.query.action, call.query.to) {
+        (wire::SteerAction::Pause, None) => Steering::Pause,
+        (wire::SteerAction::Resume, None) => Steering::Resume,
+        (wire::SteerAction::Abort, None) => Steering::Abort,
+        (wire::SteerAction::Rollback, Some(number)) => Steering::RollBackTo(number),
+        _ => return Err(ApiError::field("to", "give it with the action `rollback`, and no other")),
     };
-    let id = cluster::service(&api, &id).await?.service.id;
-    ask(&api, SteerService { id, steering }).await?;
-    Ok(StatusCode::NO_CONTENT.into_response())
+    let id = cluster::service(&api, &call.name).await?.service.id;
+    ask(&api, SteerService { id, steering }).await
 }
 
-async fn runs(State(api): State<Api>, Path(id): Path<String>) -> ApiResult {
-    let service = whole_service(&api, &id).await?;
+async fn runs(api: Api, call: V1) -> ApiResult<wire::Runs> {
+    let service = cluster::service(&api, &call.name).await?.service;
     let Some(schedule) = &service.spec.schedule else {
         let name = &service.spec.name;
         return Err(ApiError::bad_request(format!("service `{name}` has no schedule")));
     };
-    let rows = service.runs.log.iter().map(|run| {
-        json!({
-            "Run": run.number,
-            "Due": rfc3339(run.due),
-            "Manual": run.request.is_some(),
-            "State": run.state,
-            "StartedAt": run.started_at.map(rfc3339),
-            "EndedAt": run.ended_at.map(rfc3339),
-        })
-    });
+    let write = |run: &Run| wire::Run {
+        run: run.number,
+        due: rfc3339(run.due),
+        manual: run.request.is_some(),
+        state: match run.state {
+            RunState::Waiting => wire::RunState::Waiting,
+            RunState::Running => wire::RunState::Running,
+            RunState::Completed => wire::RunState::Completed,
+            RunState::Failed => wire::RunState::Failed,
+            RunState::Replaced => wire::RunState::Replaced,
+            RunState::Skipped => wire::RunState::Skipped,
+        },
+        started_at: run.started_at.map(rfc3339),
+        ended_at: run.ended_at.map(rfc3339),
+    };
     let next = service.runs.next_due(schedule).map(rfc3339);
-    Ok(Json(json!({ "Runs": rows.collect::<Value>(), "Next": next })).into_response())
+    Ok(wire::Runs { runs: service.runs.log.iter().map(write).collect(), next })
 }
 
-/// Answers with the number of the new run.
-async fn run(State(api): State<Api>, Path(id): Path<String>) -> ApiResult {
-    let (id, request) = (cluster::service(&api, &id).await?.service.id, rand::random());
+async fn run(api: Api, call: V1) -> ApiResult<wire::NewRun> {
+    let (id, request) = (cluster::service(&api, &call.name).await?.service.id, rand::random());
     ask(&api, SteerService { id, steering: Steering::Run { request } }).await?;
     let log = ask(&api, GetService(id)).await?.service.runs.log;
-    let number = log.iter().find(|run| run.request == Some(request)).map(|run| run.number);
-    Ok((StatusCode::CREATED, Json(json!({ "Run": number }))).into_response())
+    let run = log.iter().find(|run| run.request == Some(request)).map(|run| run.number);
+    Ok(wire::NewRun { run })
 }

@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use shoal_model::control::request::{CreateSecret, ListSecrets, RemoveSecret, UpdateSecret};
 use shoal_model::secret::SecretKind;
 use shoal_model::{Secret, SecretId};
+use shoal_wire::v1::cluster::{UPDATE_CONFIG, UPDATE_SECRET};
 
 /// An update under this prefix may bring new data. Docker's may not.
 const OWN: &str = "/shoal/v1";

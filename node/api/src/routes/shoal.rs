@@ -1,172 +1,180 @@
-//! Extensions to Docker's API: `/shoal/v1/…`. Bodies are the model's own types as JSON.
+//! The smaller routes of `/shoal/v1`: explanations, volumes, tokens, images between nodes, the mesh and usage.
 
 use crate::cluster::{self, ask};
+use crate::edge::caller::Permission::{Read, ReadSensitive, Write};
+use crate::edge::table::Route;
+use crate::edge::v1::{V1, v1};
 use crate::error::{ApiError, ApiResult};
-use crate::json::Json;
-use crate::request::Params;
-use crate::routing::{delete, get, post};
 use crate::state::Api;
-use crate::stream::json_lines;
-use axum::Router;
-use axum::extract::{Path, State};
-use axum::response::IntoResponse;
-use futures_util::{StreamExt, future};
-use http::StatusCode;
-use serde_json::{Value, json};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use futures_util::future;
 use shoal_model::cluster::JoinSecret;
 use shoal_model::control::request::{
     ExplainService, NetworkCheck, RebindVolume, RemoveVolume, RotateNetworkKeys, UpdateCluster,
 };
-use shoal_model::control::{NodeNetworkView, WatchEvent, WatchRequest};
-use shoal_model::images::Source;
+use shoal_model::control::{NodeNetworkView, NodeRefusal, TaskExplanation};
+use shoal_model::images::{CopyProgress, SecondCopy, Source};
 use shoal_model::reference::Reference;
+use shoal_model::task::Refusal;
 use shoal_model::volume::SlotKey;
-use shoal_model::{NodeRole, NodeState};
-use shoal_overlay_net::NodeNetCheck;
+use shoal_model::{Node, NodeRole, NodeState, Volume};
+use shoal_overlay_net::{NodeNetCheck, PeerCheck, PeerPath};
+use shoal_wire::v1::{cluster as wire, image, mesh, plan, service, usage};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 /// How often, and how far apart, a check asks again while a change is on its way to a node.
 const CATCH_UP_ROUNDS: usize = 20;
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(50);
 
-pub(super) fn routes() -> Router<Api> {
-    Router::new()
-        .route("/shoal/v1/services/{id}/explain", get(explain))
-        .route("/shoal/v1/services/{id}/rebind-volume", post(rebind_volume))
-        .route("/shoal/v1/services/{id}/second-copy", get(second_copy))
-        .route("/shoal/v1/images/push", post(push_image))
-        .route("/shoal/v1/volumes", get(volumes))
-        .route("/shoal/v1/volumes/{id}", delete(remove_volume))
-        .route("/shoal/v1/tokens", get(tokens))
-        .route("/shoal/v1/tokens/rotate", post(rotate_token))
-        .route("/shoal/v1/usage", get(usage))
-        .route("/shoal/v1/watch", get(watch))
-        .route("/shoal/v1/net/check", get(net_check))
-        .route("/shoal/v1/net/rotate-keys", post(rotate_keys))
-        .route("/shoal/v1/debug/actors", get(debug))
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        // Reasons quote the errors of tasks.
+        v1(&service::EXPLAIN, ReadSensitive, explain),
+        v1(&service::REBIND_VOLUME, Write, rebind_volume),
+        v1(&image::SECOND_COPY, Read, second_copy),
+        v1(&image::PUSH, Write, push_image),
+        v1(&wire::VOLUMES, Read, volumes),
+        v1(&wire::REMOVE_VOLUME, Write, remove_volume),
+        v1(&wire::TOKENS, Read, tokens),
+        v1(&wire::ROTATE_TOKEN, Write, rotate_token),
+        v1(&usage::USAGE, Read, usage),
+        v1(&mesh::CHECK, Read, net_check),
+        v1(&mesh::ROTATE_KEYS, Write, rotate_keys),
+    ]
 }
 
-async fn explain(State(api): State<Api>, Path(id): Path<String>) -> ApiResult {
-    let id = cluster::service(&api, &id).await?.service.id;
-    Ok(Json(ask(&api, ExplainService(id)).await?).into_response())
+async fn explain(api: Api, call: V1) -> ApiResult<service::Explanation> {
+    let id = cluster::service(&api, &call.name).await?.service.id;
+    let node = |node: NodeRefusal| service::NodeRefusals {
+        node_id: node.node_id.to_string(),
+        node_name: node.node_name,
+        refusals: node.refusals.into_iter().map(write_refusal).collect(),
+    };
+    let task = |task: TaskExplanation| service::TaskExplanation {
+        task_id: task.task_id.to_string(),
+        name: task.name,
+        state: task.state,
+        reason: task.reason,
+        fix: task.fix,
+        nodes: task.nodes.into_iter().map(node).collect(),
+        recovered: task.recovered,
+    };
+    let found = ask(&api, ExplainService(id)).await?;
+    let tasks = found.tasks.into_iter().map(task).collect();
+    Ok(service::Explanation { summary: found.summary, tasks })
 }
 
-/// Brings an image to every node that is not down.
-async fn push_image(State(api): State<Api>, params: Params) -> ApiResult {
-    let name = Reference::parse(params.get("name").unwrap_or_default());
-    let name = name.map_err(|err| ApiError::field("name", err))?;
-    let (mut names, mut nodes) = (Vec::new(), Vec::new());
-    for node in cluster::nodes(&api).await?.into_iter().map(|view| view.node) {
-        let addr = node.description.as_ref().and_then(|description| description.bulk_addr);
-        if let Some(addr) = addr.filter(|_| node.status.state != NodeState::Down) {
+pub(super) fn write_refusal(Refusal { filter, reason, fix, nodes }: Refusal) -> plan::Refusal {
+    plan::Refusal { filter: <&str>::from(filter).to_owned(), reason, fix, nodes }
+}
+
+async fn push_image(api: Api, call: V1<image::ImageQuery>) -> ApiResult<image::Pushed> {
+    let name = Reference::parse(&call.query.name).map_err(|err| ApiError::field("name", err))?;
+    let (mut names, mut sources) = (Vec::new(), Vec::new());
+    for node in nodes_by_name(&api).await?.iter().filter(|it| it.status.state != NodeState::Down) {
+        if let Ok(addr) = bulk_addr(node) {
+            let key = Some(node.public_key_digest);
             names.push(node.display_name());
-            nodes.push(Source {
-                node_id: node.id,
-                addr,
-                origin: false,
-                key: Some(node.public_key_digest),
-            });
+            sources.push(Source { node_id: node.id, addr, origin: false, key });
         }
     }
-    let (digest, taken) = api.cluster.push_image(name, nodes).await?;
-    let mut rows: Vec<_> = names.into_iter().zip(taken).collect();
-    rows.sort_by(|a, b| a.0.cmp(&b.0));
-    let rows = rows.into_iter().map(|(node, taken)| match taken {
-        Ok(bytes) => json!({ "node": node, "bytes": bytes }),
-        Err(error) => json!({ "node": node, "error": error.message }),
+    let (digest, taken) = api.cluster.push_image(name, sources).await?;
+    let nodes = names.into_iter().zip(taken).map(|(node_name, taken)| match taken {
+        Ok(bytes) => image::NodePush { node_name, bytes, error: None },
+        Err(error) => image::NodePush { node_name, bytes: 0, error: Some(error.message) },
     });
-    Ok(Json(json!({ "digest": digest, "nodes": rows.collect::<Vec<_>>() })).into_response())
+    Ok(image::Pushed { digest: digest.to_string(), nodes: nodes.collect() })
 }
 
-async fn rebind_volume(
-    State(api): State<Api>,
-    Path(id): Path<String>,
-    params: Params,
-) -> ApiResult {
-    let Some(name) = params.get("name") else {
-        return Err(ApiError::bad_request("`name` is required: the name of the volume"));
-    };
-    let Some(slot) = params.number("slot")? else {
-        return Err(ApiError::bad_request("`slot` is required: the number of the slot"));
-    };
-    let service_id = cluster::service(&api, &id).await?.service.id;
-    let (slot, node_is_off) = (SlotKey { service_id, slot }, params.flag("node-is-off"));
-    let request = RebindVolume { slot, name: name.to_owned(), node_is_off };
-    ask(&api, request).await?;
-    Ok(StatusCode::NO_CONTENT.into_response())
+async fn nodes_by_name(api: &Api) -> ApiResult<Vec<Node>> {
+    let mut nodes: Vec<_> = cluster::nodes(api).await?.into_iter().map(|view| view.node).collect();
+    nodes.sort_by_cached_key(Node::display_name);
+    Ok(nodes)
 }
 
-async fn second_copy(State(api): State<Api>, Path(id): Path<String>) -> ApiResult {
-    let service_id = cluster::service(&api, &id).await?.service.id;
-    Ok(Json(api.cluster.second_copy(service_id).await?).into_response())
+fn bulk_addr(node: &Node) -> ApiResult<SocketAddr> {
+    let addr = node.description.as_ref().and_then(|description| description.bulk_addr);
+    addr.ok_or_else(|| ApiError::unavailable("its address is not known"))
 }
 
-async fn volumes(State(api): State<Api>) -> ApiResult {
-    Ok(Json(cluster::volumes(&api).await?).into_response())
+async fn rebind_volume(api: Api, call: V1<service::RebindQuery>) -> ApiResult<()> {
+    let service::RebindQuery { slot, name, node_is_off } = call.query;
+    let service_id = cluster::service(&api, &call.name).await?.service.id;
+    ask(&api, RebindVolume { slot: SlotKey { service_id, slot }, name, node_is_off }).await
 }
 
-async fn remove_volume(State(api): State<Api>, Path(id): Path<String>) -> ApiResult {
-    let id = cluster::volume(&api, &id).await?.id;
-    ask(&api, RemoveVolume { id }).await?;
-    Ok(StatusCode::NO_CONTENT.into_response())
+async fn second_copy(api: Api, call: V1) -> ApiResult<image::SecondCopy> {
+    let service_id = cluster::service(&api, &call.name).await?.service.id;
+    Ok(match api.cluster.second_copy(service_id).await? {
+        SecondCopy::Done => image::SecondCopy::Done,
+        SecondCopy::Unknown => image::SecondCopy::Unknown,
+        SecondCopy::Missing { image, holder, progress } => {
+            let progress = match progress {
+                CopyProgress::Impossible => image::CopyProgress::Impossible,
+                CopyProgress::Ordered => image::CopyProgress::Ordered,
+                CopyProgress::Transferring => image::CopyProgress::Transferring,
+            };
+            image::SecondCopy::Missing { image: image.familiar(), holder, progress }
+        }
+    })
 }
 
-/// For each role, why its join token is unusable; empty if it is valid.
-async fn tokens(State(api): State<Api>) -> ApiResult {
+async fn volumes(api: Api, _: V1) -> ApiResult<Vec<wire::Volume>> {
+    Ok(cluster::volumes(&api).await?.into_iter().map(write_volume).collect())
+}
+
+pub(super) fn write_volume(volume: Volume) -> wire::Volume {
+    let slot = |it: &SlotKey| wire::Slot { service_id: it.service_id.to_string(), slot: it.slot };
+    wire::Volume {
+        id: volume.id.to_string(),
+        name: volume.name,
+        node_id: volume.node_id.to_string(),
+        created_at: crate::time::rfc3339(volume.meta.created_at),
+        driver: volume.driver,
+        labels: volume.labels,
+        options: volume.options,
+        bound_slots: volume.bound_slots.iter().map(slot).collect(),
+        materialized: volume.materialized,
+    }
+}
+
+async fn remove_volume(api: Api, call: V1) -> ApiResult<()> {
+    ask(&api, RemoveVolume { id: cluster::volume(&api, &call.name).await?.id }).await
+}
+
+async fn tokens(api: Api, _: V1) -> ApiResult<wire::TokenStates> {
     let cluster = cluster::cluster(&api).await?;
     let now = crate::time::now();
-    let trouble = |secret: &JoinSecret| match (secret.expires_at, secret.uses_left) {
-        (Some(end), _) if now > end => "has expired",
-        (_, Some(0)) => "is used up",
-        _ => "",
+    let state = |secret: &JoinSecret| match (secret.expires_at, secret.uses_left) {
+        (Some(end), _) if now > end => wire::TokenState::Expired,
+        (_, Some(0)) => wire::TokenState::UsedUp,
+        _ => wire::TokenState::Valid,
     };
-    let worker = trouble(&cluster.worker_secret);
-    let manager = trouble(&cluster.manager_secret);
-    Ok(Json(json!({ "worker": worker, "manager": manager })).into_response())
+    let (worker, manager) = (state(&cluster.worker_secret), state(&cluster.manager_secret));
+    Ok(wire::TokenStates { worker, manager })
 }
 
-/// A new token of one role (`role`), with an expiry (`expires_s`: seconds from now) or a number of uses (`uses`) if
-/// wanted.
-async fn rotate_token(State(api): State<Api>, params: Params) -> ApiResult {
-    let role = match params.get("role") {
-        Some("worker") => NodeRole::Worker,
-        Some("manager") => NodeRole::Manager,
-        _ => return Err(ApiError::field("role", "expected worker or manager")),
+async fn rotate_token(api: Api, call: V1<wire::RotateTokenQuery>) -> ApiResult<wire::NewToken> {
+    let wire::RotateTokenQuery { role, expires_seconds, uses } = call.query;
+    let role = match role {
+        wire::Role::Worker => NodeRole::Worker,
+        wire::Role::Manager => NodeRole::Manager,
     };
-    let expires_at = params
-        .number::<u64>("expires_s")?
-        .map(|seconds| crate::time::now().plus(Duration::from_secs(seconds)));
-    let current = cluster::cluster(&api).await?;
+    let expiry = |seconds| crate::time::now().plus(Duration::from_secs(seconds));
     let request = UpdateCluster {
         rotate_worker_token: role == NodeRole::Worker,
         rotate_manager_token: role == NodeRole::Manager,
-        token_expires_at: expires_at,
-        token_uses: params.number("uses")?,
-        ..UpdateCluster::of(&current)
+        token_expires_at: expires_seconds.map(expiry),
+        token_uses: uses,
+        ..UpdateCluster::of(&cluster::cluster(&api).await?)
     };
     ask(&api, request).await?;
     let changed = cluster::cluster(&api).await?;
-    let token = api.cluster.join_token(&changed, role);
-    Ok(Json(json!({ "Token": token })).into_response())
+    Ok(wire::NewToken { token: api.cluster.join_token(&changed, role) })
 }
 
-/// One line `{"Version": N}` per change of the managers' store, the first at once.
-async fn watch(State(api): State<Api>, params: Params) -> ApiResult {
-    cluster::require_manager(&api)?;
-    let service_id = match params.get("service") {
-        Some(text) => Some(cluster::service(&api, text).await?.service.id),
-        None => None,
-    };
-    let events = api.cluster.watch(WatchRequest { service_id }).await?;
-    let lines = events.map(|event| match event {
-        Ok(WatchEvent::Changed { version }) => Ok(json!({ "Version": version })),
-        Err(err) => Err(err.into()),
-    });
-    Ok(json_lines(&api, lines))
-}
-
-/// The leader's view of every node's networks, and every node's report on the paths to its peers.
-async fn net_check(State(api): State<Api>) -> ApiResult {
+async fn net_check(api: Api, _: V1) -> ApiResult<mesh::MeshCheck> {
     let mut known = ask(&api, NetworkCheck).await?;
     for _ in 0..CATCH_UP_ROUNDS {
         if !known.iter().any(is_behind) {
@@ -175,29 +183,62 @@ async fn net_check(State(api): State<Api>) -> ApiResult {
         tokio::time::sleep(CATCH_UP_PAUSE).await;
         catch_up(&mut known, &ask(&api, NetworkCheck).await?);
     }
-    let nodes = cluster::nodes(&api).await?;
-    let asked = nodes.iter().map(async |view| {
-        let id = view.node.id;
-        let description = view.node.description.as_ref();
-        let answer = match description.and_then(|description| description.bulk_addr) {
-            Some(addr) => api.cluster.net_check(id, addr).await,
-            None => Err(cluster::no_answer("its address is not known")),
-        };
-        let (said, error) = match answer {
-            Ok(said) => (said, None),
-            Err(err) => (NodeNetCheck::default(), Some(err.message)),
-        };
-        json!({
-            "NodeID": id,
-            "Name": view.node.display_name(),
-            "State": view.node.status.state.as_str(),
-            "Peers": said.peers,
-            "TakenPorts": said.taken_ports,
-            "Error": error,
-        })
+    let nodes = nodes_by_name(&api).await?;
+    let asked = nodes.iter().map(async |node| {
+        let report = async { Ok(api.cluster.net_check(node.id, bulk_addr(node)?).await?) };
+        write_check(node, known.iter().find(|view| view.node_id == node.id), report.await)
     });
-    let checks = future::join_all(asked).await;
-    Ok(Json(json!({ "Nodes": known, "Checks": checks })).into_response())
+    Ok(mesh::MeshCheck { nodes: future::join_all(asked).await })
+}
+
+fn write_check(
+    node: &Node,
+    view: Option<&NodeNetworkView>,
+    report: ApiResult<NodeNetCheck>,
+) -> mesh::NodeCheck {
+    let error = report.as_ref().err().map(ToString::to_string);
+    let NodeNetCheck { peers, taken_ports } = report.unwrap_or_default();
+    let device = view.and_then(|view| view.wireguard.as_ref());
+    mesh::NodeCheck {
+        id: node.id.to_string(),
+        name: node.display_name(),
+        state: node.status.state.as_str().to_owned(),
+        ipv4: view.and_then(|view| Some(view.mesh?.ipv4)),
+        ipv6: view.and_then(|view| Some(view.mesh?.ipv6)),
+        wire_guard: device.map(|device| mesh::WireGuard {
+            public_key: BASE64_STANDARD.encode(device.public_key),
+            port: device.port,
+            backend: device.backend.as_str().to_owned(),
+        }),
+        applied_version: view.and_then(|view| Some(view.applied?.0)),
+        wanted_version: view.map_or(0, |view| view.wanted.0),
+        peers: peers.into_iter().map(write_peer).collect(),
+        taken_ports: taken_ports.iter().map(ToString::to_string).collect(),
+        error,
+    }
+}
+
+fn write_peer(peer: PeerCheck) -> mesh::Peer {
+    let (path, relay_id) = match peer.path {
+        PeerPath::Direct => (mesh::PeerPath::Direct, None),
+        PeerPath::Relay(by) => (mesh::PeerPath::Relay, Some(by.to_string())),
+        PeerPath::None => (mesh::PeerPath::None, None),
+    };
+    mesh::Peer {
+        id: peer.node_id.to_string(),
+        name: peer.name,
+        path,
+        relay_id,
+        endpoint: peer.endpoint,
+        handshake_age_ms: peer.handshake_age_ms,
+        round_trip_us: peer.rtt_p50_us,
+        mtu: peer.mtu,
+        received_bytes: peer.rx_bytes,
+        sent_bytes: peer.tx_bytes,
+        probes_sent: peer.probes_sent,
+        probes_answered: peer.probes_answered,
+        suspect: peer.suspect,
+    }
 }
 
 fn is_behind(view: &NodeNetworkView) -> bool {
@@ -213,41 +254,32 @@ fn catch_up(known: &mut [NodeNetworkView], later: &[NodeNetworkView]) {
     }
 }
 
-/// One reading of every node and its containers. A node that gives none has an `error`.
-async fn usage(State(api): State<Api>) -> ApiResult {
-    let mut nodes = cluster::nodes(&api).await?;
-    nodes.sort_by_cached_key(|view| view.node.display_name());
-    let asked = nodes.iter().map(async |view| {
-        let node = &view.node;
-        let answer = match node.description.as_ref().and_then(|description| description.bulk_addr) {
-            // Waiting for it would hold up every reading.
-            _ if node.status.state == NodeState::Down => Err("it is down".to_owned()),
-            Some(addr) => api.cluster.usage(node.id, addr).await.map_err(|err| err.message),
-            None => Err("its address is not known".to_owned()),
+async fn usage(api: Api, _: V1) -> ApiResult<Vec<usage::NodeUsage>> {
+    let nodes = nodes_by_name(&api).await?;
+    let asked = nodes.iter().map(async |node| {
+        let reading = match bulk_addr(node) {
+            // Waiting for a node that is down would hold up every reading.
+            _ if node.status.state == NodeState::Down => Err(ApiError::unavailable("it is down")),
+            Ok(addr) => api.cluster.usage(node.id, addr).await.map_err(ApiError::from),
+            Err(err) => Err(err),
         };
-        let said =
-            answer.and_then(|text| serde_json::from_str(&text).map_err(|err| err.to_string()));
-        let mut said = said.map_or_else(|error| json!({"error": error}), Value::Object);
-        said["id"] = json!(node.id);
-        said["name"] = json!(node.display_name());
-        said["state"] = json!(node.status.state.as_str());
-        said
+        usage::NodeUsage {
+            id: node.id.to_string(),
+            name: node.display_name(),
+            state: node.status.state.as_str().to_owned(),
+            error: reading.as_ref().err().map(ToString::to_string),
+            reading: reading.ok(),
+        }
     });
-    Ok(Json(Value::Array(future::join_all(asked).await)).into_response())
+    Ok(future::join_all(asked).await)
 }
 
-/// New WireGuard keys on every node, or on the one that `node` names.
-async fn rotate_keys(State(api): State<Api>, params: Params) -> ApiResult {
-    let node_id = match params.get("node") {
+async fn rotate_keys(api: Api, call: V1<mesh::RotateKeysQuery>) -> ApiResult<()> {
+    let node_id = match &call.query.node {
         Some(text) => Some(cluster::node(&api, text).await?.node.id),
         None => None,
     };
-    ask(&api, RotateNetworkKeys { node_id }).await?;
-    Ok(StatusCode::NO_CONTENT.into_response())
-}
-
-async fn debug(State(api): State<Api>) -> ApiResult {
-    Ok(Json(api.cluster.debug().await).into_response())
+    ask(&api, RotateNetworkKeys { node_id }).await
 }
 
 #[cfg(test)]

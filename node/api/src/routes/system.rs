@@ -12,10 +12,11 @@ use crate::stream::{json_records, json_stream_type};
 use crate::version::{API_VERSION, API_VERSION_MIN, ApiVersion};
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
-use futures_util::StreamExt;
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt, TryStreamExt as _};
 use http::{StatusCode, header};
 use serde_json::json;
-use shoal_engine::EventFilter;
+use shoal_engine::{EngineError, Event, EventFilter};
 use shoal_engine::event::EVENT_FILTER_KEYS;
 use shoal_engine::image::RegistryAuth;
 use shoal_model::cluster::FormerManager;
@@ -187,7 +188,7 @@ async fn events(State(api): State<Api>, params: Params, headers: http::HeaderMap
         let text = format!("`since` time ({since}) cannot be after `until` time ({until})");
         return Err(ApiError::bad_request(text));
     }
-    let events = api.engine.events(filter).await?;
+    let events = visible_events(&api, filter).await?;
     let version = params.version;
     let lines = events.filter_map(move |event| {
         let line = event.map(|event| local_out::event(&event, version)).map_err(ApiError::from);
@@ -195,6 +196,16 @@ async fn events(State(api): State<Api>, params: Params, headers: http::HeaderMap
     });
     let media_type = json_stream_type(&headers, version);
     Ok(json_records(&api, media_type, lines.boxed()))
+}
+
+/// A reader's filters are applied again after the redaction. Otherwise they would confirm a guess of a hidden text.
+async fn visible_events(
+    api: &Api,
+    filter: EventFilter,
+) -> ApiResult<BoxStream<'static, Result<Event, EngineError>>> {
+    let (filters, caller) = (filter.filters.clone(), api.caller.clone());
+    let events = api.engine.events(filter).await?.map_ok(move |event| caller.visible(event));
+    Ok(events.try_filter(move |event| std::future::ready(event.matches(&filters))).boxed())
 }
 
 /// Asks the registry that the body names whether it takes the body's credentials.

@@ -26,7 +26,7 @@ delete("/volumes/{name}", Write, remove),
 
 async fn list(State(api): State<Api>, params: Params) -> ApiResult {
     let filters = params.filters(&["name", "label", "dangling", "driver"])?;
-    let volumes = api.engine.volume_list(filters).await?;
+    let volumes = api.caller.visible(api.engine.volume_list(filters).await?);
     let volumes: Vec<Value> = volumes.iter().map(local_out::volume).collect();
     Ok(Json(json!({ "Volumes": volumes, "Warnings": null })).into_response())
 }
@@ -45,7 +45,7 @@ async fn create(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResu
 }
 
 async fn inspect(State(api): State<Api>, Path(name): Path<String>) -> ApiResult {
-    let volume = api.engine.volume_inspect(&name).await?;
+    let volume = api.caller.visible(api.engine.volume_inspect(&name).await?);
     Ok(Json(local_out::volume(&volume)).into_response())
 }
 

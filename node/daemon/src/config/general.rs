@@ -24,6 +24,13 @@ pub(super) const TABLE: &[Setting] = &[
         parse(v).map(|path| o.hosts.push(Host::Unix(path)))
     }),
     one("group").short('G').does("Group that may use unix sockets", |o, v| some(&mut o.group, v)),
+    switch("read-only-socket")
+        .does("Serve an API without secrets at RUN-ROOT/read-only/shoal.sock", |o, v| {
+            set(&mut o.read_only_socket, v)
+        }),
+    one("read-only-group").does("Group that may use the read-only socket, instead of --group", |o, v| {
+        some(&mut o.read_only_group, v)
+    }),
     switch("tlsverify")
         .does("Require client certificates on TCP", |o, v| some(&mut o.tls_verify, v)),
     switch("tls").does("The same as --tlsverify", |o, v| set(&mut o.tls, v)),

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use shoal_agent::images::Spread;
-use shoal_api::TaskDoor;
+use shoal_api::TaskTunnels;
 use shoal_engine::EngineHandle;
 use shoal_model::TaskId;
 use shoal_model::control::{LogLine, LogsRequest};
@@ -28,7 +28,7 @@ pub(super) struct BulkHandler {
     /// Signals when `managers` has changed.
     pub(super) control: Arc<dyn RpcHandler>,
     pub(super) spread: Spread,
-    pub(super) door: TaskDoor,
+    pub(super) tunnels: TaskTunnels,
 }
 
 impl BulkHandler {
@@ -95,9 +95,12 @@ impl RpcHandler for BulkHandler {
     async fn handle(&self, peer: Peer, method: Method, mut stream: RpcStream) {
         let served = match method {
             Method::TaskLogs => self.serve(stream).await,
-            Method::Usage => stream.reply(&super::usage::read(&self.engine).await).await,
+            Method::Usage => {
+                let json = |reading| serde_json::to_string(&reading).unwrap_or_default();
+                stream.reply(&super::usage::read(&self.engine).await.map(json)).await
+            }
             Method::NetCheck => stream.reply(&net_check(&self.engine).await).await,
-            Method::Reach => self.door.serve(stream).await,
+            Method::Reach => self.tunnels.serve(stream).await,
             Method::Pieces | Method::TakeImage => {
                 let Some(caller) = peer.identity else { return };
                 self.spread.serve(caller, method, stream).await

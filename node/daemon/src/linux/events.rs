@@ -108,6 +108,9 @@ fn event(change: &Change, time: Timestamp) -> Option<Event> {
     };
     let mut event =
         Event { scope: "swarm", ..Event::new(kind, action, id, time) }.with("name", name);
+    if let Some(author) = &change.author {
+        event = event.with("author", author.to_string());
+    }
     let (is_edited, old, new) = match (&change.before, &change.after) {
         (Some(Entity::Service(old)), Some(Entity::Service(new))) => {
             let is_edited = old.spec != new.spec || old.spec_version != new.spec_version;

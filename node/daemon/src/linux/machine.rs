@@ -8,7 +8,7 @@ use crate::machine::{KnownManagers, Machine, MeshPlace, Overlay, PortError, Port
 use async_trait::async_trait;
 use shoal_agent::images::Spread;
 use shoal_agent::{EngineRuntime, TaskRuntime};
-use shoal_api::TaskDoor;
+use shoal_api::TaskTunnels;
 use shoal_engine::EngineHandle;
 use shoal_manager::ManagerHandle;
 use shoal_model::Resources;
@@ -22,7 +22,7 @@ use std::sync::Arc;
 pub(crate) struct LinuxMachine {
     pub(crate) engine: EngineHandle,
     pub(crate) spread: Spread,
-    pub(crate) door: TaskDoor,
+    pub(crate) tunnels: TaskTunnels,
     pub(crate) disk: DiskWatch,
     pub(crate) overlay: OverlaySettings,
 }
@@ -35,7 +35,7 @@ impl Machine for LinuxMachine {
             managers: options.managers.clone(),
             control: options.control.clone(),
             spread: self.spread.clone(),
-            door: self.door.clone(),
+            tunnels: self.tunnels.clone(),
         };
         Ok(Arc::new(QuicPorts::open(options, Arc::new(bulk), Some(self.spread.clone()))?))
     }

@@ -1,43 +1,44 @@
 //! One reading of this node and its running containers, for `shoal top` and `shoal stats --cluster`.
 //!
-//! Nothing is sampled or kept: the client compares two readings. They are JSON, so any version may add a counter.
+//! Nothing is sampled or kept: the client compares two readings.
 
 use futures_util::{StreamExt, stream};
-use serde_json::{Value, json};
 use shoal_engine::{ContainerInfo, EngineHandle, ListFilter};
 use shoal_model::error::chain;
 use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_wire::v1::usage::{ContainerUsage, Reading};
 use std::time::Duration;
 
 const READS_AT_ONCE_MAX: usize = 16;
 /// One shim that hangs must not hide the node.
 const READ_MAX: Duration = Duration::from_secs(1);
 
-pub(crate) async fn read(engine: &EngineHandle) -> Result<String, RpcError> {
+pub(crate) async fn read(engine: &EngineHandle) -> Result<Reading, RpcError> {
     let failed = |err: &dyn std::error::Error| RpcError::new(ErrorCode::Internal, chain(err));
     let running = engine.list(ListFilter::default()).await.map_err(|err| failed(&err))?;
     let reads = stream::iter(running).map(|info| container(engine, info));
     let containers: Vec<_> = reads.buffered(READS_AT_ONCE_MAX).collect().await;
     let file = |path| std::fs::read_to_string(path).map_err(|err| failed(&err));
     let mut node = machine(&file("/proc/stat")?, &file("/proc/meminfo")?);
-    node["containers"] = containers.into_iter().flatten().collect();
-    Ok(node.to_string())
+    node.containers = containers.into_iter().flatten().collect();
+    Ok(node)
 }
 
-fn machine(stat: &str, meminfo: &str) -> Value {
+fn machine(stat: &str, meminfo: &str) -> Reading {
     // Guest time, which follows, is part of the user's.
     let ticks @ [_user, _nice, _system, idle, iowait, _irq, _softirq, _steal] =
         numbers(stat, "cpu ");
     let ticks: u64 = ticks.iter().sum();
     let ([total_kib], [free_kib]) =
         (numbers(meminfo, "MemTotal:"), numbers(meminfo, "MemAvailable:"));
-    json!({
-        "cpus": stat.lines().skip(1).filter(|line| line.starts_with("cpu")).count(),
-        "cpu_busy_ticks": ticks - idle - iowait,
-        "cpu_total_ticks": ticks,
-        "memory_bytes": total_kib.saturating_sub(free_kib) << 10,
-        "memory_total_bytes": total_kib << 10,
-    })
+    Reading {
+        cpus: stat.lines().skip(1).filter(|line| line.starts_with("cpu")).count() as u64,
+        cpu_busy_ticks: ticks - idle - iowait,
+        cpu_total_ticks: ticks,
+        memory_bytes: total_kib.saturating_sub(free_kib) << 10,
+        memory_total_bytes: total_kib << 10,
+        containers: Vec::new(),
+    }
 }
 
 /// The first numbers of the line that begins with `key`.
@@ -48,7 +49,7 @@ fn numbers<const N: usize>(text: &str, key: &str) -> [u64; N] {
 }
 
 /// Nothing for a container that has ended meanwhile.
-async fn container(engine: &EngineHandle, info: ContainerInfo) -> Option<Value> {
+async fn container(engine: &EngineHandle, info: ContainerInfo) -> Option<ContainerUsage> {
     let id = info.id.to_string();
     let stats = tokio::time::timeout(READ_MAX, engine.stats(&id)).await.ok()?.ok()?;
     let net = stats
@@ -59,16 +60,16 @@ async fn container(engine: &EngineHandle, info: ContainerInfo) -> Option<Value> 
         .block_devices
         .iter()
         .fold([0, 0], |[read, written], one| [read + one.read_bytes, written + one.write_bytes]);
-    Some(json!({
-        "id": id,
-        "name": info.name,
-        "service": info.config.owner.task().and(info.config.labels.get("com.docker.swarm.service.name")),
-        "read_ns": stats.read.0,
-        "cpu_ns": stats.cpu_total_ns,
-        "memory_bytes": stats.memory_usage_bytes.saturating_sub(stats.memory_inactive_file_bytes),
-        "memory_limit_bytes": stats.memory_limit_bytes,
-        "net_bytes": net,
-        "block_bytes": block,
-        "pids": stats.pids,
-    }))
+    Some(ContainerUsage {
+        id,
+        name: info.name,
+        service: info.config.owner.task().and(info.config.labels.get("com.docker.swarm.service.name")).cloned(),
+        read_ns: stats.read.0.try_into().unwrap_or(0),
+        cpu_ns: stats.cpu_total_ns,
+        memory_bytes: stats.memory_usage_bytes.saturating_sub(stats.memory_inactive_file_bytes),
+        memory_limit_bytes: stats.memory_limit_bytes,
+        net_bytes: net,
+        block_bytes: block,
+        pids: stats.pids,
+    })
 }

@@ -1,0 +1,326 @@
+//! Removes everything that may hold a password from the values that a reader gets.
+//!
+//! Each function builds a new value from the fields that are known to be harmless. A field that is added later is
+//! therefore hidden until somebody lists it here, or else fails to compile. Labels are shown, because discovery needs
+//! them. The errors of tasks and containers are not, because they quote commands, mount options and probes' output.
+
+use super::caller::Caller;
+use shoal_engine::info::{Health, VolumeInfo};
+use shoal_engine::{ContainerConfig, ContainerInfo, Event, EventType, HostConfig, LogConfig};
+use shoal_model::cluster::{JoinSecret, Redacted, RootCa};
+use shoal_model::control::{ControlResponse, ServiceView, WatchEvent};
+use shoal_model::probe::ProbeKind;
+use shoal_model::secret::Revision;
+use shoal_model::service::UpdateStatus;
+use shoal_model::spec::{ContainerSpec, LogDriver, Mount, MountKind};
+use shoal_model::task::ExitRecord;
+use shoal_model::{
+    Cluster, ClusterSpec, Labels, Secret, Service, ServiceSpec, Task, TaskSpec, TaskStatus, Volume,
+};
+use std::sync::Arc;
+
+/// Stands for a text that is not empty, so that a reader can still tell that there was an error.
+const HIDDEN: &str = "hidden on the read-only socket";
+
+/// A value that has a form for readers.
+pub(crate) trait Redact {
+    fn redacted(self) -> Self;
+}
+
+impl Caller {
+    /// The value as this caller may see it.
+    pub(crate) fn visible<T: Redact>(&self, value: T) -> T {
+        if self.is_reader() { value.redacted() } else { value }
+    }
+}
+
+impl<T: Redact> Redact for Vec<T> {
+    fn redacted(self) -> Self {
+        self.into_iter().map(T::redacted).collect()
+    }
+}
+
+impl<T: Redact> Redact for Box<T> {
+    fn redacted(self) -> Self {
+        Self::new((*self).redacted())
+    }
+}
+
+impl<T: Redact + Clone> Redact for Arc<T> {
+    fn redacted(self) -> Self {
+        Self::new(Self::unwrap_or_clone(self).redacted())
+    }
+}
+
+/// A frame of the managers for a reader. `None` for the kinds that no route of readers asks for.
+pub(crate) fn frame(frame: ControlResponse) -> Option<ControlResponse> {
+    use ControlResponse as Frame;
+    Some(match frame {
+        Frame::Cluster(it) => Frame::Cluster(it.redacted()),
+        Frame::Service(it) => Frame::Service(it.redacted()),
+        Frame::Services(it) => Frame::Services(it.redacted()),
+        Frame::Task(it) => Frame::Task(it.redacted()),
+        Frame::Tasks(it) => Frame::Tasks(it.redacted()),
+        Frame::Volume(it) => Frame::Volume(it.redacted()),
+        Frame::Volumes(it) => Frame::Volumes(it.redacted()),
+        Frame::Secrets(it) => Frame::Secrets(it.redacted()),
+        Frame::End
+        | Frame::SecretFound(_)
+        | Frame::Node(_)
+        | Frame::Nodes(_)
+        | Frame::Network(_)
+        | Frame::Networks(_)
+        | Frame::NetworkCheck(_) => frame,
+        _ => return None,
+    })
+}
+
+impl Redact for WatchEvent {
+    fn redacted(self) -> Self {
+        match self {
+            Self::Service(it) => Self::Service(it.redacted()),
+            Self::Task(it, networks) => Self::Task(it.redacted(), networks),
+            Self::Volume(it) => Self::Volume(it.redacted()),
+            Self::Secret(it) => Self::Secret(it.redacted()),
+            Self::Reset
+            | Self::Node(_)
+            | Self::Network(_)
+            | Self::Removed(..)
+            | Self::Synced(_) => self,
+        }
+    }
+}
+
+impl Redact for Cluster {
+    fn redacted(self) -> Self {
+        let root = |root: RootCa| RootCa { key_der: Redacted(Vec::new()), ..root };
+        let token = |token: JoinSecret| JoinSecret { secret: Redacted(String::new()), ..token };
+        Self {
+            id: self.id,
+            meta: self.meta,
+            // The address and the options of an external authority may hold credentials.
+            spec: ClusterSpec { external_cas: Vec::new(), ..self.spec },
+            root_ca: root(self.root_ca),
+            worker_secret: token(self.worker_secret),
+            manager_secret: token(self.manager_secret),
+            last_raft_id: self.last_raft_id,
+            former_fence: self.former_fence,
+            unlock_key: None,
+            root_rotation: None,
+            next_unlock_key: None,
+            version_before_key: None,
+            former_managers: self.former_managers,
+        }
+    }
+}
+
+impl Redact for ServiceView {
+    fn redacted(self) -> Self {
+        Self {
+            service: self.service.redacted(),
+            running_tasks: self.running_tasks,
+            desired_tasks: self.desired_tasks,
+            completed_tasks: self.completed_tasks,
+            crash_looping_tasks: self.crash_looping_tasks,
+        }
+    }
+}
+
+impl Redact for Service {
+    fn redacted(self) -> Self {
+        let status = |it: UpdateStatus| UpdateStatus { message: hidden(&it.message), ..it };
+        Self {
+            id: self.id,
+            meta: self.meta,
+            spec: self.spec.redacted(),
+            previous_spec: self.previous_spec.map(Redact::redacted),
+            spec_version: self.spec_version,
+            update_status: self.update_status.map(status),
+            vips: self.vips,
+            ports: self.ports,
+            pending_delete: self.pending_delete,
+            rerun_at: self.rerun_at,
+            history: Default::default(),
+            runs: self.runs,
+        }
+    }
+}
+
+impl Redact for ServiceSpec {
+    fn redacted(mut self) -> Self {
+        // Docker's client gives the command of a probe as a label.
+        for kind in [ProbeKind::Readiness, ProbeKind::Liveness] {
+            self.labels.remove(kind.label());
+        }
+        Self {
+            name: self.name,
+            labels: self.labels,
+            task: self.task.redacted(),
+            mode: self.mode,
+            update: self.update,
+            rollback: self.rollback,
+            has_rollback: self.has_rollback,
+            endpoint: self.endpoint,
+            on_partition: self.on_partition,
+            job: self.job,
+            schedule: self.schedule,
+            ..Self::default()
+        }
+    }
+}
+
+impl Redact for TaskSpec {
+    fn redacted(self) -> Self {
+        Self {
+            container: self.container.redacted(),
+            resources: self.resources,
+            restart: self.restart,
+            placement: self.placement,
+            log_driver: self.log_driver.map(|it| LogDriver { name: it.name, ..Default::default() }),
+            force_update: self.force_update,
+            networks: self.networks,
+            node_network: self.node_network,
+            local_networks: self.local_networks,
+            generic_resources: self.generic_resources,
+            ..Self::default()
+        }
+    }
+}
+
+impl Redact for ContainerSpec {
+    fn redacted(self) -> Self {
+        Self {
+            image: self.image,
+            labels: self.labels,
+            hostname: self.hostname,
+            user: self.user,
+            read_only: self.read_only,
+            privileged: self.privileged,
+            cap_add: self.cap_add,
+            cap_drop: self.cap_drop,
+            mounts: self.mounts.redacted(),
+            image_mounts: self.image_mounts,
+            secrets: self.secrets,
+            ..Self::default()
+        }
+    }
+}
+
+impl Redact for Mount {
+    fn redacted(mut self) -> Self {
+        match &mut self.kind {
+            MountKind::Volume { options, .. } => options.clear(),
+            MountKind::Bind { .. } | MountKind::Tmpfs { .. } => {}
+        }
+        self
+    }
+}
+
+impl Redact for Task {
+    fn redacted(self) -> Self {
+        // Apart from these two, a task has only ids, addresses, numbers and times.
+        Self { spec: self.spec.redacted(), status: self.status.redacted(), ..self }
+    }
+}
+
+impl Redact for TaskStatus {
+    fn redacted(self) -> Self {
+        let exit = |exit: ExitRecord| ExitRecord { reason: hidden(&exit.reason), ..exit };
+        Self {
+            state: self.state,
+            at: self.at,
+            message: self.state.as_str().to_owned(),
+            err: hidden(&self.err),
+            ready: self.ready,
+            restarts: self.restarts,
+            exits: self.exits.into_iter().map(exit).collect(),
+            container: self.container,
+            ports: self.ports,
+            refusals: self.refusals,
+            ..Self::default()
+        }
+    }
+}
+
+impl Redact for Volume {
+    fn redacted(self) -> Self {
+        Self { options: Labels::new(), ..self }
+    }
+}
+
+impl Redact for Secret {
+    fn redacted(self) -> Self {
+        let newest = Revision { number: self.newest.number, data: Redacted(Vec::new()) };
+        Self { id: self.id, meta: self.meta, spec: self.spec, newest, older: Vec::new() }
+    }
+}
+
+impl Redact for ContainerInfo {
+    fn redacted(mut self) -> Self {
+        self.state.error = hidden(&self.state.error);
+        self.state.health = self.state.health.map(|health| Health { log: Vec::new(), ..health });
+        // The other fields are what the engine has chosen: ids, addresses and paths.
+        Self { config: self.config.redacted(), path: String::new(), args: Vec::new(), ..self }
+    }
+}
+
+impl Redact for ContainerConfig {
+    fn redacted(self) -> Self {
+        let host = HostConfig {
+            network_mode: self.host.network_mode,
+            port_bindings: self.host.port_bindings,
+            publish_all_ports: self.host.publish_all_ports,
+            restart_policy: self.host.restart_policy,
+            auto_remove: self.host.auto_remove,
+            privileged: self.host.privileged,
+            cap_add: self.host.cap_add,
+            cap_drop: self.host.cap_drop,
+            read_only_rootfs: self.host.read_only_rootfs,
+            resources: self.host.resources,
+            log: LogConfig { driver: self.host.log.driver, ..LogConfig::default() },
+            ..HostConfig::default()
+        };
+        Self {
+            image: self.image,
+            hostname: self.hostname,
+            domainname: self.domainname,
+            user: self.user,
+            tty: self.tty,
+            labels: self.labels,
+            exposed_ports: self.exposed_ports,
+            network_disabled: self.network_disabled,
+            endpoints: self.endpoints,
+            networks: self.networks,
+            off_default_bridge: self.off_default_bridge,
+            off_none: self.off_none,
+            owner: self.owner,
+            host,
+            ..Self::default()
+        }
+    }
+}
+
+impl Redact for VolumeInfo {
+    fn redacted(self) -> Self {
+        Self { options: Labels::new(), ..self }
+    }
+}
+
+impl Redact for Event {
+    fn redacted(mut self) -> Self {
+        // The action of an exec ends with its command line, and that of a health check may end with its output.
+        let is_known = ["health_status: healthy", "health_status: unhealthy"].contains(&&*self.action);
+        if let Some(colon) = self.action.find(':').filter(|_| !is_known) {
+            self.action.truncate(colon);
+        }
+        // A reload lists the daemon's settings.
+        if self.kind == EventType::Daemon {
+            self.attributes.retain(|key, _| key == "name");
+        }
+        self
+    }
+}
+
+fn hidden(text: &str) -> String {
+    if text.is_empty() { String::new() } else { HIDDEN.to_owned() }
+}

@@ -1,0 +1,98 @@
+//! The watch: the cluster's objects as they change, one on each line.
+
+use super::shoal::write_volume;
+use crate::cluster;
+use crate::convert::service_out::{self, ServiceDetail};
+use crate::convert::{network_out, node, secret, task_out};
+use crate::edge::caller::Permission::Read;
+use crate::edge::table::Route;
+use crate::edge::v1::{query, v1_raw};
+use crate::error::{ApiError, ApiResult};
+use crate::state::Api;
+use crate::stream::streaming;
+use axum::extract::State;
+use futures_util::StreamExt as _;
+use http::Uri;
+use shoal_model::Version;
+use shoal_model::control::{WatchEvent, WatchKind, WatchRequest, WatchStart};
+use shoal_model::secret::SecretKind;
+use shoal_wire::v1::watch::{Kind, WATCH, WatchLine, WatchQuery};
+use shoal_wire::v1::word;
+
+const KINDS: [(Kind, WatchKind); 7] = [
+    (Kind::Service, WatchKind::Service),
+    (Kind::Task, WatchKind::Task),
+    (Kind::Node, WatchKind::Node),
+    (Kind::Network, WatchKind::Network),
+    (Kind::Volume, WatchKind::Volume),
+    (Kind::Secret, WatchKind::Secret),
+    (Kind::Config, WatchKind::Config),
+];
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![v1_raw(&WATCH, Read, watch)]
+}
+
+async fn watch(State(api): State<Api>, uri: Uri) -> ApiResult {
+    let WatchQuery { kinds, service, since, changes_only } = query(&uri)?;
+    let kinds = match kinds {
+        Some(words) => words.split(',').map(read_kind).collect::<ApiResult<_>>()?,
+        None => KINDS.map(|(_, kind)| kind).into(),
+    };
+    let start = match since {
+        Some(position) => WatchStart::After(Version(position)),
+        None if changes_only => WatchStart::Now,
+        None => WatchStart::Snapshot,
+    };
+    let service_id = match service.filter(|text| !text.is_empty()) {
+        // An id is not looked up, so that a watch can resume after the service has been removed.
+        Some(text) => Some(match text.parse() {
+            Ok(id) if since.is_some() => id,
+            _ => cluster::service(&api, &text).await?.service.id,
+        }),
+        None => None,
+    };
+    let events = cluster::watch(&api, WatchRequest { kinds, service_id, start })?;
+    let lines = events.map(|event| {
+        let line = event.map_or_else(|err| WatchLine::Error(ApiError::from(err).to_v1()), write);
+        let mut line = serde_json::to_vec(&line).unwrap_or_default();
+        line.push(b'\n');
+        line.into()
+    });
+    Ok(streaming(&api, "application/jsonl", lines))
+}
+
+fn read_kind(text: &str) -> ApiResult<WatchKind> {
+    let found = KINDS.into_iter().find(|(kind, _)| word(kind) == text);
+    found.map(|(_, kind)| kind).ok_or_else(|| {
+        let known = KINDS.map(|(kind, _)| word(&kind)).join(", ");
+        ApiError::field("kinds", format!("`{text}`: expected some of {known}"))
+    })
+}
+
+fn write(event: WatchEvent) -> WatchLine {
+    match event {
+        WatchEvent::Reset => WatchLine::Reset,
+        WatchEvent::Service(view) => {
+            let detail = ServiceDetail { status: true, defaults: false };
+            WatchLine::Service(Box::new(crate::json::typed(service_out::service(&view, detail))))
+        }
+        WatchEvent::Task(task, networks) => {
+            WatchLine::Task(Box::new(crate::json::typed(task_out::task(&task, &networks))))
+        }
+        WatchEvent::Node(view) => WatchLine::Node(Box::new(crate::json::typed(node::node(&view)))),
+        WatchEvent::Network(network) => {
+            WatchLine::Network(Box::new(crate::json::typed(network_out::summary(&network))))
+        }
+        WatchEvent::Volume(volume) => WatchLine::Volume(Box::new(write_volume(*volume))),
+        WatchEvent::Secret(it) => match it.spec.kind {
+            SecretKind::Secret => WatchLine::Secret(Box::new(crate::json::typed(secret::write(&it)))),
+            SecretKind::Config => WatchLine::Config(Box::new(crate::json::typed(secret::write(&it)))),
+        },
+        WatchEvent::Removed(kind, key) => {
+            let found = KINDS.into_iter().find(|(_, known)| *known == kind);
+            WatchLine::Removed { kind: found.map_or(Kind::Task, |it| it.0), id: key.id_text() }
+        }
+        WatchEvent::Synced(Version(position)) => WatchLine::Synced { position },
+    }
+}
