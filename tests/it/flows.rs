@@ -235,7 +235,7 @@ async fn change_keys(test: &TestCluster) {
         let shown =
             netcheck::get(test.cluster().host("manager1").unwrap(), "/shoal/v1/net/check").await?;
         let nodes = shown["Nodes"].as_array().cloned().unwrap_or_default();
-        Ok(nodes.iter().map(|node| node["wireguard"]["public_key"].to_string()).collect())
+        Ok(nodes.iter().map(|node| node["WireGuard"]["PublicKey"].to_string()).collect())
     };
     let before = eventually("there are keys", keys).await;
     test.shoal("manager1", "net rotate-keys").await;

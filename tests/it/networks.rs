@@ -550,13 +550,13 @@ fn root_mesh_is_checked_and_its_keys_are_changed_on_demand() {
             let nodes = value["Nodes"].as_array().unwrap().clone();
             // The kernel's device where there is one: the daemon uses it by default.
             let kernels = std::path::Path::new("/sys/module/wireguard").exists();
-            let expected = if kernels { "Kernel" } else { "Userspace" };
+            let expected = if kernels { "kernel" } else { "userspace" };
             for node in &nodes {
-                assert_eq!(node["wireguard"]["backend"], expected, "{node}");
+                assert_eq!(node["WireGuard"]["Backend"], expected, "{node}");
             }
             nodes
                 .iter()
-                .map(|node| node["wireguard"]["public_key"].to_string())
+                .map(|node| node["WireGuard"]["PublicKey"].to_string())
                 .collect::<BTreeSet<_>>()
         };
         let before = keys().await;

@@ -186,9 +186,8 @@ pub(crate) async fn mesh(test: &TestCluster) -> BTreeMap<String, Both> {
     nodes
         .iter()
         .map(|node| {
-            let mesh = &node["mesh"];
-            let text = format!("{} {}", mesh["ipv4"], mesh["ipv6"]).replace('"', "");
-            let name = node["name"].as_str().unwrap().to_owned();
+            let text = format!("{} {}", node["IPv4"], node["IPv6"]).replace('"', "");
+            let name = node["Name"].as_str().unwrap().to_owned();
             (name, Both::found_in(&text))
         })
         .collect()

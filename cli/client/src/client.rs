@@ -18,7 +18,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use shoal_model::error::{chain, printable};
+use shoal_wire::v1::{self, ERROR_CODE_HEADER, Endpoint, ErrorCode};
 use std::io;
+use std::marker::PhantomData;
 use std::sync::Arc;
 use tokio_util::codec::{FramedRead, LinesCodec};
 use tokio_util::io::StreamReader;
@@ -65,8 +67,8 @@ impl Client {
     /// Opens a tunnel to a port of a task, or else to its node's API.
     pub(crate) async fn tunnel(&self, task: &str, port: Option<u16>) -> Result<TokioIo<Upgraded>> {
         let manager = Self { task: None, ..self.clone() };
-        let call = manager.own(Method::POST, &format!("/tasks/{}/tunnel", escaped(task)));
-        call.query(&[("port", port)]).upgrade().await
+        let query = v1::service::TunnelQuery { port: port.and_then(std::num::NonZeroU16::new) };
+        manager.v1(&v1::service::TUNNEL, &[task]).query(&query).raw().upgrade().await
     }
 
     fn answer_bytes_max(&self) -> usize {
@@ -84,6 +86,26 @@ impl Client {
 
     pub(crate) fn delete(&self, path: &[&str]) -> Call {
         self.docker(Method::DELETE, path)
+    }
+
+    /// A request to a route of `/shoal/v1`. `names` take the places of the path's segments in braces.
+    pub(crate) fn v1<A, Q, B>(&self, endpoint: &Endpoint<A, Q, B>, names: &[&str]) -> V1Call<A, Q, B> {
+        let method = match endpoint.operation.method {
+            v1::Method::Get => Method::GET,
+            v1::Method::Post => Method::POST,
+            v1::Method::Put => Method::PUT,
+            v1::Method::Delete => Method::DELETE,
+        };
+        let mut unused = names.iter();
+        let segments = endpoint.operation.path.split('/').map(|segment| {
+            let name = segment.starts_with('{').then(|| unused.next()).flatten();
+            name.map_or_else(|| segment.to_owned(), |name| escaped(name))
+        });
+        let mut call = self.own(method, &segments.collect::<Vec<_>>().join("/"));
+        if names.contains(&"") {
+            call.target = Err(CliError::EmptyName);
+        }
+        V1Call { call, types: PhantomData }
     }
 
     /// A request to our own prefix. `path` is sent as it is.
@@ -118,6 +140,39 @@ pub(crate) struct AuthConfig {
     /// Takes the place of the password.
     pub(crate) identitytoken: String,
     pub(crate) serveraddress: String,
+}
+
+/// A request to `/shoal/v1` with the types of its answer, its query and its body.
+#[must_use]
+pub(crate) struct V1Call<Answer, Query, Body> {
+    call: Call,
+    types: PhantomData<fn(Query, Body) -> Answer>,
+}
+
+impl<Answer, Query, Body> V1Call<Answer, Query, Body> {
+    pub(crate) fn query(self, query: &Query) -> Self
+    where
+        Query: Serialize,
+    {
+        Self { call: self.call.query(query), ..self }
+    }
+
+    /// Adds what the types don't describe, such as a header.
+    pub(crate) fn with(self, change: impl FnOnce(Call) -> Call) -> Self {
+        Self { call: change(self.call), ..self }
+    }
+
+    pub(crate) async fn send(self) -> Result<Answer>
+    where
+        Answer: DeserializeOwned,
+    {
+        self.call.json().await
+    }
+
+    /// For an answer that is not one JSON value.
+    pub(crate) fn raw(self) -> Call {
+        self.call
+    }
 }
 
 /// A request being put together. A part that can't be encoded is reported when the request is sent.
@@ -280,7 +335,9 @@ fn unencodable(err: impl std::error::Error) -> CliError {
 
 /// The error that a failed answer carries: `{"message": …}`, as everywhere in Docker's API.
 async fn refused(client: &Client, response: Response<Incoming>) -> CliError {
-    let status = response.status();
+    let status = response.status().as_u16();
+    let word = response.headers().get(ERROR_CODE_HEADER).and_then(|word| word.to_str().ok());
+    let code = word.map_or(ErrorCode::Unknown, ErrorCode::from_word);
     let body = match whole(response, client.answer_bytes_max()).await {
         Ok(body) => body,
         Err(error) => return error,
@@ -293,7 +350,7 @@ async fn refused(client: &Client, response: Response<Incoming>) -> CliError {
         Some(_) => printable(&message, TASK_MESSAGE_CHARS_MAX),
         None => message,
     };
-    CliError::Daemon { status: status.as_u16(), message }
+    CliError::Daemon { status, code, message }
 }
 
 async fn whole(response: Response<Incoming>, bytes_max: usize) -> Result<Bytes> {

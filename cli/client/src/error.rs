@@ -2,6 +2,7 @@
 
 use crate::program::with_own_hints;
 use shoal_model::error::chain;
+use shoal_wire::v1::ErrorCode;
 use std::process::ExitCode;
 
 /// Exit code of a command that SIGINT ended, as shells have it.
@@ -12,7 +13,7 @@ pub(crate) const INTERRUPTED: u8 = 130;
 pub(crate) enum CliError {
     /// The daemon answered with an error.
     #[error("Error response from daemon: {message}")]
-    Daemon { status: u16, message: String },
+    Daemon { status: u16, code: ErrorCode, message: String },
     /// There is no answer at all.
     #[error(
         "cannot connect to the shoal daemon at {socket}: {cause}\nIs it running? Start it with \
@@ -66,6 +67,11 @@ impl CliError {
 
     pub(crate) fn file(verb: &str, path: &std::path::Path) -> impl FnOnce(std::io::Error) -> Self {
         move |err| Self::Io { action: format!("{verb} `{}`", path.display()), err }
+    }
+
+    /// An error of the daemon that has only the general code of its status.
+    pub(crate) fn daemon(status: u16, message: impl Into<String>) -> Self {
+        Self::Daemon { status, code: ErrorCode::of_status(status), message: message.into() }
     }
 
     pub(crate) fn refused(text: &str) -> Self {

@@ -156,3 +156,8 @@ pub(crate) async fn volume(api: &Api, text: &str) -> ApiResult<Volume> {
 pub(crate) async fn secret_id(api: &Api, kind: SecretKind, text: &str) -> ApiResult<SecretId> {
     ask(api, FindSecret { kind, text: text.to_owned() }).await
 }
+
+/// The error for a node that can't be reached just now.
+pub(crate) fn no_answer(message: impl Into<String>) -> RpcError {
+    RpcError::new(shoal_model::rpc::ErrorCode::Unavailable, message)
+}

@@ -1,5 +1,6 @@
 //! The managers' state, read through the API.
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::Value;
 use shoal_playground::Host;
 use std::collections::{BTreeMap, BTreeSet};
@@ -163,15 +164,15 @@ async fn nodes(host: &Host) -> Result<Vec<Node>, String> {
     let known = get(host, "/shoal/v1/net/check").await?;
     let nodes = list(&listed).map(|value| {
         let id = text(&value["ID"]);
-        let said = list(&known["Nodes"]).find(|node| text(&node["node_id"]) == id);
+        let said = list(&known["Nodes"]).find(|node| text(&node["ID"]) == id);
         let said = said.cloned().unwrap_or_default();
-        let mesh = |field: &str| text(&said["mesh"][field]);
-        let key = list(&said["wireguard"]["public_key"]);
+        let mesh = |field: &str| text(&said[field]);
+        let key = BASE64_STANDARD.decode(text(&said["WireGuard"]["PublicKey"]));
         Node {
             name: text(&value["Description"]["Hostname"]),
             down: value["Status"]["State"] == "down",
-            mesh: mesh("ipv4").parse().ok().zip(mesh("ipv6").parse().ok()),
-            key: key.filter_map(|byte| u8::try_from(byte.as_u64()?).ok()).collect(),
+            mesh: mesh("IPv4").parse().ok().zip(mesh("IPv6").parse().ok()),
+            key: key.unwrap_or_default(),
             id,
         }
     });

@@ -6,29 +6,14 @@ use crate::commands::{authority, print};
 use crate::error::{CliError, Result};
 use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine as _};
 use futures_util::{StreamExt as _, stream};
-use hyper::Method;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 use shoal_atomic_file::Durability;
+use shoal_wire::v1::cluster::{
+    BACKUP, BACKUP_KEY_HEADER, BackupQuery, RESTORE, RestoreQuery, SURVIVOR, StateSummary,
+};
 use std::fs;
 use std::io::{self, Read as _};
 use std::path::Path;
-
-const KEY_HEADER: &str = "X-Shoal-Backup-Key";
-
-/// The state that a recovered cluster starts from.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Summary {
-    #[serde(rename = "ClusterID")]
-    cluster_id: String,
-    changed_at: String,
-    services: Vec<String>,
-    nodes: usize,
-    networks: usize,
-    secrets: usize,
-    demoted: Vec<String>,
-}
 
 pub(super) async fn write(client: &Client, args: BackupArgs) -> Result<()> {
     let BackupArgs { key_file, force, file } = args;
@@ -54,21 +39,17 @@ async fn fetch(client: &Client, key_file: &Path, file: &Path, force: bool) -> Re
     {
         return Err(CliError::refused("the backup would overwrite its key: name two files"));
     }
-    let call = client.own(Method::GET, "/swarm/backup").query(&json!({ "force": force }));
-    Ok(call.with_header(KEY_HEADER, &read_key(key_file)?).bytes().await?.into())
+    let call = client.v1(&BACKUP, &[]).query(&BackupQuery { force }).raw();
+    Ok(call.with_header(BACKUP_KEY_HEADER, &read_key(key_file)?).bytes().await?.into())
 }
 
 pub(super) async fn restore(client: &Client, args: RestoreArgs) -> Result<()> {
     let backup = fs::read(&args.file).map_err(CliError::file("read", &args.file))?;
-    let query = json!({
-        "dryRun": args.dry_run,
-        "listenAddr": args.listen_addr.unwrap_or_default(),
-        "advertiseAddr": args.advertise_addr.unwrap_or_default(),
-    });
-    let call = client.own(Method::POST, "/swarm/restore").query(&query);
-    let call = call.with_header(KEY_HEADER, &read_key(&args.key_file)?);
-    show(&call.archive(stream::iter([Ok(backup.into())]).boxed()).json().await?)?;
-    if args.dry_run {
+    let RestoreArgs { dry_run, listen_addr, advertise_addr, .. } = args;
+    let (key, backup) = (read_key(&args.key_file)?, stream::iter([Ok(backup.into())]).boxed());
+    let call = client.v1(&RESTORE, &[]).query(&RestoreQuery { dry_run, listen_addr, advertise_addr });
+    show(&call.with(|it| it.with_header(BACKUP_KEY_HEADER, &key).archive(backup)).send().await?)?;
+    if dry_run {
         return Ok(());
     }
     print("\nSwarm restored: this node is now its only manager.\n")?;
@@ -80,11 +61,11 @@ pub(super) async fn restore(client: &Client, args: RestoreArgs) -> Result<()> {
 }
 
 pub(super) async fn preview(client: &Client) -> Result<()> {
-    show(&client.own(Method::GET, "/swarm/survivor").json().await?)
+    show(&client.v1(&SURVIVOR, &[]).send().await?)
 }
 
-fn show(state: &Summary) -> Result<()> {
-    let Summary { cluster_id, changed_at, nodes, networks, secrets, .. } = state;
+fn show(state: &StateSummary) -> Result<()> {
+    let StateSummary { cluster_id, changed_at, nodes, networks, secrets, .. } = state;
     let list =
         |names: &[String]| if names.is_empty() { "none".to_owned() } else { names.join(", ") };
     print(&format!(

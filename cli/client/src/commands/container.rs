@@ -62,7 +62,7 @@ async fn call_each(
 ) -> Result<()> {
     let mut answers = stream::iter(names).map(|name| call(name).json::<Value>()).buffered(at_once);
     for_each(names, async |name| match answers.next().await.transpose() {
-        Err(CliError::Daemon { status: 404, message }) if may_be_gone => {
+        Err(CliError::Daemon { status: 404, message, .. }) if may_be_gone => {
             eprintln!("{message}");
             Ok(())
         }
@@ -100,7 +100,7 @@ pub(crate) async fn exit_code(
         let gone = || CliError::Protocol("the daemon exited before the container".to_owned());
         let answer = answers.next().await.ok_or_else(gone)??;
         match answer.error.and_then(|error| error.message).filter(|text| !text.is_empty()) {
-            Some(message) => Err(CliError::Daemon { status: 500, message }),
+            Some(message) => Err(CliError::daemon(500, message)),
             None => Ok(answer.status_code),
         }
     })

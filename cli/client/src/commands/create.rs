@@ -10,6 +10,7 @@ use crate::json::text;
 use crate::spec::{self, container::Attach};
 use bollard_stubs::models::{ContainerCreateBody, Mount, MountType};
 use hyper::Method;
+use shoal_wire::v1::ErrorCode;
 use serde_json::Value;
 
 /// Where `--use-api-socket` puts the user's credentials.
@@ -40,8 +41,9 @@ pub(super) async fn create_container(
     let options = [("name", flags.name.as_deref()), ("platform", platform)];
     let create = || client.post(&["containers", "create"]).query(&options).body(&body).json();
     let created: Value = match create().await {
-        Err(CliError::Daemon { status: 404, message })
-            if flags.pull == PullPolicy::Missing && message.contains("No such image") =>
+        // Docker's daemon sends no code.
+        Err(CliError::Daemon { status: 404, code: ErrorCode::NoSuchImage | ErrorCode::Unknown, .. })
+            if flags.pull == PullPolicy::Missing =>
         {
             if !flags.quiet {
                 eprintln!("Unable to find image '{}' locally", flags.image());

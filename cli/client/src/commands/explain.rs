@@ -1,49 +1,12 @@
 //! The managers' explanation of a service, and its text.
 
-use crate::client::{Client, escaped};
+use crate::client::Client;
 use crate::error::Result;
-use hyper::Method;
-use serde::Deserialize;
-
-/// An answer of `…/explain`.
-#[derive(Debug, Default, Deserialize, serde::Serialize)]
-pub(crate) struct Explanation {
-    pub(crate) summary: String,
-    pub(crate) tasks: Vec<TaskExplanation>,
-}
-
-#[derive(Debug, Default, Deserialize, serde::Serialize)]
-pub(crate) struct TaskExplanation {
-    pub(crate) task_id: String,
-    pub(crate) name: String,
-    pub(crate) state: String,
-    pub(crate) reason: String,
-    pub(crate) fix: String,
-    #[serde(default)]
-    pub(crate) nodes: Vec<NodeRefusal>,
-    /// It serves again, and is listed only for its earlier crashes.
-    #[serde(default)]
-    pub(crate) recovered: bool,
-}
-
-#[derive(Debug, Default, Deserialize, serde::Serialize)]
-pub(crate) struct NodeRefusal {
-    pub(crate) node_id: String,
-    pub(crate) node_name: String,
-    pub(crate) refusals: Vec<Refusal>,
-}
-
-#[derive(Debug, Default, Deserialize, serde::Serialize)]
-pub(crate) struct Refusal {
-    pub(crate) filter: String,
-    pub(crate) reason: String,
-    pub(crate) fix: String,
-    #[serde(default)]
-    pub(crate) nodes: u32,
-}
+use shoal_wire::v1::service::EXPLAIN;
+pub(crate) use shoal_wire::v1::service::{Explanation, TaskExplanation};
 
 pub(crate) async fn explain(client: &Client, service: &str) -> Result<Explanation> {
-    client.own(Method::GET, &format!("/services/{}/explain", escaped(service))).json().await
+    client.v1(&EXPLAIN, &[service]).send().await
 }
 
 /// Names of tasks with one reason that are shown.
@@ -66,7 +29,7 @@ pub(super) struct Paragraph {
 pub(super) fn paragraphs(tasks: &[TaskExplanation]) -> Vec<Paragraph> {
     let mut groups: Vec<(String, Vec<&str>)> = Vec::new();
     for task in tasks {
-        let text = harmless(&task.text());
+        let text = harmless(&task_text(task));
         match groups.iter_mut().find(|(known, _)| *known == text) {
             Some((_, names)) => names.push(&task.name),
             None => groups.push((text, vec![&task.name])),
@@ -87,23 +50,21 @@ pub(super) fn harmless(text: &str) -> String {
     text.replace(|letter: char| letter.is_control() && letter != '\n', " ")
 }
 
-impl TaskExplanation {
-    fn text(&self) -> String {
-        let mut text = format!("({}): {}\n", self.state, self.reason);
-        if !self.fix.is_empty() {
-            text.push_str(&format!("  to fix: {}\n", self.fix));
-        }
-        for node in &self.nodes {
-            for refusal in &node.refusals {
-                text.push_str(&format!("  {}: {}", node.node_name, refusal.reason));
-                if !refusal.fix.is_empty() {
-                    text.push_str(&format!(" ({})", refusal.fix));
-                }
-                text.push('\n');
-            }
-        }
-        text
+fn task_text(task: &TaskExplanation) -> String {
+    let mut text = format!("({}): {}\n", task.state, task.reason);
+    if !task.fix.is_empty() {
+        text.push_str(&format!("  to fix: {}\n", task.fix));
     }
+    for node in &task.nodes {
+        for refusal in &node.refusals {
+            text.push_str(&format!("  {}: {}", node.node_name, refusal.reason));
+            if !refusal.fix.is_empty() {
+                text.push_str(&format!(" ({})", refusal.fix));
+            }
+            text.push('\n');
+        }
+    }
+    text
 }
 
 #[cfg(test)]

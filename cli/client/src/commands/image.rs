@@ -173,7 +173,7 @@ pub(crate) async fn rmi(client: &Client, args: RmiArgs) -> Result<()> {
     for_each(&args.images, async |name| {
         let call = client.delete(&["images", name]).query(&query);
         match call.repeated("platforms", &platforms(&args.platform)).json::<Value>().await {
-            Err(CliError::Daemon { status: 404, message }) if args.force => {
+            Err(CliError::Daemon { status: 404, message, .. }) if args.force => {
                 eprintln!("{message}");
                 Ok(())
             }

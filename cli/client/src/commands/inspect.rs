@@ -36,5 +36,5 @@ async fn first(client: &Client, name: &str, kind: Option<&str>, size: bool) -> R
             outcome => return outcome,
         }
     }
-    Err(CliError::Daemon { status: 404, message: format!("No such object: {name}") })
+    Err(CliError::daemon(404, format!("No such object: {name}")))
 }

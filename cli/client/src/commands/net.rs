@@ -1,17 +1,13 @@
 //! `shoal net …`: the encrypted mesh between the nodes.
 
 use crate::args::network::NetCommand;
-use crate::client::{Client, escaped};
+use crate::client::Client;
 use crate::commands::print;
 use crate::error::{CliError, Result};
 use crate::render::list::{self, Column, ListStyle, Row};
-use hyper::Method;
-use serde::Deserialize;
-use serde_json::{Value, json};
-use shoal_model::control::NodeNetworkView;
-use shoal_model::{NodeId, Version};
-use shoal_overlay_net::ports::HostPort;
-use shoal_overlay_net::{PeerCheck, PeerPath};
+use serde_json::json;
+use shoal_wire::v1::mesh::{CHECK, MeshCheck, NodeCheck, Peer, PeerPath, ROTATE_KEYS, RotateKeysQuery};
+use shoal_wire::v1::word;
 use std::collections::BTreeMap;
 
 const COLUMNS: &[Column] = &[
@@ -36,11 +32,7 @@ pub(crate) async fn dispatch(client: &Client, command: NetCommand) -> Result<()>
     match command {
         NetCommand::Check { json } => check(client, json).await,
         NetCommand::RotateKeys { node } => {
-            let path = match &node {
-                Some(node) => format!("/net/rotate-keys?node={}", escaped(node)),
-                None => "/net/rotate-keys".to_owned(),
-            };
-            client.own(Method::POST, &path).json::<Value>().await?;
+            client.v1(&ROTATE_KEYS, &[]).query(&RotateKeysQuery { node: node.clone() }).send().await?;
             match node {
                 Some(node) => print(&format!("{node} is rotating its key\n")),
                 None => print("every node is rotating its key\n"),
@@ -49,35 +41,11 @@ pub(crate) async fn dispatch(client: &Client, command: NetCommand) -> Result<()>
     }
 }
 
-/// The daemon's response.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Answer {
-    /// The leader's view.
-    nodes: Vec<NodeNetworkView>,
-    /// Each node's report.
-    checks: Vec<NodeCheck>,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct NodeCheck {
-    #[serde(rename = "NodeID")]
-    node_id: NodeId,
-    name: String,
-    state: String,
-    peers: Vec<PeerCheck>,
-    taken_ports: Vec<HostPort>,
-    error: Option<String>,
-}
-
 async fn check(client: &Client, as_json: bool) -> Result<()> {
-    let value: Value = client.own(Method::GET, "/net/check").json().await?;
-    let answer: Answer = serde_json::from_value(value.clone())
-        .map_err(|err| CliError::Protocol(format!("the response to `net check`: {err}")))?;
+    let answer = client.v1(&CHECK, &[]).send().await?;
     let (rows, good) = rows(&answer);
     if as_json {
-        let text = serde_json::to_string_pretty(&value);
+        let text = serde_json::to_string_pretty(&answer);
         print(&(text.map_err(|err| CliError::Protocol(err.to_string()))? + "\n"))?;
     } else {
         print(&list::render(&rows, COLUMNS, &[], &ListStyle::default())?)?;
@@ -86,17 +54,14 @@ async fn check(client: &Client, as_json: bool) -> Result<()> {
 }
 
 /// The table, and whether all is well.
-fn rows(answer: &Answer) -> (Vec<Row>, bool) {
-    let names: BTreeMap<NodeId, &str> =
-        answer.checks.iter().map(|check| (check.node_id, check.name.as_str())).collect();
-    let mut checks: Vec<&NodeCheck> = answer.checks.iter().collect();
-    checks.sort_by_key(|check| (&check.name, check.node_id));
+fn rows(answer: &MeshCheck) -> (Vec<Row>, bool) {
+    let names: BTreeMap<&str, &str> =
+        answer.nodes.iter().map(|check| (check.id.as_str(), check.name.as_str())).collect();
     let (mut rows, mut good) = (Vec::new(), true);
-    for check in checks {
-        let view = answer.nodes.iter().find(|view| view.node_id == check.node_id);
-        let (applied, late) = applied(view);
-        let mut peers: Vec<&PeerCheck> = check.peers.iter().collect();
-        peers.sort_by_key(|peer| (&peer.name, peer.node_id));
+    for check in &answer.nodes {
+        let (applied, late) = applied(check);
+        let mut peers: Vec<&Peer> = check.peers.iter().collect();
+        peers.sort_by_key(|peer| (&peer.name, &peer.id));
         if let Some(error) = &check.error {
             let state = format!("{}: {error}", check.state);
             rows.extend(alone(&check.name, &applied, &state));
@@ -122,25 +87,22 @@ fn rows(answer: &Answer) -> (Vec<Row>, bool) {
 }
 
 /// The version that the node has applied, and whether that is not the one that it should have.
-fn applied(view: Option<&NodeNetworkView>) -> (String, bool) {
-    match view.map(|view| (view.applied, view.wanted)) {
-        Some((Some(applied), wanted)) if applied < wanted => {
-            (format!("{applied} of {wanted}"), true)
-        }
-        Some((Some(applied), _)) => (applied.to_string(), false),
+fn applied(check: &NodeCheck) -> (String, bool) {
+    match (check.applied_version, check.wanted_version) {
+        (Some(applied), wanted) if applied < wanted => (format!("{applied} of {wanted}"), true),
+        (Some(applied), _) => (applied.to_string(), false),
         // No applied version. That is fine if none is wanted.
-        Some((None, wanted)) => ("-".to_owned(), wanted != Version::default()),
-        None => ("-".to_owned(), false),
+        (None, wanted) => ("-".to_owned(), wanted != 0),
     }
 }
 
-fn trouble(peer: &PeerCheck, late: bool) -> Option<&'static str> {
+fn trouble(peer: &Peer, late: bool) -> Option<&'static str> {
     let stale = |age: u64| age >= HANDSHAKE_AGE_MAX_MS;
     let lost = match peer.path {
         PeerPath::None => true,
         PeerPath::Direct => peer.handshake_age_ms.is_none_or(stale),
         // With the peer itself there need not be one; probes show whether the relay works.
-        PeerPath::Relay(_) => false,
+        PeerPath::Relay => false,
     };
     match (peer.suspect, lost, late) {
         (true, ..) => Some("suspect"),
@@ -167,17 +129,14 @@ fn alone(name: &str, applied: &str, state: &str) -> Option<Row> {
 
 fn pair(
     node: &str,
-    peer: &PeerCheck,
-    names: &BTreeMap<NodeId, &str>,
+    peer: &Peer,
+    names: &BTreeMap<&str, &str>,
     applied: &str,
     state: &str,
 ) -> Option<Row> {
-    let path = match &peer.path {
-        PeerPath::Relay(by) => {
-            let by = names.get(by).map_or_else(|| by.to_string(), |name| (*name).to_owned());
-            format!("relay {by}")
-        }
-        path @ (PeerPath::Direct | PeerPath::None) => path.to_string(),
+    let path = match peer.relay_id.as_deref() {
+        Some(by) => format!("relay {}", names.get(by).unwrap_or(&by)),
+        None => word(&peer.path),
     };
     let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     let row = json!({
@@ -185,7 +144,7 @@ fn pair(
         "Peer": peer.name,
         "Path": path,
         "Endpoint": or_dash(peer.endpoint.map(|endpoint| endpoint.to_string())),
-        "Latency": or_dash(peer.rtt_p50_us.map(latency)),
+        "Latency": or_dash(peer.round_trip_us.map(latency)),
         "Handshake": or_dash(peer.handshake_age_ms.map(age)),
         "MTU": peer.mtu,
         "Applied": applied,
@@ -218,48 +177,32 @@ fn age(ms: u64) -> String {
 mod tests {
     use super::*;
 
-    fn peer(bits: u128, name: &str) -> PeerCheck {
-        let text = json!({
-            "node_id": NodeId::from_bits(bits),
-            "name": name,
-            "path": "Direct",
-            "endpoint": "192.0.2.2:51820",
-            "handshake_age_ms": 61_500,
-            "rtt_last_us": 300,
-            "rtt_p50_us": 412,
-            "mtu": 1420,
-            "rx_bytes": 1,
-            "tx_bytes": 2,
-            "probes_sent": 3,
-            "probes_answered": 3,
-            "suspect": false,
-        });
-        serde_json::from_value(text).unwrap()
-    }
-
-    fn view(bits: u128, applied: Option<u64>, wanted: u64) -> NodeNetworkView {
-        NodeNetworkView {
-            node_id: NodeId::from_bits(bits),
-            name: String::new(),
-            mesh: None,
-            wireguard: None,
-            applied: applied.map(Version),
-            wanted: Version(wanted),
+    fn peer(name: &str) -> Peer {
+        Peer {
+            name: name.to_owned(),
+            path: PeerPath::Direct,
+            endpoint: "192.0.2.2:51820".parse().ok(),
+            handshake_age_ms: Some(61_500),
+            round_trip_us: Some(412),
+            mtu: 1420,
+            ..Peer::default()
         }
     }
 
-    fn node(bits: u128, name: &str, peers: Vec<PeerCheck>) -> NodeCheck {
+    /// A node that should have applied version 7.
+    fn node(name: &str, applied: u64, peers: Vec<Peer>) -> NodeCheck {
         NodeCheck {
-            node_id: NodeId::from_bits(bits),
+            id: format!("id-{name}"),
             name: name.to_owned(),
             state: "ready".to_owned(),
+            applied_version: Some(applied),
+            wanted_version: 7,
             peers,
-            taken_ports: Vec::new(),
-            error: None,
+            ..NodeCheck::default()
         }
     }
 
-    fn table(answer: &Answer) -> (String, bool) {
+    fn table(answer: &MeshCheck) -> (String, bool) {
         let (rows, good) = rows(answer);
         let text = list::render(&rows, COLUMNS, &[], &ListStyle::default()).unwrap();
         (text, good)
@@ -267,18 +210,12 @@ mod tests {
 
     #[test]
     fn a_whole_mesh_is_good() {
-        let mut slow = peer(1, "a");
-        slow.rtt_p50_us = Some(12_345);
-        slow.path = PeerPath::Relay(NodeId::from_bits(3));
+        let mut slow = peer("a");
+        slow.round_trip_us = Some(12_345);
+        (slow.path, slow.relay_id) = (PeerPath::Relay, Some("id-c".to_owned()));
         slow.handshake_age_ms = Some(5_000);
-        let answer = Answer {
-            nodes: vec![view(1, Some(7), 7), view(2, Some(7), 7), view(3, None, 0)],
-            checks: vec![
-                node(2, "b", vec![slow]),
-                node(1, "a", vec![peer(2, "b")]),
-                node(3, "c", Vec::new()),
-            ],
-        };
+        let idle = NodeCheck { applied_version: None, wanted_version: 0, ..node("c", 0, Vec::new()) };
+        let answer = MeshCheck { nodes: vec![node("a", 7, vec![peer("b")]), node("b", 7, vec![slow]), idle] };
         let (text, good) = table(&answer);
         assert!(good, "{text}");
         assert_eq!(
@@ -292,28 +229,27 @@ mod tests {
 
     #[test]
     fn every_kind_of_trouble_is_bad() {
-        let (mut silent, mut suspect, mut old) = (peer(2, "b"), peer(2, "b"), peer(2, "b"));
+        let (mut silent, mut suspect, mut old) = (peer("b"), peer("b"), peer("b"));
         silent.path = PeerPath::None;
         silent.handshake_age_ms = None;
         suspect.suspect = true;
         old.handshake_age_ms = Some(HANDSHAKE_AGE_MAX_MS);
-        let mut shadowed = node(1, "a", vec![peer(2, "b")]);
-        shadowed.taken_ports =
-            serde_json::from_value(json!([{"protocol": "Tcp", "port": 80}])).unwrap();
-        let answer = Answer { nodes: vec![view(1, Some(7), 7)], checks: vec![shadowed] };
+        let mut shadowed = node("a", 7, vec![peer("b")]);
+        shadowed.taken_ports = vec!["80/tcp".to_owned()];
+        let answer = MeshCheck { nodes: vec![shadowed] };
         let (text, good) = table(&answer);
         assert!(!good && text.contains("port 80/tcp is in use by a process on the node"), "{text}");
-        let mut dumb = node(1, "a", Vec::new());
+        let mut dumb = node("a", 7, Vec::new());
         dumb.error = Some("does not answer".to_owned());
-        for (views, check, state) in [
-            (vec![view(1, Some(7), 7)], node(1, "a", vec![silent]), "no handshake"),
-            (vec![view(1, Some(7), 7)], node(1, "a", vec![old]), "no handshake"),
-            (vec![view(1, Some(7), 7)], node(1, "a", vec![suspect]), "suspect"),
-            (vec![view(1, Some(6), 7)], node(1, "a", vec![peer(2, "b")]), "behind"),
-            (vec![view(1, Some(6), 7)], node(1, "a", Vec::new()), "behind"),
-            (vec![view(1, Some(7), 7)], dumb, "ready: does not answer"),
+        for (check, state) in [
+            (node("a", 7, vec![silent]), "no handshake"),
+            (node("a", 7, vec![old]), "no handshake"),
+            (node("a", 7, vec![suspect]), "suspect"),
+            (node("a", 6, vec![peer("b")]), "behind"),
+            (node("a", 6, Vec::new()), "behind"),
+            (dumb, "ready: does not answer"),
         ] {
-            let answer = Answer { nodes: views, checks: vec![check] };
+            let answer = MeshCheck { nodes: vec![check] };
             let (text, good) = table(&answer);
             assert!(!good, "{text}");
             assert!(text.trim_end().ends_with(state), "{state}: {text}");

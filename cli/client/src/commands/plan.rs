@@ -3,10 +3,9 @@
 use crate::client::Client;
 use crate::commands::print;
 use crate::error::{CliError, Result};
-use crate::json::{items, text};
 use crate::render;
-use hyper::Method;
 use serde_json::Value;
+use shoal_wire::v1::plan::{PLAN, Plan};
 
 /// Asks for the plan of `changes`, and prints it.
 ///
@@ -17,15 +16,15 @@ pub(crate) async fn show(client: &Client, changes: &Value) -> Result<()> {
 }
 
 pub(crate) async fn ask(client: &Client, changes: &Value) -> Result<Value> {
-    client.own(Method::POST, "/plan").body(changes).json().await
+    client.v1(&PLAN, &[]).raw().body(changes).json().await
 }
 
 /// Prints a plan. It fails if a service does not fit.
 pub(crate) fn report(plan: &Value) -> Result<()> {
-    items(&plan["Warnings"]).iter().for_each(|warning| eprintln!("{}", text(warning)));
-    let services = items(&plan["Services"]);
+    let Plan { services, warnings } = serde_json::from_value(plan.clone()).map_err(crate::client::protocol)?;
+    warnings.iter().for_each(|warning| eprintln!("{warning}"));
     print(&services.iter().map(render::plan::service).collect::<Vec<_>>().join("\n"))?;
-    if services.iter().any(|service| !service["Obstacle"].is_null()) {
+    if services.iter().any(|service| service.obstacle.is_some()) {
         return Err(CliError::refused("the plan does not fit; nothing was changed"));
     }
     eprintln!("Nothing was changed.");

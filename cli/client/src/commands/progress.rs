@@ -67,7 +67,7 @@ impl Progress {
 /// A message, or the error that it reports.
 pub(crate) fn unless_error(said: Value) -> Result<Value> {
     match said["errorDetail"]["message"].as_str().or(said["error"].as_str()) {
-        Some(message) => Err(CliError::Daemon { status: 500, message: message.to_owned() }),
+        Some(message) => Err(CliError::daemon(500, message)),
         None => Ok(said),
     }
 }

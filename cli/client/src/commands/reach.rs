@@ -2,13 +2,11 @@
 
 use crate::args::container::{CpArgs, ExecArgs};
 use crate::args::service::PortForwardArgs;
-use crate::client::{Client, escaped};
+use crate::client::Client;
 use crate::commands::{copy, print, run};
+use shoal_wire::v1::service::CHOOSE_TASK;
 use crate::error::{CliError, Result};
-use crate::json::text;
 use futures_util::future::join_all;
-use hyper::Method;
-use serde_json::Value;
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
@@ -28,11 +26,8 @@ pub(crate) async fn cp(client: &Client, args: CpArgs) -> Result<()> {
 
 /// Chooses the task once. Returns a client of its node, and its container.
 async fn enter(client: &Client, name: &str) -> Result<(Client, String)> {
-    if name.is_empty() {
-        return Err(CliError::EmptyName);
-    }
-    let task: Value = client.own(Method::GET, &format!("/tasks/{}", escaped(name))).json().await?;
-    Ok((client.of_task(text(&task["ID"])), text(&task["ContainerID"]).to_owned()))
+    let task = client.v1(&CHOOSE_TASK, &[name]).send().await?;
+    Ok((client.of_task(&task.id), task.container_id))
 }
 
 pub(crate) async fn port_forward(client: &Client, args: PortForwardArgs) -> Result<()> {

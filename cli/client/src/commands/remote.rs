@@ -1,22 +1,17 @@
 //! `shoal registry`: queries a registry's contents. The daemon makes the requests, with its own CAs and proxies.
 
 use crate::args::image::RegistryCommand;
-use crate::client::{Call, Client};
+use crate::client::Client;
 use crate::commands::registry::credentials;
 use crate::commands::{for_each, print};
 use crate::error::{CliError, Result};
-use crate::json::text;
-use crate::render::images::{self, one_line};
 use crate::render::list::{self, ListStyle};
-use hyper::Method;
-use serde_json::{Value, json};
+use serde::de::DeserializeOwned;
 use shoal_model::reference::Reference;
+use shoal_wire::v1::Endpoint;
+use shoal_wire::v1::image::{DELETE_MANIFEST, ImageQuery, REFERRERS, REPOSITORIES, TAGS};
 
 pub(crate) async fn dispatch(client: &Client, command: RegistryCommand) -> Result<()> {
-    let call = |method, path: &str, name: &str| -> Result<Call> {
-        let call = client.own(method, &format!("/registry/{path}")).query(&json!({"name": name}));
-        Ok(call.registry_auth(credentials(name)?))
-    };
     let (list, name) = match command {
         RegistryCommand::Ls { server } => {
             let name = format!("{server}/any");
@@ -26,12 +21,17 @@ pub(crate) async fn dispatch(client: &Client, command: RegistryCommand) -> Resul
                     "`{server}` is not a registry: expected HOST[:PORT]"
                 )));
             }
-            ("repositories", name)
+            (&REPOSITORIES, name)
         }
-        RegistryCommand::Tags { repository } => ("tags", repository),
+        RegistryCommand::Tags { repository } => (&TAGS, repository),
         RegistryCommand::Referrers { format, image } => {
-            let found: Vec<Value> = call(Method::GET, "referrers", &image)?.json().await?;
-            let rows = list::rows(found.iter().map(images::referrer_row));
+            let mut found = ask(client, &REFERRERS, &image).await?;
+            for it in &mut found {
+                for text in [&mut it.digest, &mut it.artifact_type, &mut it.media_type] {
+                    *text = one_line(text);
+                }
+            }
+            let rows = list::rows(found.iter().filter_map(|it| serde_json::to_value(it).ok()));
             let columns = [("DIGEST", "Digest"), ("ARTIFACT TYPE", "ArtifactType")];
             let style = ListStyle { format: format.as_deref(), quiet: None };
             return print(&list::render(&rows, &columns, &[], &style)?);
@@ -41,14 +41,24 @@ pub(crate) async fn dispatch(client: &Client, command: RegistryCommand) -> Resul
                 if super::image::is_bare(name) {
                     return Err(CliError::Usage(format!("`{name}` needs a tag or a digest")));
                 }
-                let gone: Value = call(Method::DELETE, "manifest", name)?.json().await?;
-                print(&format!("Deleted: {}\n", text(&gone["Deleted"])))
+                let gone = ask(client, &DELETE_MANIFEST, name).await?;
+                print(&format!("Deleted: {}\n", gone.deleted))
             })
             .await;
         }
     };
-    let found: Vec<Value> = call(Method::GET, list, &name)?.json().await?;
-    let mut lines: Vec<_> = found.iter().map(|name| one_line(name, true) + "\n").collect();
+    let found = ask(client, list, &name).await?;
+    let mut lines: Vec<_> = found.iter().map(|name| one_line(name) + "\n").collect();
     lines.sort();
     print(&lines.concat())
+}
+
+async fn ask<A: DeserializeOwned>(client: &Client, endpoint: &Endpoint<A, ImageQuery>, name: &str) -> Result<A> {
+    let (query, auth) = (ImageQuery { name: name.to_owned() }, credentials(name)?);
+    client.v1(endpoint, &[]).query(&query).with(|call| call.registry_auth(auth)).send().await
+}
+
+/// A registry's text must not control the user's terminal.
+fn one_line(text: &str) -> String {
+    text.replace(char::is_control, " ")
 }

@@ -1,21 +1,25 @@
 //! `shoal service history|diff|rollout|runs|run-now`
 
 use crate::args::service::{HistoryArgs, RolloutCommand, WaitArgs};
-use crate::client::{Call, Client, escaped};
+use crate::client::Client;
 use crate::commands::converge::{self, Goal};
 use crate::commands::{print, tasks, until_interrupted};
 use crate::error::{CliError, Result};
-use crate::json::{items, text};
+use crate::json::text;
 use crate::local_time;
 use crate::render::list::{self, Column, ListStyle};
 use crate::render::{human, plan};
-use hyper::Method;
 use serde_json::{Value, json};
+use shoal_wire::v1::service::{
+    DIFF, DiffQuery, HISTORY, RUN_NOW, RUNS, RunState, STEER, SteerAction, SteerQuery,
+};
+use shoal_wire::v1::word;
 use std::time::Duration;
 
 const VERSION_COLUMNS: &[Column] = &[
     ("VERSION", "Version"),
     ("CREATED", "CreatedAt"),
+    ("AUTHOR", "Author"),
     ("ROLLOUT", "Rollout"),
     ("IMAGE", "Image"),
     ("CHANGED", "Changed"),
@@ -31,12 +35,8 @@ const RUN_COLUMNS: &[Column] = &[
 /// Between two looks at a run that is waited for.
 const RUN_POLL_PERIOD: Duration = Duration::from_millis(250);
 
-fn call(client: &Client, method: Method, service: &str, what: &str) -> Call {
-    client.own(method, &format!("/services/{}/{what}", escaped(service)))
-}
-
-fn time(value: &Value) -> Option<String> {
-    human::parse(text(value)).map(|at| local_time::rfc3339(at, false))
+fn time(text: &str) -> Option<String> {
+    human::parse(text).map(|at| local_time::rfc3339(at, false))
 }
 
 fn print_table(rows: Vec<Value>, columns: &[Column], args: &HistoryArgs) -> Result<()> {
@@ -45,15 +45,16 @@ fn print_table(rows: Vec<Value>, columns: &[Column], args: &HistoryArgs) -> Resu
 }
 
 pub(super) async fn history(client: &Client, args: &HistoryArgs) -> Result<()> {
-    let versions: Value = call(client, Method::GET, &args.service, "history").json().await?;
-    let rows = items(&versions).iter().map(|version| {
-        let image = text(&version["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"]);
-        let changed: Vec<_> = items(&version["Changes"]).iter().map(plan::field).collect();
+    let versions = client.v1(&HISTORY, &[&args.service]).send().await?;
+    let rows = versions.iter().map(|version| {
+        let container = version.spec.task_template.container_spec.as_ref();
+        let changed: Vec<_> = version.changes.iter().flatten().map(plan::field).collect();
         json!({
-            "Version": version["Version"],
-            "CreatedAt": time(&version["CreatedAt"]),
-            "Rollout": version["Rollout"],
-            "Image": tasks::without_digest(image),
+            "Version": version.version,
+            "CreatedAt": time(&version.created_at),
+            "Author": version.author.as_deref().unwrap_or("-"),
+            "Rollout": version.rollout,
+            "Image": tasks::without_digest(container.map_or("", |it| &it.image)),
             "Changed": changed.join(", "),
         })
     });
@@ -66,29 +67,27 @@ pub(super) async fn diff(
     from: Option<u64>,
     to: Option<u64>,
 ) -> Result<()> {
-    let asked = call(client, Method::GET, service, "diff").query(&[("from", from), ("to", to)]);
-    let changes: Value = asked.json().await?;
-    print(&items(&changes).iter().map(|change| plan::change(change) + "\n").collect::<String>())
+    let changes = client.v1(&DIFF, &[service]).query(&DiffQuery { from, to }).send().await?;
+    print(&changes.iter().map(|change| plan::change(change) + "\n").collect::<String>())
 }
 
 pub(super) async fn dispatch(client: &Client, command: RolloutCommand) -> Result<()> {
     match command {
         RolloutCommand::Pause { service } => {
-            steer(client, &WaitArgs { detach: true, quiet: true, service }, "pause", None).await
+            steer(client, &WaitArgs { detach: true, quiet: true, service }, SteerAction::Pause, None).await
         }
-        RolloutCommand::Resume(args) => steer(client, &args, "resume", None).await,
-        RolloutCommand::Abort(args) => steer(client, &args, "abort", None).await,
+        RolloutCommand::Resume(args) => steer(client, &args, SteerAction::Resume, None).await,
+        RolloutCommand::Abort(args) => steer(client, &args, SteerAction::Abort, None).await,
     }
 }
 
 pub(super) async fn steer(
     client: &Client,
     args: &WaitArgs,
-    action: &str,
+    action: SteerAction,
     to: Option<u64>,
 ) -> Result<()> {
-    let query = (("action", action), ("to", to));
-    call(client, Method::POST, &args.service, "rollout").query(&query).send().await?;
+    client.v1(&STEER, &[&args.service]).query(&SteerQuery { action, to }).send().await?;
     print(&format!("{}\n", args.service))?;
     if args.detach {
         return Ok(());
@@ -100,37 +99,36 @@ pub(super) async fn steer(
 }
 
 pub(super) async fn runs(client: &Client, args: &HistoryArgs) -> Result<()> {
-    let runs: Value = call(client, Method::GET, &args.service, "runs").json().await?;
-    let rows = items(&runs["Runs"]).iter().map(|run| {
-        let span = human::parse(text(&run["StartedAt"])).zip(human::parse(text(&run["EndedAt"])));
+    let runs = client.v1(&RUNS, &[&args.service]).send().await?;
+    let rows = runs.runs.iter().map(|run| {
+        let [start, end] = [&run.started_at, &run.ended_at].map(|at| human::parse(at.as_ref()?));
         json!({
-            "Run": run["Run"],
-            "Due": time(&run["Due"]),
-            "Trigger": if run["Manual"] == true { "user" } else { "schedule" },
-            "State": run["State"],
-            "Duration": span.map(|(start, end)| format!("{:.1?}", end.since(start))),
+            "Run": run.run,
+            "Due": time(&run.due),
+            "Trigger": if run.manual { "user" } else { "schedule" },
+            "State": run.state,
+            "Duration": start.zip(end).map(|(start, end)| format!("{:.1?}", end.since(start))),
         })
     });
-    let next = time(&runs["Next"])
+    let next = runs.next.as_deref().and_then(time)
         .map(|due| json!({ "Run": "", "Due": due, "Trigger": "schedule", "State": "next", "Duration": "" }));
     print_table(rows.chain(next).collect(), RUN_COLUMNS, args)
 }
 
 pub(super) async fn run_now(client: &Client, service: &str, detach: bool) -> Result<()> {
-    let made: Value = call(client, Method::POST, service, "runs").json().await?;
-    let number = &made["Run"];
+    let number = client.v1(&RUN_NOW, &[service]).send().await?.run.unwrap_or_default();
     print(&format!("{number}\n"))?;
     if detach {
         return Ok(());
     }
     until_interrupted(async {
         loop {
-            let runs: Value = call(client, Method::GET, service, "runs").json().await?;
-            let run = items(&runs["Runs"]).iter().find(|run| run["Run"] == *number);
-            match run.map_or("forgotten", |run| text(&run["State"])) {
-                "waiting" | "running" => tokio::time::sleep(RUN_POLL_PERIOD).await,
-                "completed" => return Ok(()),
+            let runs = client.v1(&RUNS, &[service]).send().await?.runs;
+            match runs.iter().find(|run| run.run == number).map(|run| run.state) {
+                Some(RunState::Waiting | RunState::Running) => tokio::time::sleep(RUN_POLL_PERIOD).await,
+                Some(RunState::Completed) => return Ok(()),
                 state => {
+                    let state = state.as_ref().map_or_else(|| "forgotten".to_owned(), word);
                     return Err(CliError::NotConverged(format!(
                         "job {service}: run {number} ended as `{state}`: see `shoal svc ps {service}`"
                     )));

@@ -5,6 +5,7 @@ use crate::client::Client;
 use crate::commands::create::create_container;
 use crate::commands::{container, for_each, logs, print};
 use crate::connection::config;
+use shoal_wire::v1::ErrorCode;
 use crate::error::{CliError, Result};
 use crate::spec::container::Attach;
 use crate::spec::parse;
@@ -53,17 +54,10 @@ pub(crate) async fn run(client: &Client, args: RunArgs) -> Result<()> {
 
 /// 127 when the command is not there, 126 when it can't be run, 125 for everything else.
 fn start_failure_code(error: &CliError) -> u8 {
-    let CliError::Daemon { message, .. } = error else {
-        return EXIT_DAEMON;
-    };
-    if message.contains("executable file not found")
-        || message.contains("no such file or directory")
-    {
-        127
-    } else if message.contains("permission denied") || message.contains("is a directory") {
-        126
-    } else {
-        EXIT_DAEMON
+    match error {
+        CliError::Daemon { code: ErrorCode::CommandNotFound, .. } => 127,
+        CliError::Daemon { code: ErrorCode::CommandNotExecutable, .. } => 126,
+        _ => EXIT_DAEMON,
     }
 }
 

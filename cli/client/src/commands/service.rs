@@ -4,7 +4,7 @@ use crate::args::ListArgs;
 use crate::args::service::{
     CreateArgs, InspectArgs, LogsArgs, PsArgs, RollbackArgs, ScaleArgs, ServiceCommand, UpdateArgs,
 };
-use crate::client::{Client, escaped};
+use crate::client::Client;
 use crate::commands::change::{Attempt, until_current, version_of};
 use crate::commands::converge::Goal;
 use crate::commands::pin::Pin;
@@ -22,8 +22,8 @@ use bollard_stubs::models::{
 };
 use bollard_stubs::query_parameters::{InspectNetworkOptions, ListServicesOptions};
 use futures_util::StreamExt;
-use hyper::Method;
 use serde::Deserialize;
+use shoal_wire::v1::service::{REBIND_VOLUME, RebindQuery, SteerAction};
 use serde_json::{Value, json};
 use shoal_model::secret::SecretKind;
 use std::collections::BTreeMap;
@@ -79,10 +79,8 @@ pub(crate) async fn dispatch(client: &Client, command: ServiceCommand) -> Result
             print(&explain::explanation_text(&explanation))
         }
         ServiceCommand::RebindVolume { service, slot, volume, node_is_off } => {
-            let (service_part, volume_part) = (escaped(&service), escaped(&volume));
-            let query = format!("slot={slot}&name={volume_part}&node-is-off={node_is_off}");
-            let path = format!("/services/{service_part}/rebind-volume?{query}");
-            client.own(Method::POST, &path).json::<serde_json::Value>().await?;
+            let query = RebindQuery { slot, name: volume.clone(), node_is_off };
+            client.v1(&REBIND_VOLUME, &[&service]).query(&query).send().await?;
             print(&format!("{service}.{slot} gets a fresh volume {volume}\n"))
         }
     }
@@ -290,7 +288,7 @@ async fn send(
         Some(image) => registry::credentials(&image)?,
         None => None,
     };
-    let options = (("version", version), ("rollback", how.rollback.then_some("previous")));
+    let options = (("version", version), (SteerAction::Rollback, how.rollback.then_some("previous")));
     let answer = client
         .post(&["services", name, "update"])
         .query(&options)

@@ -1,14 +1,11 @@
 //! Images between nodes: `image push --cluster`, and the wait for a second copy.
 
 use crate::args::image::TransferArgs;
-use crate::client::{Client, escaped};
+use crate::client::Client;
 use crate::commands::print;
 use crate::error::{CliError, Result};
-use crate::json::{items, number, text};
 use crate::render::human::size;
-use hyper::Method;
-use serde_json::{Value, json};
-use shoal_model::images::{CopyProgress, SecondCopy};
+use shoal_wire::v1::image::{CopyProgress, ImageQuery, NodePush, PUSH, SECOND_COPY, SecondCopy};
 use std::time::{Duration, Instant};
 
 /// How often the leader is asked about a second copy.
@@ -25,34 +22,31 @@ pub(super) async fn push(client: &Client, args: TransferArgs) -> Result<()> {
             "--platform and DOCKER_DEFAULT_PLATFORM can't be used with --cluster",
         ));
     }
-    let call = client.own(Method::POST, "/images/push").query(&json!({ "name": name }));
-    let (answer, mut failed) = (call.json::<Value>().await?, Vec::new());
-    for row in items(&answer["nodes"]) {
-        let node = text(&row["node"]);
-        match (row["error"].as_str(), number(&row["bytes"])) {
+    let answer = client.v1(&PUSH, &[]).query(&ImageQuery { name: name.clone() }).send().await?;
+    let mut failed = Vec::new();
+    for NodePush { node_name: node, bytes, error } in answer.nodes {
+        match (error, bytes) {
             (Some(error), _) => {
                 failed.push(format!("node `{node}` did not get the image: {error}"))
             }
             _ if quiet => {}
             (None, 0) => print(&format!("{node}: Already exists\n"))?,
-            (None, bytes) => print(&format!("{node}: {} sent\n", size(bytes)))?,
+            (None, bytes) => print(&format!("{node}: {} sent\n", size(bytes.cast_signed())))?,
         }
     }
     if !failed.is_empty() {
         return Err(CliError::Refused(failed.join("\n")));
     }
-    print(&format!("{name}: digest: {}\n", text(&answer["digest"])))
+    print(&format!("{name}: digest: {}\n", answer.digest))
 }
 
 /// Waits until the images of a service that no registry has are on two nodes. If that does not happen, it warns and
 /// returns: the service itself runs well.
 pub(super) async fn await_second_copy(client: &Client, service: &str, quiet: bool) {
-    let path = format!("/services/{}/second-copy", escaped(service));
     let (began, mut active, mut is_told) = (Instant::now(), Instant::now(), quiet);
     loop {
-        let warning = match client.own(Method::GET, &path).json().await {
+        let warning = match client.v1(&SECOND_COPY, &[service]).send().await {
             Ok(SecondCopy::Missing { image, holder, progress }) => {
-                let image = image.familiar();
                 if progress == CopyProgress::Transferring {
                     active = Instant::now();
                     if !std::mem::replace(&mut is_told, true) {

@@ -4,12 +4,12 @@ use crate::args::container::{StatsArgs, TopArgs};
 use crate::client::Client;
 use crate::commands::{CALLS_AT_ONCE_MAX, print};
 use crate::connection::config;
+use shoal_wire::v1::usage::USAGE;
 use crate::error::{CliError, Result};
 use crate::json::{items, shown, text};
 use crate::render::list::{self, ListStyle};
 use crate::render::usage::{self, NodeUsage, Sample};
 use futures_util::{StreamExt, stream};
-use hyper::Method;
 use serde_json::{Value, json};
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -64,7 +64,7 @@ async fn watch(
         let next = tokio::time::sleep(PERIOD);
         let mut nodes = match local {
             Some(args) => vec![read_local(client, args, before.is_none()).await?],
-            None => client.own(Method::GET, "/usage").json().await?,
+            None => client.v1(&USAGE, &[]).send().await?.into_iter().map(Into::into).collect(),
         };
         if let Some(before) = &before {
             usage::compare(&mut nodes, before);

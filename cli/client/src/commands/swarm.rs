@@ -2,8 +2,9 @@
 
 use crate::args::cluster::{Availability, InitArgs, JoinArgs, JoinTokenArgs, LeaveArgs, Role};
 use crate::args::groups::{SwarmCommand, SwarmGroup};
-use crate::client::{Client, escaped};
+use crate::client::Client;
 use crate::commands::{authority, backup, print};
+use shoal_wire::v1::cluster::{self as wire, RotateTokenQuery, TokenState};
 use crate::error::{CliError, Result};
 use crate::spec::parse;
 use bollard_stubs::models::{
@@ -11,7 +12,6 @@ use bollard_stubs::models::{
 };
 use bollard_stubs::query_parameters::LeaveSwarmOptions;
 use clap::ValueEnum as _;
-use hyper::Method;
 use serde_json::{Value, json};
 use std::collections::HashMap;
 
@@ -136,26 +136,26 @@ async fn token(client: &Client, role: Role) -> Result<String> {
 
 pub(crate) async fn join_token(client: &Client, args: JoinTokenArgs) -> Result<()> {
     if args.rotate {
-        let mut path = format!("/tokens/rotate?role={}", role_word(args.role));
-        if let Some(expires) = &args.expires {
-            let seconds = parse::duration("--expires", expires)? / 1_000_000_000;
-            path.push_str(&format!("&expires_s={seconds}"));
-        }
-        if let Some(uses) = args.uses {
-            path.push_str(&format!("&uses={}", escaped(&uses.to_string())));
-        }
-        client.own(Method::POST, &path).json::<Value>().await?;
+        let expires = args.expires.as_ref().map(|text| parse::duration("--expires", text));
+        let query = RotateTokenQuery {
+            role: if matches!(args.role, Role::Worker) { wire::Role::Worker } else { wire::Role::Manager },
+            expires_seconds: expires.transpose()?.map(|ns| u64::try_from(ns / 1_000_000_000).unwrap_or(0)),
+            uses: args.uses,
+        };
+        client.v1(&wire::ROTATE_TOKEN, &[]).query(&query).send().await?;
         if !args.quiet {
             print(&format!("Successfully rotated {} join token.\n\n", role_word(args.role)))?;
         }
     }
     let role = role_word(args.role);
-    let troubles: Value = client.own(Method::GET, "/tokens").json().await?;
-    let trouble = troubles.get(role).and_then(Value::as_str);
-    if let Some(trouble) = trouble.filter(|trouble| !trouble.is_empty()) {
-        eprintln!(
-            "This token {trouble}: create a new one with `shoal join-token --rotate {role}`."
-        );
+    let states = client.v1(&wire::TOKENS, &[]).send().await?;
+    let fault = match if matches!(args.role, Role::Worker) { states.worker } else { states.manager } {
+        TokenState::Valid => None,
+        TokenState::Expired => Some("has expired"),
+        TokenState::UsedUp => Some("is used up"),
+    };
+    if let Some(fault) = fault {
+        eprintln!("This token {fault}: create a new one with `shoal join-token --rotate {role}`.");
     }
     if args.quiet {
         return print(&(token(client, args.role).await? + "\n"));

@@ -2,9 +2,10 @@
 
 use crate::args::ListArgs;
 use crate::args::cluster::VolumeCommand;
-use crate::client::{Client, escaped};
+use crate::client::Client;
 use crate::commands::prune::{Unused, prune};
 use crate::commands::{filters, for_each, inspect_each, print, style, tasks};
+use shoal_wire::v1::cluster::{REMOVE_VOLUME, VOLUMES, Volume as ClusterVolume};
 use crate::error::{CliError, Result};
 use crate::json::items;
 use crate::render::list::{self, Column, Row};
@@ -12,7 +13,6 @@ use crate::render::{disk_usage, human};
 use crate::spec::parse;
 use bollard_stubs::models::{Volume, VolumeCreateRequest};
 use bollard_stubs::query_parameters::{ListVolumesOptions, RemoveVolumeOptions};
-use hyper::Method;
 use serde_json::{Value, json};
 
 const COLUMNS: &[Column] = &[("DRIVER", "Driver"), ("VOLUME NAME", "Name")];
@@ -74,22 +74,17 @@ fn show(rows: &[Row], columns: &[Column], args: &ListArgs) -> Result<()> {
     print(&list::render(rows, columns, &[], &style)?)
 }
 
-fn text(volume: &Value, field: &str) -> String {
-    let text = volume.get(field).and_then(Value::as_str);
-    text.unwrap_or_default().to_owned()
-}
 
 async fn rm_cluster(client: &Client, names: &[String]) -> Result<()> {
-    let volumes: Vec<Value> = client.own(Method::GET, "/volumes").json().await?;
+    let volumes = client.v1(&VOLUMES, &[]).send().await?;
     let nodes = tasks::node_names(client).await?;
     for_each(names, async |wanted| {
         let id = match wanted.split_once('@') {
             None => wanted.to_owned(),
             Some((name, node)) => {
-                let is_there = |volume: &&Value| {
-                    let home = text(volume, "node_id");
-                    text(volume, "name") == name
-                        && (home == node || nodes.get(&home).is_some_and(|known| known == node))
+                let is_there = |volume: &&ClusterVolume| {
+                    let home = &volume.node_id;
+                    volume.name == name && (home == node || nodes.get(home).is_some_and(|known| known == node))
                 };
                 let found = volumes.iter().find(is_there).ok_or_else(|| {
                     CliError::Usage(format!(
@@ -97,30 +92,27 @@ async fn rm_cluster(client: &Client, names: &[String]) -> Result<()> {
                          --cluster`"
                     ))
                 })?;
-                text(found, "id")
+                found.id.clone()
             }
         };
-        let path = format!("/volumes/{}", escaped(&id));
-        client.own(Method::DELETE, &path).send().await?;
+        client.v1(&REMOVE_VOLUME, &[&id]).send().await?;
         print(&format!("{wanted}\n"))
     })
     .await
 }
 
 async fn ls_cluster(client: &Client, args: ListArgs) -> Result<()> {
-    let volumes: Vec<Value> = client.own(Method::GET, "/volumes").json().await?;
+    let volumes = client.v1(&VOLUMES, &[]).send().await?;
     let nodes = tasks::node_names(client).await?;
     let rows: Vec<Row> = volumes
         .iter()
         .filter_map(|volume| {
-            let node = text(volume, "node_id");
-            let bound = volume.get("bound_slots").and_then(Value::as_array);
             let row = json!({
-                "ID": text(volume, "id"),
-                "Name": text(volume, "name"),
-                "Node": nodes.get(&node).cloned().unwrap_or(node),
-                "Driver": text(volume, "driver"),
-                "BoundSlots": bound.map_or(0, Vec::len),
+                "ID": volume.id,
+                "Name": volume.name,
+                "Node": nodes.get(&volume.node_id).unwrap_or(&volume.node_id),
+                "Driver": volume.driver,
+                "BoundSlots": volume.bound_slots.len(),
             });
             row.as_object().cloned()
         })

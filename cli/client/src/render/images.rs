@@ -100,15 +100,6 @@ pub(crate) fn tree(images: &[Value], all: bool) -> String {
     super::list::aligned(lines, 0)
 }
 
-pub(crate) fn referrer_row(descriptor: &Value) -> Value {
-    json!({
-        "Digest": one_line(&descriptor["digest"], true),
-        "ArtifactType": one_line(&descriptor["artifactType"], true),
-        "MediaType": one_line(&descriptor["mediaType"], true),
-        "Size": number(&descriptor["size"]),
-    })
-}
-
 /// Without `now`, sizes and times are exact.
 pub(crate) fn history_row(step: &Value, now: Option<Timestamp>, whole: bool) -> Value {
     let created = Timestamp::from_seconds(number(&step["Created"]));

@@ -1,24 +1,26 @@
 //! Plans, and the differences between two specs.
 
 use super::{human, list};
-use crate::json::{items, number, shown, text};
+use crate::json::{number, shown};
 use crate::local_time;
 use serde_json::Value;
+use shoal_wire::v1::plan::{Action, Change, PlannedTask, ServicePlan, TaskStep};
+use shoal_wire::v1::word;
 use std::time::Duration;
 
 /// Fields in nanoseconds.
 const DURATIONS: [&str; 6] = ["Delay", "Monitor", "Window", "Period", "Interval", "Timeout"];
 
 /// One service of an answer of `/shoal/v1/plan`.
-pub(crate) fn service(plan: &Value) -> String {
-    let action = Some(text(&plan["Action"])).filter(|it| *it != "none").unwrap_or("no change");
-    let mut lines: Vec<String> = items(&plan["Changes"]).iter().map(change).collect();
-    let tasks = items(&plan["Tasks"]);
+pub(crate) fn service(plan: &ServicePlan) -> String {
+    let action = if plan.action == Action::None { "no change".to_owned() } else { word(&plan.action) };
+    let mut lines: Vec<String> = plan.changes.iter().map(change).collect();
+    let tasks = &plan.tasks;
     let table = list::aligned(tasks.iter().map(task).collect(), 0);
     lines.extend(table.lines().map(str::to_owned));
     let mut reasons = Vec::new();
-    for refusal in tasks.iter().flat_map(|task| items(&task["Refusals"])) {
-        let line = format!("{} ({})", text(&refusal["Reason"]), text(&refusal["Fix"]));
+    for refusal in tasks.iter().flat_map(|task| &task.refusals) {
+        let line = format!("{} ({})", refusal.reason, refusal.fix);
         if !reasons.contains(&line) {
             reasons.push(line);
         }
@@ -26,7 +28,7 @@ pub(crate) fn service(plan: &Value) -> String {
     lines.extend(reasons);
     lines.extend(notes(plan));
     let lines = lines.iter().map(|line| format!("  {}\n", printable(line)));
-    format!("service {}: {action}\n{}", text(&plan["Name"]), lines.collect::<String>())
+    format!("service {}: {action}\n{}", plan.name, lines.collect::<String>())
 }
 
 /// Escapes control characters, with which a value could erase other lines of a plan from the terminal.
@@ -36,7 +38,7 @@ pub(crate) fn printable(text: &str) -> String {
 }
 
 /// `~ Image: nginx:1 → nginx:2`
-pub(crate) fn change(change: &Value) -> String {
+pub(crate) fn change(change: &Change) -> String {
     let name = field(change);
     let value = |value: &Value| match value.as_u64() {
         Some(ns) if DURATIONS.iter().any(|end| name.ends_with(end)) => {
@@ -45,7 +47,7 @@ pub(crate) fn change(change: &Value) -> String {
         Some(_) if name.ends_with("Bytes") => human::binary_size(number(value)),
         _ => shown(value).replace('\n', "\\n"),
     };
-    match (&change["Old"], &change["New"]) {
+    match (&change.old, &change.new) {
         (Value::Null, new) => format!("+ {name}: {}", value(new)),
         (old, Value::Null) => format!("- {name}: {}", value(old)),
         (old, new) => format!("~ {name}: {} → {}", value(old), value(new)),
@@ -53,40 +55,38 @@ pub(crate) fn change(change: &Value) -> String {
 }
 
 /// The field of a change, without the parts that most fields share.
-pub(crate) fn field(change: &Value) -> &str {
-    let name = text(&change["Field"]);
+pub(crate) fn field(change: &Change) -> &str {
+    let name = change.field.as_str();
     let name = name.strip_prefix("TaskTemplate.").unwrap_or(name);
     name.strip_prefix("ContainerSpec.").unwrap_or(name)
 }
 
-fn task(task: &Value) -> Vec<String> {
-    let (step, from, to) = (text(&task["Step"]), text(&task["From"]), text(&task["To"]));
-    let place = match step {
-        "move" => format!("{from} → {to}"),
-        "stop" => from.to_owned(),
-        "wait" if from.is_empty() => "no node".to_owned(),
-        "wait" => format!("{from} → no node"),
-        _ => to.to_owned(),
+fn task(task: &PlannedTask) -> Vec<String> {
+    let [from, to] = [&task.from, &task.to].map(|node| node.as_deref().unwrap_or_default());
+    let place = match task.step {
+        TaskStep::Move => format!("{from} → {to}"),
+        TaskStep::Stop => from.to_owned(),
+        TaskStep::Wait if from.is_empty() => "no node".to_owned(),
+        TaskStep::Wait => format!("{from} → no node"),
+        TaskStep::Start | TaskStep::Replace => to.to_owned(),
     };
-    vec![step.to_owned(), text(&task["Name"]).to_owned(), place]
+    vec![word(&task.step), task.name.clone(), place]
 }
 
-fn notes(plan: &Value) -> impl Iterator<Item = String> {
-    let positive = |name: &str| plan[name].as_u64().filter(|count| *count > 0);
-    let stops = items(&plan["Tasks"]).iter().any(|task| !task["From"].is_null());
-    let next_run = human::parse(text(&plan["NextRun"]));
+fn notes(plan: &ServicePlan) -> impl Iterator<Item = String> {
+    let positive = |count: u64| (count > 0).then_some(count);
+    let stops = plan.tasks.iter().any(|task| task.from.is_some());
+    let next_run = plan.next_run.as_deref().and_then(human::parse);
+    let wait = plan.wait_seconds.and_then(positive);
     [
-        positive("UnlistedTasks").map(|count| format!("and {count} more")),
-        positive("KeptTasks").map(|count| format!("tasks that stay: {count}")),
-        plan["ServingMin"]
-            .as_u64()
-            .filter(|_| stops)
-            .map(|it| format!("fewest tasks serving: {it}")),
-        positive("WaitSeconds").map(|seconds| format!("monitoring and delays take {seconds}s")),
-        (plan["StartsRun"] == true).then(|| "the job runs now".to_owned()),
+        positive(plan.unlisted_tasks).map(|count| format!("and {count} more")),
+        positive(plan.kept_tasks).map(|count| format!("tasks that stay: {count}")),
+        plan.serving_min.filter(|_| stops).map(|it| format!("fewest tasks serving: {it}")),
+        wait.map(|seconds| format!("monitoring and delays take {seconds}s")),
+        plan.starts_run.then(|| "the job runs now".to_owned()),
         next_run.map(|at| format!("next run: {}", local_time::absolute(at))),
-        plan["Obstacle"].as_str().map(|why| format!("does not fit: {why}")),
-        (plan["Unfinished"] == true)
+        plan.obstacle.as_ref().map(|why| format!("does not fit: {why}")),
+        plan.unfinished
             .then(|| "the plan ends here: the update has too many steps to simulate".to_owned()),
     ]
     .into_iter()

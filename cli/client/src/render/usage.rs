@@ -3,8 +3,8 @@
 use super::human::{self, binary_size, short_id, size};
 use super::list::{self, Column, Row};
 use crate::json::{fields, items, number, text};
-use serde::Deserialize;
 use serde_json::{Value, json};
+use shoal_wire::v1::usage as wire;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 pub(crate) const COLUMNS: &[Column] = &[
@@ -37,9 +37,8 @@ const SERVICES: &[Column] = &[
     ("PIDS", "PIDs"),
 ];
 
-/// One reading of a node, as `/shoal/v1/usage` gives it.
-#[derive(Default, Deserialize)]
-#[serde(default)]
+/// One reading of a node, and the load since the one before.
+#[derive(Default)]
 pub(crate) struct NodeUsage {
     id: String,
     pub(crate) name: String,
@@ -51,13 +50,11 @@ pub(crate) struct NodeUsage {
     memory_bytes: i64,
     memory_total_bytes: i64,
     pub(crate) containers: Vec<Sample>,
-    #[serde(skip)]
     cpu_percent: f64,
 }
 
 /// One reading of a container.
-#[derive(Default, Deserialize)]
-#[serde(default)]
+#[derive(Default)]
 pub(crate) struct Sample {
     id: String,
     name: String,
@@ -71,10 +68,41 @@ pub(crate) struct Sample {
     block_bytes: [i64; 2],
     pids: i64,
     /// As the user called it.
-    #[serde(skip)]
     asked: Option<String>,
-    #[serde(skip)]
     cpu_percent: f64,
+}
+
+impl From<wire::NodeUsage> for NodeUsage {
+    fn from(wire::NodeUsage { id, name, state, reading, error }: wire::NodeUsage) -> Self {
+        let signed = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
+        let sample = |it: wire::ContainerUsage| Sample {
+            id: it.id,
+            name: it.name,
+            service: it.service,
+            read_ns: signed(it.read_ns),
+            cpu_ns: signed(it.cpu_ns),
+            memory_bytes: signed(it.memory_bytes),
+            memory_limit_bytes: signed(it.memory_limit_bytes),
+            net_bytes: it.net_bytes.map(signed),
+            block_bytes: it.block_bytes.map(signed),
+            pids: signed(it.pids),
+            ..Sample::default()
+        };
+        let reading = reading.unwrap_or_default();
+        Self {
+            id,
+            name,
+            state,
+            error,
+            cpus: signed(reading.cpus),
+            cpu_busy_ticks: signed(reading.cpu_busy_ticks),
+            cpu_total_ticks: signed(reading.cpu_total_ticks),
+            memory_bytes: signed(reading.memory_bytes),
+            memory_total_bytes: signed(reading.memory_total_bytes),
+            containers: reading.containers.into_iter().map(sample).collect(),
+            cpu_percent: 0.0,
+        }
+    }
 }
 
 impl Sample {

@@ -52,7 +52,7 @@ impl Outcome {
 impl Preview<'_> {
     pub(super) async fn show(&self) -> Result<()> {
         let mut answer = self.trial(usize::MAX).await?;
-        warn_of("the plan", &answer["Warnings"].take(), self.support.told);
+        warn_of("the plan", &std::mem::replace(&mut answer["Warnings"], Value::Array(Vec::new())), self.support.told);
         print(&self.support.planned().1)?;
         plan::report(&answer)
     }
@@ -60,7 +60,7 @@ impl Preview<'_> {
     /// Fails if the managers would refuse any object.
     pub(super) async fn check(&self) -> Result<Outcome> {
         match self.trial(TRIAL_BYTES_MAX).await {
-            Err(CliError::Daemon { status: 400 | 409, message })
+            Err(CliError::Daemon { status: 400 | 409, message, .. })
                 if !message.contains("feature level") =>
             {
                 let is_meant = |(index, service): &(usize, &Service)| {
