@@ -7,8 +7,9 @@ use async_trait::async_trait;
 use shoal_model::command::{Rejection, StoreAction};
 use shoal_model::node::KeyDigest;
 use shoal_model::session::ManagerPeer;
-use shoal_model::{NodeId, RaftNodeId, Timestamp, Version};
+use shoal_model::{Author, NodeId, RaftNodeId, Timestamp, Version};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use tokio::sync::watch;
 
 /// Wall-clock time for display, history and expiry. Simulation injects its own.
@@ -162,7 +163,19 @@ pub trait Consensus: Send + Sync + 'static {
     ///
     /// # Errors
     /// See [`ProposeError`]; all but [`ProposeError::Unknown`] mean that nothing changed.
-    async fn propose(&self, actions: Vec<StoreAction>) -> Result<Version, ProposeError>;
+    async fn propose_as(
+        &self,
+        author: Option<Arc<Author>>,
+        actions: Vec<StoreAction>,
+    ) -> Result<Version, ProposeError>;
+
+    /// Like [`Self::propose_as`], for a change that no user has asked for.
+    ///
+    /// # Errors
+    /// The same.
+    async fn propose(&self, actions: Vec<StoreAction>) -> Result<Version, ProposeError> {
+        self.propose_as(None, actions).await
+    }
 
     /// Waits until the store here holds every write that was acknowledged anywhere before the call.
     ///

@@ -4,6 +4,7 @@ use crate::claims::Budgets;
 use crate::consensus::{Consensus, IdSource, WallClock};
 use crate::netfeed::NetFeeds;
 use crate::store::Store;
+use shoal_model::Author;
 use shoal_transport::IdentityHandle;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
@@ -21,6 +22,8 @@ pub struct Context {
     pub netfeeds: NetFeeds,
     /// How much each node may still make this manager write.
     pub budgets: Budgets,
+    /// Set in the copy that executes a user's request. Its proposals carry this author.
+    pub author: Option<Arc<Author>>,
     /// Ends the background work of the holder.
     pub cancel: CancellationToken,
 }
@@ -41,6 +44,7 @@ impl Context {
             identity: IdentityHandle::new(None),
             netfeeds: NetFeeds::new(),
             budgets: Budgets::default(),
+            author: None,
             cancel: CancellationToken::new(),
         }
     }

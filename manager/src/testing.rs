@@ -113,10 +113,14 @@ impl LocalConsensus {
         }
     }
 
-    fn apply(&self, actions: Vec<StoreAction>) -> Result<Version, ProposeError> {
+    fn apply(
+        &self,
+        author: Option<std::sync::Arc<shoal_model::Author>>,
+        actions: Vec<StoreAction>,
+    ) -> Result<Version, ProposeError> {
         let mut index = lock(&self.index);
         *index += 1;
-        let command = Command { time: self.clock.now(), actions };
+        let command = Command { time: self.clock.now(), author, actions };
         match self.store.apply(*index, &command) {
             Outcome::Applied { version } => Ok(version),
             Outcome::Rejected(rejection) => Err(rejection.into()),
@@ -130,7 +134,11 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 #[async_trait]
 impl Consensus for LocalConsensus {
-    async fn propose(&self, actions: Vec<StoreAction>) -> Result<Version, ProposeError> {
+    async fn propose_as(
+        &self,
+        author: Option<std::sync::Arc<shoal_model::Author>>,
+        actions: Vec<StoreAction>,
+    ) -> Result<Version, ProposeError> {
         self.check_leader()?;
         if actions.len() > ACTIONS_PER_COMMAND_MAX {
             return Err(ProposeError::TooManyActions {
@@ -142,10 +150,10 @@ impl Consensus for LocalConsensus {
         match failure {
             Some((error, Applied::No)) => Err(error),
             Some((error, Applied::Yes)) => {
-                self.apply(actions)?;
+                self.apply(author, actions)?;
                 Err(error)
             }
-            None => self.apply(actions),
+            None => self.apply(author, actions),
         }
     }
 

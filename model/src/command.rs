@@ -3,8 +3,11 @@
 use crate::network::{Endpoint, MeshAddress};
 use crate::node::{ManagerStatus, NodeDescription, NodeStatus};
 use crate::volume::SlotKey;
-use crate::{NodeId, NodeRole, TaskId, TaskState, TaskStatus, Timestamp, Version, VolumeId};
+use crate::{
+    Author, NodeId, NodeRole, TaskId, TaskState, TaskStatus, Timestamp, Version, VolumeId,
+};
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
 pub use crate::object::{Object, ObjectKey};
 
@@ -16,6 +19,8 @@ pub const ACTIONS_PER_COMMAND_MAX: usize = 2_000;
 pub struct Command {
     /// The leader's wall clock when it proposed.
     pub time: Timestamp,
+    /// The user who asked for it. `None` if the cluster acts by itself.
+    pub author: Option<Arc<Author>>,
     /// The changes, in order.
     pub actions: Vec<StoreAction>,
 }

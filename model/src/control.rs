@@ -9,6 +9,7 @@ mod plan;
 pub mod request;
 mod response;
 mod view;
+mod watch;
 
 pub use plan::{PlannedTask, ServicePlan, TaskStep};
 pub use request::{ControlRequest, Request, Steering};
@@ -16,8 +17,10 @@ pub use response::{ControlResponse, PAGE_ITEMS_MAX, Response};
 pub use view::{
     Explanation, NetworkView, NodeNetworkView, NodeRefusal, NodeView, ServiceView, TaskExplanation,
 };
+pub use watch::{WatchEvent, WatchKind, WatchRequest, WatchStart};
 
-use crate::{Labels, NodeId, NodeRole, ServiceId, TaskId, Timestamp, Version};
+use crate::rpc::{ErrorCode, RpcError};
+use crate::{Labels, NodeId, NodeRole, ServiceId, TaskId, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
@@ -28,26 +31,30 @@ use std::net::SocketAddr;
 pub struct ForwardedRequest {
     /// The node that asked.
     pub caller: NodeId,
+    /// The user of the forwarding manager's API, if the request came from there.
+    pub user: Option<String>,
     /// An earlier attempt may have taken effect already.
     pub repeated: bool,
     pub request: ControlRequest,
 }
 
-/// Asks a manager to watch: frames of `Result<WatchEvent, RpcError>` follow until either side ends the stream.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct WatchRequest {
-    /// Only this service and its tasks.
-    pub service_id: Option<ServiceId>,
-}
-
-/// A change of the store.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum WatchEvent {
-    /// Something that the request asked for has changed: read again. Several changes may be one event.
-    Changed {
-        /// The store's version.
-        version: Version,
-    },
+/// The one object among `matches` that a user means by `text`.
+///
+/// # Errors
+/// There is none, or there are several. The messages are Docker's.
+pub fn only_match<T>(
+    kind: &str,
+    text: &str,
+    mut matches: impl Iterator<Item = T>,
+) -> Result<T, RpcError> {
+    match (matches.next(), matches.count()) {
+        (None, _) => Err(RpcError::new(ErrorCode::NotFound, format!("{kind} {text} not found"))),
+        (Some(object), 0) => Ok(object),
+        (Some(_), more) => {
+            let message = format!("{kind} {text} is ambiguous ({} matches found)", more + 1);
+            Err(RpcError::new(ErrorCode::InvalidArgument, message))
+        }
+    }
 }
 
 /// Asks to join the cluster: the caller has no certificate yet.

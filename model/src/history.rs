@@ -1,6 +1,6 @@
 //! The earlier specs of a service.
 
-use crate::{ServiceSpec, Timestamp, codec};
+use crate::{Author, ServiceSpec, Timestamp, codec};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -17,6 +17,8 @@ pub struct History {
     pub replaced: u64,
     /// When the current one arrived, unless it is the first.
     pub changed_at: Option<Timestamp>,
+    /// Who made the current one. The store sets it from the Raft entry.
+    pub author: Option<Arc<Author>>,
     /// Oldest first.
     pub earlier: Vec<SpecVersion>,
 }
@@ -27,6 +29,8 @@ pub struct SpecVersion {
     /// Counts from 1.
     pub number: u64,
     pub created_at: Timestamp,
+    /// `None` if the cluster made it, as in an automatic rollback.
+    pub author: Option<Arc<Author>>,
     pub rollout: Rollout,
     /// Without credentials.
     pub spec: Arc<ServiceSpec>,
@@ -51,7 +55,7 @@ impl History {
 
     /// Adds the version that ends `now`. The last completed one always stays, for `abort`.
     pub fn push(&mut self, version: SpecVersion, now: Timestamp) {
-        (self.replaced, self.changed_at) = (version.number, Some(now));
+        (self.replaced, self.changed_at, self.author) = (version.number, Some(now), None);
         self.earlier.push(version);
         let bytes = |all: &[SpecVersion]| codec::encode(all).map_or(usize::MAX, |it| it.len());
         while self.earlier.len() > VERSIONS_MAX || bytes(&self.earlier) > BYTES_MAX {

@@ -41,6 +41,14 @@ fn parse_base36(text: &str) -> Result<u128, ParseIdError> {
     })
 }
 
+/// The bits of all ids whose text begins with `prefix`. `None` if the prefix is empty, or no id begins with it.
+pub fn bits_with_prefix(prefix: &str) -> Option<std::ops::RangeInclusive<u128>> {
+    let first = parse_base36(&format!("{prefix:0<ID_TEXT_LEN$}")).ok()?;
+    // The largest text of 25 digits does not fit into 128 bits.
+    let last = parse_base36(&format!("{prefix:z<ID_TEXT_LEN$}")).unwrap_or(u128::MAX);
+    (!prefix.is_empty()).then_some(first..=last)
+}
+
 macro_rules! object_id {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*

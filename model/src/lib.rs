@@ -5,6 +5,7 @@
 //! (which state follows which, which role may call which method).
 #![forbid(unsafe_code)]
 
+mod author;
 pub mod cluster;
 pub mod codec;
 pub mod command;
@@ -44,6 +45,7 @@ pub mod time;
 pub mod volume;
 pub mod zone;
 
+pub use author::Author;
 pub use cluster::{Cluster, ClusterSpec};
 pub use id::{
     ClusterId, ContainerId, NetworkId, NodeId, RaftNodeId, SecretId, ServiceId, SessionId, TaskId,

@@ -179,6 +179,7 @@ impl Service {
         SpecVersion {
             number: self.history.replaced + 1,
             created_at: self.history.changed_at.unwrap_or(self.meta.created_at),
+            author: self.history.author.clone(),
             rollout: match &self.update_status {
                 Some(status) if status.state.is_moving() => Rollout::Unfinished,
                 Some(status) if status.state.is_paused() => Rollout::Paused,

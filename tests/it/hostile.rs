@@ -97,7 +97,12 @@ fn harmful(method: Method, own: &Identity, victim: NodeId) -> Vec<Vec<u8>> {
         Method::RaftJoin => vec![frames!(RaftJoinRequest { addr: ([10, 9, 9, 9], 1).into() })],
         Method::Control => vec![frames!(remove), frames!(ControlRequest::from(GetCluster))],
         Method::ControlForward => {
-            vec![frames!(ForwardedRequest { caller: victim, repeated: true, request: remove })]
+            vec![frames!(ForwardedRequest {
+                caller: victim,
+                user: None,
+                repeated: true,
+                request: remove
+            })]
         }
         Method::ControlWatch => vec![frames!(WatchRequest::default())],
         Method::TaskLogs => vec![frames!(LogsRequest::default())],

@@ -89,7 +89,11 @@ impl Client {
     }
 
     /// A request to a route of `/shoal/v1`. `names` take the places of the path's segments in braces.
-    pub(crate) fn v1<A, Q, B>(&self, endpoint: &Endpoint<A, Q, B>, names: &[&str]) -> V1Call<A, Q, B> {
+    pub(crate) fn v1<A, Q, B>(
+        &self,
+        endpoint: &Endpoint<A, Q, B>,
+        names: &[&str],
+    ) -> V1Call<A, Q, B> {
         let method = match endpoint.operation.method {
             v1::Method::Get => Method::GET,
             v1::Method::Post => Method::POST,

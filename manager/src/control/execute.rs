@@ -18,6 +18,13 @@ impl Context {
     ) -> Result<Answer, Failure> {
         let call = Call { context: self, state, caller, repeated };
         let frames = match request {
+            ControlRequest::FindService(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::FindNode(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::FindNetwork(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::FindTask(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::FindVolume(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::FindSecret(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::ListRepairedTasks(it) => it.handle(call).await?.into_frames(),
             ControlRequest::GetCluster(it) => it.handle(call).await?.into_frames(),
             ControlRequest::UpdateCluster(it) => it.handle(call).await?.into_frames(),
             ControlRequest::ListNodes(it) => it.handle(call).await?.into_frames(),

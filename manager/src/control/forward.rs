@@ -6,12 +6,14 @@ use super::quorum;
 use crate::consensus::Leadership;
 use crate::context::Context;
 use crate::store::{State, role_now};
+use futures_util::future::BoxFuture;
 use shoal_model::codec::{self, CodecError};
 use shoal_model::control::{ControlRequest, ControlResponse, ForwardedRequest};
+use shoal_model::error::printable;
 use shoal_model::level::FEATURE_LEVEL;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_model::session::ManagerPeer;
-use shoal_model::{NodeId, NodeRole};
+use shoal_model::{Author, NodeId, NodeRole};
 use shoal_transport::{Connector, Expect, RpcStream, StreamError};
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,23 +59,38 @@ impl ControlApi {
         caller: NodeId,
         request: ControlRequest,
     ) -> Result<Answer, RpcError> {
-        check_level(&self.context.store.view(), &request)?;
-        self.send(caller, request).await
+        self.send(caller, None, request).await
     }
 
-    async fn send(&self, caller: NodeId, request: ControlRequest) -> Result<Answer, RpcError> {
+    /// Answers a request that `user` has made to this node's API. The Raft entries of a change name that user and this
+    /// node.
+    ///
+    /// # Errors
+    /// As [`Self::answer`].
+    pub fn answer_user(
+        &self,
+        user: String,
+        request: ControlRequest,
+    ) -> BoxFuture<'_, Result<Answer, RpcError>> {
+        Box::pin(self.send(self.node_id, Some(user), request))
+    }
+
+    async fn send(
+        &self,
+        caller: NodeId,
+        user: Option<String>,
+        request: ControlRequest,
+    ) -> Result<Answer, RpcError> {
+        check_level(&self.context.store.view(), &request)?;
+        let mut request = ForwardedRequest { caller, user, repeated: false, request };
         let deadline = Instant::now() + LEADER_WAIT_MAX;
         let mut leadership = self.context.consensus.leadership();
-        let mut repeated = false;
         loop {
             let current = leadership.borrow_and_update().clone();
             let attempt = match current {
-                Leadership::Leader { .. } => {
-                    self.execute(self.node_id, caller, request.clone(), repeated).await
-                }
+                Leadership::Leader { .. } => self.execute(self.node_id, request.clone()).await,
                 Leadership::Follower { leader: Some(peer) } => {
-                    let forwarded = ForwardedRequest { caller, repeated, request: request.clone() };
-                    self.forward(&peer, &forwarded, &mut leadership).await
+                    self.forward(&peer, &request, &mut leadership).await
                 }
                 Leadership::Follower { leader: None } => Err(no_leader()),
                 Leadership::Stopped { reason } => {
@@ -86,12 +103,12 @@ impl ControlApi {
                 Err(failure) => failure,
             };
             match failure.effect {
-                Effect::None => return Err(self.diagnosed(failure.error, repeated).await),
+                Effect::None => return Err(self.diagnosed(failure.error, request.repeated).await),
                 Effect::NoneYet => {}
-                Effect::Unknown => repeated = true,
+                Effect::Unknown => request.repeated = true,
             }
             if Instant::now() >= deadline {
-                return Err(self.diagnosed(final_error(failure.error), repeated).await);
+                return Err(self.diagnosed(final_error(failure.error), request.repeated).await);
             }
             wait_for_change(&mut leadership, deadline).await;
         }
@@ -124,8 +141,7 @@ impl ControlApi {
         forwarder: NodeId,
         forwarded: ForwardedRequest,
     ) -> Result<Answer, RpcError> {
-        let ForwardedRequest { caller, repeated, request } = forwarded;
-        let answer = self.execute(forwarder, caller, request, repeated).await;
+        let answer = self.execute(forwarder, forwarded).await;
         answer.map_err(|failure| forwarded_error(&failure))
     }
 
@@ -134,10 +150,9 @@ impl ControlApi {
     async fn execute(
         &self,
         forwarder: NodeId,
-        caller: NodeId,
-        request: ControlRequest,
-        repeated: bool,
+        forwarded: ForwardedRequest,
     ) -> Result<Answer, Failure> {
+        let ForwardedRequest { caller, user, repeated, request } = forwarded;
         let state = self.context.fresh_view().await?;
         let needed = if is_of_any_node(&request) { NodeRole::Worker } else { NodeRole::Manager };
         for (id, needed) in [(forwarder, NodeRole::Manager), (caller, needed)] {
@@ -148,7 +163,14 @@ impl ControlApi {
                 return Err(Failure::new(ErrorCode::PermissionDenied, message));
             }
         }
-        self.context.execute(&state, caller, request, repeated).await
+        // The author's node is the one that the transport has authenticated. `caller` is only that node's claim.
+        let author = user.map(|user| Author {
+            user: printable(&user, Author::USER_CHARS_MAX),
+            node_id: forwarder,
+            node_name: state.node_name(forwarder),
+        });
+        let context = Context { author: author.map(Arc::new), ..self.context.clone() };
+        context.execute(&state, caller, request, repeated).await
     }
 
     async fn forward(

@@ -11,6 +11,7 @@ mod error;
 mod execute;
 mod explain;
 mod feeds;
+mod find;
 pub mod forward;
 mod handler;
 mod network;
@@ -27,6 +28,7 @@ mod task;
 mod tests;
 pub mod validate;
 pub(crate) mod volume;
+mod watch;
 
 pub use answer::Answer;
 pub(crate) use error::{Effect, Failure, rpc_error};

@@ -374,7 +374,7 @@ fn attachable<'a>(state: &'a State, wanted: &str) -> Result<&'a Arc<Network>, Fa
     )))
 }
 
-fn view(state: &State, network: &Network) -> NetworkView {
+pub(super) fn view(state: &State, network: &Network) -> NetworkView {
     let vip = |service: &Service| {
         let mut vips = service.vips.iter();
         vips.find(|vip| vip.network_id == network.id).copied()

@@ -260,7 +260,7 @@ pub(super) fn orphan(task: &Task, now: Timestamp, reason: &str) -> [StoreAction;
     ]
 }
 
-fn view(state: &State, node: &Node, members: &[Member]) -> NodeView {
+pub(super) fn view(state: &State, node: &Node, members: &[Member]) -> NodeView {
     let member = members.iter().find(|member| member.node_id == node.id);
     NodeView {
         node: node.clone(),

@@ -18,7 +18,7 @@ impl Context {
     }
 
     pub(crate) async fn propose(&self, actions: Vec<StoreAction>) -> Result<(), Failure> {
-        self.consensus.propose(actions).await?;
+        self.consensus.propose_as(self.author.clone(), actions).await?;
         Ok(())
     }
 
@@ -35,7 +35,7 @@ impl Context {
             if actions.is_empty() {
                 return Ok(answer);
             }
-            match self.consensus.propose(actions).await {
+            match self.consensus.propose_as(self.author.clone(), actions).await {
                 Ok(_) => return Ok(answer),
                 Err(ProposeError::Rejected(_)) if decisions < ALLOCATIONS_MAX => {
                     decisions += 1;

@@ -24,7 +24,7 @@ pub(super) async fn probe(
             let expect = Expect::Node(member.node_id, member.key);
             let mut stream =
                 connector.open(member.addr, expect, Method::ControlWatch).await.ok()?;
-            stream.send(&WatchRequest { service_id: None }).await.ok()?;
+            stream.send(&WatchRequest::default()).await.ok()?;
             stream.recv::<Result<WatchEvent, RpcError>>().await.ok()??.ok()
         };
         let reachable = member.node_id == own

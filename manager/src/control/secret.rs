@@ -18,14 +18,16 @@ const UPDATE_BYTES_MAX: usize = crate::raft::COMMAND_BYTES_MAX - (64 << 10);
 impl Handler for ListSecrets {
     async fn handle(self, call: Call<'_>) -> Result<Vec<Secret>, Failure> {
         let chosen = call.state.secrets().filter(|it| self.id.is_none_or(|id| id == it.id));
-        let shown = chosen.map(|secret| {
-            let is_shown = self.config_data && secret.spec.kind == SecretKind::Config;
-            let data = if is_shown { secret.newest.data.clone() } else { Redacted(Vec::new()) };
-            let newest = Revision { number: secret.newest.number, data };
-            Secret { spec: secret.spec.clone(), newest, older: Vec::new(), ..**secret }
-        });
-        Ok(shown.collect())
+        Ok(chosen.map(|secret| shown(secret, self.config_data)).collect())
     }
+}
+
+/// A copy for users: without older revisions, and never with the data of a secret.
+pub(super) fn shown(secret: &Secret, config_data: bool) -> Secret {
+    let is_shown = config_data && secret.spec.kind == SecretKind::Config;
+    let data = if is_shown { secret.newest.data.clone() } else { Redacted(Vec::new()) };
+    let newest = Revision { number: secret.newest.number, data };
+    Secret { spec: secret.spec.clone(), newest, older: Vec::new(), ..*secret }
 }
 
 impl Handler for CreateSecret {

@@ -2,18 +2,12 @@
 
 use super::answer::Answer;
 use super::forward::{ControlApi, is_of_any_node};
-use crate::store::{Change, Entity, WatchItem};
+use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
-use shoal_model::control::{
-    ControlRequest, ControlResponse, ForwardedRequest, WatchEvent, WatchRequest,
-};
+use shoal_model::NodeId;
+use shoal_model::control::{ControlRequest, ControlResponse, ForwardedRequest, WatchRequest};
 use shoal_model::rpc::{ErrorCode, RpcError};
-use shoal_model::{NodeId, ServiceId, Version};
 use shoal_transport::{RpcStream, StreamError};
-use std::time::Duration;
-
-/// A watch says "read again" at least this often.
-const WATCH_REFRESH: Duration = Duration::from_secs(30);
 
 impl ControlApi {
     /// Serves one request of the node `caller`.
@@ -67,7 +61,7 @@ impl ControlApi {
         reply(self.answer_forwarded(forwarder, request).await, stream).await
     }
 
-    /// Serves one watch: an event at once, then one for every change, until the caller or the manager is gone.
+    /// Serves one watch: at least one event at once, and more until the caller or the manager is gone.
     ///
     /// # Errors
     /// The stream broke.
@@ -76,37 +70,19 @@ impl ControlApi {
             let Some(request) = stream.recv::<WatchRequest>().await? else {
                 return Ok(());
             };
-            let mut watcher = self.context.store.watch();
-            let version = self.context.store.view().version();
+            let mut events = self.watch(request);
             let (mut sender, mut receiver) = stream.split();
-            sender.send(&changed(version)).await?;
             let mut caller_sends = true;
             loop {
-                let item = tokio::select! {
-                    item = watcher.next() => item,
-                    // A watch that outlived its manager would keep the control port bound.
-                    () = self.context.cancel.cancelled() => None,
-                    // Finds out, at the latest, that a caller who has ended its own side is gone.
-                    () = tokio::time::sleep(WATCH_REFRESH) => Some(WatchItem::Resync),
+                tokio::select! {
+                    event = events.next() => match event {
+                        Some(event) => sender.send(&event).await?,
+                        None => return sender.finish().await,
+                    },
                     end = receiver.recv::<WatchRequest>(), if caller_sends => {
                         end?;
                         caller_sends = false;
-                        continue;
                     }
-                };
-                let Some(item) = item else {
-                    let gone = RpcError::new(ErrorCode::Unavailable, "the manager is stopping");
-                    let last: Result<WatchEvent, RpcError> = Err(gone);
-                    sender.send(&last).await?;
-                    return sender.finish().await;
-                };
-                let mut concerned = concerns(&request, &item);
-                while let Some(further) = watcher.try_next() {
-                    concerned |= concerns(&request, &further);
-                }
-                if concerned {
-                    let version = self.context.store.view().version();
-                    sender.send(&changed(version)).await?;
                 }
             }
         })
@@ -122,26 +98,5 @@ async fn reply(answer: Result<Answer, RpcError>, mut stream: RpcStream) -> Resul
             stream.finish().await
         }
         Err(error) => stream.reply::<ControlResponse>(&Err(error)).await,
-    }
-}
-
-fn changed(version: Version) -> Result<WatchEvent, RpcError> {
-    Ok(WatchEvent::Changed { version })
-}
-
-fn concerns(request: &WatchRequest, item: &WatchItem) -> bool {
-    match (request.service_id, item) {
-        (None, _) | (_, WatchItem::Resync) => true,
-        (Some(service), WatchItem::Changes(batch)) => {
-            batch.changes.iter().any(|change| touches(change, service))
-        }
-    }
-}
-
-fn touches(change: &Change, id: ServiceId) -> bool {
-    match change.newest() {
-        Some(Entity::Service(service)) => service.id == id,
-        Some(Entity::Task(task)) => task.service_id == id,
-        _ => false,
     }
 }

@@ -25,13 +25,16 @@ use std::sync::Arc;
 impl Handler for ListServices {
     async fn handle(self, call: Call<'_>) -> Result<Vec<ServiceView>, Failure> {
         let (state, now) = (call.state, call.context.clock.now());
-        let views = state.services().filter(|service| !service.pending_delete).map(|service| {
-            let mut view = view(state, service, now);
-            (view.service.history, view.service.runs) = Default::default();
-            view
-        });
-        Ok(views.collect())
+        let live = state.services().filter(|service| !service.pending_delete);
+        Ok(live.map(|service| listed(state, service, now)).collect())
     }
+}
+
+/// The view for lists and watches, which leaves out the history and the runs.
+pub(super) fn listed(state: &State, service: &Service, now: Timestamp) -> ServiceView {
+    let mut view = view(state, service, now);
+    (view.service.history, view.service.runs) = Default::default();
+    view
 }
 
 impl Handler for GetService {

@@ -3,7 +3,7 @@
 use super::error::Failure;
 use super::handler::{Call, Handler};
 use shoal_model::Task;
-use shoal_model::control::request::{GetTask, ListTasks};
+use shoal_model::control::request::{GetTask, ListRepairedTasks, ListTasks};
 use std::sync::Arc;
 
 impl Handler for ListTasks {
@@ -20,6 +20,13 @@ impl Handler for ListTasks {
             (None, None) => Box::new(state.tasks()),
         };
         Ok(tasks.map(|task| Task::clone(task)).collect())
+    }
+}
+
+impl Handler for ListRepairedTasks {
+    async fn handle(self, call: Call<'_>) -> Result<Vec<Task>, Failure> {
+        let repaired = call.state.tasks().filter(|task| !task.status.exits.is_empty());
+        Ok(repaired.map(|task| Task::clone(task)).collect())
     }
 }
 

@@ -106,7 +106,7 @@ impl World {
             .collect();
         let time = Timestamp(2);
         let index = self.store.view().version().0 + 1;
-        let outcome = self.store.apply(index, &Command { time, actions });
+        let outcome = self.store.apply(index, &Command { time, author: None, actions });
         assert!(matches!(outcome, Outcome::Applied { .. }), "{outcome:?}");
     }
 }

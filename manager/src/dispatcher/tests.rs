@@ -41,7 +41,11 @@ struct Memory {
 
 #[async_trait]
 impl Consensus for Memory {
-    async fn propose(&self, actions: Vec<StoreAction>) -> Result<Version, ProposeError> {
+    async fn propose_as(
+        &self,
+        _: Option<std::sync::Arc<shoal_model::Author>>,
+        actions: Vec<StoreAction>,
+    ) -> Result<Version, ProposeError> {
         // Long enough that reports of other sessions gather meanwhile.
         tokio::time::sleep(Duration::from_millis(1)).await;
         self.entries.fetch_add(1, Ordering::SeqCst);
@@ -49,7 +53,7 @@ impl Consensus for Memory {
         let mut index = self.index.lock().unwrap();
         *index += 1;
         let time = Timestamp(1);
-        match self.store.apply(*index, &Command { time, actions }) {
+        match self.store.apply(*index, &Command { time, author: None, actions }) {
             Outcome::Applied { version } => Ok(version),
             Outcome::Rejected(rejection) => Err(rejection.into()),
         }

@@ -56,7 +56,7 @@ fn cluster(label: &str) -> State {
     objects.extend([Object::Service(Box::new(service)), Object::Task(Box::new(task))]);
     let (mut state, actions) =
         (State::new(), objects.into_iter().map(StoreAction::Create).collect());
-    let (outcome, _) = state.apply(1, &Command { time: Timestamp(1), actions });
+    let (outcome, _) = state.apply(1, &Command { time: Timestamp(1), author: None, actions });
     assert!(matches!(outcome, Outcome::Applied { .. }), "{outcome:?}");
     state
 }
@@ -130,7 +130,7 @@ fn a_plain_worker_can_not_put_the_builders_image_out_of_the_running() {
     let mut builder = shoal_model::Node::clone(state.node(node(3)).unwrap());
     builder.spec.labels.insert(BUILDER_LABEL.to_owned(), String::new());
     let actions = vec![StoreAction::Update(Object::Node(Box::new(builder)))];
-    state.apply(2, &Command { time: Timestamp(2), actions });
+    state.apply(2, &Command { time: Timestamp(2), author: None, actions });
     for (holdings, expected) in [
         ("1aM1 3bM2 4cp", "3"),
         ("1aM1 3bM2 4cP", "3"),

@@ -50,7 +50,7 @@ impl Forecast {
         if actions.is_empty() {
             return Ok(());
         }
-        let command = Command { time: self.now.wall, actions };
+        let command = Command { time: self.now.wall, author: None, actions };
         let (outcome, changes) = self.state.apply(self.state.version().0 + 1, &command);
         if let Outcome::Rejected(rejection) = outcome {
             return Err(rejection);

@@ -114,7 +114,8 @@ pub fn renew_backup(
     cluster.manager_secret.secret = ids.secret();
     cluster.spec.autolock |= is_sealed;
     let actions = vec![StoreAction::Update(Object::Cluster(Box::new(cluster)))];
-    match state.apply(state.version().0 + 1, &Command { time: clock.now(), actions }) {
+    match state.apply(state.version().0 + 1, &Command { time: clock.now(), author: None, actions })
+    {
         (Outcome::Rejected(why), _) => Err(RecoveryError::Rejected(why)),
         _ => Ok(()),
     }
@@ -173,7 +174,9 @@ impl Recovery {
         actions.push(StoreAction::Update(Object::Cluster(Box::new(next))));
         let manager = Some(ManagerStatus { raft_id, addr });
         actions.push(StoreAction::SetNodeRole { node_id, role, manager });
-        if let (Outcome::Rejected(why), _) = state.apply(index, &Command { time: now, actions }) {
+        if let (Outcome::Rejected(why), _) =
+            state.apply(index, &Command { time: now, author: None, actions })
+        {
             return Err(RecoveryError::Rejected(why));
         }
         let subject = Subject { node_id, role, cluster_id: cluster.id };

@@ -232,7 +232,7 @@ impl RaftHandle {
             return Err(self.shut_down());
         }
         for actions in first {
-            self.propose_actions(actions).await?;
+            self.propose_actions(None, actions).await?;
         }
         Ok(())
     }
@@ -344,12 +344,13 @@ impl RaftHandle {
 
     pub(crate) async fn propose_actions(
         &self,
+        author: Option<Arc<shoal_model::Author>>,
         actions: Vec<StoreAction>,
     ) -> Result<Version, ProposeError> {
         if self.inner.stop.get().is_some() {
             return Err(self.shut_down());
         }
-        let (level, command) = self.encode(actions)?;
+        let (level, command) = self.encode(author, actions)?;
         let (answer, outcome) = oneshot::channel();
         let waiting = Waiting { level, command, answer };
         if self.inner.intake.add(waiting) {
@@ -399,7 +400,11 @@ impl RaftHandle {
         }
     }
 
-    fn encode(&self, actions: Vec<StoreAction>) -> Result<(u32, Vec<u8>), ProposeError> {
+    fn encode(
+        &self,
+        author: Option<Arc<shoal_model::Author>>,
+        actions: Vec<StoreAction>,
+    ) -> Result<(u32, Vec<u8>), ProposeError> {
         if actions.len() > ACTIONS_PER_COMMAND_MAX {
             return Err(ProposeError::TooManyActions {
                 actions: actions.len(),
@@ -425,7 +430,7 @@ impl RaftHandle {
                 level = level.max(*raised);
             }
         }
-        let command = Command { time: self.inner.clock.now(), actions };
+        let command = Command { time: self.inner.clock.now(), author, actions };
         let too_large = |bytes| ProposeError::TooLarge { bytes, bytes_max: COMMAND_BYTES_MAX };
         let bytes = codec::encode_at(agreed, &command).map_err(|err| match err {
             codec::CodecError::NeedsLevel { level: needed } => {

@@ -25,8 +25,12 @@ const TRANSFER_MAX: Duration = Duration::from_secs(2);
 
 #[async_trait]
 impl Consensus for RaftHandle {
-    async fn propose(&self, actions: Vec<StoreAction>) -> Result<Version, ProposeError> {
-        self.propose_actions(actions).await
+    async fn propose_as(
+        &self,
+        author: Option<std::sync::Arc<shoal_model::Author>>,
+        actions: Vec<StoreAction>,
+    ) -> Result<Version, ProposeError> {
+        self.propose_actions(author, actions).await
     }
 
     async fn read_barrier(&self) -> Result<(), ProposeError> {

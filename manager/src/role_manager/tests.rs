@@ -19,7 +19,7 @@ fn state(nodes: &str) -> State {
         .chars()
         .zip(1_u64..)
         .map(|(letter, number)| StoreAction::Create(Object::Node(Box::new(node(letter, number)))));
-    let command = Command { time: Timestamp(1), actions: actions.collect() };
+    let command = Command { time: Timestamp(1), author: None, actions: actions.collect() };
     let mut state = State::new();
     state.apply(1, &command);
     state
@@ -105,7 +105,7 @@ fn the_level_rises_with_the_last_node_unless_it_is_held() {
         assert!(warning.ends_with(advice) && warning.is_empty() == advice.is_empty(), "{warning}");
         let actions = nodes.map(|node| StoreAction::Create(Object::Node(Box::new(node)))).to_vec();
         let mut state = State::new();
-        state.apply(1, &Command { time: Timestamp(1), actions });
+        state.apply(1, &Command { time: Timestamp(1), author: None, actions });
         assert_eq!(raise_step(&state, NEXT), rises.then_some(Step::Raise(NEXT)));
     };
     check(at('w', 2, BASELINE), false, "upgrade or remove `host2`");

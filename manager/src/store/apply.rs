@@ -23,7 +23,7 @@ impl State {
     ) -> Outcome {
         let version = Version(index);
         let feature_level = self.feature_level;
-        let mut transaction = Transaction::new(self, version, command.time);
+        let mut transaction = Transaction::new(self, version, command);
         let result = command.actions.iter().try_for_each(|action| transaction.perform(action));
         let outcome = match result {
             Ok(()) => {

@@ -2,7 +2,7 @@
 
 use shoal_model::command::{Object, ObjectKey};
 use shoal_model::object::StoreObject;
-use shoal_model::{Meta, Node, Task};
+use shoal_model::{Author, Meta, Node, Task};
 use std::sync::Arc;
 
 macro_rules! entities {
@@ -79,6 +79,8 @@ pub struct Change {
     pub before: Option<Entity>,
     /// `None` if the object was deleted.
     pub after: Option<Entity>,
+    /// The user who asked for the change. `None` if the cluster acted by itself.
+    pub author: Option<Arc<Author>>,
 }
 
 impl Change {

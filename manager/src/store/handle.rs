@@ -1,6 +1,7 @@
 //! The newest state, shared: views for readers, a bounded queue of changes for watchers.
 
 use super::change::Change;
+use super::removals::{Removals, Subject};
 use super::spec_versions::SpecVersions;
 use super::state::State;
 use shoal_model::Opaque;
@@ -45,6 +46,8 @@ struct Shared {
     writer: Mutex<()>,
     /// Never older than `newest`.
     specs: Mutex<SpecVersions>,
+    /// Never older than `newest`.
+    removals: Mutex<Removals>,
     watchers: broadcast::Sender<WatchItem>,
 }
 
@@ -62,6 +65,7 @@ impl Store {
                 newest: Mutex::new(Arc::new(State::new())),
                 writer: Mutex::new(()),
                 specs: Mutex::default(),
+                removals: Mutex::default(),
                 watchers: broadcast::channel(WATCH_BATCHES_MAX).0,
             }),
         }
@@ -75,6 +79,11 @@ impl Store {
     /// Whether a node or service that has the version `stored` had the same spec at the version that a user has `read`.
     pub fn same_spec(&self, key: ObjectKey, read: Version, stored: Version) -> bool {
         self.specs().same_spec(key, read, stored)
+    }
+
+    /// The watched objects that were removed after `position`. `None` if this manager no longer knows them all.
+    pub(crate) fn removed_after(&self, position: Version) -> Option<Vec<Subject>> {
+        self.removals().after(position)
     }
 
     /// Follows changes from now on. Take a [`Store::view`] after this call: together they miss nothing.
@@ -107,6 +116,7 @@ impl Store {
     pub fn install(&self, state: State) {
         let _writer = self.lock();
         *self.specs() = SpecVersions::default();
+        *self.removals() = Removals::starting_at(state.version());
         self.replace(state);
         self.publish(WatchItem::Resync);
     }
@@ -128,6 +138,10 @@ impl Store {
 
     fn specs(&self) -> MutexGuard<'_, SpecVersions> {
         self.shared.specs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn removals(&self) -> MutexGuard<'_, Removals> {
+        self.shared.removals.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn lock(&self) -> MutexGuard<'_, ()> {
@@ -168,6 +182,11 @@ impl Batch<'_> {
         let mut specs = self.store.specs();
         self.changed.iter().flat_map(|batch| &batch.changes).for_each(|change| specs.note(change));
         drop(specs);
+        let mut removals = self.store.removals();
+        for batch in &self.changed {
+            batch.changes.iter().for_each(|change| removals.note(batch.version, change));
+        }
+        drop(removals);
         self.store.replace(self.state);
         for batch in self.changed {
             self.store.publish(WatchItem::Changes(Arc::new(batch)));

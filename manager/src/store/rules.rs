@@ -4,8 +4,8 @@
 
 use super::state::{State, Stored};
 use super::transaction::Transaction;
-use shoal_model::Version;
 use shoal_model::command::{ObjectKey, Rejection};
+use shoal_model::{Author, Version};
 use std::sync::Arc;
 
 /// The rules of one kind. Keys, versions and unique names are checked for every kind.
@@ -32,6 +32,9 @@ pub(super) trait Rules: Stored {
     /// Swaps large parts for equal ones that the store already holds.
     fn share_memory(&mut self, _state: &State, _before: Option<&Self>) {}
 
+    /// Records the user who writes the object, for the kinds that keep that.
+    fn sign(&mut self, _author: &Arc<Author>, _before: Option<&Self>) {}
+
     /// Why the object can't be removed now.
     fn removal_obstacle(&self, _state: &State) -> Option<&'static str> {
         None
@@ -46,7 +49,7 @@ impl Transaction<'_> {
         if T::table(self.state).get(object.id()).is_some() {
             return Err(Rejection::Exists(object.key()));
         }
-        let object = checked_copy(self.state, object, None)?;
+        let object = checked_copy(self, object, None)?;
         self.insert(object);
         Ok(())
     }
@@ -58,7 +61,7 @@ impl Transaction<'_> {
         if let Some(reason) = object.forbidden_change(before) {
             return Err(invalid(key, reason));
         }
-        let mut object = checked_copy(self.state, object, Some(before))?;
+        let mut object = checked_copy(self, object, Some(before))?;
         object.check_update(self, before)?;
         *object.meta_mut() = *before.meta();
         self.replace(object);
@@ -83,7 +86,12 @@ impl Transaction<'_> {
     }
 }
 
-fn checked_copy<T: Rules>(state: &State, object: &T, before: Option<&T>) -> Result<T, Rejection> {
+fn checked_copy<T: Rules>(
+    transaction: &Transaction<'_>,
+    object: &T,
+    before: Option<&T>,
+) -> Result<T, Rejection> {
+    let state: &State = transaction.state;
     if let Some(name) = object.unique_name()
         && let Some(holder) = T::table(state).by_name(name)
         && holder.id() != object.id()
@@ -97,6 +105,9 @@ fn checked_copy<T: Rules>(state: &State, object: &T, before: Option<&T>) -> Resu
     object.check(state, before)?;
     let mut object = object.clone();
     object.share_memory(state, before);
+    if let Some(author) = &transaction.author {
+        object.sign(author, before);
+    }
     Ok(object)
 }
 

@@ -7,7 +7,11 @@ use super::tasks::holds_node;
 use shoal_model::command::ObjectKey;
 use shoal_model::spec::Protocol;
 use shoal_model::volume::SlotKey;
-use shoal_model::{Node, NodeId, Service, ServiceId, Task, TaskId, Version, Volume, VolumeId};
+use shoal_model::{
+    Network, NetworkId, Node, NodeId, Secret, SecretId, Service, ServiceId, Task, TaskId, Version,
+    Volume, VolumeId,
+};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// A consistent view of the whole cluster state. Cloning it costs O(1).
@@ -111,6 +115,54 @@ impl State {
     /// How many tasks there are.
     pub fn tasks_len(&self) -> usize {
         self.tables.tasks.len()
+    }
+
+    /// The nodes whose ids are in a range.
+    pub(crate) fn nodes_within(
+        &self,
+        ids: RangeInclusive<NodeId>,
+    ) -> impl Iterator<Item = &Arc<Node>> {
+        self.tables.nodes.range(ids)
+    }
+
+    /// The services whose ids are in a range.
+    pub(crate) fn services_within(
+        &self,
+        ids: RangeInclusive<ServiceId>,
+    ) -> impl Iterator<Item = &Arc<Service>> {
+        self.tables.services.range(ids)
+    }
+
+    /// The tasks whose ids are in a range.
+    pub(crate) fn tasks_within(
+        &self,
+        ids: RangeInclusive<TaskId>,
+    ) -> impl Iterator<Item = &Arc<Task>> {
+        self.tables.tasks.range(ids)
+    }
+
+    /// The volumes whose ids are in a range.
+    pub(crate) fn volumes_within(
+        &self,
+        ids: RangeInclusive<VolumeId>,
+    ) -> impl Iterator<Item = &Arc<Volume>> {
+        self.tables.volumes.range(ids)
+    }
+
+    /// The networks whose ids are in a range.
+    pub(crate) fn networks_within(
+        &self,
+        ids: RangeInclusive<NetworkId>,
+    ) -> impl Iterator<Item = &Arc<Network>> {
+        self.tables.networks.range(ids)
+    }
+
+    /// The secrets whose ids are in a range.
+    pub(crate) fn secrets_within(
+        &self,
+        ids: RangeInclusive<SecretId>,
+    ) -> impl Iterator<Item = &Arc<Secret>> {
+        self.tables.secrets.range(ids)
     }
 
     /// The node with that given name.

@@ -2,8 +2,9 @@
 
 use super::change::{Change, Entity};
 use super::state::{State, Stored};
-use shoal_model::command::ObjectKey;
-use shoal_model::{Meta, Timestamp, Version};
+use shoal_model::command::{Command, ObjectKey};
+use shoal_model::{Author, Meta, Timestamp, Version};
+use std::sync::Arc;
 
 /// An entry that is being applied. It changes the state in place, so that entries which are applied in a row copy no
 /// more than they touch together.
@@ -11,13 +12,15 @@ pub(super) struct Transaction<'a> {
     pub(super) state: &'a mut State,
     version: Version,
     pub(super) time: Timestamp,
+    pub(super) author: Option<Arc<Author>>,
     /// Every object that was touched, as it was before that; one that was touched again is there again.
     touched: Vec<(ObjectKey, Option<Entity>)>,
 }
 
 impl<'a> Transaction<'a> {
-    pub(super) const fn new(state: &'a mut State, version: Version, time: Timestamp) -> Self {
-        Self { state, version, time, touched: Vec::new() }
+    pub(super) fn new(state: &'a mut State, version: Version, command: &Command) -> Self {
+        let (time, author) = (command.time, command.author.clone());
+        Self { state, version, time, author, touched: Vec::new() }
     }
 
     /// Writes a new object.
@@ -62,6 +65,7 @@ impl<'a> Transaction<'a> {
             key,
             before,
             after: self.state.get(key),
+            author: self.author.clone(),
         });
         changes
             .extend(originals.filter(|change| change.before.is_some() || change.after.is_some()));

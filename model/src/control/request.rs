@@ -6,7 +6,7 @@ use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, ServiceVi
 use crate::cluster::Redacted;
 use crate::network::{Attachment, AttachmentWish, NetworkSpec};
 use crate::node::NodeSpec;
-use crate::secret::SecretSpec;
+use crate::secret::{SecretKind, SecretSpec};
 use crate::volume::SlotKey;
 use crate::{
     Cluster, ClusterSpec, ContainerId, NetworkId, NodeId, Secret, SecretId, ServiceId, ServiceSpec,
@@ -216,6 +216,18 @@ requests! {
         id: ServiceId,
         steering: Steering,
     } -> ();
+    /// The service with this id, name, or unique beginning of an id. The other `Find…` requests work the same way.
+    FindService(String) -> ServiceView;
+    FindNode(String) -> NodeView;
+    FindNetwork(String) -> NetworkView;
+    FindTask(String) -> Task;
+    FindVolume(String) -> Volume;
+    FindSecret {
+        kind: SecretKind,
+        text: String,
+    } -> SecretId;
+    /// The tasks in which a container has ended.
+    ListRepairedTasks -> Vec<Task>;
 }
 
 /// The action of a [`SteerService`].

@@ -5,7 +5,7 @@ use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, ServiceVi
 use crate::cluster::RootRotation;
 use crate::codec;
 use crate::rpc::{ErrorCode, RpcError};
-use crate::{Attachment, Cluster, NetworkId, Secret, ServiceId, Task, Volume};
+use crate::{Attachment, Cluster, NetworkId, Secret, SecretId, ServiceId, Task, Volume};
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of items in one frame of a list.
@@ -46,6 +46,8 @@ pub enum ControlResponse {
     Secrets(Vec<Secret>),
     /// Part of a plan.
     Plans(Vec<ServicePlan>),
+    Volume(Box<Volume>),
+    SecretFound(SecretId),
 }
 
 /// A value that answers a request.
@@ -145,6 +147,8 @@ response!(ServiceCreated(ServiceId));
 response!(Task(Box<Task>));
 response!(Tasks(Vec<Task>));
 response!(Explanation(Box<Explanation>));
+response!(Volume(Box<Volume>));
+response!(SecretFound(SecretId));
 response!(Volumes(Vec<Volume>));
 response!(Network(Box<NetworkView>));
 response!(Networks(Vec<NetworkView>));

@@ -8,8 +8,8 @@ use crate::task_list::{self, Row};
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use shoal_model::control::request::{
-    FindNetwork, FindNode, FindSecret, FindService, FindTask, FindVolume, GetCluster,
-    ListNetworks, ListNodes, ListRepairedTasks, ListServices, ListTasks, ListVolumes,
+    FindNetwork, FindNode, FindSecret, FindService, FindTask, FindVolume, GetCluster, ListNetworks,
+    ListNodes, ListRepairedTasks, ListServices, ListTasks, ListVolumes,
 };
 use shoal_model::control::{
     NetworkView, NodeView, Request, Response, ServiceView, WatchEvent, WatchRequest, only_match,
@@ -60,7 +60,10 @@ pub(crate) fn require_manager(api: &Api) -> ApiResult<()> {
 /// Sends a request to the managers and reads its whole response.
 pub(crate) async fn ask<R: Request>(api: &Api, request: R) -> ApiResult<R::Response> {
     require_manager(api)?;
-    let mut frames = api.cluster.control(&api.caller.name, request.into()).await?;
+    let answer = api.cluster.control(&api.caller.name, request.into()).await?;
+    // The first frame acknowledges a write, even if the stream breaks after it.
+    let wanted = if R::Response::IS_LIST { usize::MAX } else { 1 };
+    let mut frames: Vec<_> = answer.take(wanted).try_collect().await?;
     if api.caller.is_reader() {
         let redacted: Option<_> = frames.into_iter().map(redact::frame).collect();
         let refusal = "permission denied: the read-only socket does not show this";

@@ -46,9 +46,7 @@ pub use error::ApiError;
 pub use handover::OpenStreams;
 pub use keeper::streams_main;
 pub use metrics::{MetricsBindError, MetricsServer};
-pub use ops::{
-    ClusterOps, InitOptions, JoinOptions, LocalNode, LocalState,
-};
+pub use ops::{ClusterOps, ControlFrames, InitOptions, JoinOptions, LocalNode, LocalState};
 pub use routes::{openapi_document, permission_rows};
 pub use server::{ApiOptions, ApiServer, BuildCache};
 pub use settings::DaemonSettings;

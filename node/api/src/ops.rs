@@ -21,6 +21,9 @@ use shoal_wire::v1::usage::Reading;
 use std::net::{IpAddr, SocketAddr};
 use tokio::sync::mpsc;
 
+/// The frames of an answer of the managers: one frame, or the pages of a list.
+pub type ControlFrames = BoxStream<'static, Result<ControlResponse, RpcError>>;
+
 /// Whether this node is part of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum LocalState {
@@ -145,9 +148,10 @@ pub trait ClusterOps: Send + Sync + 'static {
         options: Option<InitOptions>,
     ) -> Result<StateSummary, RpcError>;
 
-    /// Asks the managers on behalf of `user`, whom the store records as the author of any change. Returns all frames of
-    /// the answer. The request is carried out even if the future is dropped.
-    async fn control(&self, user: &str, request: ControlRequest) -> Result<Vec<ControlResponse>, RpcError>;
+    /// Asks the managers on behalf of `user`, whom the store records as the author of any change. The
+    /// request is carried out even if the future is dropped.
+    async fn control(&self, user: &str, request: ControlRequest)
+    -> Result<ControlFrames, RpcError>;
 
     /// Watches the store of this node's manager.
     fn watch(

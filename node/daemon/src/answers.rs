@@ -36,7 +36,10 @@ pub(crate) fn usage(text: &str) -> Result<Reading, RpcError> {
         return Err(RpcError::new(ErrorCode::ResourceExhausted, message));
     }
     let mut reading: Reading = serde_json::from_str(text).map_err(|err| {
-        RpcError::new(ErrorCode::Internal, printable(&format!("its reading is not valid: {err}"), ANSWER_TEXT_BYTES_MAX))
+        RpcError::new(
+            ErrorCode::Internal,
+            printable(&format!("its reading is not valid: {err}"), ANSWER_TEXT_BYTES_MAX),
+        )
     })?;
     for container in &mut reading.containers {
         let texts = [&mut container.id, &mut container.name].into_iter();

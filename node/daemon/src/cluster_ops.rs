@@ -4,17 +4,17 @@ use crate::lifecycle::{Lifecycle, join_token};
 use crate::linux::{DiskWatch, bulk_port, task_logs, usage};
 use crate::{answers, calls, metrics};
 use async_trait::async_trait;
-use futures_util::stream::BoxStream;
+use futures_util::stream::{self, BoxStream};
 use shoal_agent::images::Spread;
 use shoal_api::{
-    ClusterOps, DaemonSettings, InitOptions, JoinOptions, LocalNode, LocalState,
+    ClusterOps, ControlFrames, DaemonSettings, InitOptions, JoinOptions, LocalNode, LocalState,
     TaskTunnels,
 };
 use shoal_engine::EngineHandle;
 use shoal_engine::image::share::{Step, StepLookup};
 use shoal_engine::image::{Digest, Distribution, Layer, Reference, RegistryAuth};
 use shoal_model::cluster::UnlockKey;
-use shoal_model::control::{ControlRequest, ControlResponse, LogLine, LogsRequest, WatchEvent, WatchRequest};
+use shoal_model::control::{ControlRequest, LogLine, LogsRequest, WatchEvent, WatchRequest};
 use shoal_model::error::chain;
 use shoal_model::images::{Needs, SecondCopy, Source};
 use shoal_model::level;
@@ -91,11 +91,21 @@ impl ClusterOps for Daemon {
         self.lifecycle.restore(backup, key, options).await
     }
 
-    async fn control(&self, user: &str, request: ControlRequest) -> Result<Vec<ControlResponse>, RpcError> {
+    async fn control(
+        &self,
+        user: &str,
+        request: ControlRequest,
+    ) -> Result<ControlFrames, RpcError> {
         let (manager, user) = (self.lifecycle.state().require_manager()?.0, user.to_owned());
         // A change of several Raft entries must not stop halfway when its client hangs up.
-        let answering = shoal_spawn::spawn(async move { manager.control().answer_user(user, request).await });
-        answering.await.map_err(|err| RpcError::new(ErrorCode::OutcomeUnknown, chain(&err)))?
+        let answering =
+            shoal_spawn::spawn(async move { manager.control().answer_user(user, request).await });
+        let answer = answering
+            .await
+            .map_err(|err| RpcError::new(ErrorCode::OutcomeUnknown, chain(&err)))??;
+        Ok(Box::pin(stream::unfold(answer, async |mut answer| {
+            Some((answer.next().await?, answer))
+        })))
     }
 
     fn watch(

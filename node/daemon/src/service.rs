@@ -79,7 +79,10 @@ pub(crate) fn listen(
     for host in &options.hosts {
         match host {
             Host::Unix(path) => {
-                let (listener, file) = with_group(options, options.group.as_deref(), |group| Listener::unix(path, group)).map_err(|err| chain(&err))?;
+                let (listener, file) = with_group(options, options.group.as_deref(), |group| {
+                    Listener::unix(path, group)
+                })
+                .map_err(|err| chain(&err))?;
                 all.push(Ok(listener));
                 files.push(file);
             }

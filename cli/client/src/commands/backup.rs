@@ -47,7 +47,8 @@ pub(super) async fn restore(client: &Client, args: RestoreArgs) -> Result<()> {
     let backup = fs::read(&args.file).map_err(CliError::file("read", &args.file))?;
     let RestoreArgs { dry_run, listen_addr, advertise_addr, .. } = args;
     let (key, backup) = (read_key(&args.key_file)?, stream::iter([Ok(backup.into())]).boxed());
-    let call = client.v1(&RESTORE, &[]).query(&RestoreQuery { dry_run, listen_addr, advertise_addr });
+    let call =
+        client.v1(&RESTORE, &[]).query(&RestoreQuery { dry_run, listen_addr, advertise_addr });
     show(&call.with(|it| it.with_header(BACKUP_KEY_HEADER, &key).archive(backup)).send().await?)?;
     if dry_run {
         return Ok(());

@@ -201,7 +201,8 @@ pub(super) struct Changes {
 impl Changes {
     /// An empty name stands for all services.
     pub(super) async fn open(client: &Client, service: &str) -> Self {
-        let path = format!("/watch?changesOnly=true&kinds=service,task&service={}", escaped(service));
+        let path =
+            format!("/watch?changesOnly=true&kinds=service,task&service={}", escaped(service));
         Self { body: client.own(Method::GET, &path).chunks().await.ok() }
     }
 

@@ -10,8 +10,8 @@ use crate::json::text;
 use crate::spec::{self, container::Attach};
 use bollard_stubs::models::{ContainerCreateBody, Mount, MountType};
 use hyper::Method;
-use shoal_wire::v1::ErrorCode;
 use serde_json::Value;
+use shoal_wire::v1::ErrorCode;
 
 /// Where `--use-api-socket` puts the user's credentials.
 const CONFIG_INSIDE: &str = "run/secrets/docker";
@@ -42,9 +42,11 @@ pub(super) async fn create_container(
     let create = || client.post(&["containers", "create"]).query(&options).body(&body).json();
     let created: Value = match create().await {
         // Docker's daemon sends no code.
-        Err(CliError::Daemon { status: 404, code: ErrorCode::NoSuchImage | ErrorCode::Unknown, .. })
-            if flags.pull == PullPolicy::Missing =>
-        {
+        Err(CliError::Daemon {
+            status: 404,
+            code: ErrorCode::NoSuchImage | ErrorCode::Unknown,
+            ..
+        }) if flags.pull == PullPolicy::Missing => {
             if !flags.quiet {
                 eprintln!("Unable to find image '{}' locally", flags.image());
             }

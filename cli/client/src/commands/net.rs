@@ -6,7 +6,9 @@ use crate::commands::print;
 use crate::error::{CliError, Result};
 use crate::render::list::{self, Column, ListStyle, Row};
 use serde_json::json;
-use shoal_wire::v1::mesh::{CHECK, MeshCheck, NodeCheck, Peer, PeerPath, ROTATE_KEYS, RotateKeysQuery};
+use shoal_wire::v1::mesh::{
+    CHECK, MeshCheck, NodeCheck, Peer, PeerPath, ROTATE_KEYS, RotateKeysQuery,
+};
 use shoal_wire::v1::word;
 use std::collections::BTreeMap;
 
@@ -32,7 +34,11 @@ pub(crate) async fn dispatch(client: &Client, command: NetCommand) -> Result<()>
     match command {
         NetCommand::Check { json } => check(client, json).await,
         NetCommand::RotateKeys { node } => {
-            client.v1(&ROTATE_KEYS, &[]).query(&RotateKeysQuery { node: node.clone() }).send().await?;
+            client
+                .v1(&ROTATE_KEYS, &[])
+                .query(&RotateKeysQuery { node: node.clone() })
+                .send()
+                .await?;
             match node {
                 Some(node) => print(&format!("{node} is rotating its key\n")),
                 None => print("every node is rotating its key\n"),
@@ -214,8 +220,11 @@ mod tests {
         slow.round_trip_us = Some(12_345);
         (slow.path, slow.relay_id) = (PeerPath::Relay, Some("id-c".to_owned()));
         slow.handshake_age_ms = Some(5_000);
-        let idle = NodeCheck { applied_version: None, wanted_version: 0, ..node("c", 0, Vec::new()) };
-        let answer = MeshCheck { nodes: vec![node("a", 7, vec![peer("b")]), node("b", 7, vec![slow]), idle] };
+        let idle =
+            NodeCheck { applied_version: None, wanted_version: 0, ..node("c", 0, Vec::new()) };
+        let answer = MeshCheck {
+            nodes: vec![node("a", 7, vec![peer("b")]), node("b", 7, vec![slow]), idle],
+        };
         let (text, good) = table(&answer);
         assert!(good, "{text}");
         assert_eq!(

@@ -21,7 +21,8 @@ pub(crate) async fn ask(client: &Client, changes: &Value) -> Result<Value> {
 
 /// Prints a plan. It fails if a service does not fit.
 pub(crate) fn report(plan: &Value) -> Result<()> {
-    let Plan { services, warnings } = serde_json::from_value(plan.clone()).map_err(crate::client::protocol)?;
+    let Plan { services, warnings } =
+        serde_json::from_value(plan.clone()).map_err(crate::client::protocol)?;
     warnings.iter().for_each(|warning| eprintln!("{warning}"));
     print(&services.iter().map(render::plan::service).collect::<Vec<_>>().join("\n"))?;
     if services.iter().any(|service| service.obstacle.is_some()) {

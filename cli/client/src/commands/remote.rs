@@ -53,7 +53,11 @@ pub(crate) async fn dispatch(client: &Client, command: RegistryCommand) -> Resul
     print(&lines.concat())
 }
 
-async fn ask<A: DeserializeOwned>(client: &Client, endpoint: &Endpoint<A, ImageQuery>, name: &str) -> Result<A> {
+async fn ask<A: DeserializeOwned>(
+    client: &Client,
+    endpoint: &Endpoint<A, ImageQuery>,
+    name: &str,
+) -> Result<A> {
     let (query, auth) = (ImageQuery { name: name.to_owned() }, credentials(name)?);
     client.v1(endpoint, &[]).query(&query).with(|call| call.registry_auth(auth)).send().await
 }

@@ -47,14 +47,14 @@ fn print_table(rows: Vec<Value>, columns: &[Column], args: &HistoryArgs) -> Resu
 pub(super) async fn history(client: &Client, args: &HistoryArgs) -> Result<()> {
     let versions = client.v1(&HISTORY, &[&args.service]).send().await?;
     let rows = versions.iter().map(|version| {
-        let container = version.spec.task_template.container_spec.as_ref();
+        let image = &version.spec.task_template.container_spec.image;
         let changed: Vec<_> = version.changes.iter().flatten().map(plan::field).collect();
         json!({
             "Version": version.version,
             "CreatedAt": time(&version.created_at),
             "Author": version.author.as_deref().unwrap_or("-"),
             "Rollout": version.rollout,
-            "Image": tasks::without_digest(container.map_or("", |it| &it.image)),
+            "Image": tasks::without_digest(image),
             "Changed": changed.join(", "),
         })
     });
@@ -74,7 +74,13 @@ pub(super) async fn diff(
 pub(super) async fn dispatch(client: &Client, command: RolloutCommand) -> Result<()> {
     match command {
         RolloutCommand::Pause { service } => {
-            steer(client, &WaitArgs { detach: true, quiet: true, service }, SteerAction::Pause, None).await
+            steer(
+                client,
+                &WaitArgs { detach: true, quiet: true, service },
+                SteerAction::Pause,
+                None,
+            )
+            .await
         }
         RolloutCommand::Resume(args) => steer(client, &args, SteerAction::Resume, None).await,
         RolloutCommand::Abort(args) => steer(client, &args, SteerAction::Abort, None).await,

@@ -23,9 +23,9 @@ use bollard_stubs::models::{
 use bollard_stubs::query_parameters::{InspectNetworkOptions, ListServicesOptions};
 use futures_util::StreamExt;
 use serde::Deserialize;
-use shoal_wire::v1::service::{REBIND_VOLUME, RebindQuery, SteerAction};
 use serde_json::{Value, json};
 use shoal_model::secret::SecretKind;
+use shoal_wire::v1::service::{REBIND_VOLUME, RebindQuery, SteerAction};
 use std::collections::BTreeMap;
 
 const COLUMNS: &[Column] = &[
@@ -288,7 +288,8 @@ async fn send(
         Some(image) => registry::credentials(&image)?,
         None => None,
     };
-    let options = (("version", version), (SteerAction::Rollback, how.rollback.then_some("previous")));
+    let options =
+        (("version", version), (SteerAction::Rollback, how.rollback.then_some("previous")));
     let answer = client
         .post(&["services", name, "update"])
         .query(&options)

@@ -4,13 +4,13 @@ use crate::args::container::{StatsArgs, TopArgs};
 use crate::client::Client;
 use crate::commands::{CALLS_AT_ONCE_MAX, print};
 use crate::connection::config;
-use shoal_wire::v1::usage::USAGE;
 use crate::error::{CliError, Result};
 use crate::json::{items, shown, text};
 use crate::render::list::{self, ListStyle};
 use crate::render::usage::{self, NodeUsage, Sample};
 use futures_util::{StreamExt, stream};
 use serde_json::{Value, json};
+use shoal_wire::v1::usage::USAGE;
 use std::io::IsTerminal;
 use std::time::Duration;
 

@@ -4,7 +4,6 @@ use crate::args::cluster::{Availability, InitArgs, JoinArgs, JoinTokenArgs, Leav
 use crate::args::groups::{SwarmCommand, SwarmGroup};
 use crate::client::Client;
 use crate::commands::{authority, backup, print};
-use shoal_wire::v1::cluster::{self as wire, RotateTokenQuery, TokenState};
 use crate::error::{CliError, Result};
 use crate::spec::parse;
 use bollard_stubs::models::{
@@ -13,6 +12,7 @@ use bollard_stubs::models::{
 use bollard_stubs::query_parameters::LeaveSwarmOptions;
 use clap::ValueEnum as _;
 use serde_json::{Value, json};
+use shoal_wire::v1::cluster::{self as wire, RotateTokenQuery, TokenState};
 use std::collections::HashMap;
 
 /// Labels of the cluster through which Docker's API carries settings that it has no field for.
@@ -138,8 +138,14 @@ pub(crate) async fn join_token(client: &Client, args: JoinTokenArgs) -> Result<(
     if args.rotate {
         let expires = args.expires.as_ref().map(|text| parse::duration("--expires", text));
         let query = RotateTokenQuery {
-            role: if matches!(args.role, Role::Worker) { wire::Role::Worker } else { wire::Role::Manager },
-            expires_seconds: expires.transpose()?.map(|ns| u64::try_from(ns / 1_000_000_000).unwrap_or(0)),
+            role: if matches!(args.role, Role::Worker) {
+                wire::Role::Worker
+            } else {
+                wire::Role::Manager
+            },
+            expires_seconds: expires
+                .transpose()?
+                .map(|ns| u64::try_from(ns / 1_000_000_000).unwrap_or(0)),
             uses: args.uses,
         };
         client.v1(&wire::ROTATE_TOKEN, &[]).query(&query).send().await?;
@@ -149,7 +155,8 @@ pub(crate) async fn join_token(client: &Client, args: JoinTokenArgs) -> Result<(
     }
     let role = role_word(args.role);
     let states = client.v1(&wire::TOKENS, &[]).send().await?;
-    let fault = match if matches!(args.role, Role::Worker) { states.worker } else { states.manager } {
+    let fault = match if matches!(args.role, Role::Worker) { states.worker } else { states.manager }
+    {
         TokenState::Valid => None,
         TokenState::Expired => Some("has expired"),
         TokenState::UsedUp => Some("is used up"),

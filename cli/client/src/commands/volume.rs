@@ -5,7 +5,6 @@ use crate::args::cluster::VolumeCommand;
 use crate::client::Client;
 use crate::commands::prune::{Unused, prune};
 use crate::commands::{filters, for_each, inspect_each, print, style, tasks};
-use shoal_wire::v1::cluster::{REMOVE_VOLUME, VOLUMES, Volume as ClusterVolume};
 use crate::error::{CliError, Result};
 use crate::json::items;
 use crate::render::list::{self, Column, Row};
@@ -14,6 +13,7 @@ use crate::spec::parse;
 use bollard_stubs::models::{Volume, VolumeCreateRequest};
 use bollard_stubs::query_parameters::{ListVolumesOptions, RemoveVolumeOptions};
 use serde_json::{Value, json};
+use shoal_wire::v1::cluster::{REMOVE_VOLUME, VOLUMES, Volume as ClusterVolume};
 
 const COLUMNS: &[Column] = &[("DRIVER", "Driver"), ("VOLUME NAME", "Name")];
 const CLUSTER_COLUMNS: &[Column] = &[
@@ -74,7 +74,6 @@ fn show(rows: &[Row], columns: &[Column], args: &ListArgs) -> Result<()> {
     print(&list::render(rows, columns, &[], &style)?)
 }
 
-
 async fn rm_cluster(client: &Client, names: &[String]) -> Result<()> {
     let volumes = client.v1(&VOLUMES, &[]).send().await?;
     let nodes = tasks::node_names(client).await?;
@@ -84,7 +83,8 @@ async fn rm_cluster(client: &Client, names: &[String]) -> Result<()> {
             Some((name, node)) => {
                 let is_there = |volume: &&ClusterVolume| {
                     let home = &volume.node_id;
-                    volume.name == name && (home == node || nodes.get(home).is_some_and(|known| known == node))
+                    volume.name == name
+                        && (home == node || nodes.get(home).is_some_and(|known| known == node))
                 };
                 let found = volumes.iter().find(is_there).ok_or_else(|| {
                     CliError::Usage(format!(

@@ -13,7 +13,8 @@ const DURATIONS: [&str; 6] = ["Delay", "Monitor", "Window", "Period", "Interval"
 
 /// One service of an answer of `/shoal/v1/plan`.
 pub(crate) fn service(plan: &ServicePlan) -> String {
-    let action = if plan.action == Action::None { "no change".to_owned() } else { word(&plan.action) };
+    let action =
+        if plan.action == Action::None { "no change".to_owned() } else { word(&plan.action) };
     let mut lines: Vec<String> = plan.changes.iter().map(change).collect();
     let tasks = &plan.tasks;
     let table = list::aligned(tasks.iter().map(task).collect(), 0);

@@ -56,7 +56,7 @@ impl Scene {
     pub(super) fn apply(&mut self, actions: Vec<StoreAction>) {
         let index = self.state.version().0 + 1;
         let time = Timestamp(1);
-        let (outcome, _) = self.state.apply(index, &Command { time, actions });
+        let (outcome, _) = self.state.apply(index, &Command { time, author: None, actions });
         assert!(matches!(outcome, Outcome::Applied { .. }), "{outcome:?}");
         assert_eq!(check_invariants(&self.state), []);
     }

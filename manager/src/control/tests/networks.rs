@@ -70,7 +70,7 @@ impl World {
     fn apply(&self, actions: Vec<StoreAction>) {
         let index = self.store.view().version().0 + 1;
         let time = Timestamp(2);
-        let outcome = self.store.apply(index, &Command { time, actions });
+        let outcome = self.store.apply(index, &Command { time, author: None, actions });
         assert!(matches!(outcome, Outcome::Applied { .. }), "{outcome:?}");
         assert_eq!(check_invariants(&self.store.view()), []);
     }
@@ -359,8 +359,12 @@ async fn whoever_was_slower_decides_again() {
 #[tokio::test]
 async fn a_worker_may_ask_through_another_manager_for_its_own_containers_only() {
     let world = World::with_network().await;
-    let forwarded =
-        |request: ControlRequest| ForwardedRequest { caller: WORKER, repeated: false, request };
+    let forwarded = |request: ControlRequest| ForwardedRequest {
+        caller: WORKER,
+        user: None,
+        repeated: false,
+        request,
+    };
     let attach = AttachContainer {
         container_id: CONTAINER,
         name: "shell".to_owned(),
@@ -384,6 +388,7 @@ async fn a_leader_that_stops_sends_who_asks_through_another_manager_to_the_next_
     world.consensus.fail_next(stopped, Applied::No);
     let request = ForwardedRequest {
         caller: MANAGER,
+        user: None,
         repeated: false,
         request: CreateService { id: ID, spec: Box::new(spec("web")) }.into(),
     };

@@ -49,7 +49,7 @@ impl Alone {
     fn commit(&self, actions: Vec<StoreAction>) -> Result<Version, ProposeError> {
         let index = self.index.fetch_add(1, Ordering::SeqCst) + 1;
         let time = Timestamp(0);
-        match self.store.apply(index, &Command { time, actions }) {
+        match self.store.apply(index, &Command { time, author: None, actions }) {
             Outcome::Applied { version } => Ok(version),
             Outcome::Rejected(rejection) => Err(ProposeError::Rejected(rejection)),
         }
@@ -58,7 +58,11 @@ impl Alone {
 
 #[async_trait]
 impl Consensus for Alone {
-    async fn propose(&self, actions: Vec<StoreAction>) -> Result<Version, ProposeError> {
+    async fn propose_as(
+        &self,
+        _: Option<std::sync::Arc<shoal_model::Author>>,
+        actions: Vec<StoreAction>,
+    ) -> Result<Version, ProposeError> {
         tokio::task::yield_now().await;
         if !self.leadership.borrow().is_leader() {
             return Err(ProposeError::NotLeader { leader: None });

@@ -108,7 +108,7 @@ impl World {
 
     /// Applies one entry, notifies every loop, and checks the invariants.
     pub(super) fn apply(&mut self, actions: Vec<StoreAction>) {
-        let command = Command { time: self.wall(), actions };
+        let command = Command { time: self.wall(), author: None, actions };
         let index = self.state.version().0 + 1;
         let (outcome, changes) = self.state.apply(index, &command);
         assert!(

@@ -47,7 +47,7 @@ impl World {
     pub(super) fn apply(&mut self, actions: Vec<StoreAction>) -> bool {
         self.index += 1;
         let time = Timestamp(1);
-        match self.store.apply(self.index, &Command { time, actions }) {
+        match self.store.apply(self.index, &Command { time, author: None, actions }) {
             Outcome::Applied { .. } => true,
             Outcome::Rejected(_) => false,
         }
@@ -57,7 +57,7 @@ impl World {
     pub(super) fn ok(&mut self, actions: Vec<StoreAction>) -> Version {
         self.index += 1;
         let time = Timestamp(1);
-        match self.store.apply(self.index, &Command { time, actions }) {
+        match self.store.apply(self.index, &Command { time, author: None, actions }) {
             Outcome::Applied { version } => version,
             Outcome::Rejected(rejection) => panic!("{rejection}"),
         }

@@ -11,8 +11,9 @@ use crate::store::transaction::Transaction;
 use shoal_model::command::{ObjectKey, Rejection};
 use shoal_model::network::ServiceVip;
 use shoal_model::volume::SlotKey;
-use shoal_model::{NetworkId, Service, Volume, VolumeId};
+use shoal_model::{Author, NetworkId, Service, Volume, VolumeId};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 impl Indexed for Service {
     fn unique_name(&self) -> Option<Name<'_>> {
@@ -68,6 +69,12 @@ impl Rules for Service {
             return Err(invalid(key, "the service is being removed"));
         }
         Ok(())
+    }
+
+    fn sign(&mut self, author: &Arc<Author>, before: Option<&Self>) {
+        if before.is_none_or(|before| before.history.replaced != self.history.replaced) {
+            self.history.author = Some(Arc::clone(author));
+        }
     }
 
     fn removal_obstacle(&self, state: &State) -> Option<&'static str> {

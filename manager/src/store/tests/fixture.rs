@@ -32,7 +32,7 @@ impl Log {
     pub(super) fn apply(&mut self, actions: Vec<StoreAction>) -> (Outcome, Vec<Change>) {
         let index = self.entries.len() as u64 + 1;
         let time = Timestamp(1_000_000_000 * i64::try_from(index).unwrap());
-        let command = Command { time, actions };
+        let command = Command { time, author: None, actions };
         let result = self.state.apply(index, &command);
         self.entries.push(command);
         result

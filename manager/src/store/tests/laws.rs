@@ -286,7 +286,7 @@ proptest! {
         framed.extend(bytes);
         if let Ok(actions) = shoal_model::codec::decode::<Vec<StoreAction>>(&framed) {
             let mut log = Log::with_network();
-            drop(log.state.apply(9, &Command { time: Timestamp(0), actions }));
+            drop(log.state.apply(9, &Command { time: Timestamp(0), author: None, actions }));
         }
     }
 }

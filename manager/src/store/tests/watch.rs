@@ -7,7 +7,7 @@ use shoal_model::command::{Command, Object, StoreAction};
 use shoal_model::{NodeId, NodeStatus, Timestamp, Version};
 
 fn command(actions: Vec<StoreAction>) -> Command {
-    Command { time: Timestamp(1), actions }
+    Command { time: Timestamp(1), author: None, actions }
 }
 
 #[test]

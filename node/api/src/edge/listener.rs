@@ -227,7 +227,11 @@ fn group_id(group: Option<&str>) -> Result<Option<u32>, BindError> {
     group.map(|name| peer::group_id(name).ok_or(BindError::NoGroup(name.into()))).transpose()
 }
 
-fn bind(socket: &Path, gid: Option<u32>, mode: u32) -> Result<(UnixListener, SocketFile), BindError> {
+fn bind(
+    socket: &Path,
+    gid: Option<u32>,
+    mode: u32,
+) -> Result<(UnixListener, SocketFile), BindError> {
     let failed = &failed("listen on", &socket.to_string_lossy());
     // This comes first: the keeper frees the path of a daemon that was killed before it answers.
     let kept = socket_keeper::take(socket).unwrap_or_else(|err| {
@@ -242,7 +246,11 @@ fn bind(socket: &Path, gid: Option<u32>, mode: u32) -> Result<(UnixListener, Soc
     Ok((UnixListener::from_std(listener).map_err(failed)?, file))
 }
 
-async fn pass_on(stream: UnixStream, permission: Permission, clients: &mpsc::Sender<Client>) -> io::Result<()> {
+async fn pass_on(
+    stream: UnixStream,
+    permission: Permission,
+    clients: &mpsc::Sender<Client>,
+) -> io::Result<()> {
     let caller = Caller::new(&peer::user_name(&stream), permission);
     clients.send((stream, caller)).await.map_err(io::Error::other)
 }

@@ -309,7 +309,8 @@ impl Redact for VolumeInfo {
 impl Redact for Event {
     fn redacted(mut self) -> Self {
         // The action of an exec ends with its command line, and that of a health check may end with its output.
-        let is_known = ["health_status: healthy", "health_status: unhealthy"].contains(&&*self.action);
+        let is_known =
+            ["health_status: healthy", "health_status: unhealthy"].contains(&&*self.action);
         if let Some(colon) = self.action.find(':').filter(|_| !is_known) {
             self.action.truncate(colon);
         }

@@ -1,20 +1,20 @@
 //! Kinds of objects that Docker has and this daemon lacks. There are none of them: lists are empty, a name is not
 //! found, and making one is refused.
 
+use crate::edge::caller::Permission::Read;
+use crate::edge::table::{Route, get, on};
 use crate::error::ApiError;
 use crate::json::Json;
-use crate::edge::caller::Permission::{Read};
-use crate::edge::table::{Route, get, on};
 use axum::extract::Path;
 use serde_json::json;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-get("/plugins", Read, || async { Json(json!([])) }),
-on(None, "/plugins/{*rest}", Read, plugin),
-on(None, "/containers/{id}/checkpoints", Read, checkpoint),
-on(None, "/containers/{id}/checkpoints/{name}", Read, checkpoint),
-]
+        get("/plugins", Read, || async { Json(json!([])) }),
+        on(None, "/plugins/{*rest}", Read, plugin),
+        on(None, "/containers/{id}/checkpoints", Read, checkpoint),
+        on(None, "/containers/{id}/checkpoints/{name}", Read, checkpoint),
+    ]
 }
 
 async fn plugin(Path(rest): Path<String>) -> ApiError {

@@ -1,11 +1,11 @@
 //! Files in and out of containers, as tar streams.
 
 use crate::convert::image_in::body_reader;
+use crate::edge::caller::Permission::{ReadSensitive, Write};
+use crate::edge::table::{Route, get, on};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::request::Params;
-use crate::edge::caller::Permission::{ReadSensitive, Write};
-use crate::edge::table::{Route, get, on};
 use crate::state::Api;
 use crate::stream::tar_response;
 use axum::extract::{Path, Request, State};
@@ -20,12 +20,12 @@ const PATH_STAT: HeaderName = HeaderName::from_static("x-docker-container-path-s
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-on(Some(http::Method::HEAD), "/containers/{id}/archive", ReadSensitive, archive_stat),
-get("/containers/{id}/archive", ReadSensitive, archive_get),
-on(Some(http::Method::PUT), "/containers/{id}/archive", Write, archive_put),
-get("/containers/{id}/changes", ReadSensitive, changes),
-get("/containers/{id}/export", ReadSensitive, export),
-]
+        on(Some(http::Method::HEAD), "/containers/{id}/archive", ReadSensitive, archive_stat),
+        get("/containers/{id}/archive", ReadSensitive, archive_get),
+        on(Some(http::Method::PUT), "/containers/{id}/archive", Write, archive_put),
+        get("/containers/{id}/changes", ReadSensitive, changes),
+        get("/containers/{id}/export", ReadSensitive, export),
+    ]
 }
 
 fn path(params: &Params) -> ApiResult<&str> {

@@ -8,11 +8,11 @@ use crate::buildkit::solve;
 use crate::buildkit::table::ARRIVAL_MAX;
 use crate::convert::image_in::{body_reader, switch};
 use crate::convert::{build_in, image_out};
+use crate::edge::caller::Permission::Write;
+use crate::edge::table::{Route, post};
 use crate::error::{ApiError, ApiResult, chain};
 use crate::json::Json;
 use crate::request::{Params, passes};
-use crate::edge::caller::Permission::{Write};
-use crate::edge::table::{Route, post};
 use crate::state::Api;
 use crate::stream::json_line;
 use crate::time::{now, parse_time, rfc3339};
@@ -46,10 +46,10 @@ const EVENTS_MAX: usize = 64;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-post("/build", Write, build),
-post("/build/cancel", Write, cancel),
-post("/build/prune", Write, prune),
-]
+        post("/build", Write, build),
+        post("/build/cancel", Write, cancel),
+        post("/build/prune", Write, prune),
+    ]
 }
 
 async fn build(State(api): State<Api>, params: Params, request: Request) -> ApiResult {

@@ -3,10 +3,10 @@
 use super::build::{cache_type, prune_cache, selection};
 use crate::buildkit::control::{self, SESSION_HEADER};
 use crate::buildkit::gateway;
+use crate::edge::caller::Permission::Write;
+use crate::edge::table::{self, Route, post};
 use crate::error::{ApiError, ApiResult};
 use crate::request::Params;
-use crate::edge::caller::Permission::{Write};
-use crate::edge::table::{self, Route, post};
 use crate::state::Api;
 use axum::extract::{Request, State};
 use axum::response::IntoResponse;
@@ -21,10 +21,10 @@ use std::sync::Arc;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-post("/grpc", Write, grpc),
-post("/session", Write, session),
-table::grpc(Write, serve_grpc),
-]
+        post("/grpc", Write, grpc),
+        post("/session", Write, session),
+        table::grpc(Write, serve_grpc),
+    ]
 }
 
 async fn grpc(State(api): State<Api>, request: Request) -> ApiResult {

@@ -2,13 +2,13 @@
 
 use crate::convert::common::console_size;
 use crate::convert::{container_in, container_out};
+use crate::edge::caller::Permission::{ReadSensitive, Write};
+use crate::edge::table::{Route, get, post};
 use crate::error::{ApiError, ApiResult};
 use crate::feed::Feed;
 use crate::hijack::{Client, DetachKeys};
 use crate::json::Json;
 use crate::request::{JsonBody, Params};
-use crate::edge::caller::Permission::{ReadSensitive, Write};
-use crate::edge::table::{Route, get, post};
 use crate::state::Api;
 use crate::stream::output_type;
 use axum::extract::{FromRequest, Path, Request, State};
@@ -22,14 +22,14 @@ use shoal_engine::{
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-post("/containers/{id}/attach", Write, attach),
-get("/containers/{id}/attach/ws", Write, attach),
-get("/containers/{id}/logs", ReadSensitive, logs),
-post("/containers/{id}/exec", Write, exec_create),
-post("/exec/{id}/start", Write, exec_start),
-get("/exec/{id}/json", ReadSensitive, exec_inspect),
-post("/exec/{id}/resize", Write, exec_resize),
-]
+        post("/containers/{id}/attach", Write, attach),
+        get("/containers/{id}/attach/ws", Write, attach),
+        get("/containers/{id}/logs", ReadSensitive, logs),
+        post("/containers/{id}/exec", Write, exec_create),
+        post("/exec/{id}/start", Write, exec_start),
+        get("/exec/{id}/json", ReadSensitive, exec_inspect),
+        post("/exec/{id}/resize", Write, exec_resize),
+    ]
 }
 
 async fn attach(

@@ -1,10 +1,10 @@
 //! The list of containers. Dashboards ask for it every second, so a row is written once for each state of its container.
 
 use crate::convert::container_out;
+use crate::edge::caller::Permission::Read;
+use crate::edge::table::{Route, get};
 use crate::error::ApiResult;
 use crate::request::Params;
-use crate::edge::caller::Permission::{Read};
-use crate::edge::table::{Route, get};
 use crate::state::Api;
 use crate::stream::JSON;
 use crate::version::ApiVersion;
@@ -22,9 +22,7 @@ const CHANGING: [&str; 3] = ["Names", "Image", "Status"];
 pub(super) fn routes() -> Vec<Route> {
     let rows = Arc::new(Rows::default());
     let list = move |State(api): State<Api>, params: Params| list(api, params, Arc::clone(&rows));
-    vec![
-get("/containers/json", Read, list),
-]
+    vec![get("/containers/json", Read, list)]
 }
 
 async fn list(api: Api, params: Params, rows: Arc<Rows>) -> ApiResult {

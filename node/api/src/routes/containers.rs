@@ -1,12 +1,12 @@
 //! Containers: their life.
 
 use crate::convert::{container_in, container_out};
+use crate::edge::caller::Permission::{Read, ReadSensitive, Write};
+use crate::edge::table::{Route, delete, get, post};
 use crate::error::{ApiError, ApiResult};
 use crate::feed::{Feed, Wait};
 use crate::json::Json;
 use crate::request::{Filters, JsonBody, Params};
-use crate::edge::caller::Permission::{Read, ReadSensitive, Write};
-use crate::edge::table::{Route, delete, get, post};
 use crate::state::Api;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
@@ -20,23 +20,27 @@ use std::time::Duration;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-post("/containers/create", Write, create),
-post("/containers/prune", Write, prune),
-delete("/containers/{id}", Write, remove),
-get("/containers/{id}/json", Read, inspect),
-delete("/containers/{id}/{alias}", Write, |api, link, params| remove(api, link_name(link), params)),
-get("/containers/{id}/{alias}/json", Read, |api, link, params| inspect(api, link_name(link), params)),
-post("/containers/{id}/start", Write, start),
-post("/containers/{id}/stop", Write, stop),
-post("/containers/{id}/restart", Write, restart),
-post("/containers/{id}/kill", Write, kill),
-post("/containers/{id}/pause", Write, pause),
-post("/containers/{id}/unpause", Write, unpause),
-post("/containers/{id}/rename", Write, rename),
-post("/containers/{id}/wait", ReadSensitive, wait),
-post("/containers/{id}/resize", Write, resize),
-post("/containers/{id}/update", Write, update),
-]
+        post("/containers/create", Write, create),
+        post("/containers/prune", Write, prune),
+        delete("/containers/{id}", Write, remove),
+        get("/containers/{id}/json", Read, inspect),
+        delete("/containers/{id}/{alias}", Write, |api, link, params| {
+            remove(api, link_name(link), params)
+        }),
+        get("/containers/{id}/{alias}/json", Read, |api, link, params| {
+            inspect(api, link_name(link), params)
+        }),
+        post("/containers/{id}/start", Write, start),
+        post("/containers/{id}/stop", Write, stop),
+        post("/containers/{id}/restart", Write, restart),
+        post("/containers/{id}/kill", Write, kill),
+        post("/containers/{id}/pause", Write, pause),
+        post("/containers/{id}/unpause", Write, unpause),
+        post("/containers/{id}/rename", Write, rename),
+        post("/containers/{id}/wait", ReadSensitive, wait),
+        post("/containers/{id}/resize", Write, resize),
+        post("/containers/{id}/update", Write, update),
+    ]
 }
 
 async fn create(State(api): State<Api>, params: Params, JsonBody(body): JsonBody) -> ApiResult {

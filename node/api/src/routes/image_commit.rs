@@ -2,12 +2,12 @@
 
 use crate::convert::image_out::{SETTINGS, is_set};
 use crate::convert::{common, container_out, image_in};
+use crate::edge::caller::Permission::Write;
+use crate::edge::table::{Route, post};
 use crate::error::{ApiError, ApiResult};
 use crate::fields::Fields;
 use crate::json::Json;
 use crate::request::{JsonBody, Params};
-use crate::edge::caller::Permission::{Write};
-use crate::edge::table::{Route, post};
 use crate::state::Api;
 use axum::extract::State;
 use axum::response::IntoResponse;
@@ -17,9 +17,7 @@ use shoal_engine::Commit;
 use shoal_engine::image::dockerfile::Settings;
 
 pub(super) fn routes() -> Vec<Route> {
-    vec![
-post("/commit", Write, commit),
-]
+    vec![post("/commit", Write, commit)]
 }
 
 async fn commit(State(api): State<Api>, params: Params, JsonBody(body): JsonBody) -> ApiResult {

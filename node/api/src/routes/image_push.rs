@@ -2,11 +2,11 @@
 
 use crate::convert::image_in::{self, registry_auth, with_tag};
 use crate::convert::image_out;
+use crate::edge::caller::Permission::{ReadSensitive, Write};
+use crate::edge::table::Route;
+use crate::edge::v1::{V1, v1};
 use crate::error::{ApiError, ApiResult, chain};
 use crate::request::Params;
-use crate::edge::caller::Permission::{ReadSensitive, Write};
-use crate::edge::table::{Route};
-use crate::edge::v1::{V1, v1};
 use crate::state::Api;
 use crate::stream::json_lines;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
@@ -17,11 +17,11 @@ use shoal_wire::v1::image::{self, ImageQuery};
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-v1(&image::REPOSITORIES, ReadSensitive, repositories),
-v1(&image::TAGS, ReadSensitive, tags),
-v1(&image::REFERRERS, ReadSensitive, referrers),
-v1(&image::DELETE_MANIFEST, Write, remove),
-]
+        v1(&image::REPOSITORIES, ReadSensitive, repositories),
+        v1(&image::TAGS, ReadSensitive, tags),
+        v1(&image::REFERRERS, ReadSensitive, referrers),
+        v1(&image::DELETE_MANIFEST, Write, remove),
+    ]
 }
 
 pub(super) fn push(api: &Api, name: &str, params: &Params, headers: &HeaderMap) -> ApiResult {

@@ -2,11 +2,11 @@
 
 use crate::convert::image_in::{self, body_reader, registry_auth, with_tag};
 use crate::convert::image_out::{self, progress_lines};
+use crate::edge::caller::Permission::{ReadSensitive, Write};
+use crate::edge::table::{Route, get, post};
 use crate::error::{ApiError, ApiResult, chain};
 use crate::json::Json;
 use crate::request::Params;
-use crate::edge::caller::Permission::{ReadSensitive, Write};
-use crate::edge::table::{Route, get, post};
 use crate::state::Api;
 use crate::stream::{json_lines, tar_response};
 use axum::extract::{Path, Request, State};
@@ -25,12 +25,12 @@ use tokio_util::io::StreamReader;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-post("/images/create", Write, create),
-post("/images/load", Write, load),
-get("/images/search", ReadSensitive, search),
-get("/images/get", ReadSensitive, save_many),
-get("/distribution/{*rest}", ReadSensitive, distribution),
-]
+        post("/images/create", Write, create),
+        post("/images/load", Write, load),
+        get("/images/search", ReadSensitive, search),
+        get("/images/get", ReadSensitive, save_many),
+        get("/distribution/{*rest}", ReadSensitive, distribution),
+    ]
 }
 
 /// Resolves a name in its registry, for clients that pin it.

@@ -3,11 +3,11 @@
 use super::image_transfer::save;
 use crate::convert::image_in::{check_platform, selected_platform, switch, with_tag};
 use crate::convert::image_out;
+use crate::edge::caller::Permission::{Read, ReadSensitive, Write};
+use crate::edge::table::{Route, delete, get, on, post};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::request::{Filters, Params, labels_allow_pruning, labels_match, until};
-use crate::edge::caller::Permission::{Read, ReadSensitive, Write};
-use crate::edge::table::{Route, delete, get, on, post};
 use crate::state::Api;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
@@ -22,12 +22,12 @@ use std::collections::BTreeMap;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-get("/images/json", Read, list),
-post("/images/prune", Write, prune),
-delete("/images/", Write, async || blank_name()),
-get("/images/{*rest}", ReadSensitive, by_name),
-on(None, "/images/{*rest}", Write, by_name),
-]
+        get("/images/json", Read, list),
+        post("/images/prune", Write, prune),
+        delete("/images/", Write, async || blank_name()),
+        get("/images/{*rest}", ReadSensitive, by_name),
+        on(None, "/images/{*rest}", Write, by_name),
+    ]
 }
 
 fn blank_name() -> ApiError {

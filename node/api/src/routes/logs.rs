@@ -3,10 +3,10 @@
 use super::follow;
 use super::log_lines::{LineFormat, Subject, attributes, failure_bytes, line_bytes, node_addrs};
 use crate::cluster;
+use crate::edge::caller::Permission::ReadSensitive;
+use crate::edge::table::{Route, get};
 use crate::error::{ApiError, ApiResult};
 use crate::request::Params;
-use crate::edge::caller::Permission::{ReadSensitive};
-use crate::edge::table::{Route, get};
 use crate::state::Api;
 use crate::stream::{output_type, streaming};
 use crate::task_list::{Origin, Row};
@@ -22,9 +22,9 @@ use tokio::sync::mpsc;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-get("/tasks/{id}/logs", ReadSensitive, task_logs),
-get("/services/{id}/logs", ReadSensitive, service_logs),
-]
+        get("/tasks/{id}/logs", ReadSensitive, task_logs),
+        get("/services/{id}/logs", ReadSensitive, service_logs),
+    ]
 }
 
 async fn task_logs(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {

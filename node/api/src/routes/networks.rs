@@ -3,11 +3,11 @@
 use crate::cluster::{self, ask};
 use crate::convert::network_out::{self, Around};
 use crate::convert::{endpoint_in, local_network, network_in};
+use crate::edge::caller::Permission::{Read, Write};
+use crate::edge::table::{Route, delete, get, post};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::request::{Filters, JsonBody, Params, labels_allow_pruning, labels_match, passes};
-use crate::edge::caller::Permission::{Read, Write};
-use crate::edge::table::{Route, delete, get, post};
 use crate::state::Api;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
@@ -30,15 +30,15 @@ const FILTERS: [&str; 7] = ["name", "id", "driver", "type", "scope", "label", "d
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-get("/networks", Read, list),
-get("/networks/", Read, list),
-post("/networks/create", Write, create),
-post("/networks/prune", Write, prune),
-get("/networks/{id}", Read, inspect),
-delete("/networks/{id}", Write, remove),
-post("/networks/{id}/connect", Write, connect),
-post("/networks/{id}/disconnect", Write, disconnect),
-]
+        get("/networks", Read, list),
+        get("/networks/", Read, list),
+        post("/networks/create", Write, create),
+        post("/networks/prune", Write, prune),
+        get("/networks/{id}", Read, inspect),
+        delete("/networks/{id}", Write, remove),
+        post("/networks/{id}/connect", Write, connect),
+        post("/networks/{id}/disconnect", Write, disconnect),
+    ]
 }
 
 async fn list(State(api): State<Api>, params: Params) -> ApiResult {

@@ -2,11 +2,11 @@
 
 use crate::cluster::{self, ask};
 use crate::convert::node as convert;
+use crate::edge::caller::Permission::{Read, Write};
+use crate::edge::table::{Route, delete, get, post};
 use crate::error::ApiResult;
 use crate::json::Json;
 use crate::request::{Filters, JsonBody, Params, labels_match, passes};
-use crate::edge::caller::Permission::{Read, Write};
-use crate::edge::table::{Route, delete, get, post};
 use crate::state::Api;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
@@ -20,11 +20,11 @@ use std::collections::BTreeMap;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-get("/nodes", Read, list),
-get("/nodes/{id}", Read, inspect),
-delete("/nodes/{id}", Write, remove),
-post("/nodes/{id}/update", Write, update),
-]
+        get("/nodes", Read, list),
+        get("/nodes/{id}", Read, inspect),
+        delete("/nodes/{id}", Write, remove),
+        post("/nodes/{id}/update", Write, update),
+    ]
 }
 
 async fn list(State(api): State<Api>, params: Params, headers: HeaderMap) -> ApiResult {

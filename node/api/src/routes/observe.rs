@@ -1,12 +1,12 @@
 //! A container's processes and resource usage: `top` and `stats`.
 
 use crate::convert::stats_out;
+use crate::edge::caller::Permission::{Read, ReadSensitive};
+use crate::edge::table::{Route, get};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::ps;
 use crate::request::Params;
-use crate::edge::caller::Permission::{Read, ReadSensitive};
-use crate::edge::table::{Route, get};
 use crate::state::Api;
 use crate::stream::{JSON, json_records};
 use axum::extract::{Path, State};
@@ -22,9 +22,9 @@ const STATS_PERIOD: Duration = Duration::from_secs(1);
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-get("/containers/{id}/stats", Read, stats),
-get("/containers/{id}/top", ReadSensitive, top),
-]
+        get("/containers/{id}/stats", Read, stats),
+        get("/containers/{id}/top", ReadSensitive, top),
+    ]
 }
 
 async fn stats(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {

@@ -1,10 +1,10 @@
 //! The manager's side of `svc exec`, `svc cp` and `svc port-forward`: finds the task, and joins the client to its node.
 
 use crate::cluster::{self, ask};
-use crate::error::{ApiError, ApiResult, chain};
 use crate::edge::caller::Permission::{Read, Write};
-use crate::edge::table::{Route};
+use crate::edge::table::Route;
 use crate::edge::v1::{V1, query, v1, v1_raw};
+use crate::error::{ApiError, ApiResult, chain};
 use crate::state::Api;
 use axum::extract::{Path, Request, State};
 use axum::response::IntoResponse;
@@ -33,10 +33,7 @@ const ANSWER_BYTES_MAX: usize = 4 << 10;
 const PASS_BYTES: usize = 64 << 10;
 
 pub(super) fn routes() -> Vec<Route> {
-    vec![
-v1(&CHOOSE_TASK, Read, choose),
-v1_raw(&TUNNEL, Write, tunnel),
-]
+    vec![v1(&CHOOSE_TASK, Read, choose), v1_raw(&TUNNEL, Write, tunnel)]
 }
 
 async fn choose(api: Api, call: V1) -> ApiResult<ChosenTask> {

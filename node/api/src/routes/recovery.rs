@@ -1,13 +1,13 @@
 //! The operator's keys and what they open: locked managers and backups.
 
 use crate::cluster::{self, ask, require_manager};
+use crate::edge::caller::Permission::{ReadSensitive, Write};
+use crate::edge::table::{Route, get, post};
+use crate::edge::v1::{V1, query, v1, v1_raw};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::ops::{InitOptions, LocalState};
 use crate::request::JsonBody;
-use crate::edge::caller::Permission::{ReadSensitive, Write};
-use crate::edge::table::{Route, get, post};
-use crate::edge::v1::{V1, query, v1, v1_raw};
 use crate::state::Api;
 use axum::body::Body;
 use axum::extract::State;
@@ -33,13 +33,13 @@ const ATTEMPTS_MAX: u32 = 5;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-// Reading a new key puts it in force.
-get("/swarm/unlockkey", Write, unlock_key),
-post("/swarm/unlock", Write, unlock),
-v1(&SURVIVOR, ReadSensitive, preview),
-v1_raw(&BACKUP, ReadSensitive, backup),
-v1_raw(&RESTORE, Write, restore),
-]
+        // Reading a new key puts it in force.
+        get("/swarm/unlockkey", Write, unlock_key),
+        post("/swarm/unlock", Write, unlock),
+        v1(&SURVIVOR, ReadSensitive, preview),
+        v1_raw(&BACKUP, ReadSensitive, backup),
+        v1_raw(&RESTORE, Write, restore),
+    ]
 }
 
 /// A new key is put in force after it was sent, and before the response ends. A crash then never leaves a manager
@@ -103,7 +103,9 @@ async fn preview(api: Api, _: V1) -> ApiResult<StateSummary> {
 }
 
 fn backup_key(headers: &HeaderMap) -> ApiResult<UnlockKey> {
-    parse_key(headers.get(BACKUP_KEY_HEADER).and_then(|value| value.to_str().ok()).unwrap_or_default())
+    parse_key(
+        headers.get(BACKUP_KEY_HEADER).and_then(|value| value.to_str().ok()).unwrap_or_default(),
+    )
 }
 
 async fn backup(State(api): State<Api>, uri: Uri, headers: HeaderMap) -> ApiResult {
@@ -112,12 +114,7 @@ async fn backup(State(api): State<Api>, uri: Uri, headers: HeaderMap) -> ApiResu
     Ok(api.cluster.backup(backup_key(&headers)?, force).await?.into_response())
 }
 
-async fn restore(
-    State(api): State<Api>,
-    uri: Uri,
-    headers: HeaderMap,
-    body: Body,
-) -> ApiResult {
+async fn restore(State(api): State<Api>, uri: Uri, headers: HeaderMap, body: Body) -> ApiResult {
     let RestoreQuery { dry_run, listen_addr, advertise_addr } = query(&uri)?;
     let key = backup_key(&headers)?;
     let backup = axum::body::to_bytes(body, BACKUP_BYTES_MAX).await;

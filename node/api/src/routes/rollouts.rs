@@ -4,13 +4,13 @@ use super::services::{complete, generated_name, network_names};
 use super::shoal::write_refusal;
 use crate::cluster::{self, ask};
 use crate::convert::{local_network, network_in, secret, service_in, service_out, spec_diff};
+use crate::edge::caller::Permission::{Read, ReadSensitive, Write};
+use crate::edge::table::Route;
+use crate::edge::v1::{V1, v1, v1_raw};
 use crate::error::{ApiError, ApiResult};
 use crate::fields::Fields;
 use crate::json::Json;
 use crate::request::JsonBody;
-use crate::edge::caller::Permission::{Read, ReadSensitive, Write};
-use crate::edge::table::{Route};
-use crate::edge::v1::{V1, v1, v1_raw};
 use crate::state::Api;
 use crate::time::rfc3339;
 use axum::extract::State;
@@ -21,8 +21,8 @@ use shoal_model::control::request::{
 };
 use shoal_model::control::{PlannedTask, ServicePlan, Steering, TaskStep};
 use shoal_model::history::{Rollout, SpecVersion, restored};
-use shoal_model::schedule::{Run, RunState};
 use shoal_model::network::NetworkSpec;
+use shoal_model::schedule::{Run, RunState};
 use shoal_model::secret::SecretKind;
 use shoal_model::{NetworkId, SecretId, ServiceId};
 use shoal_wire::v1::plan::{self as planned, Change, PLAN};
@@ -33,13 +33,13 @@ type NetworkNames = [(NetworkId, NetworkSpec)];
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-v1_raw(&PLAN, ReadSensitive, plan),
-v1(&wire::HISTORY, ReadSensitive, history),
-v1(&wire::DIFF, ReadSensitive, diff),
-v1(&wire::STEER, Write, steer),
-v1(&wire::RUNS, Read, runs),
-v1(&wire::RUN_NOW, Write, run),
-]
+        v1_raw(&PLAN, ReadSensitive, plan),
+        v1(&wire::HISTORY, ReadSensitive, history),
+        v1(&wire::DIFF, ReadSensitive, diff),
+        v1(&wire::STEER, Write, steer),
+        v1(&wire::RUNS, Read, runs),
+        v1(&wire::RUN_NOW, Write, run),
+    ]
 }
 
 /// The body is described in docs/reference/updates.md.

@@ -2,12 +2,12 @@
 
 use crate::cluster::{self, ask};
 use crate::convert::secret as convert;
+use crate::edge::caller::Permission::{Read, Write};
+use crate::edge::table::{Route, delete, get, post};
+use crate::edge::v1::v1_raw;
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::request::{JsonBody, Params, labels_match, passes};
-use crate::edge::caller::Permission::{Read, Write};
-use crate::edge::table::{Route, delete, get, post};
-use crate::edge::v1::{v1_raw};
 use crate::state::Api;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
@@ -23,19 +23,19 @@ const OWN: &str = "/shoal/v1";
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-get("/secrets", Read, list),
-post("/secrets/create", Write, create),
-get("/secrets/{id}", Read, inspect),
-delete("/secrets/{id}", Write, remove),
-post("/secrets/{id}/update", Write, update),
-v1_raw(&UPDATE_SECRET, Write, update),
-get("/configs", Read, list),
-post("/configs/create", Write, create),
-get("/configs/{id}", Read, inspect),
-delete("/configs/{id}", Write, remove),
-post("/configs/{id}/update", Write, update),
-v1_raw(&UPDATE_CONFIG, Write, update),
-]
+        get("/secrets", Read, list),
+        post("/secrets/create", Write, create),
+        get("/secrets/{id}", Read, inspect),
+        delete("/secrets/{id}", Write, remove),
+        post("/secrets/{id}/update", Write, update),
+        v1_raw(&UPDATE_SECRET, Write, update),
+        get("/configs", Read, list),
+        post("/configs/create", Write, create),
+        get("/configs/{id}", Read, inspect),
+        delete("/configs/{id}", Write, remove),
+        post("/configs/{id}/update", Write, update),
+        v1_raw(&UPDATE_CONFIG, Write, update),
+    ]
 }
 
 async fn list(State(api): State<Api>, uri: Uri, params: Params) -> ApiResult {

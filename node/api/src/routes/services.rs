@@ -3,12 +3,12 @@
 use crate::cluster::{self, ask};
 use crate::convert::service_in;
 use crate::convert::service_out::{self, ServiceDetail};
+use crate::edge::caller::Permission::{Read, Write};
+use crate::edge::table::{Route, delete, get, post};
 use crate::error::{ApiError, ApiResult};
 use crate::fields::Fields;
 use crate::json::Json;
 use crate::request::{Filters, JsonBody, Params, labels_match, passes};
-use crate::edge::caller::Permission::{Read, Write};
-use crate::edge::table::{Route, delete, get, post};
 use crate::state::Api;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
@@ -30,12 +30,12 @@ const GENERATED_NAME_DIGITS: usize = 12;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-get("/services", Read, list),
-post("/services/create", Write, create),
-get("/services/{id}", Read, inspect),
-delete("/services/{id}", Write, remove),
-post("/services/{id}/update", Write, update),
-]
+        get("/services", Read, list),
+        post("/services/create", Write, create),
+        get("/services/{id}", Read, inspect),
+        delete("/services/{id}", Write, remove),
+        post("/services/{id}/update", Write, update),
+    ]
 }
 
 async fn list(State(api): State<Api>, params: Params) -> ApiResult {

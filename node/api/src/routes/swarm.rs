@@ -3,12 +3,12 @@
 use crate::cluster::{self, ask, require_manager};
 use crate::convert::cluster as convert;
 use crate::convert::node::AVAILABILITIES;
+use crate::edge::caller::Permission::{ReadSensitive, Write};
+use crate::edge::table::{Route, get, post};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::ops::{InitOptions, JoinOptions, LocalState};
 use crate::request::{JsonBody, Params};
-use crate::edge::caller::Permission::{ReadSensitive, Write};
-use crate::edge::table::{Route, get, post};
 use crate::state::Api;
 use axum::extract::State;
 use axum::response::IntoResponse;
@@ -25,12 +25,12 @@ const READY_PERIOD: Duration = Duration::from_millis(5);
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-get("/swarm", ReadSensitive, inspect),
-post("/swarm/init", Write, init),
-post("/swarm/join", Write, join),
-post("/swarm/leave", Write, leave),
-post("/swarm/update", Write, update),
-]
+        get("/swarm", ReadSensitive, inspect),
+        post("/swarm/init", Write, init),
+        post("/swarm/join", Write, join),
+        post("/swarm/leave", Write, leave),
+        post("/swarm/update", Write, update),
+    ]
 }
 
 async fn inspect(State(api): State<Api>) -> ApiResult {

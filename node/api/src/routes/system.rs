@@ -2,11 +2,11 @@
 
 use crate::cluster;
 use crate::convert::{self, local_out};
+use crate::edge::caller::Permission::{Read, Write};
+use crate::edge::table::{Route, get, post};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::request::{JsonBody, Params};
-use crate::edge::caller::Permission::{Read, Write};
-use crate::edge::table::{Route, get, post};
 use crate::state::Api;
 use crate::stream::{json_records, json_stream_type};
 use crate::version::{API_VERSION, API_VERSION_MIN, ApiVersion};
@@ -16,9 +16,9 @@ use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt as _};
 use http::{StatusCode, header};
 use serde_json::json;
-use shoal_engine::{EngineError, Event, EventFilter};
 use shoal_engine::event::EVENT_FILTER_KEYS;
 use shoal_engine::image::RegistryAuth;
+use shoal_engine::{EngineError, Event, EventFilter};
 use shoal_model::cluster::FormerManager;
 use shoal_model::control::NodeView;
 use shoal_model::level::{self, FEATURE_LEVEL};
@@ -29,13 +29,13 @@ use std::time::Duration;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-get("/_ping", Read, ping),
-get("/version", Read, version),
-get("/info", Read, info),
-get("/events", Read, events),
-get("/metrics", Read, metrics),
-post("/auth", Write, login),
-]
+        get("/_ping", Read, ping),
+        get("/version", Read, version),
+        get("/info", Read, info),
+        get("/events", Read, events),
+        get("/metrics", Read, metrics),
+        post("/auth", Write, login),
+    ]
 }
 
 async fn metrics(State(api): State<Api>) -> Response {

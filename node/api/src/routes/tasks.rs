@@ -2,11 +2,11 @@
 
 use crate::cluster;
 use crate::convert::task_out;
+use crate::edge::caller::Permission::Read;
+use crate::edge::table::{Route, get};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::request::{Filters, Params, labels_match, passes};
-use crate::edge::caller::Permission::{Read};
-use crate::edge::table::{Route, get};
 use crate::state::Api;
 use crate::task_list::{self, Row};
 use axum::extract::{Path, State};
@@ -35,10 +35,7 @@ const DESIRED_STATES: [&str; 14] = [
 ];
 
 pub(super) fn routes() -> Vec<Route> {
-    vec![
-get("/tasks", Read, list),
-get("/tasks/{id}", Read, inspect),
-]
+    vec![get("/tasks", Read, list), get("/tasks/{id}", Read, inspect)]
 }
 
 async fn list(State(api): State<Api>, params: Params) -> ApiResult {

@@ -1,11 +1,11 @@
 //! Disk usage: `system df`, and the sizes of containers.
 
 use crate::convert::{container_out, image_out, local_out};
+use crate::edge::caller::Permission::ReadSensitive;
+use crate::edge::table::{Route, get};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::request::{Filters, Params};
-use crate::edge::caller::Permission::{ReadSensitive};
-use crate::edge::table::{Route, get};
 use crate::state::Api;
 use crate::version::ApiVersion;
 use axum::extract::State;
@@ -15,9 +15,7 @@ use shoal_engine::{ContainerInfo, ListFilter, tree_bytes};
 use std::collections::BTreeMap;
 
 pub(super) fn routes() -> Vec<Route> {
-    vec![
-get("/system/df", ReadSensitive, disk_usage),
-]
+    vec![get("/system/df", ReadSensitive, disk_usage)]
 }
 
 /// The objects of one kind.

@@ -1,11 +1,11 @@
 //! Volumes of this node.
 
 use crate::convert::local_out;
+use crate::edge::caller::Permission::{Read, Write};
+use crate::edge::table::{Route, delete, get, on, post};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::request::{JsonBody, Params};
-use crate::edge::caller::Permission::{Read, Write};
-use crate::edge::table::{Route, delete, get, on, post};
 use crate::state::Api;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
@@ -15,13 +15,13 @@ use shoal_engine::VolumeCreate;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-get("/volumes", Read, list),
-post("/volumes/create", Write, create),
-post("/volumes/prune", Write, prune),
-get("/volumes/{name}", Read, inspect),
-on(Some(http::Method::PUT), "/volumes/{name}", Write, update),
-delete("/volumes/{name}", Write, remove),
-]
+        get("/volumes", Read, list),
+        post("/volumes/create", Write, create),
+        post("/volumes/prune", Write, prune),
+        get("/volumes/{name}", Read, inspect),
+        on(Some(http::Method::PUT), "/volumes/{name}", Write, update),
+        delete("/volumes/{name}", Write, remove),
+    ]
 }
 
 async fn list(State(api): State<Api>, params: Params) -> ApiResult {

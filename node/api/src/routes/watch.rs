@@ -86,8 +86,12 @@ fn write(event: WatchEvent) -> WatchLine {
         }
         WatchEvent::Volume(volume) => WatchLine::Volume(Box::new(write_volume(*volume))),
         WatchEvent::Secret(it) => match it.spec.kind {
-            SecretKind::Secret => WatchLine::Secret(Box::new(crate::json::typed(secret::write(&it)))),
-            SecretKind::Config => WatchLine::Config(Box::new(crate::json::typed(secret::write(&it)))),
+            SecretKind::Secret => {
+                WatchLine::Secret(Box::new(crate::json::typed(secret::write(&it))))
+            }
+            SecretKind::Config => {
+                WatchLine::Config(Box::new(crate::json::typed(secret::write(&it))))
+            }
         },
         WatchEvent::Removed(kind, key) => {
             let found = KINDS.into_iter().find(|(_, known)| *known == kind);

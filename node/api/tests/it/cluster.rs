@@ -7,12 +7,12 @@ use ipnet::{IpNet, Ipv4Net};
 use shoal_api::{ClusterOps, ControlFrames, InitOptions, JoinOptions, LocalNode, LocalState};
 use shoal_model::cluster::{JoinSecret, Redacted, RootCa};
 use shoal_model::control::request::{
-    CreateNetwork, CreateService, GetNetwork, GetNode, GetService, RemoveNetwork, RemoveService,
-    UpdateCluster, UpdateNode, UpdateService,
+    CreateNetwork, CreateService, FindNetwork, FindNode, FindService, GetNetwork, GetNode,
+    GetService, RemoveNetwork, RemoveService, UpdateCluster, UpdateNode, UpdateService,
 };
 use shoal_model::control::{
     ControlRequest, ControlResponse, LogLine, LogsRequest, NetworkView, NodeView, ServiceView,
-    WatchEvent, WatchRequest,
+    WatchEvent, WatchRequest, only_match,
 };
 use shoal_model::network::{Network, NetworkSpec, Subnets};
 use shoal_model::node::{ManagerStatus, NodeDescription};
@@ -160,7 +160,26 @@ impl State {
             desired_tasks: 1,
         };
         let none = || error(ErrorCode::NotFound, "no such object");
+        let is_meant = |text: &str, id: String, name: &str| name == text || id.starts_with(text);
         Ok(vec![match request {
+            ControlRequest::FindService(FindService(text)) => {
+                let all = self.services.values();
+                let found = all.filter(|it| is_meant(&text, it.id.to_string(), &it.spec.name));
+                ControlResponse::Service(Box::new(view(only_match("service", &text, found)?)))
+            }
+            ControlRequest::FindNetwork(FindNetwork(text)) => {
+                let all = self.networks.values();
+                let found = all.filter(|it| is_meant(&text, it.id.to_string(), &it.spec.name));
+                ControlResponse::Network(Box::new(
+                    self.network_view(only_match("network", &text, found)?),
+                ))
+            }
+            ControlRequest::FindNode(FindNode(text)) => {
+                let all = self.node_view().into_iter();
+                let found =
+                    all.filter(|it| is_meant(&text, NODE.to_string(), &it.node.display_name()));
+                ControlResponse::Node(Box::new(only_match("node", &text, found)?))
+            }
             ControlRequest::GetCluster(_) => {
                 ControlResponse::Cluster(Box::new(self.cluster.clone().ok_or_else(none)?))
             }
@@ -315,7 +334,7 @@ impl ClusterOps for FakeCluster {
         Err(error(ErrorCode::Unavailable, "this cluster has no files"))
     }
 
-    async fn preview_new_cluster(&self) -> Result<shoal_api::StateSummary, RpcError> {
+    async fn preview_new_cluster(&self) -> Result<shoal_wire::v1::cluster::StateSummary, RpcError> {
         Err(error(ErrorCode::Unavailable, "this cluster has no files"))
     }
 
@@ -332,7 +351,7 @@ impl ClusterOps for FakeCluster {
         _: Vec<u8>,
         _: shoal_model::cluster::UnlockKey,
         _: Option<InitOptions>,
-    ) -> Result<shoal_api::StateSummary, RpcError> {
+    ) -> Result<shoal_wire::v1::cluster::StateSummary, RpcError> {
         Err(error(ErrorCode::Unavailable, "this cluster has no files"))
     }
 
@@ -345,17 +364,17 @@ impl ClusterOps for FakeCluster {
         Ok(())
     }
 
-    async fn control(&self, request: ControlRequest) -> Result<ControlFrames, RpcError> {
+    async fn control(&self, _: &str, request: ControlRequest) -> Result<ControlFrames, RpcError> {
         let frames = self.lock().answer(request)?;
         Ok(stream::iter(frames).map(Ok).boxed())
     }
 
-    async fn watch(
+    fn watch(
         &self,
         _: WatchRequest,
     ) -> Result<BoxStream<'static, Result<WatchEvent, RpcError>>, RpcError> {
         let version = Version(self.lock().version);
-        let event = Ok(WatchEvent::Changed { version });
+        let event = Ok(WatchEvent::Synced(version));
         Ok(stream::iter([event]).chain(stream::pending()).boxed())
     }
 
@@ -381,7 +400,11 @@ impl ClusterOps for FakeCluster {
         Err(error(ErrorCode::Unavailable, "not reachable"))
     }
 
-    async fn usage(&self, _: NodeId, _: SocketAddr) -> Result<String, RpcError> {
+    async fn usage(
+        &self,
+        _: NodeId,
+        _: SocketAddr,
+    ) -> Result<shoal_wire::v1::usage::Reading, RpcError> {
         Err(error(ErrorCode::Unavailable, "not reachable"))
     }
 
@@ -431,9 +454,5 @@ impl ClusterOps for FakeCluster {
 
     async fn metrics(&self) -> String {
         "shoal_test 1\n".to_owned()
-    }
-
-    async fn debug(&self) -> serde_json::Value {
-        serde_json::json!({})
     }
 }

@@ -7,13 +7,13 @@ use super::record::NodeRecord;
 use super::role;
 use super::state::{Member, Role, State};
 use shoal_api::InitOptions;
-use shoal_wire::v1::cluster::StateSummary;
 use shoal_manager::consensus::Leadership;
 use shoal_manager::manager::{ManagerError, Recovery};
 use shoal_manager::{ManagerHandle, Start, store};
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::{ClusterSpec, NodeId, NodeRole};
 use shoal_transport::{Identity, NodeKey};
+use shoal_wire::v1::cluster::StateSummary;
 use std::net::SocketAddr;
 use tokio::sync::MutexGuard;
 

@@ -63,7 +63,12 @@ async fn container(engine: &EngineHandle, info: ContainerInfo) -> Option<Contain
     Some(ContainerUsage {
         id,
         name: info.name,
-        service: info.config.owner.task().and(info.config.labels.get("com.docker.swarm.service.name")).cloned(),
+        service: info
+            .config
+            .owner
+            .task()
+            .and(info.config.labels.get("com.docker.swarm.service.name"))
+            .cloned(),
         read_ns: stats.read.0.try_into().unwrap_or(0),
         cpu_ns: stats.cpu_total_ns,
         memory_bytes: stats.memory_usage_bytes.saturating_sub(stats.memory_inactive_file_bytes),

@@ -51,7 +51,7 @@ fn seeds() -> Vec<Vec<u8>> {
     let mut seeds = hex_lines("model/src/codec", "samples.txt");
     seeds.retain(|sample| decode::<Command>(sample).is_ok());
     let log = |actions: Vec<StoreAction>| {
-        let command = |action| Command { time: Timestamp(0), actions: vec![action] };
+        let command = |action| Command { time: Timestamp(0), author: None, actions: vec![action] };
         let encoded =
             actions.into_iter().map(|action| encode(&command(action)).expect("a command"));
         joined(&encoded.collect::<Vec<_>>())

@@ -52,7 +52,11 @@ impl Outcome {
 impl Preview<'_> {
     pub(super) async fn show(&self) -> Result<()> {
         let mut answer = self.trial(usize::MAX).await?;
-        warn_of("the plan", &std::mem::replace(&mut answer["Warnings"], Value::Array(Vec::new())), self.support.told);
+        warn_of(
+            "the plan",
+            &std::mem::replace(&mut answer["Warnings"], Value::Array(Vec::new())),
+            self.support.told,
+        );
         print(&self.support.planned().1)?;
         plan::report(&answer)
     }

@@ -1,0 +1,102 @@
+//! Finds an object by what a user has typed. As in Docker, a whole id counts first, then a name, then the beginning of
+//! an id.
+
+use super::error::Failure;
+use super::handler::{Call, Handler};
+use super::{network, node, service};
+use shoal_model::control::request::{
+    FindNetwork, FindNode, FindSecret, FindService, FindTask, FindVolume,
+};
+use shoal_model::control::{NetworkView, NodeView, ServiceView, only_match};
+use shoal_model::id::bits_with_prefix;
+use shoal_model::{NetworkId, NodeId, SecretId, ServiceId, Task, TaskId, Volume, VolumeId};
+use std::ops::RangeInclusive;
+
+impl Handler for FindService {
+    async fn handle(self, call: Call<'_>) -> Result<ServiceView, Failure> {
+        let state = call.state;
+        let found = find("service", &self.0, state.service_by_name(&self.0), |bits| {
+            state.services_within(ids(bits, ServiceId::from_bits)).filter(|it| !it.pending_delete)
+        })?;
+        Ok(service::view(state, found, call.context.clock.now()))
+    }
+}
+
+impl Handler for FindNode {
+    async fn handle(self, call: Call<'_>) -> Result<NodeView, Failure> {
+        let state = call.state;
+        // Host names are not unique, so they have no index.
+        let named = state.nodes().filter(|node| node.display_name() == self.0);
+        let found =
+            find("node", &self.0, named, |bits| state.nodes_within(ids(bits, NodeId::from_bits)))?;
+        Ok(node::view(state, found, &call.context.consensus.members()))
+    }
+}
+
+impl Handler for FindNetwork {
+    async fn handle(self, call: Call<'_>) -> Result<NetworkView, Failure> {
+        let state = call.state;
+        let found = find("network", &self.0, state.network_by_name(&self.0), |bits| {
+            state.networks_within(ids(bits, NetworkId::from_bits))
+        })?;
+        Ok(network::view(state, found))
+    }
+}
+
+impl Handler for FindTask {
+    async fn handle(self, call: Call<'_>) -> Result<Task, Failure> {
+        let state = call.state;
+        let service = self.0.rsplit_once('.').and_then(|(name, _)| state.service_by_name(name));
+        let tasks = service.into_iter().flat_map(|service| state.tasks_by_service(service.id));
+        let named = tasks.filter(|task| task.name() == self.0);
+        let found =
+            find("task", &self.0, named, |bits| state.tasks_within(ids(bits, TaskId::from_bits)))?;
+        Ok(Task::clone(found))
+    }
+}
+
+impl Handler for FindVolume {
+    async fn handle(self, call: Call<'_>) -> Result<Volume, Failure> {
+        let state = call.state;
+        // A name is unique only on its node, and a volume outlives its node's removal.
+        let named = state.volumes().filter(|volume| volume.name == self.0);
+        let found = find("volume", &self.0, named, |bits| {
+            state.volumes_within(ids(bits, VolumeId::from_bits))
+        })?;
+        Ok(Volume::clone(found))
+    }
+}
+
+impl Handler for FindSecret {
+    async fn handle(self, call: Call<'_>) -> Result<SecretId, Failure> {
+        let (Self { kind, text }, state) = (self, call.state);
+        let found = find(kind.as_str(), &text, state.secret_by_name(kind, &text), |bits| {
+            let within = state.secrets_within(ids(bits, SecretId::from_bits));
+            within.map(|it| &**it).filter(|it| it.spec.kind == kind)
+        })?;
+        Ok(found.id)
+    }
+}
+
+/// `named` are the objects whose name is `text`, and `within` gives those whose ids are in a range.
+fn find<I: Iterator>(
+    kind: &str,
+    text: &str,
+    named: impl IntoIterator<Item = I::Item>,
+    within: impl FnOnce(RangeInclusive<u128>) -> I,
+) -> Result<I::Item, Failure> {
+    let bits = bits_with_prefix(text);
+    let is_whole_id = bits.as_ref().is_some_and(|bits| bits.start() == bits.end());
+    let mut by_id = bits.map(within).into_iter().flatten().peekable();
+    let mut named = named.into_iter().peekable();
+    let found = if (is_whole_id && by_id.peek().is_some()) || named.peek().is_none() {
+        only_match(kind, text, by_id)
+    } else {
+        only_match(kind, text, named)
+    };
+    found.map_err(|err| Failure::new(err.code, err.message))
+}
+
+fn ids<Id>(bits: RangeInclusive<u128>, id: fn(u128) -> Id) -> RangeInclusive<Id> {
+    id(*bits.start())..=id(*bits.end())
+}
