@@ -40,8 +40,8 @@ swarm service update
 swarm service remove
 create
 remove
-{"name":"web","replicas.new":"1","replicas.old":"0"}
-(availability.new=drain, availability.old=active, name=worker1)
+{"author":"root@manager1","name":"web","replicas.new":"1","replicas.old":"0"}
+(author=root@manager1, availability.new=drain, availability.old=active, name=worker1)
 "#;
         assert_eq!(test.shoal_script(&script).await, expected);
         assert_eq!(

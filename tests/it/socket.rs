@@ -1,11 +1,16 @@
 //! Bare HTTP on the socket of `manager1`, for requests that no client library would send.
 
 use crate::harness::{SOON, TestCluster};
-use std::io::{Read as _, Write as _};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
+use std::path::Path;
 
 pub(crate) fn connect(test: &TestCluster) -> UnixStream {
-    let stream = UnixStream::connect(test.cluster().host("manager1").unwrap().socket()).unwrap();
+    connect_to(&test.cluster().host("manager1").unwrap().socket())
+}
+
+fn connect_to(socket: &Path) -> UnixStream {
+    let stream = UnixStream::connect(socket).unwrap();
     stream.set_read_timeout(Some(SOON)).unwrap();
     stream.set_write_timeout(Some(SOON)).unwrap();
     stream
@@ -13,7 +18,12 @@ pub(crate) fn connect(test: &TestCluster) -> UnixStream {
 
 /// Sends `METHOD PATH`. Returns the status and the body.
 pub(crate) fn request(test: &TestCluster, line: &str, body: impl AsRef<[u8]>) -> (u16, String) {
-    let (mut stream, body) = (connect(test), body.as_ref());
+    request_at(&test.cluster().host("manager1").unwrap().socket(), line, body)
+}
+
+/// Like [`request`], on any socket. A watch is read up to its first position.
+pub(crate) fn request_at(socket: &Path, line: &str, body: impl AsRef<[u8]>) -> (u16, String) {
+    let (mut stream, body) = (connect_to(socket), body.as_ref());
     let head = format!(
         "{} HTTP/1.0\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n",
         line.replace('"', "%22"),
@@ -21,7 +31,15 @@ pub(crate) fn request(test: &TestCluster, line: &str, body: impl AsRef<[u8]>) ->
     );
     stream.write_all(&[head.as_bytes(), body].concat()).unwrap();
     let (status, mut body) = (status(&mut stream), Vec::new());
-    stream.read_to_end(&mut body).unwrap();
+    let mut stream = BufReader::new(stream);
+    loop {
+        let start = body.len();
+        if stream.read_until(b'\n', &mut body).unwrap() == 0
+            || body[start..].starts_with(br#"{"Type":"synced""#)
+        {
+            break;
+        }
+    }
     (status, String::from_utf8_lossy(&body).into_owned())
 }
 

@@ -3,6 +3,7 @@
 mod networks;
 mod secrets;
 mod steering;
+mod watching;
 
 use super::ControlApi;
 use crate::consensus::{Consensus, Leadership, ProposeError};

@@ -47,7 +47,6 @@ pub use handover::OpenStreams;
 pub use keeper::streams_main;
 pub use metrics::{MetricsBindError, MetricsServer};
 pub use ops::{ClusterOps, ControlFrames, InitOptions, JoinOptions, LocalNode, LocalState};
-pub use routes::{openapi_document, permission_rows};
 pub use server::{ApiOptions, ApiServer, BuildCache};
 pub use settings::DaemonSettings;
 pub use socket_file::SocketFile;

@@ -14,6 +14,7 @@
 //! cargo xtask bench spread [shoal|swarm] [MB]  an image from a registry to eight hosts, behind links of 100 Mbit/s
 //! cargo xtask bench stack [TIMES]       10 services with 30 replicas from a Compose file; beside Swarm if dockerd is installed
 //! cargo xtask bench updates [shoal|swarm] [REPLICAS]  an update under load: its time, and the requests that fail
+//! cargo xtask bench lookups [SERVICES]  one of 3,000 services by its name, and the list of all
 //! cargo xtask bench agents              1,000 agents with containers that are none, one manager
 //! cargo xtask bench netstate [SERVICES] a change of one of 1,000 services, until it is in force on every node
 //! ```
@@ -40,6 +41,7 @@ mod failover;
 mod fleet;
 mod hosts;
 mod images;
+mod lookups;
 mod memory;
 mod netstate;
 mod overlay;
@@ -55,7 +57,7 @@ use anyhow::{Context as _, Result, bail};
 async fn main() -> Result<()> {
     let mut words = std::env::args().skip(1);
     let name = words.next().context(
-        "which measurement? beside, cluster, failover, busy, run, images, dockerfile, agents, spread, stack, updates, overlay or netstate",
+        "which measurement? beside, cluster, failover, busy, run, images, dockerfile, lookups, agents, spread, stack, updates, overlay or netstate",
     )?;
     let rest: Vec<_> = words.collect();
     match name.as_str() {
@@ -81,12 +83,13 @@ async fn main() -> Result<()> {
         "spread" => spread::measure(part, times).await?,
         "stack" => stack::measure(times).await?,
         "updates" => overlay::updates::measure(part, times).await?,
+        "lookups" => lookups::measure(times).await?,
         "agents" => agents::measure().await?,
         "overlay" => overlay::measure(part, times).await?,
         "netstate" => netstate::measure(times).await?,
         other => {
             bail!(
-                "`{other}` is not one of beside, cluster, failover, busy, run, images, dockerfile, agents, spread, stack, updates, overlay, netstate"
+                "`{other}` is not one of beside, cluster, failover, busy, run, images, dockerfile, lookups, agents, spread, stack, updates, overlay, netstate"
             )
         }
     }

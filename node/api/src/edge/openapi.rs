@@ -36,6 +36,7 @@ pub(crate) fn document(routes: &[Route]) -> Value {
 }
 
 /// The rows of a Markdown table: each route with its permission.
+#[cfg(test)]
 pub(crate) fn permissions(routes: &[Route]) -> String {
     let mut routes: Vec<_> = routes.iter().collect();
     routes.sort_by_key(|route| &route.path);

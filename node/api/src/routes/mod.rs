@@ -67,16 +67,35 @@ pub(crate) fn table() -> Vec<Route> {
         volumes::routes,
         watch::routes,
     ];
-    let document = v1(&OPENAPI, Read, |_, _| async { Ok(openapi_document()) });
+    let document = v1(&OPENAPI, Read, |_, _| async { Ok(openapi::document(&table())) });
     modules.iter().flat_map(|routes| routes()).chain([document]).collect()
 }
 
-/// The OpenAPI document of `/shoal/v1`.
-pub fn openapi_document() -> serde_json::Value {
-    openapi::document(&table())
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-/// The rows of a Markdown table that has every route with its permission.
-pub fn permission_rows() -> String {
-    openapi::permissions(&table())
+    const TABLE_HEAD: &str = "| route | permission |\n|---|---|\n";
+
+    /// `SHOAL_UPDATE_GOLDEN=1` writes both files anew.
+    #[test]
+    fn the_reference_has_the_openapi_document_and_the_permissions_of_the_table() {
+        let path = |name| format!("{}/../../docs/reference/{name}", env!("CARGO_MANIFEST_DIR"));
+        let read = |name| std::fs::read_to_string(path(name)).unwrap_or_default();
+        let page = read("permissions.md");
+        let (prose, _) = page.split_once(TABLE_HEAD).unwrap();
+        let document = serde_json::to_string_pretty(&openapi::document(&table())).unwrap();
+        for (name, text) in [
+            ("openapi.json", document + "\n"),
+            ("permissions.md", format!("{prose}{TABLE_HEAD}{}", openapi::permissions(&table()))),
+        ] {
+            if std::env::var_os("SHOAL_UPDATE_GOLDEN").is_some() {
+                std::fs::write(path(name), &text).unwrap();
+            }
+            assert!(
+                read(name) == text,
+                "{name} is out of date: run this with SHOAL_UPDATE_GOLDEN=1"
+            );
+        }
+    }
 }

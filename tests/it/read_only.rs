@@ -1,0 +1,166 @@
+//! The read-only socket: it shows what discovery needs, and nothing that may hold a password.
+
+use crate::harness::{TestCluster, eventually, with_cluster};
+use crate::socket::request_at;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+/// Generated from the route table, so a new route is tried without a change here.
+const PERMISSIONS: &str = include_str!("../../docs/reference/permissions.md");
+const PASSWORD: &str = "hunter2";
+
+/// Puts the password into every place where users put one. Every object is called `web`.
+const OBJECTS: &str = r#"
+    echo hunter2 | docker secret create web -; echo hunter2 | docker config create web -
+    docker network create -d overlay web
+    docker volume create -o type=cifs -o device=//nas/share -o o=password=hunter2 web
+    docker run -d --name web --stop-signal KILL -e KEY=hunter2 --log-opt tag=hunter2 --label shown=yes \
+        --health-cmd 'echo hunter2' --health-interval 100ms busybox sh -c 'sleep 600 # hunter2'
+    docker exec web echo hunter2
+    docker run --name broken busybox hunter2 || true
+    shoal svc create -d --name web --stop-signal KILL -e KEY=hunter2 --log-opt tag=hunter2 --log-driver json-file \
+        --secret web --config web --network web --label shoal.readiness='echo hunter2' \
+        --health-cmd 'echo hunter2' busybox sh -c 'sleep 600 # hunter2'
+    shoal svc update -d --label-add shown=yes web
+    shoal svc create -d --name broken --restart-condition none \
+        --mount type=volume,src=data,dst=/data,volume-opt=type=tmpfs,volume-opt=device=hunter2 busybox hunter2
+    failed() { docker service ps --no-trunc broken | grep -q hunter2; }
+    probed() { docker inspect --type container -f '{{json .State.Health}}' web | grep -q hunter2; }
+    soon failed; soon probed
+"#;
+
+fn reader(test: &TestCluster) -> PathBuf {
+    test.cluster().host("manager1").unwrap().socket().with_file_name("read-only/shoal.sock")
+}
+
+#[test]
+fn root_a_reader_is_refused_or_sees_no_password_on_every_route() {
+    with_cluster(1, 0, async |test| {
+        test.shoal_script(OBJECTS).await;
+        let (reader, admin) = (reader(test), test.cluster().host("manager1").unwrap().socket());
+        let token = test.shoal("manager1", "join-token -q manager").await;
+        let secrets =
+            [PASSWORD, &BASE64_STANDARD.encode("hunter2\n"), token.trim()].map(str::to_owned);
+        let has_secret = |text: &str| secrets.iter().any(|secret| text.contains(secret));
+        let task = test.shoal("manager1", "svc ps -q broken").await;
+        let names = ["web", "broken", "manager1", task.lines().next().unwrap()];
+        let mut redacted = BTreeSet::new();
+        for row in PERMISSIONS.lines().filter_map(|line| line.strip_prefix("| `")) {
+            let (route, permission) = row.trim_end_matches(" |").split_once("` | ").unwrap();
+            for name in names.iter().filter(|_| route.contains(" /")) {
+                let line = request_line(route, name);
+                let (status, text) = request_at(&reader, &line, "");
+                assert_eq!(status == 403, permission != "read", "{line}: {status} {text}");
+                assert!(status < 500 && !has_secret(&text), "{line}: {status} {text}");
+                if permission == "read" && has_secret(&request_at(&admin, &line, "").1) {
+                    redacted.insert(route);
+                }
+            }
+        }
+        // The main socket shows the password on these routes, so its absence above was no accident.
+        let expected = "/configs /configs/{id} /containers/json /containers/{id}/json /events /services \
+            /services/{id} /shoal/v1/volumes /shoal/v1/watch /tasks /tasks/{id} /volumes /volumes/{name}";
+        for path in expected.split_whitespace() {
+            assert!(redacted.contains(format!("GET {path}").as_str()), "{path}: {redacted:?}");
+        }
+        let guess =
+            r#"GET /events?since=1&until=0s&filters={"event":["exec_start:%20echo%20hunter2"]}"#;
+        assert!(has_secret(&request_at(&admin, guess, "").1));
+        assert_eq!(request_at(&reader, guess, ""), (200, String::new()));
+    });
+}
+
+/// A request for a row of the table, with `name` in each placeholder, and a query that ends a stream.
+fn request_line(route: &str, name: &str) -> String {
+    let (method, path) = route.split_once(' ').unwrap();
+    let segments =
+        path.split('/').map(|segment| if segment.starts_with('{') { name } else { segment });
+    let query = match path {
+        "/events" => "?since=1&until=0s",
+        "/containers/json" => "?all=1",
+        "/containers/{id}/stats" => "?stream=0&one-shot=1",
+        _ => "",
+    };
+    let method = if method == "*" { "PATCH" } else { method };
+    format!("{method} {}{query}", segments.collect::<Vec<_>>().join("/"))
+}
+
+#[test]
+fn root_any_user_of_a_container_can_read_through_the_mounted_socket_also_after_a_restart() {
+    with_cluster(1, 0, async |test| {
+        let socket = reader(test);
+        let run = format!(
+            "run -d --name probe --stop-signal KILL -v {}:/api busybox sleep 600",
+            socket.display()
+        );
+        test.shoal("manager1", &run).await;
+        test.cluster_mut().restart_daemon("manager1").await.unwrap();
+        // The descriptor leads to the file that the container has, past the directory that guards it on the host.
+        let script = format!(
+            r#"
+            exec 3</proc/$(docker inspect -f '{{{{.State.Pid}}}}' probe)/root/
+            nobody() {{ setpriv --reuid 65534 --regid 65534 --clear-groups curl -s --unix-socket "$@"; }}
+            nobody /proc/self/fd/3/api http://x/_ping; echo
+            nobody /proc/self/fd/3/api -o /dev/null -w '%{{http_code}}\n' -X POST http://x/containers/probe/kill
+            nobody /proc/self/fd/3/api --http2-prior-knowledge -X POST http://x/grpc.health.v1.Health/Check || echo closed
+            stat -c %a {}
+            "#,
+            socket.parent().unwrap().display()
+        );
+        assert_eq!(test.docker_script(&script).await, "OK\n403\nclosed\n750\n");
+    });
+}
+
+#[test]
+#[ignore = "needs Traefik 3 and a Prometheus with Docker's discovery on the PATH; conda-forge has both"]
+fn root_traefik_and_prometheus_discover_containers_and_services_through_the_read_only_socket() {
+    with_cluster(1, 0, async |test| {
+        let objects = r#"
+            docker network create -d overlay net
+            docker run -d --name plain --stop-signal KILL --expose 81 -l traefik.enable=true busybox sleep 600
+            shoal svc create --name web --stop-signal KILL --network net -l traefik.enable=true \
+                -l traefik.http.services.web.loadbalancer.server.port=82 busybox sleep 600
+        "#;
+        test.shoal_script(objects).await;
+        let (host, dir) = (test.cluster().host("manager1").unwrap(), test.dir().display());
+        let api = format!("unix://{}", reader(test).display());
+        let found = format!("{{host: '{api}', refresh_interval: 1s");
+        let jobs = ["nodes", "services", "tasks"].map(|role| {
+            format!("- {{job_name: {role}, dockerswarm_sd_configs: [{found}, role: {role}}}]}}\n")
+        });
+        let config = format!(
+            "scrape_configs:\n{}- {{job_name: plain, docker_sd_configs: [{found}}}]}}\n",
+            jobs.concat()
+        );
+        std::fs::write(test.dir().join("prometheus.yml"), config).unwrap();
+        let lines = [
+            format!(
+                "prometheus --config.file={dir}/prometheus.yml --storage.tsdb.path={dir}/metrics"
+            ),
+            format!(
+                "traefik --api.insecure --global.checknewversion=false --providers.docker.endpoint={api} \
+                 --providers.docker.exposedbydefault=false --providers.swarm.endpoint={api}"
+            ),
+        ];
+        let start =
+            |line: &String| host.command(line.split(' ')).kill_on_drop(true).spawn().unwrap();
+        let _running = lines.each_ref().map(start);
+        let jobs =
+            ["nodes", "services", "tasks", "plain"].map(|job| format!(r#""scrapePool":"{job}""#));
+        let servers = [r#":81":"UP""#, r#":82":"UP""#].map(str::to_owned);
+        for (url, wanted) in
+            [("9090/api/v1/targets", &jobs[..]), ("8080/api/rawdata", &servers[..])]
+        {
+            eventually(&format!("{url} has {wanted:?}"), async || {
+                let url = format!("http://127.0.0.1:{url}");
+                let text = host
+                    .run(["curl", "-s", "--noproxy", "*", &url])
+                    .await
+                    .map_err(|err| err.to_string())?;
+                if wanted.iter().all(|it| text.contains(it)) { Ok(()) } else { Err(text) }
+            })
+            .await;
+        }
+    });
+}
