@@ -1,6 +1,6 @@
 //! `/shoal/v1` on real daemons: its answers fit its OpenAPI document, a watch resumes, and changes name their author.
 
-use crate::harness::with_cluster;
+use crate::harness::{eventually, with_cluster, with_hosts};
 use crate::registry::{REGISTRY, Registry, Users, noise_layer};
 use crate::socket::{request, request_at};
 use serde_json::Value;
@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 
 #[test]
 fn root_every_json_answer_fits_the_openapi_document() {
-    with_cluster(1, 1, async |test| {
-        let registry = Registry::start(test, Users::Anyone).await;
+    with_hosts(1, 1, &["--insecure-registry", REGISTRY], async |test| {
+        let registry = Registry::start(test, Users::Open).await;
         registry.push("shop", "1", &[noise_layer("file", 16).0]);
         let script = r#"
             echo a | docker secret create web -; echo a | docker config create web -
@@ -178,7 +178,7 @@ fn root_a_watch_resumes_on_another_manager_and_changes_name_their_author() {
         test.cluster_mut().host_mut(&leader).unwrap().kill_daemon().await.unwrap();
         let socket = test.cluster().host(&follower).unwrap().socket();
         let expected = ["changed", removed.trim()].map(str::to_owned).into();
-        crate::harness::eventually("the follower has applied both changes", async || {
+        eventually("the follower has applied both changes", async || {
             let (missed, _) = watch(&socket, &format!("&since={position}"));
             if missed == expected { Ok(()) } else { Err(format!("{missed:?}")) }
         })
