@@ -11,6 +11,8 @@ use std::collections::BTreeSet;
 #[test]
 fn root_every_json_answer_fits_the_openapi_document() {
     with_hosts(1, 1, &["--insecure-registry", REGISTRY], async |test| {
+        test.cluster().join_all().await.unwrap();
+        test.wait_ready(2).await;
         let registry = Registry::start(test, Users::Open).await;
         registry.push("shop", "1", &[noise_layer("file", 16).0]);
         let script = r#"

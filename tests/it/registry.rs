@@ -48,7 +48,7 @@ impl Registry {
         let dir = test.dir().join("registry");
         std::fs::create_dir_all(&dir).unwrap();
         let mut text = format!(
-            "version: 0.1\nlog: {{level: error}}\nstorage: {{filesystem: {{rootdirectory: {}}}}}\nhttp: {{addr: '{REGISTRY}', relativeurls: true}}\n",
+            "version: 0.1\nlog: {{level: error}}\nstorage: {{delete: {{enabled: true}}, filesystem: {{rootdirectory: {}}}}}\nhttp: {{addr: '{REGISTRY}', relativeurls: true}}\n",
             dir.join("storage").display()
         );
         if users == Users::Basic {
