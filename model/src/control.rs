@@ -20,7 +20,7 @@ pub use view::{
 pub use watch::{WatchEvent, WatchKind, WatchRequest, WatchStart};
 
 use crate::rpc::{ErrorCode, RpcError};
-use crate::{Labels, NodeId, NodeRole, ServiceId, TaskId, Timestamp};
+use crate::{Labels, NodeId, NodeRole, TaskId, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
