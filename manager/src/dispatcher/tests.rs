@@ -148,6 +148,7 @@ impl Fixture {
         }));
         consensus.propose(actions).await.unwrap();
         let dispatcher = Dispatcher::new(Context {
+            author: None,
             identity: shoal_transport::IdentityHandle::new(None),
             store: store.clone(),
             consensus: Arc::clone(&consensus) as Arc<dyn Consensus>,

@@ -288,8 +288,7 @@ async fn send(
         Some(image) => registry::credentials(&image)?,
         None => None,
     };
-    let options =
-        (("version", version), (SteerAction::Rollback, how.rollback.then_some("previous")));
+    let options = (("version", version), ("rollback", how.rollback.then_some("previous")));
     let answer = client
         .post(&["services", name, "update"])
         .query(&options)
@@ -362,7 +361,7 @@ async fn rollback(client: &Client, args: RollbackArgs) -> Result<()> {
         return plan::show(client, &json!({ "RollBack": [args.service], "RollBackTo": to })).await;
     }
     if to.is_some() {
-        return rollout::steer(client, &args, "rollback", to).await;
+        return rollout::steer(client, &args, SteerAction::Rollback, to).await;
     }
     let how = Sending { rollback: true, with_auth: false };
     change(client, &args.service, how, |_| Ok(())).await?;

@@ -169,6 +169,7 @@ async fn idle() {
 
 fn context(consensus: &Arc<Alone>, cancel: &CancellationToken) -> Context {
     Context {
+        author: None,
         identity: shoal_transport::IdentityHandle::new(None),
         store: consensus.store.clone(),
         consensus: Arc::clone(consensus) as Arc<dyn Consensus>,

@@ -111,18 +111,14 @@ async fn repositories(api: Api, call: V1<ImageQuery>) -> ApiResult<Vec<String>> 
     let (name, auth) = (name(&call)?, registry_auth(&call.headers));
     let found = api.engine.image_store().catalogue(&name, auth.as_ref()).await;
     let action = format!("list the repositories of `{}`", name.registry());
-    Ok(texts(found.map_err(|err| failure(&action, &err))?))
+    found.map_err(|err| failure(&action, &err))
 }
 
 async fn tags(api: Api, call: V1<ImageQuery>) -> ApiResult<Vec<String>> {
     let (name, auth) = (name(&call)?, registry_auth(&call.headers));
     let found = api.engine.image_store().tags(&name, auth.as_ref()).await;
     let action = format!("list the tags of `{}`", name.familiar_name());
-    Ok(texts(found.map_err(|err| failure(&action, &err))?))
-}
-
-fn texts(listed: Vec<Value>) -> Vec<String> {
-    listed.iter().filter_map(Value::as_str).map(str::to_owned).collect()
+    found.map_err(|err| failure(&action, &err))
 }
 
 async fn referrers(api: Api, call: V1<ImageQuery>) -> ApiResult<Vec<image::Referrer>> {
