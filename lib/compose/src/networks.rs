@@ -83,38 +83,6 @@ pub(crate) fn network(key: &str, node: &Node, stack: Namespace<'_>) -> Result<Ne
             }
         }
     }
-<<<<<<< HEAD:cli/client/src/compose/networks.rs
-    let mut spec = fields.rest(&[
-        ("driver_opts", "Options", read::pairs),
-        ("internal", "Internal", read::flag),
-        ("attachable", "Attachable", read::flag),
-        ("enable_ipv4", "EnableIPv4", read::flag),
-        ("enable_ipv6", "EnableIPv6", read::flag),
-        ("labels", "Labels", read::pairs),
-        ("ipam", "IPAM", if driver == "overlay" { ipam::<false> } else { ipam::<true> }),
-    ]);
-    spec["Labels"] = stack.labelled(spec["Labels"].take());
-    (spec["Name"], spec["Driver"]) = (json!(name), json!(driver));
-    if driver != "overlay" {
-        spec["Scope"] = "swarm".into();
-        node.warn("each node gives out the same addresses: keep its services on one node with a constraint");
-    }
-||||||| 56ddb999:cli/client/src/compose/networks.rs
-    let mut spec = fields.rest(&[
-        ("driver_opts", "Options", read::pairs),
-        ("internal", "Internal", read::flag),
-        ("attachable", "Attachable", read::flag),
-        ("enable_ipv4", "EnableIPv4", read::flag),
-        ("enable_ipv6", "EnableIPv6", read::flag),
-        ("labels", "Labels", read::pairs),
-        ("ipam", "IPAM", ipam),
-    ]);
-    spec["Labels"] = stack.labelled(spec["Labels"].take());
-    (spec["Name"], spec["Driver"]) = (json!(name), json!(driver));
-    if driver != "overlay" {
-        spec["Scope"] = "swarm".into();
-    }
-=======
     let spec = NetworkCreate {
         name: name.clone(),
         driver: driver.to_owned(),
@@ -125,11 +93,13 @@ pub(crate) fn network(key: &str, node: &Node, stack: Namespace<'_>) -> Result<Ne
         enable_ipv4: fields.with("enable_ipv4", read::flag),
         enable_ipv6: fields.with("enable_ipv6", read::flag),
         labels: stack.labelled(fields.read("labels", read::pairs)),
-        ipam: fields.inner("ipam", ipam),
+        ipam: fields.inner("ipam", |fields| ipam(fields, driver != "overlay")),
         ..NetworkCreate::default()
     };
     fields.done();
->>>>>>> origin/services:lib/compose/src/networks.rs
+    if driver != "overlay" {
+        node.warn("each node gives out the same addresses: keep its services on one node with a constraint");
+    }
     Ok(Network { name, place: node.place(), spec: Some(spec) })
 }
 
@@ -146,64 +116,25 @@ fn driver(node: &Node) -> Result<&str> {
     }
 }
 
-<<<<<<< HEAD:cli/client/src/compose/networks.rs
-/// `ON_LAN`: the addresses are those of a real network, where other machines have the reserved ones.
-fn ipam<const ON_LAN: bool>(node: &Node) -> Result<Value> {
-    fn subnet<const ON_LAN: bool>(node: &Node) -> Result<Value> {
-        let mut fields = Fields::of(node)?;
-        if !ON_LAN {
+/// With `is_on_lan` the addresses are those of a real network, where other machines have the reserved ones.
+fn ipam(fields: &mut Fields<'_>, is_on_lan: bool) -> Ipam {
+    let subnet = |fields: &mut Fields<'_>| {
+        if !is_on_lan {
             fields.disregard("aux_addresses", "keep addresses free with `ip_range`");
         }
-        Ok(fields.rest(&[
-            ("subnet", "Subnet", read::text),
-            ("ip_range", "IPRange", read::text),
-            ("gateway", "Gateway", read::text),
-            ("aux_addresses", "AuxiliaryAddresses", read::pairs),
-        ]))
-    }
-    let mut fields = Fields::of(node)?;
-||||||| 56ddb999:cli/client/src/compose/networks.rs
-fn ipam(node: &Node) -> Result<Value> {
-    fn subnet(node: &Node) -> Result<Value> {
-        let mut fields = Fields::of(node)?;
-        fields.disregard("aux_addresses", "keep addresses free with `ip_range`");
-        Ok(fields.rest(&[
-            ("subnet", "Subnet", read::text),
-            ("ip_range", "IPRange", read::text),
-            ("gateway", "Gateway", read::text),
-        ]))
-    }
-    let mut fields = Fields::of(node)?;
-=======
-fn ipam(fields: &mut Fields<'_>) -> Ipam {
-    let subnet = |fields: &mut Fields<'_>| {
-        fields.disregard("aux_addresses", "keep addresses free with `ip_range`");
         IpamConfig {
             subnet: fields.read("subnet", read::text),
             ip_range: fields.read("ip_range", read::text),
             gateway: fields.read("gateway", read::text),
-            ..IpamConfig::default()
+            auxiliary_addresses: fields.read("aux_addresses", read::pairs),
         }
     };
->>>>>>> origin/services:lib/compose/src/networks.rs
     fields.disregard("options", "the address allocator has no options");
-<<<<<<< HEAD:cli/client/src/compose/networks.rs
-    Ok(fields.rest(&[
-        ("driver", "Driver", |node| read::word(node, &["default"])),
-        ("config", "Config", |node| read::list(node, subnet::<ON_LAN>)),
-    ]))
-||||||| 56ddb999:cli/client/src/compose/networks.rs
-    Ok(fields.rest(&[
-        ("driver", "Driver", |node| read::word(node, &["default"])),
-        ("config", "Config", |node| read::list(node, subnet)),
-    ]))
-=======
     Ipam {
         driver: fields.word("driver", &["default"]).unwrap_or_default().to_owned(),
         config: each(fields.items("config"), |node| Fields::whole(node, subnet)),
         ..Ipam::default()
     }
->>>>>>> origin/services:lib/compose/src/networks.rs
 }
 
 fn private_name(service: &str, stack: Namespace<'_>) -> String {
@@ -240,18 +171,11 @@ pub(crate) fn attachments(
         }
         None => {
             let one = |&(key, node): &(_, &Node)| {
-<<<<<<< HEAD:cli/client/src/compose/networks.rs
                 let network = node.reported(known.find(key, node));
-                let settings =
-                    node.reported(attachment(node, network.is_some_and(Network::is_on_lan)));
+                let is_on_lan = network.is_some_and(Network::is_on_lan);
+                let settings = Fields::whole(node, |fields| attachment(fields, is_on_lan));
+                let settings = node.reported(settings);
                 Some((network?.name.as_str(), key, settings?))
-||||||| 56ddb999:cli/client/src/compose/networks.rs
-                let settings = node.reported(attachment(node));
-                Some((node.reported(known.find(key, node))?.name.as_str(), key, settings?))
-=======
-                let settings = node.reported(Fields::whole(node, attachment));
-                Some((node.reported(known.find(key, node))?.name.as_str(), key, settings?))
->>>>>>> origin/services:lib/compose/src/networks.rs
             };
             wanted.iter().filter_map(one).collect()
         }
@@ -298,9 +222,7 @@ fn network_mode(node: &Node, has_networks: bool) -> Result<Option<&str>> {
     Ok(None)
 }
 
-<<<<<<< HEAD:cli/client/src/compose/networks.rs
-fn attachment(node: &Node, is_on_lan: bool) -> Result<Value> {
-    let mut fields = Fields::of(node)?;
+fn attachment(fields: &mut Fields<'_>, is_on_lan: bool) -> NetworkAttachmentConfig {
     if is_on_lan {
         for fixed in ["ipv4_address", "ipv6_address"].into_iter().filter_map(|key| fields.take(key))
         {
@@ -310,12 +232,6 @@ fn attachment(node: &Node, is_on_lan: bool) -> Result<Value> {
             );
         }
     }
-||||||| 56ddb999:cli/client/src/compose/networks.rs
-fn attachment(node: &Node) -> Result<Value> {
-    let mut fields = Fields::of(node)?;
-=======
-fn attachment(fields: &mut Fields<'_>) -> NetworkAttachmentConfig {
->>>>>>> origin/services:lib/compose/src/networks.rs
     fields.disregard(
         "ipv4_address ipv6_address link_local_ips mac_address",
         "each task gets its own address: use the name of the service",

@@ -37,6 +37,13 @@ pub struct Network {
     pub spec: Option<NetworkCreate>,
 }
 
+impl Network {
+    /// Whether it is a macvlan or ipvlan network, which puts tasks on the real network of their node.
+    pub fn is_on_lan(&self) -> bool {
+        self.spec.as_ref().is_some_and(|spec| spec.driver != "overlay")
+    }
+}
+
 /// A secret or a config.
 #[derive(Debug)]
 pub struct Secret {

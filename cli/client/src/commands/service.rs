@@ -4,7 +4,7 @@ use crate::args::ListArgs;
 use crate::args::service::{
     CreateArgs, InspectArgs, LogsArgs, PsArgs, RollbackArgs, ScaleArgs, ServiceCommand, UpdateArgs,
 };
-use crate::client::{Client, escaped};
+use crate::client::Client;
 use crate::commands::change::{Attempt, until_current};
 use crate::commands::converge::Goal;
 use crate::commands::pin::Pin;
@@ -18,7 +18,6 @@ use crate::render::pretty;
 use crate::spec;
 use crate::spec::endpoint::NetworkIds;
 use futures_util::StreamExt;
-use hyper::Method;
 use serde_json::{Value, json};
 use shoal_model::secret::SecretKind;
 use shoal_wire::docker::network::Network;
@@ -26,6 +25,7 @@ use shoal_wire::docker::service::{Service, ServiceCreated, ServiceSpec};
 use shoal_wire::docker::settings::AS_FIELDS;
 use shoal_wire::docker::task::Task;
 use shoal_wire::docker::value::Updated;
+use shoal_wire::v1::service::{REBIND_VOLUME, RebindQuery, SteerAction};
 use std::collections::BTreeMap;
 
 const COLUMNS: &[Column] = &[
@@ -79,10 +79,8 @@ pub(crate) async fn dispatch(client: &Client, command: ServiceCommand) -> Result
             print(&explain::explanation_text(&explanation))
         }
         ServiceCommand::RebindVolume { service, slot, volume, node_is_off } => {
-            let (service_part, volume_part) = (escaped(&service), escaped(&volume));
-            let query = format!("slot={slot}&name={volume_part}&node-is-off={node_is_off}");
-            let path = format!("/services/{service_part}/rebind-volume?{query}");
-            client.own(Method::POST, &path).json::<serde_json::Value>().await?;
+            let query = RebindQuery { slot, name: volume.clone(), node_is_off };
+            client.v1(&REBIND_VOLUME, &[&service]).query(&query).send().await?;
             print(&format!("{service}.{slot} gets a fresh volume {volume}\n"))
         }
     }
@@ -331,7 +329,7 @@ async fn rollback(client: &Client, args: RollbackArgs) -> Result<()> {
         return plan::show(client, &json!({ "RollBack": [args.service], "RollBackTo": to })).await;
     }
     if to.is_some() {
-        return rollout::steer(client, &args, "rollback", to).await;
+        return rollout::steer(client, &args, SteerAction::Rollback, to).await;
     }
     let how = Sending { rollback: true, with_auth: false };
     change(client, &args.service, how, |_| Ok(())).await?;

@@ -28,51 +28,74 @@ mod system;
 mod tasks;
 mod usage;
 mod volumes;
+mod watch;
 
-pub(crate) use buildkit::serve_grpc;
+use crate::edge::caller::Permission::Read;
+use crate::edge::openapi;
+use crate::edge::table::Route;
+use crate::edge::v1::v1;
+use shoal_wire::v1::cluster::OPENAPI;
 
-use crate::error::{ApiError, ApiResult};
-use crate::state::Api;
-use axum::Router;
-
-/// All endpoints, without the version prefix.
-pub(crate) fn router(api: Api) -> Router {
-    Router::new()
-        .merge(absent::routes())
-        .merge(archive::routes())
-        .merge(build::routes())
-        .merge(buildkit::routes())
-        .merge(container_io::routes())
-        .merge(container_list::routes())
-        .merge(containers::routes())
-        .merge(image_commit::routes())
-        .merge(image_push::routes())
-        .merge(image_transfer::routes())
-        .merge(images::routes())
-        .merge(logs::routes())
-        .merge(networks::routes())
-        .merge(nodes::routes())
-        .merge(observe::routes())
-        .merge(reach::routes())
-        .merge(recovery::routes())
-        .merge(rollouts::routes())
-        .merge(secrets::routes())
-        .merge(services::routes())
-        .merge(shoal::routes())
-        .merge(swarm::routes())
-        .merge(system::routes())
-        .merge(tasks::routes())
-        .merge(usage::routes())
-        .merge(volumes::routes())
-        .fallback(unknown)
-        .method_not_allowed_fallback(unknown)
-        .with_state(api)
+/// The route table: every route with its permission. docs/reference/permissions.md is generated from it.
+pub(crate) fn table() -> Vec<Route> {
+    let modules = [
+        absent::routes,
+        archive::routes,
+        build::routes,
+        buildkit::routes,
+        container_io::routes,
+        container_list::routes,
+        containers::routes,
+        image_commit::routes,
+        image_push::routes,
+        image_transfer::routes,
+        images::routes,
+        logs::routes,
+        networks::routes,
+        nodes::routes,
+        observe::routes,
+        reach::routes,
+        recovery::routes,
+        rollouts::routes,
+        secrets::routes,
+        services::routes,
+        shoal::routes,
+        swarm::routes,
+        system::routes,
+        tasks::routes,
+        usage::routes,
+        volumes::routes,
+        watch::routes,
+    ];
+    let document = v1(&OPENAPI, Read, |_, _| async { Ok(openapi::document(&table())) });
+    modules.iter().flat_map(|routes| routes()).chain([document]).collect()
 }
 
-async fn unknown(method: http::Method) -> ApiResult<()> {
-    if method == http::Method::OPTIONS {
-        Ok(())
-    } else {
-        Err(ApiError::not_found("page not found"))
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TABLE_HEAD: &str = "| route | permission |\n|---|---|\n";
+
+    /// `SHOAL_UPDATE_GOLDEN=1` writes both files anew.
+    #[test]
+    fn the_reference_has_the_openapi_document_and_the_permissions_of_the_table() {
+        let path = |name| format!("{}/../../docs/reference/{name}", env!("CARGO_MANIFEST_DIR"));
+        let read = |name| std::fs::read_to_string(path(name)).unwrap_or_default();
+        let page = read("permissions.md");
+        let (prose, _) = page.split_once(TABLE_HEAD).unwrap();
+        let document = serde_json::to_string_pretty(&openapi::document(&table())).unwrap();
+        for (name, text) in [
+            ("openapi.json", document + "\n"),
+            ("permissions.md", format!("{prose}{TABLE_HEAD}{}", openapi::permissions(&table()))),
+        ] {
+            if std::env::var_os("SHOAL_UPDATE_GOLDEN").is_some() {
+                std::fs::write(path(name), &text).unwrap();
+            }
+            assert!(
+                read(name) == text,
+                "{name} is out of date: run this with SHOAL_UPDATE_GOLDEN=1"
+            );
+        }
     }
 }

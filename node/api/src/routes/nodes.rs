@@ -3,12 +3,12 @@
 use crate::body::Typed;
 use crate::cluster::{self, ask};
 use crate::convert::node as convert;
+use crate::edge::caller::Permission::{Read, Write};
+use crate::edge::table::{Route, delete, get, post};
 use crate::error::ApiResult;
 use crate::json::Json;
 use crate::request::{Filters, Params, labels_match, passes};
-use crate::routing::{delete, get, post};
 use crate::state::Api;
-use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
 use http::{HeaderMap, StatusCode, header};
@@ -18,11 +18,13 @@ use shoal_model::control::request::{RemoveNode, UpdateNode};
 use shoal_wire::docker::node::{NodeSpec, NodeState};
 use shoal_wire::docker::value::Updated;
 
-pub(super) fn routes() -> Router<Api> {
-    Router::new()
-        .route("/nodes", get(list))
-        .route("/nodes/{id}", get(inspect).merge(delete(remove)))
-        .route("/nodes/{id}/update", post(update))
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        get("/nodes", Read, list),
+        get("/nodes/{id}", Read, inspect),
+        delete("/nodes/{id}", Write, remove),
+        post("/nodes/{id}/update", Write, update),
+    ]
 }
 
 async fn list(State(api): State<Api>, params: Params, headers: HeaderMap) -> ApiResult {

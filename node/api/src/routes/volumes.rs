@@ -1,29 +1,32 @@
 //! Volumes of this node.
 
 use crate::convert::local_out;
+use crate::edge::caller::Permission::{Read, Write};
+use crate::edge::table::{Route, delete, get, on, post};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::request::{JsonBody, Params};
-use crate::routing::{delete, get, post, put};
 use crate::state::Api;
-use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
 use http::StatusCode;
 use serde_json::{Value, json};
 use shoal_engine::VolumeCreate;
 
-pub(super) fn routes() -> Router<Api> {
-    Router::new()
-        .route("/volumes", get(list))
-        .route("/volumes/create", post(create))
-        .route("/volumes/prune", post(prune))
-        .route("/volumes/{name}", get(inspect).merge(put(update)).merge(delete(remove)))
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        get("/volumes", Read, list),
+        post("/volumes/create", Write, create),
+        post("/volumes/prune", Write, prune),
+        get("/volumes/{name}", Read, inspect),
+        on(Some(http::Method::PUT), "/volumes/{name}", Write, update),
+        delete("/volumes/{name}", Write, remove),
+    ]
 }
 
 async fn list(State(api): State<Api>, params: Params) -> ApiResult {
     let filters = params.filters(&["name", "label", "dangling", "driver"])?;
-    let volumes = api.engine.volume_list(filters).await?;
+    let volumes = api.caller.visible(api.engine.volume_list(filters).await?);
     let volumes: Vec<Value> = volumes.iter().map(local_out::volume).collect();
     Ok(Json(json!({ "Volumes": volumes, "Warnings": null })).into_response())
 }
@@ -42,7 +45,7 @@ async fn create(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResu
 }
 
 async fn inspect(State(api): State<Api>, Path(name): Path<String>) -> ApiResult {
-    let volume = api.engine.volume_inspect(&name).await?;
+    let volume = api.caller.visible(api.engine.volume_inspect(&name).await?);
     Ok(Json(local_out::volume(&volume)).into_response())
 }
 
