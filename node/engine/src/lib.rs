@@ -93,7 +93,7 @@ pub use network_options::{AddressPool, BRIDGE_MTU_DEFAULT, NetworkOptions};
 pub use options::EngineOptions;
 pub use owner::Owner;
 pub use policy::Policy;
-pub use processes::{Process, ProcessExtras};
+pub use processes::Process;
 pub use requests::{
     ArchivePutOptions, AttachOptions, ContainerUpdate, Created, EventFilter, ExecConfig,
     ListFilter, LogEntry, LogOptions, OutputChunk, PathStat, Pruned, RemoveOptions,

@@ -6,7 +6,7 @@ use crate::error::{EngineError, Result, chain};
 use crate::handle::EngineHandle;
 use crate::host;
 use crate::info::ContainerStats;
-use crate::processes::{self, Process, ProcessExtras};
+use crate::processes::{self, Process};
 use shoal_runtime::{ShimHandle, Stats};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -16,10 +16,10 @@ impl EngineHandle {
     ///
     /// # Errors
     /// When it does not run.
-    pub async fn top(&self, name: &str, extras: ProcessExtras) -> Result<Vec<Process>> {
+    pub async fn top(&self, name: &str, threads: bool) -> Result<Vec<Process>> {
         let entry = self.entry(name).await?;
         let shim = entry.ask(GetShim("cannot list processes")).await?;
-        let list = move || Ok(cgroups(&shim)?.first().map(|dir| processes::list(dir, extras)));
+        let list = move || Ok(cgroups(&shim)?.first().map(|dir| processes::list(dir, threads)));
         let processes = blocking("process list", list).await?;
         self.engine.env.publish(entry.info().event("top")).await;
         Ok(processes.unwrap_or_default())

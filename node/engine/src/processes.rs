@@ -1,7 +1,7 @@
 //! The processes of a container, as the host's /proc shows them. Nothing inside the container is read.
 
 use shoal_model::Timestamp;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,6 @@ use std::time::Duration;
 const FILE_BYTES_MAX: u64 = 128 << 10;
 /// The kernel reports times in hundredths of a second.
 const TICK_MS: u64 = 10;
-const NAMESPACES: [&str; 8] = ["cgroup", "ipc", "mnt", "net", "pid", "time", "user", "uts"];
 
 /// One process or thread. Ids are the host's.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -25,19 +24,14 @@ pub struct Process {
     pub terminal: i64,
     /// The process group that reads the terminal.
     pub foreground: i64,
-    pub real_uid: i64,
     pub uid: i64,
-    pub real_gid: i64,
     pub gid: i64,
     /// The kernel's letter: `R`, `S`, `Z`…
     pub state: String,
-    pub flags: i64,
     pub priority: i64,
     pub nice: i64,
     pub threads: i64,
     pub processor: i64,
-    pub minor_faults: i64,
-    pub major_faults: i64,
     pub virtual_kib: i64,
     pub resident_kib: i64,
     pub cpu_time: Duration,
@@ -46,35 +40,10 @@ pub struct Process {
     pub name: String,
     /// Empty for a zombie.
     pub command_line: String,
-    /// Separated by blanks.
-    pub environment: String,
-    /// Counts only the children that it has waited for.
-    pub children_cpu_time: Duration,
-    /// As in sched(7).
-    pub policy: i64,
-    pub real_time_priority: i64,
-    pub code_bytes: i64,
-    /// The start of the stack, the stack pointer and the instruction pointer.
-    pub pointers: [i64; 3],
-    /// The file `status`, for what has no field here.
-    pub status: String,
-    /// Single facts by their paths below `/proc/PID`: `cgroup`, `exe`, `ns/net`… Empty where the kernel has none.
-    pub facts: BTreeMap<String, String>,
 }
 
-/// Optional data to include in a list of processes.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct ProcessExtras {
-    /// An entry for each thread.
-    pub threads: bool,
-    /// [`Process::environment`], which a container can make large.
-    pub environment: bool,
-    /// [`Process::facts`], which take many reads.
-    pub facts: bool,
-}
-
-/// The processes in a control group and below it, by id. Blocks.
-pub(crate) fn list(cgroup: &Path, extras: ProcessExtras) -> Vec<Process> {
+/// The processes in a control group and below it, by id. With `threads`, each thread is an entry. Blocks.
+pub(crate) fn list(cgroup: &Path, threads: bool) -> Vec<Process> {
     let uptime = read(Path::new("/proc/uptime"));
     let uptime_s: f64 = uptime.split(' ').next().and_then(|it| it.parse().ok()).unwrap_or(0.0);
     let boot = Timestamp(crate::clock::now().0 - (uptime_s * 1e9) as i64);
@@ -86,8 +55,8 @@ pub(crate) fn list(cgroup: &Path, extras: ProcessExtras) -> Vec<Process> {
     }
     let dirs = pids.iter().map(|pid| PathBuf::from(format!("/proc/{pid}")));
     let dirs = dirs
-        .flat_map(|dir| if extras.threads { subdirectories(&dir.join("task")) } else { vec![dir] });
-    dirs.filter_map(|dir| describe(&dir, boot, extras)).collect()
+        .flat_map(|dir| if threads { subdirectories(&dir.join("task")) } else { vec![dir] });
+    dirs.filter_map(|dir| describe(&dir, boot)).collect()
 }
 
 fn subdirectories(dir: &Path) -> Vec<PathBuf> {
@@ -97,7 +66,7 @@ fn subdirectories(dir: &Path) -> Vec<PathBuf> {
 }
 
 /// `None` if the process has ended meanwhile.
-fn describe(dir: &Path, boot: Timestamp, extras: ProcessExtras) -> Option<Process> {
+fn describe(dir: &Path, boot: Timestamp) -> Option<Process> {
     let (stat, status) = (read(&dir.join("stat")), read(&dir.join("status")));
     let (head, tail) = stat.rsplit_once(')')?;
     let words: Vec<&str> = tail.split_whitespace().collect();
@@ -108,7 +77,6 @@ fn describe(dir: &Path, boot: Timestamp, extras: ProcessExtras) -> Option<Proces
         let line = status.lines().find_map(|line| line.strip_prefix(key))?;
         line.split_whitespace().nth(place)?.parse::<i64>().ok()
     };
-    let environ = if extras.environment { read(&dir.join("environ")) } else { String::new() };
     Some(Process {
         pid: value("Tgid:", 0)?,
         thread: value("Pid:", 0)?,
@@ -117,46 +85,20 @@ fn describe(dir: &Path, boot: Timestamp, extras: ProcessExtras) -> Option<Proces
         session: field(6)?,
         terminal: field(7)?,
         foreground: field(8)?,
-        real_uid: value("Uid:", 0)?,
         uid: value("Uid:", 1)?,
-        real_gid: value("Gid:", 0)?,
         gid: value("Gid:", 1)?,
         state: (*words.first()?).to_owned(),
-        flags: field(9)?,
         priority: field(18)?,
         nice: field(19)?,
         threads: field(20)?,
         processor: field(39)?,
-        minor_faults: field(10)?,
-        major_faults: field(12)?,
         virtual_kib: value("VmSize:", 0).unwrap_or(0),
         resident_kib: value("VmRSS:", 0).unwrap_or(0),
         cpu_time: ticks(field(14)? + field(15)?),
         started: boot.plus(ticks(field(22)?)),
         name: head.split_once('(')?.1.to_owned(),
         command_line: read(&dir.join("cmdline")).trim_end_matches('\0').replace('\0', " "),
-        environment: environ.trim_end_matches('\0').replace('\0', " "),
-        children_cpu_time: ticks(field(16)? + field(17)?),
-        policy: field(41)?,
-        real_time_priority: field(40)?,
-        code_bytes: field(27).zip(field(26)).map_or(0, |(end, start)| end - start),
-        pointers: [28, 29, 30].map(|number| field(number).unwrap_or(0)),
-        facts: if extras.facts { facts(dir) } else { BTreeMap::new() },
-        status,
     })
-}
-
-fn facts(dir: &Path) -> BTreeMap<String, String> {
-    let mut facts = BTreeMap::new();
-    for file in ["attr/current", "cgroup", "oom_score", "oom_score_adj", "wchan"] {
-        let text = read(&dir.join(file));
-        facts.insert(file.to_owned(), text.trim_end_matches(['\0', '\n']).replace('\n', ","));
-    }
-    for link in NAMESPACES.iter().map(|kind| format!("ns/{kind}")).chain(["exe".to_owned()]) {
-        let target = fs::read_link(dir.join(&link)).unwrap_or_default();
-        facts.insert(link, target.to_string_lossy().into_owned());
-    }
-    facts
 }
 
 /// Empty if the file is gone. A name that is not UTF-8 must not hide its process.

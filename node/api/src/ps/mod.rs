@@ -1,4 +1,4 @@
-//! The table of `docker top`: the options and columns of procps' `ps`, applied to a container's processes.
+//! The table of `docker top`: the common options and columns of procps' `ps`, applied to a container's processes.
 //!
 //! No program is started. An option that is not known here is refused by name.
 
@@ -14,9 +14,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Deepest level of a tree that is drawn.
 const INDENT_LEVELS_MAX: usize = 64;
-/// In a table with both, these columns are filled only for threads, or only for processes.
-const OF_THREADS: &str = "LWP SPID TID S STAT PSR PRI NI CLS WCHAN";
-const OF_PROCESSES: &str = "PID TGID PPID PGID SID TPGID TTY TT NLWP VSZ SZ RSS %MEM CMD COMMAND";
 
 /// One row of cells for each selected process.
 pub(crate) fn rows(
@@ -26,37 +23,22 @@ pub(crate) fn rows(
 ) -> Vec<Vec<String>> {
     processes.retain(|process| {
         let mut wanted = options.selection.iter();
-        let by_default = match options.followers {
-            true => process.session != process.pid,
-            false => options.selection.is_empty(),
-        };
-        let is_selected =
-            by_default || wanted.any(|(column, value)| (column.cell)(process, host).text == *value);
-        is_selected != options.negated && (!options.only_running || process.state == "R")
+        options.selection.is_empty()
+            || wanted.any(|(column, value)| (column.cell)(process, host).text == *value)
     });
-    for process in &mut processes {
-        if options.cumulative {
-            process.cpu_time += process.children_cpu_time;
-        }
-        if options.environment && !process.environment.is_empty() {
-            process.command_line = format!("{} {}", process.command_line, process.environment);
-        }
-    }
     for (column, descending) in options.order.iter().rev() {
         processes.sort_by(|a, b| {
             let order = Cell::cmp(&(column.cell)(a, host), &(column.cell)(b, host));
             if *descending { order.reverse() } else { order }
         });
     }
-    let placed = match options.tree && !options.mixed {
-        true => as_tree(&processes),
-        false => processes.iter().map(|process| (process, 0)).collect(),
+    let placed = if options.tree {
+        as_tree(&processes)
+    } else {
+        processes.iter().map(|process| (process, 0)).collect()
     };
-    let row = |process: &Process, depth: usize, left_out: &str| -> Vec<String> {
+    let row = |(process, depth): (&Process, usize)| -> Vec<String> {
         let cells = options.columns.iter().map(|(column, _)| {
-            if left_out.split(' ').any(|title| title == column.title) {
-                return "-".to_owned();
-            }
             // A container must not send escape sequences to the operator's terminal.
             let text = (column.cell)(process, host).text.replace(['\n', '\t'], " ");
             let text = text.replace(char::is_control, "?");
@@ -67,20 +49,7 @@ pub(crate) fn rows(
         });
         cells.collect()
     };
-    if !options.mixed {
-        return placed.into_iter().map(|(process, depth)| row(process, depth, "")).collect();
-    }
-    let mut threads = BTreeMap::<i64, Vec<&Process>>::new();
-    for thread in &processes {
-        threads.entry(thread.pid).or_default().push(thread);
-    }
-    let mut table = Vec::new();
-    for own in processes.iter().filter_map(|first| threads.remove(&first.pid)) {
-        let cpu_time = own.iter().map(|thread| thread.cpu_time).sum();
-        table.push(row(&Process { cpu_time, ..own[0].clone() }, 0, OF_THREADS));
-        table.extend(own.into_iter().map(|thread| row(thread, 0, OF_PROCESSES)));
-    }
-    table
+    placed.into_iter().map(row).collect()
 }
 
 /// Children after their parents, each with its depth.
@@ -122,49 +91,17 @@ mod tests {
             "PID|ELAPSED|NAME; 10|10:00|sh; 7|10:00|sh",
         );
         check("axfo pid,comm k -pid", "PID|COMMAND; 7|sh; 10|\\_ sh");
-        assert_eq!(table("-aux"), table("aux"));
+        assert_eq!(table("-aux"), table("waux"));
     }
 
     #[test]
-    fn modifiers_give_the_titles_of_procps() {
+    fn threads_get_a_column() {
         for (args, titles) in [
-            ("v", "PID TTY STAT TIME MAJFL TRS DRS RSS %MEM COMMAND"),
-            ("s", "UID PID PENDING BLOCKED IGNORED CAUGHT STAT TTY TIME COMMAND"),
-            ("Z --cols 80", "LABEL PID TTY STAT TIME COMMAND"),
-            ("-fM", "LABEL UID PID PPID C STIME TTY TIME CMD"),
-            ("-ly", "S UID PID PPID C PRI NI RSS SZ WCHAN TTY TIME CMD"),
-            ("-lj", "F S UID PID PPID PGID SID C PRI NI ADDR SZ WCHAN TTY TIME CMD"),
-            ("-lc", "F S UID PID PPID CLS PRI ADDR SZ WCHAN TTY TIME CMD"),
-            ("-c", "PID CLS PRI TTY TIME CMD"),
-            ("X", "PID STACKP ESP EIP TMOUT ALARM STAT TTY TIME COMMAND"),
-            ("-P", "PID PSR TTY TIME CMD"),
-            ("-fP", "UID PID PPID PSR C STIME TTY TIME CMD"),
+            ("-eLf", "UID PID PPID LWP C NLWP STIME TTY TIME CMD"),
+            ("-T", "PID SPID TTY TIME CMD"),
         ] {
             assert_eq!(Options::parse(args).unwrap().titles().join(" "), titles, "{args}");
         }
-    }
-
-    #[test]
-    fn modifiers_change_rows_and_cells() {
-        check("-N 7 -o pid", "PID; 10");
-        check("-d -o pid", "PID; 10");
-        check("r -o pid", "PID");
-        check("T -o pid", "PID; 7; 10");
-        check("T -N -o pid", "PID");
-        check("h 7 -o pid,esp,wchan", "||; 7|0000000000000000|-");
-        check("-m -p 7", "PID|TTY|TIME|CMD; 7|?|00:01:05|sh; -|-|00:01:05|-");
-        check("enS 7 -o pid,user,times,args", "PID|USER|TIME|COMMAND; 7|0|70|sh -c ?[m A=b");
-        check(
-            "7 -o pid,suid,supgid,netns,label,cls",
-            "PID|SUID|SUPGID|NETNS|LABEL|CLS; 7|3|5,6|42|-|TS",
-        );
-    }
-
-    #[test]
-    fn facts_are_read_only_if_they_are_shown_or_sorted_by() {
-        let reads = |args: &str| Options::parse(args).unwrap().extras().facts;
-        assert!(!["-ef", "aux"].into_iter().any(reads));
-        assert!(["-l", "Z", "-o pid,netns=N", "--sort oom"].into_iter().all(reads));
     }
 
     #[test]
@@ -189,12 +126,7 @@ mod tests {
             pid,
             parent,
             uid,
-            real_uid: uid,
             session: 7,
-            environment: "A=b".to_owned(),
-            children_cpu_time: Duration::from_secs(5),
-            status: "Uid:\t1\t2\t3\t4\nGroups:\t5 6 \n".to_owned(),
-            facts: [("ns/net".to_owned(), "net:[42]".to_owned())].into(),
             foreground: -1,
             resident_kib: pid,
             state: "S".to_owned(),

@@ -1,55 +1,31 @@
 //! The command line of `ps` in its three styles: `-ef`, `aux` and `--sort`. Pure.
 
 use super::columns::Column;
-use shoal_engine::ProcessExtras;
 
 /// Longest command line. It bounds the number of columns.
 const ARGS_BYTES_MAX: usize = 1024;
 
-/// The formats that options stand for. The first whose options are all given is used.
-const FORMATS: [(&[&str], &str); 14] = [
-    (&["X"], "pid,stackp,esp,eip,tmout,alarm,stat,tname,bsdtime,args"),
-    (&["s"], "uid,pid,pending,blocked,ignored,caught,stat,tname,bsdtime,args"),
-    (&["v"], "pid,tname,stat,bsdtime,maj_flt,trs,drs,rss,%mem,args"),
-    (&["-l", "-F"], "f,s,user=UID,pid,ppid,c,opri,ni,addr,sz,wchan,rss,psr,stime,tname,time,cmd"),
-    (&["u"], "user,pid,%cpu,%mem,vsz,rss,tname,stat,start_time,bsdtime,args"),
-    (&["j"], "ppid,pid,pgid,sid,tname,tpgid,stat,uid,bsdtime,args"),
-    (&["l"], "f,uid,pid,ppid,priority,ni,vsz,rss,wchan,stat,tname,bsdtime,args"),
-    (&["-l", "-f"], "f,s,user=UID,pid,ppid,c,opri,ni,addr,sz,wchan,stime,tname,time,cmd"),
-    (&["-l"], "f,s,uid,pid,ppid,c,opri,ni,addr,sz,wchan,tname,time,ucmd"),
-    (&["-j", "-f"], "user=UID,pid,ppid,pgid,sid,c,stime,tname,time,cmd"),
-    (&["-j"], "pid,pgid,sid,tname,time,ucmd"),
-    (&["-F"], "user=UID,pid,ppid,c,sz,rss,psr,stime,tname,time,cmd"),
-    (&["-f"], "user=UID,pid,ppid,c,stime,tname,time,cmd"),
-    (&[BSD], "pid,tname,stat,bsdtime,args"),
+/// The formats that options stand for. The first whose option is given is used.
+const FORMATS: [(&str, &str); 3] = [
+    ("u", "user,pid,%cpu,%mem,vsz,rss,tname,stat,start_time,bsdtime,args"),
+    ("-f", "user=UID,pid,ppid,c,stime,tname,time,cmd"),
+    (BSD, "pid,tname,stat,bsdtime,args"),
 ];
 const FORMAT_DEFAULT: &str = "pid,tname,time,ucmd";
 /// Stands for any option without a dash.
 const BSD: &str = "bsd";
 
 /// Options that select every process.
-const EVERY: [&str; 5] = ["-e", "-A", "a", "x", "g"];
+const EVERY: [&str; 4] = ["-e", "-A", "a", "x"];
 /// Options without a value. Lines are never cut, so `w` changes nothing.
-const SWITCHES: &str = "-e -A -a -f -F -l -j -w -H -L -T -m -M -Z -P -c -y -d -N \
-                        a x g u j l s v w f c e n r m h H S T X Z --forest --context --cumulative --deselect";
+const SWITCHES: &str = "-e -A -a -f -w -H -L -T a x u w f --forest";
 
 /// The rows and columns that a table shows.
 #[derive(Default)]
 pub(crate) struct Options {
     /// Threads instead of processes.
-    pub(super) threads: bool,
-    /// Each process has a row above those of its threads.
-    pub(super) mixed: bool,
+    pub(crate) threads: bool,
     pub(super) tree: bool,
-    /// It follows the command line.
-    pub(super) environment: bool,
-    /// Times include those of ended children.
-    pub(super) cumulative: bool,
-    pub(super) only_running: bool,
-    /// All but the leaders of sessions are selected.
-    pub(super) followers: bool,
-    /// Inverts the selection.
-    pub(super) negated: bool,
     /// With their titles.
     pub(super) columns: Vec<(Column, String)>,
     /// A process is shown if any of these columns has its value, or if there are none.
@@ -66,46 +42,18 @@ impl Options {
         let mut options = Self::default();
         let switches = options.read(args)?;
         let has = |name: &str| switches.iter().any(|given| given == name);
-        options.mixed = has("m") || has("-m");
-        options.threads = options.mixed || has("-L") || has("-T") || has("H");
-        (options.environment, options.only_running) = (has("e"), has("r"));
-        options.cumulative = has("S") || has("--cumulative");
-        (options.followers, options.negated) = (has("-d"), has("-N") || has("--deselect"));
+        options.threads = has("-L") || has("-T");
         options.tree = has("f") || has("-H") || has("--forest");
-        if has("T") {
-            // The terminal of `ps` would be the daemon's, which has none.
-            options.set("t", Some("?"))?;
-        }
         if EVERY.into_iter().any(has) {
             options.selection.clear();
-            options.followers = false;
         }
         if options.columns.is_empty() {
             options.add_columns(&standard_format(&has))?;
-        }
-        if has("n") {
-            for (column, _) in &mut options.columns {
-                match column.title {
-                    "USER" | "EUSER" => *column = Column::named("uid")?,
-                    "GROUP" | "EGROUP" => *column = Column::named("gid")?,
-                    _ => {}
-                }
-            }
-        }
-        if has("h") {
-            options.columns.iter_mut().for_each(|(_, title)| title.clear());
         }
         if !options.columns.iter().any(|(column, _)| column.title == "PID") {
             return Err("Couldn't find PID field in ps output: add `-o pid`".to_owned());
         }
         Ok(options)
-    }
-
-    /// The optional process data that has to be read.
-    pub(crate) fn extras(&self) -> ProcessExtras {
-        let facts = self.columns.iter().any(|(column, _)| column.is_fact())
-            || self.order.iter().any(|(column, _)| column.is_fact());
-        ProcessExtras { threads: self.threads, environment: self.environment, facts }
     }
 
     pub(crate) fn titles(&self) -> Vec<String> {
@@ -131,7 +79,7 @@ impl Options {
                 continue;
             }
             // There is no `-x`: like procps, read `-aux` as `aux`.
-            let mut leading = letters.chars().take_while(|letter| "aefjluwx".contains(*letter));
+            let mut leading = letters.chars().take_while(|letter| "aefuwx".contains(*letter));
             let is_bsd = letters == word || leading.any(|letter| letter == 'x');
             switches.extend(is_bsd.then(|| BSD.to_owned()));
             for (place, letter) in letters.char_indices() {
@@ -151,7 +99,6 @@ impl Options {
         let value = value.ok_or_else(|| format!("option `{name}` needs a value"));
         let selects_by: &[&str] = match name {
             "-o" | "o" | "--format" => return self.add_columns(value?),
-            "-O" | "O" => return self.add_columns(&format!("pid,{},s,tname,time,args", value?)),
             "k" | "--sort" => {
                 for key in value?.split(',') {
                     let column = Column::named(key.trim_start_matches(['+', '-']))?;
@@ -159,18 +106,10 @@ impl Options {
                 }
                 return Ok(());
             }
-            // Like `w`.
-            "--cols" | "--columns" | "--width" => return value.map(drop),
-            "-p" | "p" | "-q" | "q" | "--pid" | "--quick-pid" => &["pid"],
+            "-p" | "p" | "--pid" => &["pid"],
             "--ppid" => &["ppid"],
-            "-s" | "--sid" => &["sid"],
             "-C" => &["comm"],
-            "-t" | "t" | "--tty" => &["tty"],
-            "-g" => &["sid", "group"],
-            "-u" | "U" | "--user" => &["uid", "user"],
-            "-U" | "--User" => &["ruid", "ruser"],
-            "--group" => &["gid", "group"],
-            "-G" | "--Group" => &["rgid", "rgroup"],
+            "-u" | "-U" | "U" | "--user" => &["uid", "user"],
             _ => return Err(format!("unsupported option `{name}`: choose columns with `-o`")),
         };
         for wanted in value?.split(',') {
@@ -193,31 +132,12 @@ impl Options {
 }
 
 fn standard_format(has: &dyn Fn(&str) -> bool) -> String {
-    let found = FORMATS.iter().find(|(names, _)| names.iter().all(|name| has(name)));
-    let format = format!(",{}", found.map_or(FORMAT_DEFAULT, |(_, format)| format));
-    let mut format = if has("c") { format.replace("args", "comm") } else { format };
-    let (anchor, psr, class) = match format.contains(",c,") {
-        true => (",c,", ",psr,c,", ",cls,pri,"),
-        false => (",tname,", ",psr,tname,", ",cls,pri,tname,"),
-    };
-    let has_label = ["-M", "-Z", "Z", "--context"].into_iter().any(has);
-    for (applies, old, new) in [
-        (has("-l") && has("-j"), ",ppid,", ",ppid,pgid,sid,"),
-        (has("-y"), ",f,", ","),
-        (has("-y"), ",addr,", ",rss,"),
-        (has("-P") && !format.contains(",psr,"), anchor, psr),
-        (has("-c"), ",c,opri,ni,", ",c,"),
-        (has("-c"), anchor, class),
-        (has_label, ",", ",label,"),
-    ] {
-        if applies {
-            format = format.replacen(old, new, 1);
-        }
-    }
+    let found = FORMATS.iter().find(|(option, _)| has(option));
+    let format = found.map_or(FORMAT_DEFAULT, |(_, format)| format);
     match (has("-L"), has("-T")) {
         (true, _) if format.contains(",c,") => format.replace(",c,", ",lwp,c,nlwp,"),
-        (true, _) => format.replace(",pid,", ",pid,lwp,"),
-        (false, true) => format.replace(",pid,", ",pid,spid,"),
-        (false, false) => format,
+        (true, _) => format.replacen("pid,", "pid,lwp,", 1),
+        (false, true) => format.replacen("pid,", "pid,spid,", 1),
+        (false, false) => format.to_owned(),
     }
 }

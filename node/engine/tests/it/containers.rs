@@ -165,7 +165,7 @@ fn exec() {
         }
         assert_eq!(engine.exec_inspect(&exec).await.unwrap().exit_code, Some(5));
         assert!(engine.exec_start(&exec, false).await.is_err());
-        let top = engine.top(&id, Default::default()).await.unwrap();
+        let top = engine.top(&id, false).await.unwrap();
         assert!(top.iter().any(|process| process.command_line.contains("sleep 1000")), "{top:?}");
         assert!(engine.stats(&id).await.unwrap().pids >= 1);
         site.close(engine).await;
