@@ -1,12 +1,12 @@
 //! Response bodies that outlive the daemon: logs, output and waits.
 
+use shoal_wire::docker::container::{WaitError, WaitResponse};
 use crate::stream::{frame, json_line};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use shoal_engine::{
     EndWatch, EngineError, EngineHandle, Log, LogEntry, Output, StdStream, WaitCondition,
     WaitResult,
@@ -107,11 +107,8 @@ impl<T> Clone for Slot<T> {
 }
 
 pub(crate) fn wait_line(code: i32, error: &str) -> Bytes {
-    let mut out = json!({ "StatusCode": code });
-    if !error.is_empty() {
-        out["Error"] = json!({ "Message": error });
-    }
-    json_line(&out)
+    let error = (!error.is_empty()).then(|| WaitError { message: error.to_owned() });
+    json_line(&WaitResponse { status_code: code.into(), error })
 }
 
 fn log_bytes(

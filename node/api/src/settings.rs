@@ -1,6 +1,6 @@
 //! The daemon's configuration, as `/info` shows it.
 
-use serde_json::{Value, json};
+use shoal_wire::docker::system::{Info, Registry, RegistryConfig};
 use shoal_engine::image::RegistrySettings;
 
 /// The settings in force. A reload changes them.
@@ -18,29 +18,24 @@ pub struct DaemonSettings {
 }
 
 impl DaemonSettings {
-    pub(crate) fn show(&self, info: &mut Value) {
-        let [http, https, except] = self.registries.proxies.shown();
-        info["ID"] = json!(self.id);
-        info["Debug"] = json!(self.debug);
-        info["ExperimentalBuild"] = json!(self.experimental);
-        info["LiveRestoreEnabled"] = json!(self.live_restore);
-        info["Labels"] = json!(self.labels);
-        info["HttpProxy"] = json!(http);
-        info["HttpsProxy"] = json!(https);
-        info["NoProxy"] = json!(except);
-        info["RegistryConfig"] = registry_config(&self.registries);
+    pub(crate) fn show(&self, info: &mut Info) {
+        [info.http_proxy, info.https_proxy, info.no_proxy] = self.registries.proxies.shown();
+        info.id = self.id.clone();
+        info.debug = self.debug;
+        info.experimental_build = self.experimental;
+        info.live_restore_enabled = self.live_restore;
+        info.labels = self.labels.clone();
+        info.registry_config = registry_config(&self.registries);
     }
 }
 
-fn registry_config(registries: &RegistrySettings) -> Value {
+fn registry_config(registries: &RegistrySettings) -> RegistryConfig {
     let mirrors: Vec<String> = registries.mirrors.iter().map(ToString::to_string).collect();
     let mut subnets = vec!["::1/128".to_owned(), "127.0.0.0/8".to_owned()];
     subnets.extend(registries.insecure_subnets.iter().map(ToString::to_string));
-    let mut indexes = json!({
-        "docker.io": { "Name": "docker.io", "Mirrors": mirrors, "Secure": true, "Official": true },
-    });
-    for host in &registries.insecure_hosts {
-        indexes[host] = json!({ "Name": host, "Mirrors": [], "Secure": false, "Official": false });
-    }
-    json!({ "InsecureRegistryCIDRs": subnets, "IndexConfigs": indexes, "Mirrors": mirrors })
+    let hub = Registry { name: "docker.io".into(), mirrors: mirrors.clone(), secure: true, official: true };
+    let insecure = registries.insecure_hosts.iter();
+    let insecure = insecure.map(|host| Registry { name: host.clone(), ..Registry::default() });
+    let index_configs = [hub].into_iter().chain(insecure).map(|it| (it.name.clone(), it)).collect();
+    RegistryConfig { insecure_subnets: subnets, index_configs, mirrors }
 }

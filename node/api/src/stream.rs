@@ -1,5 +1,7 @@
 //! Bodies that go on: multiplexed output, JSON objects one after the other, values that come later.
 
+use serde::Serialize;
+use shoal_wire::docker::progress::Message;
 use crate::error::{ApiError, ApiResult};
 use crate::state::Api;
 use crate::version::ApiVersion;
@@ -9,7 +11,6 @@ use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt};
 use http::header::CONTENT_TYPE;
-use serde_json::Value;
 use shoal_engine::StdStream;
 use std::convert::Infallible;
 
@@ -68,10 +69,10 @@ pub(crate) fn json_stream_type(headers: &http::HeaderMap, version: ApiVersion) -
 pub(crate) fn json_records(
     api: &Api,
     media_type: &'static str,
-    items: BoxStream<'static, ApiResult<Value>>,
+    items: BoxStream<'static, ApiResult<impl Serialize + 'static>>,
 ) -> Response {
     let start = if media_type == JSON_SEQUENCE { "\x1e" } else { "" };
-    let values = items.map(|item| item.unwrap_or_else(|err| error_object(&err)));
+    let values = items.map(item_json);
     streaming(api, media_type, values.map(move |value| format!("{start}{value}\n").into()))
 }
 
@@ -117,25 +118,28 @@ pub(crate) fn tar_response(tar: shoal_engine::TarStream) -> Response {
 /// An answer of JSON objects, each on a line of its own. An error becomes Docker's last object of a stream.
 pub(crate) fn json_lines(
     api: &Api,
-    items: impl Stream<Item = ApiResult<Value>> + Send + 'static,
+    items: impl Stream<Item = ApiResult<impl Serialize + 'static>> + Send + 'static,
 ) -> Response {
-    let lines = items.map(|item| json_line(&item.unwrap_or_else(|err| error_object(&err))));
+    let lines = items.map(|item| Bytes::from(item_json(item) + "\r\n"));
     streaming(api, "application/json", lines)
 }
 
 /// One object and its line end.
-pub(crate) fn json_line(value: &Value) -> Bytes {
-    let mut line = value.to_string().into_bytes();
-    line.extend_from_slice(b"\r\n");
-    line.into()
+pub(crate) fn json_line(value: &impl Serialize) -> Bytes {
+    (to_json(value) + "\r\n").into()
 }
 
-/// How Docker reports an error once the headers are out.
-pub(crate) fn error_object(err: &ApiError) -> Value {
-    serde_json::json!({
-        "errorDetail": { "message": err.message(), "code": err.status().as_u16() },
-        "error": err.message(),
-    })
+/// The JSON of a value of the API. That can't fail, because all of its maps have text as keys.
+pub(crate) fn to_json(value: &impl Serialize) -> String {
+    serde_json::to_string(value).unwrap_or_default()
+}
+
+/// The item, or its error as Docker reports one once the headers are out.
+fn item_json(item: ApiResult<impl Serialize>) -> String {
+    match item {
+        Ok(value) => to_json(&value),
+        Err(err) => to_json(&Message::error(err.message().into(), err.status().as_u16().into())),
+    }
 }
 
 #[cfg(test)]

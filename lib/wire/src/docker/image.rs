@@ -112,6 +112,9 @@ objects! {
         tags: Option<Vec<String>>,
     }
 
+    /// One element of the parameter `outputs` of a build: an exporter and its attributes.
+    pub struct BuildOutput { #[serde(rename = "Type")] kind: String, attrs: Labels }
+
     /// The answer of `GET /distribution/{name}/json`.
     pub struct DistributionInspect { descriptor: Descriptor, platforms: Vec<Platform> }
 }

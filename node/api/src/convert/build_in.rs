@@ -1,14 +1,18 @@
 //! Reads the options of `POST /build`.
 
+use crate::body::Place;
+use shoal_wire::docker::host as wire;
+use shoal_wire::docker::value::Labels;
+use serde::de::DeserializeOwned;
+use shoal_wire::go;
 use super::host_in::host_config;
 use super::image_in::target_platform;
 use crate::error::{ApiError, ApiResult};
-use crate::fields::Fields;
 use crate::request::Params;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::HeaderMap;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 use shoal_build::{Attest, BuildOptions, CacheExport, KeepContainers, NamedContext};
 use shoal_engine::HostConfig;
 use shoal_engine::image::LAYOUT_SCHEME;
@@ -21,14 +25,7 @@ use std::collections::BTreeMap;
 const PLATFORMS_MAX: usize = 32;
 
 pub(crate) fn options(params: &Params, headers: &HeaderMap) -> ApiResult<BuildOptions> {
-    let mut args = json_param(params, "buildargs")?;
-    if let Some(args) = args.as_object_mut() {
-        // `--build-arg NAME` without such a variable leaves the default in place.
-        args.retain(|_, value| !value.is_null());
-    }
-    let mut fields = Fields::of(
-        json!({ "buildargs": args, "labels": json_param(params, "labels")?, "cachefrom": json_param(params, "cachefrom")?, "contexts": json_param(params, "contexts")? }),
-    )?;
+    let args: BTreeMap<String, Option<String>> = json_param(params, "buildargs")?;
     let names = params.all("t").into_iter().filter(|name| !name.is_empty());
     let allowed = params.all("allow");
     if let Some(other) =
@@ -39,7 +36,7 @@ pub(crate) fn options(params: &Params, headers: &HeaderMap) -> ApiResult<BuildOp
             format!("`{other}` is not supported: use security.insecure or network.host"),
         ));
     }
-    let contexts = fields.labels("contexts")?.into_iter();
+    let contexts = json_param::<Labels>(params, "contexts")?.into_iter();
     let contexts =
         contexts.map(|(name, place)| named_context(&name, &place).map(|context| (name, context)));
     let mut platforms = platforms(params)?.into_iter();
@@ -51,8 +48,9 @@ pub(crate) fn options(params: &Params, headers: &HeaderMap) -> ApiResult<BuildOp
             && params.get("version") != Some("2")
             && platforms.len() < 2,
         names: names.map(shoal_engine::new_tag).collect::<Result<_, _>>()?,
-        args: fields.labels("buildargs")?,
-        labels: fields.labels("labels")?,
+        // `--build-arg NAME` without such a variable leaves the default in place.
+        args: args.into_iter().filter_map(|(name, value)| Some((name, value?))).collect(),
+        labels: json_param(params, "labels")?,
         platform: platforms.next(),
         more_platforms: platforms.collect(),
         attest: Attest::parse(&params.all("attest"))
@@ -67,7 +65,7 @@ pub(crate) fn options(params: &Params, headers: &HeaderMap) -> ApiResult<BuildOp
             .into_iter()
             .filter_map(|text| cache_export(text).transpose())
             .collect::<ApiResult<_>>()?,
-        cache_from: fields.strings("cachefrom")?,
+        cache_from: json_param(params, "cachefrom")?,
         squash: params.flag("squash"),
         keep: match (
             params.flag("forcerm") || params.get("version") == Some("2"),
@@ -132,12 +130,8 @@ pub(crate) fn named_context(name: &str, place: &str) -> ApiResult<NamedContext> 
 
 /// The type and attributes of each output. Without any, the image stays on this node.
 pub(crate) fn outputs(params: &Params) -> ApiResult<Vec<(String, BTreeMap<String, String>)>> {
-    let mut outputs = Vec::new();
-    for mut output in
-        Fields::of(json!({ "outputs": json_param(params, "outputs")? }))?.objects("outputs")?
-    {
-        outputs.push((output.string("Type")?, output.labels("Attrs")?));
-    }
+    let outputs: Vec<shoal_wire::docker::image::BuildOutput> = json_param(params, "outputs")?;
+    let mut outputs: Vec<_> = outputs.into_iter().map(|it| (it.kind, it.attrs)).collect();
     if outputs.is_empty() {
         outputs.push(("moby".to_owned(), BTreeMap::new()));
     }
@@ -148,22 +142,34 @@ pub(crate) fn outputs(params: &Params) -> ApiResult<Vec<(String, BTreeMap<String
     Ok(outputs)
 }
 
-fn json_param(params: &Params, name: &str) -> ApiResult<Value> {
-    serde_json::from_str(params.get(name).unwrap_or("null"))
-        .map_err(|err| ApiError::field(name, err))
+/// A parameter that holds JSON. An absent one is zero or empty.
+fn json_param<T: DeserializeOwned>(params: &Params, name: &str) -> ApiResult<T> {
+    let json = serde_json::from_str(params.get(name).unwrap_or("null"));
+    let json = json.map_err(|err| ApiError::field(name, err))?;
+    go::decode(json).map(|it| it.value).map_err(|err| ApiError::field(name, err.reason))
 }
 
-/// The parameters are the fields of a container's `HostConfig`, whose names match in any case.
+/// The settings of the containers that run the steps.
 fn host(params: &Params) -> ApiResult<HostConfig> {
-    let mut host = json!({ "ExtraHosts": params.all("extrahosts"), "MemorySwap": json_param(params, "memswap")? });
-    for name in ["memory", "cpushares", "cpuperiod", "cpuquota", "shmsize", "ulimits"] {
-        host[name] = json_param(params, name)?;
-    }
-    for name in ["cpusetcpus", "cpusetmems", "cgroupparent", "networkmode", "isolation"] {
-        host[name] = params.get(name).into();
-    }
-    host["SecurityOpt"] = params.all("securityopt").into();
-    host_config(&mut Fields::of(host)?)
+    let all = |name| Some(params.all(name).into_iter().map(str::to_owned).collect());
+    let host = wire::HostConfig {
+        extra_hosts: all("extrahosts"),
+        security_opt: all("securityopt"),
+        memory: json_param(params, "memory")?,
+        memory_swap: json_param(params, "memswap")?,
+        cpu_shares: json_param(params, "cpushares")?,
+        cpu_period: json_param(params, "cpuperiod")?,
+        cpu_quota: json_param(params, "cpuquota")?,
+        shm_size: json_param(params, "shmsize")?,
+        ulimits: json_param(params, "ulimits")?,
+        cpuset_cpus: params.text("cpusetcpus"),
+        cpuset_mems: params.text("cpusetmems"),
+        cgroup_parent: params.text("cgroupparent"),
+        network_mode: params.text("networkmode"),
+        isolation: params.text("isolation"),
+        ..wire::HostConfig::default()
+    };
+    host_config(host, &Place::default())
 }
 
 /// Clients send all credentials that they have. One that can't be used must not fail a build that does not need it.

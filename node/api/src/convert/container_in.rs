@@ -1,130 +1,92 @@
 //! Reads a client's container configuration.
 
-use super::common;
-use super::common::console_size;
-use super::endpoint_in;
-use super::host_in::host_config;
+use super::{common, endpoint_in, host_in, limits};
+use crate::body::Place;
 use crate::error::ApiResult;
-use crate::fields::Fields;
 use crate::hijack::DetachKeys;
 use shoal_engine::{ContainerConfig, ContainerUpdate, ExecConfig};
+use shoal_wire::docker::{container, exec, host};
+use shoal_wire::go::{self, non_empty};
 
 /// Reads the body of `POST /containers/create`.
-pub(crate) fn container_config(mut body: Fields) -> ApiResult<ContainerConfig> {
-    let mut host = body.object_or_empty("HostConfig")?;
-    let host_config = host_config(&mut host)?;
-    host.done()?;
-    let networks = endpoint_in::wishes(&mut body)?;
+pub(crate) fn container_config(body: container::ContainerConfig, at: &Place) -> ApiResult<ContainerConfig> {
+    let host = host_in::host_config(*body.host_config.unwrap_or_default(), &at.field("HostConfig"))?;
+    let networks = endpoint_in::endpoints(body.networking_config, &at.field("NetworkingConfig"))?;
+    let ports = body.exposed_ports.keys().map(|port| endpoint_in::port(port));
+    let check = body.healthcheck.map(|it| common::read_healthcheck(it, &at.field("Healthcheck")));
     let config = ContainerConfig {
-        image: body.string("Image")?,
-        hostname: body.string("Hostname")?,
-        domainname: body.string("Domainname")?,
-        user: body.string("User")?,
-        attach_stdin: body.bool("AttachStdin")?,
-        attach_stdout: body.bool("AttachStdout")?,
-        attach_stderr: body.bool("AttachStderr")?,
-        tty: body.bool("Tty")?,
-        open_stdin: body.bool("OpenStdin")?,
-        stdin_once: body.bool("StdinOnce")?,
-        env: body.strings("Env")?,
-        cmd: not_empty(body.command("Cmd")?),
-        entrypoint: body.command("Entrypoint")?,
-        shell: body.command("Shell")?.unwrap_or_default(),
-        on_build: body.strings("OnBuild")?,
-        working_dir: body.string("WorkingDir")?,
-        labels: body.labels("Labels")?,
-        volumes: body.set("Volumes")?.into_iter().collect(),
-        exposed_ports: body
-            .set("ExposedPorts")?
-            .iter()
-            .map(|port| endpoint_in::port(port))
-            .collect::<Result<_, _>>()?,
-        healthcheck: common::healthcheck(&mut body, "Healthcheck")?,
-        stop_signal: body.string("StopSignal")?,
-        stop_timeout_s: body.opt_int("StopTimeout")?,
-        network_disabled: body.bool("NetworkDisabled")?,
+        image: body.image,
+        hostname: body.hostname,
+        domainname: body.domainname,
+        user: body.user,
+        attach_stdin: body.attach_stdin,
+        attach_stdout: body.attach_stdout,
+        attach_stderr: body.attach_stderr,
+        tty: body.tty,
+        open_stdin: body.open_stdin,
+        stdin_once: body.stdin_once,
+        env: body.env.unwrap_or_default(),
+        // Docker reads an empty command as the image's own.
+        cmd: body.cmd.and_then(non_empty),
+        entrypoint: body.entrypoint,
+        shell: body.shell.unwrap_or_default(),
+        on_build: body.on_build.flatten().unwrap_or_default(),
+        working_dir: body.working_dir,
+        labels: body.labels,
+        volumes: body.volumes.unwrap_or_default().into_keys().collect(),
+        exposed_ports: ports.collect::<Result<_, _>>()?,
+        healthcheck: check.transpose()?,
+        stop_signal: body.stop_signal,
+        stop_timeout_s: body.stop_timeout,
+        network_disabled: body.network_disabled,
         endpoints: Vec::new(),
         networks,
         off_default_bridge: false,
         off_none: false,
-        mac: endpoint_in::mac(&mut body)?,
-        host: host_config,
+        mac: endpoint_in::mac(&body.mac_address, at)?,
+        host,
         fencing: None,
         owner: shoal_engine::Owner::User,
     };
     if config.image.is_empty() {
-        return Err(body.error(
-            "Image",
-            "config cannot be empty in order to create a container: no image specified",
-        ));
+        let reason = "config cannot be empty in order to create a container: no image specified";
+        return Err(at.error("Image", reason));
     }
-    // It only applies to Windows, but builders set it in images for Linux too.
-    body.ignore(&["ArgsEscaped"]);
-    body.done()?;
     Ok(config)
-}
-
-/// Docker reads an empty list as "the image's own".
-fn not_empty(command: Option<Vec<String>>) -> Option<Vec<String>> {
-    command.filter(|words| !words.is_empty())
 }
 
 /// Reads the body of `POST /containers/{id}/exec`.
-pub(crate) fn exec_config(mut body: Fields) -> ApiResult<ExecConfig> {
-    let config = ExecConfig {
-        cmd: body.command("Cmd")?.unwrap_or_default(),
-        user: body.string("User")?,
-        working_dir: body.string("WorkingDir")?,
-        env: body.strings("Env")?,
-        tty: body.bool("Tty")?,
-        attach_stdin: body.bool("AttachStdin")?,
-        attach_stdout: body.bool("AttachStdout")?,
-        attach_stderr: body.bool("AttachStderr")?,
-        privileged: body.bool("Privileged")?,
-        console_size: console_size(&mut body)?,
-        detach_keys: body.string("DetachKeys")?,
-    };
-    DetachKeys::parse(
-        Some(&config.detach_keys).filter(|keys| !keys.is_empty()).map(String::as_str),
-    )?;
-    if config.cmd.is_empty() {
-        return Err(body.error("Cmd", "No exec command specified"));
-    }
-    // `Detach` is repeated at the start.
-    body.ignore(&["Detach", "Container"]);
-    body.done()?;
-    Ok(config)
+pub(crate) fn exec_config(body: exec::ExecCreate, at: &Place) -> ApiResult<ExecConfig> {
+    DetachKeys::parse(non_empty(body.detach_keys.as_str()))?;
+    let cmd = body.cmd.and_then(non_empty);
+    Ok(ExecConfig {
+        cmd: cmd.ok_or_else(|| at.error("Cmd", "No exec command specified"))?,
+        user: body.user,
+        working_dir: body.working_dir,
+        env: body.env,
+        tty: body.tty,
+        attach_stdin: body.attach_stdin,
+        attach_stdout: body.attach_stdout,
+        attach_stderr: body.attach_stderr,
+        privileged: body.privileged,
+        console_size: host_in::console_size(body.console_size, at)?,
+        detach_keys: body.detach_keys,
+    })
 }
 
 /// Reads the body of `POST /containers/{id}/update`.
-pub(crate) fn container_update(mut body: Fields) -> ApiResult<ContainerUpdate> {
-    let restart_policy = match body.object("RestartPolicy")? {
-        None => None,
-        Some(mut policy) => {
-            let name = policy.string("Name")?;
-            let read = super::host_in::restart_policy(&name, &mut policy)?;
-            policy.done()?;
-            (!name.is_empty()).then_some(read)
-        }
-    };
-    if body.version().before(40) {
+pub(crate) fn container_update(mut body: host::HostConfig, at: &Place) -> ApiResult<ContainerUpdate> {
+    let policy = std::mem::take(&mut body.restart_policy);
+    let restart_policy = host_in::restart_policy(&policy, &at.field("RestartPolicy"))?;
+    if at.version().before(40) {
         // These clients send a zero in every update, which would lift the limit.
-        body.ignore(&["PidsLimit"]);
+        body.pids_limit = None;
     }
-    let resources = super::limits::read(&mut body)?;
-    for name in [
-        "CgroupParent",
-        "Devices",
-        "DeviceCgroupRules",
-        "DeviceRequests",
-        "OomKillDisable",
-        "Ulimits",
-    ] {
-        if body.refuse(&[(name, "")]).is_err() {
-            body.warn(format!("{name} can't be updated, and stays as it is."));
-        }
+    let resources = non_empty(limits::take(&mut body, at)?);
+    let rest = serde_json::to_value(body).unwrap_or_default();
+    for (name, _) in rest.as_object().into_iter().flatten().filter(|(_, it)| !go::is_zero(it)) {
+        at.warn(format!("{name} can't be updated, and stays as it is."));
     }
-    body.done()?;
-    let changes_limits = resources != shoal_engine::ResourceLimits::default();
-    Ok(ContainerUpdate { resources: changes_limits.then_some(resources), restart_policy })
+    let restart_policy = (!policy.name.is_empty()).then_some(restart_policy);
+    Ok(ContainerUpdate { resources, restart_policy })
 }

@@ -1,65 +1,57 @@
 //! Reads a container's networks and ports. The engine decides what a network can grant.
 
+use crate::body::Place;
+use shoal_wire::docker::container::NetworkingConfig;
+use shoal_wire::docker::network::EndpointSettings;
 use super::network_in::parsed;
 use crate::error::{ApiError, ApiResult};
-use crate::fields::Fields;
 use shoal_engine::{ContainerPort, Mac, NetworkWish};
 use std::net::IpAddr;
 
 /// Reads `NetworkingConfig`.
-pub(crate) fn wishes(body: &mut Fields) -> ApiResult<Vec<NetworkWish>> {
-    let mut config = body.object_or_empty("NetworkingConfig")?;
-    let endpoints = config.objects_by_name("EndpointsConfig")?;
-    config.done()?;
-    if endpoints.len() > 1 && body.version().before(44) {
+pub(crate) fn endpoints(config: NetworkingConfig, at: &Place) -> ApiResult<Vec<NetworkWish>> {
+    if config.endpoints_config.len() > 1 && at.version().before(44) {
         return Err(ApiError::bad_request(
             "Container cannot be created with multiple network endpoints before API 1.44: connect the others afterwards",
         ));
     }
-    endpoints.into_iter().map(|(name, endpoint)| wish(&name, endpoint)).collect()
+    let (all, at) = (config.endpoints_config.into_iter(), at.field("EndpointsConfig"));
+    all.map(|(name, settings)| endpoint(&name, settings, &at.field(&name))).collect()
 }
 
-/// Reads the settings in one network. They may come from an inspection.
-pub(crate) fn wish(network: &str, mut endpoint: Fields) -> ApiResult<NetworkWish> {
-    let mut ipam = endpoint.object_or_empty("IPAMConfig")?;
-    let mut preferred = Vec::new();
-    for name in ["IPAddress", "GlobalIPv6Address"] {
-        preferred.extend(parsed::<IpAddr>(&mut endpoint, name, "an address")?);
-    }
-    // We derive a hardware address from the IPv4 address. Kept with another one, it would meet its twin one day.
-    let derived = |mac: &Mac| matches!(preferred.first(), Some(IpAddr::V4(address)) if mac.0.ends_with(&address.octets()));
-    let link_local = ipam.strings("LinkLocalIPs")?.into_iter();
-    let link_local = link_local.map(|text| {
-        text.parse().map_err(|_| ipam.error("LinkLocalIPs", format!("`{text}` is not an address")))
-    });
-    let wish = NetworkWish {
-        link_local: link_local.collect::<ApiResult<_>>()?,
-        ipv4: parsed(&mut ipam, "IPv4Address", "an IPv4 address")?,
-        ipv6: parsed(&mut ipam, "IPv6Address", "an IPv6 address")?,
-        mac: mac(&mut endpoint)?.filter(|mac| !derived(mac)),
-        preferred,
-        aliases: endpoint.strings("Aliases")?,
-        links: endpoint.strings("Links")?,
-        driver_options: endpoint.labels("DriverOpts")?,
-        gateway_priority: endpoint.int("GwPriority")?,
-        ..NetworkWish::to(network)
+/// Reads the settings in one network. They may come from an inspection, whose other fields are ignored.
+pub(crate) fn endpoint(network: &str, settings: EndpointSettings, at: &Place) -> ApiResult<NetworkWish> {
+    let (ipam, at_ipam) = (settings.ipam_config.unwrap_or_default(), at.field("IPAMConfig"));
+    let mut preferred = Vec::<IpAddr>::new();
+    preferred.extend(parsed::<IpAddr>(&settings.ip_address, at, "IPAddress", "an address")?);
+    let ipv6 = &settings.global_ipv6_address;
+    preferred.extend(parsed::<IpAddr>(ipv6, at, "GlobalIPv6Address", "an address")?);
+    // Hardware addresses are derived from IPv4 addresses. A derived one is not kept, because it would collide with that
+    // of the next container that gets the IPv4 address.
+    let is_derived = |mac: &Mac| match preferred.first() {
+        Some(IpAddr::V4(address)) => mac.0.ends_with(&address.octets()),
+        _ => false,
     };
-    ipam.done()?;
-    endpoint.ignore(&[
-        "NetworkID",
-        "EndpointID",
-        "Gateway",
-        "IPPrefixLen",
-        "IPv6Gateway",
-        "GlobalIPv6PrefixLen",
-        "DNSNames",
-    ]);
-    endpoint.done()?;
-    Ok(wish)
+    let link_local = ipam.link_local_ips.iter().map(|text| {
+        let wrong = |_| at_ipam.error("LinkLocalIPs", format!("`{text}` is not an address"));
+        text.parse().map_err(wrong)
+    });
+    Ok(NetworkWish {
+        link_local: link_local.collect::<ApiResult<_>>()?,
+        ipv4: parsed(&ipam.ipv4_address, &at_ipam, "IPv4Address", "an IPv4 address")?,
+        ipv6: parsed(&ipam.ipv6_address, &at_ipam, "IPv6Address", "an IPv6 address")?,
+        mac: mac(&settings.mac_address, at)?.filter(|mac| !is_derived(mac)),
+        preferred,
+        aliases: settings.aliases.unwrap_or_default(),
+        links: settings.links.unwrap_or_default(),
+        driver_options: settings.driver_opts.unwrap_or_default(),
+        gateway_priority: settings.gw_priority,
+        ..NetworkWish::to(network)
+    })
 }
 
-pub(crate) fn mac(fields: &mut Fields) -> ApiResult<Option<Mac>> {
-    parsed(fields, "MacAddress", "like 02:42:ac:11:00:02: invalid MAC address")
+pub(crate) fn mac(text: &str, at: &Place) -> ApiResult<Option<Mac>> {
+    parsed(text, at, "MacAddress", "like 02:42:ac:11:00:02: invalid MAC address")
 }
 
 /// Reads a key of `ExposedPorts` or `PortBindings`.

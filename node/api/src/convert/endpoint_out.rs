@@ -1,51 +1,42 @@
 //! Writes a container's `NetworkSettings`.
 
-use super::network_out::endpoint_id;
+use shoal_wire::docker::container::{LegacyNetworkSettings, NetworkSettings};
+use shoal_wire::docker::host::PortBinding;
+use shoal_wire::docker::network::{EndpointIpam, EndpointSettings};
+use shoal_wire::go::non_empty;
+use std::collections::BTreeMap;
+use super::network_out::{endpoint_id, text};
 use crate::version::ApiVersion;
-use serde_json::{Map, Value, json};
 use shoal_engine::info::Endpoint;
 use shoal_engine::{ContainerInfo, NetworkWish};
-use std::path::Path;
 
-/// Older versions of the API repeat these fields of the default bridge at the top.
-const REPEATED: [&str; 8] = [
-    "EndpointID",
-    "Gateway",
-    "GlobalIPv6Address",
-    "GlobalIPv6PrefixLen",
-    "IPAddress",
-    "IPPrefixLen",
-    "IPv6Gateway",
-    "MacAddress",
-];
-
-pub(crate) fn settings(info: &ContainerInfo, version: ApiVersion) -> Value {
-    let mut out = json!({
-        "SandboxID": text(info.network.sandbox.as_ref().map(|_| info.id)),
-        "SandboxKey": info.network.sandbox.as_deref().unwrap_or(Path::new("")),
-        "Ports": ports(info),
-        "Networks": networks(info, version),
-    });
-    if version.before(52) {
-        let default = out["Networks"]
-            .get("bridge")
-            .cloned()
-            .unwrap_or_else(|| endpoint(info, &Endpoint::default(), version));
-        for field in REPEATED {
-            out[field] = default[field].clone();
+pub(crate) fn settings(info: &ContainerInfo, version: ApiVersion) -> NetworkSettings {
+    let (networks, sandbox) = (networks(info, version), info.network.sandbox.as_ref());
+    let legacy = version.before(52).then(|| {
+        let bridge = networks.get("bridge").cloned().unwrap_or_default();
+        LegacyNetworkSettings {
+            endpoint_id: bridge.endpoint_id,
+            gateway: bridge.gateway,
+            global_ipv6_address: bridge.global_ipv6_address,
+            global_ipv6_prefix_len: bridge.global_ipv6_prefix_len,
+            ip_address: bridge.ip_address,
+            ip_prefix_len: bridge.ip_prefix_len,
+            ipv6_gateway: bridge.ipv6_gateway,
+            mac_address: bridge.mac_address,
+            ..LegacyNetworkSettings::default()
         }
-        out["Bridge"] = json!("");
-        out["HairpinMode"] = json!(false);
-        out["LinkLocalIPv6Address"] = json!("");
-        out["LinkLocalIPv6PrefixLen"] = json!(0);
-        out["SecondaryIPAddresses"] = Value::Null;
-        out["SecondaryIPv6Addresses"] = Value::Null;
+    });
+    NetworkSettings {
+        sandbox_id: text(sandbox.map(|_| info.id)),
+        sandbox_key: text(sandbox.map(|path| path.display())),
+        ports: ports(info),
+        networks,
+        legacy,
     }
-    out
 }
 
 /// The attachments. A container that does not run shows the networks that it will be in.
-pub(crate) fn networks(info: &ContainerInfo, version: ApiVersion) -> Map<String, Value> {
+pub(crate) fn networks(info: &ContainerInfo, version: ApiVersion) -> BTreeMap<String, EndpointSettings> {
     let write = |end: &Endpoint| (end.network.clone(), endpoint(info, end, version));
     if !info.network.endpoints.is_empty() {
         return info.network.endpoints.iter().map(write).collect();
@@ -74,59 +65,45 @@ pub(crate) fn links(info: &ContainerInfo) -> Option<Vec<String>> {
     })
 }
 
-fn ports(info: &ContainerInfo) -> Map<String, Value> {
+fn ports(info: &ContainerInfo) -> BTreeMap<String, Option<Vec<PortBinding>>> {
     let exposed = info.config.exposed_ports.iter().filter(|_| info.network.sandbox.is_some());
-    let mut ports: Map<_, _> = exposed.map(|port| (port.to_string(), Value::Null)).collect();
+    let mut ports: BTreeMap<_, Option<Vec<_>>> = exposed.map(|port| (port.to_string(), None)).collect();
     for port in &info.network.ports {
-        let binding = json!({ "HostIp": port.host_ip.to_string(), "HostPort": text(Some(port.host_port).filter(|port| *port != 0)) });
-        match ports.entry(port.container.to_string()).or_insert(Value::Null) {
-            Value::Array(bindings) => bindings.push(binding),
-            nothing => *nothing = json!([binding]),
-        }
+        let (host_ip, host_port) = (port.host_ip.to_string(), text(non_empty(port.host_port)));
+        let bindings = ports.entry(port.container.to_string()).or_default();
+        bindings.get_or_insert_default().push(PortBinding { host_ip, host_port });
     }
     ports
 }
 
-fn endpoint(info: &ContainerInfo, end: &Endpoint, version: ApiVersion) -> Value {
+fn endpoint(info: &ContainerInfo, end: &Endpoint, version: ApiVersion) -> EndpointSettings {
     let wish = &end.wish;
-    let mut ipam = Value::Null;
-    let link_local = (!wish.link_local.is_empty()).then_some(&wish.link_local);
-    for (field, value) in [
-        ("IPv4Address", json!(wish.ipv4)),
-        ("IPv6Address", json!(wish.ipv6)),
-        ("LinkLocalIPs", json!(link_local)),
-    ] {
-        if !value.is_null() {
-            ipam[field] = value;
-        }
-    }
     let mut aliases = end.aliases.clone();
     if version.before(45) {
         aliases.extend(
             end.dns_names.iter().skip(1).filter(|name| !end.aliases.contains(name)).cloned(),
         );
     }
-    let list = |texts: &[String]| json!((!texts.is_empty()).then_some(texts));
     let live = !info.network.endpoints.is_empty() && !end.network_id.is_empty();
-    json!({
-        "IPAMConfig": ipam,
-        "Links": list(&wish.links),
-        "Aliases": list(&aliases),
-        "MacAddress": end.mac,
-        "DriverOpts": (!wish.driver_options.is_empty()).then_some(&wish.driver_options),
-        "GwPriority": wish.gateway_priority,
-        "NetworkID": end.network_id,
-        "EndpointID": text(live.then(|| endpoint_id(&info.id.to_string(), &end.network_id))),
-        "Gateway": text(end.gateway),
-        "IPAddress": text(end.address),
-        "IPPrefixLen": end.prefix_len,
-        "IPv6Gateway": text(end.ipv6_gateway),
-        "GlobalIPv6Address": text(end.ipv6),
-        "GlobalIPv6PrefixLen": end.ipv6_prefix_len,
-        "DNSNames": list(&end.dns_names),
-    })
-}
-
-fn text(value: Option<impl ToString>) -> String {
-    value.map(|value| value.to_string()).unwrap_or_default()
+    EndpointSettings {
+        ipam_config: non_empty(EndpointIpam {
+            ipv4_address: text(wish.ipv4),
+            ipv6_address: text(wish.ipv6),
+            link_local_ips: wish.link_local.iter().map(ToString::to_string).collect(),
+        }),
+        links: non_empty(wish.links.clone()),
+        aliases: non_empty(aliases),
+        mac_address: end.mac.clone(),
+        driver_opts: non_empty(wish.driver_options.clone()),
+        gw_priority: wish.gateway_priority,
+        network_id: end.network_id.clone(),
+        endpoint_id: text(live.then(|| endpoint_id(&info.id.to_string(), &end.network_id))),
+        gateway: text(end.gateway),
+        ip_address: text(end.address),
+        ip_prefix_len: end.prefix_len,
+        ipv6_gateway: text(end.ipv6_gateway),
+        global_ipv6_address: text(end.ipv6),
+        global_ipv6_prefix_len: end.ipv6_prefix_len,
+        dns_names: non_empty(end.dns_names.clone()),
+    }
 }

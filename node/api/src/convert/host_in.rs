@@ -1,117 +1,120 @@
 //! Reads `HostConfig`.
 
-use super::common;
+use crate::body::Place;
+use shoal_wire::docker::host as wire;
+use super::{common, endpoint_in, limits, mount};
 use crate::error::ApiResult;
-use crate::fields::Fields;
 use shoal_engine::{
     ContainerPort, DeviceMapping, DeviceRequest, HostConfig, IpcSharing, LogConfig, NamespaceMode,
-    NetworkMode, PortBinding, RestartPolicy,
+    NetworkMode, PortBinding, RestartPolicy, TerminalSize, Link,
 };
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
-/// Reads the supported fields of `HostConfig`; the caller refuses the rest.
-pub(crate) fn host_config(fields: &mut Fields) -> ApiResult<HostConfig> {
-    let mut policy = fields.object_or_empty("RestartPolicy")?;
-    let name = policy.string("Name")?;
-    let restart_policy = restart_policy(&name, &mut policy)?;
-    policy.done()?;
-    let (ipc_mode, ipc_sharing) = ipc(fields)?;
-    let config = HostConfig {
-        binds: fields.strings("Binds")?,
-        mounts: super::mount::of_container(fields)?,
-        tmpfs: fields.labels("Tmpfs")?,
-        volumes_from: fields.strings("VolumesFrom")?,
-        network_mode: NetworkMode::parse(&fields.string("NetworkMode")?),
-        port_bindings: port_bindings(fields)?,
-        publish_all_ports: fields.bool("PublishAllPorts")?,
-        publish_exposed_only: fields.version().before(52),
-        links: fields
-            .strings("Links")?
-            .iter()
-            .map(|text| shoal_engine::Link::parse(text))
-            .collect(),
-        restart_policy,
-        auto_remove: fields.bool("AutoRemove")?,
-        privileged: fields.bool("Privileged")?,
-        cap_add: fields.strings("CapAdd")?,
-        cap_drop: fields.strings("CapDrop")?,
-        security_opt: fields.strings("SecurityOpt")?,
-        read_only_rootfs: fields.bool("ReadonlyRootfs")?,
-        dns: fields.strings("Dns")?,
-        dns_search: fields.strings("DnsSearch")?,
-        dns_options: fields.strings("DnsOptions")?,
-        extra_hosts: fields.strings("ExtraHosts")?,
-        pid_mode: namespace(fields, "PidMode", "PID mode")?.unwrap_or_default(),
+/// Reads every field of `HostConfig`, or refuses it by name.
+pub(crate) fn host_config(mut host: wire::HostConfig, at: &Place) -> ApiResult<HostConfig> {
+    check(&host, at)?;
+    let resources = limits::take(&mut host, at)?;
+    let (ipc_mode, ipc_sharing) = ipc(&host.ipc_mode, at)?;
+    let requests = host.device_requests.into_iter().flatten();
+    Ok(HostConfig {
+        binds: host.binds.unwrap_or_default(),
+        mounts: mount::of_container(host.mounts, at)?,
+        tmpfs: host.tmpfs,
+        volumes_from: host.volumes_from.unwrap_or_default(),
+        network_mode: NetworkMode::parse(&host.network_mode),
+        port_bindings: port_bindings(host.port_bindings, &at.field("PortBindings"))?,
+        publish_all_ports: host.publish_all_ports,
+        publish_exposed_only: at.version().before(52),
+        links: host.links.iter().flatten().map(|text| Link::parse(text)).collect(),
+        restart_policy: restart_policy(&host.restart_policy, &at.field("RestartPolicy"))?,
+        auto_remove: host.auto_remove,
+        privileged: host.privileged,
+        cap_add: host.cap_add.unwrap_or_default(),
+        cap_drop: host.cap_drop.unwrap_or_default(),
+        security_opt: host.security_opt.unwrap_or_default(),
+        read_only_rootfs: host.readonly_rootfs,
+        dns: host.dns,
+        dns_search: host.dns_search,
+        dns_options: host.dns_options,
+        extra_hosts: host.extra_hosts.unwrap_or_default(),
+        pid_mode: namespace(&host.pid_mode, "PID mode")?.unwrap_or_default(),
         ipc_mode,
         ipc_sharing,
-        uts_mode: namespace(fields, "UTSMode", "UTS mode")?.unwrap_or_default(),
-        cgroupns_mode: cgroup_namespace(fields)?,
-        resources: super::limits::read(fields)?,
-        oom_score_adj: fields.int("OomScoreAdj")?,
-        oom_kill_disable: fields.bool("OomKillDisable")?,
-        shm_size_bytes: fields.int("ShmSize")?,
-        sysctls: fields.labels("Sysctls")?,
-        ulimits: common::ulimits(fields)?,
-        devices: devices(fields)?,
-        group_add: fields.strings("GroupAdd")?,
-        console_size: super::common::console_size(fields)?,
-        init: fields.opt_bool("Init")?,
-        log: log_config(fields)?,
-        masked_paths: fields.opt_strings("MaskedPaths")?,
-        readonly_paths: fields.opt_strings("ReadonlyPaths")?,
-        annotations: fields.labels("Annotations")?,
-        cgroup_parent: fields.string("CgroupParent")?,
-        device_cgroup_rules: fields.strings("DeviceCgroupRules")?,
-        device_requests: device_requests(fields)?,
-        storage_opt: fields.labels("StorageOpt")?,
-        volume_driver: fields.string("VolumeDriver")?,
-        umask: fields.opt_int("Umask")?,
-        userns_host: fields.word("UsernsMode", &[("host", ())])?.is_some(),
+        uts_mode: namespace(&host.uts_mode, "UTS mode")?.unwrap_or_default(),
+        cgroupns_mode: cgroup_namespace(&host.cgroupns_mode, at)?,
+        resources,
+        oom_score_adj: host.oom_score_adj,
+        oom_kill_disable: host.oom_kill_disable,
+        shm_size_bytes: host.shm_size,
+        sysctls: host.sysctls,
+        ulimits: common::read_ulimits(host.ulimits),
+        devices: host.devices.into_iter().map(device).collect(),
+        group_add: host.group_add.unwrap_or_default(),
+        console_size: console_size(host.console_size, at)?,
+        init: host.init,
+        log: LogConfig { driver: host.log_config.driver, options: host.log_config.config },
+        masked_paths: host.masked_paths,
+        readonly_paths: host.readonly_paths,
+        annotations: host.annotations,
+        cgroup_parent: host.cgroup_parent,
+        device_cgroup_rules: host.device_cgroup_rules.unwrap_or_default(),
+        device_requests: requests.map(|request| device_request(request, at)).collect(),
+        storage_opt: host.storage_opt,
+        volume_driver: host.volume_driver,
+        umask: host.umask,
+        userns_host: !host.userns_mode.is_empty(),
         id_map: None,
         owns_binds: false,
-        runtime: fields.string("Runtime")?,
-        isolation: fields.string("Isolation")?,
-        container_id_file: fields.string("ContainerIDFile")?,
-    };
-    refuse_the_rest(fields, &config)?;
-    Ok(config)
+        runtime: host.runtime,
+        isolation: host.isolation,
+        container_id_file: host.container_id_file,
+    })
 }
 
-fn refuse_the_rest(fields: &mut Fields, config: &HostConfig) -> ApiResult<()> {
-    let HostConfig { isolation, runtime, .. } = config;
+/// Refuses the values that the engine has no meaning for.
+fn check(host: &wire::HostConfig, at: &Place) -> ApiResult<()> {
+    let wire::HostConfig { isolation, runtime, userns_mode, .. } = host;
     if !matches!(isolation.to_ascii_lowercase().as_str(), "" | "default") {
-        return Err(fields.error("Isolation", format!("invalid isolation '{isolation}' on linux")));
+        return Err(at.error("Isolation", format!("invalid isolation '{isolation}' on linux")));
     }
     // Definitions saved from Docker name its default runtime.
     if !matches!(runtime.as_str(), "" | "shoal" | "runc" | "io.containerd.runc.v2") {
-        return Err(fields.error("Runtime", format!("unknown or invalid runtime name: {runtime}")));
+        return Err(at.error("Runtime", format!("unknown or invalid runtime name: {runtime}")));
     }
-    if config.umask.is_some_and(|mask| mask > 0o777) {
-        return Err(fields.error("Umask", "must be at most 0777 in octal"));
+    if !matches!(userns_mode.to_ascii_lowercase().as_str(), "" | "host") {
+        return Err(at.error("UsernsMode", format!("`{userns_mode}`: expected one of host")));
     }
-    fields.refuse(&[
-        ("Cgroup", "sharing a cgroup is not supported"),
-        ("Capabilities", "use CapAdd and CapDrop"),
-    ])
+    if host.umask.is_some_and(|mask| mask > 0o777) {
+        return Err(at.error("Umask", "must be at most 0777 in octal"));
+    }
+    at.refuse("Cgroup", !host.cgroup.is_empty(), "sharing a cgroup is not supported")?;
+    at.refuse("Capabilities", !host.capabilities.is_empty(), "use CapAdd and CapDrop")
+}
+
+/// Reads `ConsoleSize`: `[height, width]`.
+pub(crate) fn console_size(size: Option<Vec<u16>>, at: &Place) -> ApiResult<Option<TerminalSize>> {
+    match size.unwrap_or_default()[..] {
+        [] | [0, 0] => Ok(None),
+        [height, width] => Ok(Some(TerminalSize { width, height })),
+        _ => Err(at.error("ConsoleSize", "expected [height, width]")),
+    }
 }
 
 /// `None`: the daemon's default.
-fn namespace(fields: &mut Fields, name: &str, noun: &str) -> ApiResult<Option<NamespaceMode>> {
-    let text = fields.string(name)?;
-    Ok((!text.is_empty()).then(|| NamespaceMode::parse(noun, &text)).transpose()?)
+fn namespace(text: &str, noun: &str) -> ApiResult<Option<NamespaceMode>> {
+    Ok((!text.is_empty()).then(|| NamespaceMode::parse(noun, text)).transpose()?)
 }
 
 /// Clients from before cgroup namespaces expect the host's, as long as the host has cgroup v1.
-fn cgroup_namespace(fields: &mut Fields) -> ApiResult<Option<NamespaceMode>> {
-    let of_host = fields.version().before(41) && !shoal_engine::has_cgroup_v2();
-    Ok(namespace(fields, "CgroupnsMode", "cgroup namespace mode")?
-        .or(of_host.then_some(NamespaceMode::Host)))
+fn cgroup_namespace(text: &str, at: &Place) -> ApiResult<Option<NamespaceMode>> {
+    let of_host = at.version().before(41) && !shoal_engine::has_cgroup_v2();
+    Ok(namespace(text, "cgroup namespace mode")?.or(of_host.then_some(NamespaceMode::Host)))
 }
 
-fn ipc(fields: &mut Fields) -> ApiResult<(NamespaceMode, Option<IpcSharing>)> {
-    let sharing = match fields.string("IpcMode")?.as_str() {
-        "" if fields.version().before(40) => IpcSharing::Shareable,
+fn ipc(text: &str, at: &Place) -> ApiResult<(NamespaceMode, Option<IpcSharing>)> {
+    let sharing = match text {
+        "" if at.version().before(40) => IpcSharing::Shareable,
         "shareable" => IpcSharing::Shareable,
         "private" => IpcSharing::Private,
         "none" => IpcSharing::NoMemory,
@@ -120,28 +123,32 @@ fn ipc(fields: &mut Fields) -> ApiResult<(NamespaceMode, Option<IpcSharing>)> {
     Ok((NamespaceMode::Private, Some(sharing)))
 }
 
-fn device_requests(fields: &mut Fields) -> ApiResult<Vec<DeviceRequest>> {
-    let read = |mut fields: Fields| {
-        let request = DeviceRequest {
-            driver: fields.string("Driver")?,
-            count: fields.int("Count")?,
-            device_ids: fields.strings("DeviceIDs")?,
-            capabilities: fields.string_lists("Capabilities")?,
-            options: fields.labels("Options")?,
-        };
-        if !request.options.is_empty() {
-            fields.warn("CDI devices take no options. Options of DeviceRequests discarded.");
-        }
-        fields.done().map(|()| request)
-    };
-    fields.objects("DeviceRequests")?.into_iter().map(read).collect()
+fn device(device: wire::DeviceMapping) -> DeviceMapping {
+    DeviceMapping {
+        host_path: device.path_on_host,
+        container_path: device.path_in_container,
+        permissions: device.cgroup_permissions,
+    }
 }
 
-pub(crate) fn restart_policy(name: &str, fields: &mut Fields) -> ApiResult<RestartPolicy> {
-    let retries_max: i32 = fields.int("MaximumRetryCount")?;
-    let invalid =
-        |field: &str, why: &str| fields.error(field, format!("invalid restart policy: {why}"));
-    let retries_max = u32::try_from(retries_max)
+fn device_request(request: wire::DeviceRequest, at: &Place) -> DeviceRequest {
+    let options = request.options.unwrap_or_default();
+    if !options.is_empty() {
+        at.warn("CDI devices take no options. Options of DeviceRequests discarded.");
+    }
+    DeviceRequest {
+        driver: request.driver,
+        count: request.count,
+        device_ids: request.device_ids.unwrap_or_default(),
+        capabilities: request.capabilities.unwrap_or_default(),
+        options,
+    }
+}
+
+pub(crate) fn restart_policy(given: &wire::RestartPolicy, at: &Place) -> ApiResult<RestartPolicy> {
+    let name = given.name.as_str();
+    let invalid = |field: &str, why: &str| at.error(field, format!("invalid restart policy: {why}"));
+    let retries_max = u32::try_from(given.maximum_retry_count)
         .map_err(|_| invalid("MaximumRetryCount", "maximum retry count cannot be negative"))?;
     let policy = match name {
         "" | "no" => RestartPolicy::No,
@@ -162,71 +169,36 @@ pub(crate) fn restart_policy(name: &str, fields: &mut Fields) -> ApiResult<Resta
     Ok(policy)
 }
 
-fn port_bindings(fields: &mut Fields) -> ApiResult<BTreeMap<ContainerPort, Vec<PortBinding>>> {
-    let Some(ports) = fields.object("PortBindings")? else {
-        return Ok(BTreeMap::new());
-    };
-    ports
-        .take_lists()?
-        .into_iter()
-        .map(|(port, bindings)| {
-            let port = super::endpoint_in::port(&port)?;
-            let mut bindings: Vec<PortBinding> =
-                bindings.into_iter().map(port_binding).collect::<ApiResult<_>>()?;
-if bindings.is_empty() {
-if fields.version().since(52) {
-fields.warn(format!("Following container port(s) have an empty list of port-bindings: {port}. Such bindings will be discarded in a future version."));
-}
-                bindings.push(PortBinding::default());
+fn port_bindings(
+    ports: BTreeMap<String, Vec<wire::PortBinding>>,
+    at: &Place,
+) -> ApiResult<BTreeMap<ContainerPort, Vec<PortBinding>>> {
+    let read = |(key, bindings): (String, Vec<wire::PortBinding>)| {
+        let port = endpoint_in::port(&key)?;
+        let mut bindings = at.each(&key, bindings, port_binding)?;
+        if bindings.is_empty() {
+            if at.version().since(52) {
+                // Programs look for Docker's words.
+                let docker = "Following container port(s) have an empty list of port-bindings";
+                at.warn(format!("{docker}: {port}. Each is published on a free port."));
             }
-            Ok((port, bindings))
-        })
-        .collect()
-}
-
-fn port_binding(mut fields: Fields) -> ApiResult<PortBinding> {
-    let address = fields.string("HostIp")?;
-    let host_ip = match address.as_str() {
-        "" => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
-        text => text
-            .parse()
-            .map_err(|_| fields.error("HostIp", format!("`{text}` is not a valid IP address")))?,
-    };
-    let text = fields.string("HostPort")?;
-    let (first, last) = text.split_once('-').unwrap_or((&text, &text));
-    let parse = |text: &str| match text {
-        "" => Some(0u16),
-        text => text.parse().ok(),
-    };
-    let host_ports = match (parse(first), parse(last)) {
-        (Some(first), Some(last)) if first <= last => (first, last),
-        _ => {
-            return Err(fields.error(
-                "HostPort",
-                format!("`{text}` is not a valid port or port range: invalid port specification"),
-            ));
+            bindings.push(PortBinding::default());
         }
+        Ok((port, bindings))
     };
-    fields.done()?;
+    ports.into_iter().map(read).collect()
+}
+
+fn port_binding(binding: wire::PortBinding, at: &Place) -> ApiResult<PortBinding> {
+    let wire::PortBinding { host_ip: address, host_port: text } = binding;
+    let host_ip = super::network_in::parsed(&address, at, "HostIp", "a valid IP address")?;
+    let host_ip = host_ip.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
+    let (first, last) = text.split_once('-').unwrap_or((&text, &text));
+    let parse = |text: &str| if text.is_empty() { Some(0u16) } else { text.parse().ok() };
+    let range = parse(first).zip(parse(last)).filter(|(first, last)| first <= last);
+    let host_ports = range.ok_or_else(|| {
+        let reason = "is not a valid port or port range: invalid port specification";
+        at.error("HostPort", format!("`{text}` {reason}"))
+    })?;
     Ok(PortBinding { host_ip: host_ip.to_canonical(), host_ports, ipv4_only: address == "0.0.0.0" })
-}
-
-fn devices(fields: &mut Fields) -> ApiResult<Vec<DeviceMapping>> {
-    let read = |mut device: Fields| {
-        let mapping = DeviceMapping {
-            host_path: device.string("PathOnHost")?,
-            container_path: device.string("PathInContainer")?,
-            permissions: device.string("CgroupPermissions")?,
-        };
-        device.done()?;
-        Ok(mapping)
-    };
-    fields.objects("Devices")?.into_iter().map(read).collect()
-}
-
-fn log_config(fields: &mut Fields) -> ApiResult<LogConfig> {
-    let mut log = fields.object_or_empty("LogConfig")?;
-    let config = LogConfig { driver: log.string("Type")?, options: log.labels("Config")? };
-    log.done()?;
-    Ok(config)
 }

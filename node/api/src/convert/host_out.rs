@@ -1,95 +1,90 @@
-//! Writes a container's mounts, and the part of `HostConfig` that is not about networks, logs or restarts.
+//! Writes a container's `HostConfig` and its mounts.
 //!
 //! Defaults are filled in as Docker does it. Posting the result makes the same container.
 
-use super::{common, limits, mount};
-use serde_json::{Value, json};
+use shoal_wire::docker::{container, host as wire};
+use shoal_wire::go::non_empty;
+use super::{common, endpoint_out, limits, mount};
 use shoal_engine::info::{MountPoint, MountPointKind};
 use shoal_engine::{
-    ContainerInfo, DeviceMapping, DeviceRequest, HostConfig, IpcSharing, Limit, NamespaceMode,
-    Policy, Security,
+    ContainerInfo, DeviceMapping, DeviceRequest, HostConfig, IpcSharing, NamespaceMode, PortBinding, RestartPolicy, Security,
 };
 
-/// Adds the fields to `out`.
-pub(super) fn put_host_config(out: &mut Value, host: &HostConfig) {
-    let [masked, read_only] = Security::of(host).unwrap_or_default().system_paths(host);
-    let requests: Vec<_> = host.device_requests.iter().map(device_request).collect();
-    let always = json!({
-        "Binds": null_if_empty(&host.binds),
-        "ContainerIDFile": host.container_id_file,
-        "VolumeDriver": host.volume_driver,
-        "VolumesFrom": null_if_empty(&host.volumes_from),
-        "ConsoleSize": host.console_size.map_or([0, 0], |size| [size.height, size.width]),
-        "CapAdd": null_if_empty(&host.cap_add),
-        "CapDrop": null_if_empty(&host.cap_drop),
-        "CgroupnsMode": host.cgroupns_mode.clone().unwrap_or_default().to_string(),
-        "GroupAdd": null_if_empty(&host.group_add),
-        "IpcMode": ipc_mode(host),
-        "Cgroup": "",
-        "OomScoreAdj": host.oom_score_adj,
-        "PidMode": namespace(&host.pid_mode),
-        "Privileged": host.privileged,
-        "ReadonlyRootfs": host.read_only_rootfs,
-        "SecurityOpt": null_if_empty(&host.security_opt),
-        "UTSMode": namespace(&host.uts_mode),
-        "UsernsMode": if host.userns_host { "host" } else { "" },
-        "ShmSize": host.shm_bytes(),
-        "Runtime": if host.runtime.is_empty() { "runc" } else { &host.runtime },
-        "Isolation": host.isolation,
-        "CgroupParent": host.cgroup_parent,
-        "Devices": host.devices.iter().map(device).collect::<Value>(),
-        "DeviceCgroupRules": null_if_empty(&host.device_cgroup_rules),
-        "DeviceRequests": null_if_empty(&requests),
-        "OomKillDisable": host.oom_kill_disable,
-        "Ulimits": common::ulimits_json(&host.ulimits),
-        "MaskedPaths": masked,
-        "ReadonlyPaths": read_only,
-    });
-    let optional = mount::without_empty(json!({
-        "Mounts": host.mounts.iter().map(mount::write).collect::<Value>(),
-        "Tmpfs": host.tmpfs,
-        "Sysctls": host.sysctls,
-        "Annotations": host.annotations,
-        "StorageOpt": host.storage_opt,
-    }));
-    for part in [always, optional, limits::write(&host.resources)] {
-        if let (Value::Object(out), Value::Object(part)) = (&mut *out, part) {
-            out.extend(part);
-        }
-    }
-    if let Some(mask) = host.umask {
-        out["Umask"] = mask.into();
-    }
-    if let Some(init) = host.init {
-        out["Init"] = init.into();
-    }
-}
-
-/// Adds to `/info` what containers can have on this machine.
-pub(crate) fn put_abilities(out: &mut Value, policy: &Policy) {
-    for (name, limit) in [
-        ("MemoryLimit", Limit::Memory),
-        ("SwapLimit", Limit::Swap),
-        ("CpuCfsPeriod", Limit::CpuQuota),
-        ("CpuCfsQuota", Limit::CpuQuota),
-        ("CPUShares", Limit::CpuShares),
-        ("CPUSet", Limit::Cpuset),
-        ("PidsLimit", Limit::Pids),
-        ("OomKillDisable", Limit::OomKillDisable),
-    ] {
-        out[name] = limit.is_supported().into();
-    }
-    out["SecurityOptions"] = policy.security_options().into();
-    out["CDISpecDirs"] = policy.cdi_spec_dirs().iter().map(|dir| dir.to_string_lossy()).collect();
-    let devices = policy.cdi_devices();
-    if !devices.is_empty() {
-        out["DiscoveredDevices"] =
-            devices.iter().map(|id| json!({ "Source": "cdi", "ID": id })).collect();
+pub(super) fn host_config(info: &ContainerInfo) -> wire::HostConfig {
+    let host = &info.config.host;
+    let [masked_paths, readonly_paths] = Security::of(host).unwrap_or_default().system_paths(host);
+    let ports = host.port_bindings.iter();
+    let ports = ports.map(|(port, all)| (port.to_string(), all.iter().map(port_binding).collect()));
+    wire::HostConfig {
+        binds: non_empty(host.binds.clone()),
+        container_id_file: host.container_id_file.clone(),
+        log_config: wire::LogConfig { driver: host.log.driver.clone(), config: host.log.options.clone() },
+        network_mode: info.network_mode.to_string(),
+        port_bindings: ports.collect(),
+        restart_policy: restart_policy(host.restart_policy),
+        auto_remove: host.auto_remove,
+        volume_driver: host.volume_driver.clone(),
+        volumes_from: non_empty(host.volumes_from.clone()),
+        console_size: Some(host.console_size.map_or([0, 0], |it| [it.height, it.width]).into()),
+        annotations: host.annotations.clone(),
+        cap_add: non_empty(host.cap_add.clone()),
+        cap_drop: non_empty(host.cap_drop.clone()),
+        cgroupns_mode: host.cgroupns_mode.clone().unwrap_or_default().to_string(),
+        dns: host.dns.clone(),
+        dns_options: host.dns_options.clone(),
+        dns_search: host.dns_search.clone(),
+        extra_hosts: non_empty(host.extra_hosts.clone()),
+        group_add: non_empty(host.group_add.clone()),
+        ipc_mode: ipc_mode(host),
+        links: endpoint_out::links(info),
+        oom_score_adj: host.oom_score_adj,
+        pid_mode: namespace(&host.pid_mode),
+        privileged: host.privileged,
+        publish_all_ports: host.publish_all_ports,
+        readonly_rootfs: host.read_only_rootfs,
+        security_opt: non_empty(host.security_opt.clone()),
+        storage_opt: host.storage_opt.clone(),
+        tmpfs: host.tmpfs.clone(),
+        uts_mode: namespace(&host.uts_mode),
+        userns_mode: if host.userns_host { "host" } else { "" }.into(),
+        shm_size: host.shm_bytes().cast_signed(),
+        sysctls: host.sysctls.clone(),
+        runtime: non_empty(host.runtime.as_str()).unwrap_or("runc").into(),
+        umask: host.umask,
+        isolation: host.isolation.clone(),
+        cgroup_parent: host.cgroup_parent.clone(),
+        devices: host.devices.iter().map(device).collect(),
+        device_cgroup_rules: non_empty(host.device_cgroup_rules.clone()),
+        device_requests: non_empty(host.device_requests.iter().map(device_request).collect()),
+        oom_kill_disable: host.oom_kill_disable,
+        ulimits: common::write_ulimits(&host.ulimits),
+        mounts: host.mounts.iter().map(mount::write).collect(),
+        masked_paths,
+        readonly_paths,
+        init: host.init,
+        ..limits::write(&host.resources)
     }
 }
 
-pub(super) fn null_if_empty<T: serde::Serialize>(items: &[T]) -> Value {
-    if items.is_empty() { Value::Null } else { json!(items) }
+fn restart_policy(policy: RestartPolicy) -> wire::RestartPolicy {
+    let (name, retries) = match policy {
+        RestartPolicy::No => ("no", 0),
+        RestartPolicy::Always => ("always", 0),
+        RestartPolicy::UnlessStopped => ("unless-stopped", 0),
+        RestartPolicy::OnFailure { retries_max } => ("on-failure", retries_max),
+    };
+    wire::RestartPolicy { name: name.into(), maximum_retry_count: retries.cast_signed() }
+}
+
+fn port_binding(binding: &PortBinding) -> wire::PortBinding {
+    wire::PortBinding {
+        host_ip: if binding.names_address() { binding.host_ip.to_string() } else { String::new() },
+        host_port: match binding.host_ports {
+            (0, _) => String::new(),
+            (first, last) if first == last => first.to_string(),
+            (first, last) => format!("{first}-{last}"),
+        },
+    }
 }
 
 /// Docker writes nothing for the default.
@@ -105,26 +100,26 @@ fn ipc_mode(host: &HostConfig) -> String {
     }
 }
 
-fn device(device: &DeviceMapping) -> Value {
-    json!({
-        "PathOnHost": device.host_path,
-        "PathInContainer": device.container_path,
-        "CgroupPermissions": device.permissions,
-    })
+fn device(device: &DeviceMapping) -> wire::DeviceMapping {
+    wire::DeviceMapping {
+        path_on_host: device.host_path.clone(),
+        path_in_container: device.container_path.clone(),
+        cgroup_permissions: device.permissions.clone(),
+    }
 }
 
-fn device_request(request: &DeviceRequest) -> Value {
-    json!({
-        "Driver": request.driver,
-        "Count": request.count,
-        "DeviceIDs": null_if_empty(&request.device_ids),
-        "Capabilities": null_if_empty(&request.capabilities),
-        "Options": (!request.options.is_empty()).then_some(&request.options),
-    })
+fn device_request(request: &DeviceRequest) -> wire::DeviceRequest {
+    wire::DeviceRequest {
+        driver: request.driver.clone(),
+        count: request.count,
+        device_ids: non_empty(request.device_ids.clone()),
+        capabilities: non_empty(request.capabilities.clone()),
+        options: non_empty(request.options.clone()),
+    }
 }
 
 /// Writes `Mounts`. Docker lists a tmpfs only if `--mount` made it.
-pub(super) fn mount_points(info: &ContainerInfo) -> Value {
+pub(super) fn mount_points(info: &ContainerInfo) -> Vec<container::MountPoint> {
     let is_short_tmpfs = |point: &&MountPoint| {
         let mut targets = info.config.host.tmpfs.keys();
         targets.any(|target| std::path::Path::new(target) == std::path::Path::new(&point.target))
@@ -132,20 +127,15 @@ pub(super) fn mount_points(info: &ContainerInfo) -> Value {
     info.mounts.iter().filter(|point| !is_short_tmpfs(point)).map(mount_point).collect()
 }
 
-fn mount_point(mount: &MountPoint) -> Value {
-    let mut out = json!({
-        "Type": mount.kind.as_str(),
-        "Source": mount.source,
-        "Destination": mount.target,
-        "Mode": if mount.kind == MountPointKind::Tmpfs { "" } else { &mount.mode },
-        "RW": mount.writable,
-        "Propagation": mount.propagation,
-    });
-    if !mount.name.is_empty() {
-        out["Name"] = json!(mount.name);
+fn mount_point(mount: &MountPoint) -> container::MountPoint {
+    container::MountPoint {
+        kind: mount.kind.as_str().into(),
+        name: mount.name.clone(),
+        source: mount.source.clone(),
+        destination: mount.target.clone(),
+        driver: if mount.kind == MountPointKind::Volume { "local" } else { "" }.into(),
+        mode: if mount.kind == MountPointKind::Tmpfs { "" } else { &mount.mode }.into(),
+        writable: mount.writable,
+        propagation: mount.propagation.clone(),
     }
-    if mount.kind == MountPointKind::Volume {
-        out["Driver"] = json!("local");
-    }
-    out
 }

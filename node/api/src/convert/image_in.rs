@@ -1,11 +1,11 @@
 //! Reads what requests about images have in common: names, platforms, credentials, archives.
 
+use shoal_wire::docker::image as wire;
 use crate::error::{ApiError, ApiResult};
 use crate::request::{Filters, Params};
 use axum::extract::Request;
 use futures_util::TryStreamExt as _;
 use http::HeaderMap;
-use serde_json::Value;
 use shoal_engine::image::{Image, Reference, RegistryAuth};
 use shoal_model::reference::split_tag;
 use shoal_model::spec::Platform;
@@ -86,12 +86,11 @@ pub(crate) fn selected_platforms(params: &Params, key: &str) -> ApiResult<Vec<Pl
 }
 
 fn platform(key: &str, text: &str) -> ApiResult<Platform> {
-    let object: Value = serde_json::from_str(text).unwrap_or_default();
-    let (Some(os), Some(architecture)) = (object["os"].as_str(), object["architecture"].as_str())
-    else {
+    let wire::Platform { os, architecture, variant, .. } = serde_json::from_str(text).unwrap_or_default();
+    if os.is_empty() || architecture.is_empty() {
         return Err(ApiError::field(key, "expected a JSON object with `os` and `architecture`"));
-    };
-    Ok(Platform::new(os, architecture, object["variant"].as_str().unwrap_or_default()))
+    }
+    Ok(Platform::new(&os, &architecture, &variant))
 }
 
 pub(crate) fn check_platform(

@@ -1,9 +1,12 @@
 //! Writes images and what happens to them.
 
-use crate::time::{NEVER, rfc3339, unix_seconds};
+use shoal_wire::docker::image as wire;
+use shoal_wire::docker::progress::{Message, ProgressDetail};
+use shoal_wire::go::{self, non_empty};
+use crate::time::{NEVER, rfc3339_or_never, unix_seconds};
 use crate::version::ApiVersion;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
-use serde_json::{Value, json};
+use serde_json::{Map, Value};
 use shoal_engine::image::{Distribution, Image, Progress, Removed, Variants};
 use shoal_model::Timestamp;
 
@@ -25,24 +28,24 @@ pub(crate) const SETTINGS: [&str; 13] = [
 ];
 
 /// Writes one row of `GET /images/json`.
-pub(crate) fn summary(image: &Image, containers: usize, version: ApiVersion) -> Value {
-    let mut out = json!({
-        "Id": image.id.to_string(),
-        "ParentId": parent(image),
-        "RepoTags": image.repo_tags,
-        "RepoDigests": image.repo_digests,
-        "Created": unix_seconds(image.created),
-        "Size": image.size,
-        "SharedSize": -1,
-        "Labels": image.json["config"]["Labels"],
-        "Containers": containers,
-    });
-    if version.before(44) {
-        out["VirtualSize"] = image.size.into();
-    }
+pub(crate) fn summary(image: &Image, containers: usize, version: ApiVersion) -> wire::ImageSummary {
+    let has_labels = image.json["config"]["Labels"].is_object();
+    let mut out = wire::ImageSummary {
+        id: image.id.to_string(),
+        parent_id: parent(image),
+        repo_tags: image.repo_tags.clone(),
+        repo_digests: image.repo_digests.clone(),
+        created: unix_seconds(image.created),
+        size: image.size.cast_signed(),
+        virtual_size: version.before(44).then_some(image.size.cast_signed()),
+        shared_size: -1,
+        labels: has_labels.then(|| labels(image)),
+        containers: containers as i64,
+        ..wire::ImageSummary::default()
+    };
     if version.before(43) && image.repo_tags.is_empty() && image.repo_digests.is_empty() {
-        out["RepoTags"] = json!(["<none>:<none>"]);
-        out["RepoDigests"] = json!(["<none>@<none>"]);
+        out.repo_tags.push("<none>:<none>".into());
+        out.repo_digests.push("<none>@<none>".into());
     }
     out
 }
@@ -64,47 +67,38 @@ pub(crate) fn labels(image: &Image) -> std::collections::BTreeMap<String, String
 }
 
 /// Writes `GET /images/{name}/json`.
-pub(crate) fn inspect(image: &Image, version: ApiVersion) -> Value {
+pub(crate) fn inspect(image: &Image, version: ApiVersion) -> wire::ImageInspect {
     let (stored, history) = (&image.json, image.history());
-    let layers: Value = image.layers.iter().map(|layer| layer.diff_id.to_string()).collect();
-    let mut out = json!({
-        "Id": image.id.to_string(),
-        "RepoTags": image.repo_tags,
-        "RepoDigests": image.repo_digests,
-        "Config": config(&stored["config"], version),
-        "Architecture": stored["architecture"],
-        "Os": stored["os"],
-        "Size": image.size,
-        "GraphDriver": { "Name": "overlay2", "Data": null },
-        "RootFS": { "Type": "layers", "Layers": layers },
-        "Metadata": { "LastTagTime": image.tagged.map_or_else(|| NEVER.to_owned(), rfc3339) },
-    });
-    // With the version from which a field is left out when it is empty.
-    for (key, value, omitted_since) in [
-        ("Parent", parent(image).as_str(), 52),
-        ("Comment", history.last().map_or("", |line| text(&line["comment"])), 52),
-        ("DockerVersion", text(&stored["docker_version"]), 52),
-        ("Author", text(&stored["author"]), 52),
-        ("Variant", text(&stored["variant"]), 0),
-        ("OsVersion", text(&stored["os.version"]), 0),
-    ] {
-        if !value.is_empty() || version.before(omitted_since) {
-            out[key] = value.into();
-        }
+    let field = |key: &str| text(&stored[key]).to_owned();
+    let optional = |text: String| (version.before(52) || !text.is_empty()).then_some(text);
+    let layers = image.layers.iter().map(|layer| layer.diff_id.to_string()).collect();
+    let created = stored["created"].as_str().or(version.before(44).then_some(NEVER));
+    // Compose 1 looks here for the volumes that it must carry over to a new container.
+    let of_container = stored.get("container_config").unwrap_or(&stored["config"]);
+    wire::ImageInspect {
+        id: image.id.to_string(),
+        repo_tags: image.repo_tags.clone(),
+        repo_digests: image.repo_digests.clone(),
+        parent: optional(parent(image)),
+        comment: optional(history.last().map_or("", |line| text(&line["comment"])).into()),
+        created: created.map(str::to_owned),
+        container: version.before(45).then(|| field("container")),
+        container_config: version.before(45).then(|| config(of_container, version)),
+        docker_version: optional(field("docker_version")),
+        author: optional(field("author")),
+        config: config(&stored["config"], version),
+        architecture: field("architecture"),
+        variant: field("variant"),
+        os: field("os"),
+        os_version: field("os.version"),
+        size: image.size.cast_signed(),
+        virtual_size: version.before(44).then_some(image.size.cast_signed()),
+        graph_driver: wire::GraphDriver { name: "overlay2".into(), data: None },
+        root_fs: wire::RootFs { kind: "layers".into(), layers },
+        metadata: wire::ImageMetadata { last_tag_time: rfc3339_or_never(image.tagged) },
+        descriptor: None,
+        manifests: None,
     }
-    if let Some(created) = stored["created"].as_str().or(version.before(44).then_some(NEVER)) {
-        out["Created"] = created.into();
-    }
-    if version.before(44) {
-        out["VirtualSize"] = image.size.into();
-    }
-    if version.before(45) {
-        out["Container"] = text(&stored["container"]).into();
-        // Compose 1 looks here for the volumes that it must carry over to a new container.
-        out["ContainerConfig"] =
-            config(stored.get("container_config").unwrap_or(&stored["config"]), version);
-    }
-    out
 }
 
 fn text(value: &Value) -> &str {
@@ -113,115 +107,115 @@ fn text(value: &Value) -> &str {
 
 /// Whether Go's encoder would keep a value in a field marked `omitempty`.
 pub(crate) fn is_set(value: &Value) -> bool {
-    ![Value::Null, json!(""), json!(false), json!([]), json!({})].contains(value)
+    value.as_object().map_or_else(|| !go::is_zero(value), |object| !object.is_empty())
 }
 
-fn config(stored: &Value, version: ApiVersion) -> Value {
-    let mut out = json!({});
+fn config(stored: &Value, version: ApiVersion) -> Map<String, Value> {
+    let mut out = Map::new();
     for (keys, empty, omitted_since) in [
-        (&["Hostname", "Domainname", "Image"][..], json!(""), 50),
+        (&["Hostname", "Domainname", "Image"][..], Value::from(""), 50),
         (
             &["AttachStdin", "AttachStdout", "AttachStderr", "Tty", "OpenStdin", "StdinOnce"],
-            json!(false),
+            Value::Bool(false),
             50,
         ),
-        (&["User", "WorkingDir"], json!(""), 52),
+        (&["User", "WorkingDir"], Value::from(""), 52),
         (&["Cmd", "Entrypoint", "Env", "Labels", "OnBuild", "Volumes"], Value::Null, 52),
     ] {
         if version.before(omitted_since) {
-            keys.iter().for_each(|key| out[key] = empty.clone());
+            out.extend(keys.iter().map(|&key| (key.to_owned(), empty.clone())));
         }
     }
     for key in SETTINGS.into_iter().filter(|key| is_set(&stored[key])) {
-        out[key] = stored[key].clone();
+        out.insert(key.to_owned(), stored[key].clone());
     }
     out
 }
 
 /// Writes `GET /images/{name}/history`: newest first. `line` is the image, followed by its ancestors.
-pub(crate) fn history(line: &[Image]) -> Value {
-    let Some(image) = line.first() else { return json!([]) };
+pub(crate) fn history(line: &[Image]) -> Vec<wire::HistoryItem> {
+    let Some(image) = line.first() else { return Vec::new() };
     let (mut layers, mut rows) = (image.layers.iter(), Vec::new());
     for entry in image.history() {
         let layer = if entry["empty_layer"] == true { None } else { layers.next() };
-        rows.push(json!({
-            "Id": "<missing>",
-            "Created": Timestamp::from_rfc3339(text(&entry["created"])).map_or(0, unix_seconds),
-            "CreatedBy": text(&entry["created_by"]),
-            "Tags": null,
-            "Size": layer.map_or(0, |layer| layer.unpacked_bytes),
-            "Comment": text(&entry["comment"]),
-        }));
+        rows.push(wire::HistoryItem {
+            id: "<missing>".into(),
+            created: Timestamp::from_rfc3339(text(&entry["created"])).map_or(0, unix_seconds),
+            created_by: text(&entry["created_by"]).into(),
+            tags: None,
+            size: layer.map_or(0, |layer| layer.unpacked_bytes.cast_signed()),
+            comment: text(&entry["comment"]).into(),
+        });
     }
     for image in line.iter().rev() {
         if let Some(row) = image.history().len().checked_sub(1).and_then(|last| rows.get_mut(last))
         {
-            row["Id"] = image.id.to_string().into();
-            row["Tags"] = json!((!image.repo_tags.is_empty()).then_some(&image.repo_tags));
+            (row.id, row.tags) = (image.id.to_string(), non_empty(image.repo_tags.clone()));
         }
     }
     rows.into_iter().rev().collect()
 }
 
 /// Writes the result of a removal.
-pub(crate) fn removed(removed: &[Removed]) -> Value {
-    removed
-        .iter()
-        .map(|step| match step {
-            Removed::Untagged(name) => json!({ "Untagged": name }),
-            Removed::Deleted(id) => json!({ "Deleted": id.to_string() }),
-        })
-        .collect()
+pub(crate) fn removed(removed: &[Removed]) -> Vec<wire::Removed> {
+    let write = |step: &Removed| match step {
+        Removed::Untagged(name) => wire::Removed::Untagged(name.clone()),
+        Removed::Deleted(id) => wire::Removed::Deleted(id.to_string()),
+    };
+    removed.iter().map(write).collect()
 }
 
-/// Adds what `manifests=1` asks for. `containers` are the ids of those that use the image.
-pub(crate) fn add_manifests(out: &mut Value, image: &Image, all: &Variants, containers: &[String]) {
+/// A descriptor that the image store has parsed and written again, so it has the shape of one.
+pub(crate) fn descriptor(json: Value) -> wire::Descriptor {
+    go::decode(json).map(|it| it.value).unwrap_or_default()
+}
+
+/// Writes what `manifests=1` asks for. `containers` are the ids of those that use the image.
+pub(crate) fn manifests(image: &Image, all: &Variants, containers: &[String]) -> Vec<wire::Manifest> {
     let rows = all.list.iter().map(|variant| {
         let is_own = variant.digest == image.manifest;
         let (unpacked, containers) = if is_own { (image.size, containers) } else { (0, &[][..]) };
-        let mut row = json!({
-            "ID": variant.digest.to_string(),
-            "Descriptor": variant.descriptor,
-            "Available": variant.is_available(),
-            "Size": { "Content": variant.content_bytes, "Total": variant.content_bytes + unpacked },
-            "Kind": "unknown",
-        });
-        let platform = &variant.descriptor["platform"];
+        let (unpacked, content) = (unpacked.cast_signed(), variant.content_bytes.cast_signed());
+        let mut row = wire::Manifest {
+            id: variant.digest.to_string(),
+            descriptor: descriptor(variant.descriptor.clone()),
+            available: variant.is_available(),
+            size: wire::ManifestSize { content, total: content.saturating_add(unpacked) },
+            kind: "unknown".into(),
+            ..wire::Manifest::default()
+        };
         if let Some(subject) = &variant.subject {
-            row["Kind"] = "attestation".into();
-            row["AttestationData"] = json!({ "For": subject.to_string() });
-        } else if platform.is_object() {
-            row["Kind"] = "image".into();
-            row["ImageData"] =
-                json!({ "Platform": platform, "Size": { "Unpacked": unpacked }, "Containers": containers });
+            row.kind = "attestation".into();
+            row.attestation_data = Some(wire::AttestationData { subject: subject.to_string() });
+        } else if let Some(platform) = row.descriptor.platform.clone() {
+            let (size, containers) = (wire::UnpackedSize { unpacked }, containers.to_vec());
+            row.kind = "image".into();
+            row.image_data = Some(wire::ImageData { platform, size, containers });
         }
         row
     });
-    out["Manifests"] = rows.collect();
-    out["Descriptor"] = all.descriptor();
+    rows.collect()
 }
 
 pub(crate) fn progress_lines(
     mut events: tokio::sync::mpsc::Receiver<Progress>,
-) -> BoxStream<'static, Value> {
+) -> BoxStream<'static, Message> {
     stream::poll_fn(move |cx| events.poll_recv(cx)).map(|event| progress(&event)).boxed()
 }
 
 /// Writes one line of the progress of a pull, a push or a load.
-pub(crate) fn progress(event: &Progress) -> Value {
+pub(crate) fn progress(event: &Progress) -> Message {
     match event {
-        Progress::Status { id, message } if id.is_empty() => json!({ "status": message }),
-        Progress::Status { id, message } => json!({ "status": message, "id": id }),
+        Progress::Status { id, message } => Message { id: id.clone(), ..Message::status(message) },
         Progress::Layer { id, state } => {
-            let detail = match state.counts() {
-                Some((current, total)) => json!({ "current": current, "total": total }),
-                None => json!({}),
-            };
-            let mut out = json!({ "status": state.status(), "progressDetail": detail, "id": id });
-            if let Some((current, total)) = state.counts() {
-                out["progress"] = json!(bar(current, total));
+            let counts = state.counts();
+            let (current, total) = counts.map(|it| (it.0.cast_signed(), it.1.cast_signed())).unzip();
+            Message {
+                id: id.clone(),
+                progress_detail: Some(ProgressDetail { current, total }),
+                progress: counts.map(|(current, total)| bar(current, total)).unwrap_or_default(),
+                ..Message::status(state.status())
             }
-            out
         }
     }
 }
@@ -247,16 +241,17 @@ fn bytes(count: u64) -> String {
 }
 
 /// A registry's information about a name.
-pub(crate) fn distribution(found: &Distribution) -> Value {
-    let platforms = found.platforms.iter();
-    let platforms = platforms
-        .map(|platform| json!({ "architecture": platform.architecture, "os": platform.os }));
-    json!({
-        "Descriptor": {
-            "mediaType": found.media_type,
-            "digest": found.digest.to_string(),
-            "size": found.size,
-        },
-        "Platforms": platforms.collect::<Vec<_>>(),
-    })
+pub(crate) fn distribution(found: &Distribution) -> wire::DistributionInspect {
+    let platforms = found.platforms.iter().map(|platform| wire::Platform {
+        architecture: platform.architecture.clone(),
+        os: platform.os.clone(),
+        ..wire::Platform::default()
+    });
+    let descriptor = wire::Descriptor {
+        media_type: found.media_type.clone(),
+        digest: found.digest.to_string(),
+        size: found.size.cast_signed(),
+        ..wire::Descriptor::default()
+    };
+    wire::DistributionInspect { descriptor, platforms: platforms.collect() }
 }

@@ -1,12 +1,13 @@
 //! Reads and writes the networks of this node alone.
 
+use crate::body::Place;
+use shoal_wire::docker::network as wire;
+use shoal_wire::go::non_empty;
 use super::network_in;
 use super::network_out;
 use crate::error::{ApiError, ApiResult};
-use crate::fields::Fields;
 use crate::time::rfc3339;
 use crate::version::ApiVersion;
-use serde_json::{Map, Value, json};
 use shoal_engine::info::NetworkInfo;
 use shoal_engine::{Driver, Network, NetworkCreate, Pool};
 use shoal_model::network::{
@@ -14,8 +15,8 @@ use shoal_model::network::{
 };
 
 /// Reads `Driver` from the body of `POST /networks/create`.
-pub(crate) fn driver(body: &mut Fields) -> ApiResult<Driver> {
-    match body.string("Driver")?.as_str() {
+pub(crate) fn driver(name: &str) -> ApiResult<Driver> {
+    match name {
         "" | "bridge" => Ok(Driver::Bridge),
         "macvlan" => Ok(Driver::Macvlan),
         "ipvlan" => Ok(Driver::Ipvlan),
@@ -31,35 +32,42 @@ pub(crate) fn driver(body: &mut Fields) -> ApiResult<Driver> {
 }
 
 /// Reads the rest of that body, and whether the network is for the whole cluster.
-pub(crate) fn request(driver: Driver, mut body: Fields) -> ApiResult<(NetworkCreate, bool)> {
-    let name = network_in::name(&mut body)?;
-    let for_cluster = body.word("Scope", &[("local", false), ("swarm", true)])? == Some(true);
-    body.refuse(&[("Ingress", "the cluster's ingress network is built in")])?;
-    let (mut ipam, mut from) = (body.object_or_empty("IPAM")?, body.object_or_empty("ConfigFrom")?);
-    network_in::ipam_driver(&mut ipam)?;
+pub(crate) fn request(
+    driver: Driver,
+    body: wire::NetworkCreate,
+    at: &Place,
+) -> ApiResult<(NetworkCreate, bool)> {
+    let name = network_in::name(body.name, at)?;
+    let for_cluster = body.scope.eq_ignore_ascii_case("swarm");
+    if !for_cluster && !body.scope.is_empty() && !body.scope.eq_ignore_ascii_case("local") {
+        return Err(at.error("Scope", format!("`{}`: expected one of local, swarm", body.scope)));
+    }
+    at.refuse("Ingress", body.ingress, "the cluster's ingress network is built in")?;
+    let at_ipam = at.field("IPAM");
+    network_in::check_ipam_driver(&body.ipam.driver, &at_ipam)?;
     let network = Network {
         name,
         driver,
-        pools: ipam
-            .objects("Config")?
-            .into_iter()
-            .filter_map(|fields| pool(fields).transpose())
-            .collect::<ApiResult<_>>()?,
-        internal: body.bool("Internal")?,
-        attachable: body.bool("Attachable")?,
-        config_only: body.bool("ConfigOnly")?,
-        config_from: from.string("Network")?,
-        options: body.labels("Options")?,
-        ipam_options: ipam.labels("Options")?,
-        labels: body.labels("Labels")?,
+        pools: at_ipam.each("Config", body.ipam.config, pool)?.into_iter().flatten().collect(),
+        internal: body.internal,
+        attachable: body.attachable,
+        config_only: body.config_only,
+        config_from: body.config_from.network,
+        options: body.options,
+        ipam_options: body.ipam.options.unwrap_or_default(),
+        labels: body.labels,
         ..Network::default()
     };
-    let ipv4 = body.opt_bool("EnableIPv4")?.filter(|_| body.version().since(48));
-    let ipv6 = body.opt_bool("EnableIPv6")?;
-    // Names are unique always.
-    body.ignore(&["CheckDuplicate"]);
-    [ipam, from, body].into_iter().try_for_each(Fields::done)?;
-    Ok((NetworkCreate { network, ipv4, ipv6 }, for_cluster))
+    let ipv4 = body.enable_ipv4.filter(|_| at.version().since(48));
+    Ok((NetworkCreate { network, ipv4, ipv6: body.enable_ipv6 }, for_cluster))
+}
+
+/// Reads a network of the cluster. It is an overlay unless it names another driver.
+pub(crate) fn cluster_network(body: wire::NetworkCreate, at: &Place) -> ApiResult<NetworkSpec> {
+    if matches!(body.driver.as_str(), "" | "overlay") {
+        return network_in::network_spec(body, at);
+    }
+    for_cluster(request(driver(&body.driver)?, body, at)?.0)
 }
 
 /// The network of the cluster from which each node makes what `request` asks for.
@@ -104,17 +112,13 @@ pub(crate) fn for_cluster(request: NetworkCreate) -> ApiResult<NetworkSpec> {
     })
 }
 
-fn pool(mut fields: Fields) -> ApiResult<Option<Pool>> {
-    const AUXILIARY: &str = "AuxiliaryAddresses";
-    let auxiliary = fields.labels(AUXILIARY)?.into_iter().map(|(name, text)| {
-        Ok((
-            name,
-            text.parse()
-                .map_err(|_| fields.error(AUXILIARY, format!("`{text}` is not an address")))?,
-        ))
+fn pool(config: wire::IpamConfig, at: &Place) -> ApiResult<Option<Pool>> {
+    let auxiliary = config.auxiliary_addresses.iter().map(|(name, text)| {
+        let wrong = |_| at.error("AuxiliaryAddresses", format!("`{text}` is not an address"));
+        Ok((name.clone(), text.parse().map_err(wrong)?))
     });
     let auxiliary = auxiliary.collect::<ApiResult<_>>()?;
-    Ok(network_in::ipam_config(fields)?.map(|config| Pool {
+    Ok(network_in::ipam_config(&config, at)?.map(|config| Pool {
         subnet: config.subnet,
         range: config.ip_range,
         gateway: config.gateway,
@@ -123,56 +127,43 @@ fn pool(mut fields: Fields) -> ApiResult<Option<Pool>> {
 }
 
 /// Writes a network as lists show it.
-pub(crate) fn summary(network: &Network) -> Value {
-    let pools = network.pools.iter().map(|pool| {
-        let auxiliary = (!pool.auxiliary.is_empty()).then_some(&pool.auxiliary);
-        let fields = [
-            ("Subnet", json!(pool.subnet)),
-            ("IPRange", json!(pool.range)),
-            ("Gateway", json!(pool.gateway)),
-            ("AuxiliaryAddresses", json!(auxiliary)),
-        ];
-        fields.into_iter().filter(|(_, value)| !value.is_null()).collect::<Value>()
-    });
+pub(crate) fn summary(network: &Network) -> wire::Network {
+    let pool = |it: &Pool| network_out::pool(it.subnet, it.range, it.gateway, &it.auxiliary);
     let of_cluster = network.labels.get(CLUSTER_NETWORK_LABEL);
-    json!({
-        "Name": network.name,
-        "Id": of_cluster.unwrap_or(&network.id),
-        "Created": rfc3339(network.created),
-        "Scope": if of_cluster.is_some() { "swarm" } else { "local" },
-        "Driver": network.driver.as_str(),
-        "EnableIPv4": network.has_family(false) || network.is_predefined(),
-        "EnableIPv6": network.has_family(true),
-        "IPAM": {
-            "Driver": "default",
-            "Options": (!network.ipam_options.is_empty()).then_some(&network.ipam_options),
-            "Config": pools.collect::<Value>(),
+    wire::Network {
+        name: network.name.clone(),
+        id: of_cluster.unwrap_or(&network.id).clone(),
+        created: rfc3339(network.created),
+        scope: if of_cluster.is_some() { "swarm" } else { "local" }.into(),
+        driver: network.driver.as_str().into(),
+        enable_ipv4: network.has_family(false) || network.is_predefined(),
+        enable_ipv6: network.has_family(true),
+        ipam: wire::Ipam {
+            driver: "default".into(),
+            options: non_empty(network.ipam_options.clone()),
+            config: network.pools.iter().map(pool).collect(),
         },
-        "Internal": network.internal,
-        "Attachable": network.attachable,
-        "Ingress": false,
-        "ConfigFrom": { "Network": network.config_from },
-        "ConfigOnly": network.config_only,
-        "Containers": {},
-        "Options": network.options,
-        "Labels": network.labels,
-    })
+        internal: network.internal,
+        attachable: network.attachable,
+        config_from: wire::ConfigReference { network: network.config_from.clone() },
+        config_only: network.config_only,
+        containers: Some(Default::default()),
+        options: network.options.clone(),
+        labels: network.labels.clone(),
+        ..wire::Network::default()
+    }
 }
 
 /// Writes a network as its inspection shows it.
-pub(crate) fn inspect(info: &NetworkInfo, version: ApiVersion) -> Value {
-    let mut out = summary(&info.network);
-    for (id, name, end) in &info.containers {
-        out["Containers"][id.to_string()] = network_out::container(id, name, end);
+pub(crate) fn inspect(info: &NetworkInfo, version: ApiVersion) -> wire::Network {
+    let subnets = info.network.pools.iter().zip(&info.usage).map(|(pool, usage)| {
+        let usage = wire::SubnetStatus { in_use: usage.in_use, available: usage.available };
+        (pool.subnet.to_string(), usage)
+    });
+    let ipam = wire::IpamStatus { subnets: subnets.collect() };
+    wire::Network {
+        containers: Some(info.containers.iter().map(network_out::container).collect()),
+        status: version.since(52).then_some(wire::NetworkStatus { ipam }),
+        ..summary(&info.network)
     }
-    if version.since(52) {
-        let subnets = info.network.pools.iter().zip(&info.usage).map(|(pool, usage)| {
-            (
-                pool.subnet.to_string(),
-                json!({ "IPsInUse": usage.in_use, "DynamicIPsAvailable": usage.available }),
-            )
-        });
-        out["Status"] = json!({ "IPAM": { "Subnets": subnets.collect::<Map<_, _>>() } });
-    }
-    out
 }

@@ -1,162 +1,132 @@
-//! Writes node-local objects: volumes, networks, events, facts.
+//! Writes node-local objects: volumes, events, and facts about the daemon.
 
+use super::network_out::text;
+use shoal_wire::docker::system as wire;
+use shoal_wire::docker::volume::Volume;
+use shoal_wire::go::non_empty;
 use crate::ops::LocalNode;
 use crate::time::rfc3339;
 use crate::version::ApiVersion;
-use serde_json::{Value, json};
 use shoal_engine::info::VolumeInfo;
-use shoal_engine::{EngineInfo, Event};
+use shoal_engine::{EngineInfo, Event, EventType, Limit, Policy};
 use shoal_model::SERVER_VERSION;
-use shoal_model::Timestamp;
 
 pub(super) const NETWORK_DRIVERS: [&str; 6] =
     ["bridge", "host", "ipvlan", "macvlan", "null", "overlay"];
 
 /// Writes a volume.
-pub(crate) fn volume(info: &VolumeInfo) -> Value {
-    let options = if info.options.is_empty() { Value::Null } else { json!(info.options) };
-    let labels = if info.labels.is_empty() { Value::Null } else { json!(info.labels) };
-    json!({
-        "Name": info.name,
-        "Driver": info.driver,
-        "Mountpoint": info.mountpoint,
-        "CreatedAt": rfc3339(info.created),
-        "Labels": labels,
-        "Options": options,
-        "Scope": "local",
-    })
+pub(crate) fn volume(info: &VolumeInfo) -> Volume {
+    Volume {
+        name: info.name.clone(),
+        driver: info.driver.clone(),
+        mountpoint: info.mountpoint.display().to_string(),
+        created_at: rfc3339(info.created),
+        labels: non_empty(info.labels.clone()),
+        options: non_empty(info.options.clone()),
+        scope: "local".into(),
+        usage_data: None,
+    }
 }
 
 /// Writes an event as one object, unless the client's version does not know its kind.
-pub(crate) fn event(event: &Event, version: ApiVersion) -> Option<Value> {
-    if version.before(46)
-        && event.kind == shoal_engine::EventType::Image
-        && event.action == "create"
-    {
+pub(crate) fn event(event: &Event, version: ApiVersion) -> Option<wire::Event> {
+    if version.before(46) && event.kind == EventType::Image && event.action == "create" {
         return None;
     }
-    let mut out = json!({
-        "Type": event.kind.as_str(),
-        "Action": event.action,
-        "Actor": { "ID": event.actor_id, "Attributes": event.attributes },
-        "scope": event.scope,
-        "time": crate::time::unix_seconds(event.time),
-        "timeNano": event.time.0,
+    // Old clients still read the fields of API versions before 1.22 for these two kinds.
+    let is_legacy = version.before(52) && matches!(event.kind, EventType::Container | EventType::Image);
+    let has_image = is_legacy && event.kind == EventType::Container;
+    Some(wire::Event {
+        status: is_legacy.then(|| event.action.clone()),
+        id: is_legacy.then(|| event.actor_id.clone()),
+        from: has_image.then(|| text(event.attributes.get("image"))),
+        kind: event.kind.as_str().into(),
+        action: event.action.clone(),
+        actor: wire::Actor { id: event.actor_id.clone(), attributes: event.attributes.clone() },
+        scope: event.scope.into(),
+        time: crate::time::unix_seconds(event.time),
+        time_nano: event.time.0,
+    })
+}
+
+/// Writes the part of `GET /info` that the engine knows.
+pub(crate) fn info(info: EngineInfo, policy: &Policy, version: ApiVersion) -> wire::Info {
+    let commit = wire::Commit { id: String::new(), expected: version.before(49).then(String::new) };
+    // These are obsolete, and always false in Docker. Clients before 1.42 would print a warning for that.
+    let bridge_filter = version.before(50).then_some(version.before(42));
+    let runtime = |name: &str| (name.into(), wire::Runtime { path: "shoal shim".into() });
+    let device = |id| wire::Device { source: "cdi".into(), id };
+    wire::Info {
+        containers: info.containers,
+        containers_running: info.containers_running,
+        containers_paused: info.containers_paused,
+        containers_stopped: info.containers_stopped,
+        images: info.images,
+        driver: info.storage_driver.into(),
+        driver_status: vec![vec!["Backing".into(), "overlayfs".into()]],
+        plugins: wire::Plugins {
+            volume: vec!["local".into()],
+            network: NETWORK_DRIVERS.map(String::from).into(),
+            authorization: None,
+            log: shoal_engine::LOG_DRIVERS.iter().map(ToString::to_string).collect(),
+        },
+        memory_limit: Limit::Memory.is_supported(),
+        swap_limit: Limit::Swap.is_supported(),
+        cpu_cfs_period: Limit::CpuQuota.is_supported(),
+        cpu_cfs_quota: Limit::CpuQuota.is_supported(),
+        cpu_shares: Limit::CpuShares.is_supported(),
+        cpu_set: Limit::Cpuset.is_supported(),
+        pids_limit: Limit::Pids.is_supported(),
+        oom_kill_disable: Limit::OomKillDisable.is_supported(),
+        ipv4_forwarding: info.ipv4_forwarding,
+        bridge_nf_iptables: bridge_filter,
+        bridge_nf_ip6tables: bridge_filter,
+        n_events_listener: info.event_listeners,
+        logging_driver: info.log_driver,
+        cgroup_driver: info.cgroup_driver.into(),
+        cgroup_version: info.cgroup_version.to_string(),
+        kernel_version: info.kernel_version,
+        operating_system: info.operating_system,
+        os_version: info.os_version,
+        os_type: "linux".into(),
+        architecture: info.architecture,
+        index_server_address: "https://index.docker.io/v1/".into(),
+        cpus: info.cpus,
+        mem_total: info.memory_bytes.cast_signed(),
+        docker_root_dir: info.data_root.display().to_string(),
+        name: info.hostname,
+        server_version: SERVER_VERSION.into(),
+        runtimes: ["io.containerd.runc.v2", "runc", "shoal"].map(runtime).into(),
+        default_runtime: "runc".into(),
+        init_binary: "shoal".into(),
+        containerd_commit: commit.clone(),
+        runc_commit: commit.clone(),
+        init_commit: commit,
+        security_options: policy.security_options(),
+        firewall_backend: version.since(49).then(|| wire::Firewall { driver: "nftables".into() }),
+        cdi_spec_dirs: policy.cdi_spec_dirs().iter().map(|it| it.display().to_string()).collect(),
+        discovered_devices: policy.cdi_devices().into_iter().map(device).collect(),
+        warnings: non_empty(info.warnings),
+        ..wire::Info::default()
+    }
+}
+
+/// Writes what a node knows about its cluster without asking the managers.
+pub(crate) fn swarm(local: &LocalNode) -> wire::SwarmInfo {
+    let managers = local.managers.iter().map(|peer| wire::RemoteManager {
+        node_id: peer.node_id.to_string(),
+        addr: peer.addr.to_string(),
     });
-    // The fields of API versions before 1.22, which old clients still read for these two kinds.
-    match event.kind {
-        _ if version.since(52) => {}
-        shoal_engine::EventType::Container => {
-            out["status"] = json!(event.action);
-            out["id"] = json!(event.actor_id);
-            out["from"] = json!(event.attributes.get("image").cloned().unwrap_or_default());
-        }
-        shoal_engine::EventType::Image => {
-            out["status"] = json!(event.action);
-            out["id"] = json!(event.actor_id);
-        }
-        _ => {}
-    }
-    Some(out)
-}
-
-/// Adds the fields of `GET /info` that only some versions have.
-pub(crate) fn put_info_of_version(out: &mut Value, version: ApiVersion) {
-    if version.since(49) {
-        out["FirewallBackend"] = json!({ "Driver": "nftables" });
-    } else {
-        for name in ["ContainerdCommit", "RuncCommit", "InitCommit"] {
-            out[name]["Expected"] = out[name]["ID"].clone();
-        }
-    }
-    if version.before(50) {
-        // Obsolete, and always false in Docker. Clients before 1.42 would print a warning for that.
-        for name in ["BridgeNfIptables", "BridgeNfIp6tables"] {
-            out[name] = version.before(42).into();
-        }
-    }
-}
-
-/// Writes `GET /info` but for the cluster's counts, which the caller adds when this node is a manager.
-pub(crate) fn info(info: &EngineInfo, local: &LocalNode, version: &str, now: Timestamp) -> Value {
-    json!({
-        "ID": local.node_id.map(|id| id.to_string()).unwrap_or_else(|| info.hostname.clone()),
-        "Containers": info.containers,
-        "ContainersRunning": info.containers_running,
-        "ContainersPaused": info.containers_paused,
-        "ContainersStopped": info.containers_stopped,
-        "Images": info.images,
-        "Driver": info.storage_driver,
-        "DriverStatus": [["Backing", "overlayfs"]],
-        "Plugins": {
-            "Volume": ["local"],
-            "Network": NETWORK_DRIVERS,
-            "Authorization": null,
-            "Log": shoal_engine::LOG_DRIVERS,
+    wire::SwarmInfo {
+        node_id: text(local.node_id),
+        node_addr: text(local.advertise_addr),
+        local_node_state: local.state.as_str().into(),
+        control_available: local.control_available,
+        error: match &local.state {
+            crate::LocalState::Error(text) => text.clone(),
+            _ => local.manager_trouble.clone().unwrap_or_default(),
         },
-        "IPv4Forwarding": info.ipv4_forwarding,
-        "Debug": false,
-        "NEventsListener": info.event_listeners,
-        "SystemTime": rfc3339(now),
-        "LoggingDriver": info.log_driver,
-        "CgroupDriver": info.cgroup_driver,
-        "CgroupVersion": info.cgroup_version.to_string(),
-        "KernelVersion": info.kernel_version,
-        "OperatingSystem": info.operating_system,
-        "OSVersion": info.os_version,
-        "OSType": "linux",
-        "Architecture": info.architecture,
-        "IndexServerAddress": "https://index.docker.io/v1/",
-        "RegistryConfig": {
-            "InsecureRegistryCIDRs": ["127.0.0.0/8"],
-            "IndexConfigs": {},
-            "Mirrors": null,
-        },
-        "NCPU": info.cpus,
-        "MemTotal": info.memory_bytes,
-        "GenericResources": null,
-        "DockerRootDir": info.data_root,
-        "HttpProxy": "",
-        "HttpsProxy": "",
-        "NoProxy": "",
-        "Name": info.hostname,
-        "Labels": local.engine_labels,
-        "ExperimentalBuild": false,
-        "ServerVersion": SERVER_VERSION,
-        "ShoalVersion": version,
-        "Runtimes": {
-            "io.containerd.runc.v2": { "path": "shoal shim" },
-            "runc": { "path": "shoal shim" },
-            "shoal": { "path": "shoal shim" },
-        },
-        "DefaultRuntime": "runc",
-        "Swarm": swarm(local),
-        "LiveRestoreEnabled": true,
-        "Isolation": "",
-        "InitBinary": "shoal",
-        "ContainerdCommit": { "ID": "" },
-        "RuncCommit": { "ID": "" },
-        "InitCommit": { "ID": "" },
-        "Warnings": if info.warnings.is_empty() { Value::Null } else { json!(info.warnings) },
-    })
-}
-
-fn swarm(local: &LocalNode) -> Value {
-    let managers: Vec<Value> = local
-        .managers
-        .iter()
-        .map(|peer| json!({ "NodeID": peer.node_id.to_string(), "Addr": peer.addr.to_string() }))
-        .collect();
-    let error = match &local.state {
-        crate::LocalState::Error(text) => text.as_str(),
-        _ => local.manager_trouble.as_deref().unwrap_or_default(),
-    };
-    json!({
-        "NodeID": local.node_id.map(|id| id.to_string()).unwrap_or_default(),
-        "NodeAddr": local.advertise_addr.map(|a| a.to_string()).unwrap_or_default(),
-        "LocalNodeState": local.state.as_str(),
-        "ControlAvailable": local.control_available,
-        "Error": error,
-        "RemoteManagers": if managers.is_empty() { Value::Null } else { json!(managers) },
-    })
+        remote_managers: non_empty(managers.collect()),
+        ..wire::SwarmInfo::default()
+    }
 }

@@ -1,7 +1,8 @@
 //! Reads networks: their specs, and which ones a service or a container names.
 
+use crate::body::Place;
+use shoal_wire::docker::network as wire;
 use crate::error::{ApiError, ApiResult};
-use crate::fields::Fields;
 use ipnet::IpNet;
 use shoal_model::network::{
     IpamConfig, LocalAttachment, MTU_MAX, MTU_MIN, NetworkAttachment, NetworkSpec,
@@ -17,11 +18,10 @@ const OPTIONS_MTU: [&str; 2] = ["com.docker.network.driver.mtu", "mtu"];
 /// Docker's option for encryption, which is always on here.
 const OPTION_ENCRYPTED: &str = "encrypted";
 
-/// Reads the name of a new network.
-pub(super) fn name(body: &mut Fields) -> ApiResult<String> {
-    let name = body.string("Name")?;
+/// Checks the name of a new network.
+pub(super) fn name(name: String, at: &Place) -> ApiResult<String> {
     if name.trim().is_empty() {
-        return Err(body.error("Name", "a name is required"));
+        return Err(at.error("Name", "a name is required"));
     }
     if BUILTIN.contains(&name.as_str()) {
         return Err(ApiError::new(
@@ -33,49 +33,36 @@ pub(super) fn name(body: &mut Fields) -> ApiResult<String> {
 }
 
 /// Reads the body of `POST /networks/create` for driver `overlay`.
-pub(crate) fn network_spec(mut body: Fields) -> ApiResult<NetworkSpec> {
-    let name = name(&mut body)?;
-    scope(&mut body)?;
-    let options = body.labels("Options")?;
-    let ingress = body.bool("Ingress")?;
-    let spec = NetworkSpec {
+pub(crate) fn network_spec(body: wire::NetworkCreate, at: &Place) -> ApiResult<NetworkSpec> {
+    let name = name(body.name, at)?;
+    if !matches!(body.scope.as_str(), "" | "swarm") {
+        let reason = format!("`{}`: an overlay network has the scope `swarm`", body.scope);
+        return Err(at.error("Scope", reason));
+    }
+    if body.enable_ipv4 == Some(false) {
+        return Err(at.error("EnableIPv4", "IPv4 cannot be disabled in a Swarm scoped network"));
+    }
+    let why = "a configuration network is local: leave the driver out";
+    at.refuse("ConfigOnly", body.config_only, why)?;
+    let why = "an overlay has the same settings on every node";
+    at.refuse("ConfigFrom", !body.config_from.network.is_empty(), why)?;
+    Ok(NetworkSpec {
         name,
-        labels: body.labels("Labels")?,
-        attachable: body.bool("Attachable")?,
-        internal: body.bool("Internal")?,
-        ingress,
+        labels: body.labels,
+        attachable: body.attachable,
+        internal: body.internal,
+        ingress: body.ingress,
         // Published ports answer in both families.
-        ipv6: body.bool("EnableIPv6")? || ingress,
-        mtu: mtu(&body, &options)?,
-        ipam: ipam(body.object_or_empty("IPAM")?)?,
-        options,
+        ipv6: body.enable_ipv6 == Some(true) || body.ingress,
+        mtu: mtu(at, &body.options)?,
+        ipam: ipam(body.ipam, &at.field("IPAM"))?,
+        options: body.options,
         local: None,
-    };
-    if body.opt_bool("EnableIPv4")? == Some(false) {
-        return Err(body.error("EnableIPv4", "IPv4 cannot be disabled in a Swarm scoped network"));
-    }
-    body.refuse(&[
-        ("ConfigOnly", "a configuration network is local: leave the driver out"),
-        ("ConfigFrom", "an overlay has the same settings on every node"),
-    ])?;
-    // Names are unique always.
-    body.ignore(&["CheckDuplicate", "Driver"]);
-    body.done()?;
-    Ok(spec)
-}
-
-fn scope(body: &mut Fields) -> ApiResult<()> {
-    match body.string("Scope")?.as_str() {
-        "" | "swarm" => Ok(()),
-        other => {
-            let reason = format!("`{other}`: an overlay network has the scope `swarm`");
-            Err(body.error("Scope", reason))
-        }
-    }
+    })
 }
 
 /// Reads the options that have a meaning; as in Docker, any other is kept.
-fn mtu(body: &Fields, options: &Labels) -> ApiResult<Option<u32>> {
+fn mtu(at: &Place, options: &Labels) -> ApiResult<Option<u32>> {
     let mut mtu = None;
     for (key, value) in options {
         let field = format!("Options.{key}");
@@ -83,77 +70,65 @@ fn mtu(body: &Fields, options: &Labels) -> ApiResult<Option<u32>> {
             let fits = |mtu: &u32| (MTU_MIN..=MTU_MAX).contains(mtu);
             let number = value.parse().ok().filter(fits).ok_or_else(|| {
                 let reason = format!("`{value}`: expected a number from {MTU_MIN} to {MTU_MAX}");
-                body.error(&field, reason)
+                at.error(&field, reason)
             })?;
             mtu = Some(number);
         } else if key == OPTION_ENCRYPTED {
             if !matches!(value.as_str(), "" | "1" | "true") {
-                body.warn(format!(
+                at.warn(format!(
                     "`{field}` has no effect: traffic between hosts is always encrypted"
                 ));
             }
         } else {
-            body.warn(format!("`{field}` has no effect: the driver `overlay` has no such option"));
+            at.warn(format!("`{field}` has no effect: the driver `overlay` has no such option"));
         }
     }
     Ok(mtu)
 }
 
-pub(super) fn ipam_driver(fields: &mut Fields) -> ApiResult<()> {
-    let driver = fields.string("Driver")?;
-    if !matches!(driver.as_str(), "" | "default") {
-        return Err(fields.error("Driver", format!("`{driver}`: only `default` is supported")));
+pub(super) fn check_ipam_driver(driver: &str, at: &Place) -> ApiResult<()> {
+    if !matches!(driver, "" | "default") {
+        return Err(at.error("Driver", format!("`{driver}`: only `default` is supported")));
     }
     Ok(())
 }
 
-fn ipam(mut fields: Fields) -> ApiResult<Vec<IpamConfig>> {
-    ipam_driver(&mut fields)?;
-    fields.disregard("Options", "the address allocator has no options");
-    let configs =
-        fields.objects("Config")?.into_iter().map(ipam_config).collect::<ApiResult<Vec<_>>>()?;
-    fields.done()?;
+fn ipam(ipam: wire::Ipam, at: &Place) -> ApiResult<Vec<IpamConfig>> {
+    check_ipam_driver(&ipam.driver, at)?;
+    let has_options = ipam.options.is_some_and(|options| !options.is_empty());
+    at.disregard("Options", has_options, "the address allocator has no options");
+    let configs = at.each("Config", ipam.config, |config, at| {
+        let why = "reserved addresses are not supported: use an IPRange";
+        at.refuse("AuxiliaryAddresses", !config.auxiliary_addresses.is_empty(), why)?;
+        ipam_config(&config, at)
+    })?;
     Ok(configs.into_iter().flatten().collect())
 }
 
 /// An empty entry, which some clients send, counts as absent.
-pub(super) fn ipam_config(mut fields: Fields) -> ApiResult<Option<IpamConfig>> {
-    let subnet = parsed::<IpNet>(&mut fields, "Subnet", "a subnet such as 10.5.0.0/24")?;
-    let gateway = parsed(&mut fields, "Gateway", "an address")?;
-    let ip_range = parsed::<IpNet>(&mut fields, "IPRange", "a range such as 10.5.0.0/25")?;
-    fields.refuse(&[(
-        "AuxiliaryAddresses",
-        "reserved addresses are not supported: use an IPRange",
-    )])?;
-    let Some(subnet) = subnet else {
-        if gateway.is_some() || ip_range.is_some() {
-            let reason = "a gateway or a range requires a subnet";
-            return Err(fields.error("Subnet", reason));
+pub(super) fn ipam_config(config: &wire::IpamConfig, at: &Place) -> ApiResult<Option<IpamConfig>> {
+    let subnet = parsed::<IpNet>(&config.subnet, at, "Subnet", "a subnet such as 10.5.0.0/24")?;
+    let gateway = parsed(&config.gateway, at, "Gateway", "an address")?;
+    let ip_range = parsed(&config.ip_range, at, "IPRange", "a range such as 10.5.0.0/25")?;
+    match subnet {
+        None if gateway.is_none() && ip_range.is_none() => Ok(None),
+        None => Err(at.error("Subnet", "a gateway or a range requires a subnet")),
+        Some(subnet) if subnet.network() != subnet.addr() => {
+            Err(at.error("Subnet", format!("`{subnet}`: it should be {}", subnet.trunc())))
         }
-        fields.done()?;
-        return Ok(None);
-    };
-    if subnet.network() != subnet.addr() {
-        let reason = format!("`{subnet}`: it should be {}", subnet.trunc());
-        return Err(fields.error("Subnet", reason));
+        Some(subnet) => Ok(Some(IpamConfig { subnet, gateway, ip_range })),
     }
-    fields.done()?;
-    Ok(Some(IpamConfig { subnet, gateway, ip_range }))
 }
 
+/// Parses the text of the field `name`, unless it is empty.
 pub(super) fn parsed<T: std::str::FromStr>(
-    fields: &mut Fields,
+    text: &str,
+    at: &Place,
     name: &str,
     expected: &str,
 ) -> ApiResult<Option<T>> {
-    let text = fields.string(name)?;
-    if text.is_empty() {
-        return Ok(None);
-    }
-    match text.parse() {
-        Ok(value) => Ok(Some(value)),
-        Err(_) => Err(fields.error(name, format!("`{text}` is not {expected}"))),
-    }
+    let value = (!text.is_empty()).then(|| text.parse()).transpose();
+    value.map_err(|_| at.error(name, format!("`{text}` is not {expected}")))
 }
 
 /// An address or a block of addresses.

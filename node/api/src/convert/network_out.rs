@@ -1,7 +1,9 @@
 //! Writes the networks of the cluster.
 
+use shoal_wire::docker::network as wire;
+use ipnet::IpNet;
+use std::net::IpAddr;
 use crate::time::rfc3339;
-use serde_json::{Map, Value, json};
 use shoal_engine::info::Endpoint as ShownEndpoint;
 use shoal_model::control::{NetworkView, NodeView};
 use shoal_model::netstate::{EndpointId, NetEndpoint, NetNetwork, NetState};
@@ -24,42 +26,57 @@ pub(crate) struct Around<'a> {
 }
 
 /// Writes a network as lists show it.
-pub(crate) fn summary(network: &Network) -> Value {
+pub(crate) fn summary(network: &Network) -> wire::Network {
     let spec = &network.spec;
-    let mut out = json!({
-        "Name": spec.name,
-        "Id": network.id.to_string(),
-        "Created": rfc3339(network.meta.created_at),
-        "Scope": "swarm",
-        "Driver": "overlay",
-        "EnableIPv4": true,
-        "EnableIPv6": network.subnets.ipv6.is_some(),
-        "IPAM": { "Driver": "default", "Options": null, "Config": ipam(&network.subnets) },
-        "Internal": spec.internal,
-        "Attachable": spec.attachable,
-        "Ingress": spec.ingress,
-        "ConfigFrom": { "Network": "" },
-        "ConfigOnly": false,
-        "Containers": null,
-        "Options": spec.options,
-        "Labels": spec.labels,
-    });
+    let mut out = wire::Network {
+        name: spec.name.clone(),
+        id: network.id.to_string(),
+        created: rfc3339(network.meta.created_at),
+        scope: "swarm".into(),
+        driver: "overlay".into(),
+        enable_ipv4: true,
+        enable_ipv6: network.subnets.ipv6.is_some(),
+        ipam: wire::Ipam { driver: "default".into(), options: None, config: ipam(&network.subnets) },
+        internal: spec.internal,
+        attachable: spec.attachable,
+        ingress: spec.ingress,
+        options: spec.options.clone(),
+        labels: spec.labels.clone(),
+        ..wire::Network::default()
+    };
     if let Some(local) = &spec.local {
-        let pools = local.pools.iter().map(|(pool, auxiliary)| {
-            let mut out = json!({ "Subnet": pool.subnet, "Gateway": pool.gateway, "IPRange": pool.ip_range, "AuxiliaryAddresses": auxiliary });
-            out.as_object_mut().into_iter().for_each(|all| all.retain(|_, it| !it.is_null()));
-            out
-        });
-        out["IPAM"]["Config"] = pools.collect();
-        out["Driver"] = json!(local.driver.as_str());
-        out["EnableIPv6"] = json!(local.ipv6 == Some(true));
-        out["ConfigFrom"]["Network"] = json!(local.config_from);
+        let pools = local.pools.iter();
+        out.ipam.config =
+            pools.map(|(it, reserved)| pool(it.subnet, it.ip_range, it.gateway, reserved)).collect();
+        out.driver = local.driver.as_str().into();
+        out.enable_ipv6 = local.ipv6 == Some(true);
+        out.config_from.network = local.config_from.clone();
     }
     out
 }
 
+/// Writes one subnet of a network.
+pub(super) fn pool(
+    subnet: IpNet,
+    range: Option<IpNet>,
+    gateway: Option<IpAddr>,
+    reserved: &BTreeMap<String, IpAddr>,
+) -> wire::IpamConfig {
+    wire::IpamConfig {
+        subnet: subnet.to_string(),
+        ip_range: text(range),
+        gateway: text(gateway),
+        auxiliary_addresses: reserved.iter().map(|(name, at)| (name.clone(), at.to_string())).collect(),
+    }
+}
+
+/// The API writes a missing address as empty text.
+pub(super) fn text(value: Option<impl ToString>) -> String {
+    value.map(|value| value.to_string()).unwrap_or_default()
+}
+
 /// How full the IPv4 subnet of an overlay is.
-pub(crate) fn status(view: &NetworkView) -> Value {
+pub(crate) fn status(view: &NetworkView) -> wire::NetworkStatus {
     let Subnets { ipv4, gateway, range, .. } = view.network.subnets;
     let ends = view.endpoints.iter().flat_map(|end| &end.endpoints);
     let ends = ends.filter(|end| end.network_id == view.network.id).map(|end| end.ipv4);
@@ -68,8 +85,8 @@ pub(crate) fn status(view: &NetworkView) -> Value {
         ends.chain(vips).chain([ipv4.network(), ipv4.broadcast(), gateway]).collect();
     let size = 1u64 << (32 - range.prefix_len());
     let available = size - used.iter().filter(|address| range.contains(*address)).count() as u64;
-    let usage = json!({ "IPsInUse": used.len(), "DynamicIPsAvailable": available });
-    json!({ "IPAM": { "Subnets": { ipv4.to_string(): usage } } })
+    let usage = wire::SubnetStatus { in_use: used.len() as u64, available };
+    wire::NetworkStatus { ipam: wire::IpamStatus { subnets: [(ipv4.to_string(), usage)].into() } }
 }
 
 /// The networks that a worker has containers or addresses in, as far as its own state tells.
@@ -100,87 +117,70 @@ pub(crate) fn views_of(state: &NetState) -> Vec<NetworkView> {
 }
 
 /// The subnets as they were given out.
-fn ipam(subnets: &Subnets) -> Value {
-    let mut first = json!({
-        "Subnet": subnets.ipv4.to_string(),
-        "Gateway": subnets.gateway.to_string(),
-    });
-    if subnets.range != subnets.ipv4 {
-        first["IPRange"] = json!(subnets.range.to_string());
-    }
-    let mut configs = vec![first];
-    if let (Some(subnet), Some(gateway)) = (subnets.ipv6, subnets.gateway_ipv6) {
-        configs.push(json!({ "Subnet": subnet.to_string(), "Gateway": gateway.to_string() }));
-    }
-    Value::Array(configs)
+pub(super) fn ipam(subnets: &Subnets) -> Vec<wire::IpamConfig> {
+    let (range, none) = ((subnets.range != subnets.ipv4).then_some(subnets.range), BTreeMap::new());
+    let ipv4 = pool(subnets.ipv4.into(), range.map(IpNet::V4), Some(subnets.gateway.into()), &none);
+    let ipv6 = subnets.ipv6.zip(subnets.gateway_ipv6);
+    let ipv6 = ipv6.map(|(subnet, gateway)| pool(subnet.into(), None, Some(gateway.into()), &none));
+    [ipv4].into_iter().chain(ipv6).collect()
 }
 
 /// Writes a network as its inspection shows it.
-pub(crate) fn inspect(view: &NetworkView, around: &Around<'_>) -> Value {
-    let mut out = summary(&view.network);
-    let mut containers: Map<String, Value> = around
-        .containers
-        .iter()
-        .map(|(id, name, end)| (id.to_string(), container(id, name, end)))
-        .collect();
+pub(crate) fn inspect(view: &NetworkView, around: &Around<'_>) -> wire::Network {
+    let mut containers: BTreeMap<_, _> = around.containers.iter().map(container).collect();
     if !containers.is_empty() && view.network.spec.local.is_none() {
         containers.insert(format!("lb-{}", view.network.spec.name), balancer(&view.network));
     }
-    out["Containers"] = containers.into();
-    out["Peers"] = peers(view, around);
-    if around.verbose {
-        out["Services"] = services(view, around);
+    wire::Network {
+        containers: Some(containers),
+        peers: Some(peers(view, around)),
+        services: around.verbose.then(|| services(view, around)),
+        ..summary(&view.network)
     }
-    out
 }
 
 /// Docker lists the endpoint that balances a node's connections among the containers. Here that is the gateway.
-fn balancer(network: &Network) -> Value {
+fn balancer(network: &Network) -> wire::NetworkContainer {
     let Subnets { ipv4, gateway, ipv6, gateway_ipv6, .. } = network.subnets;
     let ipv6 =
         gateway_ipv6.zip(ipv6).map(|(address, net)| format!("{address}/{}", net.prefix_len()));
-    json!({
-        "Name": format!("{}-endpoint", network.spec.name),
-        "EndpointID": endpoint_id("lb", &network.id.to_string()),
-        "MacAddress": CONTAINER_ROUTER_MAC.map(|byte| format!("{byte:02x}")).join(":"),
-        "IPv4Address": format!("{gateway}/{}", ipv4.prefix_len()),
-        "IPv6Address": ipv6.unwrap_or_default(),
-    })
+    wire::NetworkContainer {
+        name: format!("{}-endpoint", network.spec.name),
+        endpoint_id: endpoint_id("lb", &network.id.to_string()),
+        mac_address: CONTAINER_ROUTER_MAC.map(|byte| format!("{byte:02x}")).join(":"),
+        ipv4_address: format!("{gateway}/{}", ipv4.prefix_len()),
+        ipv6_address: text(ipv6),
+    }
 }
 
-pub(super) fn container(id: &ContainerId, name: &str, end: &ShownEndpoint) -> Value {
-    let ipv4 = end.address.map(|a| format!("{a}/{}", end.prefix_len));
-    let ipv6 = end.ipv6.map(|a| format!("{a}/{}", end.ipv6_prefix_len));
-    json!({
-        "Name": name,
-        "EndpointID": endpoint_id(&id.to_string(), &end.network_id),
-        "MacAddress": end.mac,
-        "IPv4Address": ipv4.unwrap_or_default(),
-        "IPv6Address": ipv6.unwrap_or_default(),
-    })
+/// Writes one entry of `Containers`.
+pub(super) fn container(
+    (id, name, end): &(ContainerId, String, ShownEndpoint),
+) -> (String, wire::NetworkContainer) {
+    let container = wire::NetworkContainer {
+        name: name.clone(),
+        endpoint_id: endpoint_id(&id.to_string(), &end.network_id),
+        mac_address: end.mac.clone(),
+        ipv4_address: text(end.address.map(|address| format!("{address}/{}", end.prefix_len))),
+        ipv6_address: text(end.ipv6.map(|address| format!("{address}/{}", end.ipv6_prefix_len))),
+    };
+    (id.to_string(), container)
 }
 
 /// The nodes that have addresses of the network; with `verbose` the blocks that they lease too.
-fn peers(view: &NetworkView, around: &Around<'_>) -> Value {
-    let leases = view.leases.iter();
-    leases
-        .filter_map(|lease| {
-            let mut of_node = around.nodes.iter();
-            let known = of_node.find(|known| known.node.id == lease.node_id)?;
-            let mut peer = json!({ "Name": known.node.display_name(), "IP": address(known) });
-            if around.verbose {
-                peer["Blocks"] = blocks(lease, &view.network.subnets);
-            }
-            Some(peer)
-        })
-        .collect()
+fn peers(view: &NetworkView, around: &Around<'_>) -> Vec<wire::Peer> {
+    let peer = |lease: &AddressLease| {
+        let known = around.nodes.iter().find(|known| known.node.id == lease.node_id)?;
+        let blocks = around.verbose.then(|| blocks(lease, &view.network.subnets));
+        Some(wire::Peer { name: known.node.display_name().to_string(), ip: address(known), blocks })
+    };
+    view.leases.iter().filter_map(peer).collect()
 }
 
 /// The blocks of a lease in both families.
-fn blocks(lease: &AddressLease, subnets: &Subnets) -> Value {
+fn blocks(lease: &AddressLease, subnets: &Subnets) -> Vec<String> {
     let ipv4 = lease.blocks.iter().map(ToString::to_string);
-    let ipv6 = lease.blocks.iter();
-    let ipv6 = ipv6.filter_map(|block| subnets.ipv6_block(*block));
+    let ipv6 = lease.blocks.iter().filter_map(|block| subnets.ipv6_block(*block));
     ipv4.chain(ipv6.map(|block| block.to_string())).collect()
 }
 
@@ -190,51 +190,41 @@ fn address(known: &NodeView) -> String {
 }
 
 /// Services by name with their tasks; containers that no service owns stand under the empty name, as in Docker.
-fn services(view: &NetworkView, around: &Around<'_>) -> Value {
-    let mut out = Map::new();
-    for (id, name, vip) in &view.services {
-        let ends = view
-            .endpoints
-            .iter()
-            .filter(|end| end.service.is_some_and(|(service_id, _)| service_id == *id));
-        let ports = around.ports.get(id).into_iter().flatten();
-        let entry = json!({
-            "VIP": vip.map(|vip| vip.ipv4.to_string()).unwrap_or_default(),
-            "Ports": ports.filter(|p| p.mode == PublishMode::Ingress).map(port).collect::<Vec<_>>(),
-            "LocalLBIndex": 0,
-            "Tasks": ends.map(|end| member(view.network.id, end, around.nodes)).collect::<Vec<_>>(),
-        });
-        out.insert(name.clone(), entry);
-    }
-    let alone: Vec<Value> = view
-        .endpoints
-        .iter()
-        .filter(|end| end.service.is_none())
-        .map(|end| member(view.network.id, end, around.nodes))
-        .collect();
-    if !alone.is_empty() {
-        let entry = json!({ "VIP": "<nil>", "Ports": [], "LocalLBIndex": 0, "Tasks": alone });
-        out.insert(String::new(), entry);
-    }
-    out.into()
+fn services(view: &NetworkView, around: &Around<'_>) -> BTreeMap<String, wire::NetworkService> {
+    let entry = |owner: Option<ServiceId>, vip: String| {
+        let ends = view.endpoints.iter().filter(|end| end.service.map(|(id, _)| id) == owner);
+        let ports = owner.and_then(|id| around.ports.get(&id)).into_iter().flatten();
+        wire::NetworkService {
+            vip,
+            ports: ports.filter(|it| it.mode == PublishMode::Ingress).map(port).collect(),
+            local_lb_index: 0,
+            tasks: ends.map(|end| member(view.network.id, end, around.nodes)).collect(),
+        }
+    };
+    let alone = Some(entry(None, "<nil>".into())).filter(|alone| !alone.tasks.is_empty());
+    let services = view.services.iter();
+    services
+        .map(|(id, name, vip)| (name.clone(), entry(Some(*id), text(vip.map(|vip| vip.ipv4)))))
+        .chain(alone.map(|alone| (String::new(), alone)))
+        .collect()
 }
 
 fn port(port: &PortConfig) -> String {
     format!("Target: {}, Publish: {}", port.target, port.published)
 }
 
-fn member(network: NetworkId, end: &NetEndpoint, nodes: &[NodeView]) -> Value {
+fn member(network: NetworkId, end: &NetEndpoint, nodes: &[NodeView]) -> wire::NetworkTask {
     let (name, owner) = match end.id {
         EndpointId::Task(id) => (format!("{}.{id}", end.name), id.to_string()),
         EndpointId::Container(id) => (end.name.clone(), id.to_string()),
     };
     let place = end.endpoints.iter().find(|end| end.network_id == network);
-    json!({
-        "Name": name,
-        "EndpointID": endpoint_id(&owner, &network.to_string()),
-        "EndpointIP": place.map(|end| end.ipv4.to_string()).unwrap_or_default(),
-        "Info": { "Host IP": host(nodes, end.node_id) },
-    })
+    wire::NetworkTask {
+        name,
+        endpoint_id: endpoint_id(&owner, &network.to_string()),
+        endpoint_ip: text(place.map(|end| end.ipv4)),
+        info: [("Host IP".to_owned(), host(nodes, end.node_id))].into(),
+    }
 }
 
 fn host(nodes: &[NodeView], id: NodeId) -> String {

@@ -1,5 +1,7 @@
 //! Files in and out of containers, as tar streams.
 
+use shoal_wire::docker::container as wire;
+use shoal_wire::go::non_empty;
 use crate::convert::image_in::body_reader;
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
@@ -13,7 +15,6 @@ use axum::response::IntoResponse;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::{HeaderName, HeaderValue, StatusCode};
-use serde_json::json;
 use shoal_engine::{ArchivePutOptions, PathStat};
 
 const PATH_STAT: HeaderName = HeaderName::from_static("x-docker-container-path-stat");
@@ -48,8 +49,8 @@ async fn export(State(api): State<Api>, Path(id): Path<String>) -> ApiResult {
 
 async fn changes(State(api): State<Api>, Path(id): Path<String>) -> ApiResult {
     let changes = api.engine.diff(&id).await?;
-    let rows = changes.iter().map(|(path, change)| json!({ "Path": path, "Kind": *change as u8 }));
-    Ok(Json((!changes.is_empty()).then(|| rows.collect::<Vec<_>>())).into_response())
+    let rows = changes.into_iter().map(|(path, change)| wire::Change { path, kind: change as u8 });
+    Ok(Json(non_empty(Vec::from_iter(rows))).into_response())
 }
 
 async fn archive_put(
@@ -67,14 +68,14 @@ async fn archive_put(
 }
 
 fn stat_header(stat: &PathStat) -> ApiResult<HeaderValue> {
-    let text = json!({
-        "name": stat.name,
-        "size": stat.size,
-        "mode": go_mode(stat.mode),
-        "mtime": crate::time::rfc3339(stat.modified),
-        "linkTarget": stat.link_target,
-    });
-    HeaderValue::from_str(&STANDARD.encode(text.to_string()))
+    let stat = wire::PathStat {
+        name: stat.name.clone(),
+        size: stat.size,
+        mode: go_mode(stat.mode),
+        mtime: crate::time::rfc3339(stat.modified),
+        link_target: stat.link_target.clone(),
+    };
+    HeaderValue::from_str(&STANDARD.encode(crate::stream::to_json(&stat)))
         .map_err(|err| ApiError::internal(format!("failed to encode the path's metadata: {err}")))
 }
 

@@ -1,5 +1,8 @@
 //! The classic build API, and the build cache. Programs parse these lines, so they keep Docker's wording.
 
+use shoal_wire::docker::progress::{self as wire, Aux, Message};
+use shoal_wire::docker::usage::{CacheRecord, PruneReport, Pruned};
+use shoal_wire::go::non_empty;
 use crate::buildkit::export::export;
 use crate::buildkit::job::{Job, Order};
 use crate::buildkit::progress::raw_json;
@@ -24,7 +27,7 @@ use base64::engine::general_purpose::STANDARD;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use futures_util::{FutureExt as _, TryFutureExt as _};
-use serde_json::{Value, json};
+use serde_json::Value;
 use shoal_build::{
     Archive, Build, BuildError, BuildOptions, CacheUsage, Context, ContextSource, Progress,
     PruneOptions, StepEvent,
@@ -133,7 +136,7 @@ async fn source(
     })
 }
 
-fn answer(lines: BoxStream<'static, Value>) -> Response {
+fn answer(lines: BoxStream<'static, Message>) -> Response {
     let lines = lines.map(|line| Ok::<_, Infallible>(json_line(&line)));
     ([(http::header::CONTENT_TYPE, "application/json")], Body::from_stream(lines)).into_response()
 }
@@ -141,7 +144,7 @@ fn answer(lines: BoxStream<'static, Value>) -> Response {
 /// A message, and the code that Docker's client exits with.
 type Failure = (String, i32);
 /// The lines of a build's progress, and the id of its image.
-type Running = (BoxStream<'static, Value>, JoinHandle<Result<Digest, Failure>>);
+type Running = (BoxStream<'static, Message>, JoinHandle<Result<Digest, Failure>>);
 
 fn failure(err: BuildError) -> Failure {
     (chain(&err), err.exit_code().unwrap_or(1))
@@ -185,7 +188,7 @@ impl Work {
         let mut shown = 0;
         let steps = stream::poll_fn(move |cx| progress.poll_recv(cx));
         let lines = move |event| match is_structured {
-            true => vec![step_object(event)],
+            true => Vec::from_iter(step_message(event)),
             false => step_lines(event, &mut shown),
         };
         (steps.map(lines).flat_map(stream::iter).boxed(), work)
@@ -200,8 +203,8 @@ impl Work {
         let Self { api, job, session } = self;
         api.buildkit.jobs.insert(&job.id, Arc::clone(&job))?;
         let trace = move |update: Encoded| match is_json {
-            true => json!({ "rawjson": raw_json(&update).unwrap_or_default() }),
-            false => json!({ "id": "moby.buildkit.trace", "aux": STANDARD.encode(update) }),
+            true => Message { rawjson: raw_json(&update).ok(), ..Message::default() },
+            false => Message { id: "moby.buildkit.trace".into(), ..Message::aux(Aux::Other(STANDARD.encode(update).into())) },
         };
         let steps = job.updates().map(trace).boxed();
         let work = shoal_spawn::spawn(async move {
@@ -243,21 +246,21 @@ async fn cancel(State(api): State<Api>, params: Params) -> ApiResult<()> {
     Ok(())
 }
 
-async fn check_lines(api: &Api, build: &Build) -> Result<Vec<Value>, BuildError> {
+async fn check_lines(api: &Api, build: &Build) -> Result<Vec<Message>, BuildError> {
     let (findings, (name, text)) = (api.builder.check(build, true).await?, build.dockerfile());
     let verdict = match findings.len() {
         0 => "no warnings found.".to_owned(),
         1 => "1 warning has been found!".to_owned(),
         count => format!("{count} warnings have been found!"),
     };
-    let mut lines = vec![text_line(format!("Check complete, {verdict}\n"))];
-    lines.extend(findings.iter().map(|finding| text_line(finding.report(name, text))));
-    lines.push(json!({ "aux": { "Warnings": findings.len() } }));
+    let mut lines = vec![Message::stream(format!("Check complete, {verdict}\n"))];
+    lines.extend(findings.iter().map(|finding| Message::stream(finding.report(name, text))));
+    lines.push(Message::aux(Aux::Checked { warnings: findings.len() }));
     Ok(lines)
 }
 
 /// `--call=targets` and `--call=outline` as tables.
-fn description_lines(report: &Value) -> Vec<Value> {
+fn description_lines(report: &Value) -> Vec<Message> {
     let cell = |row: &Value, key: &str| match (&row[key], key == "name" && row["default"] == true) {
         (Value::String(text), true) => format!("{text} (default)").trim_start().to_owned(),
         (Value::String(text), false) => text.clone(),
@@ -266,7 +269,7 @@ fn description_lines(report: &Value) -> Vec<Value> {
     };
     let line = |cells: Vec<String>| {
         let padded: Vec<_> = cells.iter().map(|text| format!("{text:<23}")).collect();
-        text_line(format!("{}\n", padded.join(" ").trim_end()))
+        Message::stream(format!("{}\n", padded.join(" ").trim_end()))
     };
     let mut lines = Vec::new();
     for (list, title, keys) in [
@@ -281,45 +284,40 @@ fn description_lines(report: &Value) -> Vec<Value> {
             lines.push(line(keys.split(',').map(|key| cell(row, key)).collect()));
         }
     }
-    lines.push(json!({ "aux": { "Warnings": 0 } }));
+    lines.push(Message::aux(Aux::Checked { warnings: 0 }));
     lines
 }
 
-fn step_object(Progress { step, event }: Progress) -> Value {
-    let (kind, mut object) = match event {
-        StepEvent::Started { of, instruction } => {
-            ("started", json!({ "of": of, "text": instruction }))
+/// The message for a client that draws the steps itself, if it shows this event.
+fn step_message(Progress { step, event }: Progress) -> Option<Message> {
+    let mut message = Message::default();
+    let event = match event {
+        StepEvent::Started { of, instruction } => wire::StepEvent::Started { of, instruction },
+        StepEvent::Trigger(text) => wire::StepEvent::Output(format!("ONBUILD {text}\n")),
+        StepEvent::Pull(event) => {
+            message = image_out::progress(&event);
+            wire::StepEvent::Pull
         }
-        StepEvent::Trigger(text) => ("output", json!({ "text": format!("ONBUILD {text}\n") })),
-        StepEvent::Pull(event) => ("pull", image_out::progress(&event)),
-        StepEvent::Platform(platform) => ("platform", json!({ "text": platform.to_string() })),
-        StepEvent::Cached => ("cached", json!({})),
-        StepEvent::Running(id) => ("running", json!({ "text": id.to_string() })),
-        StepEvent::Output(chunk) => {
-            ("output", json!({ "text": String::from_utf8_lossy(&chunk.bytes) }))
-        }
-        StepEvent::Removed(id) => ("removed", json!({ "text": id.to_string() })),
-        StepEvent::Warning(text) => ("warning", json!({ "text": text })),
-        StepEvent::StageFinished(id) => ("stage", json!({ "text": id })),
-        StepEvent::Finished(id) => ("finished", json!({ "text": id })),
+        StepEvent::Platform(platform) => wire::StepEvent::Platform(platform.to_string()),
+        StepEvent::Cached => wire::StepEvent::Cached,
+        StepEvent::Running(_) => wire::StepEvent::Running,
+        StepEvent::Output(chunk) => wire::StepEvent::Output(String::from_utf8_lossy(&chunk.bytes).into()),
+        StepEvent::Warning(text) => wire::StepEvent::Warning(text),
+        StepEvent::Finished(_) => wire::StepEvent::Finished,
+        StepEvent::Removed(_) | StepEvent::StageFinished(_) => return None,
     };
-    (object["step"], object["event"]) = (step.into(), kind.into());
-    object
-}
-
-fn text_line(text: String) -> Value {
-    json!({ "stream": text })
+    Some(Message { step: Some((step, event)), ..message })
 }
 
 /// `shown` is the step of the previous line.
-fn step_lines(Progress { step, event }: Progress, shown: &mut usize) -> Vec<Value> {
+fn step_lines(Progress { step, event }: Progress, shown: &mut usize) -> Vec<Message> {
     let resumed =
         std::mem::replace(shown, step) != step && !matches!(event, StepEvent::Started { .. });
-    let mut lines = Vec::from_iter(resumed.then(|| text_line(format!("[step {step}]\n"))));
+    let mut lines = Vec::from_iter(resumed.then(|| Message::stream(format!("[step {step}]\n"))));
     let text = match event {
         StepEvent::Pull(event) => return [lines, vec![image_out::progress(&event)]].concat(),
-        StepEvent::StageFinished(id) => return vec![json!({ "aux": { "ID": id } })],
-        StepEvent::Platform(platform) => return vec![text_line(format!("Platform {platform}\n"))],
+        StepEvent::StageFinished(id) => return vec![Message::aux(Aux::Built { id: id.to_string() })],
+        StepEvent::Platform(platform) => return vec![Message::stream(format!("Platform {platform}\n"))],
         StepEvent::Started { of, instruction } => format!("Step {step}/{of} : {instruction}\n"),
         StepEvent::Trigger(instruction) => format!("# Executing build trigger: {instruction}\n"),
         StepEvent::Cached => " ---> Using cache\n".to_owned(),
@@ -334,25 +332,25 @@ fn step_lines(Progress { step, event }: Progress, shown: &mut usize) -> Vec<Valu
             (StdStream::Stderr, text) => format!("\x1b[91m{text}\x1b[0m"),
         },
     };
-    lines.push(text_line(text));
+    lines.push(Message::stream(text));
     lines
 }
 
-fn error_lines((message, code): Failure) -> Vec<Value> {
-    vec![json!({ "errorDetail": { "message": message, "code": code }, "error": message })]
+fn error_lines((message, code): Failure) -> Vec<Message> {
+    vec![Message::error(message, code)]
 }
 
-fn last_lines(id: &Digest, names: &[Reference], params: &Params) -> Vec<Value> {
+fn last_lines(id: &Digest, names: &[Reference], params: &Params) -> Vec<Message> {
     if params.flag("q") {
-        return vec![text_line(format!("{id}\n"))];
+        return vec![Message::stream(format!("{id}\n"))];
     }
-    let mut result = json!({ "aux": { "ID": id } });
+    let mut result = Message::aux(Aux::Built { id: id.to_string() });
     if params.get("version") == Some("2") {
-        result["id"] = "moby.image.id".into();
+        result.id = "moby.image.id".into();
     }
     let tagged =
-        names.iter().map(|name| text_line(format!("Successfully tagged {}\n", name.familiar())));
-    [result, text_line(format!("Successfully built {}\n", id.short()))]
+        names.iter().map(|name| Message::stream(format!("Successfully tagged {}\n", name.familiar())));
+    [result, Message::stream(format!("Successfully built {}\n", id.short()))]
         .into_iter()
         .chain(tagged)
         .collect()
@@ -360,9 +358,8 @@ fn last_lines(id: &Digest, names: &[Reference], params: &Params) -> Vec<Value> {
 
 async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
     let removed = prune_cache(&api, &params).await?;
-    let ids = (!removed.is_empty())
-        .then(|| removed.iter().map(|entry| entry.id.short()).collect::<Value>());
-    Ok(Json(json!({ "CachesDeleted": ids, "SpaceReclaimed": own_bytes(&removed) })).into_response())
+    let deleted = Pruned::Caches(non_empty(removed.iter().map(|entry| entry.id.short()).collect()));
+    Ok(Json(PruneReport { deleted, space_reclaimed: Some(own_bytes(&removed)) }).into_response())
 }
 
 /// Returns the removed entries.
@@ -430,16 +427,16 @@ pub(super) fn cache_type(entry: &CacheUsage) -> &'static str {
 }
 
 /// One row of `system df`.
-pub(super) fn cache_row(entry: &CacheUsage) -> Value {
-    json!({
-        "ID": entry.id.short(),
-        "Type": cache_type(entry),
-        "Description": entry.description,
-        "InUse": entry.in_use,
-        "Shared": entry.shared,
-        "Size": entry.bytes,
-        "CreatedAt": rfc3339(entry.created),
-        "LastUsedAt": rfc3339(entry.used),
-        "UsageCount": entry.uses,
-    })
+pub(super) fn cache_row(entry: &CacheUsage) -> CacheRecord {
+    CacheRecord {
+        id: entry.id.short(),
+        kind: cache_type(entry).into(),
+        description: entry.description.clone(),
+        in_use: entry.in_use,
+        shared: entry.shared,
+        size: entry.bytes.cast_signed(),
+        created_at: rfc3339(entry.created),
+        last_used_at: rfc3339(entry.used),
+        usage_count: entry.uses,
+    }
 }

@@ -1,12 +1,14 @@
 //! Container input and output.
 
-use crate::convert::common::console_size;
-use crate::convert::{container_in, container_out};
+use crate::body::Body;
+use shoal_wire::docker::container::IdResponse;
+use shoal_wire::docker::exec::{ExecCreate, ExecStart};
+use crate::convert::{container_in, container_out, host_in};
 use crate::error::{ApiError, ApiResult};
 use crate::feed::Feed;
 use crate::hijack::{Client, DetachKeys};
 use crate::json::Json;
-use crate::request::{JsonBody, Params};
+use crate::request::Params;
 use crate::routing::{get, post};
 use crate::state::Api;
 use crate::stream::output_type;
@@ -15,7 +17,6 @@ use axum::extract::{FromRequest, Path, Request, State};
 use axum::response::IntoResponse;
 use futures_util::FutureExt as _;
 use http::StatusCode;
-use serde_json::json;
 use shoal_engine::{
     AttachOptions, AttachStreams, EngineError, LogOptions, Output, OutputChunk, StdStream,
 };
@@ -85,11 +86,11 @@ async fn logs(State(api): State<Api>, Path(id): Path<String>, params: Params) ->
 async fn exec_create(
     State(api): State<Api>,
     Path(id): Path<String>,
-    JsonBody(body): JsonBody,
+    Body(body, at): Body<ExecCreate>,
 ) -> ApiResult {
-    let config = container_in::exec_config(body)?;
+    let config = container_in::exec_config(body, &at)?;
     let exec_id = api.engine.exec_create(&id, config).await?;
-    Ok((StatusCode::CREATED, Json(json!({ "Id": exec_id }))).into_response())
+    Ok((StatusCode::CREATED, Json(IdResponse { id: exec_id })).into_response())
 }
 
 async fn exec_start(
@@ -101,12 +102,9 @@ async fn exec_start(
         .headers()
         .contains_key(http::header::UPGRADE)
         .then(|| hyper::upgrade::on(&mut request));
-    let JsonBody(mut body) = JsonBody::from_request(request, &()).await?;
-    let detach = body.bool("Detach")?;
-    // The terminal was chosen when the exec was made. This only says whether the client expects frames.
-    let raw = body.bool("Tty")?;
-    let size = console_size(&mut body)?;
-    body.done()?;
+    let Body(body, at) = Body::<ExecStart>::from_request(request, &()).await?;
+    let (detach, raw) = (body.detach, body.tty);
+    let size = host_in::console_size(body.console_size, &at)?;
     let exec = api.engine.exec_inspect(&id).await?;
     let keys = Some(exec.config.detach_keys.as_str()).filter(|keys| !keys.is_empty());
     let keys = DetachKeys::parse(keys)?.if_terminal(exec.config.tty);

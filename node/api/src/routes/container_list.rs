@@ -1,31 +1,22 @@
-//! The list of containers. Dashboards ask for it every second, so a row is written once for each state of its container.
+//! The list of containers.
 
+use crate::json::Json;
 use crate::convert::container_out;
 use crate::error::ApiResult;
 use crate::request::Params;
 use crate::routing::get;
 use crate::state::Api;
-use crate::stream::JSON;
-use crate::version::ApiVersion;
 use axum::Router;
 use axum::extract::State;
 use axum::response::IntoResponse;
-use serde_json::{Value, json};
-use shoal_engine::{ContainerInfo, LIST_FILTER_KEYS, ListFilter};
-use shoal_model::{ContainerId, Timestamp};
+use shoal_engine::{LIST_FILTER_KEYS, ListFilter};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-
-/// The fields of a row that change while the container stays as it is.
-const CHANGING: [&str; 3] = ["Names", "Image", "Status"];
 
 pub(super) fn routes() -> Router<Api> {
-    let rows = Arc::new(Rows::default());
-    let list = move |State(api): State<Api>, params: Params| list(api, params, Arc::clone(&rows));
     Router::new().route("/containers/json", get(list))
 }
 
-async fn list(api: Api, params: Params, rows: Arc<Rows>) -> ApiResult {
+async fn list(State(api): State<Api>, params: Params) -> ApiResult {
     let filter = ListFilter {
         all: params.flag("all"),
         limit: params
@@ -36,62 +27,22 @@ async fn list(api: Api, params: Params, rows: Arc<Rows>) -> ApiResult {
     let (with_size, now) = (params.flag("size"), crate::time::now());
     let infos = api.engine.list_shared(filter).await?;
     let links = api.engine.link_names().await?;
-    rows.lock().retain(|_, row| row.of.strong_count() > 0);
-    let (mut body, mut image_ids) = (String::from("["), BTreeMap::new());
+    let (mut rows, mut image_ids) = (Vec::with_capacity(infos.len()), BTreeMap::new());
     for info in &infos {
         let name = &info.config.image;
         let image_id = image_ids.entry(name).or_insert_with(|| {
             api.engine.image_inspect(name).ok().map(|image| image.id.to_string())
         });
+        let mut row = container_out::summary(info, now, params.version);
         // A name that has moved on to another image would mislead.
-        let image = if image_id.as_ref() == Some(&info.image_id) { name } else { &info.image_id };
-        let mut names = vec![format!("/{}", info.name)];
-        names.extend(links.iter().filter(|(id, _)| *id == info.id).map(|(_, name)| name.clone()));
-        let mut changing =
-            json!({ "Names": names, "Image": image, "Status": info.status_text(now) });
+        if image_id.as_ref() != Some(&info.image_id) {
+            row.image = info.image_id.clone();
+        }
+        row.names.extend(links.iter().filter(|(id, _)| *id == info.id).map(|it| it.1.clone()));
         if with_size {
-            super::usage::put_size(&api, &mut changing, info).await?;
+            (row.size_rw, row.size_root_fs) = Some(super::usage::sizes(&api, info).await?).unzip();
         }
-        body.push_str(if body.len() > 1 { "," } else { "" });
-        rows.write(&mut body, info, params.version, &changing);
+        rows.push(row);
     }
-    Ok(([(http::header::CONTENT_TYPE, JSON)], body + "]\n").into_response())
-}
-
-/// At most one row for each container and version of the API.
-#[derive(Default)]
-struct Rows(Mutex<BTreeMap<(ContainerId, u32), Row>>);
-
-#[derive(Default)]
-struct Row {
-    /// The engine replaces this value whenever the container changes.
-    of: Weak<ContainerInfo>,
-    /// A JSON object without the [`CHANGING`] fields.
-    text: String,
-}
-
-impl Rows {
-    /// Appends one object with the fields of the row and of `changing`.
-    fn write(
-        &self,
-        body: &mut String,
-        info: &Arc<ContainerInfo>,
-        version: ApiVersion,
-        changing: &Value,
-    ) {
-        let mut rows = self.lock();
-        let row = rows.entry((info.id, version.0)).or_default();
-        if row.of.as_ptr() != Arc::as_ptr(info) {
-            let mut summary = container_out::summary(info, Timestamp::default(), version);
-            if let Value::Object(fields) = &mut summary {
-                fields.retain(|name, _| !CHANGING.contains(&name.as_str()));
-            }
-            *row = Row { of: Arc::downgrade(info), text: summary.to_string() };
-        }
-        body.extend([&row.text[..row.text.len() - 1], ",", &changing.to_string()[1..]]);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<(ContainerId, u32), Row>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+    Ok(Json(rows).into_response())
 }

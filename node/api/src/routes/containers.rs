@@ -1,18 +1,23 @@
 //! Containers: their life.
 
+use crate::body::Body;
+use shoal_wire::docker::container::{ContainerConfig, ContainerCreated};
+use shoal_wire::docker::host::HostConfig;
+use shoal_wire::docker::usage::{PruneReport, Pruned};
+use shoal_wire::docker::value::Updated;
+use shoal_wire::go::non_empty;
 use crate::convert::{container_in, container_out};
 use crate::error::{ApiError, ApiResult};
 use crate::feed::{Feed, Wait};
 use crate::json::Json;
-use crate::request::{Filters, JsonBody, Params};
+use crate::request::{Filters, Params};
 use crate::routing::{delete, get, post};
 use crate::state::Api;
 use axum::Router;
 use axum::extract::{Path, State};
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use futures_util::FutureExt;
 use http::{HeaderMap, StatusCode};
-use serde_json::json;
 use shoal_engine::{RemoveOptions, TerminalSize, WaitCondition};
 use shoal_model::spec::Platform;
 use std::num::IntErrorKind;
@@ -44,18 +49,15 @@ pub(super) fn routes() -> Router<Api> {
         .route("/containers/{id}/update", post(update))
 }
 
-async fn create(State(api): State<Api>, params: Params, JsonBody(body): JsonBody) -> ApiResult {
-    if body.is_absent() {
-        return Err(ApiError::bad_request("invalid JSON: EOF: the request has no body"));
-    }
-    let warnings = body.warnings();
-    let config = container_in::container_config(body)?;
-    let mut warnings = warnings.take();
+async fn create(State(api): State<Api>, params: Params, Body(body, at): Body<Option<ContainerConfig>>) -> ApiResult {
+    let body = body.ok_or_else(|| ApiError::bad_request("invalid JSON: EOF: the request has no body"))?;
+    let config = container_in::container_config(body, &at)?;
+    let mut warnings = at.take_warnings();
     warnings.extend(check_platform(&api, &config.image, params.platform()?)?);
     let name = params.get("name").map(|name| name.trim_start_matches('/').to_owned());
     let created = api.engine.create(name, config).await?;
     warnings.extend(created.warnings);
-    let answer = json!({ "Id": created.id.to_string(), "Warnings": warnings });
+    let answer = ContainerCreated { id: created.id.to_string(), warnings };
     Ok((StatusCode::CREATED, Json(answer)).into_response())
 }
 
@@ -90,7 +92,7 @@ async fn inspect(State(api): State<Api>, Path(id): Path<String>, params: Params)
     }
     let mut out = container_out::inspect(&info, params.version);
     if params.flag("size") {
-        super::usage::put_size(&api, &mut out, &info).await?;
+        (out.size_rw, out.size_root_fs) = Some(super::usage::sizes(&api, &info).await?).unzip();
     }
     Ok(Json(out).into_response())
 }
@@ -210,13 +212,11 @@ async fn resize(State(api): State<Api>, Path(id): Path<String>, params: Params) 
 async fn update(
     State(api): State<Api>,
     Path(id): Path<String>,
-    JsonBody(body): JsonBody,
+    Body(body, at): Body<HostConfig>,
 ) -> ApiResult {
-    let warnings = body.warnings();
-    let update = container_in::container_update(body)?;
-    let warnings = [warnings.take(), api.engine.update(&id, update).await?].concat();
-    let warnings = Some(warnings).filter(|warnings| !warnings.is_empty());
-    Ok(Json(json!({ "Warnings": warnings })).into_response())
+    let update = container_in::container_update(body, &at)?;
+    let warnings = non_empty([at.take_warnings(), api.engine.update(&id, update).await?].concat());
+    Ok(Json(Updated { warnings }).into_response())
 }
 
 async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
@@ -226,10 +226,6 @@ async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
         filters.insert("until".to_owned(), vec![until.rfc3339()]);
     }
     let pruned = api.engine.prune_containers(filters).await?;
-    let answer = json!({
-        "ContainersDeleted": Some(pruned.removed).filter(|ids| !ids.is_empty()),
-        "SpaceReclaimed": pruned.reclaimed_bytes,
-    });
-    let response: Response = Json(answer).into_response();
-    Ok(response)
+    let deleted = Pruned::Containers(non_empty(pruned.removed));
+    Ok(Json(PruneReport { deleted, space_reclaimed: Some(pruned.reclaimed_bytes) }).into_response())
 }

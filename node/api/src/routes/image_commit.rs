@@ -1,18 +1,19 @@
 //! Images made of containers.
 
+use crate::body::{Body, Place};
+use shoal_wire::docker::container::{ContainerConfig, IdResponse};
 use crate::convert::image_out::{SETTINGS, is_set};
 use crate::convert::{common, container_out, image_in};
 use crate::error::{ApiError, ApiResult};
-use crate::fields::Fields;
 use crate::json::Json;
-use crate::request::{JsonBody, Params};
+use crate::request::Params;
 use crate::routing::post;
 use crate::state::Api;
 use axum::Router;
 use axum::extract::State;
 use axum::response::IntoResponse;
 use http::StatusCode;
-use serde_json::json;
+use serde_json::{Map, to_value};
 use shoal_engine::Commit;
 use shoal_engine::image::dockerfile::Settings;
 
@@ -20,14 +21,15 @@ pub(super) fn routes() -> Router<Api> {
     Router::new().route("/commit", post(commit))
 }
 
-async fn commit(State(api): State<Api>, params: Params, JsonBody(body): JsonBody) -> ApiResult {
+async fn commit(State(api): State<Api>, params: Params, Body(body, at): Body<ContainerConfig>) -> ApiResult {
     let name = image_in::new_name(&params)?;
     let info = api.engine.inspect(&params.text("container")).await?;
-    let mut settings = Settings::new(&container_out::inspect(&info, params.version)["Config"]);
+    let config = to_value(container_out::config(&info, params.version)).unwrap_or_default();
+    let mut settings = Settings::new(&config);
     if let Ok(parent) = api.engine.image_store().resolve(&info.image_id) {
         settings.set("Shell", parent.json["config"]["Shell"].clone());
     }
-    merge(&mut settings, body)?;
+    merge(&mut settings, body, &at)?;
     let changes = image_in::changes(&params);
     let mut settings =
         shoal_spawn::spawn_blocking(move || settings.change(&changes).map(|()| settings))
@@ -43,37 +45,37 @@ async fn commit(State(api): State<Api>, params: Params, JsonBody(body): JsonBody
     let image = work
         .await
         .map_err(|err| ApiError::internal(format!("the commit was aborted: {err}")))??;
-    Ok((StatusCode::CREATED, Json(json!({ "Id": image.id.to_string() }))).into_response())
+    Ok((StatusCode::CREATED, Json(IdResponse { id: image.id.to_string() })).into_response())
 }
 
 /// The body is a container's configuration. Its other fields have no place in an image.
-fn merge(settings: &mut Settings, mut body: Fields) -> ApiResult<()> {
-    for key in ["User", "WorkingDir", "StopSignal"] {
-        let text = body.string(key)?;
+fn merge(settings: &mut Settings, body: ContainerConfig, at: &Place) -> ApiResult<()> {
+    for (key, text) in [("User", body.user), ("WorkingDir", body.working_dir), ("StopSignal", body.stop_signal)] {
         if !text.is_empty() {
             settings.set(key, text.into());
         }
     }
-    for key in ["Entrypoint", "Cmd", "Shell", "OnBuild"] {
-        if let Some(words) = body.command(key)? {
+    for (key, words) in [("Entrypoint", body.entrypoint), ("Cmd", body.cmd), ("Shell", body.shell), ("OnBuild", body.on_build.flatten())] {
+        if let Some(words) = words {
             if key == "Entrypoint" && !words.is_empty() {
                 settings.fields.remove("Cmd");
             }
             settings.set(key, words.into());
         }
     }
-    for key in ["ExposedPorts", "Volumes"] {
-        body.set(key)?.iter().for_each(|name| settings.insert(key, name, json!({})));
+    for (key, set) in [("ExposedPorts", body.exposed_ports), ("Volumes", body.volumes.unwrap_or_default())] {
+        set.keys().for_each(|name| settings.insert(key, name, Map::new().into()));
     }
-    for (name, value) in body.labels("Labels")? {
+    for (name, value) in body.labels {
         settings.insert("Labels", &name, value.into());
     }
-    for entry in body.strings("Env")? {
+    for entry in body.env.unwrap_or_default() {
         let (name, value) = entry.split_once('=').unwrap_or((&entry, ""));
         settings.set_variable(name, value);
     }
-    if let Some(check) = common::healthcheck(&mut body, "Healthcheck")? {
-        settings.set("Healthcheck", common::healthcheck_json(&check));
+    if let Some(check) = body.healthcheck {
+        let check = common::read_healthcheck(check, &at.field("Healthcheck"))?;
+        settings.set("Healthcheck", to_value(common::write_healthcheck(&check)).unwrap_or_default());
     }
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! Pushes, and the requests to a registry that Docker's API lacks.
 
+use shoal_wire::docker::progress::{Aux, Message};
 use crate::convert::image_in::{self, registry_auth, with_tag};
 use crate::convert::image_out;
 use crate::error::{ApiError, ApiResult, chain};
@@ -54,7 +55,7 @@ pub(super) fn push(api: &Api, name: &str, params: &Params, headers: &HeaderMap) 
         let result = result.map(|lines| stream::iter(lines.unwrap_or_default())).flatten_stream();
         stream::select(image_out::progress_lines(progress).map(Ok), work).chain(result).boxed()
     });
-    let lines = stream::iter([Ok(json!({ "status": first }))]).chain(stream::iter(failure));
+    let lines = stream::iter([Ok(Message::status(first))]).chain(stream::iter(failure));
     let until_failure = stream::unfold(Some(lines.chain(pushes).boxed()), async |rest| {
         let mut rest = rest?;
         let line = rest.next().await?;
@@ -85,19 +86,18 @@ fn tagged(api: &Api, name: &Reference) -> ApiResult<Vec<(Image, Reference)>> {
     Ok(found)
 }
 
-fn last_lines(target: &Reference, pushed: &Pushed) -> Vec<Value> {
-    let (tag, digest) = (target.tag().unwrap_or_default(), pushed.digest.to_string());
-    let size = &pushed.descriptor["size"];
-    let note = pushed.instead_of.as_ref().map(|index| {
-        json!({
-            "manifestPushedInsteadOfIndex": true,
-            "originalIndex": index,
-            "selectedManifest": pushed.descriptor,
-        })
+fn last_lines(target: &Reference, pushed: &Pushed) -> Vec<Message> {
+    let (tag, digest) = (target.tag().unwrap_or_default().to_owned(), pushed.digest.to_string());
+    let manifest = image_out::descriptor(pushed.descriptor.clone());
+    let size = manifest.size;
+    let status = Message::status(format!("{tag}: digest: {digest} size: {size}"));
+    let note = pushed.instead_of.clone().map(|index| Aux::PushedOnePlatform {
+        manifest_pushed_instead_of_index: true,
+        original_index: Box::new(image_out::descriptor(index)),
+        selected_manifest: Box::new(manifest),
     });
-    let aux = note.into_iter().chain([json!({ "Tag": tag, "Digest": digest, "Size": size })]);
-    let aux = aux.map(|aux| json!({ "progressDetail": {}, "aux": aux }));
-    let status = json!({ "status": format!("{tag}: digest: {digest} size: {size}") });
+    let aux = note.into_iter().chain([Aux::Pushed { tag, digest, size }]);
+    let aux = aux.map(|aux| Message { progress_detail: Some(Default::default()), ..Message::aux(aux) });
     [status].into_iter().chain(aux).collect()
 }
 

@@ -1,5 +1,7 @@
 //! Images on their way in and out: pull, import, load, save, and questions to registries.
 
+use shoal_wire::docker::image::SearchResult;
+use shoal_wire::docker::progress::Message;
 use crate::convert::image_in::{self, body_reader, registry_auth, with_tag};
 use crate::convert::image_out::{self, progress_lines};
 use crate::error::{ApiError, ApiResult, chain};
@@ -14,7 +16,6 @@ use axum::response::IntoResponse;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt};
 use http::{HeaderMap, StatusCode};
-use serde_json::{Value, json};
 use shoal_engine::EngineError;
 use shoal_engine::image::{
     Import, PROGRESS_EVENTS_MAX, ProgressSink, PullError, Reference, RegistryAuth, RequestError,
@@ -83,16 +84,14 @@ async fn search(State(api): State<Api>, params: Params, headers: HeaderMap) -> A
     found.retain(|row| {
         row.stars >= stars && official != Some(!row.is_official) && automated != Some(true)
     });
-    let rows = found.iter().map(|row| {
-        json!({
-            "name": row.name,
-            "description": row.description,
-            "star_count": row.stars,
-            "is_official": row.is_official,
-            "is_automated": false,
-        })
+    let rows = found.into_iter().map(|row| SearchResult {
+        name: row.name,
+        description: row.description,
+        star_count: row.stars,
+        is_official: row.is_official,
+        is_automated: false,
     });
-    Ok(Json(rows.collect::<Value>()).into_response())
+    Ok(Json(Vec::from_iter(rows)).into_response())
 }
 
 async fn save_many(State(api): State<Api>, params: Params) -> ApiResult {
@@ -159,9 +158,9 @@ async fn names_to_pull(
 
 /// Progress while the work goes on, then its result.
 fn with_result(
-    progress: BoxStream<'static, Value>,
-    work: impl Future<Output = Result<Vec<Value>, EngineError>> + Send + 'static,
-) -> impl Stream<Item = ApiResult<Value>> + Send {
+    progress: BoxStream<'static, Message>,
+    work: impl Future<Output = Result<Vec<Message>, EngineError>> + Send + 'static,
+) -> impl Stream<Item = ApiResult<Message>> + Send {
     // The work continues if the client leaves; otherwise a partial download would be lost.
     let work = shoal_spawn::spawn(work);
     let result = stream::once(work).flat_map(|joined| {
@@ -187,10 +186,10 @@ async fn load(State(api): State<Api>, params: Params, request: Request) -> ApiRe
         let mut lines = Vec::new();
         for loaded in engine.image_load(tar, platforms, sink).await? {
             for name in &loaded.names {
-                lines.push(json!({ "stream": format!("Loaded image: {}\n", name.familiar()) }));
+                lines.push(Message::stream(format!("Loaded image: {}\n", name.familiar())));
             }
             if loaded.names.is_empty() {
-                lines.push(json!({ "stream": format!("Loaded image ID: {}\n", loaded.image.id) }));
+                lines.push(Message::stream(format!("Loaded image ID: {}\n", loaded.image.id)));
             }
         }
         Ok(lines)
@@ -225,5 +224,5 @@ async fn import(api: &Api, source: &str, params: &Params, request: Request) -> A
         Box::new(StreamReader::new(file.body))
     };
     let image = api.engine.image_import(tar, import).await?;
-    Ok(json_lines(api, stream::iter([Ok(json!({ "status": image.id.to_string() }))])))
+    Ok(json_lines(api, stream::iter([Ok(Message::status(image.id.to_string()))])))
 }

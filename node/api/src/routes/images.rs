@@ -1,5 +1,8 @@
 //! The images of this node: list, inspect, tag, remove, prune.
 
+use shoal_wire::docker::image::{Descriptor, Manifest};
+use shoal_wire::docker::usage::{PruneReport, Pruned};
+use shoal_wire::go::non_empty;
 use super::image_transfer::save;
 use crate::convert::image_in::{check_platform, selected_platform, switch, with_tag};
 use crate::convert::image_out;
@@ -12,7 +15,6 @@ use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
 use http::{HeaderMap, Method, StatusCode};
-use serde_json::{Value, json};
 use shoal_engine::image::budget::Budget;
 use shoal_engine::image::tree::Glob;
 use shoal_engine::image::{Image, Reference, Removal, Removed};
@@ -53,7 +55,7 @@ async fn by_name(
             if params.version.since(48) && params.flag("manifests") {
                 let all =
                     api.engine.list(ListFilter { all: true, ..ListFilter::default() }).await?;
-                add_manifests(&api, &mut out, &image, &all);
+                (out.descriptor, out.manifests) = manifests(&api, &image, &all).unzip();
             }
             Ok(Json(out).into_response())
         }
@@ -110,10 +112,10 @@ async fn list(State(api): State<Api>, params: Params) -> ApiResult {
             let users = containers.iter().filter(|container| container.image_id == id).count();
             let mut row = image_out::summary(&image, users, params.version);
             if params.flag("shared-size") {
-                row["SharedSize"] = shared_bytes(&image, &images).into();
+                row.shared_size = shared_bytes(&image, &images).cast_signed();
             }
             if params.version.since(47) && params.flag("manifests") {
-                add_manifests(&api, &mut row, &image, &containers);
+                (row.descriptor, row.manifests) = manifests(&api, &image, &containers).unzip();
             }
             rows.push(row);
         }
@@ -122,14 +124,15 @@ async fn list(State(api): State<Api>, params: Params) -> ApiResult {
 }
 
 /// An image with a damaged manifest is still shown, so that it can be removed.
-fn add_manifests(api: &Api, out: &mut Value, image: &Image, containers: &[ContainerInfo]) {
+fn manifests(api: &Api, image: &Image, containers: &[ContainerInfo]) -> Option<(Descriptor, Vec<Manifest>)> {
     let id = image.id.to_string();
     let users = containers.iter().filter(|info| info.image_id == id);
     let users: Vec<_> = users.map(|info| info.id.to_string()).collect();
-    match api.engine.image_store().variants(image) {
-        Ok(variants) => image_out::add_manifests(out, image, &variants, &users),
-        Err(err) => tracing::warn!(image = id, %err, "the manifest of an image can't be read"),
-    }
+    let all = api.engine.image_store().variants(image).inspect_err(|err| {
+        tracing::warn!(image = id, %err, "the manifest of an image can't be read");
+    });
+    let all = all.ok()?;
+    Some((image_out::descriptor(all.descriptor()), image_out::manifests(image, &all, &users)))
 }
 
 /// The times between which the filters want an image to be created.
@@ -250,8 +253,8 @@ async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
     });
     let reclaimed: u64 = freed.sum();
     api.engine.tell_of_prune(shoal_engine::EventType::Image, reclaimed).await;
-    let deleted = if steps.is_empty() { Value::Null } else { image_out::removed(&steps) };
-    Ok(Json(json!({ "ImagesDeleted": deleted, "SpaceReclaimed": reclaimed })).into_response())
+    let deleted = Pruned::Images(non_empty(image_out::removed(&steps)));
+    Ok(Json(PruneReport { deleted, space_reclaimed: Some(reclaimed) }).into_response())
 }
 
 #[cfg(test)]

@@ -1,18 +1,21 @@
 //! Networks: the engine's own, and those of the cluster.
 
+use crate::body::Body;
+use shoal_wire::docker::network as wire;
+use shoal_wire::docker::usage::{PruneReport, Pruned};
+use shoal_wire::go::non_empty;
 use crate::cluster::{self, ask};
 use crate::convert::network_out::{self, Around};
 use crate::convert::{endpoint_in, local_network, network_in};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
-use crate::request::{Filters, JsonBody, Params, labels_allow_pruning, labels_match, passes};
+use crate::request::{Filters, Params, labels_allow_pruning, labels_match, passes};
 use crate::routing::{delete, get, post};
 use crate::state::Api;
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
 use http::StatusCode;
-use serde_json::{Value, json};
 use shoal_engine::info::NetworkInfo;
 use shoal_engine::{Driver, NamePatterns};
 use shoal_model::NetworkId;
@@ -52,11 +55,11 @@ async fn list(State(api): State<Api>, params: Params) -> ApiResult {
     }
     let mut local = api.engine.network_list().await?;
     local.retain(|info| dangling.is_none_or(|wanted| wanted == is_unused_here(info)));
-    let mut rows: Vec<Value> =
+    let mut rows: Vec<_> =
         local.iter().map(|info| local_network::summary(&info.network)).collect();
     for view in of_cluster(&api).await {
         // This node's instance of it has the same id.
-        rows.retain(|row| row["Id"] != view.network.id.to_string().as_str());
+        rows.retain(|row| row.id != view.network.id.to_string());
         if dangling.is_none() || dangling == Some(is_unused(&api, &view).await?) {
             rows.push(network_out::summary(&view.network));
         }
@@ -152,17 +155,14 @@ async fn is_unused(api: &Api, listed: &NetworkView) -> ApiResult<bool> {
     }
 }
 
-fn matches(row: &Value, filters: &Filters, names: &NamePatterns) -> bool {
-    let text = |field: &str| row[field].as_str().unwrap_or_default();
-    let kind = if network_in::BUILTIN.contains(&text("Name")) { "builtin" } else { "custom" };
-    let labels: BTreeMap<String, String> =
-        serde_json::from_value(row["Labels"].clone()).unwrap_or_default();
-    names.matches(text("Name"))
-        && passes(filters, "id", |value| text("Id").starts_with(value))
-        && passes(filters, "driver", |value| text("Driver") == value)
-        && passes(filters, "scope", |value| text("Scope") == value)
+fn matches(row: &wire::Network, filters: &Filters, names: &NamePatterns) -> bool {
+    let kind = if network_in::BUILTIN.contains(&row.name.as_str()) { "builtin" } else { "custom" };
+    names.matches(&row.name)
+        && passes(filters, "id", |value| row.id.starts_with(value))
+        && passes(filters, "driver", |value| row.driver == value)
+        && passes(filters, "scope", |value| row.scope == value)
         && passes(filters, "type", |value| kind == value)
-        && labels_match(&labels, filters.get("label"))
+        && labels_match(&row.labels, filters.get("label"))
 }
 
 async fn inspect(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
@@ -182,9 +182,8 @@ async fn inspect(State(api): State<Api>, Path(id): Path<String>, params: Params)
     }
     // Clients look a network up in this scope before they put its id into a service.
     if NodeNetwork::named(&id).is_some() {
-        let mut out = local_network::summary(&api.engine.network_inspect(&id).await?.network);
-        (out["Id"], out["Scope"]) = (json!(id), json!("swarm"));
-        return Ok(Json(out).into_response());
+        let local = local_network::summary(&api.engine.network_inspect(&id).await?.network);
+        return Ok(Json(wire::Network { id, scope: "swarm".into(), ..local }).into_response());
     }
     let view = cluster::network(&api, &id).await?;
     let network_id = view.network.id.to_string();
@@ -202,15 +201,14 @@ async fn inspect(State(api): State<Api>, Path(id): Path<String>, params: Params)
     }
     let mut out = network_out::inspect(&view, &around);
     if view.network.spec.local.is_none() && params.version.since(52) {
-        out["Status"] = network_out::status(&view);
+        out.status = Some(network_out::status(&view));
     }
     if view.network.spec.local.is_some()
         && let Some(info) = instance(&api, &network_id).await?
     {
-        let mut here = local_network::inspect(&info, params.version);
-        for name in ["Containers", "EnableIPv6", "IPAM", "Options"] {
-            out[name] = here[name].take();
-        }
+        let wire::Network { containers, enable_ipv6, ipam, options, .. } =
+            local_network::inspect(&info, params.version);
+        out = wire::Network { containers, enable_ipv6, ipam, options, ..out };
     }
     Ok(Json(out).into_response())
 }
@@ -219,11 +217,10 @@ fn not_found(name: &str) -> ApiError {
     ApiError::not_found(format!("network {name} not found"))
 }
 
-async fn create(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult {
-    let warnings = body.warnings();
-    let (id, warning) = match local_network::driver(&mut body)? {
-        Driver::Overlay => create_in_cluster(&api, network_in::network_spec(body)?).await?,
-        driver => match local_network::request(driver, body)? {
+async fn create(State(api): State<Api>, Body(body, at): Body<wire::NetworkCreate>) -> ApiResult {
+    let (id, warning) = match local_network::driver(&body.driver)? {
+        Driver::Overlay => create_in_cluster(&api, network_in::network_spec(body, &at)?).await?,
+        driver => match local_network::request(driver, body, &at)? {
             (request, true) => {
                 create_in_cluster(&api, local_network::for_cluster(request)?).await?
             }
@@ -240,8 +237,9 @@ async fn create(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResu
             }
         },
     };
-    warnings.extend(Vec::from_iter((!warning.is_empty()).then_some(warning)));
-    let answer = json!({ "Id": id, "Warning": warnings.take().join("; ") });
+    let mut warnings = at.take_warnings();
+    warnings.extend(non_empty(warning));
+    let answer = wire::NetworkCreated { id, warning: warnings.join("; ") };
     Ok((StatusCode::CREATED, Json(answer)).into_response())
 }
 
@@ -309,7 +307,8 @@ async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
         }
     }
     api.engine.networks_pruned().await;
-    Ok(Json(json!({ "NetworksDeleted": (!removed.is_empty()).then_some(removed) })).into_response())
+    let deleted = Pruned::Networks(non_empty(removed));
+    Ok(Json(PruneReport { deleted, space_reclaimed: None }).into_response())
 }
 
 fn was_removed(removal: ApiResult<()>) -> ApiResult<bool> {
@@ -336,32 +335,27 @@ async fn called(api: &Api, id: &str) -> ApiResult<Vec<String>> {
 async fn connect(
     State(api): State<Api>,
     Path(id): Path<String>,
-    JsonBody(mut body): JsonBody,
+    Body(body, at): Body<wire::NetworkConnect>,
 ) -> ApiResult {
-    let container = body.string("Container")?;
-    let mut wish = endpoint_in::wish(&id, body.object_or_empty("EndpointConfig")?)?;
-    body.done()?;
+    let mut wish = endpoint_in::endpoint(&id, body.endpoint_config, &at.field("EndpointConfig"))?;
     if let Some(name) = called(&api, &id).await?.into_iter().next() {
         wish.network = name;
     }
-    api.engine.network_connect(&container, wish).await?;
+    api.engine.network_connect(&body.container, wish).await?;
     Ok(StatusCode::OK.into_response())
 }
 
 async fn disconnect(
     State(api): State<Api>,
     Path(id): Path<String>,
-    JsonBody(mut body): JsonBody,
+    Body(body, _): Body<wire::NetworkDisconnect>,
 ) -> ApiResult {
-    let container = body.string("Container")?;
-    let force = body.bool("Force")?;
-    body.done()?;
     let mut names = match called(&api, &id).await {
         // A stopped container may still name a network that is gone.
         Err(err) if err.status() == StatusCode::NOT_FOUND => Vec::new(),
         names => names?,
     };
     names.push(id);
-    api.engine.network_disconnect(&container, names, force).await?;
+    api.engine.network_disconnect(&body.container, names, body.force).await?;
     Ok(StatusCode::OK.into_response())
 }

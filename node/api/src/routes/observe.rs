@@ -1,5 +1,6 @@
 //! A container's processes and resource usage: `top` and `stats`.
 
+use shoal_wire::docker::container::Top;
 use crate::convert::stats_out;
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
@@ -12,7 +13,6 @@ use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
 use futures_util::{StreamExt as _, stream};
-use serde_json::json;
 use shoal_engine::ErrorKind;
 use shoal_engine::info::ContainerStats;
 use std::time::Duration;
@@ -71,7 +71,7 @@ async fn sample(api: &Api, id: &str) -> ApiResult<Option<ContainerStats>> {
 async fn top(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
     let options = ps::Options::parse(params.get("ps_args").unwrap_or("-ef"));
     let options = options.map_err(|reason| ApiError::field("ps_args", reason))?;
-    let processes = api.engine.top(&id, options.extras()).await?;
+    let processes = api.engine.top(&id, options.threads).await?;
     let host = ps::Host {
         now: crate::time::now(),
         zone_offset_s: crate::time::local_offset_s(),
@@ -80,6 +80,6 @@ async fn top(State(api): State<Api>, Path(id): Path<String>, params: Params) -> 
         passwd: std::fs::read_to_string("/etc/passwd").unwrap_or_default(),
         group: std::fs::read_to_string("/etc/group").unwrap_or_default(),
     };
-    let rows = ps::rows(&options, processes, &host);
-    Ok(Json(json!({ "Titles": options.titles(), "Processes": rows })).into_response())
+    let processes = ps::rows(&options, processes, &host);
+    Ok(Json(Top { titles: options.titles(), processes }).into_response())
 }

@@ -1,10 +1,12 @@
 //! The daemon itself: ping, version, information, events.
 
+use crate::body::Body;
+use shoal_wire::docker::system as wire;
 use crate::cluster;
 use crate::convert::{self, local_out};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
-use crate::request::{JsonBody, Params};
+use crate::request::Params;
 use crate::routing::{get, post};
 use crate::state::Api;
 use crate::stream::{json_records, json_stream_type};
@@ -14,7 +16,6 @@ use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use futures_util::StreamExt;
 use http::{StatusCode, header};
-use serde_json::json;
 use shoal_engine::EventFilter;
 use shoal_engine::event::EVENT_FILTER_KEYS;
 use shoal_engine::image::RegistryAuth;
@@ -66,40 +67,41 @@ async fn ping(State(api): State<Api>) -> Response {
 async fn version(State(api): State<Api>) -> ApiResult {
     let info = api.engine.info().await?;
     let arch = oci_architecture(&info.architecture);
-    Ok(Json(json!({
-        "Platform": { "Name": "Shoal" },
-        "Components": [{
-            "Name": "Engine",
-            "Version": SERVER_VERSION,
-            "Details": {
-                "ApiVersion": API_VERSION,
-                "MinAPIVersion": API_VERSION_MIN,
-                "Arch": arch,
-                "GitCommit": &*api.git_commit,
-                "KernelVersion": info.kernel_version,
-                "Os": "linux",
-                "GoVersion": "",
-                "BuildTime": "",
-                "Experimental": "false",
-                "FeatureLevel": FEATURE_LEVEL.to_string(),
-            },
-        }, {
-            "Name": "Shoal",
-            "Version": &*api.version,
-            "Details": { "GitCommit": &*api.git_commit },
-        }],
-        "ShoalVersion": &*api.version,
-        "Version": SERVER_VERSION,
-        "ApiVersion": API_VERSION,
-        "MinAPIVersion": API_VERSION_MIN,
-        "GitCommit": &*api.git_commit,
-        "GoVersion": "",
-        "Os": "linux",
-        "Arch": arch,
-        "KernelVersion": info.kernel_version,
-        "BuildTime": "",
-    }))
-    .into_response())
+    let component = |name: &str, version: &str, details: &[(&str, &str)]| wire::Component {
+        name: name.into(),
+        version: version.into(),
+        details: details.iter().map(|&(key, value)| (key.into(), value.into())).collect(),
+    };
+    let level = FEATURE_LEVEL.to_string();
+    let details = [
+        ("GitCommit", &*api.git_commit),
+        ("ApiVersion", API_VERSION),
+        ("MinAPIVersion", API_VERSION_MIN),
+        ("Arch", arch),
+        ("KernelVersion", info.kernel_version.as_str()),
+        ("Os", "linux"),
+        ("GoVersion", ""),
+        ("BuildTime", ""),
+        ("Experimental", "false"),
+        ("FeatureLevel", level.as_str()),
+    ];
+    let version = wire::Version {
+        platform: wire::Product { name: "Shoal".into() },
+        components: vec![
+            component("Engine", SERVER_VERSION, &details),
+            component("Shoal", &api.version, &details[..1]),
+        ],
+        version: SERVER_VERSION.into(),
+        shoal_version: api.version.to_string(),
+        api_version: API_VERSION.into(),
+        min_api_version: API_VERSION_MIN.into(),
+        git_commit: api.git_commit.to_string(),
+        os: "linux".into(),
+        arch: arch.into(),
+        kernel_version: info.kernel_version.clone(),
+        ..wire::Version::default()
+    };
+    Ok(Json(version).into_response())
 }
 
 /// Longest time that an overview waits for the managers.
@@ -108,24 +110,24 @@ const OVERVIEW_TIMEOUT: Duration = Duration::from_secs(2);
 async fn info(State(api): State<Api>, version: ApiVersion) -> ApiResult {
     let engine = api.engine.info().await?;
     let local = api.cluster.local();
-    let now = crate::time::now();
-    let mut out = local_out::info(&engine, &local, &api.version, now);
-    crate::convert::host_out::put_abilities(&mut out, &api.engine.policy());
-    out["NFd"] = std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count).into();
-    out["NGoroutines"] = tokio::runtime::Handle::current().metrics().num_alive_tasks().into();
-    local_out::put_info_of_version(&mut out, version);
+    let mut out = wire::Info {
+        n_fd: std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count),
+        n_goroutines: tokio::runtime::Handle::current().metrics().num_alive_tasks(),
+        system_time: crate::time::now().rfc3339(),
+        shoal_version: api.version.to_string(),
+        swarm: local_out::swarm(&local),
+        ..local_out::info(engine, &api.engine.policy(), version)
+    };
     if local.control_available {
-        let swarm = &mut out["Swarm"];
         match tokio::time::timeout(OVERVIEW_TIMEOUT, overview(&api)).await {
             Ok(Ok((nodes, cluster))) => {
-                swarm["Cluster"] = convert::cluster::info(&cluster);
+                out.swarm.cluster = Some(convert::cluster::info(&cluster));
                 add_nodes(&mut out, &nodes, &cluster);
             }
-            Ok(Err(err)) => swarm["Error"] = json!(err.message()),
+            Ok(Err(err)) => out.swarm.error = err.message().into(),
             Err(_) => {
-                swarm["Error"] = json!(
-                    "the managers do not answer, so the quorum may be lost: `shoal node ls` tells which are missing"
-                )
+                out.swarm.error = "the managers do not answer, so the quorum may be lost: \
+                    `shoal node ls` tells which are missing".into();
             }
         }
     }
@@ -137,12 +139,12 @@ async fn overview(api: &Api) -> ApiResult<(Vec<NodeView>, shoal_model::Cluster)>
     Ok((cluster::nodes(api).await?, cluster::cluster(api).await?))
 }
 
-fn add_nodes(info: &mut serde_json::Value, views: &[NodeView], cluster: &shoal_model::Cluster) {
+fn add_nodes(info: &mut wire::Info, views: &[NodeView], cluster: &shoal_model::Cluster) {
     let nodes: Vec<_> = views.iter().map(|view| &view.node).collect();
     let level = views.first().map_or(1, |view| view.cluster_level.max(1));
-    info["Swarm"]["Nodes"] = json!(nodes.len());
-    info["Swarm"]["Managers"] = json!(nodes.iter().filter(|node| node.manager.is_some()).count());
-    info["Swarm"]["FeatureLevel"] = json!(level);
+    info.swarm.nodes = Some(nodes.len());
+    info.swarm.managers = Some(nodes.iter().filter(|node| node.manager.is_some()).count());
+    info.swarm.feature_level = Some(level);
     let unread_key = cluster.next_unlock_key.as_ref().map(|_| {
         "the new unlock key takes effect only after it has been read: run `shoal swarm unlock-key`".to_owned()
     });
@@ -169,9 +171,7 @@ fn add_nodes(info: &mut serde_json::Value, views: &[NodeView], cluster: &shoal_m
     };
     let removed = cluster.former_managers.iter().filter(is_removed).map(FormerManager::advice);
     for warning in all.into_iter().flatten().chain(corrected).chain(removed) {
-        let mut warnings = info["Warnings"].as_array().cloned().unwrap_or_default();
-        warnings.push(json!(format!("WARNING: {warning}")));
-        info["Warnings"] = json!(warnings);
+        info.warnings.get_or_insert_default().push(format!("WARNING: {warning}"));
     }
 }
 
@@ -197,15 +197,9 @@ async fn events(State(api): State<Api>, params: Params, headers: http::HeaderMap
 }
 
 /// Asks the registry that the body names whether it takes the body's credentials.
-async fn login(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult {
-    let (username, password) = (body.string("username")?, body.string("password")?);
-    let server = body.string("serveraddress")?;
-    let (identity, bearer) = (body.string("identitytoken")?, body.string("registrytoken")?);
-    // Older clients repeat the credentials, and add an email address.
-    for ignored in ["auth", "email"] {
-        drop(body.string(ignored)?);
-    }
-    body.done()?;
+async fn login(State(api): State<Api>, Body(body, _): Body<wire::AuthConfig>) -> ApiResult {
+    let wire::AuthConfig { username, password, serveraddress: server, .. } = body;
+    let (identity, bearer) = (body.identitytoken, body.registrytoken);
     let auth = match (bearer.is_empty(), identity.is_empty()) {
         (false, _) => RegistryAuth::Bearer(bearer),
         (true, false) => RegistryAuth::Identity(identity.clone()),
@@ -214,7 +208,7 @@ async fn login(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResul
     let registry = registry_host(&server);
     match api.engine.registry_login(registry, auth).await? {
         None => {
-            Ok(Json(json!({ "Status": "Login Succeeded", "IdentityToken": identity }))
+            Ok(Json(wire::LoginResult { status: "Login Succeeded".into(), identity_token: identity })
                 .into_response())
         }
         Some(reason) => Err(ApiError::new(

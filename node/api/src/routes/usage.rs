@@ -1,5 +1,9 @@
 //! Disk usage: `system df`, and the sizes of containers.
 
+use shoal_wire::docker::container::ContainerSummary;
+use shoal_wire::docker::image::ImageSummary;
+use shoal_wire::docker::usage::{CacheRecord, DiskUsage, Usage};
+use shoal_wire::docker::volume::{Volume, VolumeUsage};
 use crate::convert::{container_out, image_out, local_out};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
@@ -10,7 +14,6 @@ use crate::version::ApiVersion;
 use axum::Router;
 use axum::extract::State;
 use axum::response::IntoResponse;
-use serde_json::{Value, json};
 use shoal_engine::{ContainerInfo, ListFilter, tree_bytes};
 use std::collections::BTreeMap;
 
@@ -18,32 +21,30 @@ pub(super) fn routes() -> Router<Api> {
     Router::new().route("/system/df", get(disk_usage))
 }
 
-/// The objects of one kind.
-#[derive(Default)]
-struct Usage {
-    items: Vec<Value>,
-    active: usize,
-    bytes: u64,
-    reclaimable_bytes: u64,
+/// Counts an object.
+fn add<T: Default>(usage: &mut Usage<T>, item: T, is_active: bool) {
+    usage.items.push(item);
+    usage.total_count += 1;
+    usage.active_count += usize::from(is_active);
 }
 
-impl Usage {
-    fn add_item(&mut self, item: Value, is_active: bool) {
-        self.items.push(item);
-        self.active += usize::from(is_active);
+fn add_bytes<T: Default>(usage: &mut Usage<T>, bytes: u64, is_active: bool) {
+    usage.total_size = usage.total_size.saturating_add_unsigned(bytes);
+    if !is_active {
+        usage.reclaimable = usage.reclaimable.saturating_add_unsigned(bytes);
     }
+}
 
-    fn add_bytes(&mut self, bytes: u64, is_active: bool) {
-        self.bytes = self.bytes.saturating_add(bytes);
-        if !is_active {
-            self.reclaimable_bytes = self.reclaimable_bytes.saturating_add(bytes);
-        }
-    }
+/// The list and the totals of one kind of object, as far as the request wants each.
+fn split<T: Default>(mut usage: Usage<T>, params: &Params) -> (Option<Vec<T>>, Option<Usage<T>>) {
+    let is_new = params.version.since(52);
+    let list = (!(is_new && params.flag("verbose"))).then(|| std::mem::take(&mut usage.items));
+    // Shoal's client speaks an older version, whose lists don't tell which images share a layer.
+    (list, (is_new || params.flag("totals")).then_some(usage))
 }
 
 async fn disk_usage(State(api): State<Api>, params: Params) -> ApiResult {
     let version = params.version;
-    let verbose = version.since(52) && params.flag("verbose");
     let mut kinds = params.all("type");
     if kinds.is_empty() {
         kinds = vec!["image", "container", "volume", "build-cache"];
@@ -51,38 +52,30 @@ async fn disk_usage(State(api): State<Api>, params: Params) -> ApiResult {
     kinds.sort_unstable();
     kinds.dedup();
     let all = api.engine.list(ListFilter { all: true, ..ListFilter::default() }).await?;
-    let mut out = json!({});
+    let mut out = DiskUsage::default();
     for kind in kinds {
-        let (list, summary, usage) = match kind {
-            "image" => ("Images", "ImageUsage", images(&api, &all, version)),
-            "container" => ("Containers", "ContainerUsage", containers(&api, &all, version).await?),
-            "volume" => ("Volumes", "VolumeUsage", volumes(&api).await?),
-            "build-cache" => ("BuildCache", "BuildCacheUsage", build_cache(&api).await?),
-            other => return Err(ApiError::bad_request(format!("unknown object type: {other}"))),
-        };
-        // Shoal's client speaks an older version, whose lists don't tell which images share a layer.
-        if version.since(52) || params.flag("totals") {
-            out[summary] = json!({
-                "TotalCount": usage.items.len(),
-                "ActiveCount": usage.active,
-                "TotalSize": usage.bytes,
-                "Reclaimable": usage.reclaimable_bytes,
-            });
-        }
-        if !verbose {
-            if kind == "image" {
-                out["LayersSize"] = usage.bytes.into();
+        match kind {
+            "image" => {
+                let usage = images(&api, &all, version);
+                let bytes = usage.total_size;
+                (out.images, out.image_usage) = split(usage, &params);
+                out.layers_size = out.images.is_some().then_some(bytes);
             }
-            out[list] = usage.items.into();
-        } else if !usage.items.is_empty() {
-            out[summary]["Items"] = usage.items.into();
+            "container" => {
+                (out.containers, out.container_usage) = split(containers(&api, &all, version).await?, &params);
+            }
+            "volume" => (out.volumes, out.volume_usage) = split(volumes(&api).await?, &params),
+            "build-cache" => {
+                (out.build_cache, out.build_cache_usage) = split(build_cache(&api).await?, &params);
+            }
+            other => return Err(ApiError::bad_request(format!("unknown object type: {other}"))),
         }
     }
     Ok(Json(out).into_response())
 }
 
 /// A layer counts once, however many images have it.
-fn images(api: &Api, containers: &[ContainerInfo], version: ApiVersion) -> Usage {
+fn images(api: &Api, containers: &[ContainerInfo], version: ApiVersion) -> Usage<ImageSummary> {
     let images = api.engine.image_list();
     let users = |id: String| containers.iter().filter(|info| info.image_id == id).count();
     let mut layers = BTreeMap::new();
@@ -98,57 +91,57 @@ fn images(api: &Api, containers: &[ContainerInfo], version: ApiVersion) -> Usage
     for image in &images {
         let users = users(image.id.to_string());
         let mut row = image_out::summary(image, users, version);
-        row["SharedSize"] = super::images::shared_bytes(image, &images).into();
-        usage.add_item(row, users > 0);
+        row.shared_size = super::images::shared_bytes(image, &images).cast_signed();
+        add(&mut usage, row, users > 0);
     }
     for (bytes, is_active) in layers.into_values() {
-        usage.add_bytes(bytes, is_active);
+        add_bytes(&mut usage, bytes, is_active);
     }
     usage
 }
 
-async fn containers(api: &Api, all: &[ContainerInfo], version: ApiVersion) -> ApiResult<Usage> {
+async fn containers(api: &Api, all: &[ContainerInfo], version: ApiVersion) -> ApiResult<Usage<ContainerSummary>> {
     let (mut usage, now) = (Usage::default(), crate::time::now());
     for info in all {
         let mut row = container_out::summary(info, now, version);
         let is_active = info.state.status.is_active();
-        usage.add_bytes(put_size(api, &mut row, info).await?, is_active);
-        usage.add_item(row, is_active);
+        let sizes = sizes(api, info).await?;
+(row.size_rw, row.size_root_fs) = Some(sizes).unzip();
+add_bytes(&mut usage, sizes.0.cast_unsigned(), is_active);
+        add(&mut usage, row, is_active);
     }
     Ok(usage)
 }
 
-async fn build_cache(api: &Api) -> ApiResult<Usage> {
+async fn build_cache(api: &Api) -> ApiResult<Usage<CacheRecord>> {
     let mut usage = Usage::default();
     for entry in api.builder.usage().await? {
-        usage.add_bytes(entry.bytes, entry.in_use || entry.shared);
-        usage.add_item(super::build::cache_row(&entry), entry.in_use);
+        add_bytes(&mut usage, entry.bytes, entry.in_use || entry.shared);
+        add(&mut usage, super::build::cache_row(&entry), entry.in_use);
     }
     Ok(usage)
 }
 
-async fn volumes(api: &Api) -> ApiResult<Usage> {
+async fn volumes(api: &Api) -> ApiResult<Usage<Volume>> {
     let mut usage = Usage::default();
     for volume in api.engine.volume_list(Filters::new()).await? {
         let (mut row, users) = (local_out::volume(&volume), volume.used_by.len());
-        row["UsageData"] = json!({ "Size": -1, "RefCount": users });
+        let data = row.usage_data.insert(VolumeUsage { size: -1, ref_count: users as i64 });
         // A mounted device takes no space here, and may be a server that does not answer.
         if !volume.options.contains_key("device") {
             let bytes = tree_bytes(volume.mountpoint).await?;
-            row["UsageData"]["Size"] = bytes.into();
-            usage.add_bytes(bytes, users > 0);
+            data.size = bytes.cast_signed();
+            add_bytes(&mut usage, bytes, users > 0);
         }
-        usage.add_item(row, users > 0);
+        add(&mut usage, row, users > 0);
     }
     Ok(usage)
 }
 
-/// Adds the size of the container's own writes, which it returns, and the total including its image.
-pub(super) async fn put_size(api: &Api, out: &mut Value, info: &ContainerInfo) -> ApiResult<u64> {
-    let size = tree_bytes(info.upper_dir.clone()).await?;
-    out["SizeRw"] = json!(size);
+/// The bytes of the container's own writes, and the total including its image.
+pub(super) async fn sizes(api: &Api, info: &ContainerInfo) -> ApiResult<(i64, i64)> {
+    let own = tree_bytes(info.upper_dir.clone()).await?;
     // An image may be gone whose container is still there.
-    let image = api.engine.image_inspect(&info.image_id);
-    out["SizeRootFs"] = json!(size + image.map_or(0, |image| image.size));
-    Ok(size)
+    let image = api.engine.image_inspect(&info.image_id).map_or(0, |image| image.size);
+    Ok((own.cast_signed(), own.saturating_add(image).cast_signed()))
 }

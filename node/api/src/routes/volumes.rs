@@ -1,16 +1,18 @@
 //! Volumes of this node.
 
+use crate::body::Body;
+use shoal_wire::docker::volume as wire;
+use shoal_wire::docker::usage::{PruneReport, Pruned};
 use crate::convert::local_out;
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
-use crate::request::{JsonBody, Params};
+use crate::request::Params;
 use crate::routing::{delete, get, post, put};
 use crate::state::Api;
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
 use http::StatusCode;
-use serde_json::{Value, json};
 use shoal_engine::VolumeCreate;
 
 pub(super) fn routes() -> Router<Api> {
@@ -24,19 +26,14 @@ pub(super) fn routes() -> Router<Api> {
 async fn list(State(api): State<Api>, params: Params) -> ApiResult {
     let filters = params.filters(&["name", "label", "dangling", "driver"])?;
     let volumes = api.engine.volume_list(filters).await?;
-    let volumes: Vec<Value> = volumes.iter().map(local_out::volume).collect();
-    Ok(Json(json!({ "Volumes": volumes, "Warnings": null })).into_response())
+    let volumes = volumes.iter().map(local_out::volume).collect();
+    Ok(Json(wire::VolumeList { volumes, warnings: None }).into_response())
 }
 
-async fn create(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult {
-    let request = VolumeCreate {
-        name: body.string("Name")?,
-        driver: body.string("Driver")?,
-        options: body.labels("DriverOpts")?,
-        labels: body.labels("Labels")?,
-    };
-    body.refuse(&[("ClusterVolumeSpec", "volume plugins are not supported")])?;
-    body.done()?;
+async fn create(State(api): State<Api>, Body(body, at): Body<wire::VolumeCreate>) -> ApiResult {
+    let wire::VolumeCreate { name, driver, driver_opts, labels, cluster_volume_spec } = body;
+    at.refuse("ClusterVolumeSpec", cluster_volume_spec.is_set(), "volume plugins are not supported")?;
+    let request = VolumeCreate { name, driver, options: driver_opts, labels };
     let volume = api.engine.volume_create(request).await?;
     Ok((StatusCode::CREATED, Json(local_out::volume(&volume))).into_response())
 }
@@ -72,9 +69,6 @@ async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
     }
     let needed = api.cluster.needs().await?.volumes;
     let pruned = api.engine.volume_prune(filters, &needed).await?;
-    let answer = json!({
-        "VolumesDeleted": pruned.removed,
-        "SpaceReclaimed": pruned.reclaimed_bytes,
-    });
-    Ok(Json(answer).into_response())
+    let deleted = Pruned::Volumes(Some(pruned.removed));
+    Ok(Json(PruneReport { deleted, space_reclaimed: Some(pruned.reclaimed_bytes) }).into_response())
 }
