@@ -18,6 +18,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use shoal_model::error::{chain, printable};
+pub(crate) use shoal_wire::docker::system::AuthConfig;
 use std::io;
 use std::sync::Arc;
 use tokio_util::codec::{FramedRead, LinesCodec};
@@ -110,16 +111,6 @@ impl Client {
     }
 }
 
-/// Credentials for one registry, as the API takes them.
-#[derive(Clone, Default, Serialize)]
-pub(crate) struct AuthConfig {
-    pub(crate) username: String,
-    pub(crate) password: String,
-    /// Takes the place of the password.
-    pub(crate) identitytoken: String,
-    pub(crate) serveraddress: String,
-}
-
 /// A request being put together. A part that can't be encoded is reported when the request is sent.
 #[must_use]
 pub(crate) struct Call {
@@ -165,7 +156,7 @@ impl Call {
 
     pub(crate) fn registry_auth(self, auth: Option<AuthConfig>) -> Self {
         let Some(auth) = auth else { return self };
-        self.json_header("X-Registry-Auth", &serde_json::json!(auth))
+        self.json_header("X-Registry-Auth", &auth)
     }
 
     pub(crate) fn with_header(self, name: &str, value: &str) -> Self {
@@ -173,8 +164,9 @@ impl Call {
     }
 
     /// A header that holds JSON in base64.
-    pub(crate) fn json_header(self, name: &str, value: &Value) -> Self {
-        let value = base64::engine::general_purpose::URL_SAFE.encode(value.to_string());
+    pub(crate) fn json_header(self, name: &str, value: &impl Serialize) -> Self {
+        let json = serde_json::to_string(value).unwrap_or_default();
+        let value = base64::engine::general_purpose::URL_SAFE.encode(json);
         Self { head: self.head.header(name, value), ..self }
     }
 
@@ -266,8 +258,13 @@ impl Call {
     }
 }
 
+/// Most answers fit their type as they are. The others, such as one with `null` for a list, are read by Go's rules.
 fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
-    serde_json::from_slice(if body.is_empty() { b"null" } else { body }).map_err(protocol)
+    let body = if body.is_empty() { b"null" } else { body };
+    serde_json::from_slice(body).or_else(|_| {
+        let document = serde_json::from_slice(body).map_err(protocol)?;
+        Ok(shoal_wire::go::decode(document).map_err(protocol)?.value)
+    })
 }
 
 pub(crate) fn protocol(err: impl std::error::Error + 'static) -> CliError {

@@ -212,7 +212,7 @@ pub(crate) struct ContainerFlags {
     pub(crate) shm_size: Option<String>,
     /// Tune the host's OOM preferences (-1000 to 1000)
     #[arg(long, allow_hyphen_values = true)]
-    pub(crate) oom_score_adj: Option<i64>,
+    pub(crate) oom_score_adj: Option<i32>,
     /// Signal to stop the container
     #[arg(long)]
     pub(crate) stop_signal: Option<String>,

@@ -3,7 +3,7 @@
 use clap::Args;
 
 // What `run` sets and `update` changes.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, PartialEq, Args)]
 pub(crate) struct LimitFlags {
     /// Memory limit
     #[arg(short, long)]

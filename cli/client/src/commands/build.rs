@@ -1,5 +1,6 @@
 //! `build`: packs the context and follows the daemon's builder. Hanging up cancels the build.
 
+use shoal_wire::docker::progress::{Aux, Message};
 use crate::archive::pack::chunks;
 use crate::args::build::BuildArgs;
 use crate::args::image::{PushArgs, TransferArgs};
@@ -9,7 +10,6 @@ use crate::commands::image::push;
 use crate::commands::progress::{Progress, unless_error};
 use crate::commands::{create, print, registry};
 use crate::error::{CliError, Result};
-use crate::json::text;
 use crate::render::build_steps::Steps;
 use crate::spec::{parse, resources::bytes};
 use crate::{repository, terminal};
@@ -39,7 +39,7 @@ pub(crate) async fn build(client: &Client, args: &BuildArgs) -> Result<()> {
         let name = args.call.as_deref().filter(|name| !["build", "check"].contains(name));
         let call = call.query(&json!({"check": true, "call": name}));
         let result = Progress::Stdout.result(call).await?;
-        return if result["Warnings"] == 0 { Ok(()) } else { Err(CliError::Exit(1)) };
+        return if result == Some(Aux::Checked { warnings: 0 }) { Ok(()) } else { Err(CliError::Exit(1)) };
     }
     let style = if args.quiet { "quiet" } else { args.progress.as_deref().unwrap_or("auto") };
     let takes_stdout = session.takes_stdout();
@@ -57,10 +57,9 @@ pub(crate) async fn build(client: &Client, args: &BuildArgs) -> Result<()> {
         }
         _ => progress.result(call).boxed(),
     };
-    let result = session.during(following).await?;
-    let id = result["ID"]
-        .as_str()
-        .ok_or_else(|| CliError::Protocol("the build ended without an image".to_owned()))?;
+    let Some(Aux::Built { id }) = session.during(following).await? else {
+        return Err(CliError::Protocol("the build ended without an image".to_owned()));
+    };
     for name in args.tag.iter().filter(|_| args.push) {
         let (image, quiet) = (name.clone(), matches!(progress, Progress::Hidden));
         let transfer = TransferArgs {
@@ -73,7 +72,7 @@ pub(crate) async fn build(client: &Client, args: &BuildArgs) -> Result<()> {
         push(client, PushArgs { cluster: false, transfer, compression: None }).await?;
     }
     let metadata = json!({"containerimage.config.digest": id, "image.name": args.tag.join(",")});
-    for (path, content) in [(&args.iidfile, id), (&args.metadata_file, &format!("{metadata:#}"))] {
+    for (path, content) in [(&args.iidfile, &id), (&args.metadata_file, &format!("{metadata:#}"))] {
         if let Some(path) = path {
             std::fs::write(path, content).map_err(CliError::file("write", path))?;
         }
@@ -94,7 +93,7 @@ fn request(client: &Client, args: &BuildArgs) -> Result<Call> {
         .repeated("securityopt", &security.collect::<Result<Vec<_>>>()?)
         .repeated("extrahosts", &hosts);
     let call = call
-        .json_header("X-Registry-Config", &json!(registry::all()?))
+        .json_header("X-Registry-Config", &registry::all()?)
         .json_header("X-Shoal-Secrets", &secrets(args)?);
     let is_remote = args.context.contains("://")
         || ["git@", "github.com/"].iter().any(|start| args.context.starts_with(start));
@@ -112,7 +111,7 @@ fn request(client: &Client, args: &BuildArgs) -> Result<Call> {
         };
         tar = tar.map(gzip).boxed();
     }
-    Ok(call.query(&json!({"dockerfile": dockerfile})).archive(tar))
+    Ok(call.query(&[("dockerfile", dockerfile)]).archive(tar))
 }
 
 /// `--attest`, and the flags that are short for it.
@@ -130,9 +129,9 @@ fn attestations(args: &BuildArgs) -> Vec<String> {
 }
 
 /// Follows a build on standard error, and returns its result.
-async fn show_steps(call: Call, redraws: bool) -> Result<Value> {
-    let (mut steps, start, mut result) = (Steps::default(), Instant::now(), Value::Null);
-    let mut messages = call.query(&json!({"steps": true})).json_lines::<Value>().await?;
+async fn show_steps(call: Call, redraws: bool) -> Result<Option<Aux>> {
+    let (mut steps, start, mut result) = (Steps::default(), Instant::now(), None);
+    let mut messages = call.query(&[("steps", true)]).json_lines::<Message>().await?;
     let mut ticks = tokio::time::interval(REDRAW_PERIOD);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let ended = loop {
@@ -145,7 +144,7 @@ async fn show_steps(call: Call, redraws: bool) -> Result<Value> {
                 Some(Err(err)) => break Err(err),
                 Some(Ok(said)) => {
                     steps.hear(&said, start.elapsed());
-                    result = said.get("aux").cloned().unwrap_or(result);
+                    result = said.aux.or(result);
                     if redraws {
                         continue;
                     }
@@ -155,19 +154,22 @@ async fn show_steps(call: Call, redraws: bool) -> Result<Value> {
         eprint!("{}", steps.draw(start.elapsed()));
     };
     eprint!("{}", steps.end(start.elapsed()));
-    ended.inspect(|result| eprintln!("\nSuccessfully built {}", text(&result["ID"])))
+    if let Ok(Some(Aux::Built { id })) = &ended {
+        eprintln!("\nSuccessfully built {id}");
+    }
+    ended
 }
 
 /// Like [`show_steps`], with one line of BuildKit's JSON for each update.
-async fn show_raw(call: Call) -> Result<Value> {
-    let mut messages = call.query(&json!({"rawjson": true})).json_lines::<Value>().await?;
-    let mut result = Value::Null;
+async fn show_raw(call: Call) -> Result<Option<Aux>> {
+    let mut messages = call.query(&[("rawjson", true)]).json_lines::<Message>().await?;
+    let mut result = None;
     while let Some(said) = messages.next().await {
         let said = said.and_then(unless_error)?;
-        if let Some(update) = said.get("rawjson") {
+        if let Some(update) = said.rawjson {
             eprintln!("{update}");
         }
-        result = said.get("aux").cloned().unwrap_or(result);
+        result = said.aux.or(result);
     }
     Ok(result)
 }

@@ -1,14 +1,14 @@
 //! Commands on existing containers.
 
+use shoal_wire::docker::container::{Change, ContainerInspect, ContainerSummary, WaitResponse};
+use shoal_wire::docker::value::Updated;
 use crate::archive;
 use crate::args::container::{Names, PsArgs, RmArgs, UpdateArgs};
 use crate::client::{Call, Client};
 use crate::commands::{CALLS_AT_ONCE_MAX, filters, for_each, print, style};
 use crate::error::{CliError, Result};
-use crate::json::{fields, items, number, text};
 use crate::render::{containers, human, list};
 use crate::spec;
-use bollard_stubs::models::ContainerWaitResponse;
 use futures_util::{StreamExt, stream};
 use serde_json::{Value, json};
 use std::path::PathBuf;
@@ -31,11 +31,10 @@ pub(crate) async fn ps(client: &Client, args: PsArgs) -> Result<()> {
         "size": args.size || style.format.is_some_and(|format| format.contains(".Size")),
         "filters": filters(&args.list.filters)?,
     });
-    let found: Option<Vec<containers::Summary>> =
+    let found: Vec<ContainerSummary> =
         client.get(&["containers", "json"]).query(&query).json().await?;
     let (now, all_fields) = (SystemTime::now().into(), style.format.is_some() || args.size);
-    let found = found.into_iter().flatten();
-    let rows = list::rows(found.map(|one| one.row(now, args.list.no_trunc, all_fields)));
+    let rows = list::rows(found.iter().map(|one| containers::row(one, now, args.list.no_trunc, all_fields)));
     let mut columns = containers::COLUMNS.to_vec();
     columns.extend(args.size.then_some(("SIZE", "Size")));
     print(&list::render(&rows, &columns, &[], &style)?)
@@ -60,23 +59,23 @@ async fn call_each(
     may_be_gone: bool,
     call: &dyn Fn(&str) -> Call,
 ) -> Result<()> {
-    let mut answers = stream::iter(names).map(|name| call(name).json::<Value>()).buffered(at_once);
+    let mut answers = stream::iter(names).map(|name| call(name).json::<Updated>()).buffered(at_once);
     for_each(names, async |name| match answers.next().await.transpose() {
         Err(CliError::Daemon { status: 404, message }) if may_be_gone => {
             eprintln!("{message}");
             Ok(())
         }
         answer => {
-            print_warnings(&answer?.unwrap_or_default());
+            print_warnings(&answer?.and_then(|it| it.warnings).unwrap_or_default());
             print(&format!("{name}\n"))
         }
     })
     .await
 }
 
-pub(crate) fn print_warnings(answer: &Value) {
-    for warning in items(&answer["Warnings"]) {
-        eprintln!("WARNING: {}", text(warning));
+pub(crate) fn print_warnings(warnings: &[String]) {
+    for warning in warnings {
+        eprintln!("WARNING: {warning}");
     }
 }
 
@@ -95,11 +94,11 @@ pub(crate) async fn exit_code(
     condition: &str,
 ) -> Result<impl Future<Output = Result<i64>> + use<>> {
     let call = client.post(&["containers", name, "wait"]).query(&[("condition", condition)]);
-    let mut answers = call.json_lines::<ContainerWaitResponse>().await?;
+    let mut answers = call.json_lines::<WaitResponse>().await?;
     Ok(async move {
         let gone = || CliError::Protocol("the daemon exited before the container".to_owned());
         let answer = answers.next().await.ok_or_else(gone)??;
-        match answer.error.and_then(|error| error.message).filter(|text| !text.is_empty()) {
+        match answer.error.map(|error| error.message).filter(|text| !text.is_empty()) {
             Some(message) => Err(CliError::Daemon { status: 500, message }),
             None => Ok(answer.status_code),
         }
@@ -127,14 +126,14 @@ pub(crate) async fn export(client: &Client, name: &str, to: Option<PathBuf>) -> 
 }
 
 pub(crate) async fn diff(client: &Client, name: &str) -> Result<()> {
-    let changes: Value = client.get(&["containers", name, "changes"]).json().await?;
-    items(&changes).iter().try_for_each(|change| {
-        let kind = match number(&change["Kind"]) {
+    let changes: Vec<Change> = client.get(&["containers", name, "changes"]).json().await?;
+    changes.iter().try_for_each(|change| {
+        let kind = match change.kind {
             1 => 'A',
             2 => 'D',
             _ => 'C',
         };
-        print(&format!("{kind} {}\n", text(&change["Path"])))
+        print(&format!("{kind} {}\n", change.path))
     })
 }
 
@@ -142,17 +141,17 @@ pub(crate) async fn port(client: &Client, name: &str, wanted: Option<String>) ->
     let wanted = wanted.map(|port| if port.contains('/') { port } else { port + "/tcp" });
     let info = details(client, name).await?;
     let mut lines = Vec::new();
-    for (port, bindings) in fields(&info["NetworkSettings"]["Ports"]) {
+    for (port, bindings) in &info.network_settings.ports {
         let before = match &wanted {
             None => format!("{port} -> "),
             Some(wanted) if wanted == port => String::new(),
             Some(_) => continue,
         };
-        lines.extend(items(bindings).iter().map(|one| {
+        lines.extend(bindings.iter().flatten().map(|one| {
             format!(
                 "{before}{}:{}\n",
-                containers::host(text(&one["HostIp"])),
-                text(&one["HostPort"])
+                containers::host(&one.host_ip),
+                one.host_port
             )
         }));
     }
@@ -164,6 +163,6 @@ pub(crate) async fn port(client: &Client, name: &str, wanted: Option<String>) ->
 }
 
 /// A container as `inspect` shows it.
-pub(crate) async fn details(client: &Client, name: &str) -> Result<Value> {
+pub(crate) async fn details(client: &Client, name: &str) -> Result<ContainerInspect> {
     client.get(&["containers", name, "json"]).json().await
 }

@@ -1,20 +1,20 @@
 //! `cp`: between a container and the user's files, by the rules of cp(1).
 
+use shoal_wire::docker::container::PathStat;
 use crate::archive::extract::Extraction;
 use crate::archive::{self, pack};
 use crate::args::container::CpArgs;
 use crate::client::{Call, Client, protocol};
 use crate::error::{CliError, Result};
-use crate::json::{number, text};
 use base64::Engine as _;
 use hyper::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 
 /// Bits of Go's file modes.
-const MODE_DIR: i64 = 1 << 31;
-const MODE_SYMLINK: i64 = 1 << 27;
+const MODE_DIR: u32 = 1 << 31;
+const MODE_SYMLINK: u32 = 1 << 27;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
@@ -109,10 +109,9 @@ impl Container<'_> {
                 other => other?,
             };
         let stat = base64::engine::general_purpose::STANDARD.decode(header).map_err(protocol)?;
-        let stat: Value = serde_json::from_slice(&stat).map_err(protocol)?;
-        let mode = number(&stat["mode"]);
+        let PathStat { mode, link_target, .. } = serde_json::from_slice(&stat).map_err(protocol)?;
         if follow && mode & MODE_SYMLINK != 0 {
-            let end = Path::new(path).with_file_name(text(&stat["linkTarget"]));
+            let end = Path::new(path).with_file_name(link_target);
             return Box::pin(self.look(&end.to_string_lossy(), false)).await;
         }
         Ok((path.to_owned(), if mode & MODE_DIR == 0 { Kind::Other } else { Kind::Directory }))

@@ -1,5 +1,7 @@
 //! Creates the container of `run` and `create`: pulls its image, and adds what the user's settings say.
 
+use shoal_wire::docker::container::{ContainerConfig, ContainerCreated};
+use shoal_wire::docker::mount::{Mount, MountType};
 use crate::args::container::{ContainerFlags, PullPolicy};
 use crate::client::Client;
 use crate::commands::progress::Progress;
@@ -8,7 +10,6 @@ use crate::connection::config;
 use crate::error::{CliError, Result};
 use crate::json::text;
 use crate::spec::{self, container::Attach};
-use bollard_stubs::models::{ContainerCreateBody, Mount, MountType};
 use hyper::Method;
 use serde_json::Value;
 
@@ -39,9 +40,9 @@ pub(super) async fn create_container(
     }
     let options = [("name", flags.name.as_deref()), ("platform", platform)];
     let create = || client.post(&["containers", "create"]).query(&options).body(&body).json();
-    let created: Value = match create().await {
-        Err(CliError::Daemon { status: 404, message })
-            if flags.pull == PullPolicy::Missing && message.contains("No such image") =>
+    let created: ContainerCreated = match create().await {
+        Err(CliError::Daemon { status: 404, .. })
+            if flags.pull == PullPolicy::Missing && image::is_missing(client, flags.image(), platform).await =>
         {
             if !flags.quiet {
                 eprintln!("Unable to find image '{}' locally", flags.image());
@@ -51,8 +52,8 @@ pub(super) async fn create_container(
         }
         other => other?,
     };
-    container::print_warnings(&created);
-    let id = text(&created["Id"]);
+    container::print_warnings(&created.warnings);
+    let id = created.id.as_str();
     if let Some(settings) = settings {
         copy_settings(client, id, &settings).await?;
     }
@@ -63,11 +64,11 @@ pub(super) async fn create_container(
     Ok(id.to_owned())
 }
 
-fn has_variable(body: &ContainerCreateBody, name: &str) -> bool {
+fn has_variable(body: &ContainerConfig, name: &str) -> bool {
     body.env.iter().flatten().any(|variable| variable.split('=').next() == Some(name))
 }
 
-fn add_proxies(client: &Client, body: &mut ContainerCreateBody) {
+fn add_proxies(client: &Client, body: &mut ContainerConfig) {
     for (name, value) in proxies(client) {
         if !has_variable(body, &name) {
             body.env.get_or_insert_default().push(format!("{name}={value}"));
@@ -90,16 +91,16 @@ pub(super) fn proxies(client: &Client) -> Vec<(String, String)> {
 }
 
 /// Returns the settings to copy into the container, unless it has its own or the user has no credentials.
-fn add_api_socket(client: &Client, body: &mut ContainerCreateBody) -> Result<Option<Value>> {
+fn add_api_socket(client: &Client, body: &mut ContainerConfig) -> Result<Option<Value>> {
     let Some(socket) = client.dialer.host.strip_prefix("unix://") else {
         return Err(CliError::refused(
             "--use-api-socket needs a unix:// host: mount the socket with -v",
         ));
     };
-    body.host_config.get_or_insert_default().mounts.get_or_insert_default().push(Mount {
-        typ: Some(MountType::BIND),
-        source: Some(socket.to_owned()),
-        target: Some("/var/run/docker.sock".to_owned()),
+    body.host_config.get_or_insert_default().mounts.push(Mount {
+        kind: Some(MountType::Bind),
+        source: socket.to_owned(),
+        target: "/var/run/docker.sock".to_owned(),
         ..Mount::default()
     });
     let settings = if has_variable(body, "DOCKER_CONFIG") { None } else { registry::exported()? };

@@ -1,5 +1,7 @@
 //! Commands on images.
 
+use shoal_wire::docker::container::IdResponse;
+use shoal_wire::docker::image::{self as wire, HistoryItem, ImageSummary, Removed, SearchResult};
 use crate::archive::{self, pack};
 use crate::args::image::{
     CommitArgs, HistoryArgs, ImagesArgs, ImportArgs, InspectArgs, LoadArgs, PushArgs, RmiArgs,
@@ -10,7 +12,6 @@ use crate::commands::progress::Progress;
 use crate::commands::registry::credentials;
 use crate::commands::{filters, for_each, inspect_each, print, style};
 use crate::error::{CliError, Result};
-use crate::json::{items, number, text};
 use crate::render::images;
 use crate::render::list::{self, Column, ListStyle};
 use serde_json::{Value, json};
@@ -90,26 +91,36 @@ pub(super) fn is_bare(image: &str) -> bool {
 /// `OS/ARCHITECTURE/VARIANT` as the JSON that newer parts of the API want.
 fn platforms(texts: &[String]) -> Vec<String> {
     let own = Platform::of_this_binary().architecture;
-    let platform = |text: &String| match text.splitn(3, '/').collect::<Vec<_>>()[..] {
-        [os, architecture, variant] => {
-            json!({"os": os, "architecture": architecture, "variant": variant})
+    let platform = |text: &String| {
+        let [os, architecture, variant] = match text.splitn(3, '/').collect::<Vec<_>>()[..] {
+            [os, architecture, variant] => [os, architecture, variant],
+            [os, architecture] => [os, architecture, ""],
+            ["linux"] => ["linux", own.as_str(), ""],
+            _ => ["linux", text.as_str(), ""],
         }
-        [os, architecture] => json!({"os": os, "architecture": architecture}),
-        ["linux"] => json!({"os": "linux", "architecture": own}),
-        _ => json!({"os": "linux", "architecture": text}),
+        .map(str::to_owned);
+        let platform = wire::Platform { os, architecture, variant, ..Default::default() };
+        serde_json::to_string(&platform).unwrap_or_default()
     };
-    texts.iter().map(|text| platform(text).to_string()).collect()
+    texts.iter().map(platform).collect()
+}
+
+/// Whether the daemon lacks the image, or has it only for another platform.
+pub(super) async fn is_missing(client: &Client, image: &str, platform: Option<&str>) -> bool {
+    let platforms = platforms(platform.map(str::to_owned).as_slice());
+    let found = client.get(&["images", image, "json"]).repeated("platform", &platforms).send().await;
+    matches!(found, Err(CliError::Daemon { status: 404, .. }))
 }
 
 pub(crate) async fn images(client: &Client, mut args: ImagesArgs) -> Result<()> {
     args.list.filters.extend(args.repository.map(|name| format!("reference={name}")));
     let query =
         json!({"all": args.all, "manifests": args.tree, "filters": filters(&args.list.filters)?});
-    let mut found: Vec<Value> = client.get(&["images", "json"]).query(&query).json().await?;
+    let mut found: Vec<ImageSummary> = client.get(&["images", "json"]).query(&query).json().await?;
     if args.tree {
         return print(&images::tree(&found, args.all));
     }
-    found.sort_by_key(|image| std::cmp::Reverse(number(&image["Created"])));
+    found.sort_by_key(|image| std::cmp::Reverse(image.created));
     let now = SystemTime::now().into();
     let rows =
         list::rows(found.iter().flat_map(|image| images::rows(image, now, args.list.no_trunc)));
@@ -132,10 +143,10 @@ pub(crate) async fn inspect(client: &Client, args: InspectArgs) -> Result<()> {
 
 pub(crate) async fn history(client: &Client, args: HistoryArgs) -> Result<()> {
     let call = client.get(&["images", &args.image, "history"]);
-    let steps: Value = call.repeated("platform", &platforms(&args.platform)).json().await?;
+    let steps: Vec<HistoryItem> = call.repeated("platform", &platforms(&args.platform)).json().await?;
     let now = args.human.then(|| SystemTime::now().into());
     let rows =
-        list::rows(items(&steps).iter().map(|step| images::history_row(step, now, args.no_trunc)));
+        list::rows(steps.iter().map(|step| images::history_row(step, now, args.no_trunc)));
     let created = (if args.human { "CREATED" } else { "CREATED AT" }, "CreatedSince");
     let columns = [
         ("IMAGE", "ID"),
@@ -154,12 +165,12 @@ pub(crate) async fn search(client: &Client, args: SearchArgs) -> Result<()> {
     let name =
         args.term.split_once('/').map_or("any".to_owned(), |(first, _)| format!("{first}/any"));
     let auth = if is_bare(&name) { credentials(&name)? } else { None };
-    let found: Value =
+    let found: Vec<SearchResult> =
         client.get(&["images", "search"]).query(&query).registry_auth(auth).json().await?;
     let format = args.format.as_deref();
     let json = format.is_some_and(|format| format.contains("json"));
     let rows =
-        list::rows(items(&found).iter().map(|one| images::search_row(one, json, args.no_trunc)));
+        list::rows(found.iter().map(|one| images::search_row(one, json, args.no_trunc)));
     print(&list::render(
         &rows,
         SEARCH_COLUMNS,
@@ -169,15 +180,15 @@ pub(crate) async fn search(client: &Client, args: SearchArgs) -> Result<()> {
 }
 
 pub(crate) async fn rmi(client: &Client, args: RmiArgs) -> Result<()> {
-    let query = json!({"force": args.force, "noprune": args.no_prune});
+    let query = [("force", args.force), ("noprune", args.no_prune)];
     for_each(&args.images, async |name| {
         let call = client.delete(&["images", name]).query(&query);
-        match call.repeated("platforms", &platforms(&args.platform)).json::<Value>().await {
+        match call.repeated("platforms", &platforms(&args.platform)).json::<Vec<Removed>>().await {
             Err(CliError::Daemon { status: 404, message }) if args.force => {
                 eprintln!("{message}");
                 Ok(())
             }
-            removed => items(&removed?)
+            removed => removed?
                 .iter()
                 .try_for_each(|gone| print(&images::removal(gone, ["Untagged", "Deleted"]))),
         }
@@ -203,8 +214,8 @@ pub(crate) async fn commit(client: &Client, args: CommitArgs) -> Result<()> {
         "pause": args.pause && !args.no_pause,
     });
     let call = client.post(&["commit"]).query(&query).query(&new_name(args.reference.as_deref()));
-    let made: Value = call.repeated("changes", &args.changes).json().await?;
-    print(&format!("{}\n", text(&made["Id"])))
+    let made: IdResponse = call.repeated("changes", &args.changes).json().await?;
+    print(&format!("{}\n", made.id))
 }
 
 pub(crate) async fn save(client: &Client, args: SaveArgs) -> Result<()> {
@@ -218,7 +229,7 @@ pub(crate) async fn load(client: &Client, args: LoadArgs) -> Result<()> {
         return Err(CliError::refused("requested load from stdin, but stdin is empty"));
     }
     let quiet = args.quiet || !std::io::stdout().is_terminal();
-    let call = client.post(&["images", "load"]).query(&json!({"quiet": quiet}));
+    let call = client.post(&["images", "load"]).query(&[("quiet", quiet)]);
     upload(call.repeated("platform", &platforms(&args.platform)), args.input.as_deref()).await
 }
 

@@ -34,7 +34,7 @@ pub(crate) fn log_query(
 
 pub(crate) async fn logs(client: &Client, args: LogsArgs) -> Result<()> {
     let query = log_query(&args.logs, args.until.as_deref(), args.details)?;
-    let tty = details(client, &args.container).await?["Config"]["Tty"] == true;
+    let tty = details(client, &args.container).await?.config.tty;
     let chunks =
         client.get(&["containers", &args.container, "logs"]).query(&query).chunks().await?;
     print_all(chunks, tty).await

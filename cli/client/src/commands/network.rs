@@ -1,5 +1,6 @@
 //! `shoal network …`
 
+use shoal_wire::docker::network::{Network, NetworkCreated, NetworkDisconnect};
 use crate::args::ListArgs;
 use crate::args::network::{CreateArgs, NetworkCommand};
 use crate::client::Client;
@@ -9,8 +10,6 @@ use crate::error::{CliError, Result};
 use crate::render::human;
 use crate::render::list::{self, Column};
 use crate::spec;
-use bollard_stubs::models::{Network, NetworkCreateResponse, NetworkDisconnectRequest};
-use bollard_stubs::query_parameters::ListNetworksOptions;
 use serde_json::json;
 
 const COLUMNS: &[Column] =
@@ -22,7 +21,7 @@ pub(crate) async fn dispatch(client: &Client, command: NetworkCommand) -> Result
         NetworkCommand::Create(args) => create(client, &args).await,
         NetworkCommand::Ls(args) => ls(client, args).await,
         NetworkCommand::Inspect { format, verbose, networks } => {
-            let query = json!({"verbose": verbose});
+            let query = [("verbose", verbose)];
             inspect_each(&networks, &format, async |name| {
                 client.get(&["networks", name]).query(&query).json().await
             })
@@ -45,7 +44,7 @@ pub(crate) async fn dispatch(client: &Client, command: NetworkCommand) -> Result
             Ok(connected.await?)
         }
         NetworkCommand::Disconnect { force, network, container } => {
-            let request = NetworkDisconnectRequest { container, force: Some(force) };
+            let request = NetworkDisconnect { container, force };
             Ok(client.post(&["networks", &network, "disconnect"]).body(&request).send().await?)
         }
         NetworkCommand::Prune(args) => prune(client, &[Unused::Networks], args).await,
@@ -55,7 +54,7 @@ pub(crate) async fn dispatch(client: &Client, command: NetworkCommand) -> Result
 async fn create(client: &Client, args: &CreateArgs) -> Result<()> {
     let request = spec::network::create(args)?;
     let created =
-        client.post(&["networks", "create"]).body(&request).json::<NetworkCreateResponse>().await?;
+        client.post(&["networks", "create"]).body(&request).json::<NetworkCreated>().await?;
     if !created.warning.is_empty() {
         eprintln!("WARNING: {}", created.warning);
     }
@@ -63,9 +62,9 @@ async fn create(client: &Client, args: &CreateArgs) -> Result<()> {
 }
 
 async fn ls(client: &Client, args: ListArgs) -> Result<()> {
-    let options = ListNetworksOptions { filters: filters(&args.filters)? };
+    let options = [("filters", filters(&args.filters)?)];
     let mut networks = client.get(&["networks"]).query(&options).json::<Vec<Network>>().await?;
-    networks.sort_by_key(|network| network.name.as_deref().map(human::natural_order));
+    networks.sort_by_key(|network| human::natural_order(&network.name));
     print(&listed(&networks, &args)?)
 }
 
@@ -75,17 +74,17 @@ fn listed(networks: &[Network], args: &ListArgs) -> Result<String> {
 }
 
 fn row(network: &Network, no_trunc: bool) -> serde_json::Value {
-    let id = network.id.clone().unwrap_or_default();
+    let id = network.id.clone();
     json!({
         "ID": if no_trunc { id } else { short_id(&id) },
         "Name": network.name,
         "Driver": network.driver,
         "Scope": network.scope,
-        "IPv4": network.enable_ipv4.unwrap_or(false).to_string(),
-        "IPv6": network.enable_ipv6.unwrap_or(false).to_string(),
-        "Internal": network.internal.unwrap_or(false).to_string(),
+        "IPv4": network.enable_ipv4.to_string(),
+        "IPv6": network.enable_ipv6.to_string(),
+        "Internal": network.internal.to_string(),
         "Labels": network.labels,
-        "CreatedAt": network.created.as_deref().and_then(human::parse).map(crate::local_time::absolute),
+        "CreatedAt": human::parse(&network.created).map(crate::local_time::absolute),
     })
 }
 
@@ -95,11 +94,11 @@ mod tests {
 
     fn network(name: &str, driver: &str, scope: &str) -> Network {
         Network {
-            id: Some(format!("{name}abcdefghijklmnop")),
-            name: Some(name.to_owned()),
-            driver: Some(driver.to_owned()),
-            scope: Some(scope.to_owned()),
-            enable_ipv4: Some(true),
+            id: format!("{name}abcdefghijklmnop"),
+            name: name.to_owned(),
+            driver: driver.to_owned(),
+            scope: scope.to_owned(),
+            enable_ipv4: true,
             ..Network::default()
         }
     }

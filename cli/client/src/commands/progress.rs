@@ -1,12 +1,11 @@
 //! Shows the messages of a pull, push, load or import.
 
+use shoal_wire::docker::progress::{Aux, Message};
 use crate::client::Call;
 use crate::commands::print;
 use crate::error::{CliError, Result};
-use crate::json::{number, text};
 use crate::render::human::size;
 use futures_util::StreamExt;
-use serde_json::Value;
 use std::io::IsTerminal;
 
 /// Where the messages go.
@@ -25,31 +24,31 @@ impl Progress {
     }
 
     /// Like [`Self::follow`]; returns the last message that is meant for programs.
-    pub(crate) async fn result(self, call: Call) -> Result<Value> {
-        let mut result = Value::Null;
+    pub(crate) async fn result(self, call: Call) -> Result<Option<Aux>> {
+        let mut result = None;
         let live = match self {
             Self::Hidden => false,
             Self::Stdout => std::io::stdout().is_terminal(),
             Self::Stderr => std::io::stderr().is_terminal(),
         };
         let clear = if live { "\x1b[K" } else { "" };
-        let mut messages = call.json_lines::<Value>().await?;
+        let mut messages = call.json_lines::<Message>().await?;
         while let Some(said) = messages.next().await.transpose()? {
             let said = unless_error(said)?;
-            if said["aux"]["manifestPushedInsteadOfIndex"] == true {
+            if matches!(said.aux, Some(Aux::PushedOnePlatform { .. })) {
                 eprintln!(
                     "{clear}Not all platforms of the image are here, so only one was pushed, with its own digest."
                 );
             }
-            result = said.get("aux").cloned().unwrap_or(result);
-            let about = match text(&said["id"]) {
+            result = said.aux.or(result);
+            let about = match said.id.as_str() {
                 "" => clear.to_owned(),
                 id => format!("{clear}{id}: "),
             };
-            let [done, total] =
-                ["current", "total"].map(|field| number(&said["progressDetail"][field]));
-            let line = match (text(&said["status"]), done) {
-                ("", _) => format!("{clear}{}", text(&said["stream"])),
+            let detail = said.progress_detail.unwrap_or_default();
+            let (done, total) = (detail.current.unwrap_or(0), detail.total.unwrap_or(0));
+            let line = match (said.status.as_str(), done) {
+                ("", _) => format!("{clear}{}", said.stream),
                 (status, 0) => format!("{about}{status}\n"),
                 (status, _) if live => format!("{about}{status} {}/{}\r", size(done), size(total)),
                 _ => continue,
@@ -65,9 +64,9 @@ impl Progress {
 }
 
 /// A message, or the error that it reports.
-pub(crate) fn unless_error(said: Value) -> Result<Value> {
-    match said["errorDetail"]["message"].as_str().or(said["error"].as_str()) {
-        Some(message) => Err(CliError::Daemon { status: 500, message: message.to_owned() }),
-        None => Ok(said),
+pub(crate) fn unless_error(said: Message) -> Result<Message> {
+    match said.error_detail.as_ref().map_or(&said.error, |detail| &detail.message).as_str() {
+        "" if said.error_detail.is_none() => Ok(said),
+        message => Err(CliError::Daemon { status: 500, message: message.to_owned() }),
     }
 }

@@ -1,13 +1,14 @@
 //! `prune` of containers, networks, volumes and images, alone or together.
 
+use shoal_wire::docker::usage::{PruneReport, Pruned};
 use crate::args::PruneArgs;
 use crate::client::Client;
 use crate::commands::{filters, print};
 use crate::connection::config;
 use crate::error::{CliError, Result};
-use crate::json::{items, number, text};
+use crate::json::{items, text};
 use crate::render::{human, images};
-use serde_json::{Value, json};
+use serde_json::json;
 
 /// The kind of object to prune.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -77,16 +78,19 @@ pub(crate) async fn prune(client: &Client, kinds: &[Unused], mut args: PruneArgs
                 .query(&json!({"all": all, "reserved-space": keep_bytes})),
             _ => client.post(&[&title.to_lowercase(), "prune"]),
         };
-        let report: Value = call.query(&json!({"filters": filters(&texts)?})).json().await?;
-        let line = |gone: &Value| match gone.as_str() {
-            Some(name) => format!("{name}\n"),
-            None => images::removal(gone, ["untagged", "deleted"]),
+        let report: PruneReport = call.query(&[("filters", filters(&texts)?)]).json().await?;
+        let lines: String = match report.deleted {
+            Pruned::Images(steps) => {
+                steps.iter().flatten().map(|it| images::removal(it, ["untagged", "deleted"])).collect()
+            }
+            Pruned::Containers(names) | Pruned::Networks(names) | Pruned::Volumes(names) | Pruned::Caches(names) => {
+                names.into_iter().flatten().map(|name| name + "\n").collect()
+            }
         };
-        let lines: String = items(&report[format!("{title}Deleted")]).iter().map(line).collect();
         if !lines.is_empty() {
             print(&format!("Deleted {title}:\n{lines}\n"))?;
         }
-        reclaimed += number(&report["SpaceReclaimed"]);
+        reclaimed += report.space_reclaimed.unwrap_or(0).cast_signed();
     }
     if kinds == [Unused::Networks] {
         return Ok(());

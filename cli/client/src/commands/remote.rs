@@ -30,7 +30,7 @@ pub(crate) async fn dispatch(client: &Client, command: RegistryCommand) -> Resul
         }
         RegistryCommand::Tags { repository } => ("tags", repository),
         RegistryCommand::Referrers { format, image } => {
-            let found: Vec<Value> = call(Method::GET, "referrers", &image)?.json().await?;
+            let found: Vec<shoal_wire::docker::image::Descriptor> = call(Method::GET, "referrers", &image)?.json().await?;
             let rows = list::rows(found.iter().map(images::referrer_row));
             let columns = [("DIGEST", "Digest"), ("ARTIFACT TYPE", "ArtifactType")];
             let style = ListStyle { format: format.as_deref(), quiet: None };
@@ -47,7 +47,7 @@ pub(crate) async fn dispatch(client: &Client, command: RegistryCommand) -> Resul
             .await;
         }
     };
-    let found: Vec<Value> = call(Method::GET, list, &name)?.json().await?;
+    let found: Vec<String> = call(Method::GET, list, &name)?.json().await?;
     let mut lines: Vec<_> = found.iter().map(|name| one_line(name, true) + "\n").collect();
     lines.sort();
     print(&lines.concat())

@@ -1,5 +1,7 @@
 //! `run`, `create`, `start`, `attach`, `exec`: containers with our terminal connected to them.
 
+use shoal_wire::docker::container::{ContainerInspect, IdResponse};
+use shoal_wire::docker::exec::{ExecCreate, ExecInspect, ExecStart};
 use crate::args::container::{AttachArgs, CreateArgs, ExecArgs, RunArgs, StartArgs};
 use crate::client::Client;
 use crate::commands::create::create_container;
@@ -9,14 +11,9 @@ use crate::error::{CliError, Result};
 use crate::spec::container::Attach;
 use crate::spec::parse;
 use crate::terminal::{self, RawMode};
-use bollard_stubs::models::{ExecConfig, IdResponse};
-use bollard_stubs::query_parameters::{
-    AttachContainerOptions, KillContainerOptions, RemoveContainerOptions,
-};
 use futures_util::StreamExt;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
-use serde_json::{Value, json};
 use std::io::IsTerminal;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
@@ -128,24 +125,24 @@ pub(crate) async fn start(client: &Client, args: StartArgs) -> Result<()> {
     let info = container::details(client, name).await?;
     let session =
         Session { start: true, ..Session::of(&info, args.interactive, args.detach_keys)? };
-    let id = info["Id"].as_str().unwrap_or(name);
+    let id = &info.id;
     ended(attached(client, id, &session).await?.unwrap_or(0))
 }
 
 pub(crate) async fn attach(client: &Client, args: AttachArgs) -> Result<()> {
     let info = container::details(client, &args.container).await?;
     let refuse = |what| Err(CliError::Refused(format!("cannot attach to a {what}")));
-    match info["State"]["Status"].as_str() {
-        Some("running") => {}
-        Some("paused") => return refuse("paused container, unpause it first"),
-        Some("restarting") => return refuse("restarting container, wait until it is running"),
+    match info.state.status.as_str() {
+        "running" => {}
+        "paused" => return refuse("paused container, unpause it first"),
+        "restarting" => return refuse("restarting container, wait until it is running"),
         _ => return refuse("stopped container, start it first"),
     }
     let session = Session {
         sig_proxy: args.sig_proxy,
         ..Session::of(&info, !args.no_stdin, args.detach_keys)?
     };
-    let id = info["Id"].as_str().unwrap_or(&args.container);
+    let id = &info.id;
     ended(attached(client, id, &session).await?.ok_or(CliError::refused("read escape sequence"))?)
 }
 
@@ -163,16 +160,16 @@ struct Session {
 
 impl Session {
     /// With a container that exists.
-    fn of(info: &Value, stdin: bool, detach_keys: Option<String>) -> Result<Self> {
+    fn of(info: &ContainerInspect, stdin: bool, detach_keys: Option<String>) -> Result<Self> {
         let (stdin, tty) =
-            (stdin && info["Config"]["OpenStdin"] == true, info["Config"]["Tty"] == true);
+            (stdin && info.config.open_stdin, info.config.tty);
         require_terminal(stdin && tty)?;
         Ok(Self {
             attach: Attach { stdin, stdout: true, stderr: true },
             tty,
             detach_keys,
             sig_proxy: true,
-            remove: info["HostConfig"]["AutoRemove"] == true,
+            remove: info.host_config.auto_remove,
             start: false,
         })
     }
@@ -182,7 +179,7 @@ impl Session {
 async fn start_one(client: &Client, id: &str, remove: bool) -> Result<()> {
     let started = client.post(&["containers", id, "start"]).send().await;
     if started.is_err() && remove {
-        let options = RemoveContainerOptions { v: true, force: true, link: false };
+        let options = [("v", true), ("force", true)];
         // The daemon removes it too, and the second removal finds nothing. Report the first error.
         drop(client.delete(&["containers", id]).query(&options).send().await);
     }
@@ -192,17 +189,12 @@ async fn start_one(client: &Client, id: &str, remove: bool) -> Result<()> {
 /// The container's exit code, unless we leave before its end.
 async fn attached(client: &Client, id: &str, session: &Session) -> Result<Option<i64>> {
     let attach = session.attach;
-    let options = AttachContainerOptions {
-        detach_keys: detach_keys(session.detach_keys.as_deref()),
-        logs: false,
-        stream: true,
-        stdin: attach.stdin,
-        stdout: attach.stdout,
-        stderr: attach.stderr,
-    };
+    let Attach { stdin, stdout, stderr } = attach;
+    let options = [("stream", true), ("stdin", stdin), ("stdout", stdout), ("stderr", stderr)];
+    let keys = [("detachKeys", detach_keys(session.detach_keys.as_deref()))];
     // Attached before the start, so that the first line is not lost; waited for before the start, so that a
     // container that ends at once is not missed.
-    let streams = client.post(&["containers", id, "attach"]).query(&options).upgrade().await?;
+    let streams = client.post(&["containers", id, "attach"]).query(&options).query(&keys).upgrade().await?;
     let condition = match session {
         Session { remove: true, .. } => "removed",
         Session { start: true, .. } => "next-exit",
@@ -217,7 +209,7 @@ async fn attached(client: &Client, id: &str, session: &Session) -> Result<Option
         start_one(client, id, session.remove).await?;
     } else if container::details(client, id)
         .await
-        .is_ok_and(|info| info["State"]["Running"] == false)
+        .is_ok_and(|info| !info.state.running)
     {
         // It ended before we were attached, so the stream would wait for its next start.
         return exit_or_detach(client, id, waiting, false).await;
@@ -254,7 +246,7 @@ async fn exit_or_detach(
             return ended.map_err(|err| CliError::Protocol(err.to_string()))?.map(Some);
         }
         let inspected = container::details(client, id).await;
-        let running = inspected.is_ok_and(|info| info["State"]["Running"] == true);
+        let running = inspected.is_ok_and(|info| info.state.running);
         if running {
             waiting.abort();
             return Ok(None);
@@ -321,7 +313,7 @@ async fn forward_signals(client: Client, id: String, caught: Caught) {
         let (client, id) = (client.clone(), id.clone());
         async move {
             while stream.recv().await.is_some() {
-                let options = KillContainerOptions { signal: name.to_owned() };
+                let options = [("signal", name)];
                 drop(client.post(&["containers", &id, "kill"]).query(&options).send().await);
             }
         }
@@ -332,26 +324,25 @@ async fn forward_signals(client: Client, id: String, caught: Caught) {
 pub(crate) async fn exec(client: &Client, args: ExecArgs) -> Result<()> {
     require_terminal(args.tty && args.interactive && !args.detach)?;
     let attach = !args.detach;
-    let config = ExecConfig {
-        console_size: terminal::size()
-            .filter(|_| args.tty)
-            .map(|(height, width)| vec![height.into(), width.into()]),
-        attach_stdin: Some(args.interactive && attach),
-        attach_stdout: Some(attach),
-        attach_stderr: Some(attach),
-        tty: Some(args.tty),
-        env: Some(parse::environment(&args.env, &args.env_file)?),
-        detach_keys: detach_keys(args.detach_keys.as_deref()),
+    let config = ExecCreate {
+        console_size: terminal::size().filter(|_| args.tty).map(|(height, width)| vec![height, width]),
+        attach_stdin: args.interactive && attach,
+        attach_stdout: attach,
+        attach_stderr: attach,
+        tty: args.tty,
+        env: parse::environment(&args.env, &args.env_file)?,
+        detach_keys: detach_keys(args.detach_keys.as_deref()).unwrap_or_default(),
         cmd: Some(args.command.clone()),
-        privileged: Some(args.privileged),
-        user: args.user.clone(),
-        working_dir: args.workdir.clone(),
+        privileged: args.privileged,
+        user: args.user.clone().unwrap_or_default(),
+        working_dir: args.workdir.clone().unwrap_or_default(),
+        ..ExecCreate::default()
     };
     let create = client.post(&["containers", &args.container, "exec"]).body(&config);
     let exec = create.json::<IdResponse>().await?.id;
     let start = client
         .post(&["exec", &exec, "start"])
-        .body(&json!({"Detach": args.detach, "Tty": args.tty}));
+        .body(&ExecStart { detach: args.detach, tty: args.tty, console_size: None });
     if args.detach {
         return start.send().await;
     }
@@ -364,6 +355,6 @@ pub(crate) async fn exec(client: &Client, args: ExecArgs) -> Result<()> {
         resizing.abort();
     }
     copied?;
-    let info: Value = client.get(&["exec", &exec, "json"]).json().await?;
-    ended(info["ExitCode"].as_i64().unwrap_or(0))
+    let info: ExecInspect = client.get(&["exec", &exec, "json"]).json().await?;
+    ended(info.exit_code.unwrap_or(0).into())
 }

@@ -1,16 +1,16 @@
 //! `stats` and `top`, for containers and for the whole cluster.
 
+use shoal_wire::docker::container::{ContainerSummary, Top};
+use shoal_wire::docker::stats::Stats;
 use crate::args::container::{StatsArgs, TopArgs};
 use crate::client::Client;
 use crate::commands::{CALLS_AT_ONCE_MAX, print};
 use crate::connection::config;
 use crate::error::{CliError, Result};
-use crate::json::{items, shown, text};
 use crate::render::list::{self, ListStyle};
 use crate::render::usage::{self, NodeUsage, Sample};
 use futures_util::{StreamExt, stream};
 use hyper::Method;
-use serde_json::{Value, json};
 use std::io::IsTerminal;
 use std::time::Duration;
 
@@ -45,10 +45,9 @@ pub(crate) async fn top(client: &Client, args: TopArgs) -> Result<()> {
         let show = |nodes: &[NodeUsage]| redraw(&usage::overview(nodes), args.no_stream);
         return watch(client, None, args.no_stream, &show).await;
     };
-    let query = json!({"ps_args": (!options.is_empty()).then(|| options.join(" "))});
-    let found: Value = client.get(&["containers", name, "top"]).query(&query).json().await?;
-    let lines = [&found["Titles"]].into_iter().chain(items(&found["Processes"]));
-    let cells = lines.map(|line| items(line).iter().map(shown).collect()).collect();
+    let query = [("ps_args", (!options.is_empty()).then(|| options.join(" ")))];
+    let found: Top = client.get(&["containers", name, "top"]).query(&query).json().await?;
+    let cells = [found.titles].into_iter().chain(found.processes).collect();
     print(&list::aligned(cells, PROCESS_COLUMN_WIDTH))
 }
 
@@ -81,13 +80,13 @@ async fn watch(
 async fn read_local(client: &Client, args: &StatsArgs, first: bool) -> Result<NodeUsage> {
     let mut names = args.names.clone();
     if names.is_empty() {
-        let all: Value =
-            client.get(&["containers", "json"]).query(&json!({"all": args.all})).json().await?;
-        names.extend(items(&all).iter().map(|one| text(&one["Id"]).to_owned()));
+        let all: Vec<ContainerSummary> =
+            client.get(&["containers", "json"]).query(&[("all", args.all)]).json().await?;
+        names.extend(all.into_iter().map(|one| one.id));
     }
-    let query = json!({"stream": false, "one-shot": true});
+    let query = [("stream", false), ("one-shot", true)];
     let calls = names.iter().map(async |name| {
-        let stats: Value = client.get(&["containers", name, "stats"]).query(&query).json().await?;
+        let stats: Stats = client.get(&["containers", name, "stats"]).query(&query).json().await?;
         Ok(Sample::from_stats(name, &stats))
     });
     let mut answers = stream::iter(calls).buffered(CALLS_AT_ONCE_MAX);

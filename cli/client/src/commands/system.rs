@@ -1,12 +1,14 @@
 //! `version`, and `shoal system …`
 
+use shoal_wire::docker::system::{Event, Info, Version};
+use shoal_wire::docker::usage::DiskUsage;
+use serde::de::DeserializeOwned;
 use crate::args::FormatArgs;
 use crate::args::system::{EventsArgs, SystemCommand};
-use crate::client::Client;
+use crate::client::{Client, protocol};
 use crate::commands::prune::{Unused, prune};
 use crate::commands::{filters, print, until_interrupted};
 use crate::error::{CliError, Result};
-use crate::json::{self, fields, items, number, shown, text};
 use crate::local_time;
 use crate::render::template::Format;
 use crate::render::{disk_usage, human};
@@ -24,8 +26,8 @@ pub(crate) async fn dispatch(client: &Client, command: SystemCommand) -> Result<
         SystemCommand::Events(args) => until_interrupted(events(client, args)).await,
         SystemCommand::DialStdio => dial_stdio(client).await,
         SystemCommand::Df { format, verbose } => {
-            let usage: Value =
-                client.get(&["system", "df"]).query(&json!({"totals": true})).json().await?;
+            let usage: DiskUsage =
+                client.get(&["system", "df"]).query(&[("totals", true)]).json().await?;
             print(&match verbose {
                 true => disk_usage::details(&usage, format.as_deref(), SystemTime::now().into())?,
                 false => disk_usage::summary(&usage, format.as_deref())?,
@@ -52,17 +54,23 @@ async fn events(client: &Client, args: EventsArgs) -> Result<()> {
     while let Some(event) = events.next().await.transpose()? {
         let line = match &format {
             Some(format) => format.render_lenient(&event)?,
-            None => event_line(&event),
+            None => event_line(&typed(&event)?),
         };
         print(&(line + "\n"))?;
     }
     Ok(())
 }
 
-fn event_line(event: &Value) -> String {
-    let time = local_time::rfc3339(Timestamp(number(&event["timeNano"])), true);
-    let what = [&event["Type"], &event["Action"], &event["Actor"]["ID"]].map(text).join(" ");
-    match json::pairs(&event["Actor"]["Attributes"], ", ").as_str() {
+/// Templates see an answer as the daemon sent it, with fields that this client does not know. Our own texts use its type.
+fn typed<T: DeserializeOwned>(answer: &Value) -> Result<T> {
+    Ok(shoal_wire::go::decode(answer.clone()).map_err(protocol)?.value)
+}
+
+fn event_line(event: &Event) -> String {
+    let time = local_time::rfc3339(Timestamp(event.time_nano), true);
+    let what = format!("{} {} {}", event.kind, event.action, event.actor.id);
+    let pairs = event.actor.attributes.iter().map(|(key, value)| format!("{key}={value}"));
+    match Vec::from_iter(pairs).join(", ").as_str() {
         "" => format!("{time} {what}"),
         attributes => format!("{time} {what} ({attributes})"),
     }
@@ -99,28 +107,24 @@ pub(crate) async fn version(client: &Client, args: FormatArgs) -> Result<()> {
     let server = client.get(&["version"]).json::<Value>().await;
     let server_value = server.as_ref().cloned().unwrap_or_default();
     let value = json!({"Client": own, "Server": server_value});
-    let text = || {
-        let mut text = format!("Client:\n{}", version_lines(&own));
+        let mut text = format!("Client:\n{}", version_lines(&typed(&own)?, &client.context));
         if server.is_ok() {
-            text.push_str(&format!("\nServer:\n{}", version_lines(&server_value)));
+            text.push_str(&format!("\nServer:\n{}", version_lines(&typed(&server_value)?, "")));
         }
-        text
-    };
-    show(&value, args.format.as_deref(), text)?;
+    show(&value, args.format.as_deref(), || text)?;
     server.map(drop)
 }
 
-fn version_lines(value: &Value) -> String {
-    let field = |name: &str| value.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();
+fn version_lines(version: &Version, context: &str) -> String {
     let mut text = String::new();
     let lines = [
-        ("Version", field("Version")),
-        ("Shoal version", field("ShoalVersion")),
-        ("API version", field("ApiVersion")),
-        ("Minimum API", field("MinAPIVersion")),
-        ("OS/Arch", format!("{}/{}", field("Os"), field("Arch"))),
-        ("Context", field("Context")),
-        ("Kernel", field("KernelVersion")),
+        ("Version", version.version.as_str()),
+        ("Shoal version", &version.shoal_version),
+        ("API version", &version.api_version),
+        ("Minimum API", &version.min_api_version),
+        ("OS/Arch", &format!("{}/{}", version.os, version.arch)),
+        ("Context", context),
+        ("Kernel", &version.kernel_version),
     ];
     for (name, value) in lines.iter().filter(|(_, value)| !value.is_empty()) {
         let name = format!("{name}:");
@@ -130,57 +134,52 @@ fn version_lines(value: &Value) -> String {
 }
 
 async fn info(client: &Client, args: FormatArgs) -> Result<()> {
-    // As the daemon writes it: a template may ask for a field that is empty.
-    let info: Value = client.get(&["info"]).json().await?;
-    show(&info, args.format.as_deref(), || info_text(&info))?;
-    let warnings = info["Warnings"].as_array().into_iter().flatten();
-    for warning in warnings.filter_map(Value::as_str) {
-        eprintln!("{warning}");
-    }
+    let answer: Value = client.get(&["info"]).json().await?;
+    let info: Info = typed(&answer)?;
+    show(&answer, args.format.as_deref(), || info_text(&info))?;
+    info.warnings.iter().flatten().for_each(|warning| eprintln!("{warning}"));
     Ok(())
 }
 
-fn info_text(info: &Value) -> String {
-    let field = |name: &str| shown(&info[name]);
-    let swarm_field = |name: &str| shown(&info["Swarm"][name]);
-    let words = |list: &Value| items(list).iter().map(text).collect::<Vec<_>>().join(" ");
-    let runtimes: Vec<_> = fields(&info["Runtimes"]).map(|(name, _)| name.as_str()).collect();
-    let memory = info.get("MemTotal").and_then(Value::as_i64).unwrap_or(0);
+fn info_text(info: &Info) -> String {
+    let swarm = &info.swarm;
+    let known = |count: Option<usize>| count.map(|count| count.to_string()).unwrap_or_default();
+    let runtimes: Vec<_> = info.runtimes.keys().map(String::as_str).collect();
     let lines = [
-        ("Containers", field("Containers")),
-        (" Running", field("ContainersRunning")),
-        (" Paused", field("ContainersPaused")),
-        (" Stopped", field("ContainersStopped")),
-        ("Images", field("Images")),
-        ("Server Version", field("ServerVersion")),
-        ("Shoal Version", field("ShoalVersion")),
-        ("Storage Driver", field("Driver")),
-        ("Logging Driver", field("LoggingDriver")),
-        ("Cgroup Driver", field("CgroupDriver")),
-        ("Cgroup Version", field("CgroupVersion")),
-        ("Swarm", swarm_field("LocalNodeState")),
-        (" Error", swarm_field("Error")),
-        (" NodeID", swarm_field("NodeID")),
-        (" Is Manager", swarm_field("ControlAvailable")),
-        (" Managers", swarm_field("Managers")),
-        (" Nodes", swarm_field("Nodes")),
-        (" Feature Level", swarm_field("FeatureLevel")),
-        (" Node Address", swarm_field("NodeAddr")),
+        ("Containers", info.containers.to_string()),
+        (" Running", info.containers_running.to_string()),
+        (" Paused", info.containers_paused.to_string()),
+        (" Stopped", info.containers_stopped.to_string()),
+        ("Images", info.images.to_string()),
+        ("Server Version", info.server_version.clone()),
+        ("Shoal Version", info.shoal_version.clone()),
+        ("Storage Driver", info.driver.clone()),
+        ("Logging Driver", info.logging_driver.clone()),
+        ("Cgroup Driver", info.cgroup_driver.clone()),
+        ("Cgroup Version", info.cgroup_version.clone()),
+        ("Swarm", swarm.local_node_state.clone()),
+        (" Error", swarm.error.clone()),
+        (" NodeID", swarm.node_id.clone()),
+        (" Is Manager", swarm.control_available.to_string()),
+        (" Managers", known(swarm.managers)),
+        (" Nodes", known(swarm.nodes)),
+        (" Feature Level", known(swarm.feature_level.map(|level| level as usize))),
+        (" Node Address", swarm.node_addr.clone()),
         ("Runtimes", runtimes.join(" ")),
-        ("Default Runtime", field("DefaultRuntime")),
-        ("Security Options", words(&info["SecurityOptions"])),
-        ("Kernel Version", field("KernelVersion")),
-        ("Operating System", field("OperatingSystem")),
-        ("OSType", field("OSType")),
-        ("Architecture", field("Architecture")),
-        ("CPUs", field("NCPU")),
-        ("Total Memory", human::binary_size(memory)),
-        ("Name", field("Name")),
-        ("ID", field("ID")),
-        ("Docker Root Dir", field("DockerRootDir")),
-        ("Labels", words(&info["Labels"])),
-        ("Registry Mirrors", words(&info["RegistryConfig"]["Mirrors"])),
-        ("Live Restore Enabled", field("LiveRestoreEnabled")),
+        ("Default Runtime", info.default_runtime.clone()),
+        ("Security Options", info.security_options.join(" ")),
+        ("Kernel Version", info.kernel_version.clone()),
+        ("Operating System", info.operating_system.clone()),
+        ("OSType", info.os_type.clone()),
+        ("Architecture", info.architecture.clone()),
+        ("CPUs", info.cpus.to_string()),
+        ("Total Memory", human::binary_size(info.mem_total)),
+        ("Name", info.name.clone()),
+        ("ID", info.id.clone()),
+        ("Docker Root Dir", info.docker_root_dir.clone()),
+        ("Labels", info.labels.join(" ")),
+        ("Registry Mirrors", info.registry_config.mirrors.join(" ")),
+        ("Live Restore Enabled", info.live_restore_enabled.to_string()),
     ];
     lines
         .iter()

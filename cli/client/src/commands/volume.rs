@@ -1,17 +1,15 @@
 //! `shoal volume …`
 
+use shoal_wire::docker::volume::{Volume, VolumeCreate, VolumeList};
 use crate::args::ListArgs;
 use crate::args::cluster::VolumeCommand;
 use crate::client::{Client, escaped};
 use crate::commands::prune::{Unused, prune};
 use crate::commands::{filters, for_each, inspect_each, print, style, tasks};
 use crate::error::{CliError, Result};
-use crate::json::items;
 use crate::render::list::{self, Column, Row};
 use crate::render::{disk_usage, human};
 use crate::spec::parse;
-use bollard_stubs::models::{Volume, VolumeCreateRequest};
-use bollard_stubs::query_parameters::{ListVolumesOptions, RemoveVolumeOptions};
 use hyper::Method;
 use serde_json::{Value, json};
 
@@ -27,12 +25,12 @@ const CLUSTER_COLUMNS: &[Column] = &[
 pub(crate) async fn dispatch(client: &Client, command: VolumeCommand) -> Result<()> {
     match command {
         VolumeCommand::Create { driver, opts, labels, named, name } => {
-            let request = VolumeCreateRequest {
-                name: name.or(named),
-                driver: Some(driver),
-                driver_opts: (!opts.is_empty()).then(|| parse::pairs(&opts)),
-                labels: (!labels.is_empty()).then(|| parse::pairs(&labels)),
-                cluster_volume_spec: None,
+            let request = VolumeCreate {
+                name: name.or(named).unwrap_or_default(),
+                driver,
+                driver_opts: parse::pairs(&opts),
+                labels: parse::pairs(&labels),
+                ..VolumeCreate::default()
             };
             let volume =
                 client.post(&["volumes", "create"]).body(&request).json::<Volume>().await?;
@@ -52,7 +50,7 @@ pub(crate) async fn dispatch(client: &Client, command: VolumeCommand) -> Result<
         VolumeCommand::Rm { cluster: true, volumes, .. } => rm_cluster(client, &volumes).await,
         VolumeCommand::Rm { force, volumes, .. } => {
             for_each(&volumes, async |name| {
-                let options = RemoveVolumeOptions { force };
+                let options = [("force", force)];
                 client.delete(&["volumes", name]).query(&options).send().await?;
                 print(&format!("{name}\n"))
             })
@@ -62,10 +60,10 @@ pub(crate) async fn dispatch(client: &Client, command: VolumeCommand) -> Result<
 }
 
 async fn ls(client: &Client, args: ListArgs) -> Result<()> {
-    let options = ListVolumesOptions { filters: filters(&args.filters)? };
-    let found: Value = client.get(&["volumes"]).query(&options).json().await?;
-    let mut rows = list::rows(items(&found["Volumes"]).iter().map(disk_usage::volume_row));
-    rows.sort_by_key(|row| row["Name"].as_str().map(human::natural_order));
+    let options = [("filters", filters(&args.filters)?)];
+    let mut found: VolumeList = client.get(&["volumes"]).query(&options).json().await?;
+    found.volumes.sort_by_key(|volume| human::natural_order(&volume.name));
+    let rows = list::rows(found.volumes.iter().map(disk_usage::volume_row));
     show(&rows, COLUMNS, &args)
 }
 

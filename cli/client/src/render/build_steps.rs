@@ -1,8 +1,7 @@
 //! The steps of a running build, in the two styles of `docker buildx build --progress`.
 
-use crate::json::{number, text};
+use shoal_wire::docker::progress::{Message, StepEvent};
 use crate::render::human::size;
-use serde_json::Value;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -16,10 +15,10 @@ const LINE_BYTES_MAX: usize = 64 << 10;
 pub(crate) struct Steps {
     /// Rows and columns; `None`: plain lines.
     pub(crate) terminal: Option<(usize, usize)>,
-    running: BTreeMap<i64, Step>,
+    running: BTreeMap<usize, Step>,
     finished: usize,
     /// The step of the last plain line.
-    shown: Option<i64>,
+    shown: Option<usize>,
     /// Lines that wait for the next [`Self::draw`], and stay.
     lasting: String,
     /// Lines at the end of the terminal that the next [`Self::draw`] replaces.
@@ -43,23 +42,24 @@ struct Step {
 
 impl Steps {
     /// Takes in one message.
-    pub(crate) fn hear(&mut self, said: &Value, now: Duration) {
-        let (id, words) = (number(&said["step"]), text(&said["text"]));
-        match text(&said["event"]) {
-            "platform" => self.platform = format!("{words} "),
-            "started" => {
+    pub(crate) fn hear(&mut self, said: &Message, now: Duration) {
+        let Some((id, ref event)) = said.step else { return };
+        match event {
+            StepEvent::Platform(name) => self.platform = format!("{name} "),
+            StepEvent::Started { of, instruction } => {
                 // Step numbers restart for each platform.
                 self.shown = self.shown.filter(|shown| *shown != id);
-                let title = format!("[{}{id}/{}] {words}", self.platform, said["of"]);
+                let title = format!("[{}{id}/{of}] {instruction}", self.platform);
                 self.running.insert(id, Step { title, start: now, ..Step::default() });
                 self.plain(id, None);
             }
-            "cached" => drop(self.running.entry(id).and_modify(|step| step.is_cached = true)),
-            "running" => drop(self.running.entry(id).and_modify(|step| step.is_cached = false)),
-            "output" => self.output(id, words, now),
-            "pull" => {
-                let line = format!("{} {}", text(&said["id"]), text(&said["status"]));
-                match ["current", "total"].map(|field| number(&said["progressDetail"][field])) {
+            StepEvent::Cached => drop(self.running.entry(id).and_modify(|step| step.is_cached = true)),
+            StepEvent::Running => drop(self.running.entry(id).and_modify(|step| step.is_cached = false)),
+            StepEvent::Output(words) => self.output(id, words, now),
+            StepEvent::Pull => {
+                let line = format!("{} {}", said.id, said.status);
+ let detail = said.progress_detail.clone().unwrap_or_default();
+                match [detail.current, detail.total].map(Option::unwrap_or_default) {
                     [0, _] => self.output(id, &format!("{}\n", line.trim()), now),
                     [done, total] => {
                         let line = format!("{line} {} / {}", size(done), size(total));
@@ -67,9 +67,8 @@ impl Steps {
                     }
                 }
             }
-            "warning" => self.warnings.push(words.to_owned()),
-            "finished" => self.finish(id, now, None),
-            _ => {}
+            StepEvent::Warning(words) => self.warnings.push(words.to_owned()),
+            StepEvent::Finished => self.finish(id, now, None),
         }
     }
 
@@ -111,7 +110,7 @@ impl Steps {
         self.warnings.iter().fold(out, |out, text| out + " - " + text + "\n")
     }
 
-    fn output(&mut self, id: i64, words: &str, now: Duration) {
+    fn output(&mut self, id: usize, words: &str, now: Duration) {
         for piece in words.split_inclusive('\n') {
             let Some(step) = self.running.get_mut(&id) else { return };
             step.partial += piece.trim_end_matches('\n');
@@ -127,7 +126,7 @@ impl Steps {
         }
     }
 
-    fn finish(&mut self, id: i64, now: Duration, mark: Option<&str>) {
+    fn finish(&mut self, id: usize, now: Duration, mark: Option<&str>) {
         let Some(step) = self.running.get(&id) else { return };
         let (time, mark) =
             (now.saturating_sub(step.start), mark.or(step.is_cached.then_some("CACHED")));
@@ -143,7 +142,7 @@ impl Steps {
     }
 
     /// Adds a line in the plain style, below the step's title if the last one was of another step.
-    fn plain(&mut self, id: i64, line: Option<&str>) {
+    fn plain(&mut self, id: usize, line: Option<&str>) {
         let (None, Some(step)) = (self.terminal, self.running.get(&id)) else { return };
         if self.shown != Some(id) {
             let gap = if self.shown.replace(id).is_some() { "\n" } else { "" };
@@ -181,20 +180,20 @@ impl Steps {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     fn shown(terminal: Option<(usize, usize)>) -> [String; 2] {
         let (mut steps, at) = (Steps { terminal, ..Steps::default() }, Duration::from_secs);
-        for (second, step, event, text) in [
-            (0, 1, "started", "COPY a b"),
-            (0, 2, "started", "RUN make everything there is"),
-            (1, 2, "output", "o"),
-            (1, 2, "output", "ne\n\x1b[1mtwo"),
-            (1, 1, "cached", ""),
-            (1, 1, "finished", ""),
-            (1, 0, "warning", "careful"),
+        let started = |text: &str| StepEvent::Started { of: 2, instruction: text.into() };
+        for (second, step, event) in [
+            (0, 1, started("COPY a b")),
+            (0, 2, started("RUN make everything there is")),
+            (1, 2, StepEvent::Output("o".into())),
+            (1, 2, StepEvent::Output("ne\n\x1b[1mtwo".into())),
+            (1, 1, StepEvent::Cached),
+            (1, 1, StepEvent::Finished),
+            (1, 0, StepEvent::Warning("careful".into())),
         ] {
-            steps.hear(&json!({"step": step, "of": 2, "event": event, "text": text}), at(second));
+            steps.hear(&Message { step: Some((step, event)), ..Message::default() }, at(second));
         }
         [steps.draw(at(2)), steps.end(at(3))]
     }

@@ -1,14 +1,11 @@
 //! Rows of containers.
 
+use shoal_wire::docker::container::{ContainerSummary, MountPoint, PortSummary};
 use super::human::{self, short_id};
 use super::list::Column;
-use crate::json::{items, number, text};
 use crate::local_time;
-use serde::Deserialize;
-use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 use shoal_model::Timestamp;
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 pub(crate) const COLUMNS: &[Column] = &[
@@ -40,95 +37,60 @@ pub(crate) fn raw_format(quiet: bool, with_size: bool) -> String {
     .concat()
 }
 
-/// The fields of a listed container that rows need. Skipping the rest of the answer halves the time of a long `ps`.
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(crate) struct Summary {
-    id: Value,
-    names: Value,
-    image: Value,
-    #[serde(rename = "ImageID")]
-    image_id: Value,
-    image_manifest_descriptor: Option<Descriptor>,
-    command: Value,
-    created: Value,
-    ports: Value,
-    size_rw: Value,
-    size_root_fs: Value,
-    labels: Value,
-    state: Value,
-    status: Value,
-    network_settings: Option<NetworkSettings>,
-    mounts: Value,
-}
-
-#[derive(Deserialize)]
-struct Descriptor {
-    platform: Option<Value>,
-}
-
-#[derive(Deserialize)]
-struct NetworkSettings {
-    #[serde(rename = "Networks")]
-    networks: Option<BTreeMap<String, IgnoredAny>>,
-}
-
-impl Summary {
-    /// With every field that a template may name, or with those of [`COLUMNS`] only.
-    pub(crate) fn row(&self, now: Timestamp, whole: bool, all_fields: bool) -> Value {
+/// With every field that a template may name, or with those of [`COLUMNS`] only.
+pub(crate) fn row(one: &ContainerSummary, now: Timestamp, whole: bool, all_fields: bool) -> Value {
         let cut = |text: &str, width| human::ellipsis(text, if whole { usize::MAX } else { width });
-        let (id, image) = (text(&self.id), text(&self.image));
+        let (id, image) = (one.id.as_str(), one.image.as_str());
         let image = match whole {
             true => image.to_owned(),
-            false if short_id(image) == short_id(text(&self.image_id)) => short_id(image),
+            false if short_id(image) == short_id(&one.image_id) => short_id(image),
             false => {
                 let name = image.split('@').next().unwrap_or(image);
                 name.trim_start_matches("docker.io/").trim_start_matches("library/").to_owned()
             }
         };
-        let created = Timestamp::from_seconds(number(&self.created));
+        let created = Timestamp::from_seconds(one.created);
         // The other names are those of links.
-        let names = items(&self.names).iter().map(|name| text(name).trim_start_matches('/'));
+        let names = one.names.iter().map(|name| name.trim_start_matches('/'));
         let names: Vec<_> = names.filter(|name| whole || !name.contains('/')).collect();
-        let status = text(&self.status);
+        let status = &one.status;
         let mut row = json!({
             "ID": if whole { id.to_owned() } else { short_id(id) },
             "Image": image,
-            "Command": format!("{:?}", cut(text(&self.command), COMMAND_WIDTH)),
+            "Command": format!("{:?}", cut(&one.command, COMMAND_WIDTH)),
             "RunningFor": format!("{} ago", human::since(created, now)),
             "Status": status,
-            "Ports": ports(items(&self.ports)),
+            "Ports": ports(&one.ports),
             "Names": names.join(","),
         });
         if !all_fields {
             return row;
         }
-        let networks = self.network_settings.iter().flat_map(|all| all.networks.iter().flatten());
-        let mounts = items(&self.mounts);
-        let source = |mount: &Value| match text(&mount["Name"]) {
-            "" => cut(text(&mount["Source"]), MOUNT_WIDTH),
+        let networks = one.network_settings.networks.keys();
+        let mounts = &one.mounts;
+        let source = |mount: &MountPoint| match mount.name.as_str() {
+            "" => cut(&mount.source, MOUNT_WIDTH),
             name => cut(name, MOUNT_WIDTH),
         };
-        let mut size = human::size(number(&self.size_rw));
-        if let root @ 1.. = number(&self.size_root_fs) {
+        let mut size = human::size(one.size_rw.unwrap_or(0));
+        if let Some(root @ 1..) = one.size_root_fs {
             size = format!("{size} (virtual {})", human::size(root));
         }
         let health = ["unhealthy", "healthy", "starting"]
             .into_iter()
             .find(|word| status.strip_suffix(')').is_some_and(|rest| rest.ends_with(word)));
-        let local = mounts.iter().filter(|mount| mount["Driver"] == "local");
+        let local = mounts.iter().filter(|mount| mount.driver == "local");
         row["CreatedAt"] = local_time::absolute(created).into();
         row["HealthStatus"] = health.unwrap_or_default().into();
-        row["State"] = self.state.clone();
-        row["Platform"] = json!(self.image_manifest_descriptor.as_ref().map(|it| &it.platform));
-        row["Labels"] = self.labels.clone();
+        row["State"] = one.state.as_str().into();
+        row["Platform"] = json!(one.image_manifest_descriptor.as_ref().map(|it| &it.platform));
+        row["Labels"] = json!(one.labels);
         row["Networks"] =
-            networks.map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(",").into();
+            networks.map(String::as_str).collect::<Vec<_>>().join(",").into();
         row["Mounts"] = mounts.iter().map(source).collect::<Vec<_>>().join(",").into();
         row["LocalVolumes"] = local.count().to_string().into();
         row["Size"] = size.into();
         row
-    }
 }
 
 /// An address before a port: IPv6 has brackets.
@@ -137,16 +99,16 @@ pub(crate) fn host(ip: &str) -> String {
 }
 
 /// Neighbouring ports become a range. Those that have another number outside come last.
-fn ports(ports: &[Value]) -> String {
+fn ports(ports: &[PortSummary]) -> String {
     let mut ports: Vec<_> = ports.iter().collect();
     ports.sort_by_key(|port| {
-        let ip = text(&port["IP"]).parse::<IpAddr>().ok();
-        (number(&port["PrivatePort"]), ip, number(&port["PublicPort"]), text(&port["Type"]))
+        let ip = port.ip.parse::<IpAddr>().ok();
+        (port.private_port, ip, port.public_port, port.protocol.as_str())
     });
     let (mut closed, mut open, mut mapped) = (Vec::new(), Vec::new(), Vec::new());
     for port in ports {
-        let (inside, outside) = (number(&port["PrivatePort"]), number(&port["PublicPort"]));
-        let place @ (ip, protocol) = (text(&port["IP"]), text(&port["Type"]));
+        let (inside, outside) = (u32::from(port.private_port), u32::from(port.public_port.unwrap_or(0)));
+        let place @ (ip, protocol) = (port.ip.as_str(), port.protocol.as_str());
         if !ip.is_empty() && inside != outside {
             mapped.push(format!("{}:{outside}->{inside}/{protocol}", host(ip)));
             continue;

@@ -1,12 +1,12 @@
 //! The tables of `system df`, and rows of volumes.
 
+use shoal_wire::docker::usage::{CacheRecord, DiskUsage};
+use shoal_wire::docker::volume::Volume;
 use super::human::{self, precise_size};
 use super::list::{self, Column, ListStyle};
 use super::{containers, images, template};
 use crate::error::Result;
-use crate::json::{items, number, text};
 use crate::local_time;
-use serde::Deserialize as _;
 use serde_json::{Value, json};
 use shoal_model::Timestamp;
 
@@ -49,39 +49,32 @@ const CACHE_RAW: &str = "build_cache_id: {{.ID}}\nparent_id: \nbuild_cache_type:
     last_used_at: {{.LastUsedAt}}\nlast_used_since: {{.LastUsedSince}}\nusage_count: {{.UsageCount}}\n\
     in_use: {{.InUse}}\nshared: {{.Shared}}\n";
 
-/// Whether an object is in use, and the bytes that only it takes.
-type Measure = fn(&Value) -> (bool, i64);
+/// For each object: whether it is in use, and the bytes that only it takes.
+fn measure<T>(objects: &Option<Vec<T>>, one: fn(&T) -> (bool, i64)) -> Vec<(bool, i64)> {
+    objects.iter().flatten().map(one).collect()
+}
 
-pub(crate) fn summary(usage: &Value, format: Option<&str>) -> Result<String> {
-    let kinds: [(&str, &str, Measure); 4] = [
-        ("Images", "Images", |one| {
-            (
-                number(&one["Containers"]) > 0,
-                number(&one["Size"]) - number(&one["SharedSize"]).max(0),
-            )
-        }),
-        ("Containers", "Containers", |one| {
-            (
-                matches!(text(&one["State"]), "running" | "paused" | "restarting"),
-                number(&one["SizeRw"]),
-            )
-        }),
-        ("Local Volumes", "Volumes", |one| {
-            (number(&one["UsageData"]["RefCount"]) > 0, number(&one["UsageData"]["Size"]).max(0))
-        }),
-        ("Build Cache", "BuildCache", |one| (one["InUse"] == true, number(&one["Size"]))),
+pub(crate) fn summary(usage: &DiskUsage, format: Option<&str>) -> Result<String> {
+    let images = measure(&usage.images, |it| (it.containers > 0, it.size - it.shared_size.max(0)));
+    let containers = measure(&usage.containers, |it| {
+        (matches!(it.state.as_str(), "running" | "paused" | "restarting"), it.size_rw.unwrap_or(0))
+    });
+    let volumes = measure(&usage.volumes, |it| {
+        it.usage_data.as_ref().map_or((false, 0), |data| (data.ref_count > 0, data.size.max(0)))
+    });
+    // Only the daemon knows which layers are shared by unused images alone.
+    let free_layers = usage.image_usage.as_ref().map(|totals| totals.reclaimable);
+    let kinds = [
+        ("Images", images, usage.layers_size, free_layers),
+        ("Containers", containers, None, None),
+        ("Local Volumes", volumes, None, None),
+        ("Build Cache", measure(&usage.build_cache, |it| (it.in_use, it.size)), None, None),
     ];
-    let rows = list::rows(kinds.into_iter().map(|(title, field, measure)| {
-        let all = items(&usage[field]).iter().map(measure);
-        let free: i64 = all.clone().filter(|(used, _)| !used).map(|(_, size)| size).sum();
-        let (total, free) = match field {
-            // Only the daemon knows which layers are shared by unused images alone.
-            "Images" => (
-                number(&usage["LayersSize"]),
-                usage["ImageUsage"]["Reclaimable"].as_i64().unwrap_or(free),
-            ),
-            _ => (all.clone().map(|(_, size)| size).sum(), free),
-        };
+    let rows = list::rows(kinds.into_iter().map(|(title, all, total, free)| {
+        let all = all.into_iter();
+        let total: i64 = total.unwrap_or_else(|| all.clone().map(|(_, size)| size).sum());
+        let unused = all.clone().filter(|(used, _)| !used);
+        let free: i64 = free.unwrap_or_else(|| unused.map(|(_, size)| size).sum());
         let share = (free * 100).checked_div(total).map(|share| format!(" ({share}%)"));
         json!({
             "Type": title,
@@ -94,19 +87,19 @@ pub(crate) fn summary(usage: &Value, format: Option<&str>) -> Result<String> {
     list::render(&rows, SUMMARY, &[], &ListStyle { format, quiet: None }.with_raw(SUMMARY_RAW))
 }
 
-pub(crate) fn details(usage: &Value, format: Option<&str>, now: Timestamp) -> Result<String> {
+pub(crate) fn details(usage: &DiskUsage, format: Option<&str>, now: Timestamp) -> Result<String> {
     let format = format.filter(|format| *format != "table");
-    let (whole, all) = (format.is_some(), |field: &str| items(&usage[field]).iter());
+    let whole = format.is_some();
     let images =
-        list::rows(all("Images").flat_map(|one| images::rows(one, now, whole).into_iter().take(1)));
-    let containers = list::rows(all("Containers").map(|one| {
+        list::rows(usage.images.iter().flatten().flat_map(|one| images::rows(one, now, whole).into_iter().take(1)));
+    let containers = list::rows(usage.containers.iter().flatten().map(|one| {
         let mut row =
-            containers::Summary::deserialize(one).unwrap_or_default().row(now, whole, true);
-        row["Size"] = human::size(number(&one["SizeRw"])).into();
+            containers::row(one, now, whole, true);
+        row["Size"] = human::size(one.size_rw.unwrap_or(0)).into();
         row
     }));
-    let volumes = list::rows(all("Volumes").map(volume_row));
-    let cache = list::rows(all("BuildCache").map(|one| cache_row(one, now, whole)));
+    let volumes = list::rows(usage.volumes.iter().flatten().map(volume_row));
+    let cache = list::rows(usage.build_cache.iter().flatten().map(|one| cache_row(one, now, whole)));
     if format == Some("raw") {
         let raw = |kind: &str, rows: &[list::Row], template: &str| {
             list::lines(rows, &format!("type: {kind}\n{template}"))
@@ -129,21 +122,21 @@ pub(crate) fn details(usage: &Value, format: Option<&str>, now: Timestamp) -> Re
         list::table(&images, &[images::COLUMNS, IMAGES].concat()),
         list::table(&containers, CONTAINERS),
         list::table(&volumes, VOLUMES),
-        precise_size(all("BuildCache").map(|one| number(&one["Size"])).sum()),
+        precise_size(usage.build_cache.iter().flatten().map(|one| one.size).sum()),
         list::table(&cache, CACHE),
     ))
 }
 
-pub(crate) fn volume_row(volume: &Value) -> Value {
-    let usage = &volume["UsageData"];
+pub(crate) fn volume_row(volume: &Volume) -> Value {
+    let usage = volume.usage_data.as_ref();
     json!({
-        "Driver": volume["Driver"],
-        "Name": volume["Name"],
-        "Mountpoint": volume["Mountpoint"],
-        "Scope": volume["Scope"],
-        "Labels": volume["Labels"],
-        "Links": usage["RefCount"].as_i64().map_or("N/A".to_owned(), |count| count.to_string()),
-        "Size": precise_size(usage["Size"].as_i64().unwrap_or(-1)),
+        "Driver": volume.driver,
+        "Name": volume.name,
+        "Mountpoint": volume.mountpoint,
+        "Scope": volume.scope,
+        "Labels": volume.labels,
+        "Links": usage.map_or("N/A".to_owned(), |it| it.ref_count.to_string()),
+        "Size": precise_size(usage.map_or(-1, |it| it.size)),
         // Only Docker's CSI volumes have these.
         "Group": "N/A",
         "Availability": "N/A",
@@ -151,21 +144,21 @@ pub(crate) fn volume_row(volume: &Value) -> Value {
     })
 }
 
-fn cache_row(record: &Value, now: Timestamp, whole: bool) -> Value {
-    let (id, time) = (text(&record["ID"]), |field: &str| human::parse(text(&record[field])));
+fn cache_row(record: &CacheRecord, now: Timestamp, whole: bool) -> Value {
+    let (id, time) = (record.id.as_str(), human::parse);
     let ago = |field: &str| time(field).map(|at| human::since(at, now) + " ago");
     json!({
         "ID": if whole { id.to_owned() } else { human::short_id(id) },
-        "Description": images::one_line(&record["Description"], true),
-        "CreatedAt": time("CreatedAt").map(local_time::absolute),
-        "LastUsedAt": time("LastUsedAt").map(local_time::absolute),
-        "InUse": record["InUse"],
-        "CacheType": record["Type"],
-        "Size": human::size(number(&record["Size"])),
-        "CreatedSince": ago("CreatedAt"),
-        "LastUsedSince": ago("LastUsedAt"),
-        "UsageCount": record["UsageCount"],
-        "Shared": record["Shared"],
+        "Description": images::one_line(&record.description, true),
+        "CreatedAt": time(&record.created_at).map(local_time::absolute),
+        "LastUsedAt": time(&record.last_used_at).map(local_time::absolute),
+        "InUse": record.in_use,
+        "CacheType": record.kind,
+        "Size": human::size(record.size),
+        "CreatedSince": ago(&record.created_at),
+        "LastUsedSince": ago(&record.last_used_at),
+        "UsageCount": record.usage_count,
+        "Shared": record.shared,
     })
 }
 
@@ -179,6 +172,7 @@ mod tests {
             "Images": [{"Id": "sha256:ab", "RepoTags": ["web:1"]}],
             "Volumes": [{"Name": "data", "Driver": "local"}],
         });
+        let usage = serde_json::from_value(usage).unwrap();
         let short = summary(&usage, Some("raw")).unwrap();
         assert!(short.contains("\n\ntype: Local Volumes\ntotal: 1\nactive: 0\n"), "{short}");
         let long = details(&usage, Some("raw"), Timestamp(0)).unwrap();

@@ -1,8 +1,8 @@
 //! Rows of images, of their histories and of search results.
 
+use shoal_wire::docker::image::{Descriptor, HistoryItem, ImageSummary, Manifest, Removed, SearchResult};
 use super::human::{self, short_id};
 use super::list::Column;
-use crate::json::{items, number, text};
 use crate::local_time;
 use serde_json::{Value, json};
 use shoal_model::Timestamp;
@@ -34,17 +34,17 @@ pub(crate) fn raw_format(quiet: bool, with_digest: bool) -> String {
 }
 
 /// One row for each name of an image; one without a name if it has none.
-pub(crate) fn rows(image: &Value, now: Timestamp, whole: bool) -> Vec<Value> {
-    let created = Timestamp::from_seconds(number(&image["Created"]));
-    let digests = items(&image["RepoDigests"]).iter().filter_map(|name| text(name).split_once('@'));
+pub(crate) fn rows(image: &ImageSummary, now: Timestamp, whole: bool) -> Vec<Value> {
+    let created = Timestamp::from_seconds(image.created);
+    let digests = image.repo_digests.iter().filter_map(|name| name.split_once('@'));
     let mut names: Vec<_> =
-        items(&image["RepoTags"]).iter().map(|name| split_tag(text(name))).collect();
+        image.repo_tags.iter().map(|name| split_tag(name)).collect();
     if names.is_empty() {
         names.push((digests.clone().next().map_or(NONE, |(repository, _)| repository), None));
     }
     let (id, size, shared) =
-        (text(&image["Id"]), number(&image["Size"]), number(&image["SharedSize"]));
-    let containers = number(&image["Containers"]);
+        (image.id.as_str(), image.size, image.shared_size);
+    let containers = image.containers;
     let row = |(repository, tag): (&str, Option<&str>)| {
         let digest = digests.clone().find(|(of, _)| *of == repository);
         json!({
@@ -64,55 +64,54 @@ pub(crate) fn rows(image: &Value, now: Timestamp, whole: bool) -> Vec<Value> {
 }
 
 /// Each name with the platforms of its image below it. Images without a tag are shown only with `all`.
-pub(crate) fn tree(images: &[Value], all: bool) -> String {
+pub(crate) fn tree(images: &[ImageSummary], all: bool) -> String {
     let mut named = Vec::new();
     for image in images {
-        let tags = items(&image["RepoTags"]);
-        named.extend(tags.iter().map(|tag| (false, text(tag), image)));
+        let tags = &image.repo_tags;
+        named.extend(tags.iter().map(|tag| (false, tag.as_str(), image)));
         named.extend((all && tags.is_empty()).then_some((true, "<untagged>", image)));
     }
     named.sort_by_key(|(is_untagged, name, _)| (*is_untagged, *name));
-    let line = |name: String, id: &Value, [total, content]: [i64; 2], is_used: bool| {
+    let line = |name: String, id: &str, [total, content]: [i64; 2], is_used: bool| {
         let used = if is_used { "U" } else { "" };
-        vec![name, short_id(text(id)), human::size(total), human::size(content), used.to_owned()]
+        vec![name, short_id(id), human::size(total), human::size(content), used.to_owned()]
     };
     let head = ["IMAGE", "ID", "DISK USAGE", "CONTENT SIZE", "EXTRA"];
     let mut lines = vec![head.map(str::to_owned).to_vec()];
     for (_, name, image) in named {
-        let manifests = items(&image["Manifests"]);
-        let sizes = |of: &[Value]| {
-            ["Total", "Content"].map(|key| of.iter().map(|one| number(&one["Size"][key])).sum())
+        let manifests = image.manifests.as_deref().unwrap_or_default();
+        let sizes = |of: &[Manifest]| {
+            [of.iter().map(|one| one.size.total).sum(), of.iter().map(|one| one.size.content).sum()]
         };
         let whole =
-            if manifests.is_empty() { [number(&image["Size"]), 0] } else { sizes(manifests) };
-        lines.push(line(name.to_owned(), &image["Id"], whole, number(&image["Containers"]) > 0));
-        let mut platforms = manifests.iter().filter(|one| one["Kind"] == "image").peekable();
-        while let Some(one) = platforms.next() {
-            let (branch, data) =
-                (if platforms.peek().is_some() { '├' } else { '└' }, &one["ImageData"]);
-            let parts = ["os", "architecture", "variant"]
-                .map(|key| one_line(&data["Platform"][key], false));
+            if manifests.is_empty() { [image.size, 0] } else { sizes(manifests) };
+        lines.push(line(name.to_owned(), &image.id, whole, image.containers > 0));
+        let platforms = manifests.iter().filter_map(|one| Some((one, one.image_data.as_ref()?)));
+        let mut platforms = platforms.peekable();
+        while let Some((one, data)) = platforms.next() {
+            let (branch, platform) = (if platforms.peek().is_some() { '├' } else { '└' }, &data.platform);
+            let parts = [&platform.os, &platform.architecture, &platform.variant].map(|it| one_line(it, false));
             let name = format!("{branch}─ {}", parts.join("/").trim_end_matches('/'));
-            let is_used = !items(&data["Containers"]).is_empty();
-            lines.push(line(name, &one["ID"], sizes(std::slice::from_ref(one)), is_used));
+            let is_used = !data.containers.is_empty();
+            lines.push(line(name, &one.id, sizes(std::slice::from_ref(one)), is_used));
         }
     }
     super::list::aligned(lines, 0)
 }
 
-pub(crate) fn referrer_row(descriptor: &Value) -> Value {
+pub(crate) fn referrer_row(descriptor: &Descriptor) -> Value {
     json!({
-        "Digest": one_line(&descriptor["digest"], true),
-        "ArtifactType": one_line(&descriptor["artifactType"], true),
-        "MediaType": one_line(&descriptor["mediaType"], true),
-        "Size": number(&descriptor["size"]),
+        "Digest": one_line(&descriptor.digest, true),
+        "ArtifactType": one_line(&descriptor.artifact_type, true),
+        "MediaType": one_line(&descriptor.media_type, true),
+        "Size": descriptor.size,
     })
 }
 
 /// Without `now`, sizes and times are exact.
-pub(crate) fn history_row(step: &Value, now: Option<Timestamp>, whole: bool) -> Value {
-    let created = Timestamp::from_seconds(number(&step["Created"]));
-    let (id, size) = (text(&step["Id"]), number(&step["Size"]));
+pub(crate) fn history_row(step: &HistoryItem, now: Option<Timestamp>, whole: bool) -> Value {
+    let created = Timestamp::from_seconds(step.created);
+    let (id, size) = (step.id.as_str(), step.size);
     let at = local_time::rfc3339(created, false);
     let since = match now {
         None => at.clone(),
@@ -123,36 +122,36 @@ pub(crate) fn history_row(step: &Value, now: Option<Timestamp>, whole: bool) -> 
         "ID": if whole { id.to_owned() } else { short_id(id) },
         "CreatedAt": at,
         "CreatedSince": since,
-        "CreatedBy": one_line(&step["CreatedBy"], whole),
+        "CreatedBy": one_line(&step.created_by, whole),
         "Size": if now.is_some() { human::size(size) } else { size.to_string() },
-        "Comment": one_line(&step["Comment"], true),
+        "Comment": one_line(&step.comment, true),
     })
 }
 
-pub(crate) fn search_row(found: &Value, json: bool, whole: bool) -> Value {
-    let mark = |field: &str| match found[field] == true {
+pub(crate) fn search_row(found: &SearchResult, json: bool, whole: bool) -> Value {
+    let mark = |on: bool| match on {
         on if json => on.to_string(),
         on => if on { "[OK]" } else { "" }.to_owned(),
     };
     json!({
-        "Name": one_line(&found["name"], true),
-        "Description": one_line(&found["description"], whole),
-        "StarCount": number(&found["star_count"]).to_string(),
-        "IsOfficial": mark("is_official"),
-        "IsAutomated": mark("is_automated"),
+        "Name": one_line(&found.name, true),
+        "Description": one_line(&found.description, whole),
+        "StarCount": found.star_count.to_string(),
+        "IsOfficial": mark(found.is_official),
+        "IsAutomated": mark(found.is_automated),
     })
 }
 
 /// A stranger's text, which must not control the terminal.
-pub(crate) fn one_line(value: &Value, whole: bool) -> String {
-    let line = text(value).replace(char::is_control, " ");
+pub(crate) fn one_line(text: &str, whole: bool) -> String {
+    let line = text.replace(char::is_control, " ");
     if whole { line } else { human::ellipsis(&line, TEXT_WIDTH) }
 }
 
 /// The line for a name or an image that was removed, with the words for these two.
-pub(crate) fn removal(gone: &Value, [untagged, deleted]: [&str; 2]) -> String {
-    match text(&gone["Deleted"]) {
-        "" => format!("{untagged}: {}\n", text(&gone["Untagged"])),
-        id => format!("{deleted}: {id}\n"),
+pub(crate) fn removal(gone: &Removed, [untagged, deleted]: [&str; 2]) -> String {
+    match gone {
+        Removed::Untagged(name) => format!("{untagged}: {name}\n"),
+        Removed::Deleted(id) => format!("{deleted}: {id}\n"),
     }
 }

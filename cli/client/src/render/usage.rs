@@ -1,8 +1,8 @@
 //! The tables of `stats` and of the cluster's `top`. Processor load is the difference of two readings.
 
+use shoal_wire::docker::stats::{NetworkStats, Stats};
 use super::human::{self, binary_size, short_id, size};
 use super::list::{self, Column, Row};
-use crate::json::{fields, items, number, text};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -79,27 +79,25 @@ pub(crate) struct Sample {
 
 impl Sample {
     /// From the answer of Docker's API.
-    pub(crate) fn from_stats(asked: &str, stats: &Value) -> Self {
-        let memory = &stats["memory_stats"];
-        let cache =
-            memory["stats"].get("total_inactive_file").unwrap_or(&memory["stats"]["inactive_file"]);
-        let net = |field| fields(&stats["networks"]).map(|(_, one)| number(&one[field])).sum();
+    pub(crate) fn from_stats(asked: &str, stats: &Stats) -> Self {
+        let (memory, signed) = (&stats.memory_stats, |n: u64| i64::try_from(n).unwrap_or(i64::MAX));
+        let counter = |name: &str| memory.stats.as_ref()?.get(name).copied();
+        let cache = counter("total_inactive_file").or(counter("inactive_file")).unwrap_or(0);
+        let net = |count: fn(&NetworkStats) -> u64| signed(stats.networks.values().map(count).sum());
         let block = |op| {
-            let all = items(&stats["blkio_stats"]["io_service_bytes_recursive"]).iter();
-            all.filter(|one| text(&one["op"]).eq_ignore_ascii_case(op))
-                .map(|one| number(&one["value"]))
-                .sum()
+            let all = stats.blkio_stats.io_service_bytes_recursive.iter().flatten();
+            signed(all.filter(|one| one.op.eq_ignore_ascii_case(op)).map(|one| one.value).sum())
         };
         Self {
-            id: text(&stats["id"]).to_owned(),
-            name: text(&stats["name"]).trim_start_matches('/').to_owned(),
-            read_ns: human::parse(text(&stats["read"])).map_or(0, |at| at.0.max(0)),
-            cpu_ns: number(&stats["cpu_stats"]["cpu_usage"]["total_usage"]),
-            memory_bytes: (number(&memory["usage"]) - number(cache)).max(0),
-            memory_limit_bytes: number(&memory["limit"]),
-            net_bytes: ["rx_bytes", "tx_bytes"].map(net),
+            id: stats.id.clone(),
+            name: stats.name.trim_start_matches('/').to_owned(),
+            read_ns: human::parse(&stats.read).map_or(0, |at| at.0.max(0)),
+            cpu_ns: signed(stats.cpu_stats.cpu_usage.total_usage),
+            memory_bytes: signed(memory.usage.saturating_sub(cache)),
+            memory_limit_bytes: signed(memory.limit),
+            net_bytes: [net(|it| it.rx_bytes), net(|it| it.tx_bytes)],
             block_bytes: ["read", "write"].map(block),
-            pids: number(&stats["pids_stats"]["current"]),
+            pids: signed(stats.pids_stats.current),
             asked: Some(asked.to_owned()),
             ..Self::default()
         }

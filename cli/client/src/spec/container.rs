@@ -1,14 +1,13 @@
 //! From the flags of `run` and `create` to a container's settings.
 
+use shoal_wire::docker::container::{ContainerConfig, Empty, NetworkingConfig};
+use shoal_wire::docker::host::{HostConfig, LogConfig, PortBinding, RestartPolicy};
+use shoal_wire::go::non_empty;
+use std::collections::BTreeMap;
 use super::{mount, network, parse, resources, service};
 use crate::args::container::{ContainerFlags, StandardStream, UpdateArgs};
 use crate::error::{CliError, Result};
 use crate::terminal;
-use bollard_stubs::models::{
-    ContainerCreateBody, HostConfig, HostConfigLogConfig, NetworkingConfig, PortBinding,
-    RestartPolicy, RestartPolicyNameEnum,
-};
-use std::collections::HashMap;
 
 /// The streams that the client is connected to.
 #[derive(Debug, Clone, Copy, Default)]
@@ -31,16 +30,12 @@ impl Attach {
     }
 }
 
-fn some_unless_empty<T>(list: Vec<T>) -> Option<Vec<T>> {
-    (!list.is_empty()).then_some(list)
-}
-
 fn usage(text: String) -> CliError {
     CliError::Usage(text)
 }
 
 /// The body of the create request.
-pub(crate) fn body(flags: &ContainerFlags, attach: Attach) -> Result<ContainerCreateBody> {
+pub(crate) fn body(flags: &ContainerFlags, attach: Attach) -> Result<ContainerConfig> {
     let (mut exposed, bindings) = ports(&flags.ports)?;
     for text in &flags.expose {
         let error = || usage(format!("invalid exposed port \"{text}\""));
@@ -58,49 +53,48 @@ pub(crate) fn body(flags: &ContainerFlags, attach: Attach) -> Result<ContainerCr
     // A bare name that has no value here unsets the image's variable.
     let mut env = parse::environment(&[], &flags.env_file)?;
     env.extend(flags.env.iter().map(|text| parse::variable(text).unwrap_or_else(|| text.clone())));
+    let member = |key| (key, Empty {});
     let mut healthcheck = None;
     service::health(&mut healthcheck, &flags.health)?;
-    Ok(ContainerCreateBody {
-        hostname: flags.hostname.clone(),
-        domainname: flags.domainname.clone(),
-        user: flags.user.clone(),
-        attach_stdin: Some(attach.stdin),
-        attach_stdout: Some(attach.stdout),
-        attach_stderr: Some(attach.stderr),
-        exposed_ports: some_unless_empty(exposed),
-        tty: Some(flags.tty),
-        open_stdin: Some(flags.interactive),
-        stdin_once: Some(flags.interactive && attach.stdin),
-        env: some_unless_empty(env),
-        cmd: some_unless_empty(flags.command().to_vec()),
+    Ok(ContainerConfig {
+        hostname: flags.hostname.clone().unwrap_or_default(),
+        domainname: flags.domainname.clone().unwrap_or_default(),
+        user: flags.user.clone().unwrap_or_default(),
+        attach_stdin: attach.stdin,
+        attach_stdout: attach.stdout,
+        attach_stderr: attach.stderr,
+        exposed_ports: exposed.into_iter().map(member).collect(),
+        tty: flags.tty,
+        open_stdin: flags.interactive,
+        stdin_once: flags.interactive && attach.stdin,
+        env: non_empty(env),
+        cmd: non_empty(flags.command().to_vec()),
         healthcheck,
-        image: Some(flags.image().to_owned()),
-        volumes: some_unless_empty(anonymous),
-        working_dir: flags.workdir.clone(),
+        image: flags.image().to_owned(),
+        volumes: non_empty(anonymous.into_iter().map(member).collect()),
+        working_dir: flags.workdir.clone().unwrap_or_default(),
         entrypoint: flags.entrypoint.clone().map(|entrypoint| vec![entrypoint]),
-        labels: parse::map(&parse::with_files(&flags.labels, &flags.label_file)?),
-        stop_signal: flags.stop_signal.clone(),
+        labels: parse::pairs(&parse::with_files(&flags.labels, &flags.label_file)?),
+        stop_signal: flags.stop_signal.clone().unwrap_or_default(),
         stop_timeout: flags.stop_timeout,
-        host_config: Some(HostConfig {
-            binds: some_unless_empty(binds),
-            network_mode: Some(networks.mode),
-            port_bindings: (!bindings.is_empty()).then_some(bindings),
-            publish_all_ports: flags.publish_all.then_some(true),
-            volumes_from: some_unless_empty(flags.volumes_from.clone()),
-            links: parse::list(&flags.endpoint.link),
-            ipc_mode: flags.ipc.clone(),
-            uts_mode: flags.uts.clone(),
-            pid_mode: flags.pid.clone(),
-            userns_mode: flags.userns.clone(),
+        host_config: Some(Box::new(HostConfig {
+            binds: non_empty(binds),
+            network_mode: networks.mode,
+            port_bindings: bindings,
+            publish_all_ports: flags.publish_all,
+            volumes_from: non_empty(flags.volumes_from.clone()),
+            links: non_empty(flags.endpoint.link.clone()),
+            ipc_mode: flags.ipc.clone().unwrap_or_default(),
+            uts_mode: flags.uts.clone().unwrap_or_default(),
+            pid_mode: flags.pid.clone().unwrap_or_default(),
+            userns_mode: flags.userns.clone().unwrap_or_default(),
             console_size: terminal::size()
                 .filter(|_| flags.tty)
-                .map(|(height, width)| vec![height.into(), width.into()]),
+                .map(|(height, width)| vec![height, width]),
             ..host_config(flags)?
-        }),
-        networking_config: (!networks.endpoints.is_empty()).then(|| NetworkingConfig {
-            endpoints_config: Some(networks.endpoints.into_iter().collect()),
-        }),
-        ..ContainerCreateBody::default()
+        })),
+        networking_config: NetworkingConfig { endpoints_config: networks.endpoints.into_iter().collect() },
+        ..ContainerConfig::default()
     })
 }
 
@@ -109,61 +103,57 @@ fn host_config(flags: &ContainerFlags) -> Result<HostConfig> {
     let (unmasked, security): (Vec<_>, Vec<_>) =
         flags.security_opt.iter().cloned().partition(|option| option == "systempaths=unconfined");
     let system_paths = (!unmasked.is_empty()).then(Vec::new);
-    let cgroupns =
-        flags.cgroupns.as_deref().map(|mode| parse::value("--cgroupns", mode, "host or private"));
-    let isolation =
-        flags.isolation.as_deref().map(|kind| parse::value("--isolation", kind, "default"));
-    let log_config = HostConfigLogConfig {
-        typ: flags.log_driver.clone(),
-        config: (!flags.log_opts.is_empty()).then(|| parse::pairs(&flags.log_opts)),
-    };
+    if let Some(mode) = flags.cgroupns.as_deref().filter(|it| !["", "host", "private"].contains(it)) {
+        return Err(parse::invalid("--cgroupns", mode, "expected host or private"));
+    }
+    let driver = flags.log_driver.clone().unwrap_or_default();
+    let log_config = LogConfig { driver, config: parse::pairs(&flags.log_opts) };
     Ok(HostConfig {
-        auto_remove: flags.rm.then_some(true),
-        restart_policy: Some(restart_policy(&flags.restart)?),
-        readonly_rootfs: flags.read_only.then_some(true),
+        auto_remove: flags.rm,
+        restart_policy: restart_policy(&flags.restart)?,
+        readonly_rootfs: flags.read_only,
         init: flags.init,
-        privileged: flags.privileged.then_some(true),
-        cap_add: parse::list(&flags.cap_add),
-        cap_drop: parse::list(&flags.cap_drop),
-        security_opt: parse::each(&security, parse::security_option)?,
+        privileged: flags.privileged,
+        cap_add: non_empty(flags.cap_add.clone()),
+        cap_drop: non_empty(flags.cap_drop.clone()),
+        security_opt: non_empty(parse::each(&security, parse::security_option)?),
         masked_paths: system_paths.clone(),
         readonly_paths: system_paths,
         memory_swappiness: flags.memory_swappiness,
-        oom_kill_disable: flags.oom_kill_disable.then_some(true),
-        cgroup_parent: flags.cgroup_parent.clone(),
-        cgroupns_mode: cgroupns.transpose()?,
-        isolation: isolation.transpose()?,
-        runtime: flags.runtime.clone(),
-        annotations: parse::map(&flags.annotation),
-        storage_opt: parse::map(&flags.storage_opt),
-        volume_driver: flags.volume_driver.clone(),
-        container_id_file: flags.cidfile.as_ref().map(|path| path.display().to_string()),
+        oom_kill_disable: flags.oom_kill_disable,
+        cgroup_parent: flags.cgroup_parent.clone().unwrap_or_default(),
+        cgroupns_mode: flags.cgroupns.clone().unwrap_or_default(),
+        isolation: flags.isolation.clone().unwrap_or_default(),
+        runtime: flags.runtime.clone().unwrap_or_default(),
+        annotations: parse::pairs(&flags.annotation),
+        storage_opt: parse::pairs(&flags.storage_opt),
+        volume_driver: flags.volume_driver.clone().unwrap_or_default(),
+        container_id_file: flags.cidfile.clone().unwrap_or_default().display().to_string(),
         ulimits: parse::each(&flags.ulimits, parse::ulimit)?,
-        sysctls: parse::map(&flags.sysctls),
-        shm_size: resources::bytes("--shm-size", flags.shm_size.as_deref())?,
-        oom_score_adj: flags.oom_score_adj,
-        dns: parse::list(&flags.dns),
-        dns_search: parse::list(&flags.dns_search),
-        dns_options: parse::list(&flags.dns_option),
-        extra_hosts: parse::each(&flags.hosts, extra_host)?,
-        group_add: parse::list(&flags.group_add),
+        sysctls: parse::pairs(&flags.sysctls),
+        shm_size: resources::bytes("--shm-size", flags.shm_size.as_deref())?.unwrap_or(0),
+        oom_score_adj: flags.oom_score_adj.unwrap_or(0),
+        dns: flags.dns.clone(),
+        dns_search: flags.dns_search.clone(),
+        dns_options: flags.dns_option.clone(),
+        extra_hosts: non_empty(parse::each(&flags.hosts, extra_host)?),
+        group_add: non_empty(flags.group_add.clone()),
         mounts: parse::each(&flags.mounts, mount::mount)?,
-        tmpfs: (!flags.tmpfs.is_empty()).then(|| tmpfs(&flags.tmpfs)),
-        log_config: (log_config != HostConfigLogConfig::default()).then_some(log_config),
+        tmpfs: tmpfs(&flags.tmpfs),
+        log_config,
         ..resources::with_devices(resources::limits(&flags.limits)?, &flags.devices)?
     })
 }
 
 /// The body of the update request, whose fields are some of `HostConfig`.
 pub(crate) fn update(args: &UpdateArgs) -> Result<HostConfig> {
-    let restart_policy = args.restart.as_deref().map(restart_policy).transpose()?;
-    let body = HostConfig { restart_policy, ..resources::limits(&args.limits)? };
-    if body == HostConfig::default() {
+    if args.restart.is_none() && args.limits == Default::default() {
         return Err(CliError::refused(
             "you must provide one or more flags when using this command",
         ));
     }
-    Ok(body)
+    let restart_policy = args.restart.as_deref().map(restart_policy).transpose()?.unwrap_or_default();
+    Ok(HostConfig { restart_policy, ..resources::limits(&args.limits)? })
 }
 
 /// `HOST:IP` or `HOST=IP`; the API knows only the first, without brackets.
@@ -174,7 +164,7 @@ fn extra_host(text: &str) -> Result<String> {
     Ok(format!("{host}:{}", ip.trim_matches(['[', ']'])))
 }
 
-fn tmpfs(texts: &[String]) -> HashMap<String, String> {
+fn tmpfs(texts: &[String]) -> BTreeMap<String, String> {
     let split = |text: &String| {
         let (path, options) = text.split_once(':').unwrap_or((text, ""));
         (path.to_owned(), options.to_owned())
@@ -189,20 +179,15 @@ fn restart_policy(text: &str) -> Result<RestartPolicy> {
         usage(format!("invalid restart policy \"{text}\": {expected}"))
     };
     let name = match name {
-        "" | "no" => RestartPolicyNameEnum::NO,
-        "on-failure" => RestartPolicyNameEnum::ON_FAILURE,
-        "always" => RestartPolicyNameEnum::ALWAYS,
-        "unless-stopped" => RestartPolicyNameEnum::UNLESS_STOPPED,
+        "" => "no",
+        "no" | "on-failure" | "always" | "unless-stopped" => name,
         _ => return Err(error()),
     };
-    let maximum = match count {
-        "" => None,
-        count => Some(count.parse().map_err(|_| error())?),
-    };
-    Ok(RestartPolicy { name: Some(name), maximum_retry_count: maximum })
+    let maximum_retry_count = if count.is_empty() { 0 } else { count.parse().map_err(|_| error())? };
+    Ok(RestartPolicy { name: name.to_owned(), maximum_retry_count })
 }
 
-type Bindings = HashMap<String, Option<Vec<PortBinding>>>;
+type Bindings = BTreeMap<String, Vec<PortBinding>>;
 
 /// `[[IP:]HOSTPORT:]PORT[/PROTOCOL]`, ports may be ranges of equal length.
 fn ports(texts: &[String]) -> Result<(Vec<String>, Bindings)> {
@@ -237,8 +222,7 @@ fn ports(texts: &[String]) -> Result<(Vec<String>, Bindings)> {
             bindings
                 .entry(key)
                 .or_default()
-                .get_or_insert_default()
-                .push(PortBinding { host_ip: Some(address.to_owned()), host_port: Some(outside) });
+                .push(PortBinding { host_ip: address.to_owned(), host_port: outside });
         }
     }
     Ok((exposed, bindings))
@@ -297,8 +281,8 @@ mod tests {
         let texts = ["80", "8080:80", "127.0.0.1:53:53/udp", "9000-9001:90-91"];
         let (exposed, bindings) = ports(&texts.map(str::to_owned)).unwrap();
         assert_eq!(exposed, ["80/tcp", "80/tcp", "53/udp", "90/tcp", "91/tcp"]);
-        let dns = bindings["53/udp"].as_ref().unwrap();
-        assert_eq!(dns[0].host_ip.as_deref(), Some("127.0.0.1"));
+        let dns = &bindings["53/udp"];
+        assert_eq!(dns[0].host_ip, "127.0.0.1");
         for wrong in ["", "x", "80/icmp", "1-2:3-5", "70000"] {
             assert!(ports(&[wrong.to_owned()]).is_err(), "{wrong}");
         }
@@ -315,18 +299,18 @@ mod tests {
         let attach = Attach::of(&args.container);
         assert!(attach.stderr && !attach.stdout && !attach.stdin && !args.sig_proxy);
         let body = body(&args.container, attach).unwrap();
-        assert_eq!(body.exposed_ports.unwrap(), ["90/udp", "91/udp"]);
-        assert_eq!(body.hostname.as_deref(), Some("web"));
+        assert_eq!(Vec::from_iter(body.exposed_ports.keys()), ["90/udp", "91/udp"]);
+        assert_eq!(body.hostname, "web");
         assert_eq!(body.cmd.unwrap(), ["-h"]);
         let host = body.host_config.unwrap();
-        assert_eq!((host.publish_all_ports, host.init), (Some(true), Some(false)));
+        assert_eq!((host.publish_all_ports, host.init), (true, Some(false)));
         assert_eq!(host.volumes_from.unwrap(), ["db:ro"]);
-        assert_eq!(host.pid_mode.as_deref(), Some("host"));
+        assert_eq!(host.pid_mode, "host");
     }
 
     #[test]
     fn restart_policies_are_read() {
-        assert_eq!(restart_policy("on-failure:3").unwrap().maximum_retry_count, Some(3));
+        assert_eq!(restart_policy("on-failure:3").unwrap().maximum_retry_count, 3);
         assert!(restart_policy("sometimes").is_err());
     }
 }

@@ -1,36 +1,31 @@
 //! Converts the flags of `network create`, and the network options of services and containers, to the API's objects.
 
+use shoal_wire::docker::network::{ConfigReference, EndpointSettings, Ipam, IpamConfig, NetworkConnect, NetworkCreate};
+use shoal_wire::docker::task_spec::NetworkAttachmentConfig;
+use shoal_wire::go::non_empty;
 use super::parse;
 use crate::args::network::{ConnectArgs, CreateArgs, EndpointFlags};
 use crate::error::{CliError, Result};
-use bollard_stubs::models::{
-    ConfigReference, EndpointSettings, Ipam, IpamConfig, NetworkAttachmentConfig,
-    NetworkConnectRequest, NetworkCreateRequest,
-};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// The body of the request that makes a network.
-pub(crate) fn create(args: &CreateArgs) -> Result<NetworkCreateRequest> {
-    let config = ipam(args)?;
-    let ipam = Ipam {
-        driver: Some(args.ipam_driver.clone()),
-        config: Some(config),
-        options: parse::map(&args.ipam_opt),
-    };
-    Ok(NetworkCreateRequest {
+pub(crate) fn create(args: &CreateArgs) -> Result<NetworkCreate> {
+    let options = non_empty(parse::pairs(&args.ipam_opt));
+    Ok(NetworkCreate {
         name: args.name.clone(),
-        driver: Some(args.driver.clone()),
-        attachable: Some(args.attachable),
-        internal: Some(args.internal),
+        driver: args.driver.clone(),
+        attachable: args.attachable,
+        internal: args.internal,
         enable_ipv4: args.ipv4,
         enable_ipv6: args.ipv6,
-        ipam: Some(ipam),
-        labels: parse::map(&args.labels),
-        options: parse::map(&args.opts),
-        scope: args.scope.clone(),
-        ingress: args.ingress.then_some(true),
-        config_only: args.config_only.then_some(true),
-        config_from: args.config_from.clone().map(|name| ConfigReference { network: Some(name) }),
+        ipam: Ipam { driver: args.ipam_driver.clone(), config: ipam(args)?, options },
+        labels: parse::pairs(&args.labels),
+        options: parse::pairs(&args.opts),
+        scope: args.scope.clone().unwrap_or_default(),
+        ingress: args.ingress,
+        config_only: args.config_only,
+        config_from: ConfigReference { network: args.config_from.clone().unwrap_or_default() },
+        check_duplicate: false,
     })
 }
 
@@ -70,26 +65,26 @@ fn ipam(args: &CreateArgs) -> Result<Vec<IpamConfig>> {
         let block = Block::parse(text).ok_or_else(|| {
             parse::invalid("--subnet", text, "expected a subnet such as 10.5.0.0/24")
         })?;
-        let config = IpamConfig { subnet: Some(text.clone()), ..IpamConfig::default() };
+        let config = IpamConfig { subnet: text.clone(), ..IpamConfig::default() };
         found.push((block, config));
     }
     for text in &args.gateways {
         let address: IpAddr =
             text.parse().map_err(|_| parse::invalid("--gateway", text, "expected an address"))?;
         let config = subnet_of(&mut found, "--gateway", text, number(address))?;
-        config.gateway = Some(text.clone());
+        config.gateway = text.clone();
     }
     for text in &args.ip_ranges {
         let range = Block::parse(text).ok_or_else(|| {
             parse::invalid("--ip-range", text, "expected a range such as 10.5.0.128/25")
         })?;
         let config = subnet_of(&mut found, "--ip-range", text, (range.bits, range.first))?;
-        config.ip_range = Some(text.clone());
+        config.ip_range = text.clone();
     }
     for (name, text) in parse::pairs(&args.aux_address) {
         let address = parse::value("--aux-address", &text, "NAME=ADDRESS")?;
         let config = subnet_of(&mut found, "--aux-address", &text, number(address))?;
-        config.auxiliary_addresses.get_or_insert_default().insert(name, text);
+        config.auxiliary_addresses.insert(name, text);
     }
     Ok(found.into_iter().map(|(_, config)| config).collect())
 }
@@ -109,17 +104,17 @@ fn subnet_of<'a>(
 
 /// `NETWORK`, or `name=NETWORK,alias=NAME,…`: a network of a service.
 pub(crate) fn attachment(flag: &str, text: &str) -> Result<NetworkAttachmentConfig> {
-    let (name, mut settings) = wish(flag, text)?;
+    let (name, mut settings) = named_network(flag, text)?;
     let (aliases, driver_opts) = (settings.aliases.take(), settings.driver_opts.take());
     if settings != EndpointSettings::default() {
         let reason = "a service has no fixed addresses: give only `name`, `alias` and `driver-opt`";
         return Err(parse::invalid(flag, text, reason));
     }
-    Ok(NetworkAttachmentConfig { target: Some(name), aliases, driver_opts })
+    Ok(NetworkAttachmentConfig { target: name, aliases: aliases.unwrap_or_default(), driver_opts: driver_opts.unwrap_or_default() })
 }
 
 /// A network as `run` and services name it.
-fn wish(flag: &str, text: &str) -> Result<(String, EndpointSettings)> {
+fn named_network(flag: &str, text: &str) -> Result<(String, EndpointSettings)> {
     let (mut name, mut settings) = (None, EndpointSettings::default());
     if text.is_empty() {
         return Err(parse::invalid(flag, text, "no network specified"));
@@ -142,18 +137,18 @@ fn set(settings: &mut EndpointSettings, flag: &str, key: &str, value: &str) -> R
         "alias" => settings.aliases.get_or_insert_default().push(own),
         "ip" => {
             parse::value::<Ipv4Addr>(flag, value, "an IPv4 address")?;
-            ipam.get_or_insert_default().ipv4_address = Some(own);
+            ipam.get_or_insert_default().ipv4_address = own;
         }
         "ip6" => {
             parse::value::<Ipv6Addr>(flag, value, "an IPv6 address")?;
-            ipam.get_or_insert_default().ipv6_address = Some(own);
+            ipam.get_or_insert_default().ipv6_address = own;
         }
         "link-local-ip" => {
-            ipam.get_or_insert_default().link_local_ips.get_or_insert_default().push(own)
+            ipam.get_or_insert_default().link_local_ips.push(own)
         }
-        "mac-address" => settings.mac_address = Some(own),
+        "mac-address" => settings.mac_address = own,
         "driver-opt" => settings.driver_opts.get_or_insert_default().extend(parse::pairs(&[own])),
-        "gw-priority" => settings.gw_priority = Some(parse::value(flag, value, "a number")?),
+        "gw-priority" => settings.gw_priority = parse::value(flag, value, "a number")?,
         _ => return Err(parse::invalid(flag, value, &format!("unknown field `{key}`"))),
     }
     Ok(())
@@ -190,7 +185,7 @@ pub(crate) fn of_container(
     aliases: &[String],
     mac_address: Option<&str>,
 ) -> Result<ContainerNetworks> {
-    let mut endpoints = parse::each(networks, |text| wish("--network", text))?
+    let mut endpoints = non_empty(parse::each(networks, |text| named_network("--network", text))?)
         .unwrap_or_else(|| vec![("bridge".to_owned(), EndpointSettings::default())]);
     let is_own = |name: &str| {
         matches!(name, "bridge" | "default" | "host" | "none") || name.starts_with("container:")
@@ -198,8 +193,10 @@ pub(crate) fn of_container(
     let (mode, first) = &mut endpoints[0];
     let mode = mode.clone();
     set_flags(first, flags, aliases)?;
-    first.mac_address = mac_address.map(str::to_owned).or(first.mac_address.take());
-    first.links = parse::list(&flags.link).filter(|_| !is_own(&mode));
+    if let Some(address) = mac_address {
+ first.mac_address = address.to_owned();
+}
+    first.links = non_empty(flags.link.clone()).filter(|_| !is_own(&mode));
     if endpoints.len() > 1
         && let Some((own, _)) = endpoints.iter().find(|(name, _)| is_own(name))
     {
@@ -212,15 +209,15 @@ pub(crate) fn of_container(
 }
 
 /// The body of the request that brings a container into a network.
-pub(crate) fn connection(args: &ConnectArgs) -> Result<NetworkConnectRequest> {
+pub(crate) fn connection(args: &ConnectArgs) -> Result<NetworkConnect> {
     let mut settings = EndpointSettings {
-        links: parse::list(&args.endpoint.link),
-        driver_opts: parse::map(&args.driver_opt),
-        gw_priority: args.gw_priority,
+        links: non_empty(args.endpoint.link.clone()),
+        driver_opts: non_empty(parse::pairs(&args.driver_opt)),
+        gw_priority: args.gw_priority.unwrap_or(0),
         ..EndpointSettings::default()
     };
     set_flags(&mut settings, &args.endpoint, &args.aliases)?;
-    Ok(NetworkConnectRequest { container: args.container.clone(), endpoint_config: Some(settings) })
+    Ok(NetworkConnect { container: args.container.clone(), endpoint_config: settings })
 }
 
 #[cfg(test)]
@@ -245,10 +242,10 @@ mod tests {
             &["10.5.0.128/25"],
         ))
         .unwrap();
-        assert_eq!(found[0].gateway.as_deref(), Some("10.5.0.9"));
-        assert_eq!(found[0].ip_range.as_deref(), Some("10.5.0.128/25"));
-        assert_eq!(found[1].gateway.as_deref(), Some("fd00:5::9"));
-        assert_eq!(found[1].ip_range, None);
+        assert_eq!(found[0].gateway, "10.5.0.9");
+        assert_eq!(found[0].ip_range, "10.5.0.128/25");
+        assert_eq!(found[1].gateway, "fd00:5::9");
+        assert_eq!(found[1].ip_range, "");
         for (wrong, expected) in [
             (args(&["10.5.0.0"], &[], &[]), "expected a subnet"),
             (args(&["10.5.0.0/33"], &[], &[]), "expected a subnet"),
@@ -265,11 +262,11 @@ mod tests {
     #[test]
     fn networks_of_services_in_both_forms() {
         let short = attachment("--network", "back").unwrap();
-        assert_eq!(short.target.as_deref(), Some("back"));
-        assert_eq!(short.aliases, None);
+        assert_eq!(short.target, "back");
+        assert!(short.aliases.is_empty());
         let long = attachment("--network", "name=back,alias=db,alias=main").unwrap();
-        assert_eq!(long.target.as_deref(), Some("back"));
-        assert_eq!(long.aliases.unwrap(), ["db", "main"]);
+        assert_eq!(long.target, "back");
+        assert_eq!(long.aliases, ["db", "main"]);
         for (wrong, expected) in [
             ("", "no network specified"),
             ("alias=db", "name is required"),
@@ -302,8 +299,8 @@ mod tests {
             let settings: &EndpointSettings = &two.endpoints[index].1;
             settings.ipam_config.clone().unwrap().ipv4_address
         };
-        assert_eq!(ip(0).as_deref(), Some("10.5.0.9"));
-        assert_eq!(ip(1).as_deref(), Some("10.6.0.9"));
+        assert_eq!(ip(0), "10.5.0.9");
+        assert_eq!(ip(1), "10.6.0.9");
         assert_eq!(two.endpoints[0].1.aliases.clone().unwrap(), ["db"]);
         // The daemon rejects invalid combinations, with the messages that its users know.
         let wishes = of_container(&own(&["bridge"]), None, &own(&["db"])).unwrap();
