@@ -1,6 +1,5 @@
 //! Response bodies that outlive the daemon: logs, output and waits.
 
-use shoal_wire::docker::container::{WaitError, WaitResponse};
 use crate::stream::{frame, json_line};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
@@ -12,6 +11,7 @@ use shoal_engine::{
     WaitResult,
 };
 use shoal_model::ContainerId;
+use shoal_wire::docker::container::{WaitError, WaitResponse};
 use std::sync::{Arc, Mutex, PoisonError};
 
 #[derive(Serialize, Deserialize)]

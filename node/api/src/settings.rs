@@ -1,7 +1,7 @@
 //! The daemon's configuration, as `/info` shows it.
 
-use shoal_wire::docker::system::{Info, Registry, RegistryConfig};
 use shoal_engine::image::RegistrySettings;
+use shoal_wire::docker::system::{Info, Registry, RegistryConfig};
 
 /// The settings in force. A reload changes them.
 #[derive(Debug, Clone, Default)]
@@ -33,7 +33,12 @@ fn registry_config(registries: &RegistrySettings) -> RegistryConfig {
     let mirrors: Vec<String> = registries.mirrors.iter().map(ToString::to_string).collect();
     let mut subnets = vec!["::1/128".to_owned(), "127.0.0.0/8".to_owned()];
     subnets.extend(registries.insecure_subnets.iter().map(ToString::to_string));
-    let hub = Registry { name: "docker.io".into(), mirrors: mirrors.clone(), secure: true, official: true };
+    let hub = Registry {
+        name: "docker.io".into(),
+        mirrors: mirrors.clone(),
+        secure: true,
+        official: true,
+    };
     let insecure = registries.insecure_hosts.iter();
     let insecure = insecure.map(|host| Registry { name: host.clone(), ..Registry::default() });
     let index_configs = [hub].into_iter().chain(insecure).map(|it| (it.name.clone(), it)).collect();

@@ -1,7 +1,5 @@
 //! Bodies that go on: multiplexed output, JSON objects one after the other, values that come later.
 
-use serde::Serialize;
-use shoal_wire::docker::progress::Message;
 use crate::error::{ApiError, ApiResult};
 use crate::state::Api;
 use crate::version::ApiVersion;
@@ -11,7 +9,9 @@ use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt};
 use http::header::CONTENT_TYPE;
+use serde::Serialize;
 use shoal_engine::StdStream;
+use shoal_wire::docker::progress::Message;
 use std::convert::Infallible;
 
 /// A log line's attributes, as `--details` shows them.

@@ -54,8 +54,8 @@ pub(crate) fn list(cgroup: &Path, threads: bool) -> Vec<Process> {
         groups.extend(subdirectories(&group));
     }
     let dirs = pids.iter().map(|pid| PathBuf::from(format!("/proc/{pid}")));
-    let dirs = dirs
-        .flat_map(|dir| if threads { subdirectories(&dir.join("task")) } else { vec![dir] });
+    let dirs =
+        dirs.flat_map(|dir| if threads { subdirectories(&dir.join("task")) } else { vec![dir] });
     dirs.filter_map(|dir| describe(&dir, boot)).collect()
 }
 

@@ -1,6 +1,5 @@
 //! `build`: packs the context and follows the daemon's builder. Hanging up cancels the build.
 
-use shoal_wire::docker::progress::{Aux, Message};
 use crate::archive::pack::chunks;
 use crate::args::build::BuildArgs;
 use crate::args::image::{PushArgs, TransferArgs};
@@ -20,6 +19,7 @@ use futures_util::{FutureExt as _, StreamExt as _};
 use hyper::body::Bytes;
 use serde_json::{Value, json};
 use shoal_image::tree::{Entry, IgnoreRules, Kind, Packer, Root, is_archive, read_archive};
+use shoal_wire::docker::progress::{Aux, Message};
 use std::io::{self, IsTerminal as _, Read as _, Write as _};
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
@@ -39,7 +39,11 @@ pub(crate) async fn build(client: &Client, args: &BuildArgs) -> Result<()> {
         let name = args.call.as_deref().filter(|name| !["build", "check"].contains(name));
         let call = call.query(&json!({"check": true, "call": name}));
         let result = Progress::Stdout.result(call).await?;
-        return if result == Some(Aux::Checked { warnings: 0 }) { Ok(()) } else { Err(CliError::Exit(1)) };
+        return if result == Some(Aux::Checked { warnings: 0 }) {
+            Ok(())
+        } else {
+            Err(CliError::Exit(1))
+        };
     }
     let style = if args.quiet { "quiet" } else { args.progress.as_deref().unwrap_or("auto") };
     let takes_stdout = session.takes_stdout();

@@ -1,7 +1,5 @@
 //! Commands on existing containers.
 
-use shoal_wire::docker::container::{Change, ContainerInspect, ContainerSummary, WaitResponse};
-use shoal_wire::docker::value::Updated;
 use crate::archive;
 use crate::args::container::{Names, PsArgs, RmArgs, UpdateArgs};
 use crate::client::{Call, Client};
@@ -11,6 +9,8 @@ use crate::render::{containers, human, list};
 use crate::spec;
 use futures_util::{StreamExt, stream};
 use serde_json::{Value, json};
+use shoal_wire::docker::container::{Change, ContainerInspect, ContainerSummary, WaitResponse};
+use shoal_wire::docker::value::Updated;
 use std::path::PathBuf;
 use std::time::SystemTime;
 
@@ -34,7 +34,9 @@ pub(crate) async fn ps(client: &Client, args: PsArgs) -> Result<()> {
     let found: Vec<ContainerSummary> =
         client.get(&["containers", "json"]).query(&query).json().await?;
     let (now, all_fields) = (SystemTime::now().into(), style.format.is_some() || args.size);
-    let rows = list::rows(found.iter().map(|one| containers::row(one, now, args.list.no_trunc, all_fields)));
+    let rows = list::rows(
+        found.iter().map(|one| containers::row(one, now, args.list.no_trunc, all_fields)),
+    );
     let mut columns = containers::COLUMNS.to_vec();
     columns.extend(args.size.then_some(("SIZE", "Size")));
     print(&list::render(&rows, &columns, &[], &style)?)
@@ -59,7 +61,8 @@ async fn call_each(
     may_be_gone: bool,
     call: &dyn Fn(&str) -> Call,
 ) -> Result<()> {
-    let mut answers = stream::iter(names).map(|name| call(name).json::<Updated>()).buffered(at_once);
+    let mut answers =
+        stream::iter(names).map(|name| call(name).json::<Updated>()).buffered(at_once);
     for_each(names, async |name| match answers.next().await.transpose() {
         Err(CliError::Daemon { status: 404, message }) if may_be_gone => {
             eprintln!("{message}");
@@ -147,13 +150,11 @@ pub(crate) async fn port(client: &Client, name: &str, wanted: Option<String>) ->
             Some(wanted) if wanted == port => String::new(),
             Some(_) => continue,
         };
-        lines.extend(bindings.iter().flatten().map(|one| {
-            format!(
-                "{before}{}:{}\n",
-                containers::host(&one.host_ip),
-                one.host_port
-            )
-        }));
+        lines.extend(
+            bindings.iter().flatten().map(|one| {
+                format!("{before}{}:{}\n", containers::host(&one.host_ip), one.host_port)
+            }),
+        );
     }
     if let Some(port) = wanted.filter(|_| lines.is_empty()) {
         return Err(CliError::Refused(format!("no public port '{port}' published for {name}")));

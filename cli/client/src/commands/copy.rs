@@ -1,6 +1,5 @@
 //! `cp`: between a container and the user's files, by the rules of cp(1).
 
-use shoal_wire::docker::container::PathStat;
 use crate::archive::extract::Extraction;
 use crate::archive::{self, pack};
 use crate::args::container::CpArgs;
@@ -9,6 +8,7 @@ use crate::error::{CliError, Result};
 use base64::Engine as _;
 use hyper::Method;
 use serde_json::json;
+use shoal_wire::docker::container::PathStat;
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 

@@ -1,7 +1,5 @@
 //! Creates the container of `run` and `create`: pulls its image, and adds what the user's settings say.
 
-use shoal_wire::docker::container::{ContainerConfig, ContainerCreated};
-use shoal_wire::docker::mount::{Mount, MountType};
 use crate::args::container::{ContainerFlags, PullPolicy};
 use crate::client::Client;
 use crate::commands::progress::Progress;
@@ -12,6 +10,8 @@ use crate::json::text;
 use crate::spec::{self, container::Attach};
 use hyper::Method;
 use serde_json::Value;
+use shoal_wire::docker::container::{ContainerConfig, ContainerCreated};
+use shoal_wire::docker::mount::{Mount, MountType};
 
 /// Where `--use-api-socket` puts the user's credentials.
 const CONFIG_INSIDE: &str = "run/secrets/docker";
@@ -42,7 +42,8 @@ pub(super) async fn create_container(
     let create = || client.post(&["containers", "create"]).query(&options).body(&body).json();
     let created: ContainerCreated = match create().await {
         Err(CliError::Daemon { status: 404, .. })
-            if flags.pull == PullPolicy::Missing && image::is_missing(client, flags.image(), platform).await =>
+            if flags.pull == PullPolicy::Missing
+                && image::is_missing(client, flags.image(), platform).await =>
         {
             if !flags.quiet {
                 eprintln!("Unable to find image '{}' locally", flags.image());

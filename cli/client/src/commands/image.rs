@@ -1,7 +1,5 @@
 //! Commands on images.
 
-use shoal_wire::docker::container::IdResponse;
-use shoal_wire::docker::image::{self as wire, HistoryItem, ImageSummary, Removed, SearchResult};
 use crate::archive::{self, pack};
 use crate::args::image::{
     CommitArgs, HistoryArgs, ImagesArgs, ImportArgs, InspectArgs, LoadArgs, PushArgs, RmiArgs,
@@ -17,6 +15,8 @@ use crate::render::list::{self, Column, ListStyle};
 use serde_json::{Value, json};
 use shoal_model::reference::{Reference, split_tag};
 use shoal_model::spec::Platform;
+use shoal_wire::docker::container::IdResponse;
+use shoal_wire::docker::image::{self as wire, HistoryItem, ImageSummary, Removed, SearchResult};
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -108,7 +108,8 @@ fn platforms(texts: &[String]) -> Vec<String> {
 /// Whether the daemon lacks the image, or has it only for another platform.
 pub(super) async fn is_missing(client: &Client, image: &str, platform: Option<&str>) -> bool {
     let platforms = platforms(platform.map(str::to_owned).as_slice());
-    let found = client.get(&["images", image, "json"]).repeated("platform", &platforms).send().await;
+    let found =
+        client.get(&["images", image, "json"]).repeated("platform", &platforms).send().await;
     matches!(found, Err(CliError::Daemon { status: 404, .. }))
 }
 
@@ -143,10 +144,10 @@ pub(crate) async fn inspect(client: &Client, args: InspectArgs) -> Result<()> {
 
 pub(crate) async fn history(client: &Client, args: HistoryArgs) -> Result<()> {
     let call = client.get(&["images", &args.image, "history"]);
-    let steps: Vec<HistoryItem> = call.repeated("platform", &platforms(&args.platform)).json().await?;
+    let steps: Vec<HistoryItem> =
+        call.repeated("platform", &platforms(&args.platform)).json().await?;
     let now = args.human.then(|| SystemTime::now().into());
-    let rows =
-        list::rows(steps.iter().map(|step| images::history_row(step, now, args.no_trunc)));
+    let rows = list::rows(steps.iter().map(|step| images::history_row(step, now, args.no_trunc)));
     let created = (if args.human { "CREATED" } else { "CREATED AT" }, "CreatedSince");
     let columns = [
         ("IMAGE", "ID"),
@@ -169,8 +170,7 @@ pub(crate) async fn search(client: &Client, args: SearchArgs) -> Result<()> {
         client.get(&["images", "search"]).query(&query).registry_auth(auth).json().await?;
     let format = args.format.as_deref();
     let json = format.is_some_and(|format| format.contains("json"));
-    let rows =
-        list::rows(found.iter().map(|one| images::search_row(one, json, args.no_trunc)));
+    let rows = list::rows(found.iter().map(|one| images::search_row(one, json, args.no_trunc)));
     print(&list::render(
         &rows,
         SEARCH_COLUMNS,

@@ -1,6 +1,5 @@
 //! `shoal network …`
 
-use shoal_wire::docker::network::{Network, NetworkCreated, NetworkDisconnect};
 use crate::args::ListArgs;
 use crate::args::network::{CreateArgs, NetworkCommand};
 use crate::client::Client;
@@ -11,6 +10,7 @@ use crate::render::human;
 use crate::render::list::{self, Column};
 use crate::spec;
 use serde_json::json;
+use shoal_wire::docker::network::{Network, NetworkCreated, NetworkDisconnect};
 
 const COLUMNS: &[Column] =
     &[("NETWORK ID", "ID"), ("NAME", "Name"), ("DRIVER", "Driver"), ("SCOPE", "Scope")];

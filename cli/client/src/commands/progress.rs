@@ -1,11 +1,11 @@
 //! Shows the messages of a pull, push, load or import.
 
-use shoal_wire::docker::progress::{Aux, Message};
 use crate::client::Call;
 use crate::commands::print;
 use crate::error::{CliError, Result};
 use crate::render::human::size;
 use futures_util::StreamExt;
+use shoal_wire::docker::progress::{Aux, Message};
 use std::io::IsTerminal;
 
 /// Where the messages go.

@@ -1,6 +1,5 @@
 //! `prune` of containers, networks, volumes and images, alone or together.
 
-use shoal_wire::docker::usage::{PruneReport, Pruned};
 use crate::args::PruneArgs;
 use crate::client::Client;
 use crate::commands::{filters, print};
@@ -9,6 +8,7 @@ use crate::error::{CliError, Result};
 use crate::json::{items, text};
 use crate::render::{human, images};
 use serde_json::json;
+use shoal_wire::docker::usage::{PruneReport, Pruned};
 
 /// The kind of object to prune.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -80,10 +80,15 @@ pub(crate) async fn prune(client: &Client, kinds: &[Unused], mut args: PruneArgs
         };
         let report: PruneReport = call.query(&[("filters", filters(&texts)?)]).json().await?;
         let lines: String = match report.deleted {
-            Pruned::Images(steps) => {
-                steps.iter().flatten().map(|it| images::removal(it, ["untagged", "deleted"])).collect()
-            }
-            Pruned::Containers(names) | Pruned::Networks(names) | Pruned::Volumes(names) | Pruned::Caches(names) => {
+            Pruned::Images(steps) => steps
+                .iter()
+                .flatten()
+                .map(|it| images::removal(it, ["untagged", "deleted"]))
+                .collect(),
+            Pruned::Containers(names)
+            | Pruned::Networks(names)
+            | Pruned::Volumes(names)
+            | Pruned::Caches(names) => {
                 names.into_iter().flatten().map(|name| name + "\n").collect()
             }
         };

@@ -211,7 +211,12 @@ pub(crate) async fn login(client: &Client, args: LoginArgs) -> Result<()> {
         None => read_line("Username: ")?,
     };
     let password = password(&args)?;
-    let body = AuthConfig { username: username.clone(), password: password.clone(), serveraddress: server.clone(), ..AuthConfig::default() };
+    let body = AuthConfig {
+        username: username.clone(),
+        password: password.clone(),
+        serveraddress: server.clone(),
+        ..AuthConfig::default()
+    };
     client.post(&["auth"]).body(&body).send().await?;
     let entry = if let Some(helper) = file.helper(&server) {
         let secret = json!({ "ServerURL": server, "Username": username, "Secret": password });

@@ -30,7 +30,8 @@ pub(crate) async fn dispatch(client: &Client, command: RegistryCommand) -> Resul
         }
         RegistryCommand::Tags { repository } => ("tags", repository),
         RegistryCommand::Referrers { format, image } => {
-            let found: Vec<shoal_wire::docker::image::Descriptor> = call(Method::GET, "referrers", &image)?.json().await?;
+            let found: Vec<shoal_wire::docker::image::Descriptor> =
+                call(Method::GET, "referrers", &image)?.json().await?;
             let rows = list::rows(found.iter().map(images::referrer_row));
             let columns = [("DIGEST", "Digest"), ("ARTIFACT TYPE", "ArtifactType")];
             let style = ListStyle { format: format.as_deref(), quiet: None };

@@ -1,7 +1,5 @@
 //! `run`, `create`, `start`, `attach`, `exec`: containers with our terminal connected to them.
 
-use shoal_wire::docker::container::{ContainerInspect, IdResponse};
-use shoal_wire::docker::exec::{ExecCreate, ExecInspect, ExecStart};
 use crate::args::container::{AttachArgs, CreateArgs, ExecArgs, RunArgs, StartArgs};
 use crate::client::Client;
 use crate::commands::create::create_container;
@@ -14,6 +12,8 @@ use crate::terminal::{self, RawMode};
 use futures_util::StreamExt;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
+use shoal_wire::docker::container::{ContainerInspect, IdResponse};
+use shoal_wire::docker::exec::{ExecCreate, ExecInspect, ExecStart};
 use std::io::IsTerminal;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
@@ -161,8 +161,7 @@ struct Session {
 impl Session {
     /// With a container that exists.
     fn of(info: &ContainerInspect, stdin: bool, detach_keys: Option<String>) -> Result<Self> {
-        let (stdin, tty) =
-            (stdin && info.config.open_stdin, info.config.tty);
+        let (stdin, tty) = (stdin && info.config.open_stdin, info.config.tty);
         require_terminal(stdin && tty)?;
         Ok(Self {
             attach: Attach { stdin, stdout: true, stderr: true },
@@ -194,7 +193,8 @@ async fn attached(client: &Client, id: &str, session: &Session) -> Result<Option
     let keys = [("detachKeys", detach_keys(session.detach_keys.as_deref()))];
     // Attached before the start, so that the first line is not lost; waited for before the start, so that a
     // container that ends at once is not missed.
-    let streams = client.post(&["containers", id, "attach"]).query(&options).query(&keys).upgrade().await?;
+    let streams =
+        client.post(&["containers", id, "attach"]).query(&options).query(&keys).upgrade().await?;
     let condition = match session {
         Session { remove: true, .. } => "removed",
         Session { start: true, .. } => "next-exit",
@@ -207,10 +207,7 @@ async fn attached(client: &Client, id: &str, session: &Session) -> Result<Option
     let caught = (session.sig_proxy && !typed_at).then(catch_signals).transpose()?;
     if session.start {
         start_one(client, id, session.remove).await?;
-    } else if container::details(client, id)
-        .await
-        .is_ok_and(|info| !info.state.running)
-    {
+    } else if container::details(client, id).await.is_ok_and(|info| !info.state.running) {
         // It ended before we were attached, so the stream would wait for its next start.
         return exit_or_detach(client, id, waiting, false).await;
     }
@@ -325,7 +322,9 @@ pub(crate) async fn exec(client: &Client, args: ExecArgs) -> Result<()> {
     require_terminal(args.tty && args.interactive && !args.detach)?;
     let attach = !args.detach;
     let config = ExecCreate {
-        console_size: terminal::size().filter(|_| args.tty).map(|(height, width)| vec![height, width]),
+        console_size: terminal::size()
+            .filter(|_| args.tty)
+            .map(|(height, width)| vec![height, width]),
         attach_stdin: args.interactive && attach,
         attach_stdout: attach,
         attach_stderr: attach,
@@ -340,9 +339,11 @@ pub(crate) async fn exec(client: &Client, args: ExecArgs) -> Result<()> {
     };
     let create = client.post(&["containers", &args.container, "exec"]).body(&config);
     let exec = create.json::<IdResponse>().await?.id;
-    let start = client
-        .post(&["exec", &exec, "start"])
-        .body(&ExecStart { detach: args.detach, tty: args.tty, console_size: None });
+    let start = client.post(&["exec", &exec, "start"]).body(&ExecStart {
+        detach: args.detach,
+        tty: args.tty,
+        console_size: None,
+    });
     if args.detach {
         return start.send().await;
     }

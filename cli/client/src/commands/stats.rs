@@ -1,7 +1,5 @@
 //! `stats` and `top`, for containers and for the whole cluster.
 
-use shoal_wire::docker::container::{ContainerSummary, Top};
-use shoal_wire::docker::stats::Stats;
 use crate::args::container::{StatsArgs, TopArgs};
 use crate::client::Client;
 use crate::commands::{CALLS_AT_ONCE_MAX, print};
@@ -11,6 +9,8 @@ use crate::render::list::{self, ListStyle};
 use crate::render::usage::{self, NodeUsage, Sample};
 use futures_util::{StreamExt, stream};
 use hyper::Method;
+use shoal_wire::docker::container::{ContainerSummary, Top};
+use shoal_wire::docker::stats::Stats;
 use std::io::IsTerminal;
 use std::time::Duration;
 

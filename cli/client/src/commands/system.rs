@@ -1,8 +1,5 @@
 //! `version`, and `shoal system …`
 
-use shoal_wire::docker::system::{Event, Info, Version};
-use shoal_wire::docker::usage::DiskUsage;
-use serde::de::DeserializeOwned;
 use crate::args::FormatArgs;
 use crate::args::system::{EventsArgs, SystemCommand};
 use crate::client::{Client, protocol};
@@ -14,9 +11,12 @@ use crate::render::template::Format;
 use crate::render::{disk_usage, human};
 use crate::spec::parse;
 use futures_util::StreamExt;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use shoal_model::Timestamp;
 use shoal_model::spec::Platform;
+use shoal_wire::docker::system::{Event, Info, Version};
+use shoal_wire::docker::usage::DiskUsage;
 use std::time::SystemTime;
 use tokio::io::AsyncWriteExt;
 
@@ -107,10 +107,10 @@ pub(crate) async fn version(client: &Client, args: FormatArgs) -> Result<()> {
     let server = client.get(&["version"]).json::<Value>().await;
     let server_value = server.as_ref().cloned().unwrap_or_default();
     let value = json!({"Client": own, "Server": server_value});
-        let mut text = format!("Client:\n{}", version_lines(&typed(&own)?, &client.context));
-        if server.is_ok() {
-            text.push_str(&format!("\nServer:\n{}", version_lines(&typed(&server_value)?, "")));
-        }
+    let mut text = format!("Client:\n{}", version_lines(&typed(&own)?, &client.context));
+    if server.is_ok() {
+        text.push_str(&format!("\nServer:\n{}", version_lines(&typed(&server_value)?, "")));
+    }
     show(&value, args.format.as_deref(), || text)?;
     server.map(drop)
 }

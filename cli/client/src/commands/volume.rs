@@ -1,6 +1,5 @@
 //! `shoal volume …`
 
-use shoal_wire::docker::volume::{Volume, VolumeCreate, VolumeList};
 use crate::args::ListArgs;
 use crate::args::cluster::VolumeCommand;
 use crate::client::{Client, escaped};
@@ -12,6 +11,7 @@ use crate::render::{disk_usage, human};
 use crate::spec::parse;
 use hyper::Method;
 use serde_json::{Value, json};
+use shoal_wire::docker::volume::{Volume, VolumeCreate, VolumeList};
 
 const COLUMNS: &[Column] = &[("DRIVER", "Driver"), ("VOLUME NAME", "Name")];
 const CLUSTER_COLUMNS: &[Column] = &[

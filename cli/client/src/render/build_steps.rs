@@ -1,7 +1,7 @@
 //! The steps of a running build, in the two styles of `docker buildx build --progress`.
 
-use shoal_wire::docker::progress::{Message, StepEvent};
 use crate::render::human::size;
+use shoal_wire::docker::progress::{Message, StepEvent};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -53,12 +53,16 @@ impl Steps {
                 self.running.insert(id, Step { title, start: now, ..Step::default() });
                 self.plain(id, None);
             }
-            StepEvent::Cached => drop(self.running.entry(id).and_modify(|step| step.is_cached = true)),
-            StepEvent::Running => drop(self.running.entry(id).and_modify(|step| step.is_cached = false)),
+            StepEvent::Cached => {
+                drop(self.running.entry(id).and_modify(|step| step.is_cached = true))
+            }
+            StepEvent::Running => {
+                drop(self.running.entry(id).and_modify(|step| step.is_cached = false))
+            }
             StepEvent::Output(words) => self.output(id, words, now),
             StepEvent::Pull => {
                 let line = format!("{} {}", said.id, said.status);
- let detail = said.progress_detail.clone().unwrap_or_default();
+                let detail = said.progress_detail.clone().unwrap_or_default();
                 match [detail.current, detail.total].map(Option::unwrap_or_default) {
                     [0, _] => self.output(id, &format!("{}\n", line.trim()), now),
                     [done, total] => {

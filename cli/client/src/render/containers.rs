@@ -1,11 +1,11 @@
 //! Rows of containers.
 
-use shoal_wire::docker::container::{ContainerSummary, MountPoint, PortSummary};
 use super::human::{self, short_id};
 use super::list::Column;
 use crate::local_time;
 use serde_json::{Value, json};
 use shoal_model::Timestamp;
+use shoal_wire::docker::container::{ContainerSummary, MountPoint, PortSummary};
 use std::net::IpAddr;
 
 pub(crate) const COLUMNS: &[Column] = &[
@@ -39,58 +39,57 @@ pub(crate) fn raw_format(quiet: bool, with_size: bool) -> String {
 
 /// With every field that a template may name, or with those of [`COLUMNS`] only.
 pub(crate) fn row(one: &ContainerSummary, now: Timestamp, whole: bool, all_fields: bool) -> Value {
-        let cut = |text: &str, width| human::ellipsis(text, if whole { usize::MAX } else { width });
-        let (id, image) = (one.id.as_str(), one.image.as_str());
-        let image = match whole {
-            true => image.to_owned(),
-            false if short_id(image) == short_id(&one.image_id) => short_id(image),
-            false => {
-                let name = image.split('@').next().unwrap_or(image);
-                name.trim_start_matches("docker.io/").trim_start_matches("library/").to_owned()
-            }
-        };
-        let created = Timestamp::from_seconds(one.created);
-        // The other names are those of links.
-        let names = one.names.iter().map(|name| name.trim_start_matches('/'));
-        let names: Vec<_> = names.filter(|name| whole || !name.contains('/')).collect();
-        let status = &one.status;
-        let mut row = json!({
-            "ID": if whole { id.to_owned() } else { short_id(id) },
-            "Image": image,
-            "Command": format!("{:?}", cut(&one.command, COMMAND_WIDTH)),
-            "RunningFor": format!("{} ago", human::since(created, now)),
-            "Status": status,
-            "Ports": ports(&one.ports),
-            "Names": names.join(","),
-        });
-        if !all_fields {
-            return row;
+    let cut = |text: &str, width| human::ellipsis(text, if whole { usize::MAX } else { width });
+    let (id, image) = (one.id.as_str(), one.image.as_str());
+    let image = match whole {
+        true => image.to_owned(),
+        false if short_id(image) == short_id(&one.image_id) => short_id(image),
+        false => {
+            let name = image.split('@').next().unwrap_or(image);
+            name.trim_start_matches("docker.io/").trim_start_matches("library/").to_owned()
         }
-        let networks = one.network_settings.networks.keys();
-        let mounts = &one.mounts;
-        let source = |mount: &MountPoint| match mount.name.as_str() {
-            "" => cut(&mount.source, MOUNT_WIDTH),
-            name => cut(name, MOUNT_WIDTH),
-        };
-        let mut size = human::size(one.size_rw.unwrap_or(0));
-        if let Some(root @ 1..) = one.size_root_fs {
-            size = format!("{size} (virtual {})", human::size(root));
-        }
-        let health = ["unhealthy", "healthy", "starting"]
-            .into_iter()
-            .find(|word| status.strip_suffix(')').is_some_and(|rest| rest.ends_with(word)));
-        let local = mounts.iter().filter(|mount| mount.driver == "local");
-        row["CreatedAt"] = local_time::absolute(created).into();
-        row["HealthStatus"] = health.unwrap_or_default().into();
-        row["State"] = one.state.as_str().into();
-        row["Platform"] = json!(one.image_manifest_descriptor.as_ref().map(|it| &it.platform));
-        row["Labels"] = json!(one.labels);
-        row["Networks"] =
-            networks.map(String::as_str).collect::<Vec<_>>().join(",").into();
-        row["Mounts"] = mounts.iter().map(source).collect::<Vec<_>>().join(",").into();
-        row["LocalVolumes"] = local.count().to_string().into();
-        row["Size"] = size.into();
-        row
+    };
+    let created = Timestamp::from_seconds(one.created);
+    // The other names are those of links.
+    let names = one.names.iter().map(|name| name.trim_start_matches('/'));
+    let names: Vec<_> = names.filter(|name| whole || !name.contains('/')).collect();
+    let status = &one.status;
+    let mut row = json!({
+        "ID": if whole { id.to_owned() } else { short_id(id) },
+        "Image": image,
+        "Command": format!("{:?}", cut(&one.command, COMMAND_WIDTH)),
+        "RunningFor": format!("{} ago", human::since(created, now)),
+        "Status": status,
+        "Ports": ports(&one.ports),
+        "Names": names.join(","),
+    });
+    if !all_fields {
+        return row;
+    }
+    let networks = one.network_settings.networks.keys();
+    let mounts = &one.mounts;
+    let source = |mount: &MountPoint| match mount.name.as_str() {
+        "" => cut(&mount.source, MOUNT_WIDTH),
+        name => cut(name, MOUNT_WIDTH),
+    };
+    let mut size = human::size(one.size_rw.unwrap_or(0));
+    if let Some(root @ 1..) = one.size_root_fs {
+        size = format!("{size} (virtual {})", human::size(root));
+    }
+    let health = ["unhealthy", "healthy", "starting"]
+        .into_iter()
+        .find(|word| status.strip_suffix(')').is_some_and(|rest| rest.ends_with(word)));
+    let local = mounts.iter().filter(|mount| mount.driver == "local");
+    row["CreatedAt"] = local_time::absolute(created).into();
+    row["HealthStatus"] = health.unwrap_or_default().into();
+    row["State"] = one.state.as_str().into();
+    row["Platform"] = json!(one.image_manifest_descriptor.as_ref().map(|it| &it.platform));
+    row["Labels"] = json!(one.labels);
+    row["Networks"] = networks.map(String::as_str).collect::<Vec<_>>().join(",").into();
+    row["Mounts"] = mounts.iter().map(source).collect::<Vec<_>>().join(",").into();
+    row["LocalVolumes"] = local.count().to_string().into();
+    row["Size"] = size.into();
+    row
 }
 
 /// An address before a port: IPv6 has brackets.
@@ -107,7 +106,8 @@ fn ports(ports: &[PortSummary]) -> String {
     });
     let (mut closed, mut open, mut mapped) = (Vec::new(), Vec::new(), Vec::new());
     for port in ports {
-        let (inside, outside) = (u32::from(port.private_port), u32::from(port.public_port.unwrap_or(0)));
+        let (inside, outside) =
+            (u32::from(port.private_port), u32::from(port.public_port.unwrap_or(0)));
         let place @ (ip, protocol) = (port.ip.as_str(), port.protocol.as_str());
         if !ip.is_empty() && inside != outside {
             mapped.push(format!("{}:{outside}->{inside}/{protocol}", host(ip)));

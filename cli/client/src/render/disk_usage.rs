@@ -1,7 +1,5 @@
 //! The tables of `system df`, and rows of volumes.
 
-use shoal_wire::docker::usage::{CacheRecord, DiskUsage};
-use shoal_wire::docker::volume::Volume;
 use super::human::{self, precise_size};
 use super::list::{self, Column, ListStyle};
 use super::{containers, images, template};
@@ -9,6 +7,8 @@ use crate::error::Result;
 use crate::local_time;
 use serde_json::{Value, json};
 use shoal_model::Timestamp;
+use shoal_wire::docker::usage::{CacheRecord, DiskUsage};
+use shoal_wire::docker::volume::Volume;
 
 const SUMMARY: &[Column] = &[
     ("TYPE", "Type"),
@@ -90,16 +90,21 @@ pub(crate) fn summary(usage: &DiskUsage, format: Option<&str>) -> Result<String>
 pub(crate) fn details(usage: &DiskUsage, format: Option<&str>, now: Timestamp) -> Result<String> {
     let format = format.filter(|format| *format != "table");
     let whole = format.is_some();
-    let images =
-        list::rows(usage.images.iter().flatten().flat_map(|one| images::rows(one, now, whole).into_iter().take(1)));
+    let images = list::rows(
+        usage
+            .images
+            .iter()
+            .flatten()
+            .flat_map(|one| images::rows(one, now, whole).into_iter().take(1)),
+    );
     let containers = list::rows(usage.containers.iter().flatten().map(|one| {
-        let mut row =
-            containers::row(one, now, whole, true);
+        let mut row = containers::row(one, now, whole, true);
         row["Size"] = human::size(one.size_rw.unwrap_or(0)).into();
         row
     }));
     let volumes = list::rows(usage.volumes.iter().flatten().map(volume_row));
-    let cache = list::rows(usage.build_cache.iter().flatten().map(|one| cache_row(one, now, whole)));
+    let cache =
+        list::rows(usage.build_cache.iter().flatten().map(|one| cache_row(one, now, whole)));
     if format == Some("raw") {
         let raw = |kind: &str, rows: &[list::Row], template: &str| {
             list::lines(rows, &format!("type: {kind}\n{template}"))

@@ -1,12 +1,14 @@
 //! Rows of images, of their histories and of search results.
 
-use shoal_wire::docker::image::{Descriptor, HistoryItem, ImageSummary, Manifest, Removed, SearchResult};
 use super::human::{self, short_id};
 use super::list::Column;
 use crate::local_time;
 use serde_json::{Value, json};
 use shoal_model::Timestamp;
 use shoal_model::reference::split_tag;
+use shoal_wire::docker::image::{
+    Descriptor, HistoryItem, ImageSummary, Manifest, Removed, SearchResult,
+};
 
 pub(crate) const COLUMNS: &[Column] = &[
     ("REPOSITORY", "Repository"),
@@ -37,13 +39,11 @@ pub(crate) fn raw_format(quiet: bool, with_digest: bool) -> String {
 pub(crate) fn rows(image: &ImageSummary, now: Timestamp, whole: bool) -> Vec<Value> {
     let created = Timestamp::from_seconds(image.created);
     let digests = image.repo_digests.iter().filter_map(|name| name.split_once('@'));
-    let mut names: Vec<_> =
-        image.repo_tags.iter().map(|name| split_tag(name)).collect();
+    let mut names: Vec<_> = image.repo_tags.iter().map(|name| split_tag(name)).collect();
     if names.is_empty() {
         names.push((digests.clone().next().map_or(NONE, |(repository, _)| repository), None));
     }
-    let (id, size, shared) =
-        (image.id.as_str(), image.size, image.shared_size);
+    let (id, size, shared) = (image.id.as_str(), image.size, image.shared_size);
     let containers = image.containers;
     let row = |(repository, tag): (&str, Option<&str>)| {
         let digest = digests.clone().find(|(of, _)| *of == repository);
@@ -83,14 +83,15 @@ pub(crate) fn tree(images: &[ImageSummary], all: bool) -> String {
         let sizes = |of: &[Manifest]| {
             [of.iter().map(|one| one.size.total).sum(), of.iter().map(|one| one.size.content).sum()]
         };
-        let whole =
-            if manifests.is_empty() { [image.size, 0] } else { sizes(manifests) };
+        let whole = if manifests.is_empty() { [image.size, 0] } else { sizes(manifests) };
         lines.push(line(name.to_owned(), &image.id, whole, image.containers > 0));
         let platforms = manifests.iter().filter_map(|one| Some((one, one.image_data.as_ref()?)));
         let mut platforms = platforms.peekable();
         while let Some((one, data)) = platforms.next() {
-            let (branch, platform) = (if platforms.peek().is_some() { '├' } else { '└' }, &data.platform);
-            let parts = [&platform.os, &platform.architecture, &platform.variant].map(|it| one_line(it, false));
+            let (branch, platform) =
+                (if platforms.peek().is_some() { '├' } else { '└' }, &data.platform);
+            let parts = [&platform.os, &platform.architecture, &platform.variant]
+                .map(|it| one_line(it, false));
             let name = format!("{branch}─ {}", parts.join("/").trim_end_matches('/'));
             let is_used = !data.containers.is_empty();
             lines.push(line(name, &one.id, sizes(std::slice::from_ref(one)), is_used));

@@ -1,10 +1,10 @@
 //! The tables of `stats` and of the cluster's `top`. Processor load is the difference of two readings.
 
-use shoal_wire::docker::stats::{NetworkStats, Stats};
 use super::human::{self, binary_size, short_id, size};
 use super::list::{self, Column, Row};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use shoal_wire::docker::stats::{NetworkStats, Stats};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 pub(crate) const COLUMNS: &[Column] = &[
@@ -83,7 +83,8 @@ impl Sample {
         let (memory, signed) = (&stats.memory_stats, |n: u64| i64::try_from(n).unwrap_or(i64::MAX));
         let counter = |name: &str| memory.stats.as_ref()?.get(name).copied();
         let cache = counter("total_inactive_file").or(counter("inactive_file")).unwrap_or(0);
-        let net = |count: fn(&NetworkStats) -> u64| signed(stats.networks.values().map(count).sum());
+        let net =
+            |count: fn(&NetworkStats) -> u64| signed(stats.networks.values().map(count).sum());
         let block = |op| {
             let all = stats.blkio_stats.io_service_bytes_recursive.iter().flatten();
             signed(all.filter(|one| one.op.eq_ignore_ascii_case(op)).map(|one| one.value).sum())

@@ -1,13 +1,13 @@
 //! From the flags of `run` and `create` to a container's settings.
 
-use shoal_wire::docker::container::{ContainerConfig, Empty, NetworkingConfig};
-use shoal_wire::docker::host::{HostConfig, LogConfig, PortBinding, RestartPolicy};
-use shoal_wire::go::non_empty;
-use std::collections::BTreeMap;
 use super::{mount, network, parse, resources, service};
 use crate::args::container::{ContainerFlags, StandardStream, UpdateArgs};
 use crate::error::{CliError, Result};
 use crate::terminal;
+use shoal_wire::docker::container::{ContainerConfig, Empty, NetworkingConfig};
+use shoal_wire::docker::host::{HostConfig, LogConfig, PortBinding, RestartPolicy};
+use shoal_wire::go::non_empty;
+use std::collections::BTreeMap;
 
 /// The streams that the client is connected to.
 #[derive(Debug, Clone, Copy, Default)]
@@ -93,7 +93,9 @@ pub(crate) fn body(flags: &ContainerFlags, attach: Attach) -> Result<ContainerCo
                 .map(|(height, width)| vec![height, width]),
             ..host_config(flags)?
         })),
-        networking_config: NetworkingConfig { endpoints_config: networks.endpoints.into_iter().collect() },
+        networking_config: NetworkingConfig {
+            endpoints_config: networks.endpoints.into_iter().collect(),
+        },
         ..ContainerConfig::default()
     })
 }
@@ -103,7 +105,8 @@ fn host_config(flags: &ContainerFlags) -> Result<HostConfig> {
     let (unmasked, security): (Vec<_>, Vec<_>) =
         flags.security_opt.iter().cloned().partition(|option| option == "systempaths=unconfined");
     let system_paths = (!unmasked.is_empty()).then(Vec::new);
-    if let Some(mode) = flags.cgroupns.as_deref().filter(|it| !["", "host", "private"].contains(it)) {
+    if let Some(mode) = flags.cgroupns.as_deref().filter(|it| !["", "host", "private"].contains(it))
+    {
         return Err(parse::invalid("--cgroupns", mode, "expected host or private"));
     }
     let driver = flags.log_driver.clone().unwrap_or_default();
@@ -152,7 +155,8 @@ pub(crate) fn update(args: &UpdateArgs) -> Result<HostConfig> {
             "you must provide one or more flags when using this command",
         ));
     }
-    let restart_policy = args.restart.as_deref().map(restart_policy).transpose()?.unwrap_or_default();
+    let restart_policy =
+        args.restart.as_deref().map(restart_policy).transpose()?.unwrap_or_default();
     Ok(HostConfig { restart_policy, ..resources::limits(&args.limits)? })
 }
 
@@ -183,7 +187,8 @@ fn restart_policy(text: &str) -> Result<RestartPolicy> {
         "no" | "on-failure" | "always" | "unless-stopped" => name,
         _ => return Err(error()),
     };
-    let maximum_retry_count = if count.is_empty() { 0 } else { count.parse().map_err(|_| error())? };
+    let maximum_retry_count =
+        if count.is_empty() { 0 } else { count.parse().map_err(|_| error())? };
     Ok(RestartPolicy { name: name.to_owned(), maximum_retry_count })
 }
 

@@ -1,11 +1,13 @@
 //! Converts the flags of `network create`, and the network options of services and containers, to the API's objects.
 
-use shoal_wire::docker::network::{ConfigReference, EndpointSettings, Ipam, IpamConfig, NetworkConnect, NetworkCreate};
-use shoal_wire::docker::task_spec::NetworkAttachmentConfig;
-use shoal_wire::go::non_empty;
 use super::parse;
 use crate::args::network::{ConnectArgs, CreateArgs, EndpointFlags};
 use crate::error::{CliError, Result};
+use shoal_wire::docker::network::{
+    ConfigReference, EndpointSettings, Ipam, IpamConfig, NetworkConnect, NetworkCreate,
+};
+use shoal_wire::docker::task_spec::NetworkAttachmentConfig;
+use shoal_wire::go::non_empty;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// The body of the request that makes a network.
@@ -110,7 +112,11 @@ pub(crate) fn attachment(flag: &str, text: &str) -> Result<NetworkAttachmentConf
         let reason = "a service has no fixed addresses: give only `name`, `alias` and `driver-opt`";
         return Err(parse::invalid(flag, text, reason));
     }
-    Ok(NetworkAttachmentConfig { target: name, aliases: aliases.unwrap_or_default(), driver_opts: driver_opts.unwrap_or_default() })
+    Ok(NetworkAttachmentConfig {
+        target: name,
+        aliases: aliases.unwrap_or_default(),
+        driver_opts: driver_opts.unwrap_or_default(),
+    })
 }
 
 /// A network as `run` and services name it.
@@ -143,9 +149,7 @@ fn set(settings: &mut EndpointSettings, flag: &str, key: &str, value: &str) -> R
             parse::value::<Ipv6Addr>(flag, value, "an IPv6 address")?;
             ipam.get_or_insert_default().ipv6_address = own;
         }
-        "link-local-ip" => {
-            ipam.get_or_insert_default().link_local_ips.push(own)
-        }
+        "link-local-ip" => ipam.get_or_insert_default().link_local_ips.push(own),
         "mac-address" => settings.mac_address = own,
         "driver-opt" => settings.driver_opts.get_or_insert_default().extend(parse::pairs(&[own])),
         "gw-priority" => settings.gw_priority = parse::value(flag, value, "a number")?,
@@ -194,8 +198,8 @@ pub(crate) fn of_container(
     let mode = mode.clone();
     set_flags(first, flags, aliases)?;
     if let Some(address) = mac_address {
- first.mac_address = address.to_owned();
-}
+        first.mac_address = address.to_owned();
+    }
     first.links = non_empty(flags.link.clone()).filter(|_| !is_own(&mode));
     if endpoints.len() > 1
         && let Some((own, _)) = endpoints.iter().find(|(name, _)| is_own(name))

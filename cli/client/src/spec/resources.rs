@@ -1,11 +1,13 @@
 //! Limits and devices of a container, from the flags of `run` and `update`.
 
-use shoal_wire::docker::host::{DeviceMapping, DeviceRequest, HostConfig, ThrottleDevice, WeightDevice};
-use shoal_wire::go::non_empty;
 use super::parse;
 use crate::args::resources::{DeviceFlags, LimitFlags};
 use crate::error::Result;
 use shoal_model::device::Device;
+use shoal_wire::docker::host::{
+    DeviceMapping, DeviceRequest, HostConfig, ThrottleDevice, WeightDevice,
+};
+use shoal_wire::go::non_empty;
 
 /// A size; -1 means no limit.
 pub(crate) fn bytes(flag: &str, text: Option<&str>) -> Result<Option<i64>> {
@@ -17,8 +19,14 @@ pub(crate) fn limits(flags: &LimitFlags) -> Result<HostConfig> {
     Ok(HostConfig {
         memory: bytes("--memory", flags.memory.as_deref())?.unwrap_or(0),
         memory_swap: bytes("--memory-swap", flags.memory_swap.as_deref())?.unwrap_or(0),
-        memory_reservation: bytes("--memory-reservation", flags.memory_reservation.as_deref())?.unwrap_or(0),
-        nano_cpus: flags.cpus.as_deref().map(|n| parse::nano_cpus("--cpus", n)).transpose()?.unwrap_or(0),
+        memory_reservation: bytes("--memory-reservation", flags.memory_reservation.as_deref())?
+            .unwrap_or(0),
+        nano_cpus: flags
+            .cpus
+            .as_deref()
+            .map(|n| parse::nano_cpus("--cpus", n))
+            .transpose()?
+            .unwrap_or(0),
         cpu_shares: flags.cpu_shares.unwrap_or(0),
         cpu_period: flags.cpu_period.unwrap_or(0),
         cpu_quota: flags.cpu_quota.unwrap_or(0),
@@ -81,9 +89,7 @@ fn gpus(text: &str) -> Result<DeviceRequest> {
     for field in parse::fields(text) {
         match field.split_once('=').unwrap_or(("count", &field)) {
             ("count", "all") => wanted = Some(-1),
-            ("count", count) => {
-                wanted = Some(parse::value("--gpus", count, "`all` or a number")?)
-            }
+            ("count", count) => wanted = Some(parse::value("--gpus", count, "`all` or a number")?),
             ("driver", name) => request.driver = name.to_owned(),
             ("device", ids) => request.device_ids = Some(parse::fields(ids)),
             ("capabilities", names) => capabilities = parse::fields(names),

@@ -1,17 +1,14 @@
 //! Reads the options of `POST /build`.
 
-use crate::body::Place;
-use shoal_wire::docker::host as wire;
-use shoal_wire::docker::value::Labels;
-use serde::de::DeserializeOwned;
-use shoal_wire::go;
 use super::host_in::host_config;
 use super::image_in::target_platform;
+use crate::body::Place;
 use crate::error::{ApiError, ApiResult};
 use crate::request::Params;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::HeaderMap;
+use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use shoal_build::{Attest, BuildOptions, CacheExport, KeepContainers, NamedContext};
 use shoal_engine::HostConfig;
@@ -19,6 +16,9 @@ use shoal_engine::image::LAYOUT_SCHEME;
 use shoal_engine::image::RegistryAuth;
 use shoal_model::reference::registry_of_server;
 use shoal_model::spec::Platform;
+use shoal_wire::docker::host as wire;
+use shoal_wire::docker::value::Labels;
+use shoal_wire::go;
 use std::collections::BTreeMap;
 
 /// Platforms of one build.

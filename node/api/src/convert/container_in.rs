@@ -9,8 +9,12 @@ use shoal_wire::docker::{container, exec, host};
 use shoal_wire::go::{self, non_empty};
 
 /// Reads the body of `POST /containers/create`.
-pub(crate) fn container_config(body: container::ContainerConfig, at: &Place) -> ApiResult<ContainerConfig> {
-    let host = host_in::host_config(*body.host_config.unwrap_or_default(), &at.field("HostConfig"))?;
+pub(crate) fn container_config(
+    body: container::ContainerConfig,
+    at: &Place,
+) -> ApiResult<ContainerConfig> {
+    let host =
+        host_in::host_config(*body.host_config.unwrap_or_default(), &at.field("HostConfig"))?;
     let networks = endpoint_in::endpoints(body.networking_config, &at.field("NetworkingConfig"))?;
     let ports = body.exposed_ports.keys().map(|port| endpoint_in::port(port));
     let check = body.healthcheck.map(|it| common::read_healthcheck(it, &at.field("Healthcheck")));
@@ -75,7 +79,10 @@ pub(crate) fn exec_config(body: exec::ExecCreate, at: &Place) -> ApiResult<ExecC
 }
 
 /// Reads the body of `POST /containers/{id}/update`.
-pub(crate) fn container_update(mut body: host::HostConfig, at: &Place) -> ApiResult<ContainerUpdate> {
+pub(crate) fn container_update(
+    mut body: host::HostConfig,
+    at: &Place,
+) -> ApiResult<ContainerUpdate> {
     let policy = std::mem::take(&mut body.restart_policy);
     let restart_policy = host_in::restart_policy(&policy, &at.field("RestartPolicy"))?;
     if at.version().before(40) {

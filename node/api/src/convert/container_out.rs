@@ -2,18 +2,22 @@
 
 use super::network_out::text;
 use super::{common, endpoint_out, host_out};
+use crate::time::{rfc3339, rfc3339_or_never, unix_seconds};
+use crate::version::ApiVersion;
+use shoal_engine::info::{ExecInfo, Health};
 use shoal_engine::{ContainerInfo, ContainerState, ContainerStatus, NetworkMode};
+use shoal_model::Timestamp;
 use shoal_wire::docker::container as wire;
 use shoal_wire::docker::exec::{ExecInspect, ProcessConfig};
 use shoal_wire::docker::image::GraphDriver;
 use shoal_wire::go::non_empty;
-use crate::time::{rfc3339, rfc3339_or_never, unix_seconds};
-use crate::version::ApiVersion;
-use shoal_engine::info::{ExecInfo, Health};
-use shoal_model::Timestamp;
 
 /// Writes one row of `GET /containers/json`.
-pub(crate) fn summary(info: &ContainerInfo, now: Timestamp, version: ApiVersion) -> wire::ContainerSummary {
+pub(crate) fn summary(
+    info: &ContainerInfo,
+    now: Timestamp,
+    version: ApiVersion,
+) -> wire::ContainerSummary {
     let mut command = info.path.clone();
     for arg in &info.args {
         let quote = if arg.contains(' ') { "'" } else { "" };
@@ -53,7 +57,8 @@ fn ports(info: &ContainerInfo) -> Vec<wire::PortSummary> {
     let declared = info.config.exposed_ports.iter().filter(|port| {
         info.state.status.is_running() && !published.iter().any(|known| known.container == **port)
     });
-    let published = published.iter().map(|it| (&it.container, Some(it.host_ip), Some(it.host_port)));
+    let published =
+        published.iter().map(|it| (&it.container, Some(it.host_ip), Some(it.host_port)));
     let all = published.chain(declared.map(|port| (port, None, None)));
     all.map(|(port, ip, public_port)| wire::PortSummary {
         ip: text(ip),

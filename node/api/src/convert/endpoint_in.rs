@@ -1,11 +1,11 @@
 //! Reads a container's networks and ports. The engine decides what a network can grant.
 
-use crate::body::Place;
-use shoal_wire::docker::container::NetworkingConfig;
-use shoal_wire::docker::network::EndpointSettings;
 use super::network_in::parsed;
+use crate::body::Place;
 use crate::error::{ApiError, ApiResult};
 use shoal_engine::{ContainerPort, Mac, NetworkWish};
+use shoal_wire::docker::container::NetworkingConfig;
+use shoal_wire::docker::network::EndpointSettings;
 use std::net::IpAddr;
 
 /// Reads `NetworkingConfig`.
@@ -20,7 +20,11 @@ pub(crate) fn endpoints(config: NetworkingConfig, at: &Place) -> ApiResult<Vec<N
 }
 
 /// Reads the settings in one network. They may come from an inspection, whose other fields are ignored.
-pub(crate) fn endpoint(network: &str, settings: EndpointSettings, at: &Place) -> ApiResult<NetworkWish> {
+pub(crate) fn endpoint(
+    network: &str,
+    settings: EndpointSettings,
+    at: &Place,
+) -> ApiResult<NetworkWish> {
     let (ipam, at_ipam) = (settings.ipam_config.unwrap_or_default(), at.field("IPAMConfig"));
     let mut preferred = Vec::<IpAddr>::new();
     preferred.extend(parsed::<IpAddr>(&settings.ip_address, at, "IPAddress", "an address")?);

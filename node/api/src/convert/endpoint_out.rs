@@ -1,14 +1,14 @@
 //! Writes a container's `NetworkSettings`.
 
+use super::network_out::{endpoint_id, text};
+use crate::version::ApiVersion;
+use shoal_engine::info::Endpoint;
+use shoal_engine::{ContainerInfo, NetworkWish};
 use shoal_wire::docker::container::{LegacyNetworkSettings, NetworkSettings};
 use shoal_wire::docker::host::PortBinding;
 use shoal_wire::docker::network::{EndpointIpam, EndpointSettings};
 use shoal_wire::go::non_empty;
 use std::collections::BTreeMap;
-use super::network_out::{endpoint_id, text};
-use crate::version::ApiVersion;
-use shoal_engine::info::Endpoint;
-use shoal_engine::{ContainerInfo, NetworkWish};
 
 pub(crate) fn settings(info: &ContainerInfo, version: ApiVersion) -> NetworkSettings {
     let (networks, sandbox) = (networks(info, version), info.network.sandbox.as_ref());
@@ -36,7 +36,10 @@ pub(crate) fn settings(info: &ContainerInfo, version: ApiVersion) -> NetworkSett
 }
 
 /// The attachments. A container that does not run shows the networks that it will be in.
-pub(crate) fn networks(info: &ContainerInfo, version: ApiVersion) -> BTreeMap<String, EndpointSettings> {
+pub(crate) fn networks(
+    info: &ContainerInfo,
+    version: ApiVersion,
+) -> BTreeMap<String, EndpointSettings> {
     let write = |end: &Endpoint| (end.network.clone(), endpoint(info, end, version));
     if !info.network.endpoints.is_empty() {
         return info.network.endpoints.iter().map(write).collect();
@@ -67,7 +70,8 @@ pub(crate) fn links(info: &ContainerInfo) -> Option<Vec<String>> {
 
 fn ports(info: &ContainerInfo) -> BTreeMap<String, Option<Vec<PortBinding>>> {
     let exposed = info.config.exposed_ports.iter().filter(|_| info.network.sandbox.is_some());
-    let mut ports: BTreeMap<_, Option<Vec<_>>> = exposed.map(|port| (port.to_string(), None)).collect();
+    let mut ports: BTreeMap<_, Option<Vec<_>>> =
+        exposed.map(|port| (port.to_string(), None)).collect();
     for port in &info.network.ports {
         let (host_ip, host_port) = (port.host_ip.to_string(), text(non_empty(port.host_port)));
         let bindings = ports.entry(port.container.to_string()).or_default();

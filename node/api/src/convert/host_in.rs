@@ -1,13 +1,13 @@
 //! Reads `HostConfig`.
 
-use crate::body::Place;
-use shoal_wire::docker::host as wire;
 use super::{common, endpoint_in, limits, mount};
+use crate::body::Place;
 use crate::error::ApiResult;
 use shoal_engine::{
-    ContainerPort, DeviceMapping, DeviceRequest, HostConfig, IpcSharing, LogConfig, NamespaceMode,
-    NetworkMode, PortBinding, RestartPolicy, TerminalSize, Link,
+    ContainerPort, DeviceMapping, DeviceRequest, HostConfig, IpcSharing, Link, LogConfig,
+    NamespaceMode, NetworkMode, PortBinding, RestartPolicy, TerminalSize,
 };
+use shoal_wire::docker::host as wire;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -147,7 +147,8 @@ fn device_request(request: wire::DeviceRequest, at: &Place) -> DeviceRequest {
 
 pub(crate) fn restart_policy(given: &wire::RestartPolicy, at: &Place) -> ApiResult<RestartPolicy> {
     let name = given.name.as_str();
-    let invalid = |field: &str, why: &str| at.error(field, format!("invalid restart policy: {why}"));
+    let invalid =
+        |field: &str, why: &str| at.error(field, format!("invalid restart policy: {why}"));
     let retries_max = u32::try_from(given.maximum_retry_count)
         .map_err(|_| invalid("MaximumRetryCount", "maximum retry count cannot be negative"))?;
     let policy = match name {

@@ -2,13 +2,14 @@
 //!
 //! Defaults are filled in as Docker does it. Posting the result makes the same container.
 
-use shoal_wire::docker::{container, host as wire};
-use shoal_wire::go::non_empty;
 use super::{common, endpoint_out, limits, mount};
 use shoal_engine::info::{MountPoint, MountPointKind};
 use shoal_engine::{
-    ContainerInfo, DeviceMapping, DeviceRequest, HostConfig, IpcSharing, NamespaceMode, PortBinding, RestartPolicy, Security,
+    ContainerInfo, DeviceMapping, DeviceRequest, HostConfig, IpcSharing, NamespaceMode,
+    PortBinding, RestartPolicy, Security,
 };
+use shoal_wire::docker::{container, host as wire};
+use shoal_wire::go::non_empty;
 
 pub(super) fn host_config(info: &ContainerInfo) -> wire::HostConfig {
     let host = &info.config.host;
@@ -18,7 +19,10 @@ pub(super) fn host_config(info: &ContainerInfo) -> wire::HostConfig {
     wire::HostConfig {
         binds: non_empty(host.binds.clone()),
         container_id_file: host.container_id_file.clone(),
-        log_config: wire::LogConfig { driver: host.log.driver.clone(), config: host.log.options.clone() },
+        log_config: wire::LogConfig {
+            driver: host.log.driver.clone(),
+            config: host.log.options.clone(),
+        },
         network_mode: info.network_mode.to_string(),
         port_bindings: ports.collect(),
         restart_policy: restart_policy(host.restart_policy),

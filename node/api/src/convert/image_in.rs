@@ -1,6 +1,5 @@
 //! Reads what requests about images have in common: names, platforms, credentials, archives.
 
-use shoal_wire::docker::image as wire;
 use crate::error::{ApiError, ApiResult};
 use crate::request::{Filters, Params};
 use axum::extract::Request;
@@ -9,6 +8,7 @@ use http::HeaderMap;
 use shoal_engine::image::{Image, Reference, RegistryAuth};
 use shoal_model::reference::split_tag;
 use shoal_model::spec::Platform;
+use shoal_wire::docker::image as wire;
 use tokio_util::io::StreamReader;
 
 const ARCHITECTURES: [&str; 9] =
@@ -86,7 +86,8 @@ pub(crate) fn selected_platforms(params: &Params, key: &str) -> ApiResult<Vec<Pl
 }
 
 fn platform(key: &str, text: &str) -> ApiResult<Platform> {
-    let wire::Platform { os, architecture, variant, .. } = serde_json::from_str(text).unwrap_or_default();
+    let wire::Platform { os, architecture, variant, .. } =
+        serde_json::from_str(text).unwrap_or_default();
     if os.is_empty() || architecture.is_empty() {
         return Err(ApiError::field(key, "expected a JSON object with `os` and `architecture`"));
     }

@@ -1,14 +1,14 @@
 //! Writes images and what happens to them.
 
-use shoal_wire::docker::image as wire;
-use shoal_wire::docker::progress::{Message, ProgressDetail};
-use shoal_wire::go::{self, non_empty};
 use crate::time::{NEVER, rfc3339_or_never, unix_seconds};
 use crate::version::ApiVersion;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use serde_json::{Map, Value};
 use shoal_engine::image::{Distribution, Image, Progress, Removed, Variants};
 use shoal_model::Timestamp;
+use shoal_wire::docker::image as wire;
+use shoal_wire::docker::progress::{Message, ProgressDetail};
+use shoal_wire::go::{self, non_empty};
 
 /// The fields of a container's configuration that an image has too.
 pub(crate) const SETTINGS: [&str; 13] = [
@@ -171,7 +171,11 @@ pub(crate) fn descriptor(json: Value) -> wire::Descriptor {
 }
 
 /// Writes what `manifests=1` asks for. `containers` are the ids of those that use the image.
-pub(crate) fn manifests(image: &Image, all: &Variants, containers: &[String]) -> Vec<wire::Manifest> {
+pub(crate) fn manifests(
+    image: &Image,
+    all: &Variants,
+    containers: &[String],
+) -> Vec<wire::Manifest> {
     let rows = all.list.iter().map(|variant| {
         let is_own = variant.digest == image.manifest;
         let (unpacked, containers) = if is_own { (image.size, containers) } else { (0, &[][..]) };
@@ -209,7 +213,8 @@ pub(crate) fn progress(event: &Progress) -> Message {
         Progress::Status { id, message } => Message { id: id.clone(), ..Message::status(message) },
         Progress::Layer { id, state } => {
             let counts = state.counts();
-            let (current, total) = counts.map(|it| (it.0.cast_signed(), it.1.cast_signed())).unzip();
+            let (current, total) =
+                counts.map(|it| (it.0.cast_signed(), it.1.cast_signed())).unzip();
             Message {
                 id: id.clone(),
                 progress_detail: Some(ProgressDetail { current, total }),

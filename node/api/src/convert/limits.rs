@@ -41,9 +41,14 @@ pub(crate) fn take(host: &mut HostConfig, at: &Place) -> ApiResult<ResourceLimit
     })
 }
 
-fn take_block_devices(host: &mut HostConfig, at: &Place) -> BTreeMap<BlockRule, Vec<(String, u64)>> {
-    let weights = |all: Vec<WeightDevice>| Vec::from_iter(all.into_iter().map(|it| (it.path, it.weight)));
-    let rates = |all: Vec<ThrottleDevice>| Vec::from_iter(all.into_iter().map(|it| (it.path, it.rate)));
+fn take_block_devices(
+    host: &mut HostConfig,
+    at: &Place,
+) -> BTreeMap<BlockRule, Vec<(String, u64)>> {
+    let weights =
+        |all: Vec<WeightDevice>| Vec::from_iter(all.into_iter().map(|it| (it.path, it.weight)));
+    let rates =
+        |all: Vec<ThrottleDevice>| Vec::from_iter(all.into_iter().map(|it| (it.path, it.rate)));
     let rules = [
         (BlockRule::Weight, host.blkio_weight_device.take().map(weights)),
         (BlockRule::ReadBytes, host.blkio_device_read_bps.take().map(rates)),
@@ -59,7 +64,8 @@ fn take_block_devices(host: &mut HostConfig, at: &Place) -> BTreeMap<BlockRule, 
 /// A `HostConfig` that has only the limits.
 pub(super) fn write(limits: &ResourceLimits) -> HostConfig {
     let devices = |rule: BlockRule| limits.block_devices.get(&rule).into_iter().flatten().cloned();
-    let rates = |rule| Some(devices(rule).map(|(path, rate)| ThrottleDevice { path, rate }).collect());
+    let rates =
+        |rule| Some(devices(rule).map(|(path, rate)| ThrottleDevice { path, rate }).collect());
     let weights = devices(BlockRule::Weight).map(|(path, weight)| WeightDevice { path, weight });
     HostConfig {
         memory: limits.memory_bytes,

@@ -1,10 +1,8 @@
 //! Reads and writes the networks of this node alone.
 
-use crate::body::Place;
-use shoal_wire::docker::network as wire;
-use shoal_wire::go::non_empty;
 use super::network_in;
 use super::network_out;
+use crate::body::Place;
 use crate::error::{ApiError, ApiResult};
 use crate::time::rfc3339;
 use crate::version::ApiVersion;
@@ -13,6 +11,8 @@ use shoal_engine::{Driver, Network, NetworkCreate, Pool};
 use shoal_model::network::{
     CLUSTER_NETWORK_LABEL, IpamConfig, LocalDefinition, LocalDriver, NetworkSpec,
 };
+use shoal_wire::docker::network as wire;
+use shoal_wire::go::non_empty;
 
 /// Reads `Driver` from the body of `POST /networks/create`.
 pub(crate) fn driver(name: &str) -> ApiResult<Driver> {

@@ -1,15 +1,15 @@
 //! Writes node-local objects: volumes, events, and facts about the daemon.
 
 use super::network_out::text;
-use shoal_wire::docker::system as wire;
-use shoal_wire::docker::volume::Volume;
-use shoal_wire::go::non_empty;
 use crate::ops::LocalNode;
 use crate::time::rfc3339;
 use crate::version::ApiVersion;
 use shoal_engine::info::VolumeInfo;
 use shoal_engine::{EngineInfo, Event, EventType, Limit, Policy};
 use shoal_model::SERVER_VERSION;
+use shoal_wire::docker::system as wire;
+use shoal_wire::docker::volume::Volume;
+use shoal_wire::go::non_empty;
 
 pub(super) const NETWORK_DRIVERS: [&str; 6] =
     ["bridge", "host", "ipvlan", "macvlan", "null", "overlay"];
@@ -34,7 +34,8 @@ pub(crate) fn event(event: &Event, version: ApiVersion) -> Option<wire::Event> {
         return None;
     }
     // Old clients still read the fields of API versions before 1.22 for these two kinds.
-    let is_legacy = version.before(52) && matches!(event.kind, EventType::Container | EventType::Image);
+    let is_legacy =
+        version.before(52) && matches!(event.kind, EventType::Container | EventType::Image);
     let has_image = is_legacy && event.kind == EventType::Container;
     Some(wire::Event {
         status: is_legacy.then(|| event.action.clone()),

@@ -1,7 +1,6 @@
 //! Reads networks: their specs, and which ones a service or a container names.
 
 use crate::body::Place;
-use shoal_wire::docker::network as wire;
 use crate::error::{ApiError, ApiResult};
 use ipnet::IpNet;
 use shoal_model::network::{
@@ -9,6 +8,7 @@ use shoal_model::network::{
 };
 use shoal_model::spec::NodeNetwork;
 use shoal_model::{Labels, NetworkId, TaskSpec};
+use shoal_wire::docker::network as wire;
 
 /// The networks that every engine has.
 pub(crate) const BUILTIN: [&str; 4] = ["bridge", "default", "host", "none"];

@@ -1,9 +1,7 @@
 //! Writes the networks of the cluster.
 
-use shoal_wire::docker::network as wire;
-use ipnet::IpNet;
-use std::net::IpAddr;
 use crate::time::rfc3339;
+use ipnet::IpNet;
 use shoal_engine::info::Endpoint as ShownEndpoint;
 use shoal_model::control::{NetworkView, NodeView};
 use shoal_model::netstate::{EndpointId, NetEndpoint, NetNetwork, NetState};
@@ -11,7 +9,9 @@ use shoal_model::network::{AddressLease, Network, NetworkSpec, ServiceVip, Subne
 use shoal_model::spec::{PortConfig, PublishMode};
 use shoal_model::{ContainerId, Meta, NetworkId, NodeId, ServiceId};
 use shoal_overlay_net::plan::CONTAINER_ROUTER_MAC;
+use shoal_wire::docker::network as wire;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 /// The data that an inspection has besides the network itself.
 #[derive(Default)]
@@ -36,7 +36,11 @@ pub(crate) fn summary(network: &Network) -> wire::Network {
         driver: "overlay".into(),
         enable_ipv4: true,
         enable_ipv6: network.subnets.ipv6.is_some(),
-        ipam: wire::Ipam { driver: "default".into(), options: None, config: ipam(&network.subnets) },
+        ipam: wire::Ipam {
+            driver: "default".into(),
+            options: None,
+            config: ipam(&network.subnets),
+        },
         internal: spec.internal,
         attachable: spec.attachable,
         ingress: spec.ingress,
@@ -46,8 +50,9 @@ pub(crate) fn summary(network: &Network) -> wire::Network {
     };
     if let Some(local) = &spec.local {
         let pools = local.pools.iter();
-        out.ipam.config =
-            pools.map(|(it, reserved)| pool(it.subnet, it.ip_range, it.gateway, reserved)).collect();
+        out.ipam.config = pools
+            .map(|(it, reserved)| pool(it.subnet, it.ip_range, it.gateway, reserved))
+            .collect();
         out.driver = local.driver.as_str().into();
         out.enable_ipv6 = local.ipv6 == Some(true);
         out.config_from.network = local.config_from.clone();
@@ -66,7 +71,10 @@ pub(super) fn pool(
         subnet: subnet.to_string(),
         ip_range: text(range),
         gateway: text(gateway),
-        auxiliary_addresses: reserved.iter().map(|(name, at)| (name.clone(), at.to_string())).collect(),
+        auxiliary_addresses: reserved
+            .iter()
+            .map(|(name, at)| (name.clone(), at.to_string()))
+            .collect(),
     }
 }
 

@@ -1,9 +1,9 @@
 //! Writes a container's statistics.
 
-use shoal_wire::docker::stats as wire;
 use crate::time::rfc3339_or_never;
 use shoal_engine::info::{ContainerStats, InterfaceStats};
 use shoal_model::ContainerId;
+use shoal_wire::docker::stats as wire;
 
 /// Writes one sample with the one before it, which the client takes rates from. A container that does not run has none.
 pub(crate) fn stats(
@@ -60,32 +60,37 @@ fn block_devices(sample: Option<&ContainerStats>) -> wire::BlkioStats {
     let (read, write) = if is_v1 { ("Read", "Write") } else { ("read", "write") };
     let (mut bytes, mut operations) = (Vec::new(), Vec::new());
     for device in sample.iter().flat_map(|it| &it.block_devices) {
-        let row = |op: &str, value: u64| wire::BlkioEntry { major: device.major, minor: device.minor, op: op.into(), value };
+        let row = |op: &str, value: u64| wire::BlkioEntry {
+            major: device.major,
+            minor: device.minor,
+            op: op.into(),
+            value,
+        };
         bytes.extend([row(read, device.read_bytes), row(write, device.write_bytes)]);
         operations.extend([row(read, device.read_ops), row(write, device.write_ops)]);
     }
     let unused = || is_v1.then(Vec::new);
     wire::BlkioStats {
- io_service_bytes_recursive: sample.map(|_| bytes),
- io_serviced_recursive: sample.map(|_| operations),
-io_queue_recursive: unused(),
-io_service_time_recursive: unused(),
-io_wait_time_recursive: unused(),
-io_merged_recursive: unused(),
-io_time_recursive: unused(),
-sectors_recursive: unused(),
-}
+        io_service_bytes_recursive: sample.map(|_| bytes),
+        io_serviced_recursive: sample.map(|_| operations),
+        io_queue_recursive: unused(),
+        io_service_time_recursive: unused(),
+        io_wait_time_recursive: unused(),
+        io_merged_recursive: unused(),
+        io_time_recursive: unused(),
+        sectors_recursive: unused(),
+    }
 }
 
 fn interface(counters: &InterfaceStats) -> wire::NetworkStats {
- wire::NetworkStats {
-rx_bytes: counters.rx_bytes,
-rx_packets: counters.rx_packets,
-rx_errors: counters.rx_errors,
-rx_dropped: counters.rx_dropped,
-tx_bytes: counters.tx_bytes,
-tx_packets: counters.tx_packets,
-tx_errors: counters.tx_errors,
-tx_dropped: counters.tx_dropped,
-}
+    wire::NetworkStats {
+        rx_bytes: counters.rx_bytes,
+        rx_packets: counters.rx_packets,
+        rx_errors: counters.rx_errors,
+        rx_dropped: counters.rx_dropped,
+        tx_bytes: counters.tx_bytes,
+        tx_packets: counters.tx_packets,
+        tx_errors: counters.tx_errors,
+        tx_dropped: counters.tx_dropped,
+    }
 }

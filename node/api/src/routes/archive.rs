@@ -1,7 +1,5 @@
 //! Files in and out of containers, as tar streams.
 
-use shoal_wire::docker::container as wire;
-use shoal_wire::go::non_empty;
 use crate::convert::image_in::body_reader;
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
@@ -16,6 +14,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::{HeaderName, HeaderValue, StatusCode};
 use shoal_engine::{ArchivePutOptions, PathStat};
+use shoal_wire::docker::container as wire;
+use shoal_wire::go::non_empty;
 
 const PATH_STAT: HeaderName = HeaderName::from_static("x-docker-container-path-stat");
 

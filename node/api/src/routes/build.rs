@@ -1,8 +1,5 @@
 //! The classic build API, and the build cache. Programs parse these lines, so they keep Docker's wording.
 
-use shoal_wire::docker::progress::{self as wire, Aux, Message};
-use shoal_wire::docker::usage::{CacheRecord, PruneReport, Pruned};
-use shoal_wire::go::non_empty;
 use crate::buildkit::export::export;
 use crate::buildkit::job::{Job, Order};
 use crate::buildkit::progress::raw_json;
@@ -38,6 +35,9 @@ use shoal_spawn::JoinHandle;
 use shoal_transport::buildkit::random_id;
 use shoal_transport::grpc::Status;
 use shoal_transport::protobuf::Encoded;
+use shoal_wire::docker::progress::{self as wire, Aux, Message};
+use shoal_wire::docker::usage::{CacheRecord, PruneReport, Pruned};
+use shoal_wire::go::non_empty;
 use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -204,7 +204,10 @@ impl Work {
         api.buildkit.jobs.insert(&job.id, Arc::clone(&job))?;
         let trace = move |update: Encoded| match is_json {
             true => Message { rawjson: raw_json(&update).ok(), ..Message::default() },
-            false => Message { id: "moby.buildkit.trace".into(), ..Message::aux(Aux::Other(STANDARD.encode(update).into())) },
+            false => Message {
+                id: "moby.buildkit.trace".into(),
+                ..Message::aux(Aux::Other(STANDARD.encode(update).into()))
+            },
         };
         let steps = job.updates().map(trace).boxed();
         let work = shoal_spawn::spawn(async move {
@@ -301,7 +304,9 @@ fn step_message(Progress { step, event }: Progress) -> Option<Message> {
         StepEvent::Platform(platform) => wire::StepEvent::Platform(platform.to_string()),
         StepEvent::Cached => wire::StepEvent::Cached,
         StepEvent::Running(_) => wire::StepEvent::Running,
-        StepEvent::Output(chunk) => wire::StepEvent::Output(String::from_utf8_lossy(&chunk.bytes).into()),
+        StepEvent::Output(chunk) => {
+            wire::StepEvent::Output(String::from_utf8_lossy(&chunk.bytes).into())
+        }
         StepEvent::Warning(text) => wire::StepEvent::Warning(text),
         StepEvent::Finished(_) => wire::StepEvent::Finished,
         StepEvent::Removed(_) | StepEvent::StageFinished(_) => return None,
@@ -316,8 +321,12 @@ fn step_lines(Progress { step, event }: Progress, shown: &mut usize) -> Vec<Mess
     let mut lines = Vec::from_iter(resumed.then(|| Message::stream(format!("[step {step}]\n"))));
     let text = match event {
         StepEvent::Pull(event) => return [lines, vec![image_out::progress(&event)]].concat(),
-        StepEvent::StageFinished(id) => return vec![Message::aux(Aux::Built { id: id.to_string() })],
-        StepEvent::Platform(platform) => return vec![Message::stream(format!("Platform {platform}\n"))],
+        StepEvent::StageFinished(id) => {
+            return vec![Message::aux(Aux::Built { id: id.to_string() })];
+        }
+        StepEvent::Platform(platform) => {
+            return vec![Message::stream(format!("Platform {platform}\n"))];
+        }
         StepEvent::Started { of, instruction } => format!("Step {step}/{of} : {instruction}\n"),
         StepEvent::Trigger(instruction) => format!("# Executing build trigger: {instruction}\n"),
         StepEvent::Cached => " ---> Using cache\n".to_owned(),
@@ -348,8 +357,9 @@ fn last_lines(id: &Digest, names: &[Reference], params: &Params) -> Vec<Message>
     if params.get("version") == Some("2") {
         result.id = "moby.image.id".into();
     }
-    let tagged =
-        names.iter().map(|name| Message::stream(format!("Successfully tagged {}\n", name.familiar())));
+    let tagged = names
+        .iter()
+        .map(|name| Message::stream(format!("Successfully tagged {}\n", name.familiar())));
     [result, Message::stream(format!("Successfully built {}\n", id.short()))]
         .into_iter()
         .chain(tagged)

@@ -1,8 +1,6 @@
 //! Container input and output.
 
 use crate::body::Body;
-use shoal_wire::docker::container::IdResponse;
-use shoal_wire::docker::exec::{ExecCreate, ExecStart};
 use crate::convert::{container_in, container_out, host_in};
 use crate::error::{ApiError, ApiResult};
 use crate::feed::Feed;
@@ -20,6 +18,8 @@ use http::StatusCode;
 use shoal_engine::{
     AttachOptions, AttachStreams, EngineError, LogOptions, Output, OutputChunk, StdStream,
 };
+use shoal_wire::docker::container::IdResponse;
+use shoal_wire::docker::exec::{ExecCreate, ExecStart};
 
 pub(super) fn routes() -> Router<Api> {
     Router::new()

@@ -1,8 +1,8 @@
 //! The list of containers.
 
-use crate::json::Json;
 use crate::convert::container_out;
 use crate::error::ApiResult;
+use crate::json::Json;
 use crate::request::Params;
 use crate::routing::get;
 use crate::state::Api;

@@ -1,11 +1,6 @@
 //! Containers: their life.
 
 use crate::body::Body;
-use shoal_wire::docker::container::{ContainerConfig, ContainerCreated};
-use shoal_wire::docker::host::HostConfig;
-use shoal_wire::docker::usage::{PruneReport, Pruned};
-use shoal_wire::docker::value::Updated;
-use shoal_wire::go::non_empty;
 use crate::convert::{container_in, container_out};
 use crate::error::{ApiError, ApiResult};
 use crate::feed::{Feed, Wait};
@@ -20,6 +15,11 @@ use futures_util::FutureExt;
 use http::{HeaderMap, StatusCode};
 use shoal_engine::{RemoveOptions, TerminalSize, WaitCondition};
 use shoal_model::spec::Platform;
+use shoal_wire::docker::container::{ContainerConfig, ContainerCreated};
+use shoal_wire::docker::host::HostConfig;
+use shoal_wire::docker::usage::{PruneReport, Pruned};
+use shoal_wire::docker::value::Updated;
+use shoal_wire::go::non_empty;
 use std::num::IntErrorKind;
 use std::time::Duration;
 
@@ -49,8 +49,13 @@ pub(super) fn routes() -> Router<Api> {
         .route("/containers/{id}/update", post(update))
 }
 
-async fn create(State(api): State<Api>, params: Params, Body(body, at): Body<Option<ContainerConfig>>) -> ApiResult {
-    let body = body.ok_or_else(|| ApiError::bad_request("invalid JSON: EOF: the request has no body"))?;
+async fn create(
+    State(api): State<Api>,
+    params: Params,
+    Body(body, at): Body<Option<ContainerConfig>>,
+) -> ApiResult {
+    let body =
+        body.ok_or_else(|| ApiError::bad_request("invalid JSON: EOF: the request has no body"))?;
     let config = container_in::container_config(body, &at)?;
     let mut warnings = at.take_warnings();
     warnings.extend(check_platform(&api, &config.image, params.platform()?)?);

@@ -1,7 +1,6 @@
 //! Images made of containers.
 
 use crate::body::{Body, Place};
-use shoal_wire::docker::container::{ContainerConfig, IdResponse};
 use crate::convert::image_out::{SETTINGS, is_set};
 use crate::convert::{common, container_out, image_in};
 use crate::error::{ApiError, ApiResult};
@@ -16,12 +15,17 @@ use http::StatusCode;
 use serde_json::{Map, to_value};
 use shoal_engine::Commit;
 use shoal_engine::image::dockerfile::Settings;
+use shoal_wire::docker::container::{ContainerConfig, IdResponse};
 
 pub(super) fn routes() -> Router<Api> {
     Router::new().route("/commit", post(commit))
 }
 
-async fn commit(State(api): State<Api>, params: Params, Body(body, at): Body<ContainerConfig>) -> ApiResult {
+async fn commit(
+    State(api): State<Api>,
+    params: Params,
+    Body(body, at): Body<ContainerConfig>,
+) -> ApiResult {
     let name = image_in::new_name(&params)?;
     let info = api.engine.inspect(&params.text("container")).await?;
     let config = to_value(container_out::config(&info, params.version)).unwrap_or_default();
@@ -50,12 +54,19 @@ async fn commit(State(api): State<Api>, params: Params, Body(body, at): Body<Con
 
 /// The body is a container's configuration. Its other fields have no place in an image.
 fn merge(settings: &mut Settings, body: ContainerConfig, at: &Place) -> ApiResult<()> {
-    for (key, text) in [("User", body.user), ("WorkingDir", body.working_dir), ("StopSignal", body.stop_signal)] {
+    for (key, text) in
+        [("User", body.user), ("WorkingDir", body.working_dir), ("StopSignal", body.stop_signal)]
+    {
         if !text.is_empty() {
             settings.set(key, text.into());
         }
     }
-    for (key, words) in [("Entrypoint", body.entrypoint), ("Cmd", body.cmd), ("Shell", body.shell), ("OnBuild", body.on_build.flatten())] {
+    for (key, words) in [
+        ("Entrypoint", body.entrypoint),
+        ("Cmd", body.cmd),
+        ("Shell", body.shell),
+        ("OnBuild", body.on_build.flatten()),
+    ] {
         if let Some(words) = words {
             if key == "Entrypoint" && !words.is_empty() {
                 settings.fields.remove("Cmd");
@@ -63,7 +74,9 @@ fn merge(settings: &mut Settings, body: ContainerConfig, at: &Place) -> ApiResul
             settings.set(key, words.into());
         }
     }
-    for (key, set) in [("ExposedPorts", body.exposed_ports), ("Volumes", body.volumes.unwrap_or_default())] {
+    for (key, set) in
+        [("ExposedPorts", body.exposed_ports), ("Volumes", body.volumes.unwrap_or_default())]
+    {
         set.keys().for_each(|name| settings.insert(key, name, Map::new().into()));
     }
     for (name, value) in body.labels {
@@ -75,7 +88,8 @@ fn merge(settings: &mut Settings, body: ContainerConfig, at: &Place) -> ApiResul
     }
     if let Some(check) = body.healthcheck {
         let check = common::read_healthcheck(check, &at.field("Healthcheck"))?;
-        settings.set("Healthcheck", to_value(common::write_healthcheck(&check)).unwrap_or_default());
+        settings
+            .set("Healthcheck", to_value(common::write_healthcheck(&check)).unwrap_or_default());
     }
     Ok(())
 }

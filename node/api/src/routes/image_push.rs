@@ -1,6 +1,5 @@
 //! Pushes, and the requests to a registry that Docker's API lacks.
 
-use shoal_wire::docker::progress::{Aux, Message};
 use crate::convert::image_in::{self, registry_auth, with_tag};
 use crate::convert::image_out;
 use crate::error::{ApiError, ApiResult, chain};
@@ -16,6 +15,7 @@ use futures_util::{FutureExt as _, StreamExt as _, stream};
 use http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
 use shoal_engine::image::{Codec, Image, ProgressSink, Push, Pushed, Reference, RegistryError};
+use shoal_wire::docker::progress::{Aux, Message};
 
 pub(super) fn routes() -> Router<Api> {
     Router::new()
@@ -97,7 +97,8 @@ fn last_lines(target: &Reference, pushed: &Pushed) -> Vec<Message> {
         selected_manifest: Box::new(manifest),
     });
     let aux = note.into_iter().chain([Aux::Pushed { tag, digest, size }]);
-    let aux = aux.map(|aux| Message { progress_detail: Some(Default::default()), ..Message::aux(aux) });
+    let aux =
+        aux.map(|aux| Message { progress_detail: Some(Default::default()), ..Message::aux(aux) });
     [status].into_iter().chain(aux).collect()
 }
 

@@ -1,7 +1,5 @@
 //! Images on their way in and out: pull, import, load, save, and questions to registries.
 
-use shoal_wire::docker::image::SearchResult;
-use shoal_wire::docker::progress::Message;
 use crate::convert::image_in::{self, body_reader, registry_auth, with_tag};
 use crate::convert::image_out::{self, progress_lines};
 use crate::error::{ApiError, ApiResult, chain};
@@ -20,6 +18,8 @@ use shoal_engine::EngineError;
 use shoal_engine::image::{
     Import, PROGRESS_EVENTS_MAX, ProgressSink, PullError, Reference, RegistryAuth, RequestError,
 };
+use shoal_wire::docker::image::SearchResult;
+use shoal_wire::docker::progress::Message;
 use tokio::io::AsyncRead;
 use tokio::sync::mpsc;
 use tokio_util::io::StreamReader;

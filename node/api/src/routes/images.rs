@@ -1,8 +1,5 @@
 //! The images of this node: list, inspect, tag, remove, prune.
 
-use shoal_wire::docker::image::{Descriptor, Manifest};
-use shoal_wire::docker::usage::{PruneReport, Pruned};
-use shoal_wire::go::non_empty;
 use super::image_transfer::save;
 use crate::convert::image_in::{check_platform, selected_platform, switch, with_tag};
 use crate::convert::image_out;
@@ -20,6 +17,9 @@ use shoal_engine::image::tree::Glob;
 use shoal_engine::image::{Image, Reference, Removal, Removed};
 use shoal_engine::{ContainerInfo, ErrorKind, ListFilter};
 use shoal_model::Timestamp;
+use shoal_wire::docker::image::{Descriptor, Manifest};
+use shoal_wire::docker::usage::{PruneReport, Pruned};
+use shoal_wire::go::non_empty;
 use std::collections::BTreeMap;
 
 pub(super) fn routes() -> Router<Api> {
@@ -124,7 +124,11 @@ async fn list(State(api): State<Api>, params: Params) -> ApiResult {
 }
 
 /// An image with a damaged manifest is still shown, so that it can be removed.
-fn manifests(api: &Api, image: &Image, containers: &[ContainerInfo]) -> Option<(Descriptor, Vec<Manifest>)> {
+fn manifests(
+    api: &Api,
+    image: &Image,
+    containers: &[ContainerInfo],
+) -> Option<(Descriptor, Vec<Manifest>)> {
     let id = image.id.to_string();
     let users = containers.iter().filter(|info| info.image_id == id);
     let users: Vec<_> = users.map(|info| info.id.to_string()).collect();

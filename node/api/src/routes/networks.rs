@@ -1,9 +1,6 @@
 //! Networks: the engine's own, and those of the cluster.
 
 use crate::body::Body;
-use shoal_wire::docker::network as wire;
-use shoal_wire::docker::usage::{PruneReport, Pruned};
-use shoal_wire::go::non_empty;
 use crate::cluster::{self, ask};
 use crate::convert::network_out::{self, Around};
 use crate::convert::{endpoint_in, local_network, network_in};
@@ -23,6 +20,9 @@ use shoal_model::control::NetworkView;
 use shoal_model::control::request::{CreateNetwork, GetNetwork, RemoveNetwork};
 use shoal_model::network::{CLUSTER_NETWORK_LABEL, NetworkSpec};
 use shoal_model::spec::NodeNetwork;
+use shoal_wire::docker::network as wire;
+use shoal_wire::docker::usage::{PruneReport, Pruned};
+use shoal_wire::go::non_empty;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -55,8 +55,7 @@ async fn list(State(api): State<Api>, params: Params) -> ApiResult {
     }
     let mut local = api.engine.network_list().await?;
     local.retain(|info| dangling.is_none_or(|wanted| wanted == is_unused_here(info)));
-    let mut rows: Vec<_> =
-        local.iter().map(|info| local_network::summary(&info.network)).collect();
+    let mut rows: Vec<_> = local.iter().map(|info| local_network::summary(&info.network)).collect();
     for view in of_cluster(&api).await {
         // This node's instance of it has the same id.
         rows.retain(|row| row.id != view.network.id.to_string());

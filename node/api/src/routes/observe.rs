@@ -1,6 +1,5 @@
 //! A container's processes and resource usage: `top` and `stats`.
 
-use shoal_wire::docker::container::Top;
 use crate::convert::stats_out;
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
@@ -15,6 +14,7 @@ use axum::response::IntoResponse;
 use futures_util::{StreamExt as _, stream};
 use shoal_engine::ErrorKind;
 use shoal_engine::info::ContainerStats;
+use shoal_wire::docker::container::Top;
 use std::time::Duration;
 
 /// Time between two samples of statistics.

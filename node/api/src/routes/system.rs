@@ -1,7 +1,6 @@
 //! The daemon itself: ping, version, information, events.
 
 use crate::body::Body;
-use shoal_wire::docker::system as wire;
 use crate::cluster;
 use crate::convert::{self, local_out};
 use crate::error::{ApiError, ApiResult};
@@ -25,6 +24,7 @@ use shoal_model::level::{self, FEATURE_LEVEL};
 use shoal_model::platform::oci_architecture;
 use shoal_model::reference::registry_of_server;
 use shoal_model::{Node, NodeState, SERVER_VERSION};
+use shoal_wire::docker::system as wire;
 use std::time::Duration;
 
 pub(super) fn routes() -> Router<Api> {
@@ -127,7 +127,8 @@ async fn info(State(api): State<Api>, version: ApiVersion) -> ApiResult {
             Ok(Err(err)) => out.swarm.error = err.message().into(),
             Err(_) => {
                 out.swarm.error = "the managers do not answer, so the quorum may be lost: \
-                    `shoal node ls` tells which are missing".into();
+                    `shoal node ls` tells which are missing"
+                    .into();
             }
         }
     }
@@ -207,10 +208,11 @@ async fn login(State(api): State<Api>, Body(body, _): Body<wire::AuthConfig>) ->
     };
     let registry = registry_host(&server);
     match api.engine.registry_login(registry, auth).await? {
-        None => {
-            Ok(Json(wire::LoginResult { status: "Login Succeeded".into(), identity_token: identity })
-                .into_response())
-        }
+        None => Ok(Json(wire::LoginResult {
+            status: "Login Succeeded".into(),
+            identity_token: identity,
+        })
+        .into_response()),
         Some(reason) => Err(ApiError::new(
             StatusCode::UNAUTHORIZED,
             format!("login to `{registry}` failed: {reason}; check the user name and password"),

@@ -1,9 +1,5 @@
 //! Disk usage: `system df`, and the sizes of containers.
 
-use shoal_wire::docker::container::ContainerSummary;
-use shoal_wire::docker::image::ImageSummary;
-use shoal_wire::docker::usage::{CacheRecord, DiskUsage, Usage};
-use shoal_wire::docker::volume::{Volume, VolumeUsage};
 use crate::convert::{container_out, image_out, local_out};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
@@ -15,6 +11,10 @@ use axum::Router;
 use axum::extract::State;
 use axum::response::IntoResponse;
 use shoal_engine::{ContainerInfo, ListFilter, tree_bytes};
+use shoal_wire::docker::container::ContainerSummary;
+use shoal_wire::docker::image::ImageSummary;
+use shoal_wire::docker::usage::{CacheRecord, DiskUsage, Usage};
+use shoal_wire::docker::volume::{Volume, VolumeUsage};
 use std::collections::BTreeMap;
 
 pub(super) fn routes() -> Router<Api> {
@@ -62,7 +62,8 @@ async fn disk_usage(State(api): State<Api>, params: Params) -> ApiResult {
                 out.layers_size = out.images.is_some().then_some(bytes);
             }
             "container" => {
-                (out.containers, out.container_usage) = split(containers(&api, &all, version).await?, &params);
+                (out.containers, out.container_usage) =
+                    split(containers(&api, &all, version).await?, &params);
             }
             "volume" => (out.volumes, out.volume_usage) = split(volumes(&api).await?, &params),
             "build-cache" => {
@@ -100,14 +101,18 @@ fn images(api: &Api, containers: &[ContainerInfo], version: ApiVersion) -> Usage
     usage
 }
 
-async fn containers(api: &Api, all: &[ContainerInfo], version: ApiVersion) -> ApiResult<Usage<ContainerSummary>> {
+async fn containers(
+    api: &Api,
+    all: &[ContainerInfo],
+    version: ApiVersion,
+) -> ApiResult<Usage<ContainerSummary>> {
     let (mut usage, now) = (Usage::default(), crate::time::now());
     for info in all {
         let mut row = container_out::summary(info, now, version);
         let is_active = info.state.status.is_active();
         let sizes = sizes(api, info).await?;
-(row.size_rw, row.size_root_fs) = Some(sizes).unzip();
-add_bytes(&mut usage, sizes.0.cast_unsigned(), is_active);
+        (row.size_rw, row.size_root_fs) = Some(sizes).unzip();
+        add_bytes(&mut usage, sizes.0.cast_unsigned(), is_active);
         add(&mut usage, row, is_active);
     }
     Ok(usage)

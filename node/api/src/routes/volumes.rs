@@ -1,8 +1,6 @@
 //! Volumes of this node.
 
 use crate::body::Body;
-use shoal_wire::docker::volume as wire;
-use shoal_wire::docker::usage::{PruneReport, Pruned};
 use crate::convert::local_out;
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
@@ -14,6 +12,8 @@ use axum::extract::{Path, State};
 use axum::response::IntoResponse;
 use http::StatusCode;
 use shoal_engine::VolumeCreate;
+use shoal_wire::docker::usage::{PruneReport, Pruned};
+use shoal_wire::docker::volume as wire;
 
 pub(super) fn routes() -> Router<Api> {
     Router::new()
@@ -32,7 +32,11 @@ async fn list(State(api): State<Api>, params: Params) -> ApiResult {
 
 async fn create(State(api): State<Api>, Body(body, at): Body<wire::VolumeCreate>) -> ApiResult {
     let wire::VolumeCreate { name, driver, driver_opts, labels, cluster_volume_spec } = body;
-    at.refuse("ClusterVolumeSpec", cluster_volume_spec.is_set(), "volume plugins are not supported")?;
+    at.refuse(
+        "ClusterVolumeSpec",
+        cluster_volume_spec.is_set(),
+        "volume plugins are not supported",
+    )?;
     let request = VolumeCreate { name, driver, options: driver_opts, labels };
     let volume = api.engine.volume_create(request).await?;
     Ok((StatusCode::CREATED, Json(local_out::volume(&volume))).into_response())
