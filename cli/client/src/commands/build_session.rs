@@ -254,7 +254,7 @@ fn cache_targets(texts: &[String], offer: &mut SessionOffer) -> Result<Vec<Strin
 
 /// All outputs, with the annotations. The image stays on the node if nothing else is asked for.
 fn exporters(args: &BuildArgs) -> Result<Vec<(Value, Option<Place>)>> {
-    let mut all = parse::each(&args.output, exporter)?.unwrap_or_default();
+    let mut all = parse::each(&args.output, exporter)?;
     if all.iter().filter(|(_, place)| matches!(place, Some(Place::Stdout))).count() > 1 {
         return Err(CliError::refused("only one --output can go to standard output"));
     }

@@ -90,6 +90,12 @@ pub(crate) fn filters(texts: &[String]) -> Result<Option<HashMap<String, Vec<Str
     Ok((!filters.is_empty()).then_some(filters))
 }
 
+/// Adds the user's `--filter` flags to a request for a list.
+fn filtered(call: crate::client::Call, texts: &[String]) -> Result<crate::client::Call> {
+    let encoded = filters(texts)?.as_ref().map(serde_json::to_string).transpose();
+    Ok(call.query(&[("filters", encoded.map_err(crate::client::protocol)?)]))
+}
+
 /// Shows objects as `inspect` does: a JSON array, or each through a template.
 pub(crate) fn print_objects<T: Serialize>(objects: &[T], format: &FormatArgs) -> Result<()> {
     let values = objects
@@ -126,16 +132,20 @@ async fn inspect_each(
 }
 
 /// As [`inspect_each`], or by `describe` if the user has asked for the `pretty` form.
-async fn describe_each(
+async fn describe_each<T: serde::de::DeserializeOwned>(
     names: &[String],
     (format, pretty): (&FormatArgs, bool),
-    describe: fn(&Value) -> String,
+    describe: fn(&T) -> String,
     find: impl AsyncFn(&str) -> Result<Value>,
 ) -> Result<()> {
     if !pretty && format.format.as_deref() != Some("pretty") {
         return inspect_each(names, format, find).await;
     }
-    for_each(names, async |name| print(&describe(&find(name).await?))).await
+    for_each(names, async |name| {
+        let found = serde_json::from_value(find(name).await?).map_err(crate::client::protocol)?;
+        print(&describe(&found))
+    })
+    .await
 }
 
 /// The style of a list whose default format is the user's `setting`, and whose rows have their names in `id`.

@@ -3,14 +3,16 @@
 
 use crate::client::{AuthConfig, Client};
 use crate::error::{CliError, Result};
-use bollard_stubs::models::{DistributionInspect, Platform, ServiceSpec};
 use shoal_model::reference::Reference;
+use shoal_wire::docker::image::DistributionInspect;
+use shoal_wire::docker::service::ServiceSpec;
+use shoal_wire::docker::task_spec::Platform;
 
 /// The image that a name stands for.
 #[derive(Clone)]
 pub(crate) struct Pin {
     pub(crate) image: String,
-    pub(crate) platforms: Option<Vec<Platform>>,
+    pub(crate) platforms: Vec<Platform>,
 }
 
 impl Pin {
@@ -45,29 +47,25 @@ impl Pin {
         let name = reference.familiar();
         let call = client.get(&["distribution", &name, "json"]).registry_auth(auth);
         let found = call.json::<DistributionInspect>().await?;
-        let image = match &found.descriptor.digest {
-            Some(digest) => format!("{name}@{digest}"),
-            None => name,
-        };
+        let image = format!("{name}@{}", found.descriptor.digest);
         Ok(Self { image, platforms: platforms(&found) })
     }
 
     /// Makes the service run exactly that.
     pub(crate) fn apply(&self, spec: &mut ServiceSpec) {
-        let task = spec.task_template.get_or_insert_default();
-        let container = task.container_spec.get_or_insert_default();
-        container.image = Some(self.image.clone());
+        let task = &mut spec.task_template;
+        task.container_spec.image = self.image.clone();
         task.placement.get_or_insert_default().platforms = self.platforms.clone();
     }
 }
 
 /// The machines that the image is for, so that no other gets a task.
-fn platforms(found: &DistributionInspect) -> Option<Vec<Platform>> {
+fn platforms(found: &DistributionInspect) -> Vec<Platform> {
     let platforms = found.platforms.iter().map(|platform| Platform {
         architecture: platform.architecture.clone(),
         os: platform.os.clone(),
     });
-    Some(platforms.collect::<Vec<_>>()).filter(|platforms| !platforms.is_empty())
+    platforms.collect()
 }
 
 /// Docker's words, and why.

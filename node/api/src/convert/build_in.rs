@@ -4,6 +4,7 @@ use super::host_in::host_config;
 use super::image_in::target_platform;
 use crate::body::Place;
 use crate::error::{ApiError, ApiResult};
+use crate::fields::Dialect;
 use crate::request::Params;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -169,7 +170,7 @@ fn host(params: &Params) -> ApiResult<HostConfig> {
         isolation: params.text("isolation"),
         ..wire::HostConfig::default()
     };
-    host_config(host, &Place::default())
+    host_config(host, &Place::root(Dialect::Docker(Default::default())))
 }
 
 /// Clients send all credentials that they have. One that can't be used must not fail a build that does not need it.

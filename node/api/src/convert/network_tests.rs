@@ -2,8 +2,8 @@
 
 use super::network_in::{self, NamedNetwork};
 use super::network_out::{self, Around};
-use super::{container_in, container_out, service_out};
-use crate::fields::Fields;
+use super::tests::read;
+use super::{container_in, container_out, service, task};
 use bollard_stubs::models as docker;
 use serde_json::{Value, json};
 use shoal_engine::NetworkMode;
@@ -19,10 +19,6 @@ use shoal_model::{
     ServiceSpec, TaskId, Timestamp, Version, testing,
 };
 use std::collections::{BTreeMap, BTreeSet};
-
-fn fields(body: &Value) -> Fields {
-    Fields::of(body.clone()).unwrap()
-}
 
 #[test]
 fn dockers_request_for_a_network_is_read_whole() {
@@ -50,7 +46,7 @@ fn dockers_request_for_a_network_is_read_whole() {
         "Options": {"com.docker.network.driver.mtu": "1400", "encrypted": ""},
         "Labels": {"a": "b"},
     });
-    let spec = network_in::network_spec(fields(&body)).unwrap();
+    let spec = read(&body, network_in::network_spec).unwrap();
     assert_eq!(
         spec,
         NetworkSpec {
@@ -122,7 +118,7 @@ fn what_a_network_can_not_be_is_refused_by_name() {
              use an IPRange",
         ),
     ] {
-        let err = network_in::network_spec(fields(&body)).unwrap_err();
+        let err = read(&body, network_in::network_spec).unwrap_err();
         assert_eq!(err.message(), expected);
     }
 }
@@ -262,7 +258,7 @@ fn an_inspected_network_shows_who_is_in_it() {
         )]),
         verbose: true,
     };
-    let written = network_out::inspect(&view(), &around);
+    let written = json!(network_out::inspect(&view(), &around));
     let mut as_docker = written.clone();
     // A field more than Docker's peers have.
     for peer in as_docker["Peers"].as_array_mut().unwrap() {
@@ -293,7 +289,7 @@ fn an_inspected_network_shows_who_is_in_it() {
         written["Services"][""]["Tasks"][0]["EndpointID"], alone["EndpointID"],
         "the same endpoint has one id wherever it is shown"
     );
-    let brief = network_out::inspect(&view(), &Around::default());
+    let brief = json!(network_out::inspect(&view(), &Around::default()));
     assert!(brief.get("Services").is_none());
     super::tests::conforms::<docker::Network>(&network_out::summary(&network()));
 }
@@ -324,7 +320,7 @@ fn a_service_shows_its_virtual_addresses_and_the_ports_that_were_chosen() {
         crash_looping_tasks: 0,
         desired_tasks: 0,
     };
-    let written = service_out::service(&view, service_out::ServiceDetail::default());
+    let written = json!(service::write(&view, service::ServiceDetail::default()));
     let endpoint = &written["Endpoint"];
     assert_eq!(endpoint["Ports"][0]["PublishedPort"], 30_000);
     assert!(endpoint["Spec"]["Ports"][0].get("PublishedPort").is_none());
@@ -339,8 +335,7 @@ fn a_service_shows_its_virtual_addresses_and_the_ports_that_were_chosen() {
 
 #[test]
 fn a_task_shows_its_networks_with_their_prefixes() {
-    let known = BTreeMap::from([(NetworkId::from_bits(9), network())]);
-    let written = network_out::attachments(&[place(131)], &known);
+    let written = json!([task::attachment(&place(131), Some(&network()))]);
     assert_eq!(written[0]["Network"]["Spec"]["Name"], "backend");
     assert_eq!(written[0]["Addresses"], json!(["10.0.5.131/24", "fd00:5::83/64"]));
     // A network that is being removed: the addresses stand on their own.
@@ -359,7 +354,7 @@ fn a_container_names_networks_of_the_cluster_with_its_wishes() {
             "back": {"IPAMConfig": {"IPv4Address": "10.0.5.9"}, "Aliases": ["x"]},
         }},
     });
-    let config = container_in::container_config(fields(&body)).unwrap();
+    let config = read(&body, container_in::container_config).unwrap();
     assert_eq!(config.host.network_mode, NetworkMode::Named("back".into()));
     let wish = |network: &str, ipv4, aliases| shoal_engine::NetworkWish {
         ipv4,
@@ -392,7 +387,7 @@ fn a_container_shows_its_places_in_networks() {
         aliases: vec!["x".into()],
         ..ShownEndpoint::default()
     }];
-    let written = container_out::inspect(&info, crate::version::ApiVersion(51));
+    let written = json!(container_out::inspect(&info, crate::version::ApiVersion(51)));
     let back = &written["NetworkSettings"]["Networks"]["back"];
     assert_eq!(back["NetworkID"], NetworkId::from_bits(9).to_string());
     assert_eq!(back["GlobalIPv6Address"], "fd00:5::9");

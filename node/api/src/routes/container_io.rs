@@ -1,6 +1,6 @@
 //! Container input and output.
 
-use crate::body::Body;
+use crate::body::Typed;
 use crate::convert::{container_in, container_out, host_in};
 use crate::error::{ApiError, ApiResult};
 use crate::feed::Feed;
@@ -86,7 +86,7 @@ async fn logs(State(api): State<Api>, Path(id): Path<String>, params: Params) ->
 async fn exec_create(
     State(api): State<Api>,
     Path(id): Path<String>,
-    Body(body, at): Body<ExecCreate>,
+    Typed(body, at): Typed<ExecCreate>,
 ) -> ApiResult {
     let config = container_in::exec_config(body, &at)?;
     let exec_id = api.engine.exec_create(&id, config).await?;
@@ -102,7 +102,7 @@ async fn exec_start(
         .headers()
         .contains_key(http::header::UPGRADE)
         .then(|| hyper::upgrade::on(&mut request));
-    let Body(body, at) = Body::<ExecStart>::from_request(request, &()).await?;
+    let Typed(body, at) = Typed::<ExecStart>::from_request(request, &()).await?;
     let (detach, raw) = (body.detach, body.tty);
     let size = host_in::console_size(body.console_size, &at)?;
     let exec = api.engine.exec_inspect(&id).await?;

@@ -1,6 +1,6 @@
 //! Containers: their life.
 
-use crate::body::Body;
+use crate::body::Typed;
 use crate::convert::{container_in, container_out};
 use crate::error::{ApiError, ApiResult};
 use crate::feed::{Feed, Wait};
@@ -52,12 +52,12 @@ pub(super) fn routes() -> Router<Api> {
 async fn create(
     State(api): State<Api>,
     params: Params,
-    Body(body, at): Body<Option<ContainerConfig>>,
+    Typed(body, at): Typed<Option<ContainerConfig>>,
 ) -> ApiResult {
     let body =
         body.ok_or_else(|| ApiError::bad_request("invalid JSON: EOF: the request has no body"))?;
     let config = container_in::container_config(body, &at)?;
-    let mut warnings = at.take_warnings();
+    let mut warnings = at.warnings().take();
     warnings.extend(check_platform(&api, &config.image, params.platform()?)?);
     let name = params.get("name").map(|name| name.trim_start_matches('/').to_owned());
     let created = api.engine.create(name, config).await?;
@@ -217,10 +217,11 @@ async fn resize(State(api): State<Api>, Path(id): Path<String>, params: Params) 
 async fn update(
     State(api): State<Api>,
     Path(id): Path<String>,
-    Body(body, at): Body<HostConfig>,
+    Typed(body, at): Typed<HostConfig>,
 ) -> ApiResult {
     let update = container_in::container_update(body, &at)?;
-    let warnings = non_empty([at.take_warnings(), api.engine.update(&id, update).await?].concat());
+    let warnings =
+        non_empty([at.warnings().take(), api.engine.update(&id, update).await?].concat());
     Ok(Json(Updated { warnings }).into_response())
 }
 

@@ -1,6 +1,6 @@
 //! Images made of containers.
 
-use crate::body::{Body, Place};
+use crate::body::{Place, Typed};
 use crate::convert::image_out::{SETTINGS, is_set};
 use crate::convert::{common, container_out, image_in};
 use crate::error::{ApiError, ApiResult};
@@ -24,7 +24,7 @@ pub(super) fn routes() -> Router<Api> {
 async fn commit(
     State(api): State<Api>,
     params: Params,
-    Body(body, at): Body<ContainerConfig>,
+    Typed(body, at): Typed<ContainerConfig>,
 ) -> ApiResult {
     let name = image_in::new_name(&params)?;
     let info = api.engine.inspect(&params.text("container")).await?;

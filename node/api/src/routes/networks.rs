@@ -1,6 +1,6 @@
 //! Networks: the engine's own, and those of the cluster.
 
-use crate::body::Body;
+use crate::body::Typed;
 use crate::cluster::{self, ask};
 use crate::convert::network_out::{self, Around};
 use crate::convert::{endpoint_in, local_network, network_in};
@@ -216,7 +216,7 @@ fn not_found(name: &str) -> ApiError {
     ApiError::not_found(format!("network {name} not found"))
 }
 
-async fn create(State(api): State<Api>, Body(body, at): Body<wire::NetworkCreate>) -> ApiResult {
+async fn create(State(api): State<Api>, Typed(body, at): Typed<wire::NetworkCreate>) -> ApiResult {
     let (id, warning) = match local_network::driver(&body.driver)? {
         Driver::Overlay => create_in_cluster(&api, network_in::network_spec(body, &at)?).await?,
         driver => match local_network::request(driver, body, &at)? {
@@ -236,7 +236,7 @@ async fn create(State(api): State<Api>, Body(body, at): Body<wire::NetworkCreate
             }
         },
     };
-    let mut warnings = at.take_warnings();
+    let mut warnings = at.warnings().take();
     warnings.extend(non_empty(warning));
     let answer = wire::NetworkCreated { id, warning: warnings.join("; ") };
     Ok((StatusCode::CREATED, Json(answer)).into_response())
@@ -334,7 +334,7 @@ async fn called(api: &Api, id: &str) -> ApiResult<Vec<String>> {
 async fn connect(
     State(api): State<Api>,
     Path(id): Path<String>,
-    Body(body, at): Body<wire::NetworkConnect>,
+    Typed(body, at): Typed<wire::NetworkConnect>,
 ) -> ApiResult {
     let mut wish = endpoint_in::endpoint(&id, body.endpoint_config, &at.field("EndpointConfig"))?;
     if let Some(name) = called(&api, &id).await?.into_iter().next() {
@@ -347,7 +347,7 @@ async fn connect(
 async fn disconnect(
     State(api): State<Api>,
     Path(id): Path<String>,
-    Body(body, _): Body<wire::NetworkDisconnect>,
+    Typed(body, _): Typed<wire::NetworkDisconnect>,
 ) -> ApiResult {
     let mut names = match called(&api, &id).await {
         // A stopped container may still name a network that is gone.

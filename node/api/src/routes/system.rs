@@ -1,6 +1,6 @@
 //! The daemon itself: ping, version, information, events.
 
-use crate::body::Body;
+use crate::body::Typed;
 use crate::cluster;
 use crate::convert::{self, local_out};
 use crate::error::{ApiError, ApiResult};
@@ -121,7 +121,7 @@ async fn info(State(api): State<Api>, version: ApiVersion) -> ApiResult {
     if local.control_available {
         match tokio::time::timeout(OVERVIEW_TIMEOUT, overview(&api)).await {
             Ok(Ok((nodes, cluster))) => {
-                out.swarm.cluster = Some(convert::cluster::info(&cluster));
+                out.swarm.cluster = Some(convert::cluster::write(&cluster, false));
                 add_nodes(&mut out, &nodes, &cluster);
             }
             Ok(Err(err)) => out.swarm.error = err.message().into(),
@@ -198,7 +198,7 @@ async fn events(State(api): State<Api>, params: Params, headers: http::HeaderMap
 }
 
 /// Asks the registry that the body names whether it takes the body's credentials.
-async fn login(State(api): State<Api>, Body(body, _): Body<wire::AuthConfig>) -> ApiResult {
+async fn login(State(api): State<Api>, Typed(body, _): Typed<wire::AuthConfig>) -> ApiResult {
     let wire::AuthConfig { username, password, serveraddress: server, .. } = body;
     let (identity, bearer) = (body.identitytoken, body.registrytoken);
     let auth = match (bearer.is_empty(), identity.is_empty()) {

@@ -1,6 +1,6 @@
 //! Volumes of this node.
 
-use crate::body::Body;
+use crate::body::Typed;
 use crate::convert::local_out;
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
@@ -30,7 +30,7 @@ async fn list(State(api): State<Api>, params: Params) -> ApiResult {
     Ok(Json(wire::VolumeList { volumes, warnings: None }).into_response())
 }
 
-async fn create(State(api): State<Api>, Body(body, at): Body<wire::VolumeCreate>) -> ApiResult {
+async fn create(State(api): State<Api>, Typed(body, at): Typed<wire::VolumeCreate>) -> ApiResult {
     let wire::VolumeCreate { name, driver, driver_opts, labels, cluster_volume_spec } = body;
     at.refuse(
         "ClusterVolumeSpec",

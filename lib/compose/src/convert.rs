@@ -1,0 +1,333 @@
+//! From the merged files to a stack. The specs are those that `docker stack deploy` makes of the same file, so that
+//! either client can take over from the other without replacing a task.
+
+use crate::aliases::{self, Aliases};
+use crate::error::{Error, Result};
+use crate::fields::{Fields, Section, word};
+use crate::load::{Project, top_level};
+use crate::mounts::{self, Declared, Volumes};
+use crate::node::{Body, Node};
+use crate::report::suggestion;
+use crate::stack::{
+    Condition, Dependency, LABEL_IMAGE, Namespace, Network, Pull, Secret, Service, Stack,
+};
+use crate::{build, container, deploy, networks, read};
+use shoal_model::reference::check_name_or_id;
+use shoal_model::secret::SecretKind;
+use shoal_wire::docker::labels::HasSettings as _;
+use shoal_wire::docker::task_spec::ContainerSpec;
+use shoal_wire::docker::value::Base64;
+use std::collections::{BTreeMap, BTreeSet};
+
+const SERVICES_MAX: usize = 1_000;
+
+/// Keys of a service that have no effect here, and why.
+const DISREGARDED: &[(&str, &str)] = &[
+    ("external_links", "what shares a network with the service is reached by its own name"),
+    ("mac_address", "each task gets its own address"),
+    (
+        "cpu_count cpu_percent cpu_shares cpu_rt_period cpu_rt_runtime cpuset blkio_config \
+         oom_kill_disable storage_opt cgroup_parent",
+        "services have only the limits of `deploy.resources`",
+    ),
+    ("device_cgroup_rules", "name each device under `devices`"),
+    (
+        "pid ipc uts cgroup cgroupns_mode userns_mode",
+        "a task has the namespaces of a plain container",
+    ),
+    ("post_start pre_start pre_stop", "services run no hooks: use the entrypoint, or a job"),
+    ("domainname", "put the full name into `hostname`"),
+    ("credential_spec isolation", "it only applies to Windows"),
+    ("annotations models pull_refresh_after", "services have no such setting"),
+];
+
+/// Keys of a service without which it would have other data, and the way out.
+const REFUSED: &[(&str, &str)] = &[
+    ("volumes_from", "name a volume, and mount it in both services"),
+    ("provider", "there are no plugins: run the service from an image"),
+];
+
+/// The keys of a service that are read elsewhere, or that don't concern a deployment: all ports are open within a
+/// network, and `attach` and `develop` are for `compose up` and `compose watch`.
+const NOT_READ_HERE: &str =
+    "container_name links env_file label_file extends profiles expose attach develop";
+
+/// The stack `name`. Without `with_data`, the data of secrets and configs is not read, and is left out.
+///
+/// # Errors
+/// All that is wrong with the files, each on a line that begins with `FILE:LINE`.
+pub fn convert(project: &Project<'_>, name: &str, with_data: bool) -> Result<Stack> {
+    project.report.verdict(stack(project, Namespace(name), with_data))
+}
+
+fn stack(project: &Project<'_>, stack: Namespace<'_>, with_data: bool) -> Result<Stack> {
+    let mut top = top_level(&project.root)?;
+    let written = top.entries("services");
+    if let Some((_, node)) = written.get(SERVICES_MAX) {
+        return Err(node.error(format!("a stack has at most {SERVICES_MAX} services")));
+    }
+    let declared = |key, node| Declared::of(key, node, stack);
+    let mut context = Context {
+        project,
+        stack,
+        with_data,
+        aliases: aliases::of_services(&written),
+        networks: Section::of("network", top.entries("networks"), |key, node| {
+            networks::network(key, node, stack)
+        }),
+        volumes: Section::of("volume", top.entries("volumes"), |key, node| {
+            mounts::volume(key, node, stack)
+        }),
+        secrets: Section::of("secret", top.entries("secrets"), declared),
+        configs: Section::of("config", top.entries("configs"), declared),
+    };
+    top.done();
+    let usual = networks::network(networks::DEFAULT, &project.root.with(Body::Null), stack)?;
+    context.networks.add_unless_present(networks::DEFAULT, usual);
+    let (mut services, mut private) = (BTreeMap::new(), Vec::new());
+    for (key, node) in written.into_iter().take_while(|_| !project.report.is_full()) {
+        private.extend(networks::private(key, node, stack));
+        let Some(service) = node.reported(context.service(key, node)) else { continue };
+        if let Some((_, other)) = services.insert(service.name.clone(), (node, service)) {
+            node.refuse(format!("the service at {} is called `{}` too", other.place, other.name));
+        }
+    }
+    let services = in_order(services.into_values().collect());
+    let attached = services.iter().flat_map(|it| &it.spec.task_template.networks);
+    let mut targets: BTreeSet<_> = attached.map(|network| network.target.as_str()).collect();
+    let all = context.networks.iter().map(|(_, network)| network).chain(&private);
+    let networks = all.filter(|network| targets.remove(network.name.as_str())).cloned().collect();
+    let mut secrets = context.files(SecretKind::Secret);
+    secrets.extend(context.files(SecretKind::Config));
+    let disabled = project.disabled.keys().map(|key| stack.service(key)).collect();
+    let warnings = project.warnings();
+    Ok(Stack { name: stack.0.to_owned(), networks, secrets, services, disabled, warnings })
+}
+
+/// The objects that services refer to, by their keys in the file.
+struct Context<'a> {
+    project: &'a Project<'a>,
+    stack: Namespace<'a>,
+    with_data: bool,
+    aliases: Aliases<'a>,
+    networks: Section<'a, Network>,
+    volumes: Volumes<'a>,
+    secrets: Section<'a, Declared<'a>>,
+    configs: Section<'a, Declared<'a>>,
+}
+
+impl Context<'_> {
+    fn service(&self, key: &str, node: &Node) -> Result<Service> {
+        let (mut fields, name) = (Fields::of(node)?, self.stack.service(key));
+        if name != self.stack.scoped(key) {
+            node.warn(format!(
+                "the service is called `{name}`, and keeps this name in its networks"
+            ));
+        }
+        let (named, build) = (fields.take("image"), fields.take("build"));
+        let image = node.reported(self.image(key, node)).unwrap_or_default();
+        let files = &self.project.files;
+        let container = container::container(&mut fields, files);
+        let container = ContainerSpec {
+            image: image.clone(),
+            labels: self.stack.labelled(container.labels),
+            mounts: mounts::mounts(&mut fields, &self.volumes, files),
+            secrets: mounts::references(fields.items("secrets"), SecretKind::Secret, &self.secrets),
+            configs: mounts::references(fields.items("configs"), SecretKind::Config, &self.configs),
+            ..container
+        };
+        let mut spec = deploy::deployment(&mut fields);
+        spec.name.clone_from(&name);
+        spec.labels = self.stack.labelled(spec.labels);
+        spec.labels.insert(LABEL_IMAGE.to_owned(), image.clone());
+        let aliases = self.aliases.get(key).map_or(&[][..], Vec::as_slice);
+        let (attached, reach) =
+            networks::attachments(&mut fields, key, aliases, &self.networks, self.stack);
+        let ports = networks::ports(fields.items("ports"), reach);
+        if !ports.is_empty() {
+            spec.endpoint_spec.get_or_insert_default().ports = ports;
+        }
+        spec.task_template.networks = attached;
+        spec.task_template.container_spec = container;
+        if let Err(err) = spec.labels_to_settings() {
+            let label = node.get("deploy").and_then(|it| it.get("labels")?.get(&err.label));
+            label.unwrap_or(node).refuse(err.reason);
+        }
+        files.spend_on(&spec, node)?;
+        let pull = fields.with("pull_policy", |node| pull(node, build.is_some()));
+        let pull = if named.is_none() { Some(Pull::Build) } else { pull };
+        let files = self.with_data.then_some(files);
+        let build =
+            build.and_then(|it| it.reported(build::build(it, &image, &self.secrets, files)));
+        let dependencies = fields.entries("depends_on").into_iter();
+        let dependencies =
+            dependencies.filter_map(|(key, it)| it.reported(self.dependency(key, it))?).collect();
+        finish(fields);
+        Ok(Service { name, place: node.place(), spec, dependencies, build, pull })
+    }
+
+    fn image(&self, key: &str, service: &Node) -> Result<String> {
+        let named = service.get("image");
+        let image = match (named, service.get("build")) {
+            (Some(image), _) => image.text()?.to_owned(),
+            (None, Some(_)) => format!("{}-{key}", self.stack.0).to_lowercase(),
+            (None, None) => return Err(service.error("a service needs `image` or `build`")),
+        };
+        check_name_or_id(&image)
+            .map_err(|err| named.unwrap_or(service).error(format!("`{image}`: {err}")))?;
+        Ok(image)
+    }
+
+    /// `None` if there is nothing to wait for.
+    fn dependency(&self, key: &str, node: &Node) -> Result<Option<Dependency>> {
+        let mut fields = Fields::of(node)?;
+        let mut condition = fields.with("condition", condition).unwrap_or(Condition::Started);
+        let required = fields.with("required", read::flag).unwrap_or(true);
+        let restart = fields.read("restart", read::flag);
+        fields.done();
+        let services = self.project.root.get("services").ok_or(Error::Reported)?;
+        let Some(other) = services.get(key) else {
+            if required && self.project.disabled.contains_key(key) {
+                return Err(node.error("no chosen profile enables that service: use --profile"));
+            }
+            if required {
+                let hint = suggestion(key, services.entries()?.into_iter().map(|(key, _)| key));
+                node.disregard(&format!("no such service under `services`{hint}"));
+            }
+            return Ok(None);
+        };
+        let mode = other.get("deploy").and_then(|deploy| deploy.text_at("mode"));
+        if condition == Condition::Completed && !mode.is_some_and(|mode| mode.ends_with("-job")) {
+            node.warn("only a job completes, so this waits until it is ready: give it `deploy.mode: replicated-job`");
+            condition = Condition::Healthy;
+        }
+        Ok(Some(Dependency { service: self.stack.service(key), condition, required, restart }))
+    }
+
+    /// The secrets or configs of the stack. Those that only builds and disabled services use stay out of the cluster.
+    fn files(&self, kind: SecretKind) -> Vec<Secret> {
+        let enabled = self.project.root.get("services").map(Node::children).unwrap_or_default();
+        let builds = enabled.iter().filter_map(|service| service.get("build"));
+        let disabled =
+            self.project.disabled.values().flat_map(|it| [Some(it), it.get("build")]).flatten();
+        let others = sources(kind, builds.chain(disabled).collect());
+        let used = sources(kind, enabled);
+        let section = if kind == SecretKind::Secret { &self.secrets } else { &self.configs };
+        let mut all = Vec::<Secret>::new();
+        for (key, declared) in section.iter().take_while(|_| !self.project.report.is_full()) {
+            let (name, mut spec, node) =
+                (declared.name.clone(), declared.spec.clone(), declared.node);
+            if !used.contains(key) && (others.contains(key) || spec.is_none()) {
+                continue;
+            }
+            if let Some(spec) = spec.as_mut().filter(|_| self.with_data) {
+                let data = self.data(kind, declared);
+                if data.is_err() && !used.contains(key) && !self.project.files.is_spent() {
+                    node.disregard(
+                        "no service uses it, and its data is missing, empty or too large",
+                    );
+                    continue;
+                }
+                let Some(data) = node.reported(data) else { continue };
+                spec.data = Some(Base64(data));
+            }
+            if all.iter().any(|it| it.name == name && (it.spec.is_some() || spec.is_some())) {
+                node.refuse(format!("another {kind} has the name `{name}` too"));
+            }
+            all.push(Secret { kind, name, place: node.place(), spec });
+        }
+        all
+    }
+
+    fn data(&self, kind: SecretKind, declared: &Declared<'_>) -> Result<Vec<u8>> {
+        let data = declared.data(&self.project.files)?;
+        let (bytes, most) = (data.len(), kind.bytes_max() - 1);
+        let wrong =
+            || declared.node.error(format!("it has {bytes} bytes: a {kind} has 1 to {most}"));
+        (1..=most).contains(&bytes).then_some(data).ok_or_else(wrong)
+    }
+}
+
+/// Reads the keys of a service that become no part of its spec.
+fn finish(mut service: Fields<'_>) {
+    for (keys, why) in DISREGARDED {
+        service.disregard(keys, why);
+    }
+    for (key, way_out) in REFUSED {
+        service.take(key).inspect(|node| node.refuse(format!("not supported: {way_out}")));
+    }
+    service.with("runtime", |node| {
+        let why = match node.text()? {
+            "" | "runc" | "crun" | "io.containerd.runc.v2" => "Shoal has its own",
+            "nvidia" => "ask for GPUs with `gpus: all`",
+            _ => {
+                return Err(
+                    node.error("not supported: the task would run without that sandbox; remove it")
+                );
+            }
+        };
+        node.disregard(why);
+        Ok(())
+    });
+    for key in NOT_READ_HERE.split(' ') {
+        service.take(key);
+    }
+    service.done();
+}
+
+/// The keys of the secrets or configs that these services or builds name.
+fn sources(kind: SecretKind, users: Vec<&Node>) -> BTreeSet<&str> {
+    let lists = users.into_iter().filter_map(|user| user.get(&format!("{kind}s")));
+    lists.flat_map(Node::children).filter_map(|used| used.text_at("source")).collect()
+}
+
+fn condition(node: &Node) -> Result<Condition> {
+    let words = ["service_started", "service_healthy", "service_completed_successfully"];
+    Ok(match word(node, &words)? {
+        Some("service_healthy") => Condition::Healthy,
+        Some("service_completed_successfully") => Condition::Completed,
+        _ => Condition::Started,
+    })
+}
+
+fn pull(node: &Node, has_build: bool) -> Result<Pull> {
+    let taken_as = |pull, word: &str| {
+        node.warn(format!("`{}` is taken as `{word}`", node.as_text().unwrap_or_default()));
+        Ok(pull)
+    };
+    match node.text()? {
+        "always" => Ok(Pull::Always),
+        "missing" | "if_not_present" => Ok(Pull::Missing),
+        "build" if has_build => Ok(Pull::Build),
+        "never" if has_build => taken_as(Pull::Build, "build"),
+        "never" | "build" => taken_as(Pull::Missing, "missing"),
+        "refresh" | "daily" | "weekly" => taken_as(Pull::Always, "always"),
+        every if every.starts_with("every_") => taken_as(Pull::Always, "always"),
+        _ => Err(node.expected("always, missing or build")),
+    }
+}
+
+/// Puts each service after those that it depends on. Swarm has no order, so a cycle is cut and not refused.
+fn in_order(mut left: Vec<(&Node, Service)>) -> Vec<Service> {
+    let mut ordered = Vec::new();
+    while !left.is_empty() {
+        let waiting: BTreeMap<_, _> =
+            left.iter().enumerate().map(|(at, (_, it))| (it.name.clone(), at)).collect();
+        let awaited = |service: &Service| {
+            service.dependencies.iter().find_map(|on| waiting.get(&on.service).copied())
+        };
+        if left.iter().all(|(_, it)| awaited(it).is_some()) {
+            // Every service waits for another, so this many steps end inside a cycle.
+            let at = (0..left.len()).fold(0, |at, _| awaited(&left[at].1).unwrap_or(at));
+            let (node, service) = &mut left[at];
+            node.get("depends_on")
+                .unwrap_or(node)
+                .warn("it is part of a cycle, so this service waits for none of the others");
+            service.dependencies.retain(|on| !waiting.contains_key(&on.service));
+        }
+        let ready: Vec<_>;
+        (ready, left) = left.into_iter().partition(|(_, it)| awaited(it).is_none());
+        ordered.extend(ready.into_iter().map(|(_, service)| service));
+    }
+    ordered
+}

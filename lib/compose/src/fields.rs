@@ -1,0 +1,170 @@
+//! Reads a mapping key by key. A key that nobody has taken is an error, unless it begins with `x-`.
+//!
+//! A wrong value goes into the report and counts as absent, so that the other keys are still read.
+
+use crate::error::{Error, Result};
+use crate::node::Node;
+use crate::report::suggestion;
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
+#[derive(Default)]
+pub(crate) struct Fields<'a> {
+    left: BTreeMap<&'a str, &'a Node>,
+    /// The keys that were asked for, to suggest one in place of an unknown key.
+    known: Vec<&'static str>,
+}
+
+impl<'a> Fields<'a> {
+    pub(crate) fn of(node: &'a Node) -> Result<Self> {
+        Ok(Self { left: node.entries()?.into_iter().collect(), known: Vec::new() })
+    }
+
+    /// A null counts as absent.
+    pub(crate) fn take(&mut self, key: &'static str) -> Option<&'a Node> {
+        self.known.push(key);
+        self.left.remove(key).filter(|node| !node.is_null())
+    }
+
+    /// A key that `owner`, the mapping itself, must have.
+    pub(crate) fn required(&mut self, key: &'static str, owner: &Node) -> Result<&'a Node> {
+        self.take(key).ok_or_else(|| {
+            let typo = self.left.keys().find(|other| !suggestion(other, [key]).is_empty());
+            let hint = typo.map(|typo| format!("; did you mean it by `{typo}`?"));
+            owner.error(format!("`{key}` is required{}", hint.unwrap_or_default()))
+        })
+    }
+
+    /// What `read` makes of a key, unless it is absent or wrong.
+    pub(crate) fn with<T>(
+        &mut self,
+        key: &'static str,
+        read: impl FnOnce(&'a Node) -> Result<T>,
+    ) -> Option<T> {
+        let node = self.take(key)?;
+        node.reported(read(node))
+    }
+
+    pub(crate) fn text(&mut self, key: &'static str) -> Option<&'a str> {
+        self.with(key, Node::text)
+    }
+
+    pub(crate) fn items(&mut self, key: &'static str) -> &'a [Node] {
+        self.with(key, Node::items).unwrap_or_default()
+    }
+
+    pub(crate) fn entries(&mut self, key: &'static str) -> Vec<(&'a str, &'a Node)> {
+        self.with(key, Node::entries).unwrap_or_default()
+    }
+
+    pub(crate) fn part(&mut self, key: &'static str) -> Self {
+        self.with(key, Self::of).unwrap_or_default()
+    }
+
+    /// Like [`Self::with`], but an absent or wrong key has the default value.
+    pub(crate) fn read<T: Default>(
+        &mut self,
+        key: &'static str,
+        read: impl FnOnce(&'a Node) -> Result<T>,
+    ) -> T {
+        self.with(key, read).unwrap_or_default()
+    }
+
+    /// One of `words`, unless the key is absent, empty or wrong.
+    pub(crate) fn word<T: Copy + Display>(&mut self, key: &'static str, words: &[T]) -> Option<T> {
+        self.read(key, |node| word(node, words))
+    }
+
+    /// Reads a whole mapping with `read`, and reports the keys that it has not taken.
+    pub(crate) fn whole<T>(node: &'a Node, read: impl FnOnce(&mut Self) -> T) -> Result<T> {
+        let mut fields = Self::of(node)?;
+        let value = read(&mut fields);
+        fields.done();
+        Ok(value)
+    }
+
+    /// Like [`Self::whole`], for the mapping under `key`. An absent one is read as empty.
+    pub(crate) fn inner<T>(&mut self, key: &'static str, read: impl FnOnce(&mut Self) -> T) -> T {
+        let mut fields = self.part(key);
+        let value = read(&mut fields);
+        fields.done();
+        value
+    }
+
+    /// Takes `keys`, which have spaces between them, and warns of each that it has no effect.
+    pub(crate) fn disregard(&mut self, keys: &'static str, why: &str) {
+        for node in keys.split_whitespace().filter_map(|key| self.take(key)) {
+            node.disregard(why);
+        }
+    }
+
+    /// Reports every key that is left.
+    pub(crate) fn done(self) {
+        for (key, node) in self.left.into_iter().filter(|(key, _)| !key.starts_with("x-")) {
+            if node.source.report.is_full() {
+                return;
+            }
+            let hint =
+                Some(suggestion(key, self.known.iter().copied())).filter(|it| !it.is_empty());
+            let hint = hint.unwrap_or_else(|| "; keys of your own begin with `x-`".to_owned());
+            Node { key: key.into(), ..node.with_text("") }.refuse(format!("unknown key{hint}"));
+        }
+    }
+}
+
+/// One of `words`. As in Docker, the empty text of a variable that is not set counts as absent.
+pub(crate) fn word<T: Copy + Display>(node: &Node, words: &[T]) -> Result<Option<T>> {
+    let (text, spelled) = (node.text()?, Vec::from_iter(words.iter().map(T::to_string)));
+    match spelled.iter().position(|word| word == text) {
+        None if !text.is_empty() => {
+            let hint = suggestion(text, spelled.iter().map(String::as_str));
+            Err(node.expected(&(spelled.join(" or ") + &hint)))
+        }
+        found => Ok(found.map(|at| words[at])),
+    }
+}
+
+/// What `read` makes of each item that is right. The others are reported.
+pub(crate) fn each<'a, T>(
+    items: impl IntoIterator<Item = &'a Node>,
+    mut read: impl FnMut(&'a Node) -> Result<T>,
+) -> Vec<T> {
+    let items = items.into_iter().take_while(|node| !node.source.report.is_full());
+    items.filter_map(|node| node.reported(read(node))).collect()
+}
+
+/// The entries of a section such as `volumes`, which services refer to by their keys.
+pub(crate) struct Section<'a, T> {
+    /// In the singular.
+    kind: &'static str,
+    /// `None` for one that is wrong.
+    entries: BTreeMap<&'a str, Option<T>>,
+}
+
+impl<'a, T> Section<'a, T> {
+    pub(crate) fn of(
+        kind: &'static str,
+        entries: Vec<(&'a str, &'a Node)>,
+        read: impl Fn(&'a str, &'a Node) -> Result<T>,
+    ) -> Self {
+        let read = |(key, node): (_, &'a Node)| (key, node.reported(read(key, node)));
+        Self { kind, entries: entries.into_iter().map(read).collect() }
+    }
+
+    pub(crate) fn add_unless_present(&mut self, key: &'a str, value: T) {
+        self.entries.entry(key).or_insert(Some(value));
+    }
+
+    /// The entry that `user` names by `key`.
+    pub(crate) fn find(&self, key: &str, user: &Node) -> Result<&T> {
+        let Some(entry) = self.entries.get(key) else {
+            let (kind, hint) = (self.kind, suggestion(key, self.entries.keys().copied()));
+            return Err(user.error(format!("no {kind} `{key}` under `{kind}s`{hint}")));
+        };
+        entry.as_ref().ok_or(Error::Reported)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&'a str, &T)> {
+        self.entries.iter().filter_map(|(key, entry)| Some((*key, entry.as_ref()?)))
+    }
+}

@@ -1,0 +1,59 @@
+//! From files of the Compose Specification to the objects of a stack.
+//!
+//! Pure: files and variables come in through [`Input`], and nothing here knows the cluster. `load` makes one tree of
+//! all files, and `convert` makes specs of that tree.
+//!
+//! What Docker runs is not refused: a key that has no effect here gets a warning with its file and line. It is an error
+//! only if the service would have less protection or other data without it. One run reports all errors.
+
+#![forbid(unsafe_code)]
+
+mod aliases;
+mod build;
+mod container;
+mod convert;
+mod deploy;
+mod error;
+mod fields;
+mod indent;
+mod load;
+mod merge;
+mod mounts;
+mod networks;
+mod node;
+mod read;
+mod report;
+mod short;
+mod stack;
+#[cfg(test)]
+mod tests;
+mod variables;
+mod yaml;
+
+pub use convert::convert;
+pub use error::Error;
+pub use load::{Input, PROJECT_NAME, Project, load};
+pub use node::FILE_BYTES_MAX;
+pub use stack::{
+    Build, Condition, Dependency, LABEL_IMAGE, LABEL_STACK, Network, Pull, Secret, Service, Stack,
+};
+
+use std::path::Path;
+
+/// What `shoal stack config` prints for `/compose.yaml`, without variables from the environment, for the fuzzer. `read`
+/// is given the absolute path of each file. The error is the text that the user would see.
+pub fn compose_config(read: &dyn Fn(&Path) -> std::io::Result<Vec<u8>>) -> Result<String, String> {
+    let input = Input {
+        dir: "/".into(),
+        files: &["compose.yaml".into()],
+        env_files: &[],
+        profiles: &[],
+        variables: Default::default(),
+        interpolate: true,
+        read,
+        check_link: &|_, _| Ok(()),
+    };
+    load(&input)
+        .and_then(|project| convert(&project, "stack", true).and_then(|_| project.to_yaml()))
+        .map_err(|err| err.to_string())
+}

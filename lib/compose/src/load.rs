@@ -1,0 +1,417 @@
+//! Makes one tree of many files: variables, `extends`, merging, `include`, profiles and env files.
+
+use crate::error::{Error, Result};
+use crate::fields::{Fields, each};
+use crate::node::{Body, Entries, Files, Node, Source, Variables, joined, unreadable};
+use crate::report::{Report, suggestion};
+use crate::variables::Interpolation;
+use crate::{merge, read, short, yaml};
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+/// Longest chain of `extends`, or of `include`.
+const CHAIN_MAX: usize = 32;
+/// The name of standard input among files.
+const STDIN: &str = "-";
+/// The variable with the name of the stack.
+pub const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
+const SECTIONS: [&str; 5] = ["services", "networks", "volumes", "secrets", "configs"];
+
+/// Everything that the result depends on.
+pub struct Input<'a> {
+    /// The working directory.
+    pub dir: PathBuf,
+    /// Later ones override earlier ones.
+    pub files: &'a [PathBuf],
+    /// They take the place of `.env`.
+    pub env_files: &'a [PathBuf],
+    pub profiles: &'a [String],
+    pub variables: BTreeMap<String, String>,
+    pub interpolate: bool,
+    /// Reads a file by its absolute path, or standard input for `-`.
+    pub read: &'a dyn Fn(&Path) -> io::Result<Vec<u8>>,
+    /// Gets a folder and the `.env` in it, which is read although nobody named it. It must fail if that file is a link
+    /// out of the folder.
+    pub check_link: &'a dyn Fn(&Path, &Path) -> io::Result<()>,
+}
+
+/// The merged files.
+pub struct Project<'a> {
+    pub(crate) root: Node,
+    /// The services that no chosen profile enables.
+    pub(crate) disabled: Entries,
+    pub(crate) files: Files<'a>,
+    pub(crate) report: Rc<Report>,
+}
+
+impl Project<'_> {
+    /// The warnings so far, each beginning with `FILE:LINE`. The conversion adds its own.
+    pub fn warnings(&self) -> Vec<String> {
+        self.report.warnings()
+    }
+
+    /// The `name` of the files, unless [`PROJECT_NAME`] is set.
+    pub fn implied_name(&self) -> Option<String> {
+        let is_unset = !self.root.source.variables.contains_key(PROJECT_NAME);
+        self.root.text_at("name").filter(|_| is_unset).map(str::to_owned)
+    }
+
+    /// One file that means the same, unless the files have errors.
+    pub fn to_yaml(&self) -> Result<String> {
+        self.report.verdict(Ok(yaml::write(&self.root, self.root.source.interpolated)))
+    }
+}
+
+/// Fails only if there is no tree to go on with. Other errors wait in the project, for those of the conversion.
+pub fn load<'a>(input: &Input<'a>) -> Result<Project<'a>> {
+    let report = Rc::new(Report::default());
+    merged(input, report.clone()).or_else(|error| report.verdict(Err(error)))
+}
+
+fn merged<'a>(input: &Input<'a>, report: Rc<Report>) -> Result<Project<'a>> {
+    let named = |path: &PathBuf| Named {
+        path: if path == Path::new(STDIN) { path.clone() } else { joined(&input.dir, path) },
+        by: None,
+    };
+    let (files, env_files): (Vec<_>, Vec<_>) =
+        (input.files.iter().map(named).collect(), input.env_files.iter().map(named).collect());
+    let fill = Interpolation::new(Files::new(input.read), report.clone());
+    let mut loader = Loader { input, fill, including: Vec::new(), bases: BTreeMap::new() };
+    let mut root = loader.project(&files, None, &env_files, &input.variables)?;
+    let from_variable = root.source.variables.get("COMPOSE_PROFILES").cloned().unwrap_or_default();
+    let profiles: Vec<&str> = match input.profiles {
+        [] => from_variable.split(',').map(str::trim).collect(),
+        given => given.iter().map(String::as_str).collect(),
+    };
+    let services = root.section("services")?;
+    imply_jobs(services);
+    let disabled = take_disabled(services, &profiles);
+    if input.interpolate {
+        services.values_mut().try_for_each(|service| loader.environment(service))?;
+    }
+    Ok(Project { root, disabled, files: loader.fill.files, report })
+}
+
+/// A file, and the node that names it unless the command line does.
+struct Named<'a> {
+    path: PathBuf,
+    by: Option<&'a Node>,
+}
+
+impl<'a> Named<'a> {
+    fn by(node: &'a Node) -> Result<Self> {
+        if node.text()?.contains("://") || node.text()?.starts_with("git@") {
+            return Err(node.error("remote files are not supported: download it first"));
+        }
+        Ok(Self { path: node.path()?, by: Some(node) })
+    }
+}
+
+struct Loader<'a, 'b> {
+    input: &'b Input<'a>,
+    fill: Interpolation<'a>,
+    /// The files whose `include` is being read.
+    including: Vec<PathBuf>,
+    /// The files that `extends` has read for the present project.
+    bases: BTreeMap<PathBuf, Rc<Node>>,
+}
+
+impl Loader<'_, '_> {
+    /// Merges files, each with those that it includes. Paths in all of them start at `dir`, or else at the first file.
+    fn project(
+        &mut self,
+        files: &[Named<'_>],
+        dir: Option<PathBuf>,
+        env_files: &[Named<'_>],
+        outer: &Variables,
+    ) -> Result<Node> {
+        let dir = dir.or_else(|| files.first().map(|first| self.dir_of(&first.path)));
+        let dir = dir.unwrap_or_default();
+        let variables = Rc::new(self.variables(&dir, env_files, outer)?);
+        self.bases.clear();
+        let before = self.including.len();
+        self.including.extend(files.iter().map(|file| file.path.clone()));
+        let mut merged: Option<Node> = None;
+        for file in files {
+            for mut document in self.documents(file, &dir, &variables)? {
+                let written = self.fill.files.copy(&document)?;
+                let services = document.section("services")?.iter_mut();
+                for (name, service) in services.filter(|(_, service)| !service.is_null()) {
+                    match self.extended(&written, name, &mut Vec::new()) {
+                        Err(error) if self.fill.files.is_spent() => return Err(error),
+                        extended => service.change(|it| extended.map(|extended| *it = extended)),
+                    }
+                }
+                self.includes(&mut document)?;
+                match &mut merged {
+                    Some(merged) => merge::merge(merged, document),
+                    None => merged = Some(document),
+                }
+            }
+        }
+        let mut root = merged.ok_or_else(|| {
+            let name = files.first().map(|first| self.name_of(&first.path)).unwrap_or_default();
+            Error::Invalid(format!("{name}: the file is empty"))
+        })?;
+        merge::drop_resets(&mut root);
+        self.including.truncate(before);
+        Ok(root)
+    }
+
+    fn dir_of(&self, file: &Path) -> PathBuf {
+        file.parent().filter(|dir| dir.is_absolute()).unwrap_or(&self.input.dir).to_owned()
+    }
+
+    fn name_of(&self, file: &Path) -> String {
+        match file.to_str() {
+            Some(STDIN) => "standard input".to_owned(),
+            _ => file.strip_prefix(&self.input.dir).unwrap_or(file).display().to_string(),
+        }
+    }
+
+    /// `outer`, and the defaults that the env files give.
+    fn variables(
+        &mut self,
+        dir: &Path,
+        given: &[Named<'_>],
+        outer: &Variables,
+    ) -> Result<Variables> {
+        let (usual, mut found) = ([Named { path: dir.join(".env"), by: None }], Variables::new());
+        for Named { path, by } in if given.is_empty() { &usual[..] } else { given } {
+            let checked =
+                if given.is_empty() { (self.input.check_link)(dir, path) } else { Ok(()) };
+            match checked.and_then(|()| self.fill.files.text(path)) {
+                // A folder of that name is a virtual environment of Python.
+                Err(err) if given.is_empty() && is_absent(&err) => {}
+                text => {
+                    let text = text.map_err(|err| unreadable(*by, path, err))?;
+                    self.fill.env_file((&self.name_of(path), &text), false, outer, &mut found)?;
+                }
+            }
+        }
+        let bytes = outer.iter().map(|(name, value)| size_of::<Node>() + name.len() + value.len());
+        self.fill
+            .files
+            .spend(bytes.sum())
+            .map_err(|err| Error::file("load the project in", dir, &err))?;
+        found.extend(outer.clone());
+        Ok(found)
+    }
+
+    fn documents(
+        &mut self,
+        file: &Named<'_>,
+        dir: &Path,
+        variables: &Rc<Variables>,
+    ) -> Result<Vec<Node>> {
+        let text = self.fill.files.text(&file.path);
+        let text = text.map_err(|err| unreadable(file.by, &file.path, err))?;
+        let source = Source {
+            name: self.name_of(&file.path),
+            dir: dir.to_owned(),
+            variables: variables.clone(),
+            interpolated: self.input.interpolate,
+            report: self.fill.report.clone(),
+        };
+        let mut documents = yaml::parse(&text, source, &self.fill.files)?;
+        documents.retain(|document| !document.is_null());
+        for document in &mut documents {
+            if self.input.interpolate {
+                self.fill.tree(document)?;
+            }
+            short::expand(document);
+        }
+        Ok(documents)
+    }
+
+    /// The service `name` of `document`, laid over the one that it extends. `chain` has the services that led here.
+    fn extended(&mut self, document: &Node, name: &str, chain: &mut Vec<String>) -> Result<Node> {
+        let written = document.get("services").and_then(|services| services.get(name));
+        let written = written.ok_or_else(|| document.error(format!("no service `{name}`")))?;
+        let mut service = self.fill.files.copy(written)?;
+        let Some(extends) = service.remove("extends") else { return Ok(service) };
+        let link = format!("`{name}` in {}", document.source.name);
+        if chain.contains(&link) || chain.len() >= CHAIN_MAX {
+            let chain = chain.join(" → ");
+            return Err(extends.error(format!("a cycle, or too long a chain: {chain} → {link}")));
+        }
+        chain.push(link);
+        let mut fields = Fields::of(&extends)?;
+        let wanted = fields.required("service", &extends)?.text()?;
+        let other = fields.take("file").map(|file| self.base(file)).transpose()?;
+        fields.done();
+        let home = other.as_deref().unwrap_or(document);
+        if home.get("services").and_then(|services| services.get(wanted)).is_none() {
+            let known = home.get("services").and_then(|it| it.entries().ok()).unwrap_or_default();
+            let (file, hint) = (&home.source.name, suggestion(wanted, known.iter().map(|it| it.0)));
+            return Err(extends.error(format!("{file} has no service `{wanted}`{hint}")));
+        }
+        let mut merged = service.with(self.extended(home, wanted, chain)?.body);
+        merged.tag = service.tag.take();
+        merge::merge(&mut merged, service);
+        Ok(merged)
+    }
+
+    /// The file that an `extends` names. Its paths start at its own folder.
+    fn base(&mut self, node: &Node) -> Result<Rc<Node>> {
+        let file = Named::by(node)?;
+        if let Some(known) = self.bases.get(&file.path) {
+            return Ok(known.clone());
+        }
+        let documents = self.documents(&file, &self.dir_of(&file.path), &node.source.variables)?;
+        let merged = documents.into_iter().reduce(|mut merged, next| {
+            merge::merge(&mut merged, next);
+            merged
+        });
+        let base = Rc::new(merged.ok_or_else(|| node.error("the file is empty"))?);
+        self.bases.insert(file.path, base.clone());
+        Ok(base)
+    }
+
+    /// Adds what `document` includes, so that later files can override that too.
+    fn includes(&mut self, document: &mut Node) -> Result<()> {
+        if let Some(tagged) = document.get_mut("include").filter(|node| node.tag.is_some()) {
+            return Err(tagged.error("it can't be reset or overridden: use `!reset` on services"));
+        }
+        let Some(includes) = document.remove("include") else { return Ok(()) };
+        includes.items()?.iter().try_for_each(|include| self.include(document, include))?;
+        // They were read with the variables of another project.
+        self.bases.clear();
+        Ok(())
+    }
+
+    fn include(&mut self, root: &mut Node, include: &Node) -> Result<()> {
+        let mut fields = Fields::of(include)?;
+        let files = fields.required("path", include)?.items()?.iter().map(Named::by);
+        let files = files.collect::<Result<Vec<_>>>()?;
+        let env_files =
+            fields.items("env_file").iter().map(Named::by).collect::<Result<Vec<_>>>()?;
+        let dir = fields.take("project_directory").map(Node::path).transpose()?;
+        fields.done();
+        if let Some(again) = files.iter().find(|file| self.including.contains(&file.path)) {
+            return Err(include.error(format!("{} includes itself", self.name_of(&again.path))));
+        }
+        if self.including.len() > CHAIN_MAX {
+            return Err(include.error(format!("more than {CHAIN_MAX} files include each other")));
+        }
+        let included = self.project(&files, dir, &env_files, &include.source.variables)?;
+        let mut fields = top_level(&included)?;
+        for section in SECTIONS {
+            for (name, node) in fields.entries(section) {
+                let own = root.section(section)?;
+                // Two files may well include the same third.
+                if let Some(own) =
+                    own.get(name).filter(|own| yaml::write(own, false) != yaml::write(node, false))
+                {
+                    node.refuse(format!("it conflicts with the one at {}", own.place()));
+                }
+                own.insert(name.to_owned(), self.fill.files.copy(node)?);
+            }
+        }
+        fields.done();
+        Ok(())
+    }
+
+    /// Moves `env_file` and `label_file` into the service, and gives bare variables their values.
+    fn environment(&mut self, service: &mut Node) -> Result<()> {
+        for (key, section) in [("env_file", "environment"), ("label_file", "labels")] {
+            let Some(files) = service.remove(key) else { continue };
+            let mut found = Variables::new();
+            let listed = files.reported(files.items()).unwrap_or_default();
+            each(listed, |file| self.env_file(file, &mut found));
+            // The conversion names a section of the wrong shape.
+            let Ok(entries) = service.section(section) else { continue };
+            for (name, value) in found {
+                entries.entry(name).or_insert_with(|| files.with_text(value));
+            }
+        }
+        let build = service.get_mut("build").and_then(|build| build.get_mut("args"));
+        build.map_or(Ok(()), |args| self.fill_bare(args))?;
+        service.get_mut("environment").map_or(Ok(()), |variables| self.fill_bare(variables))
+    }
+
+    fn fill_bare(&self, variables: &mut Node) -> Result<()> {
+        let Body::Map(variables) = &mut variables.body else { return Ok(()) };
+        for (name, node) in variables.iter_mut().filter(|(_, node)| node.is_null()) {
+            if let Some(value) = node.source.variables.get(name) {
+                self.fill.files.spend(value.len()).map_err(|err| node.error(err))?;
+                node.body = Body::Text(value.clone());
+            }
+        }
+        Ok(())
+    }
+
+    fn env_file(&mut self, file: &Node, found: &mut Variables) -> Result<()> {
+        let mut fields = Fields::of(file)?;
+        let path = fields.required("path", file)?.path()?;
+        let is_optional = fields.with("required", read::flag) == Some(false);
+        let raw = fields.word("format", &["raw"]).is_some();
+        fields.done();
+        match self.fill.files.text(&path) {
+            Err(err) if is_optional && is_absent(&err) => Ok(()),
+            text => {
+                let text = text.map_err(|err| unreadable(Some(file), &path, err))?;
+                self.fill.env_file(
+                    (&self.name_of(&path), &text),
+                    raw,
+                    &file.source.variables,
+                    found,
+                )
+            }
+        }
+    }
+}
+
+fn is_absent(err: &io::Error) -> bool {
+    matches!(err.kind(), io::ErrorKind::NotFound | io::ErrorKind::IsADirectory)
+}
+
+/// The keys of a file. The specification ignores `version`, and the command line names the stack.
+pub(crate) fn top_level(root: &Node) -> Result<Fields<'_>> {
+    let mut fields = Fields::of(root)?;
+    fields.text("version");
+    fields.text("name");
+    // Loading has moved it into the other sections.
+    fields.take("include");
+    fields.disregard("models", "Shoal runs no models");
+    Ok(fields)
+}
+
+/// A service that others wait for to complete is a job. As in Compose, it is not restarted unless it says so.
+fn imply_jobs(services: &mut Entries) {
+    let mut awaited = Vec::new();
+    for dependencies in services.values().filter_map(|service| service.get("depends_on")) {
+        for (name, dependency) in dependencies.entries().unwrap_or_default() {
+            if dependency.text_at("condition") == Some("service_completed_successfully") {
+                awaited.push(name.to_owned());
+            }
+        }
+    }
+    for name in awaited {
+        let Some(service) = services.get_mut(&name) else { continue };
+        if service.get("deploy").and_then(|deploy| deploy.get("mode")).is_none() {
+            let (mode, never) = (service.with_text("replicated-job"), service.with_text("no"));
+            service.change(|service| {
+                service.section("deploy")?.insert("mode".to_owned(), mode);
+                service.entries_mut()?.entry("restart".to_owned()).or_insert(never);
+                Ok(())
+            });
+        }
+    }
+}
+
+fn take_disabled(services: &mut Entries, chosen: &[&str]) -> Entries {
+    let mut disabled = Entries::new();
+    for (name, mut service) in std::mem::take(services) {
+        let profiles = service.remove("profiles");
+        let profiles = profiles.as_ref().and_then(|it| it.reported(it.items()));
+        let profiles = each(profiles.unwrap_or_default(), Node::text);
+        let is_enabled = profiles.is_empty()
+            || chosen.contains(&"*")
+            || profiles.iter().any(|profile| chosen.contains(profile));
+        if is_enabled { &mut *services } else { &mut disabled }.insert(name, service);
+    }
+    disabled
+}
