@@ -179,9 +179,11 @@ fn port_bindings(
         let mut bindings = at.each(&key, bindings, port_binding)?;
         if bindings.is_empty() {
             if at.version().since(52) {
-                // Programs look for Docker's words.
-                let docker = "Following container port(s) have an empty list of port-bindings";
-                at.warn(format!("{docker}: {port}. Each is published on a free port."));
+                // Shoal has no such plan, but moby's integration tests compare this text word for word.
+                at.warn(format!(
+                    "Following container port(s) have an empty list of port-bindings: {port}. \
+                     Such bindings will be discarded in a future version."
+                ));
             }
             bindings.push(PortBinding::default());
         }
