@@ -94,11 +94,6 @@ impl Fields {
         Ok(Self { map, path, is_absent, dialect: self.dialect, warnings: self.warnings.clone() })
     }
 
-    /// Whether the client has sent nothing here, not even `{}`.
-    pub(crate) fn is_absent(&self) -> bool {
-        self.is_absent
-    }
-
     /// Whether the body belongs to `/shoal/v1`.
     pub(crate) fn is_own_dialect(&self) -> bool {
         matches!(self.dialect, Dialect::Shoal)
@@ -128,7 +123,7 @@ impl Fields {
 
     /// The fields that have not been read.
     pub(crate) fn into_value(self) -> Value {
-        Value::Object(self.map)
+        if self.is_absent { Value::Null } else { Value::Object(self.map) }
     }
 
     /// Takes a field that Docker accepts and that has no effect here, with a warning if it is set.

@@ -93,7 +93,7 @@ impl Session {
     }
 
     /// Writes the outputs while the build runs.
-    pub(crate) async fn during(self, build: BoxFuture<'_, Result<Value>>) -> Result<Value> {
+    pub(crate) async fn during<T: Default>(self, build: BoxFuture<'_, Result<T>>) -> Result<T> {
         let Self { serving, outputs, keepers: _keepers, .. } = self;
         if outputs.is_empty() {
             return build.await;
@@ -122,7 +122,7 @@ impl Session {
             built
         };
         let (built, written) = future::join(building, writes.collect::<Vec<_>>()).await;
-        let result = built.unwrap_or(Ok(Value::Null))?;
+        let result = built.unwrap_or(Ok(T::default()))?;
         written.into_iter().collect::<Result<()>>().map(|()| result)
     }
 }
