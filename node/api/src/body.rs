@@ -3,6 +3,7 @@
 use crate::error::{ApiError, ApiResult};
 use crate::fields::{Dialect, Fields, Warnings};
 use crate::request::JsonBody;
+use crate::version::ApiVersion;
 use axum::extract::{FromRequest, Request};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -78,6 +79,14 @@ impl Place {
     ) -> ApiResult<Vec<U>> {
         let items = items.into_iter().enumerate();
         items.map(|(index, item)| read(item, &self.field(&format!("{name}[{index}]")))).collect()
+    }
+
+    /// The version of the API that the client speaks.
+    pub(crate) fn version(&self) -> ApiVersion {
+        match self.dialect {
+            Dialect::Docker(version) => version,
+            Dialect::Shoal => ApiVersion::default(),
+        }
     }
 
     /// Whether the body belongs to `/shoal/v1`.

@@ -6,12 +6,12 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use shoal_engine::{
     EndWatch, EngineError, EngineHandle, Log, LogEntry, Output, StdStream, WaitCondition,
     WaitResult,
 };
 use shoal_model::ContainerId;
+use shoal_wire::docker::container::{WaitError, WaitResponse};
 use std::sync::{Arc, Mutex, PoisonError};
 
 #[derive(Serialize, Deserialize)]
@@ -107,11 +107,8 @@ impl<T> Clone for Slot<T> {
 }
 
 pub(crate) fn wait_line(code: i32, error: &str) -> Bytes {
-    let mut out = json!({ "StatusCode": code });
-    if !error.is_empty() {
-        out["Error"] = json!({ "Message": error });
-    }
-    json_line(&out)
+    let error = (!error.is_empty()).then(|| WaitError { message: error.to_owned() });
+    json_line(&WaitResponse { status_code: code.into(), error })
 }
 
 fn log_bytes(

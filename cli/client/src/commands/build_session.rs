@@ -93,7 +93,7 @@ impl Session {
     }
 
     /// Writes the outputs while the build runs.
-    pub(crate) async fn during(self, build: BoxFuture<'_, Result<Value>>) -> Result<Value> {
+    pub(crate) async fn during<T: Default>(self, build: BoxFuture<'_, Result<T>>) -> Result<T> {
         let Self { serving, outputs, keepers: _keepers, .. } = self;
         if outputs.is_empty() {
             return build.await;
@@ -122,7 +122,7 @@ impl Session {
             built
         };
         let (built, written) = future::join(building, writes.collect::<Vec<_>>()).await;
-        let result = built.unwrap_or(Ok(Value::Null))?;
+        let result = built.unwrap_or(Ok(T::default()))?;
         written.into_iter().collect::<Result<()>>().map(|()| result)
     }
 }
@@ -254,7 +254,7 @@ fn cache_targets(texts: &[String], offer: &mut SessionOffer) -> Result<Vec<Strin
 
 /// All outputs, with the annotations. The image stays on the node if nothing else is asked for.
 fn exporters(args: &BuildArgs) -> Result<Vec<(Value, Option<Place>)>> {
-    let mut all = parse::each(&args.output, exporter)?.unwrap_or_default();
+    let mut all = parse::each(&args.output, exporter)?;
     if all.iter().filter(|(_, place)| matches!(place, Some(Place::Stdout))).count() > 1 {
         return Err(CliError::refused("only one --output can go to standard output"));
     }

@@ -8,10 +8,11 @@ use crate::connection::config;
 use crate::error::{CliError, Result};
 use crate::json::text;
 use crate::spec::{self, container::Attach};
-use bollard_stubs::models::{ContainerCreateBody, Mount, MountType};
 use hyper::Method;
 use serde_json::Value;
 use shoal_wire::v1::ErrorCode;
+use shoal_wire::docker::container::{ContainerConfig, ContainerCreated};
+use shoal_wire::docker::mount::{Mount, MountType};
 
 /// Where `--use-api-socket` puts the user's credentials.
 const CONFIG_INSIDE: &str = "run/secrets/docker";
@@ -40,13 +41,11 @@ pub(super) async fn create_container(
     }
     let options = [("name", flags.name.as_deref()), ("platform", platform)];
     let create = || client.post(&["containers", "create"]).query(&options).body(&body).json();
-    let created: Value = match create().await {
-        // Docker's daemon sends no code.
-        Err(CliError::Daemon {
-            status: 404,
-            code: ErrorCode::NoSuchImage | ErrorCode::Unknown,
-            ..
-        }) if flags.pull == PullPolicy::Missing => {
+    let created: ContainerCreated = match create().await {
+        Err(CliError::Daemon { status: 404, .. })
+            if flags.pull == PullPolicy::Missing
+                && image::is_missing(client, flags.image(), platform).await =>
+        {
             if !flags.quiet {
                 eprintln!("Unable to find image '{}' locally", flags.image());
             }
@@ -55,8 +54,8 @@ pub(super) async fn create_container(
         }
         other => other?,
     };
-    container::print_warnings(&created);
-    let id = text(&created["Id"]);
+    container::print_warnings(&created.warnings);
+    let id = created.id.as_str();
     if let Some(settings) = settings {
         copy_settings(client, id, &settings).await?;
     }
@@ -67,11 +66,11 @@ pub(super) async fn create_container(
     Ok(id.to_owned())
 }
 
-fn has_variable(body: &ContainerCreateBody, name: &str) -> bool {
+fn has_variable(body: &ContainerConfig, name: &str) -> bool {
     body.env.iter().flatten().any(|variable| variable.split('=').next() == Some(name))
 }
 
-fn add_proxies(client: &Client, body: &mut ContainerCreateBody) {
+fn add_proxies(client: &Client, body: &mut ContainerConfig) {
     for (name, value) in proxies(client) {
         if !has_variable(body, &name) {
             body.env.get_or_insert_default().push(format!("{name}={value}"));
@@ -94,16 +93,16 @@ pub(super) fn proxies(client: &Client) -> Vec<(String, String)> {
 }
 
 /// Returns the settings to copy into the container, unless it has its own or the user has no credentials.
-fn add_api_socket(client: &Client, body: &mut ContainerCreateBody) -> Result<Option<Value>> {
+fn add_api_socket(client: &Client, body: &mut ContainerConfig) -> Result<Option<Value>> {
     let Some(socket) = client.dialer.host.strip_prefix("unix://") else {
         return Err(CliError::refused(
             "--use-api-socket needs a unix:// host: mount the socket with -v",
         ));
     };
-    body.host_config.get_or_insert_default().mounts.get_or_insert_default().push(Mount {
-        typ: Some(MountType::BIND),
-        source: Some(socket.to_owned()),
-        target: Some("/var/run/docker.sock".to_owned()),
+    body.host_config.get_or_insert_default().mounts.push(Mount {
+        kind: Some(MountType::Bind),
+        source: socket.to_owned(),
+        target: "/var/run/docker.sock".to_owned(),
         ..Mount::default()
     });
     let settings = if has_variable(body, "DOCKER_CONFIG") { None } else { registry::exported()? };

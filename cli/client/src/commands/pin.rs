@@ -3,8 +3,8 @@
 
 use crate::client::{AuthConfig, Client};
 use crate::error::{CliError, Result};
-use bollard_stubs::models::DistributionInspect;
 use shoal_model::reference::Reference;
+use shoal_wire::docker::image::DistributionInspect;
 use shoal_wire::docker::service::ServiceSpec;
 use shoal_wire::docker::task_spec::Platform;
 
@@ -47,10 +47,7 @@ impl Pin {
         let name = reference.familiar();
         let call = client.get(&["distribution", &name, "json"]).registry_auth(auth);
         let found = call.json::<DistributionInspect>().await?;
-        let image = match &found.descriptor.digest {
-            Some(digest) => format!("{name}@{digest}"),
-            None => name,
-        };
+        let image = format!("{name}@{}", found.descriptor.digest);
         Ok(Self { image, platforms: platforms(&found) })
     }
 
@@ -65,8 +62,8 @@ impl Pin {
 /// The machines that the image is for, so that no other gets a task.
 fn platforms(found: &DistributionInspect) -> Vec<Platform> {
     let platforms = found.platforms.iter().map(|platform| Platform {
-        architecture: platform.architecture.clone().unwrap_or_default(),
-        os: platform.os.clone().unwrap_or_default(),
+        architecture: platform.architecture.clone(),
+        os: platform.os.clone(),
     });
     platforms.collect()
 }

@@ -4,7 +4,7 @@ use crate::error::{CliError, Result};
 use shoal_wire::docker::labels::BLOCKS;
 use shoal_wire::docker::service::{PortConfig, Protocol, PublishMode};
 use shoal_wire::docker::value::{Nanos, Ulimit};
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 
 /// The words of a command line that is given in one, as a shell would take them apart.
 pub(crate) fn words(flag: &str, text: &str) -> Result<Vec<String>> {
@@ -51,7 +51,7 @@ pub(crate) fn given<T>(
 }
 
 /// `key=value`; a bare key has an empty value.
-pub(crate) fn pairs(texts: &[String]) -> HashMap<String, String> {
+pub(crate) fn pairs(texts: &[String]) -> BTreeMap<String, String> {
     let split = |text: &String| match text.split_once('=') {
         Some((key, value)) => (key.to_owned(), value.to_owned()),
         None => (text.clone(), String::new()),
@@ -129,19 +129,9 @@ pub(crate) fn fields(text: &str) -> Vec<String> {
     fields.map(|field| unquoted(field).unwrap_or_else(|| field.to_owned())).collect()
 }
 
-/// The values of a repeated flag, unless there are none.
-pub(crate) fn list(texts: &[String]) -> Option<Vec<String>> {
-    (!texts.is_empty()).then(|| texts.to_vec())
-}
-
-/// As [`list`], for `key=value`.
-pub(crate) fn map(texts: &[String]) -> Option<HashMap<String, String>> {
-    (!texts.is_empty()).then(|| pairs(texts))
-}
-
-/// As [`list`], with each value read by `one`.
-pub(crate) fn each<T>(texts: &[String], one: impl Fn(&str) -> Result<T>) -> Result<Option<Vec<T>>> {
-    (!texts.is_empty()).then(|| texts.iter().map(|text| one(text)).collect()).transpose()
+/// Reads each value of a repeated flag with `one`.
+pub(crate) fn each<T>(texts: &[String], one: impl Fn(&str) -> Result<T>) -> Result<Vec<T>> {
+    texts.iter().map(|text| one(text)).collect()
 }
 
 /// `--since` and `--until` as the API wants them: seconds since 1970, to the nanosecond.

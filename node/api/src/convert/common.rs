@@ -1,10 +1,7 @@
 //! Settings shared by containers and services: health checks, process limits.
 
-use crate::body::{Place, Typed};
+use crate::body::Place;
 use crate::error::ApiResult;
-use crate::fields::Fields;
-use serde_json::{Value, json};
-use shoal_engine::TerminalSize;
 use shoal_model::Meta;
 use shoal_model::spec::{Healthcheck, Ulimit};
 use shoal_wire::docker::health::HealthConfig;
@@ -62,36 +59,7 @@ pub(crate) fn write_ulimits(ulimits: &[Ulimit]) -> Vec<wire::Ulimit> {
         .collect()
 }
 
-/// Reads the health check in the field `name`.
-pub(crate) fn healthcheck(fields: &mut Fields, name: &str) -> ApiResult<Option<Healthcheck>> {
-    let Typed(check, at) = Typed::field(fields, name)?;
-    check.map(|check| read_healthcheck(check, &at.field(name))).transpose()
-}
-
-pub(crate) fn healthcheck_json(check: &Healthcheck) -> Value {
-    json!(write_healthcheck(check))
-}
-
-/// Reads `Ulimits`.
-pub(crate) fn ulimits(fields: &mut Fields) -> ApiResult<Vec<Ulimit>> {
-    Ok(read_ulimits(Typed::field(fields, "Ulimits")?.0.unwrap_or_default()))
-}
-
-pub(crate) fn ulimits_json(ulimits: &[Ulimit]) -> Value {
-    json!(write_ulimits(ulimits))
-}
-
 /// `Version`, `CreatedAt` and `UpdatedAt` of an object of the cluster.
 pub(crate) fn meta(meta: &Meta) -> (Version, Time, Time) {
     (Version { index: meta.version.0 }, meta.created_at.rfc3339(), meta.updated_at.rfc3339())
-}
-
-/// Reads `ConsoleSize`: `[height, width]`.
-pub(crate) fn console_size(body: &mut Fields) -> ApiResult<Option<TerminalSize>> {
-    let sizes: Vec<u16> = body.ints("ConsoleSize")?;
-    match sizes.as_slice() {
-        [] | [0, 0] => Ok(None),
-        [height, width] => Ok(Some(TerminalSize { width: *width, height: *height })),
-        _ => Err(body.error("ConsoleSize", "expected [height, width]")),
-    }
 }

@@ -1,9 +1,7 @@
 //! Mounts in the long form, for containers and services, in both directions.
 
-use crate::body::{Place, Typed};
+use crate::body::Place;
 use crate::error::{ApiError, ApiResult};
-use crate::fields::Fields;
-use serde_json::{Value, json};
 use shoal_engine::{ContainerMount, MountOptions, MountSource, Submounts};
 use shoal_model::mount::ImageMount;
 use shoal_model::spec::{Mount, MountKind};
@@ -12,9 +10,8 @@ use shoal_wire::docker::value::Driver;
 use shoal_wire::go::is_default;
 
 /// Reads a container's `Mounts`. The engine checks paths and names.
-pub(crate) fn of_container(fields: &mut Fields) -> ApiResult<Vec<ContainerMount>> {
-    let Typed(mounts, at) = Typed::field(fields, "Mounts")?;
-    at.each("Mounts", mounts.unwrap_or_default(), read)
+pub(crate) fn of_container(mounts: Vec<wire::Mount>, at: &Place) -> ApiResult<Vec<ContainerMount>> {
+    at.each("Mounts", mounts, read)
 }
 
 /// Reads the `Mounts` of a service's container.
@@ -168,18 +165,11 @@ pub(crate) fn write(mount: &ContainerMount) -> wire::Mount {
     wire::Mount { kind: Some(kind), source, ..out }
 }
 
-/// Leaves out the fields that Go's `omitempty` would.
-pub(super) fn without_empty(mut object: Value) -> Value {
-    let empty = [Value::Null, json!(false), json!(0), json!(""), json!([]), json!({})];
-    if let Some(fields) = object.as_object_mut() {
-        fields.retain(|_, value| !empty.contains(value));
-    }
-    object
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{body::Typed, fields::Fields};
+    use serde_json::json;
 
     #[test]
     fn a_service_shows_the_mount_of_an_image_as_it_was_given() {

@@ -46,7 +46,7 @@ fn fields(body: &Value) -> Fields {
 }
 
 /// Decodes a body, and converts it with `convert`.
-fn read<T: DeserializeOwned, U>(
+pub(super) fn read<T: DeserializeOwned, U>(
     body: &Value,
     convert: impl FnOnce(T, &Place) -> ApiResult<U>,
 ) -> ApiResult<U> {
@@ -115,8 +115,8 @@ fn same(a: &Value, b: &Value) -> bool {
 }
 
 /// Every name that is written is one of Docker's type, and of the right kind.
-pub(super) fn conforms<T: DeserializeOwned + Serialize>(written: &Value) {
-    let written = &without_second_names(written);
+pub(super) fn conforms<T: DeserializeOwned + Serialize>(written: &impl Serialize) {
+    let written = &without_second_names(&json!(written));
     let typed: T = serde_json::from_value(written.clone())
         .unwrap_or_else(|err| panic!("{}: {err}: {written}", std::any::type_name::<T>()));
     let again = serde_json::to_value(typed).unwrap();
@@ -139,11 +139,10 @@ fn without_second_names(written: &Value) -> Value {
 #[test]
 fn what_docker_clients_send_is_accepted() {
     for sent in sent() {
-        let body = fields(&sent.body);
         let result = match sent.path.as_str() {
-            "/containers/create" => container_in::container_config(body).map(drop),
-            "/containers/c/update" => container_in::container_update(body).map(drop),
-            "/containers/c/exec" => container_in::exec_config(body).map(drop),
+            "/containers/create" => read(&sent.body, container_in::container_config).map(drop),
+            "/containers/c/update" => read(&sent.body, container_in::container_update).map(drop),
+            "/containers/c/exec" => read(&sent.body, container_in::exec_config).map(drop),
             "/nodes/n1/update" => read(&sent.body, node::read_spec).map(drop),
             "/swarm/init" => read(&sent.body["Spec"], |spec, at| {
                 cluster::read_spec(spec, &ClusterSpec::default(), at)
@@ -347,7 +346,7 @@ fn what_is_not_understood_is_refused_by_name() {
 fn a_container_is_read_as_docker_means_it() {
     let sent = sent();
     let body = &sent.iter().find(|s| s.command.contains("-p 8080:80")).unwrap().body;
-    let config = container_in::container_config(fields(body)).unwrap();
+    let config = read(body, container_in::container_config).unwrap();
     assert_eq!(config.image, "busybox");
     assert_eq!(config.cmd.as_deref().unwrap(), ["sh", "-c", "echo hi"]);
     assert_eq!(config.entrypoint, None);
@@ -386,7 +385,7 @@ fn what_a_container_can_not_have_is_refused_by_name() {
             "invalid `NetworkingConfig.EndpointsConfig.mine.IPAddress`: `x` is not an address",
         ),
     ] {
-        let err = container_in::container_config(fields(&body)).unwrap_err();
+        let err = read(&body, container_in::container_config).unwrap_err();
         assert_eq!(err.to_string(), expected);
     }
 }
@@ -394,7 +393,7 @@ fn what_a_container_can_not_have_is_refused_by_name() {
 pub(super) fn container() -> ContainerInfo {
     let sent = sent();
     let body = &sent.iter().find(|s| s.command.contains("-p 8080:80")).unwrap().body;
-    let config: ContainerConfig = container_in::container_config(fields(body)).unwrap();
+    let config: ContainerConfig = read(body, container_in::container_config).unwrap();
     ContainerInfo {
         id: ContainerId::from_bytes([7; 32]),
         name: "web".into(),
@@ -447,11 +446,11 @@ pub(super) fn container() -> ContainerInfo {
 #[test]
 fn containers_are_written_in_dockers_types() {
     let info = container();
-    let row = container_out::summary(&info, Timestamp(63_000_000_000), Default::default());
+    let row = json!(container_out::summary(&info, Timestamp(63_000_000_000), Default::default()));
     conforms::<docker::ContainerSummary>(&row);
     assert_eq!(row["Status"], "Up About a minute");
     assert_eq!(row["Ports"][0]["PublicPort"], 8080);
-    let mut whole = container_out::inspect(&info, crate::version::ApiVersion(51));
+    let mut whole = json!(container_out::inspect(&info, crate::version::ApiVersion(51)));
     assert_eq!(whole["NetworkSettings"]["Ports"]["80/tcp"][0]["HostPort"], "8080");
     assert_eq!(whole["State"]["FinishedAt"], "0001-01-01T00:00:00Z");
     assert_eq!(whole["Config"]["Cmd"], json!(["sh", "-c", "echo hi"]));
@@ -627,7 +626,7 @@ fn samples_and_events_are_written_in_dockers_types() {
         "v",
         Timestamp(1_500_000_000),
     );
-    let written = local_out::event(&event, Default::default()).unwrap();
+    let written = json!(local_out::event(&event, Default::default()).unwrap());
     conforms::<docker::EventMessage>(&written);
     assert_eq!(written["time"], 1);
 }

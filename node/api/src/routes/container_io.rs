@@ -1,24 +1,25 @@
 //! Container input and output.
 
-use crate::convert::common::console_size;
-use crate::convert::{container_in, container_out};
+use crate::body::Typed;
+use crate::convert::{container_in, container_out, host_in};
 use crate::edge::caller::Permission::{ReadSensitive, Write};
 use crate::edge::table::{Route, get, post};
 use crate::error::{ApiError, ApiResult};
 use crate::feed::Feed;
 use crate::hijack::{Client, DetachKeys};
 use crate::json::Json;
-use crate::request::{JsonBody, Params};
+use crate::request::Params;
 use crate::state::Api;
 use crate::stream::output_type;
 use axum::extract::{FromRequest, Path, Request, State};
 use axum::response::IntoResponse;
 use futures_util::FutureExt as _;
 use http::StatusCode;
-use serde_json::json;
 use shoal_engine::{
     AttachOptions, AttachStreams, EngineError, LogOptions, Output, OutputChunk, StdStream,
 };
+use shoal_wire::docker::container::IdResponse;
+use shoal_wire::docker::exec::{ExecCreate, ExecStart};
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -86,11 +87,11 @@ async fn logs(State(api): State<Api>, Path(id): Path<String>, params: Params) ->
 async fn exec_create(
     State(api): State<Api>,
     Path(id): Path<String>,
-    JsonBody(body): JsonBody,
+    Typed(body, at): Typed<ExecCreate>,
 ) -> ApiResult {
-    let config = container_in::exec_config(body)?;
+    let config = container_in::exec_config(body, &at)?;
     let exec_id = api.engine.exec_create(&id, config).await?;
-    Ok((StatusCode::CREATED, Json(json!({ "Id": exec_id }))).into_response())
+    Ok((StatusCode::CREATED, Json(IdResponse { id: exec_id })).into_response())
 }
 
 async fn exec_start(
@@ -102,12 +103,9 @@ async fn exec_start(
         .headers()
         .contains_key(http::header::UPGRADE)
         .then(|| hyper::upgrade::on(&mut request));
-    let JsonBody(mut body) = JsonBody::from_request(request, &()).await?;
-    let detach = body.bool("Detach")?;
-    // The terminal was chosen when the exec was made. This only says whether the client expects frames.
-    let raw = body.bool("Tty")?;
-    let size = console_size(&mut body)?;
-    body.done()?;
+    let Typed(body, at) = Typed::<ExecStart>::from_request(request, &()).await?;
+    let (detach, raw) = (body.detach, body.tty);
+    let size = host_in::console_size(body.console_size, &at)?;
     let exec = api.engine.exec_inspect(&id).await?;
     let keys = Some(exec.config.detach_keys.as_str()).filter(|keys| !keys.is_empty());
     let keys = DetachKeys::parse(keys)?.if_terminal(exec.config.tty);

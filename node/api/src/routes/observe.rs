@@ -12,9 +12,9 @@ use crate::stream::{JSON, json_records};
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
 use futures_util::{StreamExt as _, stream};
-use serde_json::json;
 use shoal_engine::ErrorKind;
 use shoal_engine::info::ContainerStats;
+use shoal_wire::docker::container::Top;
 use std::time::Duration;
 
 /// Time between two samples of statistics.
@@ -72,7 +72,7 @@ async fn sample(api: &Api, id: &str) -> ApiResult<Option<ContainerStats>> {
 async fn top(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
     let options = ps::Options::parse(params.get("ps_args").unwrap_or("-ef"));
     let options = options.map_err(|reason| ApiError::field("ps_args", reason))?;
-    let processes = api.engine.top(&id, options.extras()).await?;
+    let processes = api.engine.top(&id, options.threads).await?;
     let host = ps::Host {
         now: crate::time::now(),
         zone_offset_s: crate::time::local_offset_s(),
@@ -81,6 +81,6 @@ async fn top(State(api): State<Api>, Path(id): Path<String>, params: Params) -> 
         passwd: std::fs::read_to_string("/etc/passwd").unwrap_or_default(),
         group: std::fs::read_to_string("/etc/group").unwrap_or_default(),
     };
-    let rows = ps::rows(&options, processes, &host);
-    Ok(Json(json!({ "Titles": options.titles(), "Processes": rows })).into_response())
+    let processes = ps::rows(&options, processes, &host);
+    Ok(Json(Top { titles: options.titles(), processes }).into_response())
 }

@@ -4,7 +4,7 @@ use super::services::{complete, generated_name, network_names};
 use crate::body::Typed;
 use super::shoal::write_refusal;
 use crate::cluster::{self, ask};
-use crate::convert::{local_network, network_in, secret, service_spec, spec_diff};
+use crate::convert::{local_network, secret, service_spec, spec_diff};
 use crate::edge::caller::Permission::{Read, ReadSensitive, Write};
 use crate::edge::table::Route;
 use crate::edge::v1::{V1, v1, v1_raw};
@@ -16,7 +16,6 @@ use crate::state::Api;
 use crate::time::rfc3339;
 use axum::extract::State;
 use axum::response::IntoResponse;
-use shoal_engine::Driver;
 use shoal_model::control::request::{
     CreateNetwork, CreateSecret, CreateService, GetService, ListSecrets, PlanChanges, SteerService,
 };
@@ -48,7 +47,8 @@ async fn plan(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult
     let mut request = PlanChanges::default();
     let mut networks = network_names(&api).await?;
     for fields in body.objects("Networks")? {
-        let spec = Box::new(read_network(fields)?);
+        let Typed(network, at) = Typed::of(fields)?;
+        let spec = Box::new(local_network::cluster_network(network, &at)?);
         if networks.iter().all(|(_, known)| known.name != spec.name) {
             let id = NetworkId::from_bits(rand::random());
             networks.push((id, NetworkSpec::clone(&spec)));
@@ -92,17 +92,6 @@ async fn plan(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult
     let mut services: Vec<_> = plans.into_iter().map(|plan| write_plan(plan, &networks)).collect();
     services.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(Json(planned::Plan { services, warnings: warnings.take() }).into_response())
-}
-
-/// A network of the cluster. It is an overlay unless it names another driver.
-fn read_network(mut fields: Fields) -> ApiResult<NetworkSpec> {
-    if !fields.has("Driver") {
-        return network_in::network_spec(fields);
-    }
-    match local_network::driver(&mut fields)? {
-        Driver::Overlay => network_in::network_spec(fields),
-        driver => local_network::for_cluster(local_network::request(driver, fields)?.0),
-    }
 }
 
 fn service_ids(body: &mut Fields, field: &'static str) -> ApiResult<Vec<ServiceId>> {
