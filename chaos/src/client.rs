@@ -126,7 +126,6 @@ impl Client {
             spec.task.force_update += 1;
         }
         let request = UpdateService {
-            newest_secrets: false,
             id,
             version: service.meta.version,
             spec: Box::new(spec.clone()),

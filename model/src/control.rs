@@ -6,11 +6,13 @@
 //! does not lead passes the request on to the leader with the caller's identity.
 
 mod plan;
+mod progress;
 pub mod request;
 mod response;
 mod view;
 
 pub use plan::{PlannedTask, ServicePlan, TaskStep};
+pub use progress::{Deployed, MemberView, Phase, ServiceProgress, StackChange, StackView, TaskFailure};
 pub use request::{ControlRequest, Request, Steering};
 pub use response::{ControlResponse, PAGE_ITEMS_MAX, Response};
 pub use view::{

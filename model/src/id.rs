@@ -149,6 +149,11 @@ object_id!(
 );
 object_id!(ServiceId);
 object_id!(TaskId);
+object_id!(StackId);
+object_id!(
+    /// One attempt to deploy a stack.
+    DeploymentId
+);
 object_id!(
     /// A secret or a config.
     SecretId

@@ -37,6 +37,7 @@ pub mod secret;
 pub mod service;
 pub mod session;
 pub mod spec;
+pub mod stack;
 pub mod task;
 pub mod template;
 pub mod testing;
@@ -46,7 +47,7 @@ pub mod zone;
 
 pub use cluster::{Cluster, ClusterSpec};
 pub use id::{
-    ClusterId, ContainerId, NetworkId, NodeId, RaftNodeId, SecretId, ServiceId, SessionId, TaskId,
+    ClusterId, ContainerId, DeploymentId, StackId, NetworkId, NodeId, RaftNodeId, SecretId, ServiceId, SessionId, TaskId,
     VolumeId,
 };
 pub use meta::{Labels, Meta, Version};

@@ -22,6 +22,8 @@ macro_rules! with_object_kinds {
             Lease(network_id: $crate::NetworkId, node_id: $crate::NodeId) = $crate::AddressLease, lease, leases;
             Attachment(container_id: $crate::ContainerId) = $crate::Attachment, attachment, attachments;
             Secret(id: $crate::SecretId) = $crate::Secret, secret, secrets;
+            Stack(id: $crate::StackId) = $crate::stack::Stack, stack, stacks;
+            StackPart(deployment_id: $crate::DeploymentId, index: u32) = $crate::stack::StackPart, stack_part, stack_parts;
         }
     };
 }
@@ -37,7 +39,7 @@ impl ObjectKey {
             | Self::Volume(..)
             | Self::Network(..)
             | Self::Lease { .. }
-            | Self::Attachment(..) => 1,
+            | Self::Attachment(..) | Self::Stack(..) | Self::StackPart(..) => 1,
             Self::Secret(..) => crate::level::SECRETS,
         }
     }

@@ -18,6 +18,7 @@ mod cuts;
 mod cycles;
 mod daemon_config;
 mod damage;
+mod deployments;
 mod docker;
 mod escape;
 mod failover;

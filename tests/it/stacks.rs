@@ -317,7 +317,7 @@ fn root_example_stacks_are_deployed_updated_and_removed() {
     });
 }
 
-async fn play(test: &TestCluster, script: &str) {
+pub(crate) async fn play(test: &TestCluster, script: &str) {
     on_host(test, &format!("{PRELUDE}{script}")).await;
 }
 

@@ -49,6 +49,13 @@ impl Context {
             ControlRequest::RemoveSecret(it) => it.handle(call).await?.into_frames(),
             ControlRequest::PlanChanges(it) => it.handle(call).await?.into_frames(),
             ControlRequest::SteerService(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::GetProgress(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::GetStack(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::GetStackVersion(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::StageStack(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::DeployStack(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::RollBackStack(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::RemoveStack(it) => it.handle(call).await?.into_frames(),
         };
         Ok(Answer::Local(frames.into_iter()))
     }

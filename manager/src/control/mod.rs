@@ -13,14 +13,15 @@ mod explain;
 mod feeds;
 pub mod forward;
 mod handler;
-mod network;
+pub(crate) mod network;
 mod node;
 mod plan;
 mod propose;
 mod quorum;
-mod secret;
+pub(crate) mod secret;
 mod server;
-mod service;
+pub(crate) mod service;
+mod stack;
 mod steer;
 mod task;
 #[cfg(test)]

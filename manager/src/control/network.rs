@@ -136,7 +136,7 @@ impl Handler for DetachContainer {
 }
 
 /// The actions that create a network; none if it already exists.
-pub(super) fn creation(
+pub(crate) fn creation(
     state: &State,
     id: NetworkId,
     spec: &NetworkSpec,

@@ -44,11 +44,25 @@ fn plan(
     call: Call<'_>,
     cancel: &CancellationToken,
 ) -> Result<Vec<ServicePlan>, Failure> {
-    let end = Instant::now() + FORECAST_TIME_MAX;
     let ids = Arc::clone(&call.context.ids);
     let mut forecast = Forecast::new(call.state.clone(), call.context.clock.now(), ids);
-    let goes_on = || Instant::now() < end && !cancel.is_cancelled();
+    let goes_on = time_limit(cancel);
     make_changes(request, call, &mut forecast, &goes_on)?;
+    outcome(call.state, forecast, &goes_on)
+}
+
+/// Tells whether a plan that begins now may go on.
+pub(super) fn time_limit(cancel: &CancellationToken) -> impl Fn() -> bool {
+    let end = Instant::now() + FORECAST_TIME_MAX;
+    move || Instant::now() < end && !cancel.is_cancelled()
+}
+
+/// Runs the loops on `forecast`, which has the changes to `before`, and reports on each service that was written.
+pub(super) fn outcome(
+    before: &State,
+    mut forecast: Forecast,
+    goes_on: &dyn Fn() -> bool,
+) -> Result<Vec<ServicePlan>, Failure> {
     let declared = forecast.state.clone();
     let mut unfinished = true;
     let fits = fits_in_memory(&forecast);
@@ -58,10 +72,10 @@ fn plan(
     let plans = forecast.serving_min.iter().map(|(&id, &serving_min)| {
         let after = declared.service(id).filter(|service| !service.pending_delete);
         let mut plan = ServicePlan {
-            before: call.state.service(id).map(|service| service.spec.clone()),
+            before: before.service(id).map(|service| service.spec.clone()),
             after: after.map(|service| service.spec.clone()),
             next_run: after.and_then(|it| it.runs.next_due(it.spec.schedule.as_ref()?)),
-            starts_run: after.is_some_and(|after| starts_run(call.state.service(id), after)),
+            starts_run: after.is_some_and(|after| starts_run(before.service(id), after)),
             serving_min,
             unfinished,
             ..ServicePlan::default()
@@ -69,7 +83,7 @@ fn plan(
         if !fits {
             plan.serving_min = 0;
         }
-        compare_tasks(call.state, &forecast.state, id, &mut plan);
+        compare_tasks(before, &forecast.state, id, &mut plan);
         if let Some((declared, at_end)) = after.zip(forecast.state.service(id)) {
             judge(&forecast.state, declared, at_end, &mut plan);
         }
@@ -88,7 +102,6 @@ fn fits_in_memory(forecast: &Forecast) -> bool {
         && specs().flat_map(|spec| own_bytes(state, spec)).sum::<u64>() <= OWN_SPECS_BYTES_MAX
 }
 
-/// In the order of a stack's deployment.
 fn make_changes(
     request: PlanChanges,
     call: Call<'_>,
@@ -131,7 +144,6 @@ fn make_changes(
                     spec,
                     data,
                     new_revision: true,
-                    spared: request.spared.clone(),
                 };
                 secret::update(&update, Call { state, ..call })
             }
@@ -141,8 +153,7 @@ fn make_changes(
         let made = make(&|state| match state.service_by_name(&spec.name) {
             None => service::creation(state, *id, spec, now),
             Some(stored) => {
-                let newest_secrets = request.newest_secrets.contains(&stored.id);
-                let mut spec = service::successor(state, spec, &stored.spec, newest_secrets);
+                let mut spec = service::pinned(state, spec, Some(&stored.spec));
                 spec.registry_auth.clone_from(&stored.spec.registry_auth);
                 service::update(state, stored, spec, false, now)
             }

@@ -8,8 +8,8 @@ use shoal_model::cluster::Redacted;
 use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::control::request::{CreateSecret, ListSecrets, RemoveSecret, UpdateSecret};
 use shoal_model::rpc::ErrorCode;
-use shoal_model::secret::{OnChange, Revision, SecretKind};
-use shoal_model::{Meta, Secret, Service, ServiceId, TaskState, Timestamp, codec};
+use shoal_model::secret::{OnChange, Revision, SecretKind, SecretSpec};
+use shoal_model::{Meta, Secret, Service, TaskState, Timestamp, codec};
 use std::collections::BTreeSet;
 
 /// A secret and its services are written in one command. The rest of it is for its framing.
@@ -62,7 +62,7 @@ impl Handler for RemoveSecret {
     }
 }
 
-pub(super) fn creation(state: &State, request: &CreateSecret) -> Result<Vec<StoreAction>, Failure> {
+pub(crate) fn creation(state: &State, request: &CreateSecret) -> Result<Vec<StoreAction>, Failure> {
     let CreateSecret { id, spec, data } = request.clone();
     validate::secret(&spec, &data.0)?;
     let newest = Revision { number: 1, data };
@@ -79,7 +79,7 @@ pub(super) fn creation(state: &State, request: &CreateSecret) -> Result<Vec<Stor
 }
 
 pub(super) fn update(request: &UpdateSecret, call: Call<'_>) -> Result<Vec<StoreAction>, Failure> {
-    let UpdateSecret { id, version, spec, data, new_revision, spared } = request;
+    let UpdateSecret { id, version, spec, data, new_revision } = request;
     let kind = spec.kind.as_str();
     let stored = call.state.secret(*id).ok_or_else(|| Failure::not_found(kind, id))?;
     let data = data.as_ref().filter(|data| **data != stored.newest.data);
@@ -97,18 +97,31 @@ pub(super) fn update(request: &UpdateSecret, call: Call<'_>) -> Result<Vec<Store
     if !is_current {
         return Err(Failure::out_of_date(kind, &spec.name));
     }
+    replacement(call.state, stored, spec, data, &|_| false, call.context.clock.now())
+}
+
+/// The actions that give a secret its spec, and `data` as a new revision. That rolls its users, except for those that
+/// are spared.
+pub(crate) fn replacement(
+    state: &State,
+    stored: &Secret,
+    spec: &SecretSpec,
+    data: Option<&Redacted<Vec<u8>>>,
+    is_spared: &dyn Fn(&Service) -> bool,
+    now: Timestamp,
+) -> Result<Vec<StoreAction>, Failure> {
     validate::secret(spec, &data.unwrap_or(&stored.newest.data).0)?;
-    let mut secret = Secret { spec: (**spec).clone(), ..Secret::clone(stored) };
+    let mut secret = Secret { spec: spec.clone(), ..Secret::clone(stored) };
     let mut services = Vec::new();
     if let Some(data) = data {
         let next = Revision { number: stored.newest.number + 1, data: data.clone() };
         secret.older.push(std::mem::replace(&mut secret.newest, next));
-        for user in call.state.secret_users(*id) {
-            validate::task_files(call.state, &user.spec, Some(&secret))?;
+        for user in state.secret_users(stored.id) {
+            validate::task_files(state, &user.spec, Some(&secret))?;
         }
         if spec.on_change == OnChange::Restart {
-            services = rolled(call.state, &secret, spared, call.context.clock.now());
-            let needed = needed_revisions(call.state, &secret, &services);
+            services = rolled(state, &secret, is_spared, now);
+            let needed = needed_revisions(state, &secret, &services);
             secret.older.retain(|revision| needed.contains(&revision.number));
             trim_histories(&mut services, &secret);
         } else {
@@ -121,11 +134,11 @@ pub(super) fn update(request: &UpdateSecret, call: Call<'_>) -> Result<Vec<Store
 }
 
 /// The users of the secret, updated to its newest revision. A job gets it when the user runs the job again.
-/// Those that are `spared` are written back as they are.
-fn rolled(state: &State, secret: &Secret, spared: &[ServiceId], now: Timestamp) -> Vec<Service> {
+/// Those that are spared are written back as they are.
+fn rolled(state: &State, secret: &Secret, is_spared: &dyn Fn(&Service) -> bool, now: Timestamp) -> Vec<Service> {
     let users = state.secret_users(secret.id).filter(|user| user.spec.job.is_none());
     let updated = users.map(|user| {
-        if spared.contains(&user.id) {
+        if is_spared(user) {
             return user.clone();
         }
         let mut spec = user.spec.clone();

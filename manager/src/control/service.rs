@@ -60,14 +60,14 @@ impl Handler for CreateService {
 impl Handler for UpdateService {
     /// Changes the spec. A repeated request does not apply the change twice.
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
-        let Self { id, version, spec, rollback, newest_secrets } = self;
+        let Self { id, version, spec, rollback } = self;
         let Call { context, state, repeated, .. } = call;
         context
             .propose_decided(state, |state| {
                 let stored = live_service(state, id)?;
                 let is_current =
                     context.store.same_spec(ObjectKey::Service(id), version, stored.meta.version);
-                let wanted = successor(state, &spec, &stored.spec, newest_secrets);
+                let wanted = pinned(state, &spec, Some(&stored.spec));
                 let has_effect = match rollback {
                     false => wanted == stored.spec,
                     true => {
@@ -121,12 +121,12 @@ pub(super) fn written(service: Service) -> StoreAction {
 }
 
 /// Marks the service as being removed.
-pub(super) fn removal(stored: &Service) -> StoreAction {
+pub(crate) fn removal(stored: &Service) -> StoreAction {
     written(Service { pending_delete: true, ..stored.clone() })
 }
 
 /// The actions that give a service a spec whose secrets are pinned.
-pub(super) fn update(
+pub(crate) fn update(
     state: &State,
     stored: &Service,
     spec: ServiceSpec,
@@ -175,7 +175,7 @@ pub(super) fn request_run(
 }
 
 /// The actions that create a service; none if it already exists.
-pub(super) fn creation(
+pub(crate) fn creation(
     state: &State,
     id: ServiceId,
     spec: &ServiceSpec,
@@ -215,23 +215,9 @@ pub(super) fn creation(
     Ok(actions)
 }
 
-/// The spec that an update from `before` stores: [`pinned`], but with the newest secrets if the caller asks for them.
-pub(super) fn successor(
-    state: &State,
-    spec: &ServiceSpec,
-    before: &ServiceSpec,
-    newest_secrets: bool,
-) -> ServiceSpec {
-    let mut spec = pinned(state, spec, Some(before));
-    for used in spec.task.container.secrets.iter_mut().filter(|_| newest_secrets) {
-        used.revision = state.secret(used.id).map_or(used.revision, |it| it.newest.number);
-    }
-    spec
-}
-
 /// The spec with a revision for each secret. Those of `before` stay, so that scaling does not undo a rollback.
 /// `--force` and a new run of a job take the newest.
-pub(super) fn pinned(
+pub(crate) fn pinned(
     state: &State,
     spec: &ServiceSpec,
     before: Option<&ServiceSpec>,

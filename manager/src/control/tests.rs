@@ -85,7 +85,6 @@ impl World {
             version,
             spec: Box::new(spec),
             rollback,
-            newest_secrets: false,
         };
         self.ask(request).await
     }
@@ -297,7 +296,6 @@ async fn an_update_of_an_old_version_is_out_of_sequence() {
             version,
             spec: Box::new(spec),
             rollback: false,
-            newest_secrets: false,
         }
     };
     // Changes of status leave a version good, and never make it good again.

@@ -27,6 +27,13 @@ pub(super) fn needs<'a>(
             of_globals.extend(service.specs().flat_map(|spec| spec.task.named_volumes()));
         }
     }
+    // An image that was built for a service must last until the service's turn in the deployment comes.
+    let deploying = state.stacks().filter(|stack| stack.current.state.is_running());
+    let parts = deploying.flat_map(|stack| state.parts_of(stack.current.deployment_id));
+    for spec in parts.filter_map(|part| Some(&part.item.service()?.spec)) {
+        let images = spec.task.container.images().filter_map(|it| Reference::parse(it).ok());
+        needs.images.extend(images.filter(is_held).map(|image| (image, spec.name.clone())));
+    }
     let is_live = |id: ServiceId| state.service(id).is_some_and(|it| !it.pending_delete);
     // Only a task has the name of a volume with placeholders.
     let tasks = state.tasks_by_node(node).filter(|task| task.slot == 0 && is_live(task.service_id));

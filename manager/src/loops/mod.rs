@@ -8,11 +8,13 @@
 //! * [`scheduler`] gives pending tasks their nodes, or the reasons why they have none.
 //! * [`enforcer`] takes tasks off nodes that are drained or no longer satisfy the constraints.
 //! * [`allocator`] assigns mesh addresses and reclaims unused addresses.
+//! * [`deployer`] gives the objects of a stack their new specs, in the order of `depends_on`.
 //! * [`reaper`] deletes objects that are no longer needed.
 //!
 //! `forecast` runs them on a copy of the store, for plans.
 
 pub mod allocator;
+pub mod deployer;
 pub mod enforcer;
 pub(crate) mod forecast;
 pub mod orchestrator;
@@ -35,6 +37,7 @@ pub async fn run_all(context: Context) {
     loops.spawn(runner::run(context.clone(), scheduler::SchedulerLoop::default()).boxed());
     loops.spawn(runner::run(context.clone(), enforcer::Enforcer::default()).boxed());
     loops.spawn(runner::run(context.clone(), reaper::Reaper::default()).boxed());
+    loops.spawn(runner::run(context.clone(), deployer::Deployer::default()).boxed());
     let netfeeds = context.netfeeds.clone();
     let allocator = allocator::AllocatorLoop::new(move || netfeeds.confirmed());
     loops.spawn(runner::run(context.clone(), allocator).boxed());

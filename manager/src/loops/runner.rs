@@ -49,6 +49,9 @@ pub(crate) trait Reconciler: Send + 'static {
     /// For logs.
     const NAME: &'static str;
 
+    /// Each pass is one entry, which is never split.
+    const IS_ATOMIC: bool = false;
+
     /// Changes were missed, or none were seen yet: everything must be looked at.
     fn reset(&mut self, state: &State);
 
@@ -80,7 +83,12 @@ async fn follow<R: Reconciler>(context: &Context, reconciler: &mut R) {
         let now = Moment { wall: context.clock.now(), elapsed: started.elapsed() };
         let pass = reconciler.plan(&state, now, &*context.ids);
         let one_by_one = refused_batches >= REFUSED_BATCHES_MAX;
-        match propose(context, pass.actions, one_by_one).await {
+        let proposed = if R::IS_ATOMIC && !pass.actions.is_empty() {
+            context.consensus.propose(pass.actions).await.map(drop)
+        } else {
+            propose(context, pass.actions, one_by_one).await
+        };
+        match proposed {
             Ok(()) => refused_batches = 0,
             Err(ProposeError::Shutdown { .. }) => return,
             Err(ProposeError::Rejected(rejection)) => {

@@ -1,15 +1,17 @@
 //! The requests of the control API, each with the type of its response.
 
 use super::plan::ServicePlan;
+use super::progress::{Deployed, ServiceProgress, StackView};
 use super::response::Response;
 use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, ServiceView};
 use crate::cluster::Redacted;
 use crate::network::{Attachment, AttachmentWish, NetworkSpec};
 use crate::node::NodeSpec;
 use crate::secret::SecretSpec;
+use crate::stack::{DeployOptions, Item};
 use crate::volume::SlotKey;
 use crate::{
-    Cluster, ClusterSpec, ContainerId, NetworkId, NodeId, Secret, SecretId, ServiceId, ServiceSpec,
+    Cluster, ClusterSpec, ContainerId, DeploymentId, NetworkId, NodeId, Secret, SecretId, ServiceId, ServiceSpec,
     Task, TaskId, Timestamp, Version, Volume, VolumeId,
 };
 use serde::{Deserialize, Serialize};
@@ -118,9 +120,6 @@ requests! {
         spec: Box<ServiceSpec>,
         /// Return to the previous spec instead.
         rollback: bool,
-        /// Use the newest revision of every secret and config, instead of those that the service has.
-        #[serde(default, with = "crate::codec::Setting::<3, 242>")]
-        newest_secrets: bool,
     } -> ();
     /// Remove a service and its tasks.
     RemoveService(ServiceId) -> ();
@@ -194,9 +193,6 @@ requests! {
         data: Option<Redacted<Vec<u8>>>,
         /// Changed data makes a new revision. Otherwise it is refused, as by Docker.
         new_revision: bool,
-        /// Services that the new revision does not roll. The caller updates them, together with their other changes.
-        #[serde(default, with = "crate::codec::Setting::<3, 140>")]
-        spared: Vec<ServiceId>,
     } -> ();
     /// Remove a secret or config that no service uses.
     RemoveSecret(SecretId) -> ();
@@ -215,17 +211,53 @@ requests! {
         /// They get the version with this number instead.
         #[serde(default, with = "crate::codec::Setting::<3, 170>")]
         roll_back_to: Option<u64>,
-        /// As [`UpdateSecret::spared`], for all of `secrets`.
-        #[serde(default, with = "crate::codec::Setting::<3, 243>")]
-        spared: Vec<ServiceId>,
-        /// These are updated with [`UpdateService::newest_secrets`].
-        #[serde(default, with = "crate::codec::Setting::<3, 244>")]
-        newest_secrets: Vec<ServiceId>,
     } -> Vec<ServicePlan>;
     SteerService {
         id: ServiceId,
         steering: Steering,
     } -> ();
+    GetProgress(ServiceId) -> ServiceProgress;
+    /// The stack with this name.
+    GetStack(String) -> StackView;
+    /// The content of a version, without secret data.
+    GetStackVersion {
+        name: String,
+        number: u64,
+    } -> Vec<Item>;
+    /// Stores one of the [pieces](crate::stack::pieces) of a version. It has no effect yet, and expires.
+    StageStack {
+        name: String,
+        id: DeploymentId,
+        /// How many items came before.
+        first: u32,
+        items: Vec<Item>,
+    } -> ();
+    /// Checks a version and commits it. The leader then carries it out.
+    DeployStack {
+        name: String,
+        /// Made by the caller, so that a repeated request makes one version.
+        id: DeploymentId,
+        /// The stack's deployment when the caller began. Any other refuses this one.
+        follows: Option<DeploymentId>,
+        /// How many items were staged before `items`.
+        staged: u32,
+        items: Vec<Item>,
+        options: DeployOptions,
+        /// The version whose content this is.
+        restores: Option<u64>,
+        /// Only predict the effect.
+        plan: bool,
+    } -> Deployed;
+    RollBackStack {
+        name: String,
+        id: DeploymentId,
+        /// `None`: the last earlier version that completed.
+        to: Option<u64>,
+        options: DeployOptions,
+        plan: bool,
+    } -> Deployed;
+    /// Stops the deployment of the stack with this name, and forgets its versions. Its objects stay.
+    RemoveStack(String) -> ();
 }
 
 /// The action of a [`SteerService`].

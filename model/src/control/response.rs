@@ -1,10 +1,12 @@
 //! The responses of the control API, and the frames that carry them.
 
 use super::plan::ServicePlan;
+use super::progress::{Deployed, ServiceProgress, StackView};
 use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, ServiceView};
 use crate::cluster::RootRotation;
 use crate::codec;
 use crate::rpc::{ErrorCode, RpcError};
+use crate::stack::Item;
 use crate::{Attachment, Cluster, NetworkId, Secret, ServiceId, Task, Volume};
 use serde::{Deserialize, Serialize};
 
@@ -46,6 +48,11 @@ pub enum ControlResponse {
     Secrets(Vec<Secret>),
     /// Part of a plan.
     Plans(Vec<ServicePlan>),
+    Progress(Box<ServiceProgress>),
+    Stack(Box<StackView>),
+    /// Part of a version of a stack.
+    StackItems(Vec<Item>),
+    Deployed(Box<Deployed>),
 }
 
 /// A value that answers a request.
@@ -153,6 +160,10 @@ response!(Attached(Box<Attachment>));
 response!(NetworkCheck(Vec<NodeNetworkView>));
 response!(Secrets(Vec<Secret>));
 response!(Plans(Vec<ServicePlan>));
+response!(Progress(Box<ServiceProgress>));
+response!(Stack(Box<StackView>));
+response!(StackItems(Vec<Item>));
+response!(Deployed(Box<Deployed>));
 
 fn pages<T: Serialize>(items: Vec<T>, page: fn(Vec<T>) -> ControlResponse) -> Vec<ControlResponse> {
     let mut frames = Vec::new();

@@ -333,7 +333,7 @@ pub(crate) struct PsArgs {
 }
 
 // Which lines of a log.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub(crate) struct LogFlags {
     /// Follow log output
     #[arg(short, long)]

@@ -41,6 +41,46 @@ pub(crate) enum StackCommand {
         #[arg(required = true, value_name = "STACK")]
         stacks: Vec<String>,
     },
+    /// Show the logs of all services of a stack
+    Logs {
+        #[command(flatten)]
+        logs: super::container::LogFlags,
+        stack: String,
+    },
+    /// List the kept versions of a stack
+    History {
+        /// Format output using a Go template, `table TEMPLATE` or `json`
+        #[arg(long)]
+        format: Option<String>,
+        /// Print the resolved file of this version instead
+        #[arg(long, value_name = "VERSION", conflicts_with = "format")]
+        show: Option<u64>,
+        stack: String,
+    },
+    /// Compare two versions of a stack
+    Diff {
+        stack: String,
+        /// The older version (default: the one before TO)
+        from: Option<u64>,
+        /// The newer version (default: the current one)
+        to: Option<u64>,
+    },
+    /// Deploy an earlier version of a stack again
+    Rollback {
+        /// The version to return to (default: the last earlier one that completed)
+        #[arg(long, value_name = "VERSION")]
+        to: Option<u64>,
+        #[command(flatten)]
+        wait: WaitFlags,
+        stack: String,
+    },
+    /// Watch the deployment of a stack until it has ended
+    Wait {
+        /// Suppress progress output
+        #[arg(short, long)]
+        quiet: bool,
+        stack: String,
+    },
     /// Check Compose files, and print them as one
     Config(ConfigArgs),
 }
@@ -71,12 +111,6 @@ pub(crate) struct ConfigArgs {
 pub(crate) struct DeployArgs {
     #[command(flatten)]
     pub(crate) files: FileFlags,
-    /// Remove the stack's services that the files no longer have
-    #[arg(long)]
-    pub(crate) prune: bool,
-    /// Show what would change, and whether it fits; change nothing
-    #[arg(long)]
-    pub(crate) plan: bool,
     /// When to look up the digest of an image
     #[arg(long, value_enum, default_value_t = Resolve::Always)]
     pub(crate) resolve_image: Resolve,
@@ -89,16 +123,29 @@ pub(crate) struct DeployArgs {
     /// Build no image
     #[arg(long, conflicts_with = "build")]
     pub(crate) no_build: bool,
-    /// Exit once every service is sent, instead of waiting for them to converge
+    #[command(flatten)]
+    pub(crate) wait: WaitFlags,
+    pub(crate) stack: String,
+}
+
+// What a deployment and a rollback have in common.
+#[derive(Debug, Args)]
+pub(crate) struct WaitFlags {
+    /// Remove the services, secrets and configs that the stack no longer has
+    #[arg(long)]
+    pub(crate) prune: bool,
+    /// Show what would change, and whether it fits; change nothing
+    #[arg(long)]
+    pub(crate) plan: bool,
+    /// Exit without waiting for the services; the cluster finishes the deployment
     #[arg(short, long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub(crate) detach: Option<bool>,
-    /// Fail if the services have not converged after this long, such as 5m
+    /// Stop the deployment and fail if it has not converged after this long, such as 5m
     #[arg(long, value_name = "DURATION")]
     pub(crate) timeout: Option<String>,
     /// Suppress progress output
     #[arg(short, long)]
     pub(crate) quiet: bool,
-    pub(crate) stack: String,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -1,57 +1,22 @@
-//! Waits for a service to match its spec, with a live display, and explains why if it can't.
+//! Shows the leader's account of a service until it has converged, and explains why if it can't.
 
 use crate::client::{Chunks, Client, escaped};
 use crate::commands::reasons::Reasons;
-use crate::commands::tasks::{self, TaskWithHistory};
 use crate::error::{CliError, Result};
-use bollard_stubs::models::{
-    Service, ServiceUpdateStatus, ServiceUpdateStatusStateEnum, Task, TaskState,
-};
 use futures_util::StreamExt;
 use hyper::Method;
-use std::collections::{BTreeMap, HashMap};
-use std::io::{IsTerminal, Write};
+use shoal_wire::v1::progress::{Phase, Progress};
+use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 /// Look again after this long even if no change was announced.
 pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(500);
+/// The same, when the end is near.
+pub(super) const SOON: Duration = Duration::from_millis(50);
 /// Changes within this time lead to one look.
 const BURST: Duration = Duration::from_millis(50);
 /// How long to keep retrying managers that can't answer.
-pub(super) const NO_ANSWER_MAX: Duration = Duration::from_secs(30);
-/// All tasks must run for this long without an end or a restart: a program that can't run ends at once.
-pub(super) const STABLE_FOR: Duration = Duration::from_secs(1);
-
-/// The observed state of a service.
-#[derive(Debug, Default, PartialEq, Eq, Clone)]
-pub(super) struct Progress {
-    pub(super) desired: u64,
-    pub(super) running: u64,
-    pub(super) done: bool,
-    pub(super) failed: Option<String>,
-    /// Counts only if it lasts: the managers may be about to replace the tasks.
-    pub(super) job_failure: Option<String>,
-    slots: BTreeMap<String, String>,
-    /// For each task: how many containers have ended, and when the last one did.
-    ends: BTreeMap<String, (usize, Option<String>)>,
-}
-
-impl Progress {
-    /// It has neither arrived nor failed.
-    pub(super) const fn is_waiting(&self) -> bool {
-        !self.done && self.failed.is_none()
-    }
-
-    /// `2 running, 1 starting`
-    pub(super) fn states(&self) -> String {
-        let mut states: BTreeMap<&str, usize> = BTreeMap::new();
-        for state in self.slots.values() {
-            *states.entry(state).or_default() += 1;
-        }
-        let states = states.iter().map(|(state, count)| format!("{count} {state}"));
-        states.collect::<Vec<_>>().join(", ")
-    }
-}
+const NO_ANSWER_MAX: Duration = Duration::from_secs(30);
 
 /// The outcome that the user requested.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -64,133 +29,70 @@ pub(crate) enum Goal {
 
 /// Waits until the service has converged, or the user does not want to wait any longer: the service goes on then.
 pub(crate) async fn wait(client: &Client, service: &str, goal: Goal, quiet: bool) -> Result<()> {
+    until_interrupted(wait_on(client, service, goal, quiet), &format!("svc ps {service}")).await
+}
+
+/// Ctrl-C only ends the waiting. `command` shows the user how the work goes on.
+pub(super) async fn until_interrupted(
+    waiting: impl Future<Output = Result<()>>,
+    command: &str,
+) -> Result<()> {
     tokio::select! {
         biased;
         interrupted = tokio::signal::ctrl_c() => {
             interrupted.map_err(CliError::io("handle signals"))?;
-            eprintln!(
-                "\nOperation continuing in background.\nUse `shoal svc ps {service}` to check progress."
-            );
+            eprintln!("\nOperation continuing in background.\nUse `shoal {command}` to check progress.");
             Ok(())
         }
-        converged = wait_on(client, service, goal, quiet) => converged,
+        ended = waiting => ended,
+    }
+}
+
+/// Asks again while the managers are without a leader.
+pub(super) async fn patiently<T, F: Future<Output = Result<T>>>(ask: impl Fn() -> F) -> Result<T> {
+    let began = Instant::now();
+    loop {
+        match ask().await {
+            Err(CliError::Daemon { status: 503, .. }) if began.elapsed() < NO_ANSWER_MAX => {
+                tokio::time::sleep(LOOK_AGAIN).await;
+            }
+            answer => return answer,
+        }
     }
 }
 
 async fn wait_on(client: &Client, service: &str, goal: Goal, quiet: bool) -> Result<()> {
-    let mut display = Display::new(quiet);
+    let is_live = !quiet && std::io::stderr().is_terminal();
+    let erase = if is_live { "\r\x1b[K" } else { "" };
     let mut changes = Changes::open(client, service).await;
-    let mut last: Option<Progress> = None;
-    let mut changed = Instant::now();
-    let (mut reasons, mut answered) = (Reasons::new(), Instant::now());
+    let (mut reasons, mut shown) = (Reasons::new(), String::new());
+    let path = format!("/services/{}/progress", escaped(service));
     loop {
-        let (object, tasks) = match look(client, service).await {
-            Ok(found) => found,
-            // The managers may be without a leader for a while; the service goes on.
-            Err(CliError::Daemon { status: 503, .. }) if answered.elapsed() < NO_ANSWER_MAX => {
-                changes.next(LOOK_AGAIN).await;
-                continue;
-            }
-            Err(error) => return Err(error),
-        };
-        answered = Instant::now();
-        let progress = progress_of(object.clone(), &tasks, goal);
-        if last.as_ref() != Some(&progress) {
-            changed = Instant::now();
+        let progress: Progress = patiently(|| client.own(Method::GET, &path).json()).await?;
+        let news = if quiet { String::new() } else { reasons.news(client, service, &progress).await };
+        if !news.is_empty() {
+            eprint!("{erase}{news}");
+            shown.clear();
         }
-        if !quiet {
-            display.reasons(&reasons.news(client, &object, &tasks, progress.is_waiting()).await);
+        if is_live && progress.summary != shown {
+            shown.clone_from(&progress.summary);
+            eprint!("{erase}overall progress: {shown}");
         }
-        display.show(&progress)?;
-        if let Some(reason) = &progress.failed {
-            return Err(CliError::NotConverged(format!("service {service}: {reason}")));
+        let rolled_back = progress.rolled_back.filter(|_| goal == Goal::NewSpec);
+        let failure = matches!(progress.phase, Phase::Paused | Phase::Failed);
+        if let Some(why) = rolled_back.or(failure.then_some(progress.reason)) {
+            return Err(CliError::NotConverged(format!("service {service}: {why}")));
         }
-        let unstable = STABLE_FOR.saturating_sub(answered.saturating_duration_since(changed));
-        if progress.done && unstable.is_zero() {
-            if let Some(reason) = progress.job_failure {
-                return Err(CliError::NotConverged(format!("job {service}: {reason}")));
-            }
-            super::spread::await_second_copy(client, service, quiet).await;
-            return display.finish();
+        if progress.phase == Phase::Converged {
+            break;
         }
-        let pause = if progress.done { unstable } else { LOOK_AGAIN };
-        last = Some(progress);
-        changes.next(pause).await;
+        changes.next(if progress.phase == Phase::Settling { SOON } else { LOOK_AGAIN }).await;
     }
-}
-
-/// Whether an update is under way, and why it went wrong.
-fn update_of(update: ServiceUpdateStatus, goal: Goal) -> (bool, Option<String>) {
-    use ServiceUpdateStatusStateEnum as State;
-    let message = update.message.unwrap_or_default();
-    match update.state {
-        Some(State::UPDATING | State::ROLLBACK_STARTED) => (true, None),
-        Some(State::PAUSED | State::ROLLBACK_PAUSED) => (false, Some(message)),
-        Some(State::ROLLBACK_COMPLETED) if goal == Goal::NewSpec => (false, Some(message)),
-        _ => (false, None),
+    super::spread::await_second_copy(client, service, quiet).await;
+    if !quiet {
+        eprintln!("{erase}verify: Service converged");
     }
-}
-
-async fn look(client: &Client, service: &str) -> Result<(Service, Vec<TaskWithHistory>)> {
-    let object = client.get(&["services", service]).json::<Service>().await?;
-    let id = object.id.clone().unwrap_or_default();
-    let filter = HashMap::from([("service".to_owned(), vec![id])]);
-    let tasks = tasks::fetch(client, &filter).await?;
-    Ok((object, tasks))
-}
-
-/// How far a service with these tasks has come.
-pub(super) fn progress_of(object: Service, tasks: &[TaskWithHistory], goal: Goal) -> Progress {
-    let spec = object.spec.unwrap_or_default();
-    if crate::spec::mode::is_scheduled(&spec) {
-        return Progress { done: true, ..Progress::default() };
-    }
-    let (_, replicas) = crate::spec::mode::of(&spec);
-    let run = object.job_status.and_then(|job| job.job_iteration);
-    let aim = Some(if run.is_some() { TaskState::COMPLETE } else { TaskState::RUNNING });
-    let (updating, failed) = update_of(object.update_status.unwrap_or_default(), goal);
-    let wanted: Vec<&TaskWithHistory> = tasks
-        .iter()
-        .filter(|found| found.task.desired_state == aim && found.task.job_iteration == run)
-        .collect();
-    let ends = wanted.iter().map(|found| {
-        let (count, last) = found.ends();
-        let id = found.task.id.clone().unwrap_or_default();
-        (id, (count, last.map(str::to_owned)))
-    });
-    let ends = ends.collect();
-    let wanted: Vec<&Task> = wanted.iter().map(|found| &found.task).collect();
-    let state = |task: &Task| task.status.as_ref().and_then(|status| status.state);
-    let running = wanted.iter().filter(|task| state(task) == aim).count();
-    let desired = replicas.unwrap_or(wanted.len() as u64);
-    let lost: Vec<_> = wanted
-        .iter()
-        .filter(|task| matches!(state(task), Some(TaskState::FAILED | TaskState::REJECTED)))
-        .collect();
-    let is_over = run.is_some() && (running + lost.len()) as u64 == desired;
-    let job_failure = lost.first().filter(|_| is_over).map(|task| {
-        let why = task.status.as_ref().and_then(|status| status.err.as_deref());
-        format!("{} of {desired} tasks failed: {}", lost.len(), why.unwrap_or_default())
-    });
-    let slots = wanted
-        .iter()
-        .map(|task| {
-            let name = task.name.clone().unwrap_or_default();
-            (name, state(task).map(|state| state.to_string()).unwrap_or_default())
-        })
-        .collect();
-    // A task on a node that is down keeps its last state. The standby beside it shows that it is not known to run.
-    let has_standby = tasks.iter().any(|found| found.task.desired_state == Some(TaskState::READY));
-    let complete = running as u64 == desired && wanted.len() as u64 == desired && !has_standby;
-    Progress {
-        desired,
-        running: running as u64,
-        done: is_over || (complete && !updating),
-        job_failure,
-        failed,
-        slots,
-        ends,
-    }
+    Ok(())
 }
 
 /// Announcements of changes; without them the loop looks again by time.
@@ -224,58 +126,5 @@ impl Changes {
             Ok(Some(Ok(_))) | Err(_) => {}
             Ok(Some(Err(_)) | None) => self.body = None,
         }
-    }
-}
-
-/// One line that is written over on a terminal, nothing otherwise.
-struct Display {
-    live: bool,
-    quiet: bool,
-    shown: String,
-}
-
-impl Display {
-    fn new(quiet: bool) -> Self {
-        Self { live: !quiet && std::io::stderr().is_terminal(), quiet, shown: String::new() }
-    }
-
-    fn show(&mut self, progress: &Progress) -> Result<()> {
-        if !self.live {
-            return Ok(());
-        }
-        let states = progress.states();
-        let line = format!(
-            "overall progress: {} out of {} tasks  [{states}]",
-            progress.running, progress.desired
-        );
-        if line != self.shown {
-            self.write(&format!("\r\x1b[K{line}"))?;
-            self.shown = line;
-        }
-        Ok(())
-    }
-
-    fn reasons(&mut self, text: &str) {
-        if !text.is_empty() {
-            eprint!("{}{text}", if self.live { "\r\x1b[K" } else { "" });
-            self.shown.clear();
-        }
-    }
-
-    fn finish(&mut self) -> Result<()> {
-        if self.live {
-            self.write("\r\x1b[K")?;
-        }
-        if !self.quiet {
-            eprintln!("verify: Service converged");
-        }
-        Ok(())
-    }
-
-    fn write(&self, text: &str) -> Result<()> {
-        let mut err = std::io::stderr().lock();
-        err.write_all(text.as_bytes())
-            .and_then(|()| err.flush())
-            .map_err(CliError::io("write to standard error"))
     }
 }

@@ -3,12 +3,11 @@
 use crate::client::Client;
 use crate::commands::explain::{self, Explanation, Paragraph, harmless};
 use crate::commands::logs;
-use crate::commands::tasks::TaskWithHistory;
 use crate::error::Result;
 use crate::render::human;
-use bollard_stubs::models::{Service, ServiceUpdateStatusStateEnum, Task, TaskState};
 use futures_util::StreamExt;
 use shoal_model::Timestamp;
+use shoal_wire::v1::progress::{Phase, Progress, TaskFailure};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -30,8 +29,9 @@ pub(super) struct Reasons {
     heard: BTreeSet<String>,
     /// The texts that were printed and still apply.
     shown: BTreeSet<String>,
-    /// Failed tasks that were dealt with, or are older than the command. `None` before the first look.
-    failed: Option<BTreeSet<String>>,
+    /// Whether there was a look before this one, and the time of the newest failure until then.
+    has_looked: bool,
+    failed_at: Option<Timestamp>,
     /// The error and log that were printed last.
     last_failure: String,
 }
@@ -43,31 +43,26 @@ impl Reasons {
             ask_at: Instant::now() + FIRST_QUESTION_AFTER,
             heard: BTreeSet::new(),
             shown: BTreeSet::new(),
-            failed: None,
+            has_looked: false,
+            failed_at: None,
             last_failure: String::new(),
         }
     }
 
-    /// The lines to print after a look at the service and its tasks; empty if nothing is new. A question that fails
-    /// is asked again later.
-    pub(super) async fn news(
-        &mut self,
-        client: &Client,
-        service: &Service,
-        tasks: &[TaskWithHistory],
-        is_waiting: bool,
-    ) -> String {
+    /// The lines to print after a look at the service's progress; empty if nothing is new. A question that fails is
+    /// asked again later.
+    pub(super) async fn news(&mut self, client: &Client, service: &str, progress: &Progress) -> String {
         let mut news = String::new();
-        if let Some(task) = self.new_failure(service, tasks) {
+        if let Some(task) = self.new_failure(progress) {
             let failure = describe_failure(client, task).await;
             if failure != self.last_failure {
-                news = format!("{} {failure}", task.name.as_deref().unwrap_or_default());
+                news = format!("{} {failure}", task.name);
                 self.last_failure = failure;
             }
         }
+        let is_waiting = progress.phase == Phase::Converging && progress.rolled_back.is_none();
         if is_waiting && Instant::now() >= self.ask_at {
-            let id = service.id.as_deref().unwrap_or_default();
-            if let Ok(explanation) = explain::explain(client, id).await {
+            if let Ok(explanation) = explain::explain(client, service).await {
                 news.push_str(&self.changes(explanation));
             }
             self.ask_at = Instant::now() + QUESTION_PERIOD;
@@ -75,24 +70,14 @@ impl Reasons {
         news
     }
 
-    /// The latest of the tasks that have failed since the last look.
-    fn new_failure<'a>(
-        &mut self,
-        service: &Service,
-        tasks: &'a [TaskWithHistory],
-    ) -> Option<&'a Task> {
-        let has_failed = |task: &&Task| {
-            task.status.as_ref().is_some_and(|status| status.state == Some(TaskState::FAILED))
-        };
-        let failed = tasks.iter().map(|found| &found.task).filter(has_failed);
-        let id = |task: &Task| task.id.clone().unwrap_or_default();
-        let ended_at = |task: &Task| task.updated_at.as_deref().and_then(human::parse);
-        let known = self.failed.replace(failed.clone().map(id).collect());
-        let is_new = |task: &&Task| match &known {
-            Some(known) => !known.contains(&id(task)),
-            None => ended_at(task) >= changed_at(service),
-        };
-        failed.filter(is_new).max_by_key(|task| ended_at(task))
+    /// The latest failure if it came since the last look, or before the first look but after the user's change.
+    fn new_failure<'a>(&mut self, progress: &'a Progress) -> Option<&'a TaskFailure> {
+        let has_looked = std::mem::replace(&mut self.has_looked, true);
+        let failure = progress.last_failure.as_ref()?;
+        let at = Timestamp::from_rfc3339(&failure.at);
+        let is_new = if has_looked { at > self.failed_at } else { failure.recent };
+        self.failed_at = self.failed_at.max(at);
+        is_new.then_some(failure)
     }
 
     /// The parts of an explanation that have lasted since the last one, and were not printed yet.
@@ -110,30 +95,18 @@ impl Reasons {
     }
 }
 
-/// When the change that is waited for was made. An unfinished update may have written the service again since.
-fn changed_at(service: &Service) -> Option<Timestamp> {
-    use ServiceUpdateStatusStateEnum::{PAUSED, ROLLBACK_PAUSED, ROLLBACK_STARTED, UPDATING};
-    let update = service.update_status.as_ref().filter(|update| {
-        matches!(update.state, Some(UPDATING | PAUSED | ROLLBACK_STARTED | ROLLBACK_PAUSED))
-    });
-    human::parse(update.and_then(|it| it.started_at.as_ref()).or(service.updated_at.as_ref())?)
-}
-
-async fn describe_failure(client: &Client, task: &Task) -> String {
-    let error = task.status.as_ref().and_then(|status| status.err.as_deref());
+async fn describe_failure(client: &Client, task: &TaskFailure) -> String {
     let mut log = Vec::new();
     // The error is worth showing with any part of the log, or none.
     drop(tokio::time::timeout(LOG_WAIT_MAX, read_log(client, task, &mut log)).await);
-    failure_text(error.unwrap_or_default(), &String::from_utf8_lossy(&log))
+    failure_text(&task.error, &String::from_utf8_lossy(&log))
 }
 
-async fn read_log(client: &Client, task: &Task, log: &mut Vec<u8>) -> Result<()> {
+async fn read_log(client: &Client, task: &TaskFailure, log: &mut Vec<u8>) -> Result<()> {
     let tail = LOG_LINES_MAX.to_string();
     let query = [("stdout", "true"), ("stderr", "true"), ("tail", &tail)];
-    let id = task.id.as_deref().unwrap_or_default();
-    let chunks = client.get(&["tasks", id, "logs"]).query(&query).chunks().await?;
-    let container = task.spec.as_ref().and_then(|spec| spec.container_spec.as_ref());
-    let mut pieces = logs::pieces(chunks, container.is_some_and(|it| it.tty == Some(true)));
+    let chunks = client.get(&["tasks", &task.task_id, "logs"]).query(&query).chunks().await?;
+    let mut pieces = logs::pieces(chunks, task.tty);
     while log.len() < LOG_BYTES_MAX
         && let Some(piece) = pieces.next().await
     {

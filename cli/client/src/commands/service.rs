@@ -374,7 +374,7 @@ async fn rollback(client: &Client, args: RollbackArgs) -> Result<()> {
     converge::wait(client, &args.service, Goal::Rollback, args.quiet).await
 }
 
-async fn logs(client: &Client, args: LogsArgs) -> Result<()> {
+pub(super) async fn logs(client: &Client, args: LogsArgs) -> Result<()> {
     let (service, object, spec) = match inspect_one(client, &args.service).await {
         Ok(found) => (args.service.clone(), "services", found.spec.and_then(|it| it.task_template)),
         Err(CliError::Daemon { status: 404, .. }) => {

@@ -47,18 +47,6 @@ async fn new_data_keeps_the_users_pause_and_abort_restores_the_old() {
 }
 
 #[tokio::test]
-async fn a_spared_service_keeps_its_revision() {
-    let world = with_user().await;
-    let before = world.service().await.service;
-    for byte in 2..=3 {
-        world.ask(UpdateSecret { spared: vec![before.id], ..update(&world, byte) }).await.unwrap();
-    }
-    assert_eq!(world.service().await.service.spec, before.spec);
-    let secret = stored(&world);
-    assert_eq!((secret.revision(1).data.0[0], secret.newest.data.0[0]), (1, 3));
-}
-
-#[tokio::test]
 async fn the_store_refuses_decisions_that_overlooked_a_service() {
     let world = with_user().await;
     let mut newer = stored(&world);
@@ -90,7 +78,6 @@ fn update(world: &World, byte: u8) -> UpdateSecret {
         spec: creation().spec,
         data,
         new_revision: true,
-        spared: vec![],
     }
 }
 

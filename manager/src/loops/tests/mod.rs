@@ -10,6 +10,7 @@ mod outages;
 mod oversized;
 mod running;
 mod scripts;
+mod stacks;
 mod updates;
 mod volumes;
 mod world;

@@ -5,6 +5,7 @@ use crate::allocator::Addresses;
 use crate::consensus::IdSource;
 use crate::control::volume::rebinding;
 use crate::loops::allocator::AllocatorLoop;
+use crate::loops::deployer::Deployer;
 use crate::loops::enforcer::Enforcer;
 use crate::loops::orchestrator::Orchestrator;
 use crate::loops::reaper::Reaper;
@@ -61,6 +62,7 @@ pub(super) struct World {
     scheduler: SchedulerLoop,
     enforcer: Enforcer,
     reaper: Reaper,
+    deployer: Deployer,
     allocator: AllocatorLoop,
     /// The version of the networks that is in force everywhere.
     pub(super) confirmed: Arc<AtomicU64>,
@@ -91,6 +93,7 @@ impl World {
             scheduler: SchedulerLoop::default(),
             enforcer: Enforcer::default(),
             reaper: Reaper::default(),
+            deployer: Deployer::default(),
             hosts: BTreeMap::new(),
             leases: BTreeMap::new(),
             containers: BTreeMap::new(),
@@ -121,6 +124,7 @@ impl World {
             self.scheduler.note(change, &self.state);
             self.enforcer.note(change, &self.state);
             self.reaper.note(change, &self.state);
+            self.deployer.note(change, &self.state);
             self.allocator.note(change, &self.state);
         }
         assert_eq!(check_invariants(&self.state), []);
@@ -137,6 +141,7 @@ impl World {
         self.scheduler.reset(&self.state);
         self.enforcer.reset(&self.state);
         self.reaper.reset(&self.state);
+        self.deployer.reset(&self.state);
     }
 
     /// Lets loops and agents act until nothing changes.
@@ -145,6 +150,8 @@ impl World {
             self.now += Duration::from_nanos(1);
             let moment = Moment { wall: self.wall(), elapsed: self.now };
             let before = self.state.version();
+            let plan = self.deployer.plan(&self.state, moment, &self.ids);
+            self.propose(plan.actions);
             let plan = self.orchestrator.plan(&self.state, moment, &self.ids);
             self.propose(plan.actions);
             let plan = self.scheduler.plan(&self.state, moment, &self.ids);

@@ -1,4 +1,4 @@
-//! Names are unique: services, nodes, networks, secrets and configs in the cluster, volumes on their node.
+//! Names are unique: services, nodes, networks, stacks, secrets and configs in the cluster, volumes on their node.
 
 use crate::store::state::State;
 use std::collections::BTreeMap;
@@ -16,8 +16,9 @@ pub(super) fn check(state: &State) -> Vec<String> {
         state.volumes().map(|volume| ("volume", format!("{} on {}", volume.name, volume.node_id)));
     let networks = state.networks().map(|network| ("network", network.spec.name.clone()));
     let secrets = state.secrets().map(|it| (it.spec.kind.as_str(), it.spec.name.clone()));
+    let stacks = state.stacks().map(|stack| ("stack", stack.name.clone()));
     let mut seen: BTreeMap<_, u32> = BTreeMap::new();
-    for name in services.chain(nodes).chain(volumes).chain(networks).chain(secrets) {
+    for name in services.chain(nodes).chain(volumes).chain(networks).chain(secrets).chain(stacks) {
         *seen.entry(name).or_default() += 1;
     }
     seen.into_iter()

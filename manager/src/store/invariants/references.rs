@@ -1,4 +1,5 @@
-//! A task belongs to an existing service, and its resources are on an existing node. A service's secrets exist.
+//! A task belongs to an existing service, and its resources are on an existing node. A service's secrets exist,
+//! and so do the parts of a stack's versions.
 
 use crate::store::state::State;
 use crate::store::tasks::holds_node;
@@ -17,6 +18,11 @@ pub(super) fn check(state: &State) -> Vec<String> {
     for service in state.services().filter(|service| !service.pending_delete) {
         if let Some(used) = state.missing_secret(&service.spec) {
             broken.push(format!("service `{}` has lost {} `{}`", service.id, used.kind, used.name));
+        }
+    }
+    for stack in state.stacks() {
+        for version in stack.versions().filter(|it| !state.has_parts_of(&stack.name, it)) {
+            broken.push(format!("version {} of stack `{}` lacks parts", version.number, stack.name));
         }
     }
     broken

@@ -7,5 +7,6 @@ mod network;
 mod node;
 mod secret;
 mod service;
+mod stack;
 mod task;
 mod volume;

@@ -11,9 +11,10 @@ use shoal_model::command::{Command, Object, ObjectKey, Outcome, StoreAction};
 use shoal_model::network::{MeshAddress, ServiceVip};
 use shoal_model::node::ManagerStatus;
 use shoal_model::spec::{PortConfig, PublishMode};
+use shoal_model::stack::{Content, DeploymentState, Item, Stack, StackPart, StackVersion};
 use shoal_model::volume::SlotKey;
 use shoal_model::{
-    ContainerId, NetworkId, NodeId, NodeRole, NodeState, NodeStatus, RaftNodeId, ServiceId, TaskId,
+    ContainerId, DeploymentId, Meta, StackId, NetworkId, NodeId, NodeRole, NodeState, NodeStatus, RaftNodeId, ServiceId, TaskId,
     TaskState, Timestamp, Version, VolumeId,
 };
 
@@ -27,7 +28,7 @@ struct Draft {
 }
 
 fn drafts() -> impl Strategy<Value = Vec<Vec<Draft>>> {
-    let draft = (0..32_u8, 0..6_u8, 0..14_u8, prop::bool::weighted(0.1))
+    let draft = (0..36_u8, 0..6_u8, 0..14_u8, prop::bool::weighted(0.1))
         .prop_map(|(kind, a, b, stale)| Draft { kind, a, b, stale });
     prop::collection::vec(prop::collection::vec(draft, 1..4), 1..80)
 }
@@ -69,7 +70,40 @@ fn action(state: &State, draft: &Draft) -> StoreAction {
             slot: SlotKey { service_id: ServiceId::from_bits(1), slot: u64::from(draft.a) },
         },
         19..=30 => network_action(state, draft),
+        32..=35 => stack_action(state, draft),
         _ => StoreAction::SetTaskStatus { task_id, status: Box::new(status(TaskState::Orphaned)) },
+    }
+}
+
+/// Stages a part, commits a version or removes either.
+fn stack_action(state: &State, draft: &Draft) -> StoreAction {
+    let (deployment_id, index) = (DeploymentId::from_bits((draft.a % 2).into()), u32::from(draft.b % 2));
+    let (id, name, meta) = (StackId::from_bits((draft.b % 2).into()), "shop".to_owned(), Meta::default());
+    match draft.kind {
+        32 | 33 => {
+            let item = Item { place: String::new(), content: Content::Disabled(name.clone()) };
+            let part = StackPart { deployment_id, index, meta, stack: name, bytes: 0, item };
+            create(Object::StackPart(Box::new(part)))
+        }
+        34 => {
+            let current = StackVersion {
+                number: 1,
+                deployment_id,
+                created_at: Timestamp(0),
+                author: String::new(),
+                parts: u32::from(draft.a % 3),
+                bytes: 0,
+                restores: None,
+                state: DeploymentState::Preparing,
+            };
+            let stored = state.stack(id).map(|stack| stack.meta);
+            let (meta, (earlier, deployment, due_restarts)) = (stored.unwrap_or(meta), Default::default());
+            let stack = Stack { id, meta, name, current, earlier, deployment, due_restarts };
+            let write = if stored.is_some() { StoreAction::Update } else { StoreAction::Create };
+            write(Object::Stack(Box::new(stack)))
+        }
+        _ if draft.stale => StoreAction::Remove { key: ObjectKey::Stack(id), version: None },
+        _ => StoreAction::Remove { key: ObjectKey::StackPart(deployment_id, index), version: None },
     }
 }
 

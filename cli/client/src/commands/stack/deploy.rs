@@ -1,92 +1,94 @@
-//! `stack deploy`: all that can fail without touching a service comes first.
+//! `stack deploy`: builds the images, and hands the whole stack to the leader in one request.
 
-use super::preview::Preview;
-use super::rollout::Rollout;
-use super::support::Support;
-use super::{files, images, objects, remove, renewal, rights, volumes};
+use super::objects::{self, call};
+use super::{files, images, rights, volumes, watch};
 use crate::args::stack::DeployArgs;
-use crate::client::Client;
-use crate::commands::print;
-use crate::compose::Stack;
+use crate::client::{Client, protocol};
+use crate::commands::{print, registry};
 use crate::error::{CliError, Result};
-use crate::json::fields;
-use crate::spec::parse;
-use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use base64::prelude::{BASE64_URL_SAFE, Engine as _};
+use hyper::Method;
+use shoal_compose::{Condition, Service, Stack};
+use shoal_model::secret::SecretKind;
+use shoal_wire::docker::service as docker;
+use shoal_wire::v1::stack::{
+    Dependency, DependencyCondition, DeployRequest, Deployed, StackNetwork, StackSecret,
+    StackService,
+};
 
 pub(super) async fn deploy(client: &Client, args: &DeployArgs) -> Result<()> {
     objects::check_name(&args.stack)?;
-    let timeout =
-        args.timeout.as_deref().map(|text| parse::duration("--timeout", text)).transpose()?;
-    let (mut stack, foreign_files) = files::stack(&args.files, &args.stack)?;
-    if args.plan {
+    let options = watch::options(&args.wait)?;
+    let (mut stack, file, foreign_files) = files::stack(&args.files, &args.stack)?;
+    if options.plan {
         print(&rights::of_stack(&stack, &foreign_files)?)?;
     }
-    if args.prune && stack.services.is_empty() && stack.disabled.is_empty() {
+    if options.prune && stack.services.is_empty() && stack.disabled.is_empty() {
         return Err(CliError::Refused(format!(
             "the files have no services, so --prune would remove all: if you mean that, use `shoal stack rm {}`",
             stack.name
         )));
     }
-    let all = objects::list(client, "services", json!({})).await?;
-    let present = present(&stack, &all)?;
-    let obsolete: Vec<_> = all
-        .iter()
-        .filter(|it| args.prune && objects::stack_of(it) == stack.name)
-        .filter(|it| {
-            let name = objects::name_of(it);
-            !present.contains_key(name) && !stack.disabled.iter().any(|disabled| disabled == name)
-        })
-        .collect();
-    volumes::warn_of_changes(client, &stack.services, &all).await;
-    let mut services = std::mem::take(&mut stack.services);
-    let mut support = Support::compare(client, &stack).await?;
-    let built = images::build_all(client, args, &services).await?;
-    images::pin_all(client, args.resolve_image, &mut services, &present, &built).await?;
-    renewal::note_restarts(&mut services, &present, &BTreeSet::new());
-    // Services that this deployment does not send keep their versions until a later one sends them.
-    let own = all.iter().filter(|it| objects::stack_of(it) == stack.name);
-    let spared: Vec<_> = own.map(|it| objects::id_of(it).to_owned()).collect();
-    let preview = Preview {
-        client,
-        support: &support,
-        services: &services,
-        present: &present,
-        obsolete: &obsolete,
-        spared: &spared,
+    // Read first, so that a deployment that overtakes this one during its builds is not overwritten.
+    let follows = match watch::status(client, &args.stack).await {
+        Err(CliError::Daemon { status: 404, .. }) => None,
+        status => status?.versions.pop().map(|version| version.deployment_id),
     };
-    if args.plan {
-        return preview.show().await;
-    }
-    let outcome = preview.check().await?;
-    renewal::note_restarts(&mut services, &present, &outcome.renewed);
-
-    support.apply(client, &spared).await?;
-    // First, since a new service may need their ports.
-    for service in obsolete {
-        remove::remove_one(client, "service", service).await?;
-    }
-    let timeout = timeout.map(|ns| Duration::from_nanos(ns.unsigned_abs()));
-    Rollout::new(client, args, &support, &services, &present, &outcome.unchanged).run(timeout).await
+    let present: Vec<docker::Service> = client.get(&["services"]).json().await?;
+    volumes::warn_of_changes(client, &stack.services, &present).await;
+    let built = images::build_all(client, args, &stack.services).await?;
+    images::pin_all(client, args.resolve_image, &mut stack.services, &present, &built).await?;
+    let told = std::mem::take(&mut stack.warnings);
+    let objects = request(stack, args.with_registry_auth)?;
+    let request = DeployRequest { follows: follows.unwrap_or_default(), file, options, ..objects };
+    let answer = call(client, Method::POST, &args.stack, "/deploy").body(&request).json().await;
+    let mut deployed: Deployed = answer.map_err(refusal)?;
+    deployed.warnings.retain(|warning| {
+        let text = warning.split_once(": ").map_or(warning.as_str(), |(_place, text)| text);
+        !told.iter().any(|it| it.ends_with(text))
+    });
+    watch::report(client, &args.stack, deployed, &args.wait).await
 }
 
-/// The services of the files that exist, by name.
-fn present(stack: &Stack, all: &[Value]) -> Result<BTreeMap<String, Value>> {
-    let mut present = BTreeMap::new();
-    for service in &stack.services {
-        let Some(found) = objects::own(all, &service.name, &stack.name, &service.place)? else {
-            continue;
-        };
-        let [old, new] =
-            [&found["Spec"], &service.spec].map(|it| fields(&it["Mode"]).next().map(|it| it.0));
-        if old != new {
-            let (place, name) = (&service.place, &service.name);
-            return Err(CliError::Refused(format!(
-                "{place}: the mode of a service can't change: remove it first with `shoal svc rm {name}`"
-            )));
+fn refusal(error: CliError) -> CliError {
+    match error {
+        CliError::Daemon { status: 400 | 404 | 409, message, .. } => {
+            CliError::Refused(format!("{message}\nNothing was changed."))
         }
-        present.insert(service.name.clone(), found.clone());
+        other => other,
     }
-    Ok(present)
+}
+
+fn request(stack: Stack, with_registry_auth: bool) -> Result<DeployRequest> {
+    let mut request = DeployRequest { disabled: stack.disabled, ..DeployRequest::default() };
+    for it in stack.networks {
+        request.networks.push(StackNetwork { name: it.name, place: it.place, spec: it.spec });
+    }
+    for it in stack.secrets {
+        let is_config = it.kind == SecretKind::Config;
+        let list = if is_config { &mut request.configs } else { &mut request.secrets };
+        list.push(StackSecret { name: it.name, place: it.place, spec: it.spec });
+    }
+    for it in stack.services {
+        let auth = with_registry_auth.then(|| registry::credentials(it.image())).transpose()?;
+        let auth = auth.flatten().map(|auth| serde_json::to_vec(&auth)).transpose();
+        let registry_auth = auth.map_err(protocol)?.map(|json| BASE64_URL_SAFE.encode(json));
+        request.services.push(StackService { registry_auth, ..service(it) });
+    }
+    Ok(request)
+}
+
+fn service(service: Service) -> StackService {
+    let depends_on = service.dependencies.into_iter().map(|it| Dependency {
+        service: it.service,
+        condition: match it.condition {
+            Condition::Started => DependencyCondition::Started,
+            Condition::Healthy => DependencyCondition::Healthy,
+            Condition::Completed => DependencyCondition::Completed,
+        },
+        optional: !it.required,
+        restart: it.restart,
+    });
+    let (place, spec) = (service.place, service.spec);
+    StackService { place, spec, depends_on: depends_on.collect(), registry_auth: None }
 }

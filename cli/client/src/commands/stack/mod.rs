@@ -1,20 +1,21 @@
-//! `shoal stack …`. A stack is the objects that carry its name in Docker's label: the cluster knows nothing else of it.
+//! `shoal stack …`. A stack is the objects that carry its name in Docker's label. The leader deploys it
+//! and keeps its versions.
 
 mod board;
 mod deploy;
 mod files;
 mod images;
 mod objects;
-mod preview;
 mod remove;
-mod renewal;
 mod rights;
-mod rollout;
-mod support;
+mod versions;
 mod volumes;
+mod watch;
 
 pub(super) use files::config;
 
+use crate::args::container::LogFlags;
+use crate::args::service::LogsArgs;
 use crate::args::stack::StackCommand;
 use crate::client::Client;
 use crate::commands::{for_each, print, service, tasks};
@@ -23,6 +24,7 @@ use crate::error::{CliError, Result};
 use crate::render::human;
 use crate::render::list::{self, ListStyle};
 use serde_json::json;
+use shoal_wire::docker::service::Service;
 use std::collections::BTreeMap;
 
 pub(super) async fn dispatch(client: &Client, command: StackCommand) -> Result<()> {
@@ -44,11 +46,48 @@ pub(super) async fn dispatch(client: &Client, command: StackCommand) -> Result<(
             list.filters.push(format!("label={}", objects::label(&stack)));
             service::ls(client, list).await
         }
+        StackCommand::Logs { logs: flags, stack } => {
+            super::until_interrupted(logs(client, &stack, &flags)).await
+        }
+        StackCommand::History { show: Some(version), stack, .. } => {
+            print(&versions::text(client, &stack, version).await?)
+        }
+        StackCommand::History { format, stack, .. } => {
+            versions::history(client, &stack, format.as_deref()).await
+        }
+        StackCommand::Diff { stack, from, to } => versions::diff(client, &stack, from, to).await,
+        StackCommand::Rollback { to, wait, stack } => {
+            versions::roll_back(client, &stack, to, &wait).await
+        }
+        StackCommand::Wait { quiet, stack } => versions::wait(client, &stack, quiet).await,
         StackCommand::Rm { detach, stacks } => {
             let detach = objects::detaches(detach);
             for_each(&stacks, async |stack| remove::remove(client, stack, detach).await).await
         }
     }
+}
+
+async fn logs(client: &Client, stack: &str, flags: &LogFlags) -> Result<()> {
+    objects::check_name(stack)?;
+    let mut services: Vec<Service> = client.get(&["services"]).json().await?;
+    services.retain(|it| it.spec.labels.get(LABEL_STACK).is_some_and(|name| name == stack));
+    if services.is_empty() {
+        return Err(CliError::Refused(format!("nothing found in stack: {stack}")));
+    }
+    let streams = services.into_iter().map(|service| {
+        let args = LogsArgs {
+            logs: flags.clone(),
+            details: false,
+            no_task_ids: true,
+            // The output of a terminal can't be split into the lines of tasks.
+            raw: service.spec.task_template.container_spec.is_some_and(|it| it.tty),
+            no_trunc: false,
+            no_resolve: false,
+            service: service.id,
+        };
+        service::logs(client, args)
+    });
+    futures_util::future::try_join_all(streams).await.map(drop)
 }
 
 async fn ls(client: &Client, format: Option<&str>) -> Result<()> {

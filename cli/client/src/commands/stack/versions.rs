@@ -1,0 +1,100 @@
+//! `stack history`, `stack diff`, `stack rollback` and `stack wait`.
+
+use super::objects::call;
+use super::watch;
+use crate::args::stack::WaitFlags;
+use crate::client::Client;
+use crate::commands::print;
+use crate::error::Result;
+use crate::local_time;
+use crate::render::list::{self, ListStyle};
+use crate::render::plan::printable;
+use hyper::Method;
+use serde::Serialize;
+use shoal_model::Timestamp;
+use shoal_wire::v1::stack::{ContentQuery, Deployed, RollbackRequest, StackContent};
+use similar::TextDiff;
+use std::time::Duration;
+
+/// After this long, a comparison settles for a longer diff than the shortest.
+const DIFF_TIME_MAX: Duration = Duration::from_secs(2);
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Row {
+    version: u64,
+    created_at: Option<String>,
+    author: String,
+    state: &'static str,
+    note: String,
+}
+
+pub(super) async fn history(client: &Client, stack: &str, format: Option<&str>) -> Result<()> {
+    let rows = watch::status(client, stack).await?.versions.into_iter().map(|it| Row {
+        version: it.version,
+        created_at: Timestamp::from_rfc3339(&it.created_at).map(|at| local_time::rfc3339(at, false)),
+        author: it.author.unwrap_or_default(),
+        state: it.state.as_str(),
+        note: it.restores.map(|number| format!("rollback to {number}")).unwrap_or_default(),
+    });
+    let columns = [
+        ("VERSION", "Version"),
+        ("CREATED AT", "CreatedAt"),
+        ("AUTHOR", "Author"),
+        ("STATE", "State"),
+        ("NOTE", "Note"),
+    ];
+    let rows = list::rows(rows.filter_map(|row| serde_json::to_value(row).ok()));
+    print(&list::render(&rows, &columns, &[], &ListStyle { format, quiet: None })?)
+}
+
+/// The resolved file, and below it as comments what the file does not say: the digests, and the versions of data.
+pub(super) async fn text(client: &Client, stack: &str, version: u64) -> Result<String> {
+    let asked = call(client, Method::GET, stack, "/content").query(&ContentQuery { version });
+    let StackContent { file, images, secrets, configs } = asked.json().await?;
+    let images = images.iter().map(|(name, image)| format!("# image of {name}: {image}"));
+    let files = [("secret", secrets), ("config", configs)].into_iter().flat_map(|(kind, all)| {
+        all.into_iter().map(move |(name, version)| match version {
+            Some(number) => format!("# {kind} {name}: version {number}"),
+            None => format!("# {kind} {name}: not written"),
+        })
+    });
+    let lines = file.lines().map(str::to_owned).chain(images).chain(files);
+    Ok(lines.map(|line| printable(&line) + "\n").collect())
+}
+
+pub(super) async fn diff(
+    client: &Client,
+    stack: &str,
+    from: Option<u64>,
+    to: Option<u64>,
+) -> Result<()> {
+    let versions = watch::status(client, stack).await?.versions;
+    let mut numbers = versions.iter().map(|it| it.version);
+    let to = to.or_else(|| numbers.clone().next_back()).unwrap_or_default();
+    let from = from.or_else(|| numbers.rfind(|number| *number < to)).unwrap_or(to);
+    let (old, new) = (text(client, stack, from).await?, text(client, stack, to).await?);
+    let diff = TextDiff::configure().timeout(DIFF_TIME_MAX).diff_lines(old.as_str(), new.as_str());
+    let (from, to) = (format!("{stack} version {from}"), format!("{stack} version {to}"));
+    print(&diff.unified_diff().header(&from, &to).to_string())
+}
+
+pub(super) async fn roll_back(
+    client: &Client,
+    stack: &str,
+    to: Option<u64>,
+    flags: &WaitFlags,
+) -> Result<()> {
+    let request = RollbackRequest { to, options: watch::options(flags)? };
+    let deployed: Deployed = call(client, Method::POST, stack, "/rollback").body(&request).json().await?;
+    if let Some(number) = deployed.restores.filter(|_| !flags.plan) {
+        print(&format!("Rolling back stack {stack} to version {number}\n"))?;
+    }
+    watch::report(client, stack, deployed, flags).await
+}
+
+pub(super) async fn wait(client: &Client, stack: &str, quiet: bool) -> Result<()> {
+    let status = crate::commands::converge::patiently(|| watch::status(client, stack)).await?;
+    let id = status.versions.last().map(|it| it.deployment_id.as_str()).unwrap_or_default();
+    watch::follow(client, stack, id, false, quiet).await
+}

@@ -1,0 +1,197 @@
+//! Shows a deployment while the leader carries it out. Nothing here affects it.
+
+use super::board::Board;
+use super::objects::{call, warn};
+use crate::args::stack::WaitFlags;
+use crate::client::Client;
+use crate::commands::converge::{self, Changes, LOOK_AGAIN};
+use crate::commands::reasons::Reasons;
+use crate::commands::{plan, print, spread};
+use crate::error::{CliError, Result};
+use crate::render::list;
+use crate::spec::parse;
+use hyper::Method;
+use shoal_wire::v1::plan::Plan;
+use shoal_wire::v1::stack::{
+    ChangeAction, DeployOptions, Deployed, DeploymentState, ObjectChange, ServiceStatus,
+    StackStatus, Stage,
+};
+use std::collections::BTreeMap;
+
+pub(super) fn options(flags: &WaitFlags) -> Result<DeployOptions> {
+    let timeout = flags.timeout.as_deref().map(|text| parse::duration("--timeout", text));
+    Ok(DeployOptions {
+        plan: flags.plan,
+        prune: flags.prune,
+        eager: super::objects::detaches(flags.detach),
+        timeout_ms: timeout.transpose()?.map(|ns| ns.unsigned_abs() / 1_000_000),
+    })
+}
+
+pub(super) async fn status(client: &Client, stack: &str) -> Result<StackStatus> {
+    call(client, Method::GET, stack, "").json().await
+}
+
+/// Prints the leader's answer to a deployment or a rollback, and then watches it unless it was only planned.
+pub(super) async fn report(
+    client: &Client,
+    stack: &str,
+    deployed: Deployed,
+    flags: &WaitFlags,
+) -> Result<()> {
+    deployed.warnings.iter().for_each(warn);
+    print(&deployed.changes.iter().map(|it| describe(it, flags.plan)).collect::<String>())?;
+    if flags.plan {
+        return plan::report(&Plan { services: deployed.services, warnings: Vec::new() });
+    }
+    let detach = super::objects::detaches(flags.detach);
+    follow(client, stack, &deployed.deployment_id, detach, flags.quiet).await
+}
+
+fn describe(change: &ObjectChange, is_plan: bool) -> String {
+    let ObjectChange { kind, name, action, in_place, signal } = change;
+    let what = match (action, signal) {
+        (ChangeAction::Create, _) if !is_plan => return format!("Creating {kind} {name}\n"),
+        _ if !is_plan => return format!("Updating {kind} {name}\n"),
+        (ChangeAction::Create, _) => "create",
+        (ChangeAction::NewLabels, _) => "new labels",
+        (ChangeAction::NewVersion, Some(signal)) => {
+            &format!("new version, replaced in running tasks, which get the signal {signal}")
+        }
+        (ChangeAction::NewVersion, None) if *in_place => "new version, replaced in running tasks",
+        (ChangeAction::NewVersion, None) => "new version",
+    };
+    format!("{kind} {name}: {what}\n")
+}
+
+/// Waits until the deployment has ended. With `detach`, only until the leader has done all that needs no waiting.
+pub(super) async fn follow(
+    client: &Client,
+    stack: &str,
+    deployment_id: &str,
+    detach: bool,
+    quiet: bool,
+) -> Result<()> {
+    let board = Board::new(quiet || detach);
+    let (seen, pruned) = Default::default();
+    let mut watcher = Watcher { client, stack, detach, quiet, board, seen, pruned };
+    converge::until_interrupted(watcher.run(deployment_id), &format!("stack wait {stack}")).await
+}
+
+struct Watcher<'a> {
+    client: &'a Client,
+    stack: &'a str,
+    detach: bool,
+    quiet: bool,
+    board: Board,
+    /// The released services by name, each with its last stage and what was said about it.
+    seen: BTreeMap<String, (Stage, Reasons)>,
+    /// How many of the pruned objects were printed.
+    pruned: usize,
+}
+
+impl Watcher<'_> {
+    async fn run(&mut self, deployment_id: &str) -> Result<()> {
+        let mut changes = Changes::open(self.client, "").await;
+        loop {
+            let status = match converge::patiently(|| status(self.client, self.stack)).await {
+                Err(CliError::Daemon { status: 404, .. }) => return Err(self.lost("it was removed")),
+                status => status?,
+            };
+            let current = status.versions.last().cloned().unwrap_or_default();
+            if current.deployment_id != deployment_id {
+                let own = status.versions.iter().find(|it| it.deployment_id == deployment_id);
+                if own.is_some_and(|own| own.state == DeploymentState::Completed) {
+                    return Ok(());
+                }
+                let why = format!("another deployment has taken over, with version {}", current.version);
+                return Err(self.lost(&why));
+            }
+            self.show(&status).await?;
+            let waiting = || status.services.iter().filter(|it| it.stage == Stage::Waiting);
+            match current.state {
+                DeploymentState::Preparing => {}
+                DeploymentState::Releasing if !self.detach => {}
+                DeploymentState::Releasing if !is_held_up(&status) => {}
+                _ => {
+                    self.board.clear();
+                    for it in waiting().filter(|_| self.detach && !self.quiet) {
+                        eprintln!("Service {} is {}; the cluster goes on", it.name, it.status);
+                    }
+                    return self.verdict(&status);
+                }
+            }
+            changes.after_a_pause(if self.detach { converge::SOON } else { LOOK_AGAIN }).await;
+        }
+    }
+
+    fn lost(&mut self, why: &str) -> CliError {
+        self.board.clear();
+        CliError::NotConverged(format!("stack {}: {why}", self.stack))
+    }
+
+    fn verdict(&self, status: &StackStatus) -> Result<()> {
+        let failed = status.services.iter().filter(|it| matches!(it.stage, Stage::Failed | Stage::Skipped));
+        let failed = failed.map(|it| format!("service {}: {}", it.name, it.status));
+        let errors: Vec<_> = status.error.iter().cloned().chain(failed).collect();
+        if !errors.is_empty() {
+            return Err(CliError::NotConverged(errors.join("\n")));
+        }
+        if !self.detach && !self.quiet {
+            eprintln!("verify: Stack {} converged", self.stack);
+        }
+        Ok(())
+    }
+
+    async fn show(&mut self, status: &StackStatus) -> Result<()> {
+        let released = |it: &&ServiceStatus| !matches!(it.stage, Stage::Waiting | Stage::Skipped);
+        for service in status.services.iter().filter(released) {
+            self.show_service(service).await?;
+        }
+        for object in status.pruned.iter().skip(self.pruned) {
+            self.board.clear();
+            print(&format!("Removing {object}\n"))?;
+        }
+        self.pruned = status.pruned.len();
+        // Services that are still on their way come first: the terminal may have no room for all.
+        let mut rows: Vec<_> = status.services.iter().filter(|_| self.board.is_live).collect();
+        rows.sort_by_key(|service| service.stage == Stage::Converged);
+        let rows = rows.iter().map(|it| vec![it.name.clone(), it.status.replace(char::is_control, " ")]);
+        self.board.draw(&list::aligned(rows.collect(), 0));
+        Ok(())
+    }
+
+    async fn show_service(&mut self, service: &ServiceStatus) -> Result<()> {
+        let (name, id) = (&service.name, service.id.as_deref().unwrap_or_default());
+        if !self.seen.contains_key(name) {
+            self.board.clear();
+            let update = service.existed.then(|| format!("Updating service {name} (id: {id})\n"));
+            print(&update.unwrap_or_else(|| format!("Creating service {name}\n")))?;
+        }
+        let first = || (Stage::Released, Reasons::new());
+        let (stage, reasons) = self.seen.entry(name.clone()).or_insert_with(first);
+        if self.detach || std::mem::replace(stage, service.stage) != Stage::Released {
+            return Ok(());
+        }
+        if let Some(progress) = service.progress.as_ref().filter(|_| !self.quiet) {
+            let news = reasons.news(self.client, id, progress).await;
+            if !news.is_empty() {
+                self.board.clear();
+                eprint!("{news}");
+            }
+        }
+        if service.stage == Stage::Converged {
+            let is_silent = self.quiet || self.board.is_live;
+            spread::await_second_copy(self.client, name, is_silent).await;
+            if !is_silent {
+                eprintln!("verify: Service {name} converged");
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether every service that is not released yet waits for another one.
+fn is_held_up(status: &StackStatus) -> bool {
+    status.services.iter().all(|it| it.stage != Stage::Waiting || !it.waits_for.is_empty())
+}

@@ -1,0 +1,54 @@
+//! How far a service has come. The leader computes it, so every client shows the same.
+
+use super::endpoint::{Endpoint, Method};
+use crate::define::{objects, words};
+
+pub const PROGRESS: Endpoint<Progress> = Endpoint::new(
+    Method::Get,
+    "/services/{name}/progress",
+    "Tells how far a service's tasks match its spec.",
+);
+
+words! {
+    /// `settling` means that all tasks are ready, but not yet for a second. `paused` is about the update, and `failed`
+    /// about tasks that are not started again.
+    pub enum Phase {
+        Converging = "converging",
+        Settling = "settling",
+        Converged = "converged",
+        Paused = "paused",
+        Failed = "failed",
+    }
+}
+
+objects! {
+    /// How far the tasks of a service match its spec.
+    pub struct Progress {
+        phase: Phase,
+        /// Why it has paused or failed; otherwise empty.
+        reason: String,
+        desired_tasks: u64,
+        /// Tasks that serve, or those of a job that have completed.
+        ready_tasks: u64,
+        /// Such as `2 out of 3 tasks  [2 running, 1 starting]`.
+        summary: String,
+        /// Why the last update was rolled back, once that rollback has ended.
+        rolled_back: Option<String>,
+        last_failure: Option<TaskFailure>,
+    }
+
+    /// The most recent failure among the tasks of a service.
+    pub struct TaskFailure {
+        /// The id under which `GET /tasks/{id}/logs` has the log of the failed container.
+        #[serde(rename = "TaskID")]
+        task_id: String,
+        /// Such as `web.3`.
+        name: String,
+        error: String,
+        at: String,
+        /// Whether it happened after the last change of the service.
+        recent: bool,
+        /// Whether the task has a terminal, so that its log has no frames.
+        tty: bool,
+    }
+}

@@ -1,0 +1,230 @@
+//! Stacks: deployments that the leader carries out, and the versions that it keeps.
+
+use super::endpoint::{DockerObject, Endpoint, Method};
+use super::plan::ServicePlan;
+use super::progress::Progress;
+use crate::define::{objects, words};
+use crate::docker::network::NetworkCreate;
+use crate::docker::secret::SecretSpec;
+use crate::docker::service::ServiceSpec;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Maximum bytes of the body of [`DEPLOY`].
+pub const DEPLOY_BYTES_MAX: usize = 128 << 20;
+
+pub const DEPLOY: Endpoint<Deployed, (), DeployRequest> = Endpoint::new(
+    Method::Post,
+    "/stacks/{name}/deploy",
+    "Commits a version of a stack, all of it or nothing. The leader then carries it out.",
+);
+pub const ROLL_BACK: Endpoint<Deployed, (), RollbackRequest> = Endpoint::new(
+    Method::Post,
+    "/stacks/{name}/rollback",
+    "Deploys an earlier version of a stack again.",
+);
+pub const STATUS: Endpoint<StackStatus> = Endpoint::new(
+    Method::Get,
+    "/stacks/{name}",
+    "Lists the kept versions of a stack, and tells how far the newest has come.",
+);
+pub const CONTENT: Endpoint<StackContent, ContentQuery> = Endpoint::new(
+    Method::Get,
+    "/stacks/{name}/content",
+    "Returns the resolved file of a version, with its images and the versions of its secrets.",
+);
+pub const FORGET: Endpoint = Endpoint::new(
+    Method::Delete,
+    "/stacks/{name}",
+    "Stops a stack's deployment and forgets its versions. Its services and other objects stay.",
+);
+
+words! {
+    pub enum DependencyCondition {
+        Started = "service_started",
+        Healthy = "service_healthy",
+        Completed = "service_completed_successfully",
+    }
+
+    /// `superseded` means that another deployment took over before this one ended.
+    pub enum DeploymentState {
+        Preparing = "preparing",
+        Releasing = "releasing",
+        Completed = "completed",
+        Failed = "failed",
+        Superseded = "superseded",
+    }
+
+    /// A service that is `waiting` or `skipped` has its old spec. In the other stages it has the new one.
+    pub enum Stage {
+        Waiting = "waiting",
+        Released = "released",
+        Converged = "converged",
+        Failed = "failed",
+        Skipped = "skipped",
+    }
+
+    pub enum ChangeAction { Create = "create", NewVersion = "new_version", NewLabels = "new_labels" }
+}
+
+objects! {
+    /// One version of a stack. Every object that is not external needs the label `com.docker.stack.namespace`.
+    pub struct DeployRequest {
+        /// The stack's newest `DeploymentID` when the caller began, or empty if it had none. If another deployment was
+        /// committed since, this one is refused with status 409.
+        follows: String,
+        /// The resolved Compose file without the data of secrets. It is kept, and not interpreted.
+        file: String,
+        networks: Vec<StackNetwork>,
+        secrets: Vec<StackSecret>,
+        configs: Vec<StackSecret>,
+        /// Each must come after those that it depends on.
+        services: Vec<StackService>,
+        /// The names of services that pruning leaves alone.
+        disabled: Vec<String>,
+        options: DeployOptions,
+    }
+
+    /// A return to an earlier version.
+    pub struct RollbackRequest {
+        /// The default is the last earlier version that completed.
+        to: Option<u64>,
+        options: DeployOptions,
+    }
+
+    /// How a version is deployed.
+    pub struct DeployOptions {
+        /// Only predict the effect.
+        plan: bool,
+        /// Remove the services, secrets and configs that the version no longer has.
+        prune: bool,
+        /// `service_started` holds as soon as the other service has its new spec.
+        eager: bool,
+        /// The deployment fails if it has not ended after this long.
+        timeout_ms: Option<u64>,
+    }
+
+    /// A network that services of the stack use.
+    pub struct StackNetwork {
+        name: String,
+        /// Such as `compose.yaml:7`. It begins the errors and warnings about the object.
+        place: String,
+        /// Null for an external one.
+        #[schemars(with = "Option<DockerObject>")]
+        spec: Option<NetworkCreate>,
+    }
+
+    /// A secret or a config of the stack.
+    pub struct StackSecret {
+        name: String,
+        place: String,
+        /// Null for an external one.
+        #[schemars(with = "Option<DockerObject>")]
+        spec: Option<SecretSpec>,
+    }
+
+    /// A service of the stack.
+    pub struct StackService {
+        place: String,
+        /// It names networks, secrets and configs by name.
+        #[schemars(with = "DockerObject")]
+        spec: ServiceSpec,
+        depends_on: Vec<Dependency>,
+        /// As the header `X-Registry-Auth`. Without it, the service keeps the credentials that it has.
+        registry_auth: Option<String>,
+    }
+
+    /// An entry of `depends_on`.
+    pub struct Dependency {
+        service: String,
+        condition: DependencyCondition,
+        /// Whether the dependent service is released even if this one fails.
+        optional: bool,
+        /// Whether the dependent service gets new tasks when this one does.
+        restart: bool,
+    }
+
+    /// A version that was committed, or its plan.
+    pub struct Deployed {
+        version: u64,
+        #[serde(rename = "DeploymentID")]
+        deployment_id: String,
+        /// The version that this is a rollback to.
+        restores: Option<u64>,
+        /// Among them are the secrets that a rollback can't restore.
+        warnings: Vec<String>,
+        changes: Vec<ObjectChange>,
+        /// Only for a plan.
+        services: Vec<ServicePlan>,
+    }
+
+    /// A write to a network, secret or config.
+    pub struct ObjectChange {
+        /// `network`, `secret` or `config`.
+        kind: String,
+        name: String,
+        action: ChangeAction,
+        /// Whether a new version replaces the file in running tasks, and the signal that they then get.
+        in_place: bool,
+        signal: Option<String>,
+    }
+
+    /// The versions of a stack, and the progress of the newest.
+    pub struct StackStatus {
+        /// Oldest first. The last is the current one.
+        versions: Vec<StackVersion>,
+        services: Vec<ServiceStatus>,
+        /// What was pruned so far, such as `service shop_old`.
+        pruned: Vec<String>,
+        /// Why a network, secret or config could not be written.
+        error: Option<String>,
+    }
+
+    /// One version of a stack.
+    pub struct StackVersion {
+        /// Counts from 1. Deploying the same content again keeps the number, and changes `DeploymentID`.
+        version: u64,
+        #[serde(rename = "DeploymentID")]
+        deployment_id: String,
+        created_at: String,
+        /// Who deployed it, as `USER@NODE`.
+        author: Option<String>,
+        state: DeploymentState,
+        /// The version that it is a rollback to.
+        restores: Option<u64>,
+    }
+
+    /// One service in a deployment.
+    pub struct ServiceStatus {
+        name: String,
+        /// Null until the service exists.
+        #[serde(rename = "ID")]
+        id: Option<String>,
+        /// Whether the service existed before this deployment.
+        existed: bool,
+        stage: Stage,
+        /// One line, such as `waiting for shop_db`, or why it failed or was skipped.
+        status: String,
+        /// The services that it waits for.
+        waits_for: Vec<String>,
+        /// Only in the stages `released` and `failed`.
+        progress: Option<Progress>,
+    }
+
+    /// What a version declares.
+    pub struct StackContent {
+        file: String,
+        /// The image of each service, with its digest if it was pinned.
+        images: BTreeMap<String, String>,
+        /// The version of the data of each secret. Null if the deployment ended before it was written.
+        secrets: BTreeMap<String, Option<u64>>,
+        configs: BTreeMap<String, Option<u64>>,
+    }
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct ContentQuery {
+    pub version: u64,
+}

@@ -1,0 +1,261 @@
+//! Stacks: stage the pieces of a version, commit it, roll back, read, forget.
+
+use super::error::{Effect, Failure, rpc_error};
+use super::handler::{Call, Handler};
+use super::{plan, service};
+use crate::context::Context;
+use crate::deployment::commit::{next_stack, trial};
+use crate::deployment::order::Order;
+use crate::deployment::steps::Steps;
+use crate::loops::deployer::EXPIRY;
+use crate::loops::forecast::Forecast;
+use crate::progress;
+use crate::store::State;
+use shoal_model::command::{Object, StoreAction};
+use shoal_model::control::request::{
+    DeployStack, GetProgress, GetStack, GetStackVersion, RemoveStack, RollBackStack, StageStack,
+};
+use shoal_model::control::{Deployed, ServiceProgress, StackView};
+use shoal_model::object::StoreObject as _;
+use shoal_model::rpc::ErrorCode;
+use shoal_model::stack::{
+    self, Content, DeploymentState, Item, STACK_BYTES_MAX, SecretData, Stack, StackPart,
+    StackVersion,
+};
+use shoal_model::{DeploymentId, Meta};
+use std::sync::Arc;
+
+/// Bounds on the parts of all stacks together that are not committed.
+const STAGED_BYTES_MAX: u64 = 2 * STACK_BYTES_MAX;
+const STAGED_PARTS_MAX: usize = 50_000;
+
+const NAME_BYTES_MAX: usize = 63;
+
+impl Handler for GetProgress {
+    async fn handle(self, call: Call<'_>) -> Result<ServiceProgress, Failure> {
+        let service = service::live_service(call.state, self.0)?;
+        Ok(progress::of(call.state, service, call.context.clock.now()))
+    }
+}
+
+impl Handler for GetStack {
+    async fn handle(self, call: Call<'_>) -> Result<StackView, Failure> {
+        let stack = find(call.state, &self.0)?;
+        Ok(StackView {
+            versions: stack.versions().cloned().collect(),
+            members: Order::new(call.state, stack, call.context.clock.now()).views(stack),
+            pruned: stack.deployment.pruned.clone(),
+            error: stack.deployment.error.clone(),
+        })
+    }
+}
+
+impl Handler for GetStackVersion {
+    async fn handle(self, call: Call<'_>) -> Result<Vec<Item>, Failure> {
+        let version = numbered(find(call.state, &self.name)?, self.number)?;
+        let mut items = items_of(call.state, version.deployment_id);
+        items.iter_mut().for_each(Item::forget_secret_data);
+        Ok(items)
+    }
+}
+
+impl Handler for StageStack {
+    async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+        let Self { name, id, first, items } = self;
+        check_name(&name)?;
+        let decide = |state: &State| {
+            if state.stack_part(id, first).is_some() {
+                return Ok((Vec::new(), ()));
+            }
+            let staged = state.stack_parts().filter(|part| state.version_of(part).is_none());
+            let sizes: Vec<_> = staged.map(|it| it.bytes).chain(items.iter().map(Item::bytes)).collect();
+            if sizes.len() > STAGED_PARTS_MAX || sizes.iter().sum::<u64>() > STAGED_BYTES_MAX {
+                let text = format!(
+                    "too many large stacks are being sent: try again; abandoned ones expire after {} minutes",
+                    EXPIRY.as_secs() / 60
+                );
+                return Err(Failure::new(ErrorCode::ResourceExhausted, text));
+            }
+            Ok((creations(&name, id, first, &items), ()))
+        };
+        call.context.propose_decided(call.state, decide).await
+    }
+}
+
+impl Handler for DeployStack {
+    async fn handle(self, call: Call<'_>) -> Result<Deployed, Failure> {
+        if let Some(deployed) = committed(call.state, &self.name, self.id) {
+            return Ok(deployed);
+        }
+        let before = call.state.stack_by_name(&self.name).into_iter().flat_map(Stack::versions);
+        let ids: Vec<_> = before.map(|version| version.deployment_id).chain([self.id]).collect();
+        let outcome = deploy(Arc::new(self), call).await;
+        // Another attempt needs the staged parts.
+        if !outcome.as_ref().is_err_and(|failure| failure.effect != Effect::None) {
+            discard(call.context, &ids).await;
+        }
+        outcome
+    }
+}
+
+impl Handler for RollBackStack {
+    /// Deploys the content of an earlier version as a new one.
+    async fn handle(self, call: Call<'_>) -> Result<Deployed, Failure> {
+        let Self { name, id, to, options, plan } = self;
+        if let Some(deployed) = committed(call.state, &name, id) {
+            return Ok(deployed);
+        }
+        let stack = find(call.state, &name)?;
+        let target = to.map_or_else(|| last_good(stack), |number| numbered(stack, number))?;
+        let mut items = items_of(call.state, target.deployment_id);
+        items.iter_mut().for_each(|item| restore_data(call.state, item));
+        let (mut staged, (pieces, items)) = (0, stack::pieces(items));
+        for items in pieces {
+            let first = staged;
+            staged += u32::try_from(items.len()).unwrap_or(0);
+            StageStack { name: name.clone(), id, first, items }.handle(call).await?;
+        }
+        let (follows, restores) = (Some(stack.current.deployment_id), Some(target.number));
+        let request = DeployStack { name, id, follows, staged, items, options, restores, plan };
+        let state = call.context.fresh_view().await?;
+        request.handle(Call { state: &state, ..call }).await
+    }
+}
+
+impl Handler for RemoveStack {
+    async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+        let decide = |state: &State| {
+            let stack = state.stack_by_name(&self.0);
+            let removal = stack.map(|it| StoreAction::Remove { key: it.key(), version: None });
+            let ids = stack.into_iter().flat_map(Stack::versions).map(|it| it.deployment_id);
+            Ok((Vec::from_iter(removal), Vec::from_iter(ids)))
+        };
+        let ids = call.context.propose_decided(call.state, decide).await?;
+        discard(call.context, &ids).await;
+        Ok(())
+    }
+}
+
+async fn deploy(request: Arc<DeployStack>, call: Call<'_>) -> Result<Deployed, Failure> {
+    check_name(&request.name)?;
+    let author = String::new();
+    let (context, state, tried) = (call.context.clone(), call.state.clone(), Arc::clone(&request));
+    let cancel = context.cancel.child_token();
+    let _cancel_on_drop = cancel.clone().drop_guard();
+    // The threads of this runtime also answer heartbeats.
+    let outcome = shoal_spawn::spawn_blocking(move || {
+        let steps = steps(&context, &state, &tried)?;
+        let mut copy = Forecast::new(state.clone(), steps.now, Arc::clone(&context.ids));
+        let mut deployed = trial(&mut copy, &steps, next_stack(&state, &steps, &tried, "")?)?;
+        if tried.plan {
+            deployed.plans = plan::outcome(&state, copy, &plan::time_limit(&cancel))?;
+        }
+        Ok::<_, Failure>(deployed)
+    });
+    let deployed =
+        outcome.await.map_err(|err| Failure::from(rpc_error(ErrorCode::Internal, &err)))??;
+    if request.plan {
+        return Ok(deployed);
+    }
+    let decide = |state: &State| {
+        let stack = next_stack(state, &steps(call.context, state, &request)?, &request, &author)?;
+        let number = stack.current.number;
+        let write = if request.follows.is_some() { StoreAction::Update } else { StoreAction::Create };
+        let mut actions = creations(&request.name, request.id, request.staged, &request.items);
+        actions.push(write(Object::Stack(Box::new(stack))));
+        Ok((actions, number))
+    };
+    Ok(Deployed { number: call.context.propose_decided(call.state, decide).await?, ..deployed })
+}
+
+fn steps<'a>(
+    context: &'a Context,
+    state: &'a State,
+    request: &'a DeployStack,
+) -> Result<Steps<'a>, Failure> {
+    let mut items: Vec<_> = state.parts_of(request.id).map(|part| &part.item).collect();
+    if u32::try_from(items.len()) != Ok(request.staged) {
+        return Err(Failure::precondition("pieces of the stack have expired: deploy again"));
+    }
+    items.extend(&request.items);
+    let (is_rollback, now) = (request.restores.is_some(), context.clock.now());
+    Ok(Steps { name: &request.name, items, is_rollback, now, ids: &*context.ids })
+}
+
+/// The answer to a repeated request whose first attempt has taken effect.
+fn committed(state: &State, name: &str, id: DeploymentId) -> Option<Deployed> {
+    let version = state.stack_by_name(name)?.versions().find(|it| it.deployment_id == id)?;
+    Some(Deployed { number: version.number, restores: version.restores, ..Deployed::default() })
+}
+
+fn creations(name: &str, id: DeploymentId, first: u32, items: &[Item]) -> Vec<StoreAction> {
+    let parts = (first..=u32::MAX).zip(items).map(|(index, item)| StackPart {
+        deployment_id: id,
+        index,
+        meta: Meta::default(),
+        stack: name.to_owned(),
+        bytes: item.bytes(),
+        item: item.clone(),
+    });
+    parts.map(|part| StoreAction::Create(Object::StackPart(Box::new(part)))).collect()
+}
+
+/// Deletes the parts of these deployments that no stack names. If that fails, they expire.
+async fn discard(context: &Context, ids: &[DeploymentId]) {
+    let state = context.store.view();
+    let parts = ids.iter().flat_map(|id| state.parts_of(*id));
+    let unused = parts.filter(|part| state.version_of(part).is_none());
+    let removals: Vec<_> =
+        unused.map(|part| StoreAction::Remove { key: part.key(), version: None }).collect();
+    if let Err(failure) = context.propose_chunks(removals).await {
+        tracing::debug!(err = %failure.error, "unused parts of a stack are left to expire");
+    }
+}
+
+/// Gives a secret of an old version its data back, if the cluster still has that revision.
+fn restore_data(state: &State, item: &mut Item) {
+    let Content::Secret(secret) = &mut item.content else { return };
+    let SecretData::Written { id, revision } = secret.data else { return };
+    let kept = state.secret(id).map(|it| it.revision(revision)).filter(|it| it.number == revision);
+    secret.data = kept.map_or(SecretData::Unknown, |kept| SecretData::New(kept.data.clone()));
+}
+
+fn items_of(state: &State, id: DeploymentId) -> Vec<Item> {
+    state.parts_of(id).map(|part| part.item.clone()).collect()
+}
+
+fn find<'a>(state: &'a State, name: &str) -> Result<&'a Stack, Failure> {
+    state.stack_by_name(name).ok_or_else(|| {
+        let text = format!("stack `{name}` has no versions: `shoal stack deploy` makes one");
+        Failure::new(ErrorCode::NotFound, text)
+    })
+}
+
+fn numbered(stack: &Stack, number: u64) -> Result<&StackVersion, Failure> {
+    stack.versions().find(|version| version.number == number).ok_or_else(|| {
+        let name = &stack.name;
+        let text = format!(
+            "stack `{name}` has no version {number}: `shoal stack history {name}` lists those it keeps"
+        );
+        Failure::new(ErrorCode::NotFound, text)
+    })
+}
+
+/// The newest earlier version that completed, or else the one before the current.
+fn last_good(stack: &Stack) -> Result<&StackVersion, Failure> {
+    let completed = stack.earlier.iter().rfind(|it| it.state == DeploymentState::Completed);
+    completed.or(stack.earlier.last()).ok_or_else(|| {
+        Failure::precondition(format!("stack `{}` has no earlier version", stack.name))
+    })
+}
+
+fn check_name(name: &str) -> Result<(), Failure> {
+    let is_valid = name.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && name.chars().all(|it| it.is_ascii_alphanumeric() || matches!(it, '-' | '_'));
+    if is_valid && name.len() <= NAME_BYTES_MAX {
+        return Ok(());
+    }
+    Err(Failure::invalid(format!(
+        "invalid stack name: use at most {NAME_BYTES_MAX} letters, digits, `-` and `_`"
+    )))
+}

@@ -1,0 +1,378 @@
+//! Carries out the deployments of stacks, and deletes what stacks no longer need.
+//!
+//! A pass is one Raft entry that holds some steps of one deployment together with the stack's record of them. So a new
+//! leader goes on where the last one stopped, and a newer deployment makes the steps of the older one stale.
+
+use super::runner::{Moment, Pass, Reconciler};
+use crate::consensus::{IdSource, ProposeError};
+use crate::control::{Failure, service};
+use crate::deployment::order::{Order, is_restart_due, live, note_restarts};
+use crate::deployment::steps::{Steps, is_in_the_way, is_of};
+use crate::raft::COMMAND_BYTES_MAX;
+use crate::store::{Change, State};
+use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, Command, Object, ObjectKey, Outcome, StoreAction};
+use shoal_model::control::Phase;
+use shoal_model::object::StoreObject as _;
+use shoal_model::stack::{Content, DeploymentState, Member, SecretData, Stack, StackPart, Stage};
+use shoal_model::{Meta, ServiceSpec, Timestamp, codec};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// Parts that were never committed, and a stack whose objects are all gone, are deleted after this long.
+pub(crate) const EXPIRY: Duration = Duration::from_secs(600);
+
+/// An entry takes no further step beyond these. The rest of it is for the stack's record.
+const BATCH_BYTES_MAX: usize = 1 << 20;
+const BATCH_ACTIONS_MAX: usize = 500;
+
+/// Room in an entry for its framing.
+const FRAMING_BYTES: usize = 16 << 10;
+
+/// The record of a stack holds a reason for each of up to 1,000 services.
+const REASON_BYTES_MAX: usize = 1 << 10;
+
+/// How often a service is looked at that only has to stay as it is.
+const SETTLING_PERIOD: Duration = Duration::from_millis(100);
+
+/// The leader's loop that deploys stacks.
+#[derive(Debug, Default)]
+pub struct Deployer {
+    needs_cleanup: bool,
+}
+
+impl Reconciler for Deployer {
+    const NAME: &'static str = "deployer";
+    const IS_ATOMIC: bool = true;
+
+    fn reset(&mut self, _: &State) {
+        self.needs_cleanup = true;
+    }
+
+    fn note(&mut self, change: &Change, _: &State) {
+        self.needs_cleanup |= matches!(change.key, ObjectKey::Stack(_) | ObjectKey::StackPart(..));
+    }
+
+    fn plan(&mut self, state: &State, now: Moment, ids: &dyn IdSource) -> Pass {
+        let mut pass = Pass::default();
+        for stack in state.stacks().filter(|stack| stack.current.state.is_running()) {
+            advance(state, stack, now.wall, ids, &mut pass);
+            if !pass.actions.is_empty() {
+                return pass;
+            }
+        }
+        if std::mem::take(&mut self.needs_cleanup) {
+            pass.actions = cleanup(state, now.wall);
+        }
+        pass
+    }
+}
+
+/// The entry that is being put together, and the state that it leads to.
+struct Entry {
+    state: State,
+    stack: Stack,
+    now: Timestamp,
+    actions: Vec<StoreAction>,
+    touched: BTreeSet<ObjectKey>,
+    bytes: usize,
+}
+
+/// Why a step is not in the entry.
+enum NotTaken {
+    /// It belongs into the next entry.
+    Later,
+    Refused(String),
+}
+
+impl From<Failure> for NotTaken {
+    fn from(failure: Failure) -> Self {
+        Self::Refused(failure.error.message)
+    }
+}
+
+fn advance(state: &State, stack: &Stack, now: Timestamp, ids: &dyn IdSource, pass: &mut Pass) {
+    let items = state.parts_of(stack.current.deployment_id).map(|part| &part.item).collect();
+    let is_rollback = stack.current.restores.is_some();
+    let steps = Steps { name: &stack.name, items, is_rollback, now, ids };
+    let (actions, touched) = Default::default();
+    let mut entry =
+        Entry { state: state.clone(), stack: stack.clone(), now, actions, touched, bytes: 0 };
+    let taken = if stack.current.state == DeploymentState::Preparing {
+        entry.prepare(state, &steps)
+    } else {
+        let order = Order::new(state, stack, now);
+        entry.observe(&order, pass);
+        entry.release_all(&steps, &order).and_then(|()| entry.finish(state))
+    };
+    if let Err(NotTaken::Refused(why)) = taken {
+        entry.stack.deployment.error = Some(clipped(why));
+        entry.stack.current.state = DeploymentState::Failed;
+    }
+    if !entry.actions.is_empty() || entry.stack != *stack {
+        pass.actions = entry.actions;
+        pass.actions.push(StoreAction::Update(Object::Stack(Box::new(entry.stack))));
+    }
+}
+
+impl Entry {
+    /// Adds a step, all of it or nothing.
+    fn take(&mut self, actions: Vec<StoreAction>) -> Result<(), NotTaken> {
+        if actions.is_empty() {
+            return Ok(());
+        }
+        let keys: Vec<_> = actions.iter().filter_map(written_key).collect();
+        let bytes = self.bytes + encoded_len(&actions);
+        let count = self.actions.len() + actions.len();
+        let is_large = bytes > BATCH_BYTES_MAX || count > BATCH_ACTIONS_MAX;
+        // A second write to an object would need the version that this very entry gives it.
+        let is_repeated = keys.iter().any(|key| self.touched.contains(key));
+        if !self.actions.is_empty() && (is_large || is_repeated) {
+            return Err(NotTaken::Later);
+        }
+        if count >= ACTIONS_PER_COMMAND_MAX
+            || (is_large && bytes + encoded_len(&self.stack) + FRAMING_BYTES > COMMAND_BYTES_MAX)
+        {
+            return Err(NotTaken::Refused("the change is too large for one write".to_owned()));
+        }
+        let command = Command { time: self.now, actions };
+        let index = self.state.version().0 + 1;
+        if let (Outcome::Rejected(rejection), _) = self.state.apply(index, &command) {
+            return Err(Failure::from(ProposeError::Rejected(rejection)).into());
+        }
+        self.touched.extend(keys);
+        self.actions.extend(command.actions);
+        self.bytes = bytes;
+        Ok(())
+    }
+
+    /// Writes the networks, secrets and configs.
+    fn prepare(&mut self, state: &State, steps: &Steps<'_>) -> Result<(), NotTaken> {
+        for part in state.parts_of(self.stack.current.deployment_id) {
+            match &part.item.content {
+                Content::Network(network) => self.take(steps.network(&self.state, network)?)?,
+                Content::Secret(secret) => {
+                    self.take(steps.secret(&self.state, secret)?)?;
+                    let stored = self.state.secret_by_name(secret.spec.kind, &secret.spec.name);
+                    let is_open = matches!(secret.data, SecretData::New(_) | SecretData::Unknown);
+                    let Some(stored) = stored.filter(|_| is_open) else { continue };
+                    let (mut part, mut secret) = (StackPart::clone(part), secret.clone());
+                    secret.data =
+                        SecretData::Written { id: stored.id, revision: stored.newest.number };
+                    part.item.content = Content::Secret(secret);
+                    self.take(vec![StoreAction::Update(Object::StackPart(Box::new(part)))])?;
+                }
+                Content::File(_) | Content::Service(_) | Content::Disabled(_) => {}
+            }
+        }
+        self.stack.current.state = DeploymentState::Releasing;
+        Ok(())
+    }
+
+    /// Moves the members on that have converged, failed, run out of time, or were changed by somebody else.
+    fn observe(&mut self, order: &Order<'_>, pass: &mut Pass) {
+        let (state, deployment) = (&self.state, &self.stack.deployment);
+        let passed = self.now.since(deployment.started_at);
+        let timeout = deployment.options.timeout_ms.map(Duration::from_millis);
+        let left = timeout.map(|timeout| timeout.saturating_sub(passed));
+        left.into_iter().for_each(|left| pass.wake_after(left));
+        // `docker stack rm` only removes services. Releasing the others would bring half of the stack back.
+        let is_gone = |it: &Member| it.id.is_some_and(|id| live(state, id).is_none());
+        let gone = deployment.members.iter().find(|member| is_gone(member));
+        let stages = deployment.members.iter().enumerate().map(|(index, member)| {
+            let late = (left == Some(Duration::ZERO))
+                .then(|| format!("timed out: {}", order.status(&self.stack, index, &member.stage)));
+            match (&member.stage, order.progress(index)) {
+                (Stage::Waiting, _) => {
+                    let removed = gone.map(|it| format!("not deployed: {} was removed", it.name));
+                    let why = removed.or_else(|| interference(state, member)).or(late);
+                    why.map(|why| Stage::Skipped(clipped(why)))
+                }
+                (Stage::Released, None) => Some(Stage::Failed("it was removed meanwhile".into())),
+                (Stage::Released, Some(progress)) => match (&progress.rolled_back, &progress.phase) {
+                    (Some(why), _) | (_, Phase::Paused(why) | Phase::Failed(why)) => {
+                        Some(Stage::Failed(clipped(why.clone())))
+                    }
+                    (None, Phase::Converged) => Some(Stage::Converged),
+                    (None, phase) => {
+                        if *phase == Phase::Settling {
+                            pass.wake_after(SETTLING_PERIOD);
+                        }
+                        late.map(|why| Stage::Failed(clipped(why)))
+                    }
+                },
+                (Stage::Converged | Stage::Failed(_) | Stage::Skipped(_), _) => None,
+            }
+        });
+        let stages: Vec<_> = stages.collect();
+        for (member, stage) in self.stack.deployment.members.iter_mut().zip(stages) {
+            if let Some(stage) = stage {
+                member.stage = stage;
+            }
+        }
+    }
+
+    /// Releases the members whose turn has come.
+    fn release_all(&mut self, steps: &Steps<'_>, order: &Order<'_>) -> Result<(), NotTaken> {
+        for (index, service) in order.services.iter().enumerate() {
+            let member = self.stack.deployment.members.get(index);
+            if member.is_none_or(|member| member.stage != Stage::Waiting) {
+                continue;
+            }
+            if self.bytes > BATCH_BYTES_MAX {
+                return Err(NotTaken::Later);
+            }
+            let obstacles = order.obstacles(&self.stack, index);
+            let stage = match obstacles.iter().find(|(on, never)| on.required && *never) {
+                Some((on, _)) => {
+                    Stage::Skipped(format!("not deployed: it depends on {}", on.service))
+                }
+                None if obstacles.iter().any(|(_, never)| !never) => continue,
+                None => match self.release(steps, order, index) {
+                    Ok(()) => Stage::Released,
+                    Err(NotTaken::Refused(why)) => Stage::Skipped(clipped(why)),
+                    Err(NotTaken::Later) => return Err(NotTaken::Later),
+                },
+            };
+            if let Some(member) = self.stack.deployment.members.get_mut(index) {
+                member.id = self.state.service_by_name(&service.spec.name).map(|it| it.id);
+                member.stage = stage;
+            }
+        }
+        Ok(())
+    }
+
+    fn release(&mut self, steps: &Steps<'_>, order: &Order<'_>, at: usize) -> Result<(), NotTaken> {
+        let Some(service) = order.services.get(at) else { return Ok(()) };
+        self.prune_services(Some(&service.spec))?;
+        let (name, before) = (&service.spec.name, self.state.clone());
+        self.take(steps.service(&before, service, is_restart_due(&self.stack, &before, name))?)?;
+        note_restarts(&mut self.stack, &order.services, name, &before, &self.state);
+        Ok(())
+    }
+
+    /// Removes the obsolete services that are in the way of `before`, or all.
+    fn prune_services(&mut self, before: Option<&ServiceSpec>) -> Result<(), NotTaken> {
+        for id in self.stack.deployment.obsolete.clone() {
+            let old = live(&self.state, id);
+            let old = old.filter(|old| before.is_none_or(|new| is_in_the_way(old, new)));
+            let Some(old) = old else { continue };
+            let (removal, what) = (service::removal(old), format!("service {}", old.spec.name));
+            self.take(vec![removal])?;
+            self.stack.deployment.obsolete.retain(|other| *other != id);
+            self.stack.deployment.pruned.push(what);
+        }
+        Ok(())
+    }
+
+    /// Prunes once every member has its new spec, and ends the deployment once none is on its way.
+    fn finish(&mut self, state: &State) -> Result<(), NotTaken> {
+        let members = &self.stack.deployment.members;
+        let any = |is: fn(&Stage) -> bool| members.iter().any(|member| is(&member.stage));
+        let has_failed = any(|stage| matches!(stage, Stage::Failed(_) | Stage::Skipped(_)));
+        let is_waiting = any(|stage| *stage == Stage::Waiting);
+        let is_open = is_waiting || any(|stage| *stage == Stage::Released);
+        if !is_waiting && !has_failed {
+            self.prune_services(None)?;
+        }
+        if !is_open && has_failed {
+            self.stack.current.state = DeploymentState::Failed;
+        } else if !is_open {
+            self.prune_secrets(state)?;
+            self.stack.current.state = DeploymentState::Completed;
+        }
+        Ok(())
+    }
+
+    /// Removes the secrets and configs that only earlier versions define, unless a service or its rollback needs them.
+    fn prune_secrets(&mut self, state: &State) -> Result<(), NotTaken> {
+        if !self.stack.deployment.options.prune {
+            return Ok(());
+        }
+        let written = |deployment_id| {
+            state.parts_of(deployment_id).filter_map(|part| match &part.item.content {
+                Content::Secret(it) => {
+                    let id = state.secret_by_name(it.spec.kind, &it.spec.name)?.id;
+                    let is_its = matches!(it.data, SecretData::Written { id: own, .. } if own == id);
+                    Some((id, is_its))
+                }
+                _ => None,
+            })
+        };
+        let earlier = self.stack.earlier.iter().flat_map(|it| written(it.deployment_id));
+        let mut unused: BTreeSet<_> = earlier.filter(|it| it.1).map(|it| it.0).collect();
+        let services = self.state.services().filter(|service| !service.pending_delete);
+        let used = services.flat_map(|it| it.specs()).flat_map(|it| &it.task.container.secrets);
+        let declared = written(self.stack.current.deployment_id).map(|it| it.0);
+        for id in used.map(|used| used.id).chain(declared) {
+            unused.remove(&id);
+        }
+        for secret in unused.into_iter().filter_map(|id| state.secret(id)) {
+            if is_of(&self.stack.name, &secret.spec.labels) {
+                let (key, version) = (secret.key(), Some(secret.meta.version));
+                self.take(vec![StoreAction::Remove { key, version }])?;
+                let what = format!("{} {}", secret.spec.kind, secret.spec.name);
+                self.stack.deployment.pruned.push(what);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Why a waiting member is left alone: somebody has written it since the commit, and the later write wins. Scaling
+/// and the rollback of an earlier update don't count.
+fn interference(state: &State, member: &Member) -> Option<String> {
+    let service = state.service_by_name(&member.name)?;
+    let rolls_back = service.update_status.as_ref().is_some_and(|it| it.state.is_rollback());
+    (member.earlier_specs != Some(service.history.replaced) && !rolls_back)
+        .then(|| "not deployed: it was changed by another command meanwhile".to_owned())
+}
+
+/// Deletes abandoned parts and stacks, and the secret data in the versions that are no longer being deployed.
+fn cleanup(state: &State, now: Timestamp) -> Vec<StoreAction> {
+    let has_expired = |meta: &Meta| now.since(meta.updated_at) >= EXPIRY;
+    let removal = |key, meta: &Meta| StoreAction::Remove { key, version: Some(meta.version) };
+    let stacks = state.stacks().filter(|stack| {
+        !stack.current.state.is_running() && has_expired(&stack.meta) && is_empty(state, stack)
+    });
+    let parts = state.stack_parts().filter_map(|part| match state.version_of(part) {
+        None => has_expired(&part.meta).then(|| removal(part.key(), &part.meta)),
+        Some(version) if version.state.is_running() || !part.item.has_secret_data() => None,
+        Some(_) => {
+            let mut part = StackPart::clone(part);
+            part.item.forget_secret_data();
+            Some(StoreAction::Update(Object::StackPart(Box::new(part))))
+        }
+    });
+    let mut bytes = 0;
+    let actions = stacks.map(|stack| removal(stack.key(), &stack.meta)).chain(parts);
+    let fitting = actions.take(BATCH_ACTIONS_MAX).take_while(|action| {
+        let has_room = bytes < BATCH_BYTES_MAX;
+        bytes += encoded_len(action);
+        has_room
+    });
+    fitting.collect()
+}
+
+fn is_empty(state: &State, stack: &Stack) -> bool {
+    let services = state.services().map(|it| &it.spec.labels);
+    let networks = state.networks().map(|it| &it.spec.labels);
+    let secrets = state.secrets().map(|it| &it.spec.labels);
+    !services.chain(networks).chain(secrets).any(|labels| is_of(&stack.name, labels))
+}
+
+fn written_key(action: &StoreAction) -> Option<ObjectKey> {
+    match action {
+        StoreAction::Create(object) | StoreAction::Update(object) => Some(object.key()),
+        StoreAction::Remove { key, .. } => Some(*key),
+        _ => None,
+    }
+}
+
+fn encoded_len(value: &impl serde::Serialize) -> usize {
+    codec::encode(value).map_or(codec::VALUE_BYTES_MAX, |bytes| bytes.len())
+}
+
+fn clipped(mut text: String) -> String {
+    text.truncate(text.floor_char_boundary(REASON_BYTES_MAX));
+    text
+}

@@ -1,0 +1,220 @@
+//! Deployments of stacks: order, failures, and what others do meanwhile.
+
+use super::world::World;
+use crate::deployment::commit::{next_stack, trial};
+use crate::deployment::steps::Steps;
+use crate::loops::deployer::EXPIRY;
+use crate::loops::forecast::Forecast;
+use crate::testing::CountingIds;
+use shoal_model::cluster::Redacted;
+use shoal_model::command::{Object, StoreAction};
+use shoal_model::control::request::DeployStack;
+use shoal_model::netstate::STACK_LABEL;
+use shoal_model::secret::{OnChange, SecretKind, SecretRef, SecretSpec};
+use shoal_model::spec::{Job, RestartCondition};
+use shoal_model::stack::{
+    Condition, Content, Dependency, DeployOptions, Item, SecretData, StackPart, StackSecret,
+    StackService,
+};
+use shoal_model::{DeploymentId, Labels, Meta, SecretId, ServiceSpec, TaskState};
+use std::sync::Arc;
+use std::time::Duration;
+
+const LONG: Duration = Duration::from_secs(30);
+const PRUNE: DeployOptions = DeployOptions { prune: true, eager: false, timeout_ms: None };
+
+#[test]
+fn no_task_gets_the_new_version_before_its_dependency_is_ready() {
+    let mut world = deployed();
+    hold_db(&mut world, "2");
+    world.scale("web", 3);
+    world.report_end("web.1", TaskState::Failed);
+    world.restart_loops();
+    world.wait(Duration::from_secs(3));
+    assert_eq!(web(&world), ["1 1"; 3]);
+    world.starting.clear();
+    world.wait(LONG);
+    assert_eq!((web(&world), stages(&world)), (vec!["2 2".to_owned(); 3], CONVERGED.to_owned()));
+}
+
+#[test]
+fn a_new_deployment_takes_over_from_a_stuck_one() {
+    let mut world = deployed();
+    hold_db(&mut world, "2");
+    deploy(&mut world, shop("3"), PRUNE);
+    world.starting.clear();
+    world.wait(LONG);
+    assert_eq!((web(&world), stages(&world)), (vec!["3 3".to_owned()], CONVERGED.to_owned()));
+    assert!(!world.state.stack_parts().any(|part| part.item.has_secret_data()));
+}
+
+#[test]
+fn a_failed_job_holds_back_its_dependents_and_pruning() {
+    let mut world = World::new();
+    world.add_node("a", &[]);
+    deploy(&mut world, vec![service("old", "1", &[])], PRUNE);
+    world.wait(LONG);
+    let mut migrate = service("migrate", "1", &[]);
+    let Content::Service(job) = &mut migrate.content else { unreachable!() };
+    job.spec.job = Some(Job { max_concurrent: 1 });
+    job.spec.task.restart.condition = RestartCondition::None;
+    let items = vec![migrate, service("web", "1", &["migrate"])];
+    for (end, expected, services) in [
+        (TaskState::Failed, r#"Skipped("not deployed: it depends on migrate")"#, "old migrate"),
+        (TaskState::Complete, CONVERGED, "migrate web"),
+    ] {
+        deploy(&mut world, items.clone(), PRUNE);
+        world.wait(LONG);
+        world.report_end("migrate.1", end);
+        world.wait(LONG);
+        assert!(stages(&world).ends_with(expected), "{}", stages(&world));
+        let names: Vec<_> = world.state.services().map(|it| it.spec.name.as_str()).collect();
+        assert_eq!(names.join(" "), services);
+    }
+}
+
+#[test]
+fn a_waiting_service_is_left_alone_after_a_removal_or_the_timeout() {
+    let mut world = deployed();
+    hold_db(&mut world, "2");
+    world.remove_service("db");
+    world.wait(LONG);
+    assert!(stages(&world).ends_with(r#"Skipped("not deployed: db was removed")"#));
+    deploy(&mut world, shop("3"), DeployOptions { timeout_ms: Some(0), ..PRUNE });
+    world.wait(LONG);
+    assert!(stages(&world).ends_with(r#"Skipped("timed out: waiting for db")"#));
+    assert_eq!(web(&world), ["1 1"]);
+}
+
+#[test]
+fn a_later_change_of_a_waiting_service_wins() {
+    let mut world = deployed();
+    hold_db(&mut world, "2");
+    let now = world.wall();
+    world.change_service("web", |web| {
+        let mut spec = web.spec.clone();
+        spec.labels.insert("by".to_owned(), "hand".to_owned());
+        web.set_spec(spec, false, now);
+    });
+    world.starting.clear();
+    world.wait(LONG);
+    assert!(stages(&world).contains("changed by another command"));
+    assert_eq!(web(&world), ["1 1"]);
+}
+
+#[test]
+fn the_same_content_keeps_its_number_and_the_history_is_bounded() {
+    let mut world = deployed();
+    for version in [1, 1].into_iter().chain(2..=13) {
+        deploy(&mut world, shop(&version.to_string()), PRUNE);
+        world.wait(LONG);
+    }
+    let stack = world.state.stack_by_name("shop").unwrap();
+    assert_eq!(stack.versions().map(|it| it.number).collect::<Vec<_>>(), Vec::from_iter(3..=13));
+}
+
+#[test]
+fn abandoned_parts_and_emptied_stacks_expire() {
+    let mut world = World::new();
+    deploy(&mut world, vec![service("web", "1", &[])], PRUNE);
+    world.settle();
+    world.remove_service("web");
+    world.apply(parts(DeploymentId::MAX, &shop("1")));
+    world.settle();
+    assert_eq!(world.state.stack_parts().count(), 4);
+    world.skip(EXPIRY);
+    world.restart_loops();
+    world.settle();
+    assert_eq!((world.state.stacks().count(), world.state.stack_parts().count()), (0, 0));
+}
+
+const CONVERGED: &str = "Completed Converged Converged";
+
+fn deployed() -> World {
+    let mut world = World::new();
+    world.add_node("a", &[]);
+    deploy(&mut world, shop("1"), PRUNE);
+    world.wait(LONG);
+    assert_eq!(stages(&world), CONVERGED);
+    world
+}
+
+/// Deploys a version whose database does not get ready.
+fn hold_db(world: &mut World, version: &str) {
+    world.starting.insert(world.service("db").id);
+    deploy(world, shop(version), PRUNE);
+    world.settle();
+    assert_eq!(stages(world), "Releasing Released Waiting");
+}
+
+fn deploy(world: &mut World, items: Vec<Item>, options: DeployOptions) {
+    let follows = world.state.stack_by_name("shop").map(|it| it.current.deployment_id);
+    let id = DeploymentId::from_bits(world.state.version().0.into());
+    let (name, ids) = ("shop".to_owned(), Arc::new(CountingIds::after(1 << 40)));
+    let request = DeployStack { name, id, follows, staged: 0, items, options, restores: None, plan: false };
+    let (items, now) = (request.items.iter().collect(), world.wall());
+    let steps = Steps { name: "shop", items, is_rollback: false, now, ids: &*ids };
+    let stack = next_stack(&world.state, &steps, &request, "").unwrap();
+    trial(&mut Forecast::new(world.state.clone(), now, ids.clone()), &steps, stack.clone()).unwrap();
+    let write = if follows.is_some() { StoreAction::Update } else { StoreAction::Create };
+    world.apply([parts(id, &request.items), vec![write(Object::Stack(Box::new(stack)))]].concat());
+    // The same request now follows a deployment that is no longer the newest.
+    next_stack(&world.state, &steps, &request, "").unwrap_err();
+}
+
+fn parts(deployment_id: DeploymentId, items: &[Item]) -> Vec<StoreAction> {
+    let part = |(index, item): (u32, &Item)| {
+        let (meta, stack, item) = (Meta::default(), "shop".to_owned(), item.clone());
+        StackPart { deployment_id, index, meta, stack, bytes: 0, item }
+    };
+    (0..).zip(items).map(|it| StoreAction::Create(Object::StackPart(Box::new(part(it))))).collect()
+}
+
+fn shop(version: &str) -> Vec<Item> {
+    let (kind, name, on_change) = (SecretKind::Secret, "key".to_owned(), OnChange::Restart);
+    let spec = SecretSpec { kind, name: name.clone(), labels: labels(), templated: false, on_change };
+    let secret = StackSecret { spec, data: SecretData::New(Redacted(version.into())) };
+    let mut web = service("web", version, &["db"]);
+    let Content::Service(user) = &mut web.content else { unreachable!() };
+    let (id, target) = (SecretId::MIN, name.clone());
+    let used = SecretRef { kind, id, name, target, uid: 0, gid: 0, mode: 0o400, revision: 0 };
+    user.spec.task.container.secrets.push(used);
+    let secret = Item { place: String::new(), content: Content::Secret(Box::new(secret)) };
+    vec![secret, service("db", version, &[]), web]
+}
+
+fn service(name: &str, version: &str, needs: &[&str]) -> Item {
+    let mut spec = ServiceSpec { name: name.to_owned(), labels: labels(), ..ServiceSpec::default() };
+    spec.task.container.image = "busybox".to_owned();
+    spec.task.container.args = vec![version.to_owned()];
+    let dependency = |name: &&str| Dependency {
+        service: (*name).to_owned(),
+        condition: Condition::Ready,
+        required: true,
+        restart: false,
+    };
+    let dependencies = needs.iter().map(dependency).collect();
+    let service = StackService { spec, keeps_replicas: true, dependencies };
+    Item { place: String::new(), content: Content::Service(Box::new(service)) }
+}
+
+fn labels() -> Labels {
+    Labels::from([(STACK_LABEL.to_owned(), "shop".to_owned())])
+}
+
+/// The argument and the secret's data of each running task of `web`.
+fn web(world: &World) -> Vec<String> {
+    let tasks = world.running().filter(|task| task.service_name == "web");
+    let shown = tasks.map(|task| {
+        let (container, used) = (&task.spec.container, &task.spec.container.secrets[0]);
+        let data = &world.state.secret(used.id).unwrap().revision(used.revision).data.0;
+        format!("{} {}", container.args[0], String::from_utf8_lossy(data))
+    });
+    shown.collect()
+}
+
+fn stages(world: &World) -> String {
+    let stack = world.state.stack_by_name("shop").unwrap();
+    let stages: Vec<_> = stack.deployment.members.iter().map(|it| format!("{:?}", it.stage)).collect();
+    format!("{:?} {}", stack.current.state, stages.join(" "))
+}

@@ -1,0 +1,108 @@
+//! How far services and stacks have come, as the leader computes it for all clients.
+
+use super::plan::ServicePlan;
+use crate::secret::{OnChange, SecretKind};
+use crate::stack::{Member, StackVersion};
+use crate::{ContainerId, TaskId, TaskState, Timestamp};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// How far the tasks of a service match its spec.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct ServiceProgress {
+    pub phase: Phase,
+    pub desired: u64,
+    /// Tasks that serve, or those of a job that have completed.
+    pub ready: u64,
+    /// Tasks that have a container.
+    pub started: u64,
+    /// How many of the wanted tasks are in each state. One that runs but is not ready counts as starting.
+    pub states: BTreeMap<TaskState, u64>,
+    /// Why the last update was rolled back, once that rollback has ended.
+    pub rolled_back: Option<String>,
+    pub last_failure: Option<TaskFailure>,
+}
+
+/// The verdict of a [`ServiceProgress`].
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum Phase {
+    #[default]
+    Converging,
+    /// All tasks are ready, but for too short a time to rule out a program that ends at once.
+    Settling,
+    Converged,
+    /// Its update has paused, for this reason.
+    Paused(String),
+    /// Tasks have failed and are not started again.
+    Failed(String),
+}
+
+/// The most recent failure among the tasks of a service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TaskFailure {
+    pub task_id: TaskId,
+    /// The container that failed, if the task has gone on with another one.
+    pub container_id: Option<ContainerId>,
+    /// `web.3`.
+    pub name: String,
+    pub error: String,
+    pub at: Timestamp,
+    /// It happened after the last change of the service.
+    pub is_recent: bool,
+    /// The task has a terminal, so its log has no frames.
+    pub tty: bool,
+}
+
+/// A stack's versions, and the progress of the newest.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StackView {
+    /// Oldest first. The last is the current one.
+    pub versions: Vec<StackVersion>,
+    pub members: Vec<MemberView>,
+    /// As in [`crate::stack::Deployment`].
+    pub pruned: Vec<String>,
+    pub error: Option<String>,
+}
+
+/// One service of a [`StackView`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberView {
+    pub member: Member,
+    /// One line for the user, such as `waiting for shop_db`.
+    pub status: String,
+    /// The dependencies that are still on their way.
+    pub waits_for: Vec<String>,
+    /// Of a service that was released, has not converged, and exists.
+    pub progress: Option<ServiceProgress>,
+}
+
+/// The answer to a deployment or a rollback, or to its plan.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Deployed {
+    /// The number of the version.
+    pub number: u64,
+    pub restores: Option<u64>,
+    pub warnings: Vec<String>,
+    pub changes: Vec<StackChange>,
+    /// Only for a plan.
+    pub plans: Vec<ServicePlan>,
+}
+
+/// A write to a network, secret or config, by its name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StackChange {
+    NewNetwork(String),
+    NewSecret(SecretKind, String),
+    NewData(SecretKind, String, OnChange),
+    NewLabels(SecretKind, String),
+}
+
+/// `2 out of 3 tasks  [2 running, 1 starting]`
+impl fmt::Display for ServiceProgress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let states = self.states.iter().rev().map(|(state, count)| format!("{count} {state}"));
+        let states = states.collect::<Vec<_>>().join(", ");
+        write!(f, "{} out of {} tasks  [{states}]", self.ready, self.desired)
+    }
+}

@@ -1,0 +1,290 @@
+//! Stacks: the versions that users have deployed, and how far the newest has come.
+//!
+//! A version is a row of [`StackPart`]s, because it may not fit into one Raft entry. Parts have no effect until the
+//! [`Stack`] names their deployment, and that one write makes the whole version count. Which objects belong to a stack
+//! is decided by Docker's label alone.
+
+use crate::cluster::Redacted;
+use crate::secret::SecretSpec;
+use crate::{
+    DeploymentId, Meta, NetworkId, NetworkSpec, SecretId, ServiceId, ServiceSpec, StackId,
+    Timestamp, codec,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Maximum encoded bytes of the items of one version.
+pub const STACK_BYTES_MAX: u64 = 64 << 20;
+
+/// Limits of the items in one request, and so in one Raft entry. A larger item travels alone.
+const PIECE_BYTES_MAX: u64 = 1 << 20;
+const PIECE_ITEMS_MAX: usize = 1_000;
+
+/// Bytes of the resolved file in one [`Content::File`].
+const FILE_CHUNK_BYTES: usize = 256 << 10;
+
+/// A stack that was deployed through the leader.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stack {
+    pub id: StackId,
+    pub meta: Meta,
+    pub name: String,
+    pub current: StackVersion,
+    /// The earlier versions that are kept, oldest first.
+    pub earlier: Vec<StackVersion>,
+    /// The state of the deployment of [`Self::current`].
+    pub deployment: Deployment,
+    /// Services whose dependency with `restart: true` got new tasks, each with its `force_update` at that time. The
+    /// restart is due until that number has grown, also if it takes another deployment.
+    pub due_restarts: BTreeMap<ServiceId, u64>,
+}
+
+/// One version of a stack. Its content is the parts with its `deployment_id`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StackVersion {
+    /// Counts from 1. Deploying the same content again keeps the number.
+    pub number: u64,
+    pub deployment_id: DeploymentId,
+    pub created_at: Timestamp,
+    /// Who deployed it, as users see it; empty if that is not known.
+    pub author: String,
+    /// How many parts it has, and their encoded size.
+    pub parts: u32,
+    pub bytes: u64,
+    /// The version that it is a rollback to.
+    pub restores: Option<u64>,
+    pub state: DeploymentState,
+}
+
+/// How a deployment stands or has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DeploymentState {
+    /// Networks, secrets and configs are being written.
+    Preparing,
+    /// Services are being released, or have not converged yet.
+    Releasing,
+    Completed,
+    Failed,
+    /// Another deployment took over before this one ended.
+    Superseded,
+}
+
+/// The leader's record of a deployment.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Deployment {
+    pub options: DeployOptions,
+    pub started_at: Timestamp,
+    /// Each comes after those that it depends on.
+    pub members: Vec<Member>,
+    /// Services that are still to be pruned.
+    pub obsolete: Vec<ServiceId>,
+    /// What was pruned so far, such as `service shop_old`.
+    pub pruned: Vec<String>,
+    /// Why a network, secret or config could not be written. No service is released then.
+    pub error: Option<String>,
+}
+
+/// How a version is deployed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct DeployOptions {
+    /// Remove what the version no longer has.
+    pub prune: bool,
+    /// [`Condition::Started`] holds as soon as the other service has its new spec.
+    pub eager: bool,
+    /// The deployment fails if it has not ended after this long.
+    pub timeout_ms: Option<u64>,
+}
+
+/// One service in a deployment.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Member {
+    pub name: String,
+    /// `None` until the service exists.
+    pub id: Option<ServiceId>,
+    /// How many earlier specs the service had at the commit, which shows a change by somebody else. `None`: the
+    /// service did not exist.
+    pub earlier_specs: Option<u64>,
+    pub stage: Stage,
+}
+
+/// How far a service has come in a deployment.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Stage {
+    /// It keeps its old spec until its dependencies are ready.
+    Waiting,
+    /// It has its new spec.
+    Released,
+    Converged,
+    /// It got its new spec, and did not converge for this reason.
+    Failed(String),
+    /// It keeps its old spec for this reason.
+    Skipped(String),
+}
+
+/// One item of a version, as it is stored.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StackPart {
+    pub deployment_id: DeploymentId,
+    /// Counts from 0, without gaps.
+    pub index: u32,
+    pub meta: Meta,
+    /// The name of the stack.
+    pub stack: String,
+    /// The encoded size of the item when it arrived.
+    pub bytes: u64,
+    pub item: Item,
+}
+
+/// One declaration of a stack's files.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Item {
+    /// `FILE:LINE`, which begins the errors about it; may be empty.
+    pub place: String,
+    pub content: Content,
+}
+
+/// What an [`Item`] declares.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Content {
+    /// The next chunk of the resolved file, which may hold passwords.
+    File(Redacted<String>),
+    Network(Box<StackNetwork>),
+    Secret(Box<StackSecret>),
+    Service(Box<StackService>),
+    /// The name of a service of another profile, which pruning leaves alone.
+    Disabled(String),
+}
+
+/// A network that services of the stack use.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StackNetwork {
+    /// The id in the specs of this version. If the network has another one by then, it is found by its name.
+    pub id: NetworkId,
+    pub spec: NetworkSpec,
+    /// It must exist already, and only its name counts.
+    pub is_external: bool,
+}
+
+/// A secret or config that the stack defines.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StackSecret {
+    pub spec: SecretSpec,
+    pub data: SecretData,
+}
+
+/// The data of a [`StackSecret`]. A version holds it only until the secret is written.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SecretData {
+    New(Redacted<Vec<u8>>),
+    /// It became this revision of this secret.
+    Written { id: SecretId, revision: u64 },
+    /// It is gone. The secret must exist, and keeps its data.
+    Unknown,
+    /// The secret is not the stack's. It must exist, and only its kind and name count.
+    External,
+}
+
+/// A service of the stack.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StackService {
+    /// It names secrets and configs by name. Without registry credentials, the service keeps those that it has.
+    pub spec: ServiceSpec,
+    /// The file gives no number, so a service that exists keeps its own.
+    pub keeps_replicas: bool,
+    pub dependencies: Vec<Dependency>,
+}
+
+/// An entry of `depends_on`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Dependency {
+    /// The name of a service that comes earlier in the same version.
+    pub service: String,
+    pub condition: Condition,
+    /// Its failure keeps the dependent service from being released.
+    pub required: bool,
+    /// New tasks of it give the dependent service new tasks too.
+    pub restart: bool,
+}
+
+/// When a dependency is ready.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Condition {
+    /// Each task has a container.
+    Started,
+    /// All tasks serve, or those of a job have completed.
+    Ready,
+}
+
+impl Stack {
+    /// The versions that are kept, oldest first. The last is the current one.
+    pub fn versions(&self) -> impl DoubleEndedIterator<Item = &StackVersion> {
+        self.earlier.iter().chain([&self.current])
+    }
+}
+
+impl DeploymentState {
+    /// Whether the leader still works on the deployment.
+    pub const fn is_running(self) -> bool {
+        matches!(self, Self::Preparing | Self::Releasing)
+    }
+}
+
+impl Item {
+    /// The items that hold a resolved file.
+    pub fn of_file(mut text: &str) -> Vec<Self> {
+        let mut items = Vec::new();
+        while !text.is_empty() {
+            let (chunk, rest) = text.split_at(text.floor_char_boundary(FILE_CHUNK_BYTES));
+            let content = Content::File(Redacted(chunk.to_owned()));
+            items.push(Self { place: String::new(), content });
+            text = rest;
+        }
+        items
+    }
+
+    /// Its encoded size. An item that can't be encoded counts as larger than any stack.
+    pub fn bytes(&self) -> u64 {
+        codec::encode(self).map_or(STACK_BYTES_MAX + 1, |bytes| bytes.len() as u64)
+    }
+
+    /// The service that it declares, if it declares one.
+    pub fn service(&self) -> Option<&StackService> {
+        if let Content::Service(service) = &self.content { Some(service) } else { None }
+    }
+
+    /// Whether it holds the data of a secret or the credentials of a registry.
+    pub fn has_secret_data(&self) -> bool {
+        match &self.content {
+            Content::Secret(secret) => matches!(secret.data, SecretData::New(_)),
+            Content::Service(service) => service.spec.registry_auth.is_some(),
+            Content::File(_) | Content::Network(_) | Content::Disabled(_) => false,
+        }
+    }
+
+    /// Removes what [`Self::has_secret_data`] finds.
+    pub fn forget_secret_data(&mut self) {
+        match &mut self.content {
+            Content::Secret(secret) if matches!(secret.data, SecretData::New(_)) => {
+                secret.data = SecretData::Unknown;
+            }
+            Content::Service(service) => service.spec.registry_auth = None,
+            Content::Secret(_) | Content::File(_) | Content::Network(_) | Content::Disabled(_) => {}
+        }
+    }
+}
+
+/// Splits items into pieces that each fit into a request. Returns those that are staged first, and the last one, which
+/// travels with the commit.
+pub fn pieces(items: Vec<Item>) -> (Vec<Vec<Item>>, Vec<Item>) {
+    let (mut staged, mut open, mut bytes) = (Vec::new(), Vec::new(), 0);
+    for item in items {
+        let size = item.bytes();
+        if !open.is_empty() && (bytes + size > PIECE_BYTES_MAX || open.len() == PIECE_ITEMS_MAX) {
+            staged.push(std::mem::take(&mut open));
+            bytes = 0;
+        }
+        bytes += size;
+        open.push(item);
+    }
+    (staged, open)
+}

@@ -1,0 +1,118 @@
+//! Writes progress, and the versions of stacks.
+
+use crate::task_list::Origin;
+use shoal_model::control::{MemberView, Phase, ServiceProgress, StackChange, StackView, TaskFailure};
+use shoal_model::secret::{OnChange, SecretKind};
+use shoal_model::stack::{Content, DeploymentState, Item, SecretData, StackVersion, Stage};
+use shoal_wire::v1::progress;
+use shoal_wire::v1::stack::{self as wire, ChangeAction};
+
+pub(crate) fn progress(progress: ServiceProgress) -> progress::Progress {
+    let summary = progress.to_string();
+    let (phase, reason) = match progress.phase {
+        Phase::Converging => (progress::Phase::Converging, String::new()),
+        Phase::Settling => (progress::Phase::Settling, String::new()),
+        Phase::Converged => (progress::Phase::Converged, String::new()),
+        Phase::Paused(why) => (progress::Phase::Paused, why),
+        Phase::Failed(why) => (progress::Phase::Failed, why),
+    };
+    progress::Progress {
+        phase,
+        reason,
+        desired_tasks: progress.desired,
+        ready_tasks: progress.ready,
+        summary,
+        rolled_back: progress.rolled_back,
+        last_failure: progress.last_failure.map(failure),
+    }
+}
+
+fn failure(failure: TaskFailure) -> progress::TaskFailure {
+    let TaskFailure { task_id, container_id, name, error, at, is_recent, tty } = failure;
+    let row = container_id.map_or(task_id, |container_id| Origin { task_id, container_id }.row_id());
+    let (task_id, at) = (row.to_string(), at.rfc3339());
+    progress::TaskFailure { task_id, name, error, at, recent: is_recent, tty }
+}
+
+pub(crate) fn status(view: StackView) -> wire::StackStatus {
+    wire::StackStatus {
+        versions: view.versions.into_iter().map(version).collect(),
+        services: view.members.into_iter().map(service).collect(),
+        pruned: view.pruned,
+        error: view.error,
+    }
+}
+
+fn version(version: StackVersion) -> wire::StackVersion {
+    wire::StackVersion {
+        version: version.number,
+        deployment_id: version.deployment_id.to_string(),
+        created_at: version.created_at.rfc3339(),
+        author: Some(version.author).filter(|author| !author.is_empty()),
+        state: match version.state {
+            DeploymentState::Preparing => wire::DeploymentState::Preparing,
+            DeploymentState::Releasing => wire::DeploymentState::Releasing,
+            DeploymentState::Completed => wire::DeploymentState::Completed,
+            DeploymentState::Failed => wire::DeploymentState::Failed,
+            DeploymentState::Superseded => wire::DeploymentState::Superseded,
+        },
+        restores: version.restores,
+    }
+}
+
+fn service(view: MemberView) -> wire::ServiceStatus {
+    wire::ServiceStatus {
+        name: view.member.name,
+        id: view.member.id.map(|id| id.to_string()),
+        existed: view.member.earlier_specs.is_some(),
+        stage: match view.member.stage {
+            Stage::Waiting => wire::Stage::Waiting,
+            Stage::Released => wire::Stage::Released,
+            Stage::Converged => wire::Stage::Converged,
+            Stage::Failed(_) => wire::Stage::Failed,
+            Stage::Skipped(_) => wire::Stage::Skipped,
+        },
+        status: view.status,
+        waits_for: view.waits_for,
+        progress: view.progress.map(progress),
+    }
+}
+
+pub(crate) fn change(change: StackChange) -> wire::ObjectChange {
+    let (kind, name, action, on_change) = match change {
+        StackChange::NewNetwork(name) => ("network", name, ChangeAction::Create, None),
+        StackChange::NewSecret(kind, name) => (kind.as_str(), name, ChangeAction::Create, None),
+        StackChange::NewLabels(kind, name) => (kind.as_str(), name, ChangeAction::NewLabels, None),
+        StackChange::NewData(kind, name, on_change) => {
+            (kind.as_str(), name, ChangeAction::NewVersion, Some(on_change))
+        }
+    };
+    let (in_place, signal) = match on_change {
+        None | Some(OnChange::Restart) => (false, None),
+        Some(OnChange::Nothing) => (true, None),
+        Some(OnChange::Signal(name)) => (true, Some(name)),
+    };
+    wire::ObjectChange { kind: kind.to_owned(), name, action, in_place, signal }
+}
+
+pub(crate) fn content(items: Vec<Item>) -> wire::StackContent {
+    let mut all = wire::StackContent::default();
+    for item in items {
+        match item.content {
+            Content::File(chunk) => all.file.push_str(&chunk.0),
+            Content::Service(it) => drop(all.images.insert(it.spec.name, it.spec.task.container.image)),
+            Content::Secret(it) => {
+                let revision = match it.data {
+                    SecretData::Written { revision, .. } => Some(revision),
+                    SecretData::New(_) | SecretData::Unknown => None,
+                    SecretData::External => continue,
+                };
+                let is_config = it.spec.kind == SecretKind::Config;
+                let versions = if is_config { &mut all.configs } else { &mut all.secrets };
+                versions.insert(it.spec.name, revision);
+            }
+            Content::Network(_) | Content::Disabled(_) => {}
+        }
+    }
+    all
+}

@@ -1,0 +1,231 @@
+//! Stacks, and the progress of services. The leader decides everything: this only converts, and sends in pieces.
+
+use super::rollouts::{read_network, write_plan};
+use super::services::{checked_registry_auth, complete, fencing_warnings, network_names};
+use crate::body::Place;
+use crate::cluster::{self, ask};
+use crate::convert::{secret, service_spec, stack_out};
+use crate::edge::caller::Permission::{Read, ReadSensitive, Write};
+use crate::edge::table::Route;
+use crate::edge::v1::{V1, v1, v1_raw};
+use crate::error::{ApiError, ApiResult};
+use crate::fields::{Dialect, Fields};
+use crate::json::Json;
+use crate::state::Api;
+use axum::body::Body;
+use axum::extract::{Path, State};
+use axum::response::IntoResponse;
+use http::StatusCode;
+use shoal_model::control::request::{
+    DeployStack, GetProgress, GetStack, GetStackVersion, RemoveStack, RollBackStack, StageStack,
+};
+use shoal_model::control::{Deployed, ServiceView};
+use shoal_model::secret::{OnChange, SecretKind, SecretSpec};
+use shoal_model::spec::NodeNetwork;
+use shoal_model::stack::{
+    self, Condition, Content, Dependency, DeployOptions, Item, SecretData, StackNetwork,
+    StackSecret, StackService,
+};
+use shoal_model::{DeploymentId, Labels, NetworkId, NetworkSpec};
+use shoal_wire::go;
+use shoal_wire::v1::progress::{PROGRESS, Progress};
+use shoal_wire::v1::stack as wire;
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        v1(&PROGRESS, Read, progress),
+        v1(&wire::STATUS, Read, status),
+        v1(&wire::CONTENT, ReadSensitive, content),
+        v1_raw(&wire::DEPLOY, Write, deploy),
+        v1(&wire::ROLL_BACK, Write, roll_back),
+        v1(&wire::FORGET, Write, forget),
+    ]
+}
+
+async fn progress(api: Api, call: V1) -> ApiResult<Progress> {
+    let id = cluster::service(&api, &call.name).await?.service.id;
+    Ok(stack_out::progress(ask(&api, GetProgress(id)).await?))
+}
+
+async fn status(api: Api, call: V1) -> ApiResult<wire::StackStatus> {
+    Ok(stack_out::status(ask(&api, GetStack(call.name)).await?))
+}
+
+async fn content(api: Api, call: V1<wire::ContentQuery>) -> ApiResult<wire::StackContent> {
+    let request = GetStackVersion { name: call.name, number: call.query.version };
+    Ok(stack_out::content(ask(&api, request).await?))
+}
+
+async fn forget(api: Api, call: V1) -> ApiResult<()> {
+    ask(&api, RemoveStack(call.name)).await
+}
+
+async fn roll_back(api: Api, call: V1<(), wire::RollbackRequest>) -> ApiResult<wire::Deployed> {
+    let (wire::RollbackRequest { to, options }, name) = (call.body, call.name);
+    let (id, plan) = (DeploymentId::from_bits(rand::random()), options.plan);
+    let networks = network_names(&api).await?;
+    let request = RollBackStack { name, id, to, options: read_options(&options), plan };
+    Ok(answer(id, ask(&api, request).await?, Vec::new(), &networks))
+}
+
+/// Reads the body itself, because a stack may be far larger than any other request.
+async fn deploy(State(api): State<Api>, Path(name): Path<String>, body: Body) -> ApiResult {
+    let bytes = axum::body::to_bytes(body, wire::DEPLOY_BYTES_MAX).await.map_err(|err| {
+        let most = wire::DEPLOY_BYTES_MAX;
+        ApiError::bad_request(format!("failed to read a stack of at most {most} bytes: {err}"))
+    })?;
+    let value = serde_json::from_slice(&bytes).map_err(|err| ApiError::field("body", err))?;
+    drop(bytes);
+    let decoded = go::decode(value).map_err(|err| ApiError::bad_request(err.to_string()))?;
+    if let Some(path) = decoded.unknown.first() {
+        return Err(ApiError::field(path, "unknown field"));
+    }
+    let body: wire::DeployRequest = decoded.value;
+    let follows = Some(&body.follows).filter(|id| !id.is_empty()).map(|id| id.parse());
+    let follows = follows.transpose().map_err(|err| ApiError::field("Follows", err))?;
+    let (options, plan) = (read_options(&body.options), body.options.plan);
+    let mut reader = Reader {
+        api: &api,
+        networks: network_names(&api).await?,
+        present: cluster::services(&api).await?,
+        warnings: Vec::new(),
+    };
+    let (pieces, items) = stack::pieces(reader.items(body).await?);
+    let (id, mut staged) = (DeploymentId::from_bits(rand::random()), 0);
+    for items in pieces {
+        let first = staged;
+        staged += u32::try_from(items.len()).unwrap_or(0);
+        ask(&api, StageStack { name: name.clone(), id, first, items }).await?;
+    }
+    let request = DeployStack { name, id, follows, staged, items, options, restores: None, plan };
+    let deployed = ask(&api, request).await?;
+    Ok(Json(answer(id, deployed, reader.warnings, &reader.networks)).into_response())
+}
+
+fn read_options(options: &wire::DeployOptions) -> DeployOptions {
+    DeployOptions { prune: options.prune, eager: options.eager, timeout_ms: options.timeout_ms }
+}
+
+fn answer(
+    id: DeploymentId,
+    deployed: Deployed,
+    mut warnings: Vec<String>,
+    networks: &[(NetworkId, NetworkSpec)],
+) -> wire::Deployed {
+    let mut services: Vec<_> = deployed.plans.iter().map(|it| write_plan(it, networks)).collect();
+    services.sort_by(|a, b| a.name.cmp(&b.name));
+    warnings.extend(deployed.warnings);
+    wire::Deployed {
+        version: deployed.number,
+        deployment_id: id.to_string(),
+        restores: deployed.restores,
+        warnings,
+        changes: deployed.changes.into_iter().map(stack_out::change).collect(),
+        services,
+    }
+}
+
+/// Converts the objects of one request.
+struct Reader<'a> {
+    api: &'a Api,
+    /// Those of the cluster, and then also the new ones of the stack.
+    networks: Vec<(NetworkId, NetworkSpec)>,
+    present: Vec<ServiceView>,
+    warnings: Vec<String>,
+}
+
+impl Reader<'_> {
+    async fn items(&mut self, body: wire::DeployRequest) -> ApiResult<Vec<Item>> {
+        let mut items = Item::of_file(&body.file);
+        let mut add = |place: String, content: ApiResult<Content>| {
+            let placed = |err: ApiError| {
+                let colon = if place.is_empty() { "" } else { ": " };
+                ApiError::new(err.status(), format!("{place}{colon}{}", err.message()))
+            };
+            let content = content.map_err(placed)?;
+            items.push(Item { place, content });
+            ApiResult::Ok(())
+        };
+        for network in body.networks.into_iter().filter(|it| NodeNetwork::named(&it.name).is_none()) {
+            add(network.place.clone(), self.network(network))?;
+        }
+        let secrets = body.secrets.into_iter().map(|it| (SecretKind::Secret, it));
+        for (kind, it) in secrets.chain(body.configs.into_iter().map(|it| (SecretKind::Config, it))) {
+            add(it.place.clone(), read_secret(kind, it))?;
+        }
+        for service in body.services {
+            add(service.place.clone(), self.service(service).await)?;
+        }
+        for name in body.disabled {
+            add(String::new(), Ok(Content::Disabled(name)))?;
+        }
+        Ok(items)
+    }
+
+    fn network(&mut self, network: wire::StackNetwork) -> ApiResult<Content> {
+        let wire::StackNetwork { name, place, spec } = network;
+        let mut known = self.networks.iter();
+        let found = known.find(|(id, known)| known.name == name || id.to_string() == name).cloned();
+        let Some(spec) = spec else {
+            let missing = format!(
+                "the external network `{name}` does not exist in the cluster: create it first"
+            );
+            let (id, spec) = found.ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, missing))?;
+            return Ok(Content::Network(Box::new(StackNetwork { id, spec, is_external: true })));
+        };
+        let fields = serde_json::to_value(spec).map_err(|err| ApiError::field("Spec", err))?;
+        let fields = Fields::of(fields)?.in_dialect(Dialect::Shoal);
+        let warnings = fields.warnings();
+        let (spec, warnings) = (read_network(fields)?, warnings.take());
+        let id = found.as_ref().map_or_else(|| NetworkId::from_bits(rand::random()), |it| it.0);
+        if found.is_none() {
+            self.warn(&place, warnings);
+            self.networks.push((id, spec.clone()));
+        }
+        Ok(Content::Network(Box::new(StackNetwork { id, spec, is_external: false })))
+    }
+
+    async fn service(&mut self, service: wire::StackService) -> ApiResult<Content> {
+        let at = Place::root(Dialect::Shoal);
+        let read = service_spec::read(service.spec, &at)?;
+        let keeps_replicas = read.lacks_replicas;
+        let mut spec = complete(self.api, read.resolve(&self.networks)?).await?;
+        if let Some(auth) = &service.registry_auth {
+            spec.registry_auth = checked_registry_auth(auth)?;
+        }
+        let before = self.present.iter().map(|it| &it.service.spec).find(|it| it.name == spec.name);
+        at.warnings().extend(fencing_warnings(self.api, &spec, before).await?);
+        self.warn(&service.place, at.warnings().take());
+        let dependencies = service.depends_on.into_iter().map(|it| Dependency {
+            service: it.service,
+            condition: match it.condition {
+                wire::DependencyCondition::Started => Condition::Started,
+                wire::DependencyCondition::Healthy | wire::DependencyCondition::Completed => {
+                    Condition::Ready
+                }
+            },
+            required: !it.optional,
+            restart: it.restart,
+        });
+        let dependencies = dependencies.collect();
+        Ok(Content::Service(Box::new(StackService { spec, keeps_replicas, dependencies })))
+    }
+
+    fn warn(&mut self, place: &str, warnings: Vec<String>) {
+        self.warnings.extend(warnings.iter().map(|text| format!("{place}: {text}")));
+    }
+}
+
+fn read_secret(kind: SecretKind, secret: wire::StackSecret) -> ApiResult<Content> {
+    let (spec, data) = match secret.spec {
+        Some(spec) => {
+            let (spec, data) = secret::read(kind, spec, &Place::root(Dialect::Shoal))?;
+            (*spec, SecretData::New(data))
+        }
+        None => {
+            let (name, labels, on_change) = (secret.name, Labels::new(), OnChange::Restart);
+            (SecretSpec { kind, name, labels, templated: false, on_change }, SecretData::External)
+        }
+    };
+    Ok(Content::Secret(Box::new(StackSecret { spec, data })))
+}
