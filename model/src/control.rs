@@ -12,7 +12,9 @@ mod response;
 mod view;
 
 pub use plan::{PlannedTask, ServicePlan, TaskStep};
-pub use progress::{Deployed, MemberView, Phase, ServiceProgress, StackChange, StackView, TaskFailure};
+pub use progress::{
+    Deployed, MemberView, Phase, ServiceProgress, StackChange, StackView, TaskFailure,
+};
 pub use request::{ControlRequest, Request, Steering};
 pub use response::{ControlResponse, PAGE_ITEMS_MAX, Response};
 pub use view::{

@@ -47,8 +47,8 @@ pub mod zone;
 
 pub use cluster::{Cluster, ClusterSpec};
 pub use id::{
-    ClusterId, ContainerId, DeploymentId, StackId, NetworkId, NodeId, RaftNodeId, SecretId, ServiceId, SessionId, TaskId,
-    VolumeId,
+    ClusterId, ContainerId, DeploymentId, NetworkId, NodeId, RaftNodeId, SecretId, ServiceId,
+    SessionId, StackId, TaskId, VolumeId,
 };
 pub use meta::{Labels, Meta, Version};
 pub use netstate::NetState;

@@ -39,7 +39,9 @@ impl ObjectKey {
             | Self::Volume(..)
             | Self::Network(..)
             | Self::Lease { .. }
-            | Self::Attachment(..) | Self::Stack(..) | Self::StackPart(..) => 1,
+            | Self::Attachment(..)
+            | Self::Stack(..)
+            | Self::StackPart(..) => 1,
             Self::Secret(..) => crate::level::SECRETS,
         }
     }

@@ -177,7 +177,10 @@ pub struct StackSecret {
 pub enum SecretData {
     New(Redacted<Vec<u8>>),
     /// It became this revision of this secret.
-    Written { id: SecretId, revision: u64 },
+    Written {
+        id: SecretId,
+        revision: u64,
+    },
     /// It is gone. The secret must exist, and keeps its data.
     Unknown,
     /// The secret is not the stack's. It must exist, and only its kind and name count.

@@ -138,13 +138,7 @@ fn make_changes(
             Some(stored) => {
                 let (spec, data) = (new.spec.clone(), Some(new.data.clone()));
                 let version = stored.meta.version;
-                let update = UpdateSecret {
-                    id: new.id,
-                    version,
-                    spec,
-                    data,
-                    new_revision: true,
-                };
+                let update = UpdateSecret { id: new.id, version, spec, data, new_revision: true };
                 secret::update(&update, Call { state, ..call })
             }
         })?;

@@ -135,7 +135,12 @@ pub(crate) fn replacement(
 
 /// The users of the secret, updated to its newest revision. A job gets it when the user runs the job again.
 /// Those that are spared are written back as they are.
-fn rolled(state: &State, secret: &Secret, is_spared: &dyn Fn(&Service) -> bool, now: Timestamp) -> Vec<Service> {
+fn rolled(
+    state: &State,
+    secret: &Secret,
+    is_spared: &dyn Fn(&Service) -> bool,
+    now: Timestamp,
+) -> Vec<Service> {
     let users = state.secret_users(secret.id).filter(|user| user.spec.job.is_none());
     let updated = users.map(|user| {
         if is_spared(user) {

@@ -68,7 +68,8 @@ impl Handler for StageStack {
                 return Ok((Vec::new(), ()));
             }
             let staged = state.stack_parts().filter(|part| state.version_of(part).is_none());
-            let sizes: Vec<_> = staged.map(|it| it.bytes).chain(items.iter().map(Item::bytes)).collect();
+            let sizes: Vec<_> =
+                staged.map(|it| it.bytes).chain(items.iter().map(Item::bytes)).collect();
             if sizes.len() > STAGED_PARTS_MAX || sizes.iter().sum::<u64>() > STAGED_BYTES_MAX {
                 let text = format!(
                     "too many large stacks are being sent: try again; abandoned ones expire after {} minutes",
@@ -160,7 +161,8 @@ async fn deploy(request: Arc<DeployStack>, call: Call<'_>) -> Result<Deployed, F
     let decide = |state: &State| {
         let stack = next_stack(state, &steps(call.context, state, &request)?, &request, &author)?;
         let number = stack.current.number;
-        let write = if request.follows.is_some() { StoreAction::Update } else { StoreAction::Create };
+        let write =
+            if request.follows.is_some() { StoreAction::Update } else { StoreAction::Create };
         let mut actions = creations(&request.name, request.id, request.staged, &request.items);
         actions.push(write(Object::Stack(Box::new(stack))));
         Ok((actions, number))

@@ -80,12 +80,7 @@ impl World {
 
     async fn update(&self, spec: ServiceSpec, rollback: bool) -> Result<(), RpcError> {
         let version = self.service().await.service.meta.version;
-        let request = UpdateService {
-            id: ID,
-            version,
-            spec: Box::new(spec),
-            rollback,
-        };
+        let request = UpdateService { id: ID, version, spec: Box::new(spec), rollback };
         self.ask(request).await
     }
 
@@ -291,12 +286,7 @@ async fn an_update_of_an_old_version_is_out_of_sequence() {
     let request = |label: &str| {
         let mut spec = spec("web");
         spec.labels.insert("l".to_owned(), label.to_owned());
-        UpdateService {
-            id: ID,
-            version,
-            spec: Box::new(spec),
-            rollback: false,
-        }
+        UpdateService { id: ID, version, spec: Box::new(spec), rollback: false }
     };
     // Changes of status leave a version good, and never make it good again.
     let report = |message: &str| {

@@ -54,7 +54,8 @@ impl<'a> Order<'a> {
         let observed = self.observed.get(index).and_then(Option::as_ref);
         let serves = observed.is_some_and(|(progress, _)| progress.phase == Phase::Settling);
         let has_started = observed.is_some_and(|(_, has_started)| *has_started);
-        serves || (condition == Condition::Started && (stack.deployment.options.eager || has_started))
+        serves
+            || (condition == Condition::Started && (stack.deployment.options.eager || has_started))
     }
 
     fn awaited(&self, stack: &Stack, index: usize) -> Vec<String> {

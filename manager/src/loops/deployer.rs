@@ -10,7 +10,9 @@ use crate::deployment::order::{Order, is_restart_due, live, note_restarts};
 use crate::deployment::steps::{Steps, is_in_the_way, is_of};
 use crate::raft::COMMAND_BYTES_MAX;
 use crate::store::{Change, State};
-use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, Command, Object, ObjectKey, Outcome, StoreAction};
+use shoal_model::command::{
+    ACTIONS_PER_COMMAND_MAX, Command, Object, ObjectKey, Outcome, StoreAction,
+};
 use shoal_model::control::Phase;
 use shoal_model::object::StoreObject as _;
 use shoal_model::stack::{Content, DeploymentState, Member, SecretData, Stack, StackPart, Stage};
@@ -188,7 +190,8 @@ impl Entry {
                     why.map(|why| Stage::Skipped(clipped(why)))
                 }
                 (Stage::Released, None) => Some(Stage::Failed("it was removed meanwhile".into())),
-                (Stage::Released, Some(progress)) => match (&progress.rolled_back, &progress.phase) {
+                (Stage::Released, Some(progress)) => match (&progress.rolled_back, &progress.phase)
+                {
                     (Some(why), _) | (_, Phase::Paused(why) | Phase::Failed(why)) => {
                         Some(Stage::Failed(clipped(why.clone())))
                     }
@@ -292,7 +295,8 @@ impl Entry {
             state.parts_of(deployment_id).filter_map(|part| match &part.item.content {
                 Content::Secret(it) => {
                     let id = state.secret_by_name(it.spec.kind, &it.spec.name)?.id;
-                    let is_its = matches!(it.data, SecretData::Written { id: own, .. } if own == id);
+                    let is_its =
+                        matches!(it.data, SecretData::Written { id: own, .. } if own == id);
                     Some((id, is_its))
                 }
                 _ => None,

@@ -11,8 +11,8 @@ use crate::secret::SecretSpec;
 use crate::stack::{DeployOptions, Item};
 use crate::volume::SlotKey;
 use crate::{
-    Cluster, ClusterSpec, ContainerId, DeploymentId, NetworkId, NodeId, Secret, SecretId, ServiceId, ServiceSpec,
-    Task, TaskId, Timestamp, Version, Volume, VolumeId,
+    Cluster, ClusterSpec, ContainerId, DeploymentId, NetworkId, NodeId, Secret, SecretId,
+    ServiceId, ServiceSpec, Task, TaskId, Timestamp, Version, Volume, VolumeId,
 };
 use serde::{Deserialize, Serialize};
 

@@ -69,7 +69,8 @@ async fn wait_on(client: &Client, service: &str, goal: Goal, quiet: bool) -> Res
     let path = format!("/services/{}/progress", escaped(service));
     loop {
         let progress: Progress = patiently(|| client.own(Method::GET, &path).json()).await?;
-        let news = if quiet { String::new() } else { reasons.news(client, service, &progress).await };
+        let news =
+            if quiet { String::new() } else { reasons.news(client, service, &progress).await };
         if !news.is_empty() {
             eprint!("{erase}{news}");
             shown.clear();

@@ -51,7 +51,12 @@ impl Reasons {
 
     /// The lines to print after a look at the service's progress; empty if nothing is new. A question that fails is
     /// asked again later.
-    pub(super) async fn news(&mut self, client: &Client, service: &str, progress: &Progress) -> String {
+    pub(super) async fn news(
+        &mut self,
+        client: &Client,
+        service: &str,
+        progress: &Progress,
+    ) -> String {
         let mut news = String::new();
         if let Some(task) = self.new_failure(progress) {
             let failure = describe_failure(client, task).await;

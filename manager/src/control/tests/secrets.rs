@@ -72,13 +72,7 @@ fn creation() -> CreateSecret {
 
 fn update(world: &World, byte: u8) -> UpdateSecret {
     let (version, data) = (stored(world).meta.version, Some(Redacted(vec![byte])));
-    UpdateSecret {
-        id: ID,
-        version,
-        spec: creation().spec,
-        data,
-        new_revision: true,
-    }
+    UpdateSecret { id: ID, version, spec: creation().spec, data, new_revision: true }
 }
 
 fn stored(world: &World) -> Secret {

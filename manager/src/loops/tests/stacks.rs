@@ -151,11 +151,13 @@ fn deploy(world: &mut World, items: Vec<Item>, options: DeployOptions) {
     let follows = world.state.stack_by_name("shop").map(|it| it.current.deployment_id);
     let id = DeploymentId::from_bits(world.state.version().0.into());
     let (name, ids) = ("shop".to_owned(), Arc::new(CountingIds::after(1 << 40)));
-    let request = DeployStack { name, id, follows, staged: 0, items, options, restores: None, plan: false };
+    let request =
+        DeployStack { name, id, follows, staged: 0, items, options, restores: None, plan: false };
     let (items, now) = (request.items.iter().collect(), world.wall());
     let steps = Steps { name: "shop", items, is_rollback: false, now, ids: &*ids };
     let stack = next_stack(&world.state, &steps, &request, "").unwrap();
-    trial(&mut Forecast::new(world.state.clone(), now, ids.clone()), &steps, stack.clone()).unwrap();
+    trial(&mut Forecast::new(world.state.clone(), now, ids.clone()), &steps, stack.clone())
+        .unwrap();
     let write = if follows.is_some() { StoreAction::Update } else { StoreAction::Create };
     world.apply([parts(id, &request.items), vec![write(Object::Stack(Box::new(stack)))]].concat());
     // The same request now follows a deployment that is no longer the newest.
@@ -172,7 +174,8 @@ fn parts(deployment_id: DeploymentId, items: &[Item]) -> Vec<StoreAction> {
 
 fn shop(version: &str) -> Vec<Item> {
     let (kind, name, on_change) = (SecretKind::Secret, "key".to_owned(), OnChange::Restart);
-    let spec = SecretSpec { kind, name: name.clone(), labels: labels(), templated: false, on_change };
+    let spec =
+        SecretSpec { kind, name: name.clone(), labels: labels(), templated: false, on_change };
     let secret = StackSecret { spec, data: SecretData::New(Redacted(version.into())) };
     let mut web = service("web", version, &["db"]);
     let Content::Service(user) = &mut web.content else { unreachable!() };
@@ -184,7 +187,8 @@ fn shop(version: &str) -> Vec<Item> {
 }
 
 fn service(name: &str, version: &str, needs: &[&str]) -> Item {
-    let mut spec = ServiceSpec { name: name.to_owned(), labels: labels(), ..ServiceSpec::default() };
+    let mut spec =
+        ServiceSpec { name: name.to_owned(), labels: labels(), ..ServiceSpec::default() };
     spec.task.container.image = "busybox".to_owned();
     spec.task.container.args = vec![version.to_owned()];
     let dependency = |name: &&str| Dependency {
@@ -215,6 +219,7 @@ fn web(world: &World) -> Vec<String> {
 
 fn stages(world: &World) -> String {
     let stack = world.state.stack_by_name("shop").unwrap();
-    let stages: Vec<_> = stack.deployment.members.iter().map(|it| format!("{:?}", it.stage)).collect();
+    let stages: Vec<_> =
+        stack.deployment.members.iter().map(|it| format!("{:?}", it.stage)).collect();
     format!("{:?} {}", stack.current.state, stages.join(" "))
 }

@@ -22,7 +22,8 @@ pub(super) fn check(state: &State) -> Vec<String> {
     }
     for stack in state.stacks() {
         for version in stack.versions().filter(|it| !state.has_parts_of(&stack.name, it)) {
-            broken.push(format!("version {} of stack `{}` lacks parts", version.number, stack.name));
+            broken
+                .push(format!("version {} of stack `{}` lacks parts", version.number, stack.name));
         }
     }
     broken

@@ -64,7 +64,9 @@ impl State {
 
     /// `None`: the part is not committed yet, or its version is no longer kept.
     pub(crate) fn version_of(&self, part: &StackPart) -> Option<&StackVersion> {
-        self.stack_by_name(&part.stack)?.versions().find(|it| it.deployment_id == part.deployment_id)
+        self.stack_by_name(&part.stack)?
+            .versions()
+            .find(|it| it.deployment_id == part.deployment_id)
     }
 
     /// Whether the store has exactly the parts that the version of the stack `name` counts.

@@ -14,8 +14,8 @@ use shoal_model::spec::{PortConfig, PublishMode};
 use shoal_model::stack::{Content, DeploymentState, Item, Stack, StackPart, StackVersion};
 use shoal_model::volume::SlotKey;
 use shoal_model::{
-    ContainerId, DeploymentId, Meta, StackId, NetworkId, NodeId, NodeRole, NodeState, NodeStatus, RaftNodeId, ServiceId, TaskId,
-    TaskState, Timestamp, Version, VolumeId,
+    ContainerId, DeploymentId, Meta, NetworkId, NodeId, NodeRole, NodeState, NodeStatus,
+    RaftNodeId, ServiceId, StackId, TaskId, TaskState, Timestamp, Version, VolumeId,
 };
 
 /// An action before it is made concrete: small numbers, so that actions meet the same objects.
@@ -77,8 +77,10 @@ fn action(state: &State, draft: &Draft) -> StoreAction {
 
 /// Stages a part, commits a version or removes either.
 fn stack_action(state: &State, draft: &Draft) -> StoreAction {
-    let (deployment_id, index) = (DeploymentId::from_bits((draft.a % 2).into()), u32::from(draft.b % 2));
-    let (id, name, meta) = (StackId::from_bits((draft.b % 2).into()), "shop".to_owned(), Meta::default());
+    let (deployment_id, index) =
+        (DeploymentId::from_bits((draft.a % 2).into()), u32::from(draft.b % 2));
+    let (id, name, meta) =
+        (StackId::from_bits((draft.b % 2).into()), "shop".to_owned(), Meta::default());
     match draft.kind {
         32 | 33 => {
             let item = Item { place: String::new(), content: Content::Disabled(name.clone()) };
@@ -97,7 +99,8 @@ fn stack_action(state: &State, draft: &Draft) -> StoreAction {
                 state: DeploymentState::Preparing,
             };
             let stored = state.stack(id).map(|stack| stack.meta);
-            let (meta, (earlier, deployment, due_restarts)) = (stored.unwrap_or(meta), Default::default());
+            let (meta, (earlier, deployment, due_restarts)) =
+                (stored.unwrap_or(meta), Default::default());
             let stack = Stack { id, meta, name, current, earlier, deployment, due_restarts };
             let write = if stored.is_some() { StoreAction::Update } else { StoreAction::Create };
             write(Object::Stack(Box::new(stack)))

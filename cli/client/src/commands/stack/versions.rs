@@ -32,7 +32,8 @@ struct Row {
 pub(super) async fn history(client: &Client, stack: &str, format: Option<&str>) -> Result<()> {
     let rows = watch::status(client, stack).await?.versions.into_iter().map(|it| Row {
         version: it.version,
-        created_at: Timestamp::from_rfc3339(&it.created_at).map(|at| local_time::rfc3339(at, false)),
+        created_at: Timestamp::from_rfc3339(&it.created_at)
+            .map(|at| local_time::rfc3339(at, false)),
         author: it.author.unwrap_or_default(),
         state: it.state.as_str(),
         note: it.restores.map(|number| format!("rollback to {number}")).unwrap_or_default(),
@@ -86,7 +87,8 @@ pub(super) async fn roll_back(
     flags: &WaitFlags,
 ) -> Result<()> {
     let request = RollbackRequest { to, options: watch::options(flags)? };
-    let deployed: Deployed = call(client, Method::POST, stack, "/rollback").body(&request).json().await?;
+    let deployed: Deployed =
+        call(client, Method::POST, stack, "/rollback").body(&request).json().await?;
     if let Some(number) = deployed.restores.filter(|_| !flags.plan) {
         print(&format!("Rolling back stack {stack} to version {number}\n"))?;
     }

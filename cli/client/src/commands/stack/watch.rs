@@ -95,7 +95,9 @@ impl Watcher<'_> {
         let mut changes = Changes::open(self.client, "").await;
         loop {
             let status = match converge::patiently(|| status(self.client, self.stack)).await {
-                Err(CliError::Daemon { status: 404, .. }) => return Err(self.lost("it was removed")),
+                Err(CliError::Daemon { status: 404, .. }) => {
+                    return Err(self.lost("it was removed"));
+                }
                 status => status?,
             };
             let current = status.versions.last().cloned().unwrap_or_default();
@@ -104,7 +106,8 @@ impl Watcher<'_> {
                 if own.is_some_and(|own| own.state == DeploymentState::Completed) {
                     return Ok(());
                 }
-                let why = format!("another deployment has taken over, with version {}", current.version);
+                let why =
+                    format!("another deployment has taken over, with version {}", current.version);
                 return Err(self.lost(&why));
             }
             self.show(&status).await?;
@@ -131,7 +134,8 @@ impl Watcher<'_> {
     }
 
     fn verdict(&self, status: &StackStatus) -> Result<()> {
-        let failed = status.services.iter().filter(|it| matches!(it.stage, Stage::Failed | Stage::Skipped));
+        let failed =
+            status.services.iter().filter(|it| matches!(it.stage, Stage::Failed | Stage::Skipped));
         let failed = failed.map(|it| format!("service {}: {}", it.name, it.status));
         let errors: Vec<_> = status.error.iter().cloned().chain(failed).collect();
         if !errors.is_empty() {
@@ -156,7 +160,8 @@ impl Watcher<'_> {
         // Services that are still on their way come first: the terminal may have no room for all.
         let mut rows: Vec<_> = status.services.iter().filter(|_| self.board.is_live).collect();
         rows.sort_by_key(|service| service.stage == Stage::Converged);
-        let rows = rows.iter().map(|it| vec![it.name.clone(), it.status.replace(char::is_control, " ")]);
+        let rows =
+            rows.iter().map(|it| vec![it.name.clone(), it.status.replace(char::is_control, " ")]);
         self.board.draw(&list::aligned(rows.collect(), 0));
         Ok(())
     }
