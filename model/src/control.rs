@@ -10,6 +10,7 @@ mod progress;
 pub mod request;
 mod response;
 mod view;
+mod watch;
 
 pub use plan::{PlannedTask, ServicePlan, TaskStep};
 pub use progress::{
@@ -20,9 +21,10 @@ pub use response::{ControlResponse, PAGE_ITEMS_MAX, Response};
 pub use view::{
     Explanation, NetworkView, NodeNetworkView, NodeRefusal, NodeView, ServiceView, TaskExplanation,
 };
+pub use watch::{WatchEvent, WatchKind, WatchRequest, WatchStart};
 
-use crate::codec::Added;
-use crate::{Labels, NodeId, NodeRole, ServiceId, TaskId, Timestamp, Version};
+use crate::rpc::{ErrorCode, RpcError};
+use crate::{Labels, NodeId, NodeRole, ServiceId, TaskId, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
@@ -33,26 +35,30 @@ use std::net::SocketAddr;
 pub struct ForwardedRequest {
     /// The node that asked.
     pub caller: NodeId,
+    /// The user of the forwarding manager's API, if the request came from there.
+    pub user: Option<String>,
     /// An earlier attempt may have taken effect already.
     pub repeated: bool,
     pub request: ControlRequest,
 }
 
-/// Asks a manager to watch: frames of `Result<WatchEvent, RpcError>` follow until either side ends the stream.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct WatchRequest {
-    /// Only this service and its tasks.
-    pub service_id: Option<ServiceId>,
-}
-
-/// A change of the store.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum WatchEvent {
-    /// Something that the request asked for has changed: read again. Several changes may be one event.
-    Changed {
-        /// The store's version.
-        version: Version,
-    },
+/// The one object among `matches` that a user means by `text`.
+///
+/// # Errors
+/// There is none, or there are several. The messages are Docker's.
+pub fn only_match<T>(
+    kind: &str,
+    text: &str,
+    mut matches: impl Iterator<Item = T>,
+) -> Result<T, RpcError> {
+    match (matches.next(), matches.count()) {
+        (None, _) => Err(RpcError::new(ErrorCode::NotFound, format!("{kind} {text} not found"))),
+        (Some(object), 0) => Ok(object),
+        (Some(_), more) => {
+            let message = format!("{kind} {text} is ambiguous ({} matches found)", more + 1);
+            Err(RpcError::new(ErrorCode::InvalidArgument, message))
+        }
+    }
 }
 
 /// Asks to join the cluster: the caller has no certificate yet.
@@ -64,8 +70,7 @@ pub struct JoinRequest {
     pub signing_request_der: Vec<u8>,
     /// The node's initial availability (`--availability`).
     pub availability: crate::node::Availability,
-    /// The newest feature level that the node supports; 0 from a node of level 1.
-    #[serde(default, with = "Added::<2, 1>")]
+    /// The newest feature level that the node supports.
     pub feature_level_max: u32,
 }
 
@@ -80,10 +85,8 @@ pub struct CertificateResponse {
     /// Managers to talk to.
     pub managers: Vec<crate::session::ManagerPeer>,
     /// See [`crate::ClusterSpec::data_path_port`].
-    #[serde(default, with = "crate::codec::Added::<3, 50>")]
     pub data_path_port: Option<u16>,
     /// As [`crate::cluster::Trust::other_root_der`].
-    #[serde(default, with = "crate::codec::Added::<3, 65>")]
     pub other_root_der: Option<Vec<u8>>,
 }
 
@@ -135,7 +138,6 @@ pub struct LogsRequest {
     /// Only the last N lines of each container.
     pub tail: Option<u64>,
     /// Only this container of the tasks. Not for `follow`.
-    #[serde(default, with = "crate::codec::Added::<3, 266>")]
     pub container_id: Option<crate::ContainerId>,
 }
 

@@ -41,8 +41,8 @@ impl ObjectKey {
             | Self::Lease { .. }
             | Self::Attachment(..)
             | Self::Stack(..)
-            | Self::StackPart(..) => 1,
-            Self::Secret(..) => crate::level::SECRETS,
+            | Self::StackPart(..)
+            | Self::Secret(..) => crate::level::BASELINE,
         }
     }
 }

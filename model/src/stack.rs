@@ -7,11 +7,12 @@
 use crate::cluster::Redacted;
 use crate::secret::SecretSpec;
 use crate::{
-    DeploymentId, Meta, NetworkId, NetworkSpec, SecretId, ServiceId, ServiceSpec, StackId,
+    Author, DeploymentId, Meta, NetworkId, NetworkSpec, SecretId, ServiceId, ServiceSpec, StackId,
     Timestamp, codec,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// Maximum encoded bytes of the items of one version.
 pub const STACK_BYTES_MAX: u64 = 64 << 20;
@@ -46,8 +47,7 @@ pub struct StackVersion {
     pub number: u64,
     pub deployment_id: DeploymentId,
     pub created_at: Timestamp,
-    /// Who deployed it, as users see it; empty if that is not known.
-    pub author: String,
+    pub author: Option<Arc<Author>>,
     /// How many parts it has, and their encoded size.
     pub parts: u32,
     pub bytes: u64,
@@ -74,6 +74,8 @@ pub enum DeploymentState {
 pub struct Deployment {
     pub options: DeployOptions,
     pub started_at: Timestamp,
+    /// The leader writes in this user's name.
+    pub author: Option<Arc<Author>>,
     /// Each comes after those that it depends on.
     pub members: Vec<Member>,
     /// Services that are still to be pruned.

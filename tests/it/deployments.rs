@@ -93,6 +93,7 @@ fn root_a_stack_has_a_history_a_diff_logs_and_a_rollback() {
         touch out/go1 out/go2
         deploy 1; deploy 2; deploy 2
         is '1 completed 2 completed' shoal stack history --format '{{.Version}} {{.State}}' shop
+        has root@manager1 shoal stack history shop
         has '+# secret shop_key: version 2' shoal stack diff shop
         shoal stack history --show 1 shop >file
         grep -q shop_web file; fails '' grep hidden file

@@ -139,7 +139,6 @@ impl Handler for RemoveStack {
 
 async fn deploy(request: Arc<DeployStack>, call: Call<'_>) -> Result<Deployed, Failure> {
     check_name(&request.name)?;
-    let author = String::new();
     let (context, state, tried) = (call.context.clone(), call.state.clone(), Arc::clone(&request));
     let cancel = context.cancel.child_token();
     let _cancel_on_drop = cancel.clone().drop_guard();
@@ -147,7 +146,7 @@ async fn deploy(request: Arc<DeployStack>, call: Call<'_>) -> Result<Deployed, F
     let outcome = shoal_spawn::spawn_blocking(move || {
         let steps = steps(&context, &state, &tried)?;
         let mut copy = Forecast::new(state.clone(), steps.now, Arc::clone(&context.ids));
-        let mut deployed = trial(&mut copy, &steps, next_stack(&state, &steps, &tried, "")?)?;
+        let mut deployed = trial(&mut copy, &steps, next_stack(&state, &steps, &tried, None)?)?;
         if tried.plan {
             deployed.plans = plan::outcome(&state, copy, &plan::time_limit(&cancel))?;
         }
@@ -159,7 +158,12 @@ async fn deploy(request: Arc<DeployStack>, call: Call<'_>) -> Result<Deployed, F
         return Ok(deployed);
     }
     let decide = |state: &State| {
-        let stack = next_stack(state, &steps(call.context, state, &request)?, &request, &author)?;
+        let stack = next_stack(
+            state,
+            &steps(call.context, state, &request)?,
+            &request,
+            call.context.author.clone(),
+        )?;
         let number = stack.current.number;
         let write =
             if request.follows.is_some() { StoreAction::Update } else { StoreAction::Create };

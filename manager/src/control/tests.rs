@@ -100,7 +100,7 @@ impl World {
             .collect();
         let time = Timestamp(2);
         let index = self.store.view().version().0 + 1;
-        let outcome = self.store.apply(index, &Command { time, actions });
+        let outcome = self.store.apply(index, &Command { time, author: None, actions });
         assert!(matches!(outcome, Outcome::Applied { .. }), "{outcome:?}");
     }
 }
@@ -124,14 +124,6 @@ async fn a_create_whose_answer_is_lost_makes_one_service() {
         assert_eq!(answer, ID);
         assert_eq!(world.store.view().services().count(), 1);
     }
-}
-
-#[tokio::test]
-async fn host_gateway_is_refused_with_the_level_of_the_cluster() {
-    let mut spec = spec("web");
-    spec.task.container.hosts = vec!["host-gateway gate".to_owned()];
-    let message = World::new().create(spec).await.unwrap_err().message;
-    assert!(message.contains("needs feature level 3, but the cluster is at 1"), "{message}");
 }
 
 #[tokio::test]

@@ -13,8 +13,9 @@ use shoal_model::stack::{
     Content, Deployment, DeploymentState, Item, Member, STACK_BYTES_MAX, SecretData, Stack,
     StackNetwork, StackSecret, StackVersion, Stage,
 };
-use shoal_model::{Meta, StackId};
+use shoal_model::{Author, Meta, StackId};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 const SERVICES_MAX: usize = 1_000;
 const ITEMS_MAX: usize = 20_000;
@@ -34,7 +35,7 @@ pub(crate) fn next_stack(
     state: &State,
     steps: &Steps<'_>,
     request: &DeployStack,
-    author: &str,
+    author: Option<Arc<Author>>,
 ) -> Result<Stack, Failure> {
     let (name, before) = (steps.name, state.stack_by_name(steps.name));
     if before.map(|stack| stack.current.deployment_id) != request.follows {
@@ -49,7 +50,7 @@ pub(crate) fn next_stack(
         number: 1,
         deployment_id: request.id,
         created_at: steps.now,
-        author: author.to_owned(),
+        author: author.clone(),
         parts: u32::try_from(steps.items.len()).unwrap_or(u32::MAX),
         bytes: steps.items.iter().map(|item| item.bytes()).sum(),
         restores: request.restores,
@@ -79,7 +80,7 @@ pub(crate) fn next_stack(
         name: name.to_owned(),
         current,
         earlier,
-        deployment: deployment(state, steps, request),
+        deployment: Deployment { author, ..deployment(state, steps, request) },
         due_restarts,
     })
 }

@@ -16,8 +16,9 @@ use shoal_model::command::{
 use shoal_model::control::Phase;
 use shoal_model::object::StoreObject as _;
 use shoal_model::stack::{Content, DeploymentState, Member, SecretData, Stack, StackPart, Stage};
-use shoal_model::{Meta, ServiceSpec, Timestamp, codec};
+use shoal_model::{Author, Meta, ServiceSpec, Timestamp, codec};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Parts that were never committed, and a stack whose objects are all gone, are deleted after this long.
@@ -40,11 +41,16 @@ const SETTLING_PERIOD: Duration = Duration::from_millis(100);
 #[derive(Debug, Default)]
 pub struct Deployer {
     needs_cleanup: bool,
+    author: Option<Arc<Author>>,
 }
 
 impl Reconciler for Deployer {
     const NAME: &'static str = "deployer";
     const IS_ATOMIC: bool = true;
+
+    fn author(&self) -> Option<Arc<Author>> {
+        self.author.clone()
+    }
 
     fn reset(&mut self, _: &State) {
         self.needs_cleanup = true;
@@ -59,9 +65,11 @@ impl Reconciler for Deployer {
         for stack in state.stacks().filter(|stack| stack.current.state.is_running()) {
             advance(state, stack, now.wall, ids, &mut pass);
             if !pass.actions.is_empty() {
+                self.author.clone_from(&stack.deployment.author);
                 return pass;
             }
         }
+        self.author = None;
         if std::mem::take(&mut self.needs_cleanup) {
             pass.actions = cleanup(state, now.wall);
         }
@@ -136,7 +144,7 @@ impl Entry {
         {
             return Err(NotTaken::Refused("the change is too large for one write".to_owned()));
         }
-        let command = Command { time: self.now, actions };
+        let command = Command { time: self.now, author: None, actions };
         let index = self.state.version().0 + 1;
         if let (Outcome::Rejected(rejection), _) = self.state.apply(index, &command) {
             return Err(Failure::from(ProposeError::Rejected(rejection)).into());

@@ -12,7 +12,6 @@ use shoal_model::cluster::UnlockKey;
 use shoal_model::codec::CodecError;
 use shoal_model::command::{Command, Object, Outcome, Rejection, StoreAction};
 use shoal_model::control::CertificateResponse;
-use shoal_model::level;
 use shoal_model::node::ManagerStatus;
 use shoal_model::session::ManagerPeer;
 use shoal_model::{Availability, Cluster, Node, NodeId, NodeRole, RaftNodeId, Timestamp};
@@ -113,9 +112,10 @@ pub fn renew_backup(
     let mut cluster = Cluster::clone(state.cluster().ok_or(RecoveryError::NoCluster)?);
     cluster.worker_secret.secret = ids.secret();
     cluster.manager_secret.secret = ids.secret();
-    cluster.spec.autolock |= is_sealed && state.feature_level() >= level::SECRETS;
+    cluster.spec.autolock |= is_sealed;
     let actions = vec![StoreAction::Update(Object::Cluster(Box::new(cluster)))];
-    match state.apply(state.version().0 + 1, &Command { time: clock.now(), actions }) {
+    match state.apply(state.version().0 + 1, &Command { time: clock.now(), author: None, actions })
+    {
         (Outcome::Rejected(why), _) => Err(RecoveryError::Rejected(why)),
         _ => Ok(()),
     }
@@ -169,14 +169,14 @@ impl Recovery {
             next.unlock_key = sealed_with;
         }
         next.former_managers.retain(|former| former.node_id != node_id);
-        if state.feature_level() >= level::MEMBER_KEYS {
-            let others = state.nodes().filter(|node| node.id != node_id && role_now(node) == role);
-            others.for_each(|node| next.note_demotion(node.id, node.display_name()));
-        }
+        let others = state.nodes().filter(|node| node.id != node_id && role_now(node) == role);
+        others.for_each(|node| next.note_demotion(node.id, node.display_name()));
         actions.push(StoreAction::Update(Object::Cluster(Box::new(next))));
         let manager = Some(ManagerStatus { raft_id, addr });
         actions.push(StoreAction::SetNodeRole { node_id, role, manager });
-        if let (Outcome::Rejected(why), _) = state.apply(index, &Command { time: now, actions }) {
+        if let (Outcome::Rejected(why), _) =
+            state.apply(index, &Command { time: now, author: None, actions })
+        {
             return Err(RecoveryError::Rejected(why));
         }
         let subject = Subject { node_id, role, cluster_id: cluster.id };

@@ -23,7 +23,7 @@ impl State {
     ) -> Outcome {
         let version = Version(index);
         let feature_level = self.feature_level;
-        let mut transaction = Transaction::new(self, version, command.time);
+        let mut transaction = Transaction::new(self, version, command);
         let result = command.actions.iter().try_for_each(|action| transaction.perform(action));
         let outcome = match result {
             Ok(()) => {
@@ -70,7 +70,6 @@ impl Transaction<'_> {
                 self.set_volumes_materialized(*node_id, names);
                 Ok(())
             }
-            StoreAction::UnbindVolume { volume_id, slot } => self.unbind_volume(*volume_id, *slot),
             StoreAction::SetNodeMesh { node_id, mesh } => self.set_node_mesh(*node_id, *mesh),
             StoreAction::UseJoinToken { role } => self.use_join_token(*role),
             StoreAction::RaiseFeatureLevel(level) => {

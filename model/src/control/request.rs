@@ -7,7 +7,7 @@ use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, ServiceVi
 use crate::cluster::Redacted;
 use crate::network::{Attachment, AttachmentWish, NetworkSpec};
 use crate::node::NodeSpec;
-use crate::secret::SecretSpec;
+use crate::secret::{SecretKind, SecretSpec};
 use crate::stack::{DeployOptions, Item};
 use crate::volume::SlotKey;
 use crate::{
@@ -80,13 +80,10 @@ requests! {
         token_expires_at: Option<Timestamp>,
         /// Uses of tokens that are rotated.
         token_uses: Option<u64>,
-        #[serde(default, with = "crate::codec::Setting::<3, 66>")]
         rotate_unlock_key: bool,
         /// The user's own authority, to rotate to.
-        #[serde(default, with = "crate::codec::Setting::<3, 67>")]
         signing_ca: Option<crate::cluster::RootCa>,
         /// The user has received this key.
-        #[serde(default, with = "crate::codec::Setting::<3, 69>")]
         received_unlock_key: Option<crate::cluster::UnlockKey>,
     } -> ();
     /// All nodes, with the leader named.
@@ -144,7 +141,6 @@ requests! {
         slot: SlotKey,
         name: String,
         /// The operator's word that the volume's node is switched off, which is needed while that node is silent.
-        #[serde(default, with = "crate::codec::Added::<3, 202>")]
         node_is_off: bool,
     } -> ();
     /// All networks across hosts.
@@ -206,16 +202,26 @@ requests! {
         /// One whose name exists gets this spec.
         services: Vec<CreateService>,
         /// These get their previous specs.
-        #[serde(default, with = "crate::codec::Setting::<3, 151>")]
         roll_back: Vec<ServiceId>,
         /// They get the version with this number instead.
-        #[serde(default, with = "crate::codec::Setting::<3, 170>")]
         roll_back_to: Option<u64>,
     } -> Vec<ServicePlan>;
     SteerService {
         id: ServiceId,
         steering: Steering,
     } -> ();
+    /// The service with this id, name, or unique beginning of an id. The other `Find…` requests work the same way.
+    FindService(String) -> ServiceView;
+    FindNode(String) -> NodeView;
+    FindNetwork(String) -> NetworkView;
+    FindTask(String) -> Task;
+    FindVolume(String) -> Volume;
+    FindSecret {
+        kind: SecretKind,
+        text: String,
+    } -> SecretId;
+    /// The tasks in which a container has ended.
+    ListRepairedTasks -> Vec<Task>;
     GetProgress(ServiceId) -> ServiceProgress;
     /// The stack with this name.
     GetStack(String) -> StackView;
@@ -275,23 +281,6 @@ pub enum Steering {
         /// Random, so that a repeated request makes one run.
         request: u64,
     },
-}
-
-impl ControlRequest {
-    /// The feature level that a leader needs to read it.
-    pub const fn feature_level(&self) -> u32 {
-        if matches!(self, Self::PlanChanges(_) | Self::SteerService(_)) {
-            return crate::level::STEERING;
-        }
-        let of_secrets = matches!(
-            self,
-            Self::ListSecrets(_)
-                | Self::CreateSecret(_)
-                | Self::UpdateSecret(_)
-                | Self::RemoveSecret(_)
-        );
-        if of_secrets { crate::level::SECRETS } else { 1 }
-    }
 }
 
 impl UpdateCluster {

@@ -7,7 +7,7 @@ use crate::cluster::RootRotation;
 use crate::codec;
 use crate::rpc::{ErrorCode, RpcError};
 use crate::stack::Item;
-use crate::{Attachment, Cluster, NetworkId, Secret, ServiceId, Task, Volume};
+use crate::{Attachment, Cluster, NetworkId, Secret, SecretId, ServiceId, Task, Volume};
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of items in one frame of a list.
@@ -48,6 +48,8 @@ pub enum ControlResponse {
     Secrets(Vec<Secret>),
     /// Part of a plan.
     Plans(Vec<ServicePlan>),
+    Volume(Box<Volume>),
+    SecretFound(SecretId),
     Progress(Box<ServiceProgress>),
     Stack(Box<StackView>),
     /// Part of a version of a stack.
@@ -152,6 +154,8 @@ response!(ServiceCreated(ServiceId));
 response!(Task(Box<Task>));
 response!(Tasks(Vec<Task>));
 response!(Explanation(Box<Explanation>));
+response!(Volume(Box<Volume>));
+response!(SecretFound(SecretId));
 response!(Volumes(Vec<Volume>));
 response!(Network(Box<NetworkView>));
 response!(Networks(Vec<NetworkView>));

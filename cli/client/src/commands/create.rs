@@ -11,6 +11,7 @@ use crate::spec::{self, container::Attach};
 use bollard_stubs::models::{ContainerCreateBody, Mount, MountType};
 use hyper::Method;
 use serde_json::Value;
+use shoal_wire::v1::ErrorCode;
 
 /// Where `--use-api-socket` puts the user's credentials.
 const CONFIG_INSIDE: &str = "run/secrets/docker";
@@ -40,9 +41,12 @@ pub(super) async fn create_container(
     let options = [("name", flags.name.as_deref()), ("platform", platform)];
     let create = || client.post(&["containers", "create"]).query(&options).body(&body).json();
     let created: Value = match create().await {
-        Err(CliError::Daemon { status: 404, message })
-            if flags.pull == PullPolicy::Missing && message.contains("No such image") =>
-        {
+        // Docker's daemon sends no code.
+        Err(CliError::Daemon {
+            status: 404,
+            code: ErrorCode::NoSuchImage | ErrorCode::Unknown,
+            ..
+        }) if flags.pull == PullPolicy::Missing => {
             if !flags.quiet {
                 eprintln!("Unable to find image '{}' locally", flags.image());
             }

@@ -155,13 +155,13 @@ fn deploy(world: &mut World, items: Vec<Item>, options: DeployOptions) {
         DeployStack { name, id, follows, staged: 0, items, options, restores: None, plan: false };
     let (items, now) = (request.items.iter().collect(), world.wall());
     let steps = Steps { name: "shop", items, is_rollback: false, now, ids: &*ids };
-    let stack = next_stack(&world.state, &steps, &request, "").unwrap();
+    let stack = next_stack(&world.state, &steps, &request, None).unwrap();
     trial(&mut Forecast::new(world.state.clone(), now, ids.clone()), &steps, stack.clone())
         .unwrap();
     let write = if follows.is_some() { StoreAction::Update } else { StoreAction::Create };
     world.apply([parts(id, &request.items), vec![write(Object::Stack(Box::new(stack)))]].concat());
     // The same request now follows a deployment that is no longer the newest.
-    next_stack(&world.state, &steps, &request, "").unwrap_err();
+    next_stack(&world.state, &steps, &request, None).unwrap_err();
 }
 
 fn parts(deployment_id: DeploymentId, items: &[Item]) -> Vec<StoreAction> {

@@ -65,11 +65,7 @@ fn action(state: &State, draft: &Draft) -> StoreAction {
             }),
         },
         17 => StoreAction::SetVolumesMaterialized { node_id, names: vec!["data".to_owned()] },
-        18 => StoreAction::UnbindVolume {
-            volume_id: state.volumes().next().map_or(VolumeId::MIN, |volume| volume.id),
-            slot: SlotKey { service_id: ServiceId::from_bits(1), slot: u64::from(draft.a) },
-        },
-        19..=30 => network_action(state, draft),
+        18..=30 => network_action(state, draft),
         32..=35 => stack_action(state, draft),
         _ => StoreAction::SetTaskStatus { task_id, status: Box::new(status(TaskState::Orphaned)) },
     }
@@ -92,7 +88,7 @@ fn stack_action(state: &State, draft: &Draft) -> StoreAction {
                 number: 1,
                 deployment_id,
                 created_at: Timestamp(0),
-                author: String::new(),
+                author: None,
                 parts: u32::from(draft.a % 3),
                 bytes: 0,
                 restores: None,
@@ -327,7 +323,7 @@ proptest! {
         framed.extend(bytes);
         if let Ok(actions) = shoal_model::codec::decode::<Vec<StoreAction>>(&framed) {
             let mut log = Log::with_network();
-            drop(log.state.apply(9, &Command { time: Timestamp(0), actions }));
+            drop(log.state.apply(9, &Command { time: Timestamp(0), author: None, actions }));
         }
     }
 }

@@ -48,7 +48,7 @@ fn version(version: StackVersion) -> wire::StackVersion {
         version: version.number,
         deployment_id: version.deployment_id.to_string(),
         created_at: version.created_at.rfc3339(),
-        author: Some(version.author).filter(|author| !author.is_empty()),
+        author: version.author.map(|author| author.to_string()),
         state: match version.state {
             DeploymentState::Preparing => wire::DeploymentState::Preparing,
             DeploymentState::Releasing => wire::DeploymentState::Releasing,

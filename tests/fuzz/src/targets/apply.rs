@@ -11,12 +11,8 @@ use std::sync::LazyLock;
 
 pub(super) const TARGET: Target = Target { name: "apply", run, seeds, words: "\n~~~\n\x01\0\x01" };
 
-static START: LazyLock<State> = LazyLock::new(|| {
-    let mut state = imported(hex_lines("manager/src/store/tests", "snapshot-v1.hex"));
-    let actions = vec![StoreAction::RaiseFeatureLevel(FEATURE_LEVEL)];
-    state.apply(state.version().0 + 1, &Command { time: Timestamp(0), actions });
-    state
-});
+static START: LazyLock<State> =
+    LazyLock::new(|| imported(hex_lines("manager/src/store/tests", "snapshot.hex")));
 
 fn run(input: &[u8]) {
     let (mut state, mut has_changed) = (START.clone(), false);
@@ -55,7 +51,7 @@ fn seeds() -> Vec<Vec<u8>> {
     let mut seeds = hex_lines("model/src/codec", "samples.txt");
     seeds.retain(|sample| decode::<Command>(sample).is_ok());
     let log = |actions: Vec<StoreAction>| {
-        let command = |action| Command { time: Timestamp(0), actions: vec![action] };
+        let command = |action| Command { time: Timestamp(0), author: None, actions: vec![action] };
         let encoded =
             actions.into_iter().map(|action| encode(&command(action)).expect("a command"));
         joined(&encoded.collect::<Vec<_>>())
