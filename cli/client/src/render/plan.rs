@@ -59,7 +59,7 @@ pub(crate) fn change(change: &Change) -> String {
 pub(crate) fn field(change: &Change) -> &str {
     let name = change.field.as_str();
     let name = name.strip_prefix("TaskTemplate.").unwrap_or(name);
-    name.strip_prefix("ContainerSpec.").unwrap_or(name)
+    name.strip_prefix("ContainerSpec.").or(name.strip_prefix("Shoal.")).unwrap_or(name)
 }
 
 fn task(task: &PlannedTask) -> Vec<String> {

@@ -1,9 +1,10 @@
 //! Extensions to Docker's API for updates: plans, the versions of a spec, steering, and the runs of scheduled jobs.
 
 use super::services::{complete, generated_name, network_names};
-use super::shoal::write_refusal;
+use crate::body::Typed;
 use crate::cluster::{self, ask};
-use crate::convert::{local_network, network_in, secret, service_in, service_out, spec_diff};
+use crate::convert::{local_network, network_in, secret, service_spec, spec_diff};
+use super::shoal::write_refusal;
 use crate::edge::caller::Permission::{Read, ReadSensitive, Write};
 use crate::edge::table::Route;
 use crate::edge::v1::{V1, v1, v1_raw};
@@ -57,7 +58,8 @@ async fn plan(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult
     let secrets = read_secrets(&api, &mut body, &mut request).await?;
     let present = cluster::services(&api).await?;
     for fields in body.objects("Services")? {
-        let mut read = service_in::service_spec(fields)?;
+        let Typed(spec, at) = Typed::of(fields)?;
+        let mut read = service_spec::read(spec, &at)?;
         if let Some(stored) = present.iter().find(|it| it.service.spec.name == read.name()) {
             read.keep_replicas_of(&stored.service.spec);
         }
@@ -118,7 +120,8 @@ async fn read_secrets(
     let mut ids: BTreeMap<_, _> = stored.map(|it| ((it.spec.kind, it.spec.name), it.id)).collect();
     for kind in secret::KINDS {
         for fields in body.objects(&format!("{}s", kind.field()))? {
-            let (spec, data) = secret::read(kind, fields)?;
+            let Typed(spec, at) = Typed::of(fields)?;
+            let (spec, data) = secret::read(kind, spec, &at)?;
             let fresh = SecretId::from_bits(rand::random());
             let id = *ids.entry((kind, spec.name.clone())).or_insert(fresh);
             request.secrets.push(CreateSecret { id, spec, data });
@@ -183,7 +186,7 @@ async fn history(api: Api, call: V1) -> ApiResult<Vec<wire::SpecVersion>> {
                 Rollout::Paused => wire::Rollout::Paused,
                 Rollout::Failed => wire::Rollout::Failed,
             },
-            spec: crate::json::typed(service_out::service_spec(&version.spec)),
+            spec: service_spec::write(&version.spec),
             changes: before.map(|before| between(before, version, &networks)),
         }
     });

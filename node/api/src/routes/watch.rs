@@ -2,8 +2,8 @@
 
 use super::shoal::write_volume;
 use crate::cluster;
-use crate::convert::service_out::{self, ServiceDetail};
-use crate::convert::{network_out, node, secret, task_out};
+use crate::convert::service::{self, ServiceDetail};
+use crate::convert::{network_out, node, secret, task};
 use crate::edge::caller::Permission::Read;
 use crate::edge::table::Route;
 use crate::edge::v1::{query, v1_raw};
@@ -74,23 +74,23 @@ fn write(event: WatchEvent) -> WatchLine {
     match event {
         WatchEvent::Reset => WatchLine::Reset,
         WatchEvent::Service(view) => {
-            let detail = ServiceDetail { status: true, defaults: false };
-            WatchLine::Service(Box::new(crate::json::typed(service_out::service(&view, detail))))
+            let detail = ServiceDetail { status: true, defaults: false, shoal_fields: false };
+            WatchLine::Service(Box::new(service::write(&view, detail)))
         }
         WatchEvent::Task(task, networks) => {
-            WatchLine::Task(Box::new(crate::json::typed(task_out::task(&task, &networks))))
+            WatchLine::Task(Box::new(task::write(&task, &networks)))
         }
-        WatchEvent::Node(view) => WatchLine::Node(Box::new(crate::json::typed(node::node(&view)))),
+        WatchEvent::Node(view) => WatchLine::Node(Box::new(node::write(&view))),
         WatchEvent::Network(network) => {
             WatchLine::Network(Box::new(crate::json::typed(network_out::summary(&network))))
         }
         WatchEvent::Volume(volume) => WatchLine::Volume(Box::new(write_volume(*volume))),
         WatchEvent::Secret(it) => match it.spec.kind {
             SecretKind::Secret => {
-                WatchLine::Secret(Box::new(crate::json::typed(secret::write(&it))))
+                WatchLine::Secret(Box::new(secret::write(&it)))
             }
             SecretKind::Config => {
-                WatchLine::Config(Box::new(crate::json::typed(secret::write(&it))))
+                WatchLine::Config(Box::new(secret::write(&it)))
             }
         },
         WatchEvent::Removed(kind, key) => {
