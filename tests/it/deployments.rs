@@ -63,10 +63,10 @@ fn root_a_new_leader_finishes_the_deployment() {
 #[test]
 fn root_of_two_deployments_at_once_one_wins_whole() {
     let script = r#"
-        touch out/goa out/gob
-        for it in a b; do (if deploy $it; then echo $it >>won; fi) >said-$it 2>&1 & done; wait
+        for it in a b; do (if deploy $it; then echo $it >>won; fi) >said-$it 2>&1 & done
+        soon grep -q 'another deployment' said-a said-b
+        touch out/goa out/gob; wait
         is 1 grep -c . won
-        is 1 sh -c 'cat said-* | grep -c "another deployment"'
         is "$(cat won) hidden-$(cat won)" cat out/web"#;
     with_cluster(1, 0, async |test| play(test, &format!("{SHOP}{script}")).await);
 }

@@ -136,3 +136,9 @@ pub fn usage(error: &clap::Error) -> ExitCode {
 }
 
 pub(crate) type Result<T> = std::result::Result<T, CliError>;
+
+impl From<shoal_compose::Error> for CliError {
+    fn from(err: shoal_compose::Error) -> Self {
+        Self::Refused(err.to_string())
+    }
+}

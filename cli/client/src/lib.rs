@@ -7,7 +7,6 @@ mod archive;
 mod args;
 mod client;
 mod commands;
-mod compose;
 mod connection;
 mod error;
 #[cfg(test)]

@@ -58,6 +58,22 @@ impl Project<'_> {
         self.root.text_at("name").filter(|_| is_unset).map(str::to_owned)
     }
 
+    /// The merged file without the `content` of secrets, and without the `x-` keys whose anchors may have held it.
+    pub fn to_yaml_without_secrets(&self) -> String {
+        let mut root = self.root.clone();
+        if let Body::Map(top) = &mut root.body {
+            top.retain(|key, _| !key.starts_with("x-"));
+            if let Some(Body::Map(secrets)) = top.get_mut("secrets").map(|node| &mut node.body) {
+                for secret in secrets.values_mut() {
+                    if let Body::Map(keys) = &mut secret.body {
+                        keys.remove("content");
+                    }
+                }
+            }
+        }
+        yaml::write(&root, root.source.interpolated)
+    }
+
     /// One file that means the same, unless the files have errors.
     pub fn to_yaml(&self) -> Result<String> {
         self.report.verdict(Ok(yaml::write(&self.root, self.root.source.interpolated)))

@@ -261,7 +261,8 @@ fn try_network(
         ));
     }
     let has_pool = |pool: &shoal_model::network::IpamConfig| {
-        has.ipam.contains(pool) || (has.ipam.is_empty() && pool.subnet == found.subnets.ipv4.into())
+        has.ipam.contains(pool)
+            || (has.ipam.is_empty() && pool.subnet == ipnet::IpNet::V4(found.subnets.ipv4))
     };
     let settings = [
         ("internal", wanted.internal == has.internal),

@@ -3,7 +3,7 @@
 use crate::consensus::IdSource;
 use crate::control::{Failure, network, secret, service};
 use crate::progress;
-use crate::store::{State, clash};
+use crate::store::State;
 use shoal_model::command::StoreAction;
 use shoal_model::control::Phase;
 use shoal_model::control::request::CreateSecret;
@@ -188,10 +188,8 @@ impl<'a> Steps<'a> {
 
 /// Whether the obsolete service `old` has to be pruned before `new` is released, because it has a port or data of it.
 pub(crate) fn is_in_the_way(old: &Service, new: &ServiceSpec) -> bool {
-    let shares_port = new.endpoint.ports.iter().any(|port| {
-        let is_same = |number| port.published != 0 && port.published == number;
-        old.ports.iter().any(|theirs| clash(port, theirs) || is_same(theirs.published))
-    });
+    let is_taken = |number| number != 0 && old.ports.iter().any(|it| it.published == number);
+    let shares_port = new.endpoint.ports.iter().any(|port| is_taken(port.published));
     shares_port || written_data(new).any(|data| written_data(&old.spec).any(|it| it == data))
 }
 

@@ -5,7 +5,7 @@ use crate::commands::reasons::Reasons;
 use crate::error::{CliError, Result};
 use futures_util::StreamExt;
 use hyper::Method;
-use shoal_wire::v1::progress::{Phase, Progress};
+use shoal_wire::v1::progress::{PROGRESS, Phase, Progress};
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
@@ -66,9 +66,8 @@ async fn wait_on(client: &Client, service: &str, goal: Goal, quiet: bool) -> Res
     let erase = if is_live { "\r\x1b[K" } else { "" };
     let mut changes = Changes::open(client, service).await;
     let (mut reasons, mut shown) = (Reasons::new(), String::new());
-    let path = format!("/services/{}/progress", escaped(service));
     loop {
-        let progress: Progress = patiently(|| client.own(Method::GET, &path).json()).await?;
+        let progress: Progress = patiently(|| client.v1(&PROGRESS, &[service]).send()).await?;
         let news =
             if quiet { String::new() } else { reasons.news(client, service, &progress).await };
         if !news.is_empty() {

@@ -12,17 +12,11 @@ use shoal_wire::v1::plan::{PLAN, Plan};
 /// `changes` has any of `Services` (specs, matched by name), `Remove` and `RollBack` (names of services), and `Networks`, `Secrets` and
 /// `Configs` (the bodies that create them). A service may name those without their ids. It fails if a service does not fit.
 pub(crate) async fn show(client: &Client, changes: &Value) -> Result<()> {
-    report(&ask(client, changes).await?)
-}
-
-pub(crate) async fn ask(client: &Client, changes: &Value) -> Result<Value> {
-    client.v1(&PLAN, &[]).raw().body(changes).json().await
+    report(&client.v1(&PLAN, &[]).raw().body(changes).json().await?)
 }
 
 /// Prints a plan. It fails if a service does not fit.
-pub(crate) fn report(plan: &Value) -> Result<()> {
-    let Plan { services, warnings } =
-        serde_json::from_value(plan.clone()).map_err(crate::client::protocol)?;
+pub(crate) fn report(Plan { services, warnings }: &Plan) -> Result<()> {
     warnings.iter().for_each(|warning| eprintln!("{warning}"));
     print(&services.iter().map(render::plan::service).collect::<Vec<_>>().join("\n"))?;
     if services.iter().any(|service| service.obstacle.is_some()) {

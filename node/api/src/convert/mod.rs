@@ -27,6 +27,7 @@ mod service_networks;
 mod service_settings;
 pub(crate) mod service_spec;
 pub(crate) mod spec_diff;
+pub(crate) mod stack_out;
 pub(crate) mod stats_out;
 pub(crate) mod task;
 mod task_spec;

@@ -22,7 +22,7 @@ pub(crate) struct ReadSpec {
     spec: ServiceSpec,
     networks: Vec<NamedNetwork>,
     /// Its mode is `Replicated`, without a number.
-    lacks_replicas: bool,
+    pub(crate) lacks_replicas: bool,
 }
 
 impl ReadSpec {

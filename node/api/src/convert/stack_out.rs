@@ -1,7 +1,9 @@
 //! Writes progress, and the versions of stacks.
 
 use crate::task_list::Origin;
-use shoal_model::control::{MemberView, Phase, ServiceProgress, StackChange, StackView, TaskFailure};
+use shoal_model::control::{
+    MemberView, Phase, ServiceProgress, StackChange, StackView, TaskFailure,
+};
 use shoal_model::secret::{OnChange, SecretKind};
 use shoal_model::stack::{Content, DeploymentState, Item, SecretData, StackVersion, Stage};
 use shoal_wire::v1::progress;
@@ -29,7 +31,8 @@ pub(crate) fn progress(progress: ServiceProgress) -> progress::Progress {
 
 fn failure(failure: TaskFailure) -> progress::TaskFailure {
     let TaskFailure { task_id, container_id, name, error, at, is_recent, tty } = failure;
-    let row = container_id.map_or(task_id, |container_id| Origin { task_id, container_id }.row_id());
+    let row =
+        container_id.map_or(task_id, |container_id| Origin { task_id, container_id }.row_id());
     let (task_id, at) = (row.to_string(), at.rfc3339());
     progress::TaskFailure { task_id, name, error, at, recent: is_recent, tty }
 }
@@ -100,7 +103,9 @@ pub(crate) fn content(items: Vec<Item>) -> wire::StackContent {
     for item in items {
         match item.content {
             Content::File(chunk) => all.file.push_str(&chunk.0),
-            Content::Service(it) => drop(all.images.insert(it.spec.name, it.spec.task.container.image)),
+            Content::Service(it) => {
+                drop(all.images.insert(it.spec.name, it.spec.task.container.image))
+            }
             Content::Secret(it) => {
                 let revision = match it.data {
                     SecretData::Written { revision, .. } => Some(revision),

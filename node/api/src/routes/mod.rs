@@ -23,6 +23,7 @@ mod rollouts;
 mod secrets;
 mod services;
 mod shoal;
+mod stacks;
 mod swarm;
 mod system;
 mod tasks;
@@ -60,6 +61,7 @@ pub(crate) fn table() -> Vec<Route> {
         secrets::routes,
         services::routes,
         shoal::routes,
+        stacks::routes,
         swarm::routes,
         system::routes,
         tasks::routes,

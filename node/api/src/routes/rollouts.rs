@@ -1,10 +1,10 @@
 //! Extensions to Docker's API for updates: plans, the versions of a spec, steering, and the runs of scheduled jobs.
 
 use super::services::{complete, generated_name, network_names};
+use super::shoal::write_refusal;
 use crate::body::Typed;
 use crate::cluster::{self, ask};
 use crate::convert::{local_network, network_in, secret, service_spec, spec_diff};
-use super::shoal::write_refusal;
 use crate::edge::caller::Permission::{Read, ReadSensitive, Write};
 use crate::edge::table::Route;
 use crate::edge::v1::{V1, v1, v1_raw};
@@ -80,8 +80,6 @@ async fn plan(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult
     for name in body.strings("RollBack")? {
         request.roll_back.push(cluster::service(&api, &name).await?.service.id);
     }
-    request.spared = service_ids(&mut body, "Spare")?;
-    request.newest_secrets = service_ids(&mut body, "NewestSecrets")?;
     request.roll_back_to = body.opt_int("RollBackTo")?;
     if request.roll_back_to.is_some() && request.roll_back.is_empty() {
         return Err(body.error("RollBackTo", "name the service in `RollBack`"));
@@ -95,7 +93,7 @@ async fn plan(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult
 }
 
 /// A network of the cluster. It is an overlay unless it names another driver.
-fn read_network(mut fields: Fields) -> ApiResult<NetworkSpec> {
+pub(super) fn read_network(mut fields: Fields) -> ApiResult<NetworkSpec> {
     if !fields.has("Driver") {
         return network_in::network_spec(fields);
     }
@@ -103,11 +101,6 @@ fn read_network(mut fields: Fields) -> ApiResult<NetworkSpec> {
         Driver::Overlay => network_in::network_spec(fields),
         driver => local_network::for_cluster(local_network::request(driver, fields)?.0),
     }
-}
-
-fn service_ids(body: &mut Fields, field: &'static str) -> ApiResult<Vec<ServiceId>> {
-    let ids = body.strings(field)?.into_iter();
-    ids.map(|id| id.parse().map_err(|err| ApiError::field(field, err))).collect()
 }
 
 /// Adds the body's secrets and configs to the request. Returns the ids of all that there will be.
@@ -130,7 +123,7 @@ async fn read_secrets(
     Ok(ids)
 }
 
-fn write_plan(plan: ServicePlan, networks: &NetworkNames) -> planned::ServicePlan {
+pub(super) fn write_plan(plan: ServicePlan, networks: &NetworkNames) -> planned::ServicePlan {
     let (before, after) = (plan.before.as_ref(), plan.after.as_ref());
     let changes = after.map(|after| spec_diff::changes(before, after, networks));
     let task = |task: PlannedTask| planned::PlannedTask {

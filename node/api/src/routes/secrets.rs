@@ -102,9 +102,7 @@ async fn update(
     let id = cluster::secret_id(&api, spec.kind, &text).await?;
     let data = Some(data).filter(|data| !data.0.is_empty());
     let new_revision = uri.path().starts_with(OWN);
-    let spared = params.all("spare").into_iter().map(str::parse).collect::<Result<_, _>>();
-    let spared = spared.map_err(|_| ApiError::field("spare", "expected the id of a service"))?;
-    ask(&api, UpdateSecret { id, version, spec, data, new_revision, spared }).await?;
+    ask(&api, UpdateSecret { id, version, spec, data, new_revision }).await?;
     Ok(StatusCode::OK.into_response())
 }
 

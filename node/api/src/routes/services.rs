@@ -72,7 +72,7 @@ fn matches(view: &ServiceView, filters: &Filters) -> bool {
 }
 
 /// What `--on-partition stop` costs. It is said once: when `spec` has it and the spec `before` did not.
-async fn fencing_warnings(
+pub(super) async fn fencing_warnings(
     api: &Api,
     spec: &ServiceSpec,
     before: Option<&ServiceSpec>,
@@ -173,12 +173,16 @@ fn registry_auth(headers: &HeaderMap) -> ApiResult<Option<Redacted<String>>> {
     let Some(header) = headers.get("x-registry-auth") else {
         return Ok(None);
     };
+    // A header that is not text is not base64 either.
+    checked_registry_auth(header.to_str().unwrap_or("?"))
+}
+
+/// The value of `X-Registry-Auth` as a service keeps it; none if the credentials are empty.
+pub(super) fn checked_registry_auth(header: &str) -> ApiResult<Option<Redacted<String>>> {
     if header.len() > REGISTRY_AUTH_BYTES_MAX {
         let text = format!("X-Registry-Auth has more than {REGISTRY_AUTH_BYTES_MAX} bytes");
         return Err(ApiError::bad_request(text));
     }
-    // A header that is not text is not base64 either.
-    let header = header.to_str().unwrap_or("?");
     let read = RegistryAuth::from_header(header);
     let read = read.map_err(|err| ApiError::bad_request(err.to_string()))?;
     Ok(read.map(|_| Redacted(header.to_owned())))
@@ -230,9 +234,7 @@ async fn update(
     if !rollback {
         warnings.extend(fencing_warnings(&api, &spec, Some(&stored.spec)).await?);
     }
-    // Docker has no such parameter: its secrets have only one version.
-    let newest_secrets = params.flag("newestSecrets");
-    let request = UpdateService { id, version, spec, rollback, newest_secrets };
+    let request = UpdateService { id, version, spec, rollback };
     ask(&api, request).await?;
     Ok(Json(Updated { warnings: warnings.take_or_null() }).into_response())
 }

@@ -112,7 +112,8 @@ fn answer(
     mut warnings: Vec<String>,
     networks: &[(NetworkId, NetworkSpec)],
 ) -> wire::Deployed {
-    let mut services: Vec<_> = deployed.plans.iter().map(|it| write_plan(it, networks)).collect();
+    let mut services: Vec<_> =
+        deployed.plans.into_iter().map(|it| write_plan(it, networks)).collect();
     services.sort_by(|a, b| a.name.cmp(&b.name));
     warnings.extend(deployed.warnings);
     wire::Deployed {
@@ -146,11 +147,13 @@ impl Reader<'_> {
             items.push(Item { place, content });
             ApiResult::Ok(())
         };
-        for network in body.networks.into_iter().filter(|it| NodeNetwork::named(&it.name).is_none()) {
+        for network in body.networks.into_iter().filter(|it| NodeNetwork::named(&it.name).is_none())
+        {
             add(network.place.clone(), self.network(network))?;
         }
         let secrets = body.secrets.into_iter().map(|it| (SecretKind::Secret, it));
-        for (kind, it) in secrets.chain(body.configs.into_iter().map(|it| (SecretKind::Config, it))) {
+        for (kind, it) in secrets.chain(body.configs.into_iter().map(|it| (SecretKind::Config, it)))
+        {
             add(it.place.clone(), read_secret(kind, it))?;
         }
         for service in body.services {

@@ -86,12 +86,8 @@ fn write(event: WatchEvent) -> WatchLine {
         }
         WatchEvent::Volume(volume) => WatchLine::Volume(Box::new(write_volume(*volume))),
         WatchEvent::Secret(it) => match it.spec.kind {
-            SecretKind::Secret => {
-                WatchLine::Secret(Box::new(secret::write(&it)))
-            }
-            SecretKind::Config => {
-                WatchLine::Config(Box::new(secret::write(&it)))
-            }
+            SecretKind::Secret => WatchLine::Secret(Box::new(secret::write(&it))),
+            SecretKind::Config => WatchLine::Config(Box::new(secret::write(&it))),
         },
         WatchEvent::Removed(kind, key) => {
             let found = KINDS.into_iter().find(|(_, known)| *known == kind);

@@ -1,18 +1,17 @@
 //! `stack deploy`: builds the images, and hands the whole stack to the leader in one request.
 
-use super::objects::{self, call};
+use super::objects;
 use super::{files, images, rights, volumes, watch};
 use crate::args::stack::DeployArgs;
 use crate::client::{Client, protocol};
 use crate::commands::{print, registry};
 use crate::error::{CliError, Result};
 use base64::prelude::{BASE64_URL_SAFE, Engine as _};
-use hyper::Method;
 use shoal_compose::{Condition, Service, Stack};
 use shoal_model::secret::SecretKind;
 use shoal_wire::docker::service as docker;
 use shoal_wire::v1::stack::{
-    Dependency, DependencyCondition, DeployRequest, Deployed, StackNetwork, StackSecret,
+    DEPLOY, Dependency, DependencyCondition, DeployRequest, Deployed, StackNetwork, StackSecret,
     StackService,
 };
 
@@ -21,7 +20,7 @@ pub(super) async fn deploy(client: &Client, args: &DeployArgs) -> Result<()> {
     let options = watch::options(&args.wait)?;
     let (mut stack, file, foreign_files) = files::stack(&args.files, &args.stack)?;
     if options.plan {
-        print(&rights::of_stack(&stack, &foreign_files)?)?;
+        print(&rights::of_stack(&stack, &foreign_files))?;
     }
     if options.prune && stack.services.is_empty() && stack.disabled.is_empty() {
         return Err(CliError::Refused(format!(
@@ -41,7 +40,7 @@ pub(super) async fn deploy(client: &Client, args: &DeployArgs) -> Result<()> {
     let told = std::mem::take(&mut stack.warnings);
     let objects = request(stack, args.with_registry_auth)?;
     let request = DeployRequest { follows: follows.unwrap_or_default(), file, options, ..objects };
-    let answer = call(client, Method::POST, &args.stack, "/deploy").body(&request).json().await;
+    let answer = client.v1(&DEPLOY, &[&args.stack]).raw().body(&request).json().await;
     let mut deployed: Deployed = answer.map_err(refusal)?;
     deployed.warnings.retain(|warning| {
         let text = warning.split_once(": ").map_or(warning.as_str(), |(_place, text)| text);

@@ -3,9 +3,9 @@
 use super::objects::warn;
 use crate::args::stack::{ConfigArgs, FileFlags};
 use crate::commands::print;
-use crate::compose::{self, FILE_BYTES_MAX, Input, PROJECT_NAME, Stack};
 use crate::error::{CliError, Result};
 use crate::repository;
+use shoal_compose::{self as compose, FILE_BYTES_MAX, Input, PROJECT_NAME, Stack};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
@@ -14,8 +14,9 @@ use std::path::{Path, PathBuf};
 /// The stack name that `config` uses while it checks the files.
 const UNNAMED: &str = "stack";
 
-/// The stack, and the files outside of its folder that were read because the Compose files name them.
-pub(super) fn stack(flags: &FileFlags, name: &str) -> Result<(Stack, BTreeSet<PathBuf>)> {
+/// The stack, its resolved file without the data of secrets, and the files outside of its folder that were read because
+/// the Compose files name them.
+pub(super) fn stack(flags: &FileFlags, name: &str) -> Result<(Stack, String, BTreeSet<PathBuf>)> {
     let seen = RefCell::new(BTreeSet::new());
     let read_and_note =
         |path: &Path| read(path).inspect(|_| seen.borrow_mut().extend([real(path)]));
@@ -31,7 +32,7 @@ pub(super) fn stack(flags: &FileFlags, name: &str) -> Result<(Stack, BTreeSet<Pa
         flags.compose_file.iter().chain(&flags.env_file).map(|it| real(it)).collect();
     let mut foreign = seen.take();
     foreign.retain(|path| !path.starts_with(&folder) && !named.contains(path));
-    Ok((stack, foreign))
+    Ok((stack, project.to_yaml_without_secrets(), foreign))
 }
 
 fn real(path: &Path) -> PathBuf {

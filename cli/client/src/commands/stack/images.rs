@@ -6,12 +6,12 @@ use crate::client::Client;
 use crate::commands::build::build;
 use crate::commands::pin::Pin;
 use crate::commands::{print, registry};
-use crate::compose::{Build, Pull, Service};
 use crate::connection::config::variable;
 use crate::error::{CliError, Result};
 use futures_util::future;
-use serde_json::{Value, json};
+use shoal_compose::{Build, Pull, Service};
 use shoal_model::reference::Reference;
+use shoal_wire::docker::service as docker;
 use shoal_wire::docker::value::{Labels, Ulimit};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,14 +36,14 @@ pub(super) async fn build_all(
             None => continue,
         }
         built.insert(image, wanted);
-        if args.plan {
+        if args.wait.plan {
             print(&format!(
                 "image {image}: build; if the result is new, its tasks are replaced too\n"
             ))?;
             continue;
         }
         print(&format!("Building image {image}\n"))?;
-        let outcome = build(client, &arguments(wanted, args.quiet)).await;
+        let outcome = build(client, &arguments(wanted, args.wait.quiet)).await;
         outcome.map_err(|error| failed(&error.text().unwrap_or_default()))?;
     }
     Ok(built.into_keys().map(str::to_owned).collect())
@@ -92,17 +92,17 @@ pub(super) fn arguments(build: &Build, quiet: bool) -> BuildArgs {
     }
 }
 
-/// Pins the images in the specs. `present` has the services that exist, by name.
+/// Pins the images in the specs. `present` has the services of the cluster.
 pub(super) async fn pin_all(
     client: &Client,
     resolve: Resolve,
     services: &mut [Service],
-    present: &BTreeMap<String, Value>,
+    present: &[docker::Service],
     built: &BTreeSet<String>,
 ) -> Result<()> {
     let same_name = |service: &Service| {
-        let task = &present.get(&service.name)?["Spec"]["TaskTemplate"];
-        is_pin_of(&task["ContainerSpec"]["Image"], service.image()).then_some(task)
+        let task = &present.iter().find(|it| it.spec.name == service.name)?.spec.task_template;
+        is_pin_of(&task.container_spec.image, service.image()).then_some(task)
     };
     let asks = |service: &Service| match (resolve, service.pull) {
         _ if built.contains(service.image()) => true,
@@ -124,24 +124,26 @@ pub(super) async fn pin_all(
         let pin = pins.get(service.image()).and_then(Option::as_ref).filter(|_| asks(service));
         // A registry that does not answer must not replace any task.
         let (image, platforms) = match (pin, same_name(service)) {
-            (Some(pin), _) => (json!(pin.image), json!(pin.platforms)),
+            (Some(pin), _) => (pin.image.clone(), pin.platforms.clone()),
             (None, Some(task)) => {
-                (task["ContainerSpec"]["Image"].clone(), task["Placement"]["Platforms"].clone())
+                let placement = task.placement.clone().unwrap_or_default();
+                (task.container_spec.image.clone(), placement.platforms)
             }
             (None, None) => continue,
         };
-        let task = &mut service.spec["TaskTemplate"];
-        task["ContainerSpec"]["Image"] = image;
-        if task["Placement"]["Platforms"].is_null() {
-            task["Placement"]["Platforms"] = platforms;
+        let task = &mut service.spec.task_template;
+        task.container_spec.image = image;
+        let placement = task.placement.get_or_insert_default();
+        if placement.platforms.is_empty() {
+            placement.platforms = platforms;
         }
     }
     Ok(())
 }
 
 /// Whether `running` is `name`, with or without a digest.
-fn is_pin_of(running: &Value, name: &str) -> bool {
-    let both = Reference::parse(crate::json::text(running)).ok().zip(Reference::parse(name).ok());
+fn is_pin_of(running: &str, name: &str) -> bool {
+    let both = Reference::parse(running).ok().zip(Reference::parse(name).ok());
     both.is_some_and(|(running, name)| {
         running == name
             || (name.digest().is_none() && running.without_digest() == name.without_digest())

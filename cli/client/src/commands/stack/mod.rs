@@ -19,11 +19,11 @@ use crate::args::service::LogsArgs;
 use crate::args::stack::StackCommand;
 use crate::client::Client;
 use crate::commands::{for_each, print, service, tasks};
-use crate::compose::LABEL_STACK;
 use crate::error::{CliError, Result};
 use crate::render::human;
 use crate::render::list::{self, ListStyle};
 use serde_json::json;
+use shoal_compose::LABEL_STACK;
 use shoal_wire::docker::service::Service;
 use std::collections::BTreeMap;
 
@@ -80,7 +80,7 @@ async fn logs(client: &Client, stack: &str, flags: &LogFlags) -> Result<()> {
             details: false,
             no_task_ids: true,
             // The output of a terminal can't be split into the lines of tasks.
-            raw: service.spec.task_template.container_spec.is_some_and(|it| it.tty),
+            raw: service.spec.task_template.container_spec.tty,
             no_trunc: false,
             no_resolve: false,
             service: service.id,

@@ -1,10 +1,10 @@
 //! Finds the objects of a stack in the cluster.
 
 use crate::client::Client;
-use crate::compose::LABEL_STACK;
 use crate::error::{CliError, Result};
 use crate::json::text;
 use serde_json::{Value, json};
+use shoal_compose::LABEL_STACK;
 
 /// The value of the filter `label` for a stack.
 pub(super) fn label(stack: &str) -> String {
@@ -49,32 +49,8 @@ pub(super) fn stack_of(object: &Value) -> &str {
     text(&spec_of(object)["Labels"][LABEL_STACK])
 }
 
-/// The object `name` among `all`. One that is not the stack's is never taken over.
-pub(super) fn own<'a>(
-    all: &'a [Value],
-    name: &str,
-    stack: &str,
-    place: &str,
-) -> Result<Option<&'a Value>> {
-    match all.iter().find(|object| name_of(object) == name) {
-        Some(other) if stack_of(other) != stack => Err(CliError::Refused(format!(
-            "{place}: `{name}` exists, but does not belong to stack `{stack}`: remove it, or choose another name; \
-             a network, secret or config can also be `external`"
-        ))),
-        found => Ok(found),
-    }
-}
-
 pub(super) fn warn(text: impl std::fmt::Display) {
     eprintln!("WARNING: {text}");
-}
-
-/// Prints the daemon's `warnings` about the object at `place`, apart from those that the files have `told` already.
-pub(super) fn warn_of(place: &str, warnings: &Value, told: &[String]) {
-    let is_new =
-        |warning: &&str| !warning.is_empty() && !told.iter().any(|it| it.ends_with(warning));
-    let all = warnings.as_array().map_or(std::slice::from_ref(warnings), Vec::as_slice);
-    all.iter().map(text).filter(is_new).for_each(|warning| warn(format!("{place}: {warning}")));
 }
 
 /// Scripts that call `docker` expect that it does not wait.

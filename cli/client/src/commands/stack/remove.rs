@@ -1,18 +1,22 @@
 //! `stack rm`
 
-use super::objects::{id_of, list, name_of, of_stack};
+use super::objects::{check_name, id_of, list, name_of, of_stack};
 use crate::client::Client;
 use crate::commands::converge::{Changes, LOOK_AGAIN};
 use crate::commands::print;
 use crate::error::{CliError, Result};
 use crate::json::text;
 use serde_json::{Value, json};
+use shoal_wire::v1::stack::FORGET;
 
 /// The states in which a task may have a container.
 const ALIVE: [&str; 6] = ["assigned", "accepted", "preparing", "ready", "starting", "running"];
 
 /// Removes a stack. If one object can't be removed, the others still are.
 pub(super) async fn remove(client: &Client, stack: &str, detach: bool) -> Result<()> {
+    check_name(stack)?;
+    // First, or a deployment in progress would create what is being removed.
+    client.v1(&FORGET, &[stack]).raw().send().await?;
     let (mut errors, mut is_empty) = (Vec::new(), true);
     for kind in ["service", "secret", "config", "network"] {
         let all = of_stack(client, &format!("{kind}s"), stack).await?;
@@ -36,7 +40,7 @@ pub(super) async fn remove(client: &Client, stack: &str, detach: bool) -> Result
     if errors.is_empty() { Ok(()) } else { Err(CliError::Several(errors.join("\n"))) }
 }
 
-pub(super) async fn remove_one(client: &Client, kind: &str, object: &Value) -> Result<()> {
+async fn remove_one(client: &Client, kind: &str, object: &Value) -> Result<()> {
     print(&format!("Removing {kind} {}\n", name_of(object)))?;
     match client.delete(&[&format!("{kind}s"), id_of(object)]).send().await {
         Err(CliError::Daemon { status: 404, .. }) => Ok(()),

@@ -4,12 +4,9 @@
 
 use super::images;
 use crate::args::build::BuildArgs;
-use crate::compose::Stack;
-use crate::error::{CliError, Result};
 use crate::render::plan::printable;
 use crate::spec::parse;
-use serde::Deserialize as _;
-use shoal_wire::docker::labels::HasSettings as _;
+use shoal_compose::Stack;
 use shoal_wire::docker::mount::{Mount, MountType};
 use shoal_wire::docker::service::ServiceSpec;
 use shoal_wire::docker::task_spec::{ContainerSpec, SeccompMode};
@@ -25,24 +22,22 @@ const SOCKETS: [&str; 4] = [
 ];
 
 /// One line for each right, below a heading; empty if there is none.
-pub(super) fn of_stack(stack: &Stack, foreign_files: &BTreeSet<PathBuf>) -> Result<String> {
+pub(super) fn of_stack(stack: &Stack, foreign_files: &BTreeSet<PathBuf>) -> String {
     let read = |path: &PathBuf| format!("the files read {} on this machine", path.display());
     let mut lines: Vec<_> = foreign_files.iter().map(read).collect();
     for service in &stack.services {
-        let refuse = |err| CliError::Refused(format!("{}: {err}", service.place));
-        let mut spec = ServiceSpec::deserialize(&service.spec).map_err(refuse)?;
-        spec.labels_to_settings().map_err(crate::client::protocol)?;
-        lines.extend(of_service(spec).iter().map(|it| format!("service {}: {it}", service.name)));
+        let rights = of_service(service.spec.clone());
+        lines.extend(rights.iter().map(|it| format!("service {}: {it}", service.name)));
         if let Some(build) = &service.build {
             let rights = of_build(&images::arguments(build, false));
             lines.extend(rights.iter().map(|it| format!("build of {}: {it}", service.image())));
         }
     }
     if lines.is_empty() {
-        return Ok(String::new());
+        return String::new();
     }
     let lines: String = lines.iter().map(|line| format!("  ! {}\n", printable(line))).collect();
-    Ok(format!("rights that the stack uses:\n{lines}\n"))
+    format!("rights that the stack uses:\n{lines}\n")
 }
 
 fn of_service(spec: ServiceSpec) -> Vec<String> {

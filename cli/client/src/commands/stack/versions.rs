@@ -1,6 +1,5 @@
 //! `stack history`, `stack diff`, `stack rollback` and `stack wait`.
 
-use super::objects::call;
 use super::watch;
 use crate::args::stack::WaitFlags;
 use crate::client::Client;
@@ -9,10 +8,11 @@ use crate::error::Result;
 use crate::local_time;
 use crate::render::list::{self, ListStyle};
 use crate::render::plan::printable;
-use hyper::Method;
 use serde::Serialize;
 use shoal_model::Timestamp;
-use shoal_wire::v1::stack::{ContentQuery, Deployed, RollbackRequest, StackContent};
+use shoal_wire::v1::stack::{
+    CONTENT, ContentQuery, Deployed, ROLL_BACK, RollbackRequest, StackContent,
+};
 use similar::TextDiff;
 use std::time::Duration;
 
@@ -51,8 +51,8 @@ pub(super) async fn history(client: &Client, stack: &str, format: Option<&str>) 
 
 /// The resolved file, and below it as comments what the file does not say: the digests, and the versions of data.
 pub(super) async fn text(client: &Client, stack: &str, version: u64) -> Result<String> {
-    let asked = call(client, Method::GET, stack, "/content").query(&ContentQuery { version });
-    let StackContent { file, images, secrets, configs } = asked.json().await?;
+    let asked = client.v1(&CONTENT, &[stack]).query(&ContentQuery { version });
+    let StackContent { file, images, secrets, configs } = asked.send().await?;
     let images = images.iter().map(|(name, image)| format!("# image of {name}: {image}"));
     let files = [("secret", secrets), ("config", configs)].into_iter().flat_map(|(kind, all)| {
         all.into_iter().map(move |(name, version)| match version {
@@ -87,8 +87,7 @@ pub(super) async fn roll_back(
     flags: &WaitFlags,
 ) -> Result<()> {
     let request = RollbackRequest { to, options: watch::options(flags)? };
-    let deployed: Deployed =
-        call(client, Method::POST, stack, "/rollback").body(&request).json().await?;
+    let deployed: Deployed = client.v1(&ROLL_BACK, &[stack]).raw().body(&request).json().await?;
     if let Some(number) = deployed.restores.filter(|_| !flags.plan) {
         print(&format!("Rolling back stack {stack} to version {number}\n"))?;
     }

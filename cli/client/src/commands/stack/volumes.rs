@@ -1,23 +1,30 @@
 //! A volume gets its options when a node creates it, and keeps them.
 
 use crate::client::Client;
-use crate::compose::{LABEL_STACK, Service};
-use crate::json::{fields, items, text};
-use serde_json::Value;
+use shoal_compose::{LABEL_STACK, Service};
+use shoal_wire::docker::service::{self as docker, ServiceSpec};
+use shoal_wire::docker::value::Labels;
+use shoal_wire::docker::volume::VolumeList;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The volumes of other nodes are known only by the `deployed` services that mount them.
-pub(super) async fn warn_of_changes(client: &Client, services: &[Service], deployed: &[Value]) {
+pub(super) async fn warn_of_changes(
+    client: &Client,
+    services: &[Service],
+    deployed: &[docker::Service],
+) {
     let wanted: BTreeMap<_, _> = services.iter().flat_map(|it| declared(&it.spec)).collect();
     if wanted.is_empty() {
         return;
     }
     // This only feeds a warning, so errors are ignored.
-    let local = client.get(&["volumes"]).json::<Value>().await.unwrap_or_default();
-    let local = items(&local["Volumes"]).iter().map(|it| (text(&it["Name"]), &it["Options"]));
+    let local = client.get(&["volumes"]).json::<VolumeList>().await.unwrap_or_default();
+    let local: Vec<_> =
+        local.volumes.into_iter().map(|it| (it.name, it.options.unwrap_or_default())).collect();
+    let local = local.iter().map(|(name, options)| (name.as_str(), options));
     let changed: BTreeSet<_> = local
-        .chain(deployed.iter().flat_map(|it| declared(&it["Spec"])))
-        .filter(|(name, old)| wanted.get(name).is_some_and(|new| fields(new).ne(fields(old))))
+        .chain(deployed.iter().flat_map(|it| declared(&it.spec)))
+        .filter(|(name, old)| wanted.get(name).is_some_and(|new| new != old))
         .map(|(name, _)| name)
         .collect();
     for name in changed {
@@ -29,9 +36,8 @@ pub(super) async fn warn_of_changes(client: &Client, services: &[Service], deplo
 }
 
 /// The name and the driver's options of each volume that a service mounts and that is not external.
-fn declared(spec: &Value) -> impl Iterator<Item = (&str, &Value)> {
-    items(&spec["TaskTemplate"]["ContainerSpec"]["Mounts"])
-        .iter()
-        .filter(|it| it["VolumeOptions"]["Labels"][LABEL_STACK].is_string())
-        .map(|it| (text(&it["Source"]), &it["VolumeOptions"]["DriverConfig"]["Options"]))
+fn declared(spec: &ServiceSpec) -> impl Iterator<Item = (&str, &Labels)> {
+    let mounts = spec.task_template.container_spec.mounts.iter();
+    let own = mounts.filter(|it| it.volume_options.labels.contains_key(LABEL_STACK));
+    own.map(|it| (it.source.as_str(), &it.volume_options.driver_config.options))
 }

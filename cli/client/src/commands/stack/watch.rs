@@ -1,7 +1,7 @@
 //! Shows a deployment while the leader carries it out. Nothing here affects it.
 
 use super::board::Board;
-use super::objects::{call, warn};
+use super::objects::warn;
 use crate::args::stack::WaitFlags;
 use crate::client::Client;
 use crate::commands::converge::{self, Changes, LOOK_AGAIN};
@@ -10,10 +10,10 @@ use crate::commands::{plan, print, spread};
 use crate::error::{CliError, Result};
 use crate::render::list;
 use crate::spec::parse;
-use hyper::Method;
 use shoal_wire::v1::plan::Plan;
+use shoal_wire::v1::progress::Phase;
 use shoal_wire::v1::stack::{
-    ChangeAction, DeployOptions, Deployed, DeploymentState, ObjectChange, ServiceStatus,
+    ChangeAction, DeployOptions, Deployed, DeploymentState, ObjectChange, STATUS, ServiceStatus,
     StackStatus, Stage,
 };
 use std::collections::BTreeMap;
@@ -29,7 +29,7 @@ pub(super) fn options(flags: &WaitFlags) -> Result<DeployOptions> {
 }
 
 pub(super) async fn status(client: &Client, stack: &str) -> Result<StackStatus> {
-    call(client, Method::GET, stack, "").json().await
+    client.v1(&STATUS, &[stack]).send().await
 }
 
 /// Prints the leader's answer to a deployment or a rollback, and then watches it unless it was only planned.
@@ -124,7 +124,10 @@ impl Watcher<'_> {
                     return self.verdict(&status);
                 }
             }
-            changes.after_a_pause(if self.detach { converge::SOON } else { LOOK_AGAIN }).await;
+            // Only changes of services and tasks are announced, and the last steps of a deployment make none.
+            let mut progress = status.services.iter().filter_map(|it| it.progress.as_ref());
+            let is_busy = !self.detach && progress.any(|it| it.phase == Phase::Converging);
+            changes.after_a_pause(if is_busy { LOOK_AGAIN } else { converge::SOON }).await;
         }
     }
 
