@@ -12,7 +12,6 @@ use shoal_model::network::{MeshAddress, ServiceVip};
 use shoal_model::node::ManagerStatus;
 use shoal_model::spec::{PortConfig, PublishMode};
 use shoal_model::stack::{Content, DeploymentState, Item, Stack, StackPart, StackVersion};
-use shoal_model::volume::SlotKey;
 use shoal_model::{
     ContainerId, DeploymentId, Meta, NetworkId, NodeId, NodeRole, NodeState, NodeStatus,
     RaftNodeId, ServiceId, StackId, TaskId, TaskState, Timestamp, Version, VolumeId,
