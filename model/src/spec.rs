@@ -196,6 +196,8 @@ pub struct ContainerSpec {
     pub devices: Vec<String>,
     /// Size of /dev/shm; zero: the node's default.
     pub shm_size_bytes: i64,
+    /// Its weight when containers compete for a node's CPUs; zero: 1024.
+    pub cpu_shares: u16,
     pub image_mounts: Vec<crate::mount::ImageMount>,
 }
 
