@@ -5,7 +5,7 @@ use super::services::{checked_registry_auth, complete, fencing_warnings, network
 use crate::body::Place;
 use crate::cluster::{self, ask};
 use crate::convert::{secret, service_spec, stack_out};
-use crate::edge::caller::Permission::{Read, ReadSensitive, Write};
+use crate::edge::caller::Permission::{ReadSensitive, Write};
 use crate::edge::table::Route;
 use crate::edge::v1::{V1, v1, v1_raw};
 use crate::error::{ApiError, ApiResult};
@@ -33,8 +33,9 @@ use shoal_wire::v1::stack as wire;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        v1(&PROGRESS, Read, progress),
-        v1(&wire::STATUS, Read, status),
+        // These two have the error texts of tasks, which may quote variables and commands.
+        v1(&PROGRESS, ReadSensitive, progress),
+        v1(&wire::STATUS, ReadSensitive, status),
         v1(&wire::CONTENT, ReadSensitive, content),
         v1_raw(&wire::DEPLOY, Write, deploy),
         v1(&wire::ROLL_BACK, Write, roll_back),
