@@ -38,6 +38,7 @@ pub mod secret;
 pub mod service;
 pub mod session;
 pub mod spec;
+pub mod stack;
 pub mod task;
 pub mod template;
 pub mod testing;
@@ -48,8 +49,8 @@ pub mod zone;
 pub use author::Author;
 pub use cluster::{Cluster, ClusterSpec};
 pub use id::{
-    ClusterId, ContainerId, NetworkId, NodeId, RaftNodeId, SecretId, ServiceId, SessionId, TaskId,
-    VolumeId,
+    ClusterId, ContainerId, DeploymentId, NetworkId, NodeId, RaftNodeId, SecretId, ServiceId,
+    SessionId, StackId, TaskId, VolumeId,
 };
 pub use meta::{Labels, Meta, Version};
 pub use netstate::NetState;

@@ -22,6 +22,8 @@ macro_rules! with_object_kinds {
             Lease(network_id: $crate::NetworkId, node_id: $crate::NodeId) = $crate::AddressLease, lease, leases;
             Attachment(container_id: $crate::ContainerId) = $crate::Attachment, attachment, attachments;
             Secret(id: $crate::SecretId) = $crate::Secret, secret, secrets;
+            Stack(id: $crate::StackId) = $crate::stack::Stack, stack, stacks;
+            StackPart(deployment_id: $crate::DeploymentId, index: u32) = $crate::stack::StackPart, stack_part, stack_parts;
         }
     };
 }
@@ -38,6 +40,8 @@ impl ObjectKey {
             | Self::Network(..)
             | Self::Lease { .. }
             | Self::Attachment(..)
+            | Self::Stack(..)
+            | Self::StackPart(..)
             | Self::Secret(..) => crate::level::BASELINE,
         }
     }

@@ -3,8 +3,9 @@
 use crate::consensus::{IdSource, ProposeError};
 use crate::context::Context;
 use crate::store::{Change, State, WatchItem, Watcher};
-use shoal_model::Timestamp;
 use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, StoreAction};
+use shoal_model::{Author, Timestamp};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use tracing::{debug, warn};
@@ -49,6 +50,14 @@ pub(crate) trait Reconciler: Send + 'static {
     /// For logs.
     const NAME: &'static str;
 
+    /// Each pass is one entry, which is never split.
+    const IS_ATOMIC: bool = false;
+
+    /// The user in whose name the last atomic pass writes.
+    fn author(&self) -> Option<Arc<Author>> {
+        None
+    }
+
     /// Changes were missed, or none were seen yet: everything must be looked at.
     fn reset(&mut self, state: &State);
 
@@ -80,7 +89,12 @@ async fn follow<R: Reconciler>(context: &Context, reconciler: &mut R) {
         let now = Moment { wall: context.clock.now(), elapsed: started.elapsed() };
         let pass = reconciler.plan(&state, now, &*context.ids);
         let one_by_one = refused_batches >= REFUSED_BATCHES_MAX;
-        match propose(context, pass.actions, one_by_one).await {
+        let proposed = if R::IS_ATOMIC && !pass.actions.is_empty() {
+            context.consensus.propose_as(reconciler.author(), pass.actions).await.map(drop)
+        } else {
+            propose(context, pass.actions, one_by_one).await
+        };
+        match proposed {
             Ok(()) => refused_batches = 0,
             Err(ProposeError::Shutdown { .. }) => return,
             Err(ProposeError::Rejected(rejection)) => {

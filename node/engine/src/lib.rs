@@ -44,7 +44,7 @@ pub use event::{Event, EventType};
 pub use handle::EngineHandle;
 pub use handle::commit::{Commit, TarStream};
 pub use handle::list::{LIST_FILTER_KEYS, NamePatterns};
-pub use host::processes::{Process, ProcessExtras};
+pub use host::processes::Process;
 pub use host::tree_size::tree_bytes;
 pub use images::new_tag;
 pub use info::{ContainerInfo, ContainerState, ContainerStatus, EngineInfo};

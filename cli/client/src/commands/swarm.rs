@@ -8,7 +8,7 @@ use crate::error::{CliError, Result};
 use crate::spec::{parse, settings};
 use serde_json::Value;
 use shoal_wire::docker::labels::{Form, SECONDS};
-use shoal_wire::docker::node as wire;
+use shoal_wire::docker::node;
 use shoal_wire::docker::swarm::{InitRequest, JoinRequest, Swarm, SwarmSpec};
 use shoal_wire::docker::system::SwarmInfo;
 use shoal_wire::docker::value::Sensitive;
@@ -68,11 +68,11 @@ pub(crate) async fn init(client: &Client, args: InitArgs) -> Result<()> {
     Ok(())
 }
 
-pub(super) const fn availability(flag: Availability) -> wire::Availability {
+pub(super) const fn availability(flag: Availability) -> node::Availability {
     match flag {
-        Availability::Active => wire::Availability::Active,
-        Availability::Pause => wire::Availability::Pause,
-        Availability::Drain => wire::Availability::Drain,
+        Availability::Active => node::Availability::Active,
+        Availability::Pause => node::Availability::Pause,
+        Availability::Drain => node::Availability::Drain,
     }
 }
 

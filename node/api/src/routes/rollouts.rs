@@ -80,8 +80,6 @@ async fn plan(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult
     for name in body.strings("RollBack")? {
         request.roll_back.push(cluster::service(&api, &name).await?.service.id);
     }
-    request.spared = service_ids(&mut body, "Spare")?;
-    request.newest_secrets = service_ids(&mut body, "NewestSecrets")?;
     request.roll_back_to = body.opt_int("RollBackTo")?;
     if request.roll_back_to.is_some() && request.roll_back.is_empty() {
         return Err(body.error("RollBackTo", "name the service in `RollBack`"));
@@ -94,9 +92,6 @@ async fn plan(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult
     Ok(Json(planned::Plan { services, warnings: warnings.take() }).into_response())
 }
 
-fn service_ids(body: &mut Fields, field: &'static str) -> ApiResult<Vec<ServiceId>> {
-    let ids = body.strings(field)?.into_iter();
-    ids.map(|id| id.parse().map_err(|err| ApiError::field(field, err))).collect()
 }
 
 /// Adds the body's secrets and configs to the request. Returns the ids of all that there will be.
@@ -119,7 +114,7 @@ async fn read_secrets(
     Ok(ids)
 }
 
-fn write_plan(plan: ServicePlan, networks: &NetworkNames) -> planned::ServicePlan {
+pub(super) fn write_plan(plan: ServicePlan, networks: &NetworkNames) -> planned::ServicePlan {
     let (before, after) = (plan.before.as_ref(), plan.after.as_ref());
     let changes = after.map(|after| spec_diff::changes(before, after, networks));
     let task = |task: PlannedTask| planned::PlannedTask {

@@ -5,7 +5,7 @@ use crate::disk::blocking;
 use crate::error::{EngineError, Result, chain};
 use crate::handle::EngineHandle;
 use crate::host;
-use crate::host::processes::{self, Process, ProcessExtras};
+use crate::host::processes::{self, Process};
 use crate::info::ContainerStats;
 use shoal_runtime::{ShimHandle, Stats};
 use std::collections::BTreeMap;
