@@ -15,6 +15,7 @@ pub mod digest;
 pub mod error;
 pub mod fence;
 mod go_template;
+pub mod hash;
 pub mod history;
 pub mod id;
 pub mod images;

@@ -12,6 +12,8 @@ use std::str::FromStr;
 pub const PATH_CHARS_MAX: usize = 255;
 /// Maximum length of a tag.
 pub const TAG_CHARS_MAX: usize = 128;
+/// The start of an image name in a build. `ID@DIGEST` follows: an image in one of the client's OCI layouts.
+pub const LAYOUT_SCHEME: &str = "oci-layout://";
 
 const DEFAULT_REGISTRY: &str = "docker.io";
 const LEGACY_REGISTRY: &str = "index.docker.io";

@@ -2,7 +2,7 @@
 //!
 //! A stranger's repository can link `Dockerfile` to `/proc/self/environ` or to a key, and the first error would print it.
 
-use shoal_image::tree::normal;
+use shoal_tree::normal;
 use std::io;
 use std::path::{Path, PathBuf};
 

@@ -9,7 +9,7 @@ use crate::runtime::{
 };
 use async_trait::async_trait;
 use futures_util::StreamExt;
-use shoal_engine::image::{Progress, RegistryAuth};
+use shoal_image::{Progress, RegistryAuth};
 use shoal_engine::info::HealthStatus;
 use shoal_engine::{
     ContainerConfig, ContainerInfo, ContainerPort, ContainerStatus, EngineError, EngineHandle,

@@ -4,8 +4,8 @@ use crate::ops::ClusterOps;
 use futures_util::future::BoxFuture;
 use shoal_build::{Builder, CachedStep, StepSource};
 use shoal_engine::EngineHandle;
-use shoal_engine::image::share::Step;
-use shoal_engine::image::{Digest, Layer};
+use shoal_image::share::Step;
+use shoal_image::{Digest, Layer};
 use std::sync::Arc;
 
 struct Neighbours(Arc<dyn ClusterOps>);

@@ -2,8 +2,8 @@
 
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
-use shoal_engine::image::share::{Step, StepLookup};
-use shoal_engine::image::{Digest, Distribution, Layer, Reference, RegistryAuth};
+use shoal_image::share::{Step, StepLookup};
+use shoal_image::{Digest, Distribution, Layer, Reference, RegistryAuth};
 use shoal_model::cluster::{RootCa, UnlockKey};
 use shoal_model::control::{
     ControlRequest, ControlResponse, LogLine, LogsRequest, WatchEvent, WatchRequest,

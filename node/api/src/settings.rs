@@ -1,7 +1,7 @@
 //! The daemon's configuration, as `/info` shows it.
 
 use serde_json::{Value, json};
-use shoal_engine::image::RegistrySettings;
+use shoal_image::RegistrySettings;
 
 /// The settings in force. A reload changes them.
 #[derive(Debug, Clone, Default)]

@@ -14,8 +14,8 @@ use crate::plan::Plan;
 use crate::workspace::Workspace;
 use futures_util::future::BoxFuture;
 use shoal_engine::EngineHandle;
-use shoal_engine::image::Digest;
-use shoal_engine::image::dockerfile::Finding;
+use shoal_image::Digest;
+use shoal_dockerfile::Finding;
 use shoal_model::error::chain;
 use shoal_model::spec::Platform;
 use std::sync::{Arc, OnceLock};
@@ -165,7 +165,7 @@ impl Builder {
 
     async fn fetcher(&self) -> Fetcher<'_> {
         self.recover().await;
-        Fetcher { workspace: &self.workspace, store: self.engine.image_store(), options: None }
+        Fetcher { workspace: &self.workspace, engine: &self.engine, options: None }
     }
 
     /// The broken rules of `--check`. Unless it `asks_registries`, rules about base images skip those that this node lacks.

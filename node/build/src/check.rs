@@ -5,9 +5,9 @@ use crate::error::{Result, blocking, invalid};
 use crate::files::Fetcher;
 use crate::options::BuildOptions;
 use crate::plan::{Plan, predefined};
-use shoal_engine::image::Reference;
-use shoal_engine::image::budget::json_bytes;
-use shoal_engine::image::dockerfile::{Dockerfile, Finding, Keyword, Surroundings, lint};
+use shoal_image::Reference;
+use shoal_dockerfile::json_bytes;
+use shoal_dockerfile::{Dockerfile, Finding, Keyword, Surroundings, lint};
 use shoal_model::error::chain;
 use shoal_model::spec::Platform;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ pub(crate) async fn check(
     (context, plan, options): (&Context, &Plan, &BuildOptions),
     asks_registries: bool,
 ) -> Result<Vec<Finding>> {
-    let store = fetcher.store;
+    let store = fetcher.engine.image_store();
     let mut around = Surroundings {
         ignored: context.main.rules(fetcher).await?,
         predefined: predefined(options, &plan.instructions),

@@ -3,7 +3,7 @@
 use crate::error::{Result, failed, invalid};
 use futures_util::future::BoxFuture;
 use serde_json::Value;
-use shoal_engine::image::{Blob, Digest, Image, ImageStore, Reference, RegistryAuth};
+use shoal_image::{Blob, Digest, Image, ImageStore, Reference, RegistryAuth};
 use std::collections::BTreeMap;
 use std::io;
 use tokio::io::AsyncRead;

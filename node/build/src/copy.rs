@@ -1,5 +1,6 @@
 //! COPY, ADD and WORKDIR. They write through an overlay on the stage's layers, so its links work as in a container.
 
+use crate::address;
 use crate::client::{Input, permit};
 use crate::error::{Result, blocking, failed, invalid};
 use crate::fetch;
@@ -8,9 +9,9 @@ use crate::sources::{Source, digest};
 use crate::stage::Stage;
 use crate::workspace::{Scratch, set_access};
 use serde_json::{Value, json};
-use shoal_engine::image::dockerfile::{Instruction, Keyword, ModeChange, Scope};
-use shoal_engine::image::tree::{Clash, Entry, Extractor, IgnoreRules, Kind, Root, read_archive};
-use shoal_engine::image::{Algorithm, Digest, Image};
+use shoal_dockerfile::{Instruction, Keyword, ModeChange, Scope};
+use shoal_tree::{Clash, Entry, Extractor, IgnoreRules, Kind, Root, read_archive};
+use shoal_image::{Algorithm, Digest, Image};
 use std::io::{self, BufRead};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -160,7 +161,7 @@ async fn gather(
     let heredocs: std::collections::BTreeMap<_, _> = heredocs.collect();
     for word in &instruction.args {
         let text = scope.word(word)?;
-        if !heredocs.contains_key(word) && !fetch::is_url(&text) && !fetch::is_git(&text) {
+        if !heredocs.contains_key(word) && !address::is_url(&text) && !address::is_git(&text) {
             paths.push(text.clone());
         }
         words.push((word, text));
@@ -183,7 +184,7 @@ async fn gather(
                 .map_err(failed("write a here-document"))?;
             sources.push(lone_file(&scratch, Path::new(&heredoc.name), 0o644)?);
             fetched.push(scratch);
-        } else if fetch::is_url(&text) || fetch::is_git(&text) {
+        } else if address::is_url(&text) || address::is_git(&text) {
             if !is_add {
                 return Err(invalid("source can't be a URL for COPY: use ADD"));
             }
@@ -213,17 +214,17 @@ async fn remote(
     url: &str,
     scratch: &Scratch,
 ) -> Result<Source> {
-    let input = if fetch::is_git(url) { Input::Git(url) } else { Input::Url(url) };
+    let input = if address::is_git(url) { Input::Git(url) } else { Input::Url(url) };
     permit(job.options.client.as_deref(), input).await?;
     let (checksum, secrets) = (instruction.flag("checksum"), job.options.all_secrets());
     let mismatch = |found: &str| {
-        let url = shoal_engine::image::mask_credentials(url);
+        let url = shoal_http::mask_credentials(url);
         invalid(format!("digest mismatch: `{url}` has {found}, which is not its --checksum"))
     };
-    if fetch::is_git(url) {
+    if address::is_git(url) {
         let keeps_git_dir = switch(instruction, "keep-git-dir")? == Some(true);
-        let (asker, client) = (fetch::Asker::Dockerfile, job.options.client.clone());
-        let clone = fetch::Cloning { asker, keeps_git_dir, secrets, client };
+        let (named_by, client) = (fetch::NamedBy::Dockerfile, job.options.client.clone());
+        let clone = fetch::Cloning { named_by, keeps_git_dir, secrets, client };
         let checkout = clone.run(url, &scratch.0).await?;
         if checksum.is_some_and(|start| !checkout.commit.starts_with(start)) {
             return Err(mismatch(&checkout.commit));
@@ -237,7 +238,7 @@ async fn remote(
         .map_err(|err| invalid(format!("--checksum: {err}")))?;
     let algorithm = wanted.as_ref().map_or(Algorithm::Sha256, Digest::algorithm);
     let found = fetch::download(
-        job.engine.image_store(),
+        job.engine,
         secrets,
         url,
         &scratch.0.join(LONE_FILE),
@@ -251,7 +252,7 @@ async fn remote(
     Ok(Source {
         unpack: switch(instruction, "unpack")? == Some(true),
         has_lasting_time: true,
-        ..lone_file(scratch, &fetch::file_name(url), 0o600)?
+        ..lone_file(scratch, &address::file_name(&address::http_url(url)?), 0o600)?
     })
 }
 

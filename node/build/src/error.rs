@@ -1,7 +1,7 @@
 //! Why a build failed.
 
-use shoal_engine::image::budget::BudgetError;
-use shoal_engine::image::dockerfile::{InstructionError, SyntaxError};
+use shoal_tree::budget::BudgetError;
+use shoal_dockerfile::{InstructionError, SyntaxError};
 use shoal_engine::{EngineError, ErrorKind};
 use std::io;
 

@@ -5,7 +5,7 @@ use crate::job::Job;
 use crate::options::{CacheExport, CachePlace, StepEvent};
 use crate::stage::{STEPS_FIELD, Stage};
 use serde_json::{Map, Value, json};
-use shoal_engine::image::{IMAGE_LAYERS_MAX, Image, Layer, ProgressSink, Push, Role};
+use shoal_image::{IMAGE_LAYERS_MAX, Image, Layer, ProgressSink, Push, Role};
 use shoal_model::error::chain;
 
 /// Returns the descriptor of the cache in the client's layout, if there is one.

@@ -2,6 +2,7 @@
 //!
 //! Dropping one of these futures ends its download or kills its processes.
 
+use crate::address::{GitAddress, http_url};
 use crate::agent;
 use crate::client::{Client, Secrets};
 use crate::error::{Result, blocking, failed, invalid};
@@ -11,11 +12,12 @@ use futures_util::TryStreamExt as _;
 use nix::sys::resource::{Resource, setrlimit};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
-use shoal_engine::image::tree::{Node, Root, is_archive, path_of};
-use shoal_engine::image::{
-    Algorithm, Digest, Download, Hasher, ImageStore, LAYER_FILE_BYTES_MAX, mask_credentials,
-    remove_tree,
-};
+use shoal_tree::{Node, Root, is_archive, path_of, remove_tree};
+use url::{Position, Url};
+use shoal_engine::EngineHandle;
+use shoal_http::{Download, mask_credentials};
+use shoal_image::{Algorithm, Digest, Hasher};
+use shoal_tree::unpack::LAYER_FILE_BYTES_MAX;
 use shoal_spawn::AbortOnDropHandle;
 use std::io::{self, BufReader};
 use std::os::fd::AsRawFd as _;
@@ -35,46 +37,18 @@ const BARE_SSH: &str = "ssh -F /dev/null -o IdentityFile=none -o BatchMode=yes -
     -o UserKnownHostsFile=/dev/null -o StrictHostKeyChecking=accept-new -o LogLevel=ERROR \
     -o ConnectTimeout=30 -o ServerAliveInterval=40";
 
-pub(crate) fn is_url(text: &str) -> bool {
-    text.starts_with("http://") || text.starts_with("https://")
-}
-
-pub(crate) fn is_git(text: &str) -> bool {
-    let address = text.split(['?', '#']).next().unwrap_or(text);
-    ["git://", "git@", "ssh://"].iter().any(|start| text.starts_with(start))
-        || (is_url(text) && address.ends_with(".git"))
-}
-
-/// `HOST[:PORT]` of an HTTP URL.
-fn server(url: &str) -> Option<&str> {
-    let (_, rest) = url.split_once("://").filter(|_| is_url(url))?;
-    rest.split(['/', '?', '#']).next()?.rsplit('@').next()
-}
-
-pub(crate) fn switch(name: &str, text: &str) -> Result<bool> {
-    let wrong = || invalid(format!("invalid value `{text}` for `{name}`: use true or false"));
-    shoal_engine::parse_bool(text).ok_or_else(wrong)
-}
-
-/// The name that ADD gives the file at a URL.
-pub(crate) fn file_name(url: &str) -> PathBuf {
-    let path = url.split(['?', '#']).next().and_then(|url| url.splitn(4, '/').nth(3));
-    let path: Vec<u8> = percent_encoding::percent_decode_str(path.unwrap_or_default()).collect();
-    path_of(&path).file_name().unwrap_or("__unnamed__".as_ref()).into()
-}
-
 /// Writes the body of a URL to a new file, and returns its digest. The file has the time of `Last-Modified`, or else of
 /// 1970. The names of the secrets are BuildKit's.
 pub(crate) async fn download(
-    store: &ImageStore,
+    engine: &EngineHandle,
     secrets: Secrets<'_>,
     url: &str,
     to: &Path,
     algorithm: Algorithm,
 ) -> Result<Digest> {
-    let server = server(url).unwrap_or_default();
-    let host = server.rsplit_once(':').filter(|(_, port)| !port.contains(']'));
-    let host = host.map_or(server, |(host, _)| host).trim_matches(['[', ']']);
+    let parsed = http_url(url)?;
+    let host = parsed.host_str().unwrap_or_default().trim_matches(['[', ']']);
+    let proxies = engine.options().registries.borrow().proxies.clone();
     let mut authorization = secrets.line(&format!("HTTP_AUTH_HEADER_{host}")).await?;
     if authorization.is_none() {
         let token = secrets.line(&format!("HTTP_AUTH_TOKEN_{host}")).await?;
@@ -82,7 +56,7 @@ pub(crate) async fn download(
     }
     let work = async {
         let Download { mut body, modified } =
-            store.download_url(url, authorization).await.map_err(io::Error::other)?;
+            shoal_http::download(&parsed, authorization, &proxies).await.map_err(io::Error::other)?;
         let (mut file, mut hasher, mut bytes) =
             (tokio::fs::File::create_new(to).await?, Hasher::new(algorithm), 0);
         while let Some(chunk) = body.try_next().await? {
@@ -107,45 +81,34 @@ pub(crate) struct Checkout {
     pub(crate) commit: String,
 }
 
-/// The origin of a repository's URL.
+/// Who has named a repository.
 #[derive(Clone, Copy, PartialEq)]
-pub(crate) enum Asker {
+pub(crate) enum NamedBy {
     /// As with Docker, git has the keys and settings of the daemon's user.
     Client,
-    /// It gets none of them.
+    /// A Dockerfile may come from a stranger, so git gets none of them.
     Dockerfile,
 }
 
 /// How a repository is checked out.
 pub(crate) struct Cloning<'a> {
-    pub(crate) asker: Asker,
+    pub(crate) named_by: NamedBy,
     pub(crate) keeps_git_dir: bool,
     pub(crate) secrets: Secrets<'a>,
     /// Its agent `default` logs in over ssh.
     pub(crate) client: Option<Arc<dyn Client>>,
 }
 
-/// A git URL, taken apart.
-struct Address<'a> {
-    url: &'a str,
-    revision: String,
-    folder: &'a str,
-    /// The start of the commit's id.
-    checksum: &'a str,
-    keeps_git_dir: Option<bool>,
-    has_submodules: bool,
-}
-
 impl Cloning<'_> {
     /// Checks out `URL[#REF[:FOLDER]]` or `URL?ref=…&subdir=…` below `scratch`.
     pub(crate) async fn run(self, address: &str, scratch: &Path) -> Result<Checkout> {
-        let address = Address::parse(address)?;
-        let (url, revision, asker) = (address.url, &address.revision, self.asker);
-        let mut login = self.login(url).await?;
+        let address = GitAddress::parse(address)?;
+        let (url, revision, named_by) = (address.url.as_str(), &address.revision, self.named_by);
+        let mut login = self.login(address.http.as_ref()).await?;
         let _agent = self.lend_agent(url, scratch, &mut login).await?;
-        git(scratch, asker, &[], &["init", "-q", "--template=", "git"]).await?;
+        git(scratch, named_by, &[], &["init", "-q", "--template=", "git"]).await?;
         let dir = scratch.join("git");
-        let run = async |args: &[&str]| git(&dir, asker, &login, args).await;
+        let run = async |args: &[&str]| git(&dir, named_by, &login, args).await;
         run(&["remote", "add", "--", "origin", url]).await?;
         // A plain web server can't cut off the history.
         if run(&["fetch", "-q", "--depth=1", "origin", revision]).await.is_err() {
@@ -196,7 +159,7 @@ impl Cloning<'_> {
         }
         let client = match &self.client {
             Some(client) if client.has_agent("default").await => Arc::clone(client),
-            _ if self.asker == Asker::Client => return Ok(None),
+            _ if self.named_by == NamedBy::Client => return Ok(None),
             _ => return Err(invalid("ADD over ssh needs your agent: build with `--ssh default`")),
         };
         let forwarding = failed("forward an agent");
@@ -205,17 +168,16 @@ impl Cloning<'_> {
         // The directory's path may be too long for a socket's address.
         let dir = std::fs::File::open(scratch).map_err(&forwarding)?;
         let process = std::fs::canonicalize("/proc/self").map_err(forwarding)?;
-        let ssh = if self.asker == Asker::Client { "ssh" } else { BARE_SSH };
+        let ssh = if self.named_by == NamedBy::Client { "ssh" } else { BARE_SSH };
         let socket = format!("{}/fd/{}/agent", process.display(), dir.as_raw_fd());
         settings.push((SSH_SETTING.to_owned(), format!("{ssh} -o IdentityAgent={socket}")));
         Ok(Some((dir, listener)))
     }
 
     /// git's settings for BuildKit's secrets `GIT_AUTH_HEADER` and `GIT_AUTH_TOKEN`, which may end in `.HOST`.
-    async fn login(&self, url: &str) -> Result<Vec<(String, String)>> {
-        let (Some(server), Some((scheme, _))) = (server(url), url.split_once("://")) else {
-            return Ok(Vec::new());
-        };
+    async fn login(&self, url: Option<&Url>) -> Result<Vec<(String, String)>> {
+        let Some(url) = url else { return Ok(Vec::new()) };
+        let (scheme, server) = (url.scheme(), &url[Position::BeforeHost..Position::AfterPort]);
         for suffix in [&format!(".{server}"), ""] {
             let mut value = self.secrets.line(&format!("GIT_AUTH_HEADER{suffix}")).await?;
             if value.is_none() {
@@ -253,41 +215,10 @@ fn open_folder(dir: &Path, folder: &Path, keeps_git_dir: bool) -> io::Result<Roo
     Ok(Root::from_fd(root.node(&folder.join("."))?.fd))
 }
 
-impl<'a> Address<'a> {
-    fn parse(text: &'a str) -> Result<Self> {
-        let (url, fragment) = text.split_once('#').unwrap_or((text, ""));
-        let (url, query) = url.split_once('?').unwrap_or((url, ""));
-        let (revision, folder) = fragment.split_once(':').unwrap_or((fragment, ""));
-        let revision = if revision.is_empty() { "HEAD" } else { revision }.to_owned();
-        let mut it =
-            Self { url, revision, folder, checksum: "", keeps_git_dir: None, has_submodules: true };
-        for option in query.split_terminator('&') {
-            match option.split_once('=').unwrap_or((option, "true")) {
-                ("ref", name) => name.clone_into(&mut it.revision),
-                ("branch", name) => it.revision = format!("refs/heads/{name}"),
-                ("tag", name) => it.revision = format!("refs/tags/{name}"),
-                ("subdir", path) => it.folder = path,
-                ("checksum" | "commit", start) => it.checksum = start,
-                (name @ "keep-git-dir", on) => it.keeps_git_dir = Some(switch(name, on)?),
-                (name @ "submodules", on) => it.has_submodules = switch(name, on)?,
-                _ => {
-                    return Err(invalid(format!(
-                        "`{option}` is not supported in a git URL: use ref, branch, tag, subdir, checksum, keep-git-dir or submodules"
-                    )));
-                }
-            }
-        }
-        if it.revision.starts_with(['-', '+']) || it.revision.contains([':', '*']) {
-            return Err(invalid(format!("invalid refspec: {}", it.revision)));
-        }
-        Ok(it)
-    }
-}
-
 /// `settings` are passed in the environment, which only root can read.
 async fn git(
     dir: &Path,
-    asker: Asker,
+    named_by: NamedBy,
     settings: &[(String, String)],
     args: &[&str],
 ) -> Result<String> {
@@ -305,7 +236,7 @@ async fn git(
     // Without these, git asks DNS for this machine's name.
     command.env("GIT_COMMITTER_NAME", "shoal").env("GIT_COMMITTER_EMAIL", "shoal@localhost");
     command.env("GIT_HTTP_LOW_SPEED_LIMIT", "1").env("GIT_HTTP_LOW_SPEED_TIME", "120");
-    if asker != Asker::Client {
+    if named_by != NamedBy::Client {
         if !settings.iter().any(|(key, _)| key == SSH_SETTING) {
             command.env("GIT_ALLOW_PROTOCOL", "http:https:git");
         }

@@ -1,13 +1,15 @@
 //! Private copies of the files that a build reads: from an archive, a URL, or a directory of the client.
 
+use crate::address;
 use crate::client::{Archive, Client, Input, Secrets, permit};
 use crate::error::{Result, blocking, failed, invalid};
 use crate::fetch;
 use crate::options::BuildOptions;
 use crate::workspace::{Scratch, Workspace, private_dir, set_access};
-use shoal_engine::image::budget::Budget;
-use shoal_engine::image::tree::{Clash, Entry, Extractor, IgnoreRules, Root, normal, read_archive};
-use shoal_engine::image::{Algorithm, ChunkReader, ImageStore};
+use shoal_tree::budget::Budget;
+use shoal_tree::{Clash, Entry, Extractor, IgnoreRules, Root, normal, read_archive};
+use shoal_image::{Algorithm, ChunkReader};
+use shoal_engine::EngineHandle;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead};
 use std::path::Path;
@@ -41,7 +43,7 @@ pub(crate) enum Origin {
 #[derive(Clone, Copy)]
 pub(crate) struct Fetcher<'a> {
     pub(crate) workspace: &'a Workspace,
-    pub(crate) store: &'a ImageStore,
+    pub(crate) engine: &'a EngineHandle,
     pub(crate) options: Option<&'a BuildOptions>,
 }
 
@@ -62,18 +64,18 @@ impl<'a> Fetcher<'a> {
 
     /// A repository or an archive. Any other download becomes the file `name`.
     pub(crate) async fn remote(self, url: &str, name: &str) -> Result<Files> {
-        let is_git = fetch::is_git(url) || url.starts_with("github.com/");
+        let is_git = address::is_git(url) || url.starts_with("github.com/");
         permit(self.client(), if is_git { Input::Git(url) } else { Input::Url(url) }).await?;
         if let Some(tar) = self.client().and_then(|client| client.upload(url)) {
             return self.archive(tar).await;
         }
         if is_git {
-            let scheme = if fetch::is_git(url) { "" } else { "https://" };
+            let scheme = if address::is_git(url) { "" } else { "https://" };
             let dir = self.workspace.scratch().await?;
             let keep = self.options.and_then(|options| options.args.get(KEEP_GIT_DIR));
             let clone = fetch::Cloning {
-                asker: fetch::Asker::Client,
-                keeps_git_dir: keep.map_or(Ok(false), |text| fetch::switch(KEEP_GIT_DIR, text))?,
+                named_by: fetch::NamedBy::Client,
+                keeps_git_dir: keep.map_or(Ok(false), |text| address::switch(KEEP_GIT_DIR, text))?,
                 secrets: self.secrets(),
                 client: self.options.and_then(|options| options.client.clone()),
             };
@@ -102,7 +104,7 @@ impl<'a> Fetcher<'a> {
             name.ok_or_else(|| invalid(format!("the download `{url}` needs a file name")))?;
         let dir = self.workspace.scratch().await?;
         let digest =
-            fetch::download(self.store, self.secrets(), url, &dir.0.join(name), Algorithm::Sha256)
+            fetch::download(self.engine, self.secrets(), url, &dir.0.join(name), Algorithm::Sha256)
                 .await?;
         if let Some(options) = self.options {
             options.attest.materials.add_download(url, &digest, true);

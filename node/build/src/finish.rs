@@ -11,8 +11,8 @@ use crate::solve::solve;
 use crate::stage::{STEPS_FIELD, Stage};
 use serde_json::{Value, json};
 use shoal_engine::EngineError;
-use shoal_engine::image::tree::{Comparison, Root};
-use shoal_engine::image::{Attestation, Form, Image, ImageLease, Role};
+use shoal_tree::{Comparison, Root};
+use shoal_image::{Attestation, Form, Image, ImageLease, Role};
 use shoal_model::spec::Platform;
 
 /// The result of a build. Unlisted images may go once this is dropped.

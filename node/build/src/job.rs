@@ -13,10 +13,10 @@ use crate::plan::Plan;
 use crate::stage::Stage;
 use crate::workspace::Workspace;
 use serde_json::{Value, json};
-use shoal_engine::image::LAYOUT_SCHEME;
-use shoal_engine::image::tree::{Comparison, Entry, Root, Sink, tar_stream};
-use shoal_engine::image::{self, ProgressSink, machine_of, platform_of};
-use shoal_engine::image::{Digest, Image, ImageLease, Layer, NewImage, Reference, Role, sha256};
+use shoal_image::LAYOUT_SCHEME;
+use shoal_tree::{Comparison, Entry, Root, Sink, tar_stream};
+use shoal_image::{ProgressSink, machine_of, platform_of};
+use shoal_image::{Digest, Image, ImageLease, Layer, NewImage, Reference, Role, sha256};
 use shoal_engine::{EngineError, EngineHandle};
 use shoal_model::Timestamp;
 use shoal_model::error::chain;
@@ -80,7 +80,7 @@ impl Job<'_> {
     }
 
     /// Passes on the news of a pull, until it ends or the client leaves.
-    async fn tell_pull(&self, step: usize, mut news: mpsc::Receiver<image::Progress>) {
+    async fn tell_pull(&self, step: usize, mut news: mpsc::Receiver<shoal_image::Progress>) {
         while let Some(event) = news.recv().await
             && self.tell(step, StepEvent::Pull(event)).await.is_ok()
         {}
@@ -114,8 +114,7 @@ impl Job<'_> {
     }
 
     async fn supplied(&self, supply: &Supply, paths: &[String]) -> Result<Arc<Root>> {
-        let (store, options) = (self.engine.image_store(), Some(&self.options));
-        let fetcher = Fetcher { workspace: self.workspace, store, options };
+        let fetcher = Fetcher { workspace: self.workspace, engine: self.engine, options: Some(&self.options) };
         self.unless_cancelled(supply.root(fetcher, paths)).await?
     }
 

@@ -3,6 +3,7 @@
 //! This crate knows no protocol. An API handler passes it a [`ContextSource`] and [`BuildOptions`], reads [`Progress`]
 //! from a channel, and cancels with a token. Dockerfile and context are hostile: neither reaches a file of the host.
 
+mod address;
 mod agent;
 mod attest;
 mod builder;

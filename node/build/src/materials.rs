@@ -1,7 +1,8 @@
 //! The external inputs that a build has read, for its provenance. Passwords are never recorded.
 
+use crate::address::without_login;
 use serde_json::{Value, json};
-use shoal_engine::image::{Digest, Reference};
+use shoal_image::{Digest, Reference};
 use shoal_model::spec::Platform;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -21,14 +22,14 @@ impl Materials {
 
     pub(crate) fn add_download(&self, url: &str, digest: &Digest, is_context: bool) {
         // A query may hold a token.
-        let uri = without_user(url.split(['?', '#']).next().unwrap_or_default());
+        let uri = without_login(url.split(['?', '#']).next().unwrap_or_default());
         let material = (uri, digest.algorithm().name(), digest.hex().to_owned());
         *self.lock().entry(material).or_default() |= is_context;
     }
 
     pub(crate) fn add_commit(&self, url: &str, commit: &str, is_context: bool) {
         let algorithm = if commit.len() == 40 { "sha1" } else { "sha256" };
-        let material = (without_user(url), algorithm, commit.to_owned());
+        let material = (without_login(url), algorithm, commit.to_owned());
         *self.lock().entry(material).or_default() |= is_context;
     }
 
@@ -53,10 +54,4 @@ pub(crate) fn package_url(name: &Reference, platform: &Platform) -> String {
     let tag = name.tag().map(|tag| format!("@{tag}")).unwrap_or_default();
     let platform = platform.to_string().replace('/', "%2F");
     format!("pkg:docker/{}{tag}?platform={platform}", name.familiar_name().replace(':', "%3A"))
-}
-
-fn without_user(url: &str) -> String {
-    let Some((scheme, rest)) = url.split_once("://") else { return url.to_owned() };
-    let server = rest.split('/').next().unwrap_or_default();
-    format!("{scheme}://{}", &rest[server.rfind('@').map_or(0, |at| at + 1)..])
 }

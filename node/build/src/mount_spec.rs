@@ -1,7 +1,7 @@
 //! The value of `RUN --mount`, read as BuildKit reads it. Nothing here does I/O.
 
 use crate::error::{Result, invalid};
-use shoal_engine::image::dockerfile::Scope;
+use shoal_dockerfile::Scope;
 use shoal_engine::{parse_bool, parse_size};
 
 #[derive(Clone, Copy, Default, PartialEq)]

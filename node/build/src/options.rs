@@ -2,9 +2,9 @@
 
 use crate::client::{Client, Secrets};
 use crate::materials::Materials;
-use shoal_engine::image::budget::Budget;
-use shoal_engine::image::dockerfile::Variables;
-use shoal_engine::image::{self, Digest, Form, Image, Reference, RegistryAuth};
+use shoal_tree::budget::Budget;
+use shoal_dockerfile::Variables;
+use shoal_image::{Digest, Form, Image, Reference, RegistryAuth};
 use shoal_engine::{HostConfig, OutputChunk};
 use shoal_model::spec::Platform;
 use shoal_model::{ContainerId, Labels};
@@ -242,7 +242,7 @@ pub enum StepEvent {
     },
     /// An ONBUILD instruction of the base image runs as a part of this FROM.
     Trigger(String),
-    Pull(image::Progress),
+    Pull(shoal_image::Progress),
     Cached,
     Running(ContainerId),
     Output(OutputChunk),

@@ -6,7 +6,7 @@ use crate::options::BuildOptions;
 use crate::plan::Plan;
 use crate::solve::sources;
 use serde_json::{Value, json};
-use shoal_engine::image::dockerfile::{Instruction, Keyword};
+use shoal_dockerfile::{Instruction, Keyword};
 use shoal_engine::parse_bool;
 use std::collections::BTreeSet;
 

@@ -2,7 +2,7 @@
 
 use crate::error::{Result, invalid};
 use crate::options::BuildOptions;
-use shoal_engine::image::dockerfile::{
+use shoal_dockerfile::{
     CheckOptions, Dockerfile, Instruction, InstructionError, Keyword, Scope, SyntaxError, Variables,
 };
 use shoal_model::spec::Platform;
@@ -153,7 +153,7 @@ impl Plan {
                     .map_or(0, |old| old.len());
                 declared.insert(name.to_owned(), value);
             }
-            if bytes as u64 > shoal_engine::image::DOCUMENT_BYTES_MAX {
+            if bytes as u64 > shoal_image::DOCUMENT_BYTES_MAX {
                 return Err(InstructionError(
                     "the build arguments exceed the size limit of an image's configuration"
                         .to_owned(),

@@ -7,7 +7,7 @@ use crate::options::StepEvent;
 use crate::stage::Stage;
 use crate::{copy, run};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use shoal_engine::image::dockerfile::{Dockerfile, Instruction, Keyword};
+use shoal_dockerfile::{Dockerfile, Instruction, Keyword};
 
 /// The cost of any instruction. It bounds the number of ONBUILD triggers, which each stage can run again.
 const INSTRUCTION_STEPS: usize = 1 << 11;

@@ -1,9 +1,9 @@
 //! The state of a stage between two instructions.
 
 use serde_json::{Value, json};
-use shoal_engine::image::budget::{Budget, json_bytes};
-use shoal_engine::image::dockerfile::{Scope, Settings, Variables};
-use shoal_engine::image::{Digest, Image, machine_of};
+use shoal_tree::budget::Budget;
+use shoal_dockerfile::{Scope, Settings, Variables, json_bytes};
+use shoal_image::{Digest, Image, machine_of};
 use shoal_model::Timestamp;
 use shoal_model::spec::Platform;
 

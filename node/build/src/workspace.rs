@@ -1,7 +1,7 @@
 //! Temporary files of builds, and notes of their containers. The next daemon removes what a crash has left of both.
 
 use crate::error::{Result, blocking};
-use shoal_engine::image::remove_tree;
+use shoal_tree::remove_tree;
 use shoal_engine::{EngineHandle, ErrorKind, RemoveOptions};
 use std::fs::{self, DirBuilder};
 use std::io;

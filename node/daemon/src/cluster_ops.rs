@@ -11,8 +11,8 @@ use shoal_api::{
     StateSummary, TaskDoor,
 };
 use shoal_engine::EngineHandle;
-use shoal_engine::image::share::{Step, StepLookup};
-use shoal_engine::image::{Digest, Distribution, Layer, Reference, RegistryAuth};
+use shoal_image::share::{Step, StepLookup};
+use shoal_image::{Digest, Distribution, Layer, Reference, RegistryAuth};
 use shoal_model::cluster::UnlockKey;
 use shoal_model::control::{ControlRequest, LogLine, LogsRequest, WatchEvent, WatchRequest};
 use shoal_model::error::chain;

@@ -1,7 +1,7 @@
 //! Copies a directory of an image into a fresh volume.
 
 use crate::error::{EngineError, Result};
-use shoal_image::tree::{Node, Root, copy_into};
+use shoal_tree::{Node, Root, copy_into};
 use std::path::Path;
 
 /// Copies the image's content at `from` into the empty directory `to`; `false` if the image has no directory there.

@@ -107,7 +107,7 @@ pub(crate) fn create_dir_all(path: &Path, mode: u32) -> Result<()> {
 
 /// Removes a directory with all that is in it; one that is not there is fine.
 pub(crate) fn remove_dir_all(path: &Path) -> Result<()> {
-    shoal_image::remove_tree(path).map_err(EngineError::disk("remove", path))
+    shoal_tree::remove_tree(path).map_err(EngineError::disk("remove", path))
 }
 
 /// Runs blocking work on a blocking thread.

@@ -105,9 +105,6 @@ pub use size::parse_size;
 pub use stdio::{AttachStreams, Input, Log, Output};
 pub use tree_size::tree_bytes;
 
-/// The image store's own types: images, references, progress.
-pub use shoal_image as image;
-
 /// The running program, even after an upgrade has replaced its file. A daemon starts helpers of its own version only.
 pub const OWN_PROGRAM: &str = "/proc/self/exe";
 

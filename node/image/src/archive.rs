@@ -3,10 +3,11 @@
 //! An archive names its parts only at its end, so its files are first spooled to disk under their digests. Files that
 //! none of its images need are then deleted.
 
-use crate::content::{Content, ContentError, DOCUMENT_BYTES_MAX, StagedBlob};
+use crate::content::{Content, ContentError, StagedBlob};
+use shoal_model::digest::DOCUMENT_BYTES_MAX;
 use crate::ensure::EnsureError;
 use crate::feed::{ChunkReader, feed_archive};
-use crate::hash::{Hasher, sha256};
+use shoal_model::hash::{Hasher, sha256};
 use crate::image::LoadedImage;
 use crate::index::{ImageRecord, Origin};
 use crate::layer::LayerError;
@@ -16,9 +17,9 @@ use crate::manifest::{
 };
 use crate::progress::ProgressSink;
 use crate::store::{Hold, ImageStore, ResolveError, layer_names};
-use crate::tree::compression::{Compression, decompressed, magic};
-use crate::tree::tarball::{Kind, TarError, TarReader};
-use crate::tree::unpack::clean;
+use shoal_tree::compression::{Compression, decompressed, magic};
+use shoal_tree::{Kind, TarError, TarReader};
+use shoal_tree::unpack::clean;
 use crate::variants::{VARIANTS_MAX, Variant, blobs_of};
 use serde::Deserialize;
 use shoal_model::digest::{Algorithm, Digest};

@@ -3,9 +3,10 @@
 //! The store has one manifest and one index for each id. So the form goes into the configuration, and with it into the id.
 
 use crate::attestation::{Attestation, documents};
-use crate::content::{ContentError, DOCUMENT_BYTES_MAX};
+use crate::content::{ContentError};
+use shoal_model::digest::DOCUMENT_BYTES_MAX;
 use crate::create::{CreateError, Role, oci_type};
-use crate::hash::sha256;
+use shoal_model::hash::sha256;
 use crate::image::Image;
 use crate::index::{ImageRecord, Origin};
 use crate::manifest::{

@@ -1,7 +1,7 @@
 //! In-toto statements about an image, in the manifests of Docker's attestation storage.
 
 use crate::content::ContentError;
-use crate::hash::sha256;
+use shoal_model::hash::sha256;
 use crate::manifest::{OCI_CONFIG, OCI_MANIFEST, descriptor};
 use crate::store::{Hold, Inner};
 use crate::variants::{SUBJECT_ANNOTATION, Variant};

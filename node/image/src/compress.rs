@@ -1,7 +1,7 @@
 //! Compresses a layer on all processors. The bytes depend only on the layer, not on the number of threads.
 
 use crate::content::{BlobStage, Content, ContentError, StagedBlob};
-use crate::hash::Hasher;
+use shoal_model::hash::Hasher;
 use flate2::{Compress, FlushCompress};
 use shoal_model::digest::{Algorithm, Digest};
 use std::fs::File;

@@ -3,23 +3,17 @@
 //! Everything is made under `tmp/`, synced, and renamed into place. Anything in place is complete; anything under
 //! `tmp/` after a crash is garbage.
 
-use crate::hash::{Hasher, sha256};
-use shoal_model::digest::{Algorithm, Digest};
+use shoal_model::hash::{Hasher, sha256};
+use shoal_model::digest::{Algorithm, DOCUMENT_BYTES_MAX, Digest};
+use shoal_tree::disk::{READ_BYTES, is_disk_full, WRITE_BACK_BYTES, start_write_back};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read};
-use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Bytes read from a file at a time.
-pub(crate) const READ_BYTES: usize = 256 << 10;
-/// A large file that will be kept goes to the disk in pieces of this size.
-pub(crate) const WRITE_BACK_BYTES: u64 = 4 << 20;
 static ZEROS: [u8; 4096] = [0; 4096];
-/// Maximum bytes of a manifest or of an image configuration.
-pub const DOCUMENT_BYTES_MAX: u64 = 8 << 20;
 
 /// Why the store could not work on its files.
 #[derive(Debug, thiserror::Error)]
@@ -69,11 +63,6 @@ impl ContentError {
         }
         Self::Io { action, path, err }
     }
-}
-
-/// Whether `err` says that no room, quota or inode is left.
-pub(crate) fn is_disk_full(err: &io::Error) -> bool {
-    matches!(err.raw_os_error(), Some(libc::ENOSPC | libc::EDQUOT))
 }
 
 /// The directories of one store.
@@ -301,7 +290,7 @@ impl Drop for TmpPath {
 
 /// Removes a file or a directory tree without following links; absence is fine.
 pub(crate) fn remove_tree(path: &Path) -> Result<(), ContentError> {
-    crate::tree::remove::remove_tree(path).map_err(|err| ContentError::io("remove", path, err))
+    shoal_tree::remove_tree(path).map_err(|err| ContentError::io("remove", path, err))
 }
 
 /// Makes a directory and its parents for the owner alone.
@@ -311,12 +300,6 @@ pub(crate) fn make_dir(path: &Path) -> Result<(), ContentError> {
         .mode(0o700)
         .create(path)
         .map_err(|err| ContentError::io("create", path, err))
-}
-
-/// Lets the disk work on a file now, so that a later sync has less to wait for. That sync also reports any failure.
-pub(crate) fn start_write_back(file: &File) {
-    // SAFETY: the descriptor is open, and the call takes no pointer.
-    unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
 }
 
 /// Makes renames in a directory durable.

@@ -1,9 +1,10 @@
 //! Makes an image from existing layers, at most one new layer, and a configuration.
 
-use crate::content::{ContentError, DOCUMENT_BYTES_MAX};
-use crate::dockerfile::{InstructionError, Settings};
+use crate::content::{ContentError};
+use shoal_model::digest::DOCUMENT_BYTES_MAX;
+use shoal_dockerfile::{InstructionError, Settings};
 use crate::feed::feed_archive;
-use crate::hash::sha256;
+use shoal_model::hash::sha256;
 use crate::image::{Image, Layer, machine_of};
 use crate::index::{ImageRecord, Index, Standing};
 use crate::layer::{LayerError, LayerJob, Source, stage_layer};

@@ -8,7 +8,7 @@ use crate::layer::{
 use crate::progress::{LayerState, ProgressSink};
 use crate::registry::{Registry, RegistryError};
 use crate::store::ImageStore;
-use crate::tree::unpack::UnpackError;
+use shoal_tree::unpack::UnpackError;
 use futures_util::future::try_join_all;
 use shoal_model::digest::Digest;
 use std::sync::Arc;

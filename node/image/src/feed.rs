@@ -1,8 +1,8 @@
 //! A bridge from an asynchronous reader to a blocking one.
 
-use crate::content::READ_BYTES;
+use shoal_tree::disk::READ_BYTES;
 use crate::layer::DOWNLOAD_CHUNKS_MAX;
-use crate::tree::compression::{Compression, MAGIC_BYTES, decompressed};
+use shoal_tree::compression::{Compression, MAGIC_BYTES, decompressed};
 use bytes::{Buf, Bytes, BytesMut};
 use std::io::{self, BufRead, Read};
 use std::sync::Arc;

@@ -4,8 +4,9 @@
 //! and never half believed.
 
 use crate::compress::Codec;
-use crate::content::{Content, ContentError, TmpPath, is_disk_full};
-use crate::hash::sha256;
+use crate::content::{Content, ContentError, TmpPath};
+use shoal_tree::disk::is_disk_full;
+use shoal_model::hash::sha256;
 use crate::image::Layer;
 use serde::{Deserialize, Serialize};
 use shoal_atomic_file::{Durability, Staged};

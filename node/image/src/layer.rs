@@ -3,11 +3,12 @@
 //! Hashing, storing, decompressing, hashing again and unpacking happen in one pass over the stream, on one blocking
 //! thread per layer, with no more of the layer in memory than a few buffers.
 
-use crate::content::{BlobStage, Content, ContentError, READ_BYTES, StagedBlob, TmpPath};
-use crate::hash::Hasher;
-use crate::tree::compression::{Compression, magic};
-use crate::tree::tarball::{TarError, TarReader};
-use crate::tree::unpack::{UnpackError, UnpackLimits, Unpacked, unpack};
+use crate::content::{BlobStage, Content, ContentError, StagedBlob, TmpPath};
+use shoal_tree::disk::READ_BYTES;
+use shoal_model::hash::Hasher;
+use shoal_tree::compression::{Compression, magic};
+use shoal_tree::{TarError, TarReader};
+use shoal_tree::unpack::{UnpackError, UnpackLimits, Unpacked, unpack};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use shoal_model::digest::{Algorithm, Digest};

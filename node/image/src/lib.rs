@@ -9,15 +9,12 @@
 mod archive;
 mod assemble;
 mod attestation;
-pub mod budget;
 mod compress;
 mod content;
 mod create;
 mod distribution;
-pub mod dockerfile;
 mod ensure;
 mod feed;
-mod hash;
 mod image;
 mod index;
 mod layer;
@@ -33,7 +30,6 @@ mod save;
 pub mod share;
 mod snapshot;
 mod store;
-pub mod tree;
 mod variants;
 mod verify;
 
@@ -41,12 +37,12 @@ pub use archive::{ARCHIVE_FILES_MAX, LoadError};
 pub use assemble::Form;
 pub use attestation::Attestation;
 pub use compress::Codec;
-pub use content::{ContentError, DOCUMENT_BYTES_MAX};
+pub use content::ContentError;
 pub use create::{CreateError, Import, NewImage, Role};
 pub use distribution::Distribution;
 pub use ensure::EnsureError;
 pub use feed::ChunkReader;
-pub use hash::{Hasher, sha256};
+pub use shoal_model::hash::{Hasher, sha256};
 pub use image::{DockerConfig, Healthcheck, Image, Layer, LoadedImage, Removed, RootfsLayers};
 pub use image::{machine_of, platform_of};
 pub use index::IndexError;
@@ -55,27 +51,14 @@ pub use manifest::{IMAGE_LAYERS_MAX, ManifestError};
 pub use progress::{LayerState, PROGRESS_EVENTS_MAX, Progress, ProgressSink};
 pub use pull::PullError;
 pub use push::{Push, PushError, Pushed};
-pub use registry::connector::Trust;
-pub use registry::settings::{
-    Mirror, Proxies, RegistrySettings, SharedRegistrySettings, mask_credentials,
-};
-pub use registry::{AuthHeaderError, RETRIES_MAX, RegistryAuth, RegistryError, RequestError};
-pub use registry::{Download, SearchResult};
+pub use registry::settings::{Mirror, RegistrySettings, SharedRegistrySettings};
+pub use registry::{AuthHeaderError, RETRIES_MAX, RegistryAuth, RegistryError, SearchResult};
 pub use remote::{Blob, RemoteImage};
 pub use removal::{Removal, RemoveError};
-pub use shoal_model::digest::{Algorithm, Digest, DigestError};
-pub use shoal_model::reference::{PATH_CHARS_MAX, Reference, ReferenceError, TAG_CHARS_MAX};
+pub use shoal_model::digest::{Algorithm, DOCUMENT_BYTES_MAX, Digest, DigestError};
+pub use shoal_model::reference::{LAYOUT_SCHEME, PATH_CHARS_MAX, Reference, ReferenceError, TAG_CHARS_MAX};
 pub use store::{
     ImageLease, ImageStore, ImageStoreOptions, LAYERS_AT_ONCE_MAX, OpenError, PrepareError,
     ResolveError, TagError,
 };
-pub use tree::confined::DIRECTORY_PATHS_BYTES_MAX;
-pub use tree::remove::remove_tree;
-pub use tree::tarball::TarError;
-pub use tree::unpack::{
-    LAYER_BYTES_MAX, LAYER_ENTRIES_MAX, LAYER_FILE_BYTES_MAX, UnpackError, UnpackLimits,
-};
 pub use variants::{Variant, Variants};
-
-/// The start of an image name in a build. `ID@DIGEST` follows: an image in one of the client's OCI layouts.
-pub const LAYOUT_SCHEME: &str = "oci-layout://";

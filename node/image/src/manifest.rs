@@ -343,7 +343,7 @@ mod tests {
     fn a_variant_gets_the_best_manifest_that_it_can_run() {
         let entry = |variant: &str| {
             let platform = json!({ "os": "linux", "architecture": "arm", "variant": variant });
-            json!({ "digest": crate::hash::sha256(variant), "platform": platform })
+            json!({ "digest": shoal_model::hash::sha256(variant), "platform": platform })
         };
         let chosen = |variants: &[&str], wanted: &str| {
             let manifests: Value = variants.iter().copied().map(entry).collect();

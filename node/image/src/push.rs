@@ -133,7 +133,7 @@ pub(crate) fn packed_form(
 ) -> Stored {
     let (tar, separator) = match manifest.media_type {
         DOCKER_MANIFEST => ("application/vnd.docker.image.rootfs.diff.tar", '.'),
-        _ => (crate::tree::compression::Compression::None.media_type(), '+'),
+        _ => (shoal_tree::compression::Compression::None.media_type(), '+'),
     };
     manifest.edited(&|json| {
         let layers = json.get_mut("layers").and_then(Value::as_array_mut).into_iter().flatten();

@@ -3,10 +3,11 @@
 //! A blob is believed by its digest alone, so whatever is found is whole. Names are in no blob: those of the older list
 //! come back, others are lost.
 
-use crate::content::{Content, ContentError, DOCUMENT_BYTES_MAX, sync_dir};
+use crate::content::{Content, ContentError, sync_dir};
+use shoal_model::digest::DOCUMENT_BYTES_MAX;
 use crate::index::{INDEX_FILE, ImageRecord, Index};
 use crate::manifest::{Document, ParsedConfig, layers_of};
-use crate::tree::unpack::LAYER_BYTES_MAX;
+use shoal_tree::unpack::LAYER_BYTES_MAX;
 use crate::verify::Verified;
 use shoal_model::digest::{Algorithm, Digest};
 use std::fs;

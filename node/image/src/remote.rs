@@ -1,6 +1,7 @@
 //! An image in a registry or in a client's OCI layout, of which only single layers are fetched.
 
-use crate::content::{ContentError, DOCUMENT_BYTES_MAX, sync_dir};
+use crate::content::{ContentError, sync_dir};
+use shoal_model::digest::DOCUMENT_BYTES_MAX;
 use crate::image::Layer;
 use crate::manifest::{Document, ManifestError, ParsedConfig, complete, layers_of};
 use crate::progress::ProgressSink;

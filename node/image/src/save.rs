@@ -3,12 +3,13 @@
 
 use crate::archive::{NAME_ANNOTATIONS, blob_name};
 use crate::compress::{Codec, compress};
-use crate::content::{Content, READ_BYTES};
+use crate::content::{Content};
+use shoal_tree::disk::READ_BYTES;
 use crate::image::Image;
 use crate::manifest::OCI_INDEX;
 use crate::push::packed_form;
 use crate::store::{ImageStore, ResolveError};
-use crate::tree::{Entry, Kind, Sink, tar_stream};
+use shoal_tree::{Entry, Kind, Sink, tar_stream};
 use crate::variants::{Stored, Variant, Variants};
 use bytes::Bytes;
 use serde_json::{Value, json};

@@ -3,10 +3,10 @@
 //! A snapshot directory is complete if it exists: it got its name by one rename, after everything in it was synced.
 
 use crate::content::{Content, ContentError, sync_dir};
-use crate::hash::sha256;
+use shoal_model::hash::sha256;
 use crate::image::Layer;
 use crate::layer::{SnapshotInfo, StagedLayer};
-use crate::tree::whiteouts::plain_directory;
+use shoal_tree::whiteouts::plain_directory;
 use serde::{Deserialize, Serialize};
 use shoal_model::digest::Digest;
 use std::ffi::OsStr;
@@ -83,11 +83,11 @@ impl Content {
         let lower: Vec<_> =
             below.iter().rev().map(|chain| self.snapshot_dir(chain).join("fs")).collect();
         for (path, target) in &staged.unpacked.lower_links {
-            crate::tree::whiteouts::link_to_lower(&tree, &lower, path, target)
+            shoal_tree::whiteouts::link_to_lower(&tree, &lower, path, target)
                 .map_err(|err| ContentError::io("add a hard link to", &tree, err))?;
         }
         if staged.unpacked.has_whiteouts {
-            crate::tree::whiteouts::remove_unmerged(&tree, &lower)
+            shoal_tree::whiteouts::remove_unmerged(&tree, &lower)
                 .map_err(|err| ContentError::io("remove unused whiteouts from", &tree, err))?;
         }
         let record = staged.dir.0.join("layer.json");

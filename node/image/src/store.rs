@@ -6,7 +6,7 @@ use crate::index::{ImageRecord, Index, IndexError, Origin, Standing};
 use crate::layer::LayerError;
 use crate::manifest::ParsedConfig;
 use crate::rebuild;
-use crate::tree::unpack::UnpackLimits;
+use shoal_tree::unpack::UnpackLimits;
 use crate::verify::Verified;
 use nix::fcntl::{Flock, FlockArg};
 use shoal_model::digest::Digest;

@@ -3,7 +3,7 @@
 //! One platform is unpacked and can run. The others are only blobs, which `save` and `push` pass on.
 
 use crate::content::{Content, ContentError};
-use crate::hash::sha256;
+use shoal_model::hash::sha256;
 use crate::image::{Image, Layer, platform_of};
 use crate::manifest::{
     DOCKER_INDEX, DOCKER_MANIFEST, Descriptor, IMAGE_LAYERS_MAX, ImageIndex, Manifest, OCI_INDEX,

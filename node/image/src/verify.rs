@@ -3,11 +3,12 @@
 //! That the blob and a snapshot of the tar are both here proves nothing: they may have come from different senders.
 //! Every pair in the list of images has been verified.
 
-use crate::content::{Content, READ_BYTES};
-use crate::hash::Hasher;
+use crate::content::{Content};
+use shoal_tree::disk::READ_BYTES;
+use shoal_model::hash::Hasher;
 use crate::image::Layer;
 use crate::index::Index;
-use crate::tree::compression::{Compression, magic};
+use shoal_tree::compression::{Compression, magic};
 use shoal_model::digest::Digest;
 use std::collections::VecDeque;
 use std::io::{self, BufReader, Cursor, Read as _};

@@ -10,7 +10,7 @@ use nix::fcntl::{AtFlags, OFlag, openat, renameat};
 use nix::sys::stat::{Mode, fchmod, futimens, mkdirat};
 use nix::sys::time::TimeSpec;
 use nix::unistd::{UnlinkatFlags, fchownat, linkat, mkfifoat, symlinkat, unlinkat};
-use shoal_image::tree::{Entry, Kind, path_of, read_archive};
+use shoal_tree::{Entry, Kind, path_of, read_archive};
 use std::collections::HashSet;
 use std::fs::File;
 use std::io::{self, BufRead, Read, Seek, SeekFrom};
@@ -172,7 +172,7 @@ fn fill(file: &mut File, entry: &Entry, data: &mut dyn BufRead) -> io::Result<()
 mod tests {
     use super::*;
     use Kind::{CharDevice, Directory, File, HardLink, Symlink};
-    use shoal_image::tree::TarWriter;
+    use shoal_tree::TarWriter;
     use std::os::unix::fs::MetadataExt;
 
     /// Copies `a` to `out`, beside a file that must stay as it is. Returns the mode of `out/x`, if it was made.

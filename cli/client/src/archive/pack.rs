@@ -3,7 +3,7 @@
 use crate::client::Chunks;
 use crate::error::{CliError, Result};
 use futures_util::{StreamExt, stream};
-use shoal_image::tree::{Entry, IgnoreRules, Kind, Packer, Root, Sink, join, path_of, tar_stream};
+use shoal_tree::{Entry, IgnoreRules, Kind, Packer, Root, Sink, join, path_of, tar_stream};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};

@@ -19,7 +19,7 @@ use flate2::write::GzEncoder;
 use futures_util::{FutureExt as _, StreamExt as _};
 use hyper::body::Bytes;
 use serde_json::{Value, json};
-use shoal_image::tree::{Entry, IgnoreRules, Kind, Packer, Root, is_archive, read_archive};
+use shoal_tree::{Entry, IgnoreRules, Kind, Packer, Root, is_archive, read_archive};
 use std::io::{self, IsTerminal as _, Read as _, Write as _};
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};

@@ -14,7 +14,7 @@ use crate::json::text;
 use crate::render::list::{self, ListStyle};
 use crate::spec::parse;
 use serde_json::{Value, json};
-use shoal_image::tree::read_archive;
+use shoal_tree::read_archive;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read};

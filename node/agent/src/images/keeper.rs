@@ -3,7 +3,7 @@
 use super::link::{Link, blocking, locked, stopping, unavailable};
 use super::policy::{Idle, SpreadOptions, victim};
 use shoal_engine::EngineHandle;
-use shoal_engine::image::Removal;
+use shoal_image::Removal;
 use shoal_model::digest::Digest;
 use shoal_model::error::chain;
 use shoal_model::images::{Holding, ImageRequest, Need, Orders};

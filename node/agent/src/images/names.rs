@@ -3,7 +3,7 @@
 use super::link::{Link, blocking};
 use super::policy::{Silence, stands, supersedes, undisputed};
 use super::sources::registry_error;
-use shoal_engine::image::{Distribution, ImageStore, PullError, RegistryAuth, RegistryError};
+use shoal_image::{Distribution, ImageStore, PullError, RegistryAuth, RegistryError};
 use shoal_model::images::{Holding, ImageRequest, Naming, Pin, Rank};
 use shoal_model::reference::Reference;
 use shoal_model::rpc::{ErrorCode, RpcError};

@@ -3,8 +3,8 @@
 use super::link::{Link, PIECE_WAIT_MAX, blocking, locked, unavailable};
 use super::stock::Stock;
 use super::uploads::{Upload, Uploads};
-use shoal_engine::image::share::StepLookup;
-use shoal_engine::image::{IMAGE_LAYERS_MAX, ImageStore};
+use shoal_image::share::StepLookup;
+use shoal_image::{IMAGE_LAYERS_MAX, ImageStore};
 use shoal_model::digest::Digest;
 use shoal_model::error::chain;
 use shoal_model::images::{ImageRequest, PeerRequest, Piece, PieceHash, Turn};

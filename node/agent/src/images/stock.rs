@@ -1,8 +1,8 @@
 //! The pieces that this node has of one image: blobs of the store, and blobs that are still arriving.
 
 use super::link::locked;
-use shoal_engine::image::share::{Part, Shelf};
-use shoal_engine::image::{ContentError, ImageStore};
+use shoal_image::share::{Part, Shelf};
+use shoal_image::{ContentError, ImageStore};
 use shoal_model::digest::Digest;
 use shoal_model::images::{PIECE_BYTES, PieceHash};
 use shoal_model::node::KeyDigest;

@@ -7,7 +7,7 @@ use crate::convert::build_in;
 use crate::request::Params;
 use serde_json::{Value, json};
 use shoal_build::{BuildOptions, CacheExport, ContextSource, NamedContext};
-use shoal_engine::image::LAYOUT_SCHEME;
+use shoal_image::LAYOUT_SCHEME;
 use shoal_transport::grpc::{Result, Status};
 use shoal_transport::protobuf::Attributes;
 use std::collections::BTreeMap;

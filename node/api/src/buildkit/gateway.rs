@@ -8,7 +8,7 @@ use super::solve;
 use crate::error::ApiError;
 use crate::state::Api;
 use shoal_build::NamedContext;
-use shoal_engine::image::tree::{Entry, Node, Root};
+use shoal_tree::{Entry, Node, Root};
 use shoal_transport::grpc::{Call, Result, Status, code, header};
 use shoal_transport::protobuf::{Encoded, Message, message};
 use std::io::{self, Read as _, Seek as _};

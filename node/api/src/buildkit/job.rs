@@ -3,7 +3,7 @@
 use crate::time::now;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use shoal_build::{Built, Files};
-use shoal_engine::image::RegistryAuth;
+use shoal_image::RegistryAuth;
 use shoal_model::Timestamp;
 use shoal_transport::buildkit::random_id;
 use shoal_transport::grpc::{Result, Status};

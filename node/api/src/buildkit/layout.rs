@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use serde_json::Value;
-use shoal_engine::image::{Digest, Image, ImageStore};
+use shoal_image::{Digest, Image, ImageStore};
 use shoal_transport::buildkit::{
     COMMIT, LAYOUT_HEADER, PIECE_BYTES, READ_BLOB, TOP, WRITE_BLOB, random_id,
 };

@@ -1,6 +1,6 @@
 //! The few LLB definitions that buildx sends: a result of ours, a repository, a download, or a folder of a repository.
 
-use shoal_engine::image::sha256;
+use shoal_image::sha256;
 use shoal_transport::grpc::{Result, Status};
 use shoal_transport::protobuf::{Encoded, Message, message};
 

@@ -8,8 +8,8 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use shoal_build::{BuildError, Progress, StepEvent};
 use shoal_engine::StdStream;
-use shoal_engine::image::dockerfile::{Dockerfile, Finding, Instruction, Keyword};
-use shoal_engine::image::{self, LayerState, sha256};
+use shoal_dockerfile::{Dockerfile, Finding, Instruction, Keyword};
+use shoal_image::{LayerState, sha256};
 use shoal_model::Timestamp;
 use shoal_transport::grpc::{Result, Status, code};
 use shoal_transport::protobuf::{Encoded, Message, message};
@@ -69,9 +69,9 @@ impl Vertex {
     }
 
     /// News of a pull or a push.
-    pub(crate) fn transfer(&self, event: &image::Progress) {
+    pub(crate) fn transfer(&self, event: &shoal_image::Progress) {
         use LayerState::{AlreadyExists, Complete, InRegistry, Mounted, Pushed};
-        if let image::Progress::Layer { id, state } = event {
+        if let shoal_image::Progress::Layer { id, state } = event {
             let is_done =
                 matches!(state, Complete | AlreadyExists | Pushed | InRegistry | Mounted { .. });
             self.report(id, state.counts().unwrap_or_default().into(), is_done);

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use shoal_build::{Archive, Client, Input};
-use shoal_engine::image::tree::tar_stream;
-use shoal_engine::image::{Blob, Digest, Image, ImageStore, RegistryAuth};
+use shoal_tree::tar_stream;
+use shoal_image::{Blob, Digest, Image, ImageStore, RegistryAuth};
 use shoal_model::spec::Platform;
 use shoal_transport::buildkit::{
     AGENT_HEADER, CHECK_AGENT, EXPORTER_HEADER, FORWARD_AGENT, PULL_UPLOAD, SEND_FILES, UPLOAD_URL,

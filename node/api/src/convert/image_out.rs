@@ -4,7 +4,7 @@ use crate::time::{NEVER, rfc3339, unix_seconds};
 use crate::version::ApiVersion;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use serde_json::{Value, json};
-use shoal_engine::image::{Distribution, Image, Progress, Removed, Variants};
+use shoal_image::{Distribution, Image, Progress, Removed, Variants};
 use shoal_model::Timestamp;
 
 /// The fields of a container's configuration that an image has too.

@@ -29,7 +29,7 @@ use shoal_build::{
     Archive, Build, BuildError, BuildOptions, CacheUsage, Context, ContextSource, Progress,
     PruneOptions, StepEvent,
 };
-use shoal_engine::image::{Digest, Reference};
+use shoal_image::{Digest, Reference};
 use shoal_engine::{EventType, StdStream};
 use shoal_spawn::JoinHandle;
 use shoal_transport::buildkit::random_id;

@@ -14,7 +14,7 @@ use axum::response::IntoResponse;
 use http::StatusCode;
 use serde_json::json;
 use shoal_engine::Commit;
-use shoal_engine::image::dockerfile::Settings;
+use shoal_dockerfile::Settings;
 
 pub(super) fn routes() -> Router<Api> {
     Router::new().route("/commit", post(commit))

@@ -14,7 +14,7 @@ use axum::response::IntoResponse;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
-use shoal_engine::image::{Codec, Image, ProgressSink, Push, Pushed, Reference, RegistryError};
+use shoal_image::{Codec, Image, ProgressSink, Push, Pushed, Reference, RegistryError};
 
 pub(super) fn routes() -> Router<Api> {
     Router::new()

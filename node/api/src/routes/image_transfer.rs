@@ -16,9 +16,10 @@ use futures_util::{Stream, StreamExt};
 use http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
 use shoal_engine::EngineError;
-use shoal_engine::image::{
-    Import, PROGRESS_EVENTS_MAX, ProgressSink, PullError, Reference, RegistryAuth, RequestError,
+use shoal_image::{
+    Import, PROGRESS_EVENTS_MAX, ProgressSink, PullError, Reference, RegistryAuth,
 };
+use shoal_http::RequestError;
 use tokio::io::AsyncRead;
 use tokio::sync::mpsc;
 use tokio_util::io::StreamReader;
@@ -214,7 +215,9 @@ async fn import(api: &Api, source: &str, params: &Params, request: Request) -> A
     } else {
         let url =
             if source.contains("://") { source.to_owned() } else { format!("http://{source}") };
-        let file = api.engine.image_store().download_url(&url, None).await.map_err(|err| {
+        let proxies = api.engine.options().registries.borrow().proxies.clone();
+        let file = async { shoal_http::download(&shoal_http::parse_url(&url)?, None, &proxies).await };
+        let file = file.await.map_err(|err| {
             let status = match &err {
                 RequestError::Status { status, .. } if status.is_client_error() => *status,
                 RequestError::Invalid(_) => StatusCode::BAD_REQUEST,

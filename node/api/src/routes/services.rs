@@ -14,7 +14,7 @@ use axum::extract::{Path, State};
 use axum::response::IntoResponse;
 use http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
-use shoal_engine::image::RegistryAuth;
+use shoal_image::RegistryAuth;
 use shoal_model::cluster::Redacted;
 use shoal_model::control::ServiceView;
 use shoal_model::control::request::{CreateService, RemoveService, UpdateService};

@@ -17,7 +17,7 @@ use http::{StatusCode, header};
 use serde_json::json;
 use shoal_engine::EventFilter;
 use shoal_engine::event::EVENT_FILTER_KEYS;
-use shoal_engine::image::RegistryAuth;
+use shoal_image::RegistryAuth;
 use shoal_model::cluster::FormerManager;
 use shoal_model::control::NodeView;
 use shoal_model::level::{self, FEATURE_LEVEL};

@@ -387,17 +387,17 @@ impl ClusterOps for FakeCluster {
 
     async fn resolve_image(
         &self,
-        _: shoal_engine::image::Reference,
-        _: Option<shoal_engine::image::RegistryAuth>,
-    ) -> Result<Option<shoal_engine::image::Distribution>, RpcError> {
+        _: shoal_image::Reference,
+        _: Option<shoal_image::RegistryAuth>,
+    ) -> Result<Option<shoal_image::Distribution>, RpcError> {
         Ok(None)
     }
 
     async fn push_image(
         &self,
-        _: shoal_engine::image::Reference,
+        _: shoal_image::Reference,
         _: Vec<shoal_model::images::Source>,
-    ) -> Result<(shoal_engine::image::Digest, Vec<Result<u64, RpcError>>), RpcError> {
+    ) -> Result<(shoal_image::Digest, Vec<Result<u64, RpcError>>), RpcError> {
         Err(RpcError::new(ErrorCode::Unavailable, "there is no other node"))
     }
 
@@ -412,13 +412,13 @@ impl ClusterOps for FakeCluster {
         Ok(shoal_model::images::SecondCopy::Done)
     }
 
-    fn offer_steps(&self, _: shoal_engine::image::share::StepLookup) {}
+    fn offer_steps(&self, _: shoal_image::share::StepLookup) {}
 
     async fn find_step(
         &self,
-        _: shoal_engine::image::Digest,
-        _: Vec<shoal_engine::image::Layer>,
-    ) -> Result<Option<shoal_engine::image::share::Step>, RpcError> {
+        _: shoal_image::Digest,
+        _: Vec<shoal_image::Layer>,
+    ) -> Result<Option<shoal_image::share::Step>, RpcError> {
         Ok(None)
     }
 

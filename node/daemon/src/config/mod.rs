@@ -15,7 +15,7 @@ pub use setting::{Setting, Shape};
 
 use crate::options::{DaemonOptions, Program};
 use setting::{Effect, Outcome};
-use shoal_engine::image::mask_credentials;
+use shoal_http::mask_credentials;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 

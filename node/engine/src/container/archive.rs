@@ -13,7 +13,7 @@ use crate::rootfs::Root;
 use nix::sys::statfs;
 use place::Place;
 use shoal_image::ChunkReader;
-use shoal_image::tree::{
+use shoal_tree::{
     Clash, Entry, Extractor, Kind, Node, Packer, join, read_archive, tar_stream,
 };
 use shoal_model::Timestamp;

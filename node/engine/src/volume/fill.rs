@@ -5,7 +5,7 @@ use crate::error::{EngineError, Result};
 use crate::info::MountPoint;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
-use shoal_image::tree::copy_attributes;
+use shoal_tree::copy_attributes;
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::{AsFd as _, AsRawFd as _};

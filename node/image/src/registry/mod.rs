@@ -1,9 +1,6 @@
 //! The client side of the registry protocol: which address, which protocol, what to try again, and what an error means.
 
 mod auth;
-mod certificates;
-pub(crate) mod connector;
-mod payload;
 mod session;
 #[cfg(test)]
 mod session_tests;
@@ -12,29 +9,24 @@ mod upload;
 mod web;
 
 pub use auth::{AuthHeaderError, RegistryAuth};
-pub use session::RequestError;
 pub(crate) use upload::Outgoing;
-pub use web::{Download, SearchResult};
+pub use web::SearchResult;
 
-use crate::content::DOCUMENT_BYTES_MAX;
-use crate::hash::Hasher;
+use shoal_model::digest::DOCUMENT_BYTES_MAX;
+use shoal_model::hash::Hasher;
 use crate::manifest::{DOCKER_INDEX, DOCKER_MANIFEST, OCI_INDEX, OCI_MANIFEST};
 use crate::store::ImageStoreOptions;
 use bytes::Bytes;
-use certificates::Certificates;
-use connector::{Connector, Trust};
 use hyper::body::Incoming;
 use hyper::http::uri::Scheme;
-use hyper::{Method, Response, StatusCode, Uri, header};
-use hyper_util::client::proxy::matcher::Matcher;
-use payload::Payload;
+use hyper::{Method, Response, StatusCode, header};
+use shoal_http::{Certificates, Client, Payload, RequestError, Trust, Url, parse_url};
 use session::Session;
 use settings::Mirror;
 use shoal_model::digest::Digest;
 use shoal_model::error::chain;
 use shoal_model::reference::Reference;
 use std::io;
-use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -223,8 +215,8 @@ impl Registry {
         Err(with_way_out(options, error, is_insecure(options, host).await).await)
     }
 
-    fn url(&self, path: &str) -> Result<Uri, RequestError> {
-        session::parse_url(&format!("{}/v2/{}/{path}", self.session.origin, self.reference.path()))
+    fn url(&self, path: &str) -> Result<Url, RequestError> {
+        parse_url(&format!("{}/v2/{}/{path}", self.session.origin, self.reference.path()))
     }
 
     /// A request below the repository, repeated while the registry is busy or the connection breaks.
@@ -269,12 +261,11 @@ impl Registry {
         };
         let settings = options.registries.borrow().clone();
         let retries_max = settings.retries_max.unwrap_or(RETRIES_MAX);
-        let proxies =
-            if is_loopback(host) { Matcher::builder().build() } else { settings.proxies.matcher() };
+        let proxies = (!is_loopback(host)).then_some(&settings.proxies);
         let server = if host == "docker.io" { "registry-1.docker.io" } else { host };
         let origin = format!("{protocol}://{server}");
         let session = Session::new(
-            Connector::with_identity(trust, proxies, identity),
+            Client::new(trust, identity, proxies),
             origin,
             reference.path(),
             auth.cloned(),
@@ -337,7 +328,7 @@ impl Registry {
         // A tag has no digest of its own, but the registry says what it meant to send.
         let announced = announced_digest(&response);
         let digest = digest.or(announced.as_ref());
-        let bytes = session::read_body(response, DOCUMENT_BYTES_MAX).await;
+        let bytes = shoal_http::read_body(response, DOCUMENT_BYTES_MAX).await;
         let bytes = bytes.map_err(|err| self.explain(err))?;
         let mut hasher: Hasher = match digest {
             Some(digest) => Hasher::new(digest.algorithm()),
@@ -494,7 +485,7 @@ async fn pump(
     offset: &mut u64,
     sender: &mpsc::Sender<Result<Bytes, io::Error>>,
 ) -> Result<Option<io::Error>, RegistryError> {
-    while let Some(chunk) = session::next_chunk(&mut stream).await.transpose() {
+    while let Some(chunk) = shoal_http::next_chunk(&mut stream).await.transpose() {
         let mut chunk = match chunk {
             Ok(chunk) => chunk,
             Err(err) => return Ok(Some(err)),
@@ -612,11 +603,7 @@ fn is_busy(err: &RequestError) -> bool {
 
 /// Whether `host[:port]` is this machine.
 fn is_loopback(host: &str) -> bool {
-    let name = match host.strip_prefix('[') {
-        Some(v6) => v6.split(']').next().unwrap_or_default(),
-        None => host.split(':').next().unwrap_or_default(),
-    };
-    name == "localhost" || name.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+    parse_url(&format!("http://{host}")).is_ok_and(|url| shoal_http::is_loopback(&url))
 }
 
 #[cfg(test)]

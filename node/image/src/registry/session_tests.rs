@@ -1,9 +1,8 @@
 //! TLS, proxies and redirects: against the real `docker-registry`, and against servers that misbehave.
 
 use super::auth::RegistryAuth;
-use super::connector::{Connector, Trust};
-use super::session::{Session, read_body};
-use hyper_util::client::proxy::matcher::Matcher;
+use super::session::Session;
+use shoal_http::{Client, Proxies, Trust, read_body};
 use rustls::pki_types::{CertificateDer, pem::PemObject};
 use shoal_model::error::chain;
 use std::path::Path;
@@ -41,8 +40,9 @@ async fn server(respond: impl Fn(&str) -> String + Send + 'static) -> (String, A
 
 fn session(origin: &str, trust: Trust, proxy: &str) -> Session {
     let auth = RegistryAuth::Basic { username: "me".to_owned(), password: "secret".to_owned() };
-    let connector = Connector::new(trust, Matcher::builder().all(proxy).build());
-    Session::new(connector, origin.to_owned(), "web", Some(auth))
+    let proxies = Proxies { http: proxy.into(), https: proxy.into(), except: "nothing.test".into() };
+    let client = Client::new(trust, None, (!proxy.is_empty()).then_some(&proxies));
+    Session::new(client, origin.to_owned(), "web", Some(auth))
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 
 use hyper::Uri;
 use hyper::http::uri::{Authority, Scheme};
-use hyper_util::client::proxy::matcher::Matcher;
+use shoal_http::Proxies;
 use ipnet::IpNet;
 use std::str::FromStr;
 use tokio::sync::watch;
@@ -90,53 +90,4 @@ impl std::fmt::Display for Mirror {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}://{}{}/", self.scheme, self.host, self.path)
     }
-}
-
-/// Values that take the place of `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`, unless they are empty.
-#[derive(Clone, Default)]
-pub struct Proxies {
-    pub http: String,
-    pub https: String,
-    pub except: String,
-}
-
-impl Proxies {
-    /// Each value with the name of its environment variable.
-    pub fn variables(&self) -> [(&'static str, &str); 3] {
-        [("HTTP_PROXY", &self.http), ("HTTPS_PROXY", &self.https), ("NO_PROXY", &self.except)]
-    }
-
-    /// The three values in force, without credentials.
-    pub fn shown(&self) -> [String; 3] {
-        self.effective().map(|url| mask_credentials(&url))
-    }
-
-    fn effective(&self) -> [String; 3] {
-        self.variables().map(|(name, own)| if own.is_empty() { variable(name) } else { own.into() })
-    }
-
-    pub(super) fn matcher(&self) -> Matcher {
-        let [http, https, except] = self.effective();
-        Matcher::builder().all(variable("ALL_PROXY")).http(http).https(https).no(except).build()
-    }
-}
-
-impl std::fmt::Debug for Proxies {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.shown().fmt(f)
-    }
-}
-
-fn variable(name: &str) -> String {
-    let set = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-    set(name).or_else(|| set(&name.to_lowercase())).unwrap_or_default()
-}
-
-/// Hides the user and password in a URL.
-pub fn mask_credentials(url: &str) -> String {
-    let Some((head, host)) = url.rsplit_once('@') else {
-        return url.to_owned();
-    };
-    let scheme = head.find("://").map_or("", |at| &head[..at + 3]);
-    format!("{scheme}xxxxx:xxxxx@{host}")
 }

@@ -3,13 +3,12 @@
 //! A blob goes in one request, which every registry takes. Chunks are for the rest of a broken upload, and for proxies
 //! that limit the size of a request.
 
-use super::payload::{OnSent, Payload};
-use super::session::{RequestError, parse_url, resolve};
+use shoal_http::{OnSent, Payload, RequestError, Url, parse_url, resolve};
 use super::{RETRY_RESET_BYTES, Registry, RegistryError, is_passing, pause};
 use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::header::{self, HeaderName};
-use hyper::{Method, Response, StatusCode, Uri};
+use hyper::{Method, Response, StatusCode};
 use shoal_model::digest::Digest;
 use std::fs::File;
 use std::sync::Arc;
@@ -31,7 +30,7 @@ pub(crate) struct Outgoing<'a> {
 /// How far an upload is.
 struct Upload {
     /// Where the registry expects the next request; `None` before the first.
-    location: Option<Uri>,
+    location: Option<Url>,
     offset: u64,
     chunk_bytes: u64,
 }
@@ -150,7 +149,7 @@ impl Registry {
     }
 
     /// Asks how much of an upload has arrived, or begins a new one.
-    async fn position(&self, upload: &mut Upload, size: u64) -> Result<Uri, RequestError> {
+    async fn position(&self, upload: &mut Upload, size: u64) -> Result<Url, RequestError> {
         if let Some(url) = upload.location.clone() {
             match self.session.write(Method::GET, url.clone(), &[], &Payload::EMPTY).await {
                 Err(err) if is_passing(&err) => return Err(err),
@@ -202,7 +201,7 @@ fn is_refusal(err: &RequestError) -> bool {
     err.status().is_some() && !is_passing(err)
 }
 
-fn location(asked: &Uri, response: &Response<Incoming>) -> Result<Uri, RequestError> {
+fn location(asked: &Url, response: &Response<Incoming>) -> Result<Url, RequestError> {
     let text = response.headers().get(header::LOCATION).and_then(|value| value.to_str().ok());
     resolve(asked, text.ok_or(RequestError::Invalid("it named no location for the upload"))?)
 }

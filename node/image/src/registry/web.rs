@@ -1,30 +1,19 @@
-//! Requests other than pulls: searching and listing a registry, deleting from it, and downloading a file.
+//! Requests other than pulls: searching and listing a registry, and deleting from it.
 
 use super::auth::RegistryAuth;
-use super::connector::{Connector, Trust};
-use super::session::{RequestError, Session, next_chunk, parse_url, read_body};
-use super::{Registry, RegistryError, is_loopback, mirrors, protocols};
-use crate::content::DOCUMENT_BYTES_MAX;
+use super::session::Session;
+use super::{Registry, RegistryError, mirrors, protocols};
 use crate::store::ImageStore;
 use bytes::Bytes;
-use futures_util::stream::{self, BoxStream, StreamExt as _};
 use hyper::{Method, header};
-use hyper_util::client::proxy::matcher::Matcher;
+use shoal_http::{RequestError, parse_url, read_body};
+use shoal_model::digest::DOCUMENT_BYTES_MAX;
 use serde_json::Value;
 use shoal_model::digest::Digest;
 use shoal_model::reference::Reference;
-use std::io;
-use std::time::SystemTime;
 
 /// Pages of a catalogue or of a list of tags.
 const PAGES_MAX: usize = 1000;
-
-/// A file on a web server.
-pub struct Download {
-    pub body: BoxStream<'static, io::Result<Bytes>>,
-    /// Its `Last-Modified`, if the server sent a valid one.
-    pub modified: Option<SystemTime>,
-}
 
 /// A repository that a search found.
 #[derive(Debug, Default)]
@@ -36,37 +25,6 @@ pub struct SearchResult {
 }
 
 impl ImageStore {
-    /// Starts to download an HTTP or HTTPS URL, through the same proxies as a pull. `authorization` is the value of that
-    /// header, which never follows a redirect to another server.
-    pub async fn download_url(
-        &self,
-        url: &str,
-        authorization: Option<String>,
-    ) -> Result<Download, RequestError> {
-        let url = parse_url(url)?;
-        let proxies = match is_loopback(url.host().unwrap_or_default()) {
-            true => Matcher::builder().build(),
-            false => self.inner.options.registries.borrow().proxies.matcher(),
-        };
-        let login =
-            url.authority().and_then(|server| server.as_str().rsplit_once('@')?.0.split_once(':'));
-        let auth = login.map(|(name, password)| RegistryAuth::Basic {
-            username: name.to_owned(),
-            password: password.to_owned(),
-        });
-        let connector = Connector::new(Trust::Authorities(Vec::new()), proxies);
-        let session = Session::new(connector, String::new(), "", auth);
-        session.authorization.send_replace(authorization);
-        let response = session.get_url(url, &[]).await?;
-        let modified = response.headers().get(header::LAST_MODIFIED);
-        let modified =
-            modified.and_then(|time| httpdate::parse_http_date(time.to_str().ok()?).ok());
-        let body = stream::try_unfold(response.into_body(), |mut body| async {
-            Ok(next_chunk(&mut body).await?.map(|chunk| (chunk, body)))
-        });
-        Ok(Download { body: body.boxed(), modified })
-    }
-
     /// Searches the registry of `place`. One without a search service is asked for its catalogue.
     pub async fn search(
         &self,

@@ -1,7 +1,7 @@
 //! The images that this node can give to others.
 
 use crate::content::ContentError;
-use crate::hash::sha256;
+use shoal_model::hash::sha256;
 use crate::index::{Index, Standing};
 use crate::manifest::{DOCKER_MANIFEST, OCI_MANIFEST};
 use crate::store::{ImageStore, Inner};

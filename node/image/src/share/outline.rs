@@ -1,6 +1,6 @@
 //! The documents of an image, read from wherever they came.
 
-use crate::hash::sha256;
+use shoal_model::hash::sha256;
 use crate::image::Layer;
 use crate::manifest::{Document, Manifest, ManifestError, ParsedConfig, layers_of};
 use crate::pull::{INDEX_DEPTH_MAX, PullError};

@@ -1,15 +1,14 @@
 //! Takes in an image whose blobs arrive in any order. Each layer is unpacked as far as its blob is whole.
 
 use super::outline::Outline;
-use crate::content::{
-    ContentError, READ_BYTES, TmpPath, WRITE_BACK_BYTES, start_write_back, sync_dir,
-};
-use crate::hash::Hasher;
+use crate::content::{ContentError, TmpPath, WRITE_BACK_BYTES, start_write_back, sync_dir};
+use shoal_tree::disk::READ_BYTES;
+use shoal_model::hash::Hasher;
 use crate::image::Layer;
 use crate::index::{ImageRecord, Index, Standing};
 use crate::layer::{DOWNLOAD_CHUNKS_MAX, LayerError, Source, StagedLayer, stage_layer};
 use crate::store::{Hold, ImageStore, LAYERS_AT_ONCE_MAX, layer_names};
-use crate::tree::unpack::UnpackError;
+use shoal_tree::unpack::UnpackError;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::StreamExt;

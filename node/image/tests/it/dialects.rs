@@ -1,7 +1,7 @@
 //! Odd archives that Go's `archive/tar` reads. Each expectation is what that reader finds.
 
 use crate::fixture::Tar;
-use shoal_image::tree::{Entry, read_archive};
+use shoal_tree::{Entry, read_archive};
 use std::io;
 use tar::EntryType;
 

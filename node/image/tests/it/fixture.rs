@@ -1,6 +1,7 @@
 //! Makes small images: tars entry by entry, docker archives, OCI layouts.
 
-use shoal_image::{ImageStore, ImageStoreOptions, UnpackLimits, sha256};
+use shoal_image::{ImageStore, ImageStoreOptions, sha256};
+use shoal_tree::unpack::UnpackLimits;
 pub(crate) use shoal_model::error::chain;
 use std::io::{Cursor, Write};
 use std::path::{Path, PathBuf};

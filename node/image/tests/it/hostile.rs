@@ -2,7 +2,8 @@
 
 use crate::fixture::{Fixture, Tar, chain, docker_archive, gzip};
 use proptest::prelude::*;
-use shoal_image::{CreateError, ProgressSink, UnpackLimits};
+use shoal_image::{CreateError, ProgressSink};
+use shoal_tree::unpack::UnpackLimits;
 use std::io::Cursor;
 use std::path::Path;
 use tar::EntryType;
@@ -163,7 +164,7 @@ async fn only_a_file_has_data() {
 
     let tar = Tar::new().pax(&[("GNU.sparse.size", b"7")]).dir("dir").finish();
     let mut found = Vec::new();
-    shoal_image::tree::read_archive(&mut &tar[..], &mut |entry, _| {
+    shoal_tree::read_archive(&mut &tar[..], &mut |entry, _| {
         found.push((entry.size, entry.sparse));
         Ok(())
     })

@@ -1,10 +1,10 @@
 //! Dockerfiles: syntax, checks, variables and settings. An input's second part is a `.dockerignore`.
 
 use super::target::{Target, files, first_parts, joined};
-use shoal_image::dockerfile::{
+use shoal_dockerfile::{
     CheckOptions, Dockerfile, Keyword, ModeChange, Scope, Settings, Surroundings, lint,
 };
-use shoal_image::tree::IgnoreRules;
+use shoal_tree::IgnoreRules;
 
 pub(super) const TARGET: Target = Target {
     name: "dockerfile",

@@ -1,9 +1,9 @@
 //! Tar archives: reading, writing them again, and unpacking them as a layer and as `cp` does.
 
 use super::target::Target;
-use shoal_image::UnpackLimits;
-use shoal_image::tree::{
-    Clash, Entry, Extractor, Kind, Root, TarWriter, read_archive, unpack_layer,
+use shoal_tree::unpack::{UnpackLimits, unpack};
+use shoal_tree::{
+    Clash, Entry, Extractor, Kind, Root, TarReader, TarWriter, read_archive,
 };
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
@@ -94,7 +94,7 @@ fn stays_inside(archive: &[u8]) {
 
     let host = link("host", Kind::Symlink, outside.as_os_str().as_bytes());
     let archive = [&written(&[host]), archive].concat();
-    drop(unpack_layer(&archive, &layer, &LIMITS));
+    drop(unpack(&mut TarReader::new(&archive[..]), &layer, &LIMITS));
     let root = Root::open(&copy).expect("a folder");
     let clash = [Clash::Refuse, Clash::Replace, Clash::KeepLinks][archive.len() % 3];
     let mut extractor = Extractor::new(&root, Path::new("/"), clash);
@@ -104,7 +104,7 @@ fn stays_inside(archive: &[u8]) {
     drop(extractor.finish());
 
     assert_eq!(watched.map(fingerprint), before, "the archive wrote outside of its root");
-    shoal_image::remove_tree(scratch.path()).expect("what was unpacked can be removed");
+    shoal_tree::remove_tree(scratch.path()).expect("what was unpacked can be removed");
 }
 
 /// The clock of file times is coarse, so they alone would not show every change.

@@ -74,7 +74,7 @@ fn of_mount(mount: Mount) -> Option<String> {
         // The options of a volume can bind a path too, or mount a disk.
         _ => mount.volume_options?.driver_config?.options?.remove("device")?,
     };
-    let path = shoal_image::tree::normal(Path::new(&source));
+    let path = shoal_tree::normal(Path::new(&source));
     let has_socket =
         source.starts_with('/') && SOCKETS.iter().any(|it| Path::new(it).starts_with(&path));
     let note = if has_socket { ": the daemon's socket is root on that node" } else { "" };

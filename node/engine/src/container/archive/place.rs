@@ -8,7 +8,7 @@ use crate::error::{EngineError, Result};
 use crate::info::ContainerInfo;
 use crate::rootfs::Root;
 use crate::supervisor::Entry;
-use shoal_image::tree::normal;
+use shoal_tree::normal;
 use shoal_runtime::Bundle;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};

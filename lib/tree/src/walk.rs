@@ -36,7 +36,7 @@ pub struct Node {
 type Visit<'a> = dyn FnMut(&[u8], &Node) -> io::Result<bool> + 'a;
 
 impl Node {
-    pub(super) fn new(fd: OwnedFd) -> io::Result<Self> {
+    pub(crate) fn new(fd: OwnedFd) -> io::Result<Self> {
         Ok(Self { stat: fstat(&fd)?, fd, depth: 0 })
     }
 
@@ -64,7 +64,7 @@ impl Node {
     }
 
     /// The name by which the kernel finds exactly this file.
-    pub(super) fn by_descriptor(&self) -> PathBuf {
+    pub(crate) fn by_descriptor(&self) -> PathBuf {
         format!("/proc/self/fd/{}", self.fd.as_raw_fd()).into()
     }
 
@@ -87,7 +87,7 @@ impl Node {
         Ok(names)
     }
 
-    pub(super) fn child(&self, name: &[u8]) -> io::Result<Option<Self>> {
+    pub(crate) fn child(&self, name: &[u8]) -> io::Result<Option<Self>> {
         if self.depth == DEPTH_MAX {
             return Err(io::Error::other("directories are nested too deeply"));
         }
@@ -201,7 +201,7 @@ impl<'a> Packer<'a> {
         (self.sink)(entry, &mut BufReader::with_capacity(buffer_bytes, Data { file, left }))
     }
 
-    pub(super) fn add_empty(&mut self, entry: Entry) -> io::Result<()> {
+    pub(crate) fn add_empty(&mut self, entry: Entry) -> io::Result<()> {
         (self.sink)(entry, &mut io::empty())
     }
 }

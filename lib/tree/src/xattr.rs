@@ -7,7 +7,7 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd as _};
 
 /// The mark that hides a directory's lower layers.
-pub(super) const OPAQUE_XATTR: &[u8] = b"trusted.overlay.opaque";
+pub(crate) const OPAQUE_XATTR: &[u8] = b"trusted.overlay.opaque";
 
 /// File capabilities and `user.` attributes travel with a file. Any other, overlayfs' own marks above all, would let an
 /// archive act on the host.
@@ -17,7 +17,7 @@ fn is_portable(name: &[u8]) -> bool {
 }
 
 /// The attributes that travel with a file, sorted by name.
-pub(super) fn portable(file: &dyn AsFd) -> io::Result<Pairs> {
+pub(crate) fn portable(file: &dyn AsFd) -> io::Result<Pairs> {
     let fd = file.as_fd().as_raw_fd();
     // SAFETY: the buffer has the length passed to the kernel.
     let names = fetch(&|to| unsafe { libc::flistxattr(fd, to.as_mut_ptr().cast(), to.len()) })?;
@@ -30,7 +30,7 @@ pub(super) fn portable(file: &dyn AsFd) -> io::Result<Pairs> {
     Ok(pairs)
 }
 
-pub(super) fn set_portable(file: &dyn AsFd, pairs: &Pairs) -> io::Result<()> {
+pub(crate) fn set_portable(file: &dyn AsFd, pairs: &Pairs) -> io::Result<()> {
     for (name, value) in pairs.iter().filter(|(name, _)| is_portable(name)) {
         match set_xattr(file, name, value) {
             // Not every file system has `user.` attributes.
@@ -42,13 +42,13 @@ pub(super) fn set_portable(file: &dyn AsFd, pairs: &Pairs) -> io::Result<()> {
     Ok(())
 }
 
-pub(super) fn get_xattr(file: &dyn AsFd, name: &[u8]) -> io::Result<Option<Vec<u8>>> {
+pub(crate) fn get_xattr(file: &dyn AsFd, name: &[u8]) -> io::Result<Option<Vec<u8>>> {
     let (fd, name) = (file.as_fd().as_raw_fd(), CString::new(name)?);
     // SAFETY: the name is a C string, and the buffer has the length passed to the kernel.
     fetch(&|to| unsafe { libc::fgetxattr(fd, name.as_ptr(), to.as_mut_ptr().cast(), to.len()) })
 }
 
-pub(super) fn set_xattr(file: &dyn AsFd, name: &[u8], value: &[u8]) -> io::Result<()> {
+pub(crate) fn set_xattr(file: &dyn AsFd, name: &[u8], value: &[u8]) -> io::Result<()> {
     let (fd, name) = (file.as_fd().as_raw_fd(), CString::new(name)?);
     // SAFETY: the name is a C string, and `value` is readable for its length.
     Errno::result(unsafe {

@@ -1,8 +1,8 @@
 //! Replaces variables and removes quotes.
 
 use super::error::{InstructionError, Result, refuse};
-use crate::budget::{Budget, ENTRY_BYTES};
-use crate::tree::Glob;
+use shoal_tree::budget::{Budget, ENTRY_BYTES};
+use shoal_tree::Glob;
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::Peekable;
 use std::str::Chars;
@@ -49,7 +49,7 @@ impl Scope {
     }
 
     /// The variables that an argument uses, up to its first mistake.
-    pub(super) fn names_in(&self, text: &str) -> BTreeSet<String> {
+    pub(crate) fn names_in(&self, text: &str) -> BTreeSet<String> {
         let mut reader = self.reader(text);
         if self.budget.spend(text.len()).is_ok() {
             drop(reader.until("", Mode::Word));
@@ -180,7 +180,7 @@ impl Reader<'_> {
         let doubled = self.take(operator);
         let pattern = self.until(if operator == '/' { "/}" } else { "}" }, Mode::Pattern)?;
         let budget = &self.scope.budget;
-        let glob = Glob::parse(&pattern, false, budget)
+        let glob = Glob::for_text(&pattern, budget)
             .map_err(|err| InstructionError(err.to_string()))?;
         let meter = &mut budget.meter();
         let chosen = |lengths: Vec<usize>| {

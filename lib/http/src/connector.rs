@@ -1,4 +1,4 @@
-//! Connections to registries: TCP, the proxy that the environment names, and TLS.
+//! Opens connections: TCP, the tunnel through a proxy, and TLS.
 
 use futures_util::future::BoxFuture;
 use hyper::Uri;
@@ -10,7 +10,6 @@ use hyper_util::client::proxy::matcher::Matcher;
 use hyper_util::rt::TokioIo;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{self, WebPkiSupportedAlgorithms};
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
@@ -29,7 +28,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 pub enum Trust {
     /// Those issued by the system's authorities or by these.
     Authorities(Vec<CertificateDer<'static>>),
-    /// Any: the registry is on this machine, or was declared insecure.
+    /// Any: the server is on this machine, or was declared insecure.
     Anyone,
 }
 
@@ -55,29 +54,20 @@ impl Trust {
 }
 
 #[derive(Clone)]
-pub(super) struct Connector {
+pub(crate) struct Connector {
     tls: TlsConnector,
-    pub(super) proxies: Arc<Matcher>,
+    proxies: Arc<Matcher>,
 }
 
 impl Connector {
-    pub(super) fn new(trust: Trust, proxies: Matcher) -> Self {
-        Self::with_identity(trust, proxies, None)
-    }
-
-    /// Shows `identity` to servers that ask for a certificate.
-    pub(super) fn with_identity(
-        trust: Trust,
-        proxies: Matcher,
-        identity: Option<CertifiedKey>,
-    ) -> Self {
+    pub(crate) fn new(trust: Trust, identity: Option<CertifiedKey>, proxies: Arc<Matcher>) -> Self {
         let config = match identity {
             Some(own) => {
                 trust.client().with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)))
             }
             None => trust.client().with_no_client_auth(),
         };
-        Self { tls: Arc::new(config).into(), proxies: Arc::new(proxies) }
+        Self { tls: Arc::new(config).into(), proxies }
     }
 
     async fn connect(self, target: Uri) -> io::Result<Stream> {
@@ -131,25 +121,24 @@ impl Service<Uri> for Connector {
     }
 }
 
-/// The system's certificates, and those in `SSL_CERT_FILE` and `SSL_CERT_DIR`. Other files are skipped.
+/// The system's authorities, and those in `SSL_CERT_FILE` and `SSL_CERT_DIR`. Unreadable files are skipped.
 fn system_authorities() -> impl Iterator<Item = CertificateDer<'static>> {
-    // Debian, SUSE, Arch and Alpine; Red Hat; Fedora since it dropped its bundle from the second.
-    const DIRS: [&str; 2] = ["/etc/ssl/certs", "/etc/pki/tls/certs"];
-    const BUNDLE: &str = "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem";
-    let dirs = DIRS.map(Into::into).into_iter().chain(std::env::var_os("SSL_CERT_DIR"));
-    let bundle = std::env::var_os("SSL_CERT_FILE").unwrap_or_else(|| BUNDLE.into());
-    let entries = dirs.flat_map(std::fs::read_dir::<std::ffi::OsString>).flatten().flatten();
-    let files = entries.map(|entry| entry.path()).chain([bundle.into()]);
-    files.flat_map(std::fs::read).flat_map(|text| {
-        CertificateDer::pem_slice_iter(&text).map_while(Result::ok).collect::<Vec<_>>()
-    })
+    let mut found = rustls_native_certs::load_native_certs().certs;
+    // With either variable the library reads nothing else. As with Docker, a private authority in one of them must not
+    // cut the machine off from public registries.
+    if ["SSL_CERT_FILE", "SSL_CERT_DIR"].iter().any(|name| std::env::var_os(name).is_some()) {
+        for dir in openssl_probe::candidate_cert_dirs() {
+            found.extend(rustls_native_certs::load_certs_from_paths(None, Some(dir)).certs);
+        }
+    }
+    found.into_iter()
 }
 
 trait Io: Read + Write + Send {}
 impl<T: Read + Write + Send> Io for T {}
 
 /// A connection, with or without TLS.
-pub(super) struct Stream {
+pub(crate) struct Stream {
     io: Pin<Box<dyn Io>>,
     /// Requests go to a proxy, and so carry the whole URL.
     to_proxy: bool,

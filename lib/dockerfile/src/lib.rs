@@ -1,5 +1,6 @@
-//! The Dockerfile language, as far as `import --change`, `commit --change` and the builder share it: syntax, variables,
-//! and the instructions that only change settings. Nothing here does I/O.
+//! The Dockerfile language: syntax, variables, lints, and the instructions that only change settings. The builder,
+//! `import --change` and `commit --change` share it. Nothing here does I/O.
+#![forbid(unsafe_code)]
 
 mod error;
 mod expand;
@@ -7,6 +8,7 @@ mod lint;
 mod mode;
 mod parse;
 mod settings;
+mod size;
 #[cfg(test)]
 mod tests;
 
@@ -16,3 +18,4 @@ pub use lint::{CheckOptions, Finding, Surroundings, lint};
 pub use mode::ModeChange;
 pub use parse::{Dockerfile, Heredoc, Instruction, Keyword};
 pub use settings::Settings;
+pub use size::json_bytes;

@@ -133,7 +133,7 @@ impl Dockerfile {
         Ok(file)
     }
 
-    pub(super) fn split(text: &str) -> Result<Self, SyntaxError> {
+    pub(crate) fn split(text: &str) -> Result<Self, SyntaxError> {
         let text = text.trim_start_matches('\u{feff}');
         let at = |line| move |reason| SyntaxError { line, reason };
         let mut file = Self::with_directives(text).map_err(at(1))?;
@@ -359,7 +359,7 @@ impl Instruction {
     }
 }
 
-pub(super) fn first_word(text: &str) -> (&str, &str) {
+pub(crate) fn first_word(text: &str) -> (&str, &str) {
     text.split_once(char::is_whitespace)
         .map_or((text, ""), |(word, rest)| (word, rest.trim_start()))
 }

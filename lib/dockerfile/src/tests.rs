@@ -1,7 +1,7 @@
 //! Tables of Dockerfile syntax and its meaning.
 
 use super::{Dockerfile, Instruction, Keyword, Scope, Settings, Surroundings, lint};
-use crate::budget::{Budget, BudgetError};
+use shoal_tree::budget::{Budget, BudgetError};
 use serde_json::{Value, json};
 use std::fs;
 
@@ -206,7 +206,7 @@ fn findings(text: &str) -> Vec<super::Finding> {
     let around = Surroundings {
         predefined: [("TARGETPLATFORM".to_owned(), "linux/amd64".to_owned())].into(),
         bases: [("a".to_owned(), base("amd64")), ("foreign".to_owned(), base("s390x"))].into(),
-        ignored: crate::tree::IgnoreRules::parse("*.key\nd\n!d/kept").unwrap(),
+        ignored: shoal_tree::IgnoreRules::parse("*.key\nd\n!d/kept").unwrap(),
         ..Surroundings::default()
     };
     lint(&Dockerfile::parse(text).unwrap(), &around).unwrap()

@@ -36,7 +36,12 @@ impl Glob {
         Self::parse(pattern, true, budget)
     }
 
-    pub(crate) fn parse(pattern: &str, for_paths: bool, budget: &Budget) -> io::Result<Self> {
+    /// As in a shell's `${NAME#PATTERN}`: a slash is a character like any other.
+    pub fn for_text(pattern: &str, budget: &Budget) -> io::Result<Self> {
+        Self::parse(pattern, false, budget)
+    }
+
+    fn parse(pattern: &str, for_paths: bool, budget: &Budget) -> io::Result<Self> {
         budget.keep(pattern.len() * size_of::<Part>())?;
         let bad = || {
             io::Error::new(
@@ -78,7 +83,7 @@ impl Glob {
     }
 
     /// The lengths of the prefixes of `text` that match, in ascending order.
-    pub(crate) fn ends(
+    pub fn ends(
         &self,
         text: &str,
         meter: &mut Meter<'_>,
@@ -87,7 +92,7 @@ impl Glob {
     }
 
     /// The lengths of the suffixes of `text` that match, in ascending order. Not for paths.
-    pub(crate) fn suffixes(
+    pub fn suffixes(
         mut self,
         text: &str,
         meter: &mut Meter<'_>,
@@ -97,7 +102,7 @@ impl Glob {
     }
 
     /// The longest of the first matches that are not empty. Not for paths.
-    pub(crate) fn find(
+    pub fn find(
         &self,
         text: &str,
         meter: &mut Meter<'_>,

@@ -7,16 +7,17 @@ use rustls::sign::CertifiedKey;
 use std::io;
 use std::path::{Path, PathBuf};
 
+/// The contents of one directory such as `/etc/docker/certs.d/HOST`.
 #[derive(Default)]
-pub(super) struct Certificates {
-    pub(super) authorities: Vec<CertificateDer<'static>>,
-    /// The first by name.
-    pub(super) identity: Option<CertifiedKey>,
+pub struct Certificates {
+    pub authorities: Vec<CertificateDer<'static>>,
+    /// This machine's certificate and key. If there are several, the first by name.
+    pub identity: Option<CertifiedKey>,
 }
 
 impl Certificates {
     /// The directory need not exist. An error comes with the file that caused it.
-    pub(super) fn read(dir: &Path) -> Result<Self, (PathBuf, io::Error)> {
+    pub fn read(dir: &Path) -> Result<Self, (PathBuf, io::Error)> {
         let listed =
             std::fs::read_dir(dir).and_then(|all| all.map(|one| Ok(one?.path())).collect());
         let mut paths: Vec<PathBuf> = match listed {

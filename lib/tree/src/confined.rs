@@ -153,7 +153,7 @@ pub(crate) fn remove(dir: &OwnedFd, name: &[u8]) -> io::Result<()> {
         Err(Errno::EISDIR) => {
             use std::os::unix::ffi::OsStrExt;
             let by_fd = Path::new("/proc/self/fd").join(dir.as_raw_fd().to_string());
-            crate::remove_tree(&by_fd.join(std::ffi::OsStr::from_bytes(name)))
+            crate::remove::remove_tree(&by_fd.join(std::ffi::OsStr::from_bytes(name)))
         }
         Err(err) => Err(err.into()),
     }

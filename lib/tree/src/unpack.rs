@@ -3,10 +3,10 @@
 //! The archive is hostile until proved otherwise: every path is confined (see `confined`), every count has a bound. Whiteouts become
 //! character devices 0/0, opaque directories get overlayfs' mark.
 
-use crate::content::{WRITE_BACK_BYTES, is_disk_full, start_write_back};
-use crate::tree::confined::{self, Confined, DIRECTORY_PATHS_BYTES_MAX, is_type, is_whiteout};
-use crate::tree::tarball::{Entry, Kind, TarError, TarReader};
-use crate::tree::xattr::{OPAQUE_XATTR, set_portable, set_xattr};
+use crate::disk::{WRITE_BACK_BYTES, is_disk_full, start_write_back};
+use crate::confined::{self, Confined, DIRECTORY_PATHS_BYTES_MAX, is_type, is_whiteout};
+use crate::tarball::{Entry, Kind, TarError, TarReader};
+use crate::xattr::{OPAQUE_XATTR, set_portable, set_xattr};
 use nix::errno::Errno;
 use nix::fcntl::{AtFlags, OFlag, openat};
 use nix::sys::stat::{
@@ -96,28 +96,23 @@ pub enum UnpackError {
 
 /// Totals for an unpacked layer.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Unpacked {
+pub struct Unpacked {
     /// Bytes of file content.
-    pub(crate) bytes: u64,
+    pub bytes: u64,
     /// Entries of the archive.
-    pub(crate) entries: u64,
+    pub entries: u64,
     /// The layer hides everything below it.
-    pub(crate) opaque_root: bool,
-    pub(crate) has_whiteouts: bool,
+    pub opaque_root: bool,
+    pub has_whiteouts: bool,
     /// Directories that the archive used without listing them: their owner and mode come from the layer below.
-    pub(crate) implicit: Vec<Vec<u8>>,
+    pub implicit: Vec<Vec<u8>>,
     /// Hard links, with their targets, that only a lower layer can satisfy.
-    pub(crate) lower_links: Vec<(Vec<u8>, Vec<u8>)>,
-}
-
-/// Unpacks a plain tar into the directory `root` as the store unpacks a layer, for the fuzzer.
-pub fn unpack_layer(tar: &[u8], root: &Path, limits: &UnpackLimits) -> Result<(), UnpackError> {
-    unpack(&mut TarReader::new(tar), root, limits).map(drop)
+    pub lower_links: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
 /// Unpacks `tar` into the directory `root`, which must be empty and exclusively ours. The rest of the stream after the
 /// end marker is left unread.
-pub(crate) fn unpack(
+pub fn unpack(
     tar: &mut TarReader<impl BufRead>,
     root: &Path,
     limits: &UnpackLimits,
@@ -450,12 +445,12 @@ fn set_metadata_at(dir: &OwnedFd, name: &[u8], entry: &Entry) -> io::Result<()> 
     Ok(utimensat(dir, name, &time, &time, UtimensatFlags::NoFollowSymlink)?)
 }
 
-pub(super) fn timespec((seconds, nanos): (i64, u32)) -> TimeSpec {
+pub(crate) fn timespec((seconds, nanos): (i64, u32)) -> TimeSpec {
     TimeSpec::new(seconds, i64::from(nanos))
 }
 
 /// The path without `.`, doubled and leading slashes; `None` if it climbs above its start.
-pub(crate) fn clean(path: &[u8]) -> Option<Vec<u8>> {
+pub fn clean(path: &[u8]) -> Option<Vec<u8>> {
     let mut parts: Vec<&[u8]> = Vec::new();
     for part in path.split(|b| *b == b'/') {
         match part {
@@ -467,7 +462,7 @@ pub(crate) fn clean(path: &[u8]) -> Option<Vec<u8>> {
     Some(parts.join(&b'/'))
 }
 
-pub(super) fn split_last(path: &[u8]) -> (&[u8], &[u8]) {
+pub(crate) fn split_last(path: &[u8]) -> (&[u8], &[u8]) {
     match path.iter().rposition(|b| *b == b'/') {
         Some(at) => (&path[..at], &path[at + 1..]),
         None => (b"", path),

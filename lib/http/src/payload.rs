@@ -15,19 +15,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// Bytes of a file that are read at a time.
 const PIECE_BYTES: u64 = 512 << 10;
 
-pub(super) type Body = UnsyncBoxBody<Bytes, io::Error>;
+pub(crate) type Body = UnsyncBoxBody<Bytes, io::Error>;
 /// Called with the position in a file up to which it has been sent.
-pub(crate) type OnSent = Arc<dyn Fn(u64) + Send + Sync>;
+pub type OnSent = Arc<dyn Fn(u64) + Send + Sync>;
 
-pub(super) enum Payload {
+/// What a request sends.
+pub enum Payload {
     Bytes(Bytes),
     File { file: Arc<File>, range: Range<u64>, on_sent: OnSent },
 }
 
 impl Payload {
-    pub(super) const EMPTY: Self = Self::Bytes(Bytes::new());
+    pub const EMPTY: Self = Self::Bytes(Bytes::new());
 
-    pub(super) fn len(&self) -> u64 {
+    pub(crate) fn len(&self) -> u64 {
         match self {
             Self::Bytes(bytes) => bytes.len() as u64,
             Self::File { range, .. } => range.end - range.start,
@@ -35,7 +36,7 @@ impl Payload {
     }
 
     /// `pieces` grows as long as the connection takes data.
-    pub(super) fn body(&self, pieces: Arc<AtomicU64>) -> Body {
+    pub(crate) fn body(&self, pieces: Arc<AtomicU64>) -> Body {
         let (file, Range { start, end }, on_sent) = match self {
             Self::Bytes(bytes) => {
                 return Full::new(bytes.clone()).map_err(|never| match never {}).boxed_unsync();

@@ -68,7 +68,7 @@ pub enum TarError {
 }
 
 /// A name and its value.
-pub(super) type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
+pub(crate) type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// The type of an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -165,7 +165,7 @@ impl Pending {
 }
 
 /// A tar stream, one entry after the other.
-pub(crate) struct TarReader<R> {
+pub struct TarReader<R> {
     source: R,
     /// Unread data of the current entry.
     remaining: u64,
@@ -174,17 +174,17 @@ pub(crate) struct TarReader<R> {
 }
 
 impl<R: BufRead> TarReader<R> {
-    pub(crate) fn new(source: R) -> Self {
+    pub fn new(source: R) -> Self {
         Self { source, remaining: 0, padding: 0, entry: 0 }
     }
 
     /// The stream behind the entries; after the last one the rest of the archive is still in it.
-    pub(crate) fn source(&mut self) -> &mut R {
+    pub fn source(&mut self) -> &mut R {
         &mut self.source
     }
 
     /// The next entry; `None` at the end marker or at a clean end of the stream.
-    pub(crate) fn next_entry(&mut self) -> Result<Option<Entry>, TarError> {
+    pub fn next_entry(&mut self) -> Result<Option<Entry>, TarError> {
         let mut pending = Pending::default();
         loop {
             self.skip_data()?;
@@ -555,7 +555,7 @@ impl<R: BufRead> io::Read for TarReader<R> {
     }
 }
 
-pub(super) fn padding(size: u64) -> u64 {
+pub(crate) fn padding(size: u64) -> u64 {
     (BLOCK as u64 - size % BLOCK as u64) % BLOCK as u64
 }
 

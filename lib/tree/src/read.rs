@@ -3,7 +3,7 @@
 use super::compression::decompressed;
 use super::tarball::{Sink, TarReader};
 use super::unpack::{LAYER_BYTES_MAX, LAYER_ENTRIES_MAX, LAYER_FILE_BYTES_MAX};
-use crate::content::READ_BYTES;
+use crate::disk::READ_BYTES;
 use shoal_model::error::chain;
 use std::io::{self, BufRead, BufReader, Read};
 
@@ -45,6 +45,6 @@ fn open<'a>(source: &'a mut dyn BufRead) -> io::Result<TarReader<BufReader<Box<d
     Ok(TarReader::new(BufReader::with_capacity(READ_BYTES, decompressed(source)?)))
 }
 
-pub(super) fn malformed(text: String) -> io::Error {
+pub(crate) fn malformed(text: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, text)
 }

@@ -5,10 +5,10 @@ use std::io::{self, BufRead, Cursor, Read};
 
 /// The largest zstd window that is accepted, as a power of two: 128 MiB, the format's own recommendation.
 const ZSTD_WINDOW_LOG_MAX: u32 = 27;
-pub(crate) const MAGIC_BYTES: u64 = 6;
+pub const MAGIC_BYTES: u64 = 6;
 
 /// The content of an archive in any compression that Docker knows.
-pub(crate) fn decompressed<'a>(mut source: impl BufRead + 'a) -> io::Result<Box<dyn Read + 'a>> {
+pub fn decompressed<'a>(mut source: impl BufRead + 'a) -> io::Result<Box<dyn Read + 'a>> {
     let magic = magic(&mut source)?;
     let compression = Compression::of(&magic);
     let whole = Cursor::new(magic).chain(source);
@@ -19,14 +19,14 @@ pub(crate) fn decompressed<'a>(mut source: impl BufRead + 'a) -> io::Result<Box<
 }
 
 /// Takes the bytes by which [`Compression::of`] decides.
-pub(crate) fn magic(source: &mut dyn Read) -> io::Result<Vec<u8>> {
+pub fn magic(source: &mut dyn Read) -> io::Result<Vec<u8>> {
     let mut magic = Vec::new();
     source.take(MAGIC_BYTES).read_to_end(&mut magic).map(|_| magic)
 }
 
 /// How a layer is compressed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Compression {
+pub enum Compression {
     None,
     Gzip,
     Zstd,
@@ -34,7 +34,7 @@ pub(crate) enum Compression {
 
 impl Compression {
     /// The error names a compression that a layer can't have, and the program that undoes it.
-    pub(crate) fn of(magic: &[u8]) -> Result<Self, &'static str> {
+    pub fn of(magic: &[u8]) -> Result<Self, &'static str> {
         match magic {
             [0x1f, 0x8b, ..] => Ok(Self::Gzip),
             [0x28, 0xb5, 0x2f, 0xfd, ..] => Ok(Self::Zstd),
@@ -45,7 +45,7 @@ impl Compression {
         }
     }
 
-    pub(crate) fn decoder<'a>(self, source: impl BufRead + 'a) -> io::Result<Box<dyn Read + 'a>> {
+    pub fn decoder<'a>(self, source: impl BufRead + 'a) -> io::Result<Box<dyn Read + 'a>> {
         Ok(match self {
             Self::None => Box::new(source),
             Self::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(source)),
@@ -57,7 +57,7 @@ impl Compression {
         })
     }
 
-    pub(crate) fn media_type(self) -> &'static str {
+    pub fn media_type(self) -> &'static str {
         match self {
             Self::None => "application/vnd.oci.image.layer.v1.tar",
             Self::Gzip => "application/vnd.oci.image.layer.v1.tar+gzip",

@@ -11,7 +11,7 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 const NOBODY: u32 = 65534;
 
 /// The output of `PROGRAM -dc`. The reading thread also feeds the program, so `source` may be borrowed.
-pub(super) struct Filter<R> {
+pub(crate) struct Filter<R> {
     program: &'static str,
     source: R,
     child: Child,
@@ -21,7 +21,7 @@ pub(super) struct Filter<R> {
 }
 
 impl<R: BufRead> Filter<R> {
-    pub(super) fn start(program: &'static str, source: R) -> io::Result<Self> {
+    pub(crate) fn start(program: &'static str, source: R) -> io::Result<Self> {
         let mut command = Command::new(program);
         command.arg("-dc").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
         // Every process of its user can read its environment.

@@ -23,7 +23,7 @@ struct Directory<'a> {
 }
 
 /// `lower` are the trees below `tree`, top first.
-pub(crate) fn remove_unmerged(tree: &Path, lower: &[PathBuf]) -> io::Result<()> {
+pub fn remove_unmerged(tree: &Path, lower: &[PathBuf]) -> io::Result<()> {
     let start = Directory { path: PathBuf::new(), merged: lower.iter().collect() };
     let mut pending = vec![(Rc::new(start), OsString::from("."))];
     while let Some((parent, name)) = pending.pop() {
@@ -76,7 +76,7 @@ fn is_opaque(dir: &File) -> io::Result<bool> {
 }
 
 /// Makes `path` in `tree` another name of the file that the `lower` layers show at `target`.
-pub(crate) fn link_to_lower(
+pub fn link_to_lower(
     tree: &Path,
     lower: &[PathBuf],
     path: &[u8],
@@ -108,7 +108,7 @@ pub(crate) fn link_to_lower(
 
 /// The directory `path` in `tree`, if every component on the way is a directory and no link. One call of the kernel's
 /// walks the path: it may have two thousand components.
-pub(crate) fn plain_directory(tree: &Path, path: &Path) -> io::Result<fs::File> {
+pub fn plain_directory(tree: &Path, path: &Path) -> io::Result<fs::File> {
     let tree = fs::File::open(tree)?;
     let how = OpenHow::new()
         .flags(OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC)

@@ -3,9 +3,10 @@
 use super::error::{InstructionError, Result, refuse};
 use super::expand::{Scope, Variables};
 use super::parse::{Dockerfile, Instruction, Keyword};
-use crate::budget::{Budget, ENTRY_BYTES, object_bytes};
-use crate::content::DOCUMENT_BYTES_MAX;
-use crate::tree::normal;
+use shoal_tree::budget::{Budget, ENTRY_BYTES};
+use crate::size::object_bytes;
+use shoal_model::digest::DOCUMENT_BYTES_MAX;
+use shoal_tree::normal;
 use serde_json::{Map, Value, json};
 use shoal_model::container::Signal;
 use shoal_model::time::parse_go_duration;

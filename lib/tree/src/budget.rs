@@ -3,7 +3,6 @@
 //! Bounds on single words multiply: by the words of an instruction, the instructions, the stages and the platforms. So
 //! everything whose cost the input decides draws on one budget, before it does the work.
 
-use serde_json::Value;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -19,7 +18,7 @@ const STEPS_PER_FILE: usize = 1 << 20;
 /// Bytes that one step copies.
 const BYTES_PER_STEP: usize = 8;
 /// The cost of an entry of a list or map on top of its texts.
-pub(crate) const ENTRY_BYTES: usize = 32;
+pub const ENTRY_BYTES: usize = 32;
 
 /// Steps and bytes that one build may still use. Clones share them. The default is a full budget that nobody cancels.
 #[derive(Debug, Clone, Default)]
@@ -113,19 +112,4 @@ impl Meter<'_> {
         self.free = self.free.saturating_sub(steps);
         if due == 0 { Ok(()) } else { self.budget.spend(due) }
     }
-}
-
-/// About the bytes that a copy of `value` takes.
-pub fn json_bytes(value: &Value) -> usize {
-    ENTRY_BYTES
-        + match value {
-            Value::String(text) => text.len(),
-            Value::Array(items) => items.iter().map(json_bytes).sum(),
-            Value::Object(fields) => object_bytes(fields),
-            Value::Null | Value::Bool(_) | Value::Number(_) => 0,
-        }
-}
-
-pub(crate) fn object_bytes(fields: &serde_json::Map<String, Value>) -> usize {
-    fields.iter().map(|(name, value)| ENTRY_BYTES + name.len() + json_bytes(value)).sum()
 }

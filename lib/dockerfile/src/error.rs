@@ -14,14 +14,14 @@ pub struct SyntaxError {
     pub reason: InstructionError,
 }
 
-pub(super) type Result<T, E = InstructionError> = std::result::Result<T, E>;
+pub(crate) type Result<T, E = InstructionError> = std::result::Result<T, E>;
 
-pub(super) fn refuse<T>(reason: impl Into<String>) -> Result<T> {
+pub(crate) fn refuse<T>(reason: impl Into<String>) -> Result<T> {
     Err(InstructionError(reason.into()))
 }
 
-impl From<crate::budget::BudgetError> for InstructionError {
-    fn from(err: crate::budget::BudgetError) -> Self {
+impl From<shoal_tree::budget::BudgetError> for InstructionError {
+    fn from(err: shoal_tree::budget::BudgetError) -> Self {
         Self(err.to_string())
     }
 }

@@ -4,19 +4,21 @@
 //! and archive is hostile: paths are resolved by the kernel inside a [`Root`], only regular files and directories are
 //! ever opened, and every count has a bound. Everything here blocks.
 
+pub mod budget;
 mod compare;
-pub(crate) mod compression;
-pub(crate) mod confined;
+pub mod compression;
+mod confined;
+pub mod disk;
 mod extract;
 mod filter;
 mod pattern;
 mod read;
-pub(crate) mod remove;
+mod remove;
 mod root;
-pub(crate) mod tarball;
-pub(crate) mod unpack;
+mod tarball;
+pub mod unpack;
 mod walk;
-pub(crate) mod whiteouts;
+pub mod whiteouts;
 mod write;
 mod xattr;
 
@@ -25,7 +27,7 @@ pub use extract::{Clash, Extractor, copy_attributes, copy_into, copy_tree};
 pub use pattern::{Glob, IgnoreRules};
 pub use read::{is_archive, read_archive};
 pub use root::{Root, normal, path_of};
-pub use tarball::{Entry, Kind, Sink};
-pub use unpack::unpack_layer;
+pub use remove::remove_tree;
+pub use tarball::{Entry, Kind, Sink, TarError, TarReader};
 pub use walk::{Node, Packer, PathBudget, join};
 pub use write::{TarWriter, tar_stream};

@@ -1,0 +1,19 @@
+//! What JSON costs when it is charged to a build's budget.
+
+use serde_json::Value;
+use shoal_tree::budget::ENTRY_BYTES;
+
+/// About the bytes that a copy of `value` takes.
+pub fn json_bytes(value: &Value) -> usize {
+    ENTRY_BYTES
+        + match value {
+            Value::String(text) => text.len(),
+            Value::Array(items) => items.iter().map(json_bytes).sum(),
+            Value::Object(fields) => object_bytes(fields),
+            Value::Null | Value::Bool(_) | Value::Number(_) => 0,
+        }
+}
+
+pub(crate) fn object_bytes(fields: &serde_json::Map<String, Value>) -> usize {
+    fields.iter().map(|(name, value)| ENTRY_BYTES + name.len() + json_bytes(value)).sum()
+}

@@ -1,0 +1,24 @@
+//! The HTTP client for registries and downloads: proxies, TLS, redirects, and bounds on time and size.
+//!
+//! A URL is parsed once, so the server that gets a credential is the one that it was chosen for. An `Authorization`
+//! header never follows a redirect to another server.
+#![forbid(unsafe_code)]
+
+mod address;
+mod certificates;
+mod client;
+mod connector;
+mod download;
+mod error;
+mod payload;
+mod proxies;
+
+pub use address::{is_loopback, mask_credentials, parse_url, resolve};
+pub use certificates::Certificates;
+pub use client::{Client, Request, next_chunk, read_body, successful};
+pub use connector::Trust;
+pub use download::{Download, download};
+pub use error::RequestError;
+pub use payload::{OnSent, Payload};
+pub use proxies::Proxies;
+pub use url::Url;
