@@ -1,7 +1,7 @@
 //! Computing digests.
 
-use sha2::{Digest as _, Sha256, Sha512};
 use crate::digest::{Algorithm, Digest};
+use sha2::{Digest as _, Sha256, Sha512};
 
 /// Hashes `bytes` in one step.
 pub fn sha256(bytes: impl AsRef<[u8]>) -> Digest {

@@ -1,8 +1,8 @@
 //! Replaces variables and removes quotes.
 
 use super::error::{InstructionError, Result, refuse};
-use shoal_tree::budget::{Budget, ENTRY_BYTES};
 use shoal_tree::Glob;
+use shoal_tree::budget::{Budget, ENTRY_BYTES};
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::Peekable;
 use std::str::Chars;
@@ -180,8 +180,8 @@ impl Reader<'_> {
         let doubled = self.take(operator);
         let pattern = self.until(if operator == '/' { "/}" } else { "}" }, Mode::Pattern)?;
         let budget = &self.scope.budget;
-        let glob = Glob::for_text(&pattern, budget)
-            .map_err(|err| InstructionError(err.to_string()))?;
+        let glob =
+            Glob::for_text(&pattern, budget).map_err(|err| InstructionError(err.to_string()))?;
         let meter = &mut budget.meter();
         let chosen = |lengths: Vec<usize>| {
             if doubled { lengths.last() } else { lengths.first() }.copied().unwrap_or(0)

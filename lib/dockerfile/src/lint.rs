@@ -5,11 +5,11 @@ use super::expand::{Scope, Variables};
 use super::parse::{Dockerfile, Instruction, Keyword, first_word};
 use super::settings::Settings;
 use crate::size::json_bytes;
-use shoal_tree::budget::Budget;
-use shoal_tree::{IgnoreRules, normal};
 use serde_json::Value;
 use shoal_model::reference::Reference;
 use shoal_model::spec::Platform;
+use shoal_tree::budget::Budget;
+use shoal_tree::{IgnoreRules, normal};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 

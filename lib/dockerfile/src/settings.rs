@@ -3,13 +3,13 @@
 use super::error::{InstructionError, Result, refuse};
 use super::expand::{Scope, Variables};
 use super::parse::{Dockerfile, Instruction, Keyword};
-use shoal_tree::budget::{Budget, ENTRY_BYTES};
 use crate::size::object_bytes;
-use shoal_model::digest::DOCUMENT_BYTES_MAX;
-use shoal_tree::normal;
 use serde_json::{Map, Value, json};
 use shoal_model::container::Signal;
+use shoal_model::digest::DOCUMENT_BYTES_MAX;
 use shoal_model::time::parse_go_duration;
+use shoal_tree::budget::{Budget, ENTRY_BYTES};
+use shoal_tree::normal;
 use std::path::Path;
 
 /// Ports in one EXPOSE: all, of all three protocols.

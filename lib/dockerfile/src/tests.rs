@@ -1,8 +1,8 @@
 //! Tables of Dockerfile syntax and its meaning.
 
 use super::{Dockerfile, Instruction, Keyword, Scope, Settings, Surroundings, lint};
-use shoal_tree::budget::{Budget, BudgetError};
 use serde_json::{Value, json};
+use shoal_tree::budget::{Budget, BudgetError};
 use std::fs;
 
 /// The notation of BuildKit's parser tests.

@@ -54,7 +54,8 @@ pub struct Client {
 impl Client {
     /// Servers that ask for a certificate are shown `identity`. Without `proxies`, every connection is direct.
     pub fn new(trust: Trust, identity: Option<CertifiedKey>, proxies: Option<&Proxies>) -> Self {
-        let proxies = Arc::new(proxies.map_or_else(|| Matcher::builder().build(), Proxies::matcher));
+        let proxies =
+            Arc::new(proxies.map_or_else(|| Matcher::builder().build(), Proxies::matcher));
         let connector = Connector::new(trust, identity, Arc::clone(&proxies));
         Self { pool: legacy::Client::builder(TokioExecutor::new()).build(connector), proxies }
     }
@@ -144,7 +145,10 @@ pub async fn read_body(
 }
 
 /// Turns a failure into an error. `describe` makes its message from the status and the body.
-pub async fn successful(response: Response<Incoming>, describe: fn(StatusCode, &[u8]) -> String) -> Result<Response<Incoming>, RequestError> {
+pub async fn successful(
+    response: Response<Incoming>,
+    describe: fn(StatusCode, &[u8]) -> String,
+) -> Result<Response<Incoming>, RequestError> {
     let status = response.status();
     if status.is_success() {
         return Ok(response);
@@ -158,4 +162,3 @@ pub async fn successful(response: Response<Incoming>, describe: fn(StatusCode, &
     let message = message.chars().filter(|c| !c.is_control()).take(MESSAGE_CHARS_MAX).collect();
     Err(RequestError::Status { status, message, retry_after })
 }
-

@@ -46,7 +46,8 @@ pub async fn download(
 fn login(url: &Url) -> Option<String> {
     let pair = format!("{}:{}", url.username(), url.password().unwrap_or_default());
     let pair: Vec<u8> = percent_decode_str(&pair).collect();
-    (pair != b":").then(|| format!("Basic {}", base64::engine::general_purpose::STANDARD.encode(pair)))
+    (pair != b":")
+        .then(|| format!("Basic {}", base64::engine::general_purpose::STANDARD.encode(pair)))
 }
 
 fn describe(status: StatusCode, body: &[u8]) -> String {

@@ -39,4 +39,3 @@ impl RequestError {
         cause.downcast_ref()
     }
 }
-

@@ -42,4 +42,3 @@ fn variable(name: &str) -> String {
     let set = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     set(name).or_else(|| set(&name.to_lowercase())).unwrap_or_default()
 }
-

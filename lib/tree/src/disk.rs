@@ -19,4 +19,3 @@ pub fn start_write_back(file: &File) {
     // SAFETY: the descriptor is open, and the call takes no pointer.
     unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
 }
-

@@ -83,11 +83,7 @@ impl Glob {
     }
 
     /// The lengths of the prefixes of `text` that match, in ascending order.
-    pub fn ends(
-        &self,
-        text: &str,
-        meter: &mut Meter<'_>,
-    ) -> Result<Vec<usize>, BudgetError> {
+    pub fn ends(&self, text: &str, meter: &mut Meter<'_>) -> Result<Vec<usize>, BudgetError> {
         ends(&self.0, text, meter)
     }
 

@@ -9,13 +9,13 @@ use crate::runtime::{
 };
 use async_trait::async_trait;
 use futures_util::StreamExt;
-use shoal_image::{Progress, RegistryAuth};
 use shoal_engine::info::HealthStatus;
 use shoal_engine::{
     ContainerConfig, ContainerInfo, ContainerPort, ContainerStatus, EngineError, EngineHandle,
     ErrorKind, EventFilter, Fencing, HostConfig, ListFilter, LogConfig, Owner, PortBinding,
     RemoveOptions, ResourceLimits, WaitCondition,
 };
+use shoal_image::{Progress, RegistryAuth};
 use shoal_model::cluster::Redacted;
 use shoal_model::error::chain;
 use shoal_model::probe::{Check, ProbeKind};

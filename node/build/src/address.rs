@@ -2,9 +2,9 @@
 
 use crate::error::{Result, invalid};
 use shoal_http::mask_credentials;
-use url::{Position, Url};
 use shoal_tree::path_of;
 use std::path::PathBuf;
+use url::{Position, Url};
 
 pub(crate) fn is_url(text: &str) -> bool {
     text.starts_with("http://") || text.starts_with("https://")
@@ -17,8 +17,9 @@ pub(crate) fn is_git(text: &str) -> bool {
 }
 
 pub(crate) fn http_url(text: &str) -> Result<Url> {
-    shoal_http::parse_url(text)
-        .map_err(|_| invalid(format!("`{}` is not a valid HTTP or HTTPS URL", mask_credentials(text))))
+    shoal_http::parse_url(text).map_err(|_| {
+        invalid(format!("`{}` is not a valid HTTP or HTTPS URL", mask_credentials(text)))
+    })
 }
 
 /// The name that ADD gives the file at a URL.
@@ -67,8 +68,15 @@ impl<'a> GitAddress<'a> {
         // git gets the URL as we have understood it, so that a secret for one server can't reach another.
         let http = is_url(url).then(|| http_url(url)).transpose()?;
         let url = http.as_ref().map_or(url, Url::as_str).to_owned();
-        let mut it =
-            Self { url, http, revision, folder, checksum: "", keeps_git_dir: None, has_submodules: true };
+        let mut it = Self {
+            url,
+            http,
+            revision,
+            folder,
+            checksum: "",
+            keeps_git_dir: None,
+            has_submodules: true,
+        };
         for option in query.split_terminator('&') {
             match option.split_once('=').unwrap_or((option, "true")) {
                 ("ref", name) => name.clone_into(&mut it.revision),

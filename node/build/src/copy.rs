@@ -10,8 +10,8 @@ use crate::stage::Stage;
 use crate::workspace::{Scratch, set_access};
 use serde_json::{Value, json};
 use shoal_dockerfile::{Instruction, Keyword, ModeChange, Scope};
-use shoal_tree::{Clash, Entry, Extractor, IgnoreRules, Kind, Root, read_archive};
 use shoal_image::{Algorithm, Digest, Image};
+use shoal_tree::{Clash, Entry, Extractor, IgnoreRules, Kind, Root, read_archive};
 use std::io::{self, BufRead};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -237,14 +237,8 @@ async fn remote(
         .transpose()
         .map_err(|err| invalid(format!("--checksum: {err}")))?;
     let algorithm = wanted.as_ref().map_or(Algorithm::Sha256, Digest::algorithm);
-    let found = fetch::download(
-        job.engine,
-        secrets,
-        url,
-        &scratch.0.join(LONE_FILE),
-        algorithm,
-    )
-    .await?;
+    let found =
+        fetch::download(job.engine, secrets, url, &scratch.0.join(LONE_FILE), algorithm).await?;
     if wanted.is_some_and(|wanted| wanted != found) {
         return Err(mismatch(&found.to_string()));
     }

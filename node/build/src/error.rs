@@ -1,8 +1,8 @@
 //! Why a build failed.
 
-use shoal_tree::budget::BudgetError;
 use shoal_dockerfile::{InstructionError, SyntaxError};
 use shoal_engine::{EngineError, ErrorKind};
+use shoal_tree::budget::BudgetError;
 use std::io;
 
 /// Why a build failed.

@@ -12,13 +12,12 @@ use futures_util::TryStreamExt as _;
 use nix::sys::resource::{Resource, setrlimit};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
-use shoal_tree::{Node, Root, is_archive, path_of, remove_tree};
-use url::{Position, Url};
 use shoal_engine::EngineHandle;
 use shoal_http::{Download, mask_credentials};
 use shoal_image::{Algorithm, Digest, Hasher};
-use shoal_tree::unpack::LAYER_FILE_BYTES_MAX;
 use shoal_spawn::AbortOnDropHandle;
+use shoal_tree::unpack::LAYER_FILE_BYTES_MAX;
+use shoal_tree::{Node, Root, is_archive, path_of, remove_tree};
 use std::io::{self, BufReader};
 use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
@@ -26,6 +25,7 @@ use std::process::Stdio;
 use std::sync::Arc;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::{Child, Command};
+use url::{Position, Url};
 
 /// Memory of each `git` process. A repository of a few kilobytes can name billions of files.
 const GIT_MEMORY_BYTES_MAX: u64 = 2 << 30;
@@ -56,7 +56,9 @@ pub(crate) async fn download(
     }
     let work = async {
         let Download { mut body, modified } =
-            shoal_http::download(&parsed, authorization, &proxies).await.map_err(io::Error::other)?;
+            shoal_http::download(&parsed, authorization, &proxies)
+                .await
+                .map_err(io::Error::other)?;
         let (mut file, mut hasher, mut bytes) =
             (tokio::fs::File::create_new(to).await?, Hasher::new(algorithm), 0);
         while let Some(chunk) = body.try_next().await? {

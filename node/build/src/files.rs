@@ -6,10 +6,10 @@ use crate::error::{Result, blocking, failed, invalid};
 use crate::fetch;
 use crate::options::BuildOptions;
 use crate::workspace::{Scratch, Workspace, private_dir, set_access};
+use shoal_engine::EngineHandle;
+use shoal_image::{Algorithm, ChunkReader};
 use shoal_tree::budget::Budget;
 use shoal_tree::{Clash, Entry, Extractor, IgnoreRules, Root, normal, read_archive};
-use shoal_image::{Algorithm, ChunkReader};
-use shoal_engine::EngineHandle;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead};
 use std::path::Path;
@@ -75,7 +75,8 @@ impl<'a> Fetcher<'a> {
             let keep = self.options.and_then(|options| options.args.get(KEEP_GIT_DIR));
             let clone = fetch::Cloning {
                 named_by: fetch::NamedBy::Client,
-                keeps_git_dir: keep.map_or(Ok(false), |text| address::switch(KEEP_GIT_DIR, text))?,
+                keeps_git_dir: keep
+                    .map_or(Ok(false), |text| address::switch(KEEP_GIT_DIR, text))?,
                 secrets: self.secrets(),
                 client: self.options.and_then(|options| options.client.clone()),
             };

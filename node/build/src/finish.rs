@@ -11,9 +11,9 @@ use crate::solve::solve;
 use crate::stage::{STEPS_FIELD, Stage};
 use serde_json::{Value, json};
 use shoal_engine::EngineError;
-use shoal_tree::{Comparison, Root};
 use shoal_image::{Attestation, Form, Image, ImageLease, Role};
 use shoal_model::spec::Platform;
+use shoal_tree::{Comparison, Root};
 
 /// The result of a build. Unlisted images may go once this is dropped.
 pub struct Built {

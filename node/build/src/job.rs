@@ -13,14 +13,14 @@ use crate::plan::Plan;
 use crate::stage::Stage;
 use crate::workspace::Workspace;
 use serde_json::{Value, json};
-use shoal_image::LAYOUT_SCHEME;
-use shoal_tree::{Comparison, Entry, Root, Sink, tar_stream};
-use shoal_image::{ProgressSink, machine_of, platform_of};
-use shoal_image::{Digest, Image, ImageLease, Layer, NewImage, Reference, Role, sha256};
 use shoal_engine::{EngineError, EngineHandle};
+use shoal_image::LAYOUT_SCHEME;
+use shoal_image::{Digest, Image, ImageLease, Layer, NewImage, Reference, Role, sha256};
+use shoal_image::{ProgressSink, machine_of, platform_of};
 use shoal_model::Timestamp;
 use shoal_model::error::chain;
 use shoal_model::spec::Platform;
+use shoal_tree::{Comparison, Entry, Root, Sink, tar_stream};
 use std::collections::BTreeSet;
 use std::io::{self, BufRead, Read};
 use std::sync::Arc;
@@ -114,7 +114,11 @@ impl Job<'_> {
     }
 
     async fn supplied(&self, supply: &Supply, paths: &[String]) -> Result<Arc<Root>> {
-        let fetcher = Fetcher { workspace: self.workspace, engine: self.engine, options: Some(&self.options) };
+        let fetcher = Fetcher {
+            workspace: self.workspace,
+            engine: self.engine,
+            options: Some(&self.options),
+        };
         self.unless_cancelled(supply.root(fetcher, paths)).await?
     }
 

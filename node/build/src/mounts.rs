@@ -10,8 +10,8 @@ use crate::sources::{Source, digest};
 use crate::stage::Stage;
 use crate::workspace::{Scratch, private_dir, set_access};
 use shoal_engine::HostConfig;
-use shoal_tree::{IgnoreRules, copy_tree, normal};
 use shoal_image::{Digest, sha256};
+use shoal_tree::{IgnoreRules, copy_tree, normal};
 use std::collections::BTreeMap;
 use std::path::Path;
 

@@ -2,12 +2,12 @@
 
 use crate::client::{Client, Secrets};
 use crate::materials::Materials;
-use shoal_tree::budget::Budget;
 use shoal_dockerfile::Variables;
-use shoal_image::{Digest, Form, Image, Reference, RegistryAuth};
 use shoal_engine::{HostConfig, OutputChunk};
+use shoal_image::{Digest, Form, Image, Reference, RegistryAuth};
 use shoal_model::spec::Platform;
 use shoal_model::{ContainerId, Labels};
+use shoal_tree::budget::Budget;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

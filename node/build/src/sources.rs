@@ -1,11 +1,11 @@
 //! The files that a COPY, an ADD or a bind mount reads, and the digest of their content. Everything here blocks.
 
 use crate::job::cancellable;
+use shoal_image::{Algorithm, Digest, Hasher};
 use shoal_tree::budget::Budget;
 use shoal_tree::{
     Entry, Glob, IgnoreRules, Node, Packer, Root, Sink, TarWriter, join, normal, path_of,
 };
-use shoal_image::{Algorithm, Digest, Hasher};
 use std::io::{self, BufRead};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};

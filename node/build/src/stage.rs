@@ -1,11 +1,11 @@
 //! The state of a stage between two instructions.
 
 use serde_json::{Value, json};
-use shoal_tree::budget::Budget;
 use shoal_dockerfile::{Scope, Settings, Variables, json_bytes};
 use shoal_image::{Digest, Image, machine_of};
 use shoal_model::Timestamp;
 use shoal_model::spec::Platform;
+use shoal_tree::budget::Budget;
 
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// The field of an image's configuration that lists its steps, for `--cache-from`.

@@ -1,8 +1,8 @@
 //! Temporary files of builds, and notes of their containers. The next daemon removes what a crash has left of both.
 
 use crate::error::{Result, blocking};
-use shoal_tree::remove_tree;
 use shoal_engine::{EngineHandle, ErrorKind, RemoveOptions};
+use shoal_tree::remove_tree;
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;

@@ -3,8 +3,8 @@
 use crate::roots::{apart_from_docker, default_data_root};
 use shoal_agent::images::SpreadOptions;
 use shoal_api::{BindError, TlsFiles};
-use shoal_image::RegistrySettings;
 use shoal_engine::{EngineOptions, OWN_PROGRAM};
+use shoal_image::RegistrySettings;
 use shoal_model::resources::GenericResources;
 use shoal_overlay_net::{InstanceTag, WireGuardChoice};
 use std::net::{IpAddr, SocketAddr};

@@ -4,10 +4,8 @@
 //! none of its images need are then deleted.
 
 use crate::content::{Content, ContentError, StagedBlob};
-use shoal_model::digest::DOCUMENT_BYTES_MAX;
 use crate::ensure::EnsureError;
 use crate::feed::{ChunkReader, feed_archive};
-use shoal_model::hash::{Hasher, sha256};
 use crate::image::LoadedImage;
 use crate::index::{ImageRecord, Origin};
 use crate::layer::LayerError;
@@ -17,14 +15,16 @@ use crate::manifest::{
 };
 use crate::progress::ProgressSink;
 use crate::store::{Hold, ImageStore, ResolveError, layer_names};
-use shoal_tree::compression::{Compression, decompressed, magic};
-use shoal_tree::{Kind, TarError, TarReader};
-use shoal_tree::unpack::clean;
 use crate::variants::{VARIANTS_MAX, Variant, blobs_of};
 use serde::Deserialize;
+use shoal_model::digest::DOCUMENT_BYTES_MAX;
 use shoal_model::digest::{Algorithm, Digest};
+use shoal_model::hash::{Hasher, sha256};
 use shoal_model::reference::{Reference, ReferenceError};
 use shoal_model::spec::Platform;
+use shoal_tree::compression::{Compression, decompressed, magic};
+use shoal_tree::unpack::clean;
+use shoal_tree::{Kind, TarError, TarReader};
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};

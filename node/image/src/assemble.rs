@@ -3,10 +3,8 @@
 //! The store has one manifest and one index for each id. So the form goes into the configuration, and with it into the id.
 
 use crate::attestation::{Attestation, documents};
-use crate::content::{ContentError};
-use shoal_model::digest::DOCUMENT_BYTES_MAX;
+use crate::content::ContentError;
 use crate::create::{CreateError, Role, oci_type};
-use shoal_model::hash::sha256;
 use crate::image::Image;
 use crate::index::{ImageRecord, Origin};
 use crate::manifest::{
@@ -15,7 +13,9 @@ use crate::manifest::{
 use crate::store::{Hold, ImageLease, ImageStore, Inner, ResolveError};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
+use shoal_model::digest::DOCUMENT_BYTES_MAX;
 use shoal_model::digest::Digest;
+use shoal_model::hash::sha256;
 use shoal_model::spec::Platform;
 use std::sync::Arc;
 

@@ -1,12 +1,12 @@
 //! In-toto statements about an image, in the manifests of Docker's attestation storage.
 
 use crate::content::ContentError;
-use shoal_model::hash::sha256;
 use crate::manifest::{OCI_CONFIG, OCI_MANIFEST, descriptor};
 use crate::store::{Hold, Inner};
 use crate::variants::{SUBJECT_ANNOTATION, Variant};
 use serde_json::{Value, json};
 use shoal_model::digest::Digest;
+use shoal_model::hash::sha256;
 use std::io::Read as _;
 use std::sync::Arc;
 

@@ -1,9 +1,9 @@
 //! Compresses a layer on all processors. The bytes depend only on the layer, not on the number of threads.
 
 use crate::content::{BlobStage, Content, ContentError, StagedBlob};
-use shoal_model::hash::Hasher;
 use flate2::{Compress, FlushCompress};
 use shoal_model::digest::{Algorithm, Digest};
+use shoal_model::hash::Hasher;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;

@@ -1,10 +1,7 @@
 //! Makes an image from existing layers, at most one new layer, and a configuration.
 
-use crate::content::{ContentError};
-use shoal_model::digest::DOCUMENT_BYTES_MAX;
-use shoal_dockerfile::{InstructionError, Settings};
+use crate::content::ContentError;
 use crate::feed::feed_archive;
-use shoal_model::hash::sha256;
 use crate::image::{Image, Layer, machine_of};
 use crate::index::{ImageRecord, Index, Standing};
 use crate::layer::{LayerError, LayerJob, Source, stage_layer};
@@ -13,8 +10,11 @@ use crate::snapshot::{chain_ids, rechain};
 use crate::store::{Hold, ImageLease, ImageStore, Inner, ResolveError, layer_names};
 use bytes::Bytes;
 use serde_json::{Value, json};
+use shoal_dockerfile::{InstructionError, Settings};
 use shoal_model::Timestamp;
+use shoal_model::digest::DOCUMENT_BYTES_MAX;
 use shoal_model::digest::Digest;
+use shoal_model::hash::sha256;
 use shoal_model::reference::Reference;
 use shoal_model::spec::Platform;
 use std::io;

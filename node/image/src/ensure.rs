@@ -8,9 +8,9 @@ use crate::layer::{
 use crate::progress::{LayerState, ProgressSink};
 use crate::registry::{Registry, RegistryError};
 use crate::store::ImageStore;
-use shoal_tree::unpack::UnpackError;
 use futures_util::future::try_join_all;
 use shoal_model::digest::Digest;
+use shoal_tree::unpack::UnpackError;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::{mpsc, oneshot};

@@ -1,9 +1,9 @@
 //! A bridge from an asynchronous reader to a blocking one.
 
-use shoal_tree::disk::READ_BYTES;
 use crate::layer::DOWNLOAD_CHUNKS_MAX;
-use shoal_tree::compression::{Compression, MAGIC_BYTES, decompressed};
 use bytes::{Buf, Bytes, BytesMut};
+use shoal_tree::compression::{Compression, MAGIC_BYTES, decompressed};
+use shoal_tree::disk::READ_BYTES;
 use std::io::{self, BufRead, Read};
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncReadExt};

@@ -5,13 +5,13 @@
 
 use crate::compress::Codec;
 use crate::content::{Content, ContentError, TmpPath};
-use shoal_tree::disk::is_disk_full;
-use shoal_model::hash::sha256;
 use crate::image::Layer;
 use serde::{Deserialize, Serialize};
 use shoal_atomic_file::{Durability, Staged};
 use shoal_model::digest::Digest;
+use shoal_model::hash::sha256;
 use shoal_model::reference::Reference;
+use shoal_tree::disk::is_disk_full;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;

@@ -4,14 +4,14 @@
 //! thread per layer, with no more of the layer in memory than a few buffers.
 
 use crate::content::{BlobStage, Content, ContentError, StagedBlob, TmpPath};
-use shoal_tree::disk::READ_BYTES;
-use shoal_model::hash::Hasher;
-use shoal_tree::compression::{Compression, magic};
-use shoal_tree::{TarError, TarReader};
-use shoal_tree::unpack::{UnpackError, UnpackLimits, Unpacked, unpack};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use shoal_model::digest::{Algorithm, Digest};
+use shoal_model::hash::Hasher;
+use shoal_tree::compression::{Compression, magic};
+use shoal_tree::disk::READ_BYTES;
+use shoal_tree::unpack::{UnpackError, UnpackLimits, Unpacked, unpack};
+use shoal_tree::{TarError, TarReader};
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 use std::sync::Arc;

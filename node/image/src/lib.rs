@@ -42,7 +42,6 @@ pub use create::{CreateError, Import, NewImage, Role};
 pub use distribution::Distribution;
 pub use ensure::EnsureError;
 pub use feed::ChunkReader;
-pub use shoal_model::hash::{Hasher, sha256};
 pub use image::{DockerConfig, Healthcheck, Image, Layer, LoadedImage, Removed, RootfsLayers};
 pub use image::{machine_of, platform_of};
 pub use index::IndexError;
@@ -56,7 +55,10 @@ pub use registry::{AuthHeaderError, RETRIES_MAX, RegistryAuth, RegistryError, Se
 pub use remote::{Blob, RemoteImage};
 pub use removal::{Removal, RemoveError};
 pub use shoal_model::digest::{Algorithm, DOCUMENT_BYTES_MAX, Digest, DigestError};
-pub use shoal_model::reference::{LAYOUT_SCHEME, PATH_CHARS_MAX, Reference, ReferenceError, TAG_CHARS_MAX};
+pub use shoal_model::hash::{Hasher, sha256};
+pub use shoal_model::reference::{
+    LAYOUT_SCHEME, PATH_CHARS_MAX, Reference, ReferenceError, TAG_CHARS_MAX,
+};
 pub use store::{
     ImageLease, ImageStore, ImageStoreOptions, LAYERS_AT_ONCE_MAX, OpenError, PrepareError,
     ResolveError, TagError,

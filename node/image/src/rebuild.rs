@@ -4,12 +4,12 @@
 //! come back, others are lost.
 
 use crate::content::{Content, ContentError, sync_dir};
-use shoal_model::digest::DOCUMENT_BYTES_MAX;
 use crate::index::{INDEX_FILE, ImageRecord, Index};
 use crate::manifest::{Document, ParsedConfig, layers_of};
-use shoal_tree::unpack::LAYER_BYTES_MAX;
 use crate::verify::Verified;
+use shoal_model::digest::DOCUMENT_BYTES_MAX;
 use shoal_model::digest::{Algorithm, Digest};
+use shoal_tree::unpack::LAYER_BYTES_MAX;
 use std::fs;
 use std::path::{Path, PathBuf};
 

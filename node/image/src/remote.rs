@@ -1,7 +1,6 @@
 //! An image in a registry or in a client's OCI layout, of which only single layers are fetched.
 
 use crate::content::{ContentError, sync_dir};
-use shoal_model::digest::DOCUMENT_BYTES_MAX;
 use crate::image::Layer;
 use crate::manifest::{Document, ManifestError, ParsedConfig, complete, layers_of};
 use crate::progress::ProgressSink;
@@ -12,6 +11,7 @@ use crate::store::{Hold, ImageStore, layer_names};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use serde_json::Value;
+use shoal_model::digest::DOCUMENT_BYTES_MAX;
 use shoal_model::digest::Digest;
 use shoal_model::reference::Reference;
 use shoal_model::spec::Platform;

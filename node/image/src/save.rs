@@ -3,19 +3,19 @@
 
 use crate::archive::{NAME_ANNOTATIONS, blob_name};
 use crate::compress::{Codec, compress};
-use crate::content::{Content};
-use shoal_tree::disk::READ_BYTES;
+use crate::content::Content;
 use crate::image::Image;
 use crate::manifest::OCI_INDEX;
 use crate::push::packed_form;
 use crate::store::{ImageStore, ResolveError};
-use shoal_tree::{Entry, Kind, Sink, tar_stream};
 use crate::variants::{Stored, Variant, Variants};
 use bytes::Bytes;
 use serde_json::{Value, json};
 use shoal_model::digest::Digest;
 use shoal_model::reference::Reference;
 use shoal_model::spec::Platform;
+use shoal_tree::disk::READ_BYTES;
+use shoal_tree::{Entry, Kind, Sink, tar_stream};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, BufReader};

@@ -3,12 +3,12 @@
 //! A snapshot directory is complete if it exists: it got its name by one rename, after everything in it was synced.
 
 use crate::content::{Content, ContentError, sync_dir};
-use shoal_model::hash::sha256;
 use crate::image::Layer;
 use crate::layer::{SnapshotInfo, StagedLayer};
-use shoal_tree::whiteouts::plain_directory;
 use serde::{Deserialize, Serialize};
 use shoal_model::digest::Digest;
+use shoal_model::hash::sha256;
+use shoal_tree::whiteouts::plain_directory;
 use std::ffi::OsStr;
 use std::fs;
 use std::io;

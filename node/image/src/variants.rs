@@ -3,7 +3,6 @@
 //! One platform is unpacked and can run. The others are only blobs, which `save` and `push` pass on.
 
 use crate::content::{Content, ContentError};
-use shoal_model::hash::sha256;
 use crate::image::{Image, Layer, platform_of};
 use crate::manifest::{
     DOCKER_INDEX, DOCKER_MANIFEST, Descriptor, IMAGE_LAYERS_MAX, ImageIndex, Manifest, OCI_INDEX,
@@ -13,6 +12,7 @@ use crate::store::{ImageStore, ResolveError};
 use bytes::Bytes;
 use serde_json::{Value, json};
 use shoal_model::digest::Digest;
+use shoal_model::hash::sha256;
 use shoal_model::spec::Platform;
 
 /// An index with more entries is not kept.

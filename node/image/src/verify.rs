@@ -3,13 +3,13 @@
 //! That the blob and a snapshot of the tar are both here proves nothing: they may have come from different senders.
 //! Every pair in the list of images has been verified.
 
-use crate::content::{Content};
-use shoal_tree::disk::READ_BYTES;
-use shoal_model::hash::Hasher;
+use crate::content::Content;
 use crate::image::Layer;
 use crate::index::Index;
-use shoal_tree::compression::{Compression, magic};
 use shoal_model::digest::Digest;
+use shoal_model::hash::Hasher;
+use shoal_tree::compression::{Compression, magic};
+use shoal_tree::disk::READ_BYTES;
 use std::collections::VecDeque;
 use std::io::{self, BufReader, Cursor, Read as _};
 use std::sync::{Mutex, PoisonError};

@@ -2,12 +2,12 @@
 
 use serde_json::json;
 use shoal_atomic_file::{Durability, replace, sync_dir};
-use shoal_tree::{Node, Root};
 use shoal_model::digest::Digest;
 use shoal_model::hash::Hasher;
 use shoal_transport::buildkit::{COMMIT, PIECE_BYTES, TOP, random_id};
 use shoal_transport::grpc::{Call, Result, Status, code};
 use shoal_transport::protobuf::{Message, message};
+use shoal_tree::{Node, Root};
 use std::io;
 use std::path::{Path, PathBuf};
 use tokio::fs::{self, File};

@@ -25,8 +25,7 @@ impl Site {
         let changes = ["CMD [\"sh\"]".to_owned(), "ENV PATH=/bin".to_owned()];
         let tar = std::io::Cursor::new(busybox_tar(&[]));
         let name = shoal_image::Reference::parse("busybox").ok();
-        let import =
-            shoal_image::Import { name, changes: changes.into(), ..Default::default() };
+        let import = shoal_image::Import { name, changes: changes.into(), ..Default::default() };
         engine.image_import(tar, import).await.unwrap();
         let runtime = EngineRuntime::new(engine.clone(), &run_root);
         (site, engine, runtime)

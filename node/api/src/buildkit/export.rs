@@ -9,10 +9,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use shoal_build::{Built, Client as _};
 use shoal_engine::EngineHandle;
-use shoal_tree::tar_stream;
 use shoal_image::{Codec, Digest, Form, Image, ProgressSink, Push, Reference};
 use shoal_transport::grpc::{Result, Status};
 use shoal_transport::protobuf::Attributes;
+use shoal_tree::tar_stream;
 use std::sync::Arc;
 
 /// One `--output`.

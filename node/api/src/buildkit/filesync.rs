@@ -2,9 +2,9 @@
 //! that list. Everything here blocks. Received data only goes to a [`Sink`], never to a path.
 
 use bytes::{Buf as _, Bytes};
-use shoal_tree::{Entry, Kind, Packer, PathBudget, Root, Sink, join, path_of};
 use shoal_transport::grpc::{CHUNK_BYTES, Incoming, Outgoing, Result, Status};
 use shoal_transport::protobuf::{Encoded, Message, message};
+use shoal_tree::{Entry, Kind, Packer, PathBudget, Root, Sink, join, path_of};
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, BufRead, BufReader, Read};
 use tokio::runtime::Handle;

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use shoal_build::{Archive, Client, Input};
-use shoal_tree::tar_stream;
 use shoal_image::{Blob, Digest, Image, ImageStore, RegistryAuth};
 use shoal_model::spec::Platform;
 use shoal_transport::buildkit::{
@@ -16,6 +15,7 @@ use shoal_transport::buildkit::{
 };
 use shoal_transport::grpc::{Channel, Incoming, Outgoing, Result, Status, bridge, code};
 use shoal_transport::protobuf::{Encoded, message};
+use shoal_tree::tar_stream;
 use std::io;
 use std::sync::Arc;
 use tokio::net::UnixStream;

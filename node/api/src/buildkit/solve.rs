@@ -9,9 +9,9 @@ use crate::state::Api;
 use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 use shoal_build::{Build, BuildError, BuildOptions, Built, Context, ContextSource};
-use shoal_tree::budget::Budget;
 use shoal_dockerfile::Finding;
 use shoal_transport::grpc::{Channel, Result};
+use shoal_tree::budget::Budget;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 

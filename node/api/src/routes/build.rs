@@ -29,8 +29,8 @@ use shoal_build::{
     Archive, Build, BuildError, BuildOptions, CacheUsage, Context, ContextSource, Progress,
     PruneOptions, StepEvent,
 };
-use shoal_image::{Digest, Reference};
 use shoal_engine::{EventType, StdStream};
+use shoal_image::{Digest, Reference};
 use shoal_spawn::JoinHandle;
 use shoal_transport::buildkit::random_id;
 use shoal_transport::grpc::Status;

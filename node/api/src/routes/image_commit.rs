@@ -13,8 +13,8 @@ use axum::extract::State;
 use axum::response::IntoResponse;
 use http::StatusCode;
 use serde_json::json;
-use shoal_engine::Commit;
 use shoal_dockerfile::Settings;
+use shoal_engine::Commit;
 
 pub(super) fn routes() -> Router<Api> {
     Router::new().route("/commit", post(commit))

@@ -16,10 +16,8 @@ use futures_util::{Stream, StreamExt};
 use http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
 use shoal_engine::EngineError;
-use shoal_image::{
-    Import, PROGRESS_EVENTS_MAX, ProgressSink, PullError, Reference, RegistryAuth,
-};
 use shoal_http::RequestError;
+use shoal_image::{Import, PROGRESS_EVENTS_MAX, ProgressSink, PullError, Reference, RegistryAuth};
 use tokio::io::AsyncRead;
 use tokio::sync::mpsc;
 use tokio_util::io::StreamReader;
@@ -216,7 +214,8 @@ async fn import(api: &Api, source: &str, params: &Params, request: Request) -> A
         let url =
             if source.contains("://") { source.to_owned() } else { format!("http://{source}") };
         let proxies = api.engine.options().registries.borrow().proxies.clone();
-        let file = async { shoal_http::download(&shoal_http::parse_url(&url)?, None, &proxies).await };
+        let file =
+            async { shoal_http::download(&shoal_http::parse_url(&url)?, None, &proxies).await };
         let file = file.await.map_err(|err| {
             let status = match &err {
                 RequestError::Status { status, .. } if status.is_client_error() => *status,

@@ -13,11 +13,11 @@ use axum::extract::{Path, State};
 use axum::response::IntoResponse;
 use http::{HeaderMap, Method, StatusCode};
 use serde_json::{Value, json};
-use shoal_tree::budget::Budget;
-use shoal_tree::Glob;
-use shoal_image::{Image, Reference, Removal, Removed};
 use shoal_engine::{ContainerInfo, ErrorKind, ListFilter};
+use shoal_image::{Image, Reference, Removal, Removed};
 use shoal_model::Timestamp;
+use shoal_tree::Glob;
+use shoal_tree::budget::Budget;
 use std::collections::BTreeMap;
 
 pub(super) fn routes() -> Router<Api> {

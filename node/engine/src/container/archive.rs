@@ -13,11 +13,9 @@ use crate::rootfs::Root;
 use nix::sys::statfs;
 use place::Place;
 use shoal_image::ChunkReader;
-use shoal_tree::{
-    Clash, Entry, Extractor, Kind, Node, Packer, join, read_archive, tar_stream,
-};
 use shoal_model::Timestamp;
 use shoal_runtime::IdMap;
+use shoal_tree::{Clash, Entry, Extractor, Kind, Node, Packer, join, read_archive, tar_stream};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;

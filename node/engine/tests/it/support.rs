@@ -133,8 +133,7 @@ pub(crate) async fn import(engine: &EngineHandle) {
     let tar = std::io::Cursor::new(image_tar());
     let changes = ["CMD [\"sh\"]".to_owned(), "ENV PATH=/bin".to_owned()];
     let name = shoal_image::Reference::parse("busybox").ok();
-    let import =
-        shoal_image::Import { name, changes: changes.into(), ..Default::default() };
+    let import = shoal_image::Import { name, changes: changes.into(), ..Default::default() };
     engine.image_import(tar, import).await.unwrap();
 }
 

@@ -140,7 +140,8 @@ impl Session {
             _ => self.client.follow(&server, call, own.as_deref()).await?.0,
         };
         let body = read_body(successful(response).await?, TOKEN_BYTES_MAX).await?;
-        let TokenResponse { token, access_token } = serde_json::from_slice(&body).unwrap_or_default();
+        let TokenResponse { token, access_token } =
+            serde_json::from_slice(&body).unwrap_or_default();
         let token = token.into_iter().chain(access_token).find(|token| !token.is_empty());
         let token = token.ok_or(RequestError::Invalid("its token server sent no token"))?;
         Ok(Some(format!("Bearer {token}")))

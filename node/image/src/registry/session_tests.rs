@@ -2,8 +2,8 @@
 
 use super::auth::RegistryAuth;
 use super::session::Session;
-use shoal_http::{Client, Proxies, Trust, read_body};
 use rustls::pki_types::{CertificateDer, pem::PemObject};
+use shoal_http::{Client, Proxies, Trust, read_body};
 use shoal_model::error::chain;
 use std::path::Path;
 use std::process::Stdio;
@@ -40,7 +40,8 @@ async fn server(respond: impl Fn(&str) -> String + Send + 'static) -> (String, A
 
 fn session(origin: &str, trust: Trust, proxy: &str) -> Session {
     let auth = RegistryAuth::Basic { username: "me".to_owned(), password: "secret".to_owned() };
-    let proxies = Proxies { http: proxy.into(), https: proxy.into(), except: "nothing.test".into() };
+    let proxies =
+        Proxies { http: proxy.into(), https: proxy.into(), except: "nothing.test".into() };
     let client = Client::new(trust, None, (!proxy.is_empty()).then_some(&proxies));
     Session::new(client, origin.to_owned(), "web", Some(auth))
 }

@@ -2,8 +2,8 @@
 
 use hyper::Uri;
 use hyper::http::uri::{Authority, Scheme};
-use shoal_http::Proxies;
 use ipnet::IpNet;
+use shoal_http::Proxies;
 use std::str::FromStr;
 use tokio::sync::watch;
 

@@ -3,12 +3,12 @@
 //! A blob goes in one request, which every registry takes. Chunks are for the rest of a broken upload, and for proxies
 //! that limit the size of a request.
 
-use shoal_http::{OnSent, Payload, RequestError, Url, parse_url, resolve};
 use super::{RETRY_RESET_BYTES, Registry, RegistryError, is_passing, pause};
 use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::header::{self, HeaderName};
 use hyper::{Method, Response, StatusCode};
+use shoal_http::{OnSent, Payload, RequestError, Url, parse_url, resolve};
 use shoal_model::digest::Digest;
 use std::fs::File;
 use std::sync::Arc;

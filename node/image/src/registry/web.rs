@@ -6,9 +6,9 @@ use super::{Registry, RegistryError, mirrors, protocols};
 use crate::store::ImageStore;
 use bytes::Bytes;
 use hyper::{Method, header};
+use serde_json::Value;
 use shoal_http::{RequestError, parse_url, read_body};
 use shoal_model::digest::DOCUMENT_BYTES_MAX;
-use serde_json::Value;
 use shoal_model::digest::Digest;
 use shoal_model::reference::Reference;
 

@@ -1,11 +1,11 @@
 //! The images that this node can give to others.
 
 use crate::content::ContentError;
-use shoal_model::hash::sha256;
 use crate::index::{Index, Standing};
 use crate::manifest::{DOCKER_MANIFEST, OCI_MANIFEST};
 use crate::store::{ImageStore, Inner};
 use shoal_model::digest::Digest;
+use shoal_model::hash::sha256;
 use shoal_model::images::{HOLDINGS_MAX, Holding, NAMES_PER_IMAGE_MAX, Pin, Provenance};
 use shoal_model::reference::Reference;
 use shoal_model::spec::Platform;

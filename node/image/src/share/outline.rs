@@ -1,6 +1,5 @@
 //! The documents of an image, read from wherever they came.
 
-use shoal_model::hash::sha256;
 use crate::image::Layer;
 use crate::manifest::{Document, Manifest, ManifestError, ParsedConfig, layers_of};
 use crate::pull::{INDEX_DEPTH_MAX, PullError};
@@ -8,6 +7,7 @@ use crate::registry::{Registry, RegistryAuth, RegistryError};
 use crate::store::ImageStore;
 use bytes::Bytes;
 use shoal_model::digest::Digest;
+use shoal_model::hash::sha256;
 use shoal_model::reference::Reference;
 use shoal_model::spec::Platform;
 use std::io;

@@ -2,19 +2,19 @@
 
 use super::outline::Outline;
 use crate::content::{ContentError, TmpPath, WRITE_BACK_BYTES, start_write_back, sync_dir};
-use shoal_tree::disk::READ_BYTES;
-use shoal_model::hash::Hasher;
 use crate::image::Layer;
 use crate::index::{ImageRecord, Index, Standing};
 use crate::layer::{DOWNLOAD_CHUNKS_MAX, LayerError, Source, StagedLayer, stage_layer};
 use crate::store::{Hold, ImageStore, LAYERS_AT_ONCE_MAX, layer_names};
-use shoal_tree::unpack::UnpackError;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use shoal_model::digest::Digest;
+use shoal_model::hash::Hasher;
 use shoal_model::reference::Reference;
+use shoal_tree::disk::READ_BYTES;
+use shoal_tree::unpack::UnpackError;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;

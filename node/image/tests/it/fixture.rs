@@ -1,8 +1,8 @@
 //! Makes small images: tars entry by entry, docker archives, OCI layouts.
 
 use shoal_image::{ImageStore, ImageStoreOptions, sha256};
-use shoal_tree::unpack::UnpackLimits;
 pub(crate) use shoal_model::error::chain;
+use shoal_tree::unpack::UnpackLimits;
 use std::io::{Cursor, Write};
 use std::path::{Path, PathBuf};
 use tar::{Builder, EntryType, Header};

@@ -3,8 +3,8 @@
 use crate::fixture::{Fixture, Tar, chain, config, docker_archive, gzip, options};
 use serde_json::{Value, json};
 use shoal_image::{Blob, Digest, ImageStore, ProgressSink, sha256};
-use shoal_tree::unpack::UnpackLimits;
 use shoal_model::spec::Platform;
+use shoal_tree::unpack::UnpackLimits;
 use std::collections::BTreeMap;
 use std::io::Cursor;
 

@@ -2,9 +2,7 @@
 
 use super::target::Target;
 use shoal_tree::unpack::{UnpackLimits, unpack};
-use shoal_tree::{
-    Clash, Entry, Extractor, Kind, Root, TarReader, TarWriter, read_archive,
-};
+use shoal_tree::{Clash, Entry, Extractor, Kind, Root, TarReader, TarWriter, read_archive};
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
