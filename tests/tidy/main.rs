@@ -27,6 +27,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("shoal-tree", &["shoal-model"]),
     ("shoal-dockerfile", &["shoal-tree", "shoal-model"]),
     ("shoal-http", &[]),
+    ("shoal-buildkit", &["shoal-tree", "shoal-model"]),
     ("shoal-image", &["shoal-dockerfile", "shoal-http", "shoal-tree", "shoal-model"]),
     ("shoal-runtime", &["shoal-model"]),
     (
@@ -46,6 +47,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "shoal-build",
         &[
+            "shoal-buildkit",
             "shoal-engine",
             "shoal-image",
             "shoal-dockerfile",
@@ -57,6 +59,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "shoal-api",
         &[
+            "shoal-buildkit",
             "shoal-wire",
             "shoal-build",
             "shoal-image",
@@ -87,6 +90,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "shoal-client",
         &[
+            "shoal-buildkit",
             "shoal-wire",
             "shoal-playground",
             "shoal-tree",

@@ -8,23 +8,20 @@
 //! [`rpc::Connector`] and [`rpc::RpcHandler`] are the seam "network" of the simulation: [`stream::RpcStream`] works
 //! over any pair of byte streams, [`endpoint::Endpoint`] is the implementation over QUIC.
 //!
-//! [`tunnel`], [`grpc`] and [`buildkit`] run inside other connections. They are here because the client speaks them too.
+//! [`tunnel`] runs inside other connections. It is here because the client speaks it too.
 //! [`websocket`] is the framing of an attached client of the API.
 #![forbid(unsafe_code)]
 
 pub mod allowance;
-pub mod buildkit;
 pub mod ca;
 mod caller;
 pub mod endpoint;
 pub mod external;
 pub mod files;
-pub mod grpc;
 pub mod identity;
 pub mod import;
 pub mod join;
 mod pool;
-pub mod protobuf;
 pub mod renewal;
 mod root_key;
 pub mod rpc;

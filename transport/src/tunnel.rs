@@ -6,12 +6,13 @@
 //! `END` is `TAKEN` too, and only then has a direction arrived whole.
 //! This format is frozen, like all others between nodes.
 
-use crate::grpc::Connection;
 use futures_util::future::BoxFuture;
 use std::io;
 use std::pin::pin;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
+use tokio::io::{
+    AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadHalf, WriteHalf,
+};
 use tokio::sync::{Mutex, Semaphore, mpsc};
 
 const END: u32 = 0;
@@ -21,6 +22,11 @@ const FRAME_BYTES_MAX: usize = 32 << 10;
 const WINDOW_FRAMES: usize = 16;
 /// How long one end of a tunnel that is over waits for the rest.
 pub const LINGER_MAX: Duration = Duration::from_secs(10);
+
+/// A connection of any kind.
+pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
 
 type Carrier = Box<dyn Connection>;
 type Plain<'a> = &'a mut dyn Connection;

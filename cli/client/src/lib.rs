@@ -18,7 +18,6 @@ mod local_time;
 mod program;
 mod render;
 mod repository;
-mod session;
 mod spec;
 mod terminal;
 

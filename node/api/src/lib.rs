@@ -8,7 +8,6 @@
 // Docker's larger objects are written as one literal each.
 #![recursion_limit = "256"]
 
-mod buildkit;
 mod cluster;
 mod connections;
 mod convert;

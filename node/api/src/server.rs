@@ -1,6 +1,5 @@
 //! The server: its connections, the version prefix, the headers of every answer.
 
-use crate::buildkit::tables::Tables;
 use crate::connections::{self, Connection, Connections, IDLE_MAX};
 use crate::door::{Visitor, Visits};
 use crate::first_line::FirstLine;
@@ -24,6 +23,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use nix::sys::resource::{Resource, getrlimit};
 use nix::sys::socket::{MsgFlags, recv};
+use shoal_build::buildkit::Service as Buildkit;
 use shoal_build::{BuildError, Builder, CacheUsage, PruneOptions};
 use shoal_engine::EngineHandle;
 use std::convert::Infallible;
@@ -95,12 +95,15 @@ struct Endpoints {
 impl ApiServer {
     /// It answers once [`Self::serve`] runs.
     pub fn new(options: ApiOptions) -> Self {
+        let builder = crate::neighbours::builder(options.engine.clone(), &options.cluster);
+        let buildkit =
+            Buildkit::new(options.engine.clone(), Arc::clone(&builder), options.git_commit.clone());
         Self {
             listeners: options.listeners,
             visits: None,
             api: Api {
-                builder: crate::neighbours::builder(options.engine.clone(), &options.cluster),
-                buildkit: Arc::new(Tables::new()),
+                builder,
+                buildkit: Arc::new(buildkit),
                 engine: options.engine,
                 cluster: options.cluster,
                 version: options.version.into(),

@@ -1,6 +1,5 @@
 //! State shared by the server and all handlers.
 
-use crate::buildkit::tables::Tables;
 use crate::ops::ClusterOps;
 use shoal_engine::EngineHandle;
 use std::sync::Arc;
@@ -11,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) struct Api {
     pub(crate) engine: EngineHandle,
     pub(crate) builder: Arc<shoal_build::Builder>,
-    pub(crate) buildkit: Arc<Tables>,
+    pub(crate) buildkit: Arc<shoal_build::buildkit::Service>,
     pub(crate) cluster: Arc<dyn ClusterOps>,
     pub(crate) version: Arc<str>,
     pub(crate) git_commit: Arc<str>,

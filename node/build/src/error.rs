@@ -1,5 +1,6 @@
 //! Why a build failed.
 
+use shoal_buildkit::grpc::{Status, code};
 use shoal_dockerfile::{InstructionError, SyntaxError};
 use shoal_engine::{EngineError, ErrorKind};
 use shoal_tree::budget::BudgetError;
@@ -61,6 +62,18 @@ impl BuildError {
             Self::Command { code, .. } => Some(*code),
             _ => None,
         }
+    }
+}
+
+impl From<BuildError> for Status {
+    fn from(err: BuildError) -> Self {
+        let code = match err.kind() {
+            ErrorKind::InvalidArgument => code::INVALID_ARGUMENT,
+            ErrorKind::NotFound => code::NOT_FOUND,
+            ErrorKind::NotImplemented => code::UNIMPLEMENTED,
+            _ => code::UNKNOWN,
+        };
+        Self::new(code, shoal_model::error::chain(&err))
     }
 }
 

@@ -95,13 +95,9 @@ async fn target(job: &Job<'_>) -> Result<Stage> {
     // As in BuildKit, `FROM --platform` does not decide what the result is for.
     let is_other = |wanted: &Platform| !options.is_classic && *wanted != stage.base.platform();
     stage.platform = options.platform.clone().filter(is_other);
-    let unused = job.plan.unused_args(options)?.join(" ");
+    let unused: Vec<_> = job.plan.unused_args(options)?.into_iter().map(str::to_owned).collect();
     if !unused.is_empty() {
-        job.tell(
-            stage.step,
-            StepEvent::Warning(format!("One or more build-args [{unused}] were not consumed")),
-        )
-        .await?;
+        job.tell(stage.step, StepEvent::UnusedArgs(unused)).await?;
     }
     if !options.labels.is_empty() {
         let mut text = "LABEL".to_owned();

@@ -1,12 +1,13 @@
 //! Builds images from Dockerfiles. A RUN is a container of the engine.
 //!
-//! This crate knows no protocol. An API handler passes it a [`ContextSource`] and [`BuildOptions`], reads [`Progress`]
+//! Outside of [`buildkit`], this crate knows no protocol. A caller passes it a [`ContextSource`] and [`BuildOptions`], reads [`Progress`]
 //! from a channel, and cancels with a token. Dockerfile and context are hostile: neither reaches a file of the host.
 
 mod address;
 mod agent;
 mod attest;
 mod builder;
+pub mod buildkit;
 mod cache;
 mod check;
 mod client;
@@ -27,6 +28,7 @@ mod outline;
 mod plan;
 mod run;
 mod solve;
+mod source_info;
 mod sources;
 mod stage;
 mod workspace;
@@ -40,6 +42,6 @@ pub use files::Files;
 pub use finish::Built;
 pub use import::{CachedStep, StepSource};
 pub use options::{
-    Attest, BuildOptions, CacheExport, CachePlace, KeepContainers, NamedContext, Progress,
-    StepEvent,
+    Attest, BuildOptions, CacheExport, CachePlace, KeepContainers, NamedContext, PLATFORMS_MAX,
+    Progress, StepEvent,
 };

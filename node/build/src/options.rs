@@ -4,12 +4,15 @@ use crate::client::{Client, Secrets};
 use crate::materials::Materials;
 use shoal_dockerfile::Variables;
 use shoal_engine::{HostConfig, OutputChunk};
-use shoal_image::{Digest, Form, Image, Reference, RegistryAuth};
+use shoal_image::{Digest, Form, Image, LAYOUT_SCHEME, Reference, RegistryAuth};
 use shoal_model::spec::Platform;
 use shoal_model::{ContainerId, Labels};
 use shoal_tree::budget::Budget;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// Platforms of one build.
+pub const PLATFORMS_MAX: usize = 32;
 
 /// The options of one build. It holds secrets, and so has no `Debug`.
 #[derive(Default)]
@@ -75,6 +78,27 @@ pub enum NamedContext {
     Image(String),
     /// The result of another build, for each of its platforms.
     Built(Vec<Image>),
+}
+
+impl NamedContext {
+    /// Reads the place in `--build-context`, as BuildKit's clients send it.
+    pub fn parse(name: &str, place: &str) -> Result<Self, String> {
+        match place.split_once(':').unwrap_or_default() {
+            ("local", directory) => Ok(Self::Directory(directory.to_owned())),
+            ("docker-image", image) => Ok(Self::Image(image.trim_start_matches('/').to_owned())),
+            ("oci-layout", image) => {
+                let (id, digest) =
+                    image.trim_start_matches('/').split_once('@').unwrap_or_default();
+                let id = id.split(':').next().unwrap_or_default();
+                Ok(Self::Image(format!("{LAYOUT_SCHEME}oci:{id}@{digest}")))
+            }
+            ("http" | "https" | "git" | "ssh", _) => Ok(Self::Remote(place.to_owned())),
+            (user, _) if user.starts_with("git@") => Ok(Self::Remote(place.to_owned())),
+            (kind, _) => Err(format!(
+                "the context `{name}` is of the unsupported kind `{kind}`: use a directory, a URL, docker-image:// or oci-layout://"
+            )),
+        }
+    }
 }
 
 impl BuildOptions {
@@ -248,6 +272,8 @@ pub enum StepEvent {
     Output(OutputChunk),
     Removed(ContainerId),
     Warning(String),
+    /// The names of the build arguments that no instruction mentions.
+    UnusedArgs(Vec<String>),
     /// With the id of an image that has the files so far.
     Finished(Digest),
     /// Follows the last step of each stage but the target.

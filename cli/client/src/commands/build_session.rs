@@ -5,18 +5,16 @@ use crate::archive::{self, extract::Extraction, pack::directory};
 use crate::args::build::BuildArgs;
 use crate::client::{Chunks, Client};
 use crate::error::{CliError, Result};
-use crate::session::SessionOffer;
 use crate::spec::parse;
 use futures_util::future::{self, BoxFuture};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use hyper::body::Bytes;
 use serde_json::{Value, json};
-use shoal_model::digest::DOCUMENT_BYTES_MAX;
+use shoal_buildkit::names::{UPLOAD_URL, random_id};
+use shoal_buildkit::session::{SessionOffer, top_of};
 use shoal_model::reference::LAYOUT_SCHEME;
 use shoal_spawn::AbortOnDropHandle;
-use shoal_transport::buildkit::{UPLOAD_URL, random_id};
-use shoal_tree::Root;
 use std::io;
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
@@ -179,7 +177,7 @@ fn named_context<'a>(
     if let Some(image) = place.strip_prefix(LAYOUT_SCHEME) {
         let (image, digest) = image.split_once('@').map_or((image, None), |it| (it.0, Some(it.1)));
         let (dir, tag) = image.rsplit_once(':').map_or((image, None), |it| (it.0, Some(it.1)));
-        let top = digest.map(str::to_owned).or_else(|| top_of(dir, tag));
+        let top = digest.map(str::to_owned).or_else(|| top_of(Path::new(dir), tag));
         let top = top.ok_or_else(|| wrong("expected an OCI layout that has this tag"))?;
         offer.readable.insert(format!("oci:{number}"), dir.into());
         return Ok((name, format!("{LAYOUT_SCHEME}{number}@{top}")));
@@ -189,19 +187,6 @@ fn named_context<'a>(
     }
     offer.uploads.insert(number.to_string(), directory(Path::new(place))?);
     Ok((name, format!("{UPLOAD_URL}{number}")))
-}
-
-/// The digest of the image with this tag in an OCI layout. Without a tag: of its only image, or of `latest`.
-fn top_of(dir: &str, tag: Option<&str>) -> Option<String> {
-    let layout = Root::open(Path::new(dir)).ok()?;
-    let index = layout.read(Path::new("index.json"), DOCUMENT_BYTES_MAX).ok()??;
-    let index: Value = serde_json::from_slice(&index).ok()?;
-    let all = index["manifests"].as_array()?;
-    let found = all.iter().find(|entry| {
-        entry["annotations"]["org.opencontainers.image.ref.name"] == tag.unwrap_or("latest")
-            || (tag.is_none() && all.len() == 1)
-    });
-    found?["digest"].as_str().map(str::to_owned)
 }
 
 /// `--cache-from`: names with commas between them, or BuildKit's fields.
@@ -216,7 +201,7 @@ fn cache_sources(texts: &[String], offer: &mut SessionOffer) -> Result<Vec<Strin
                 names.push(name);
             }
             (Some("local"), None, Some(dir)) if fields.is_empty() => {
-                let Some(top) = top_of(&dir, tag.as_deref()) else {
+                let Some(top) = top_of(Path::new(&dir), tag.as_deref()) else {
                     eprintln!("WARNING: `{dir}` holds no cache");
                     continue;
                 };

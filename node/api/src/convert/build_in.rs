@@ -9,16 +9,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::HeaderMap;
 use serde_json::{Map, Value, json};
-use shoal_build::{Attest, BuildOptions, CacheExport, KeepContainers, NamedContext};
+use shoal_build::{Attest, BuildOptions, CacheExport, KeepContainers, NamedContext, PLATFORMS_MAX};
 use shoal_engine::HostConfig;
-use shoal_image::LAYOUT_SCHEME;
 use shoal_image::RegistryAuth;
 use shoal_model::reference::registry_of_server;
 use shoal_model::spec::Platform;
 use std::collections::BTreeMap;
-
-/// Platforms of one build.
-const PLATFORMS_MAX: usize = 32;
 
 pub(crate) fn options(params: &Params, headers: &HeaderMap) -> ApiResult<BuildOptions> {
     let mut args = json_param(params, "buildargs")?;
@@ -40,8 +36,11 @@ pub(crate) fn options(params: &Params, headers: &HeaderMap) -> ApiResult<BuildOp
         ));
     }
     let contexts = fields.labels("contexts")?.into_iter();
-    let contexts =
-        contexts.map(|(name, place)| named_context(&name, &place).map(|context| (name, context)));
+    let contexts = contexts.map(|(name, place)| {
+        NamedContext::parse(&name, &place)
+            .map_err(ApiError::not_implemented)
+            .map(|context| (name, context))
+    });
     let mut platforms = platforms(params)?.into_iter();
     Ok(BuildOptions {
         contexts: contexts.collect::<ApiResult<_>>()?,
@@ -108,26 +107,6 @@ fn cache_export(text: &str) -> ApiResult<Option<CacheExport>> {
         fields.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
     let kind = fields.remove("type").unwrap_or_else(|| "registry".to_owned());
     CacheExport::new(&kind, &fields).map_err(|err| ApiError::field("cacheto", err))
-}
-
-/// The value of `--build-context`, as BuildKit's clients send it.
-pub(crate) fn named_context(name: &str, place: &str) -> ApiResult<NamedContext> {
-    match place.split_once(':').unwrap_or_default() {
-        ("local", directory) => Ok(NamedContext::Directory(directory.to_owned())),
-        ("docker-image", image) => {
-            Ok(NamedContext::Image(image.trim_start_matches('/').to_owned()))
-        }
-        ("oci-layout", image) => {
-            let (id, digest) = image.trim_start_matches('/').split_once('@').unwrap_or_default();
-            let id = id.split(':').next().unwrap_or_default();
-            Ok(NamedContext::Image(format!("{LAYOUT_SCHEME}oci:{id}@{digest}")))
-        }
-        ("http" | "https" | "git" | "ssh", _) => Ok(NamedContext::Remote(place.to_owned())),
-        (user, _) if user.starts_with("git@") => Ok(NamedContext::Remote(place.to_owned())),
-        (kind, _) => Err(ApiError::not_implemented(format!(
-            "the context `{name}` is of the unsupported kind `{kind}`: use a directory, a URL, docker-image:// or oci-layout://"
-        ))),
-    }
 }
 
 /// The type and attributes of each output. Without any, the image stays on this node.

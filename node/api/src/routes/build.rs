@@ -1,11 +1,5 @@
 //! The classic build API, and the build cache. Programs parse these lines, so they keep Docker's wording.
 
-use crate::buildkit::export::export;
-use crate::buildkit::job::{Job, Order};
-use crate::buildkit::progress::raw_json;
-use crate::buildkit::session::Session;
-use crate::buildkit::solve;
-use crate::buildkit::table::ARRIVAL_MAX;
 use crate::convert::image_in::{body_reader, switch};
 use crate::convert::{build_in, image_out};
 use crate::error::{ApiError, ApiResult, chain};
@@ -21,20 +15,26 @@ use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use futures_util::{FutureExt as _, TryFutureExt as _};
 use serde_json::{Value, json};
+use shoal_build::buildkit::export::export;
+use shoal_build::buildkit::job::{BuildRequest, Job};
+use shoal_build::buildkit::raw_json;
+use shoal_build::buildkit::session::Session;
+use shoal_build::buildkit::solve;
+use shoal_build::buildkit::table::ARRIVAL_MAX;
 use shoal_build::{
     Archive, Build, BuildError, BuildOptions, CacheUsage, Context, ContextSource, Progress,
     PruneOptions, StepEvent,
 };
+use shoal_buildkit::grpc::Status;
+use shoal_buildkit::names::random_id;
 use shoal_engine::{EventType, StdStream};
 use shoal_image::{Digest, Reference};
 use shoal_spawn::JoinHandle;
-use shoal_transport::buildkit::random_id;
-use shoal_transport::grpc::Status;
-use shoal_transport::protobuf::Encoded;
 use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -57,16 +57,16 @@ async fn build(State(api): State<Api>, params: Params, request: Request) -> ApiR
         return offer_upload(&api, id, Box::new(body_reader(request))).await;
     }
     let mut options = build_in::options(&params, request.headers())?;
-    let order = Order {
+    let wanted = BuildRequest {
         session: params.text("session"),
         exporters: build_in::outputs(&params)?,
         credentials: options.credentials.clone(),
-        ..Order::default()
+        ..BuildRequest::default()
     };
-    let job = Job::new(id, order, api.stopping.child_token());
+    let job = Job::new(id, wanted, api.stopping.child_token());
     // The body is dropped when the client leaves.
     let guard = job.cancel.clone().drop_guard();
-    let session = solve::session(&api, &job).await?;
+    let session = solve::session(&api.buildkit, &job).await?;
     solve::complete(&mut options, &job, session.clone())?;
     let source = source(&api, &job, &params, request).await?;
     options.dockerfile_directory =
@@ -118,7 +118,7 @@ async fn source(
     request: Request,
 ) -> ApiResult<ContextSource> {
     Ok(match params.get("remote") {
-        Some("client-session") if job.order.session.is_empty() => {
+        Some("client-session") if job.request.session.is_empty() => {
             return Err(ApiError::field("remote", "it needs a `session`"));
         }
         Some("client-session") => ContextSource::Directory("context".to_owned()),
@@ -199,15 +199,16 @@ impl Work {
     ) -> ApiResult<Running> {
         let Self { api, job, session } = self;
         api.buildkit.jobs.insert(&job.id, Arc::clone(&job))?;
-        let trace = move |update: Encoded| match is_json {
-            true => json!({ "rawjson": raw_json(&update).unwrap_or_default() }),
+        let trace = move |update: Bytes| match is_json {
+            true => json!({ "rawjson": raw_json(update) }),
             false => json!({ "id": "moby.buildkit.trace", "aux": STANDARD.encode(update) }),
         };
         let steps = job.updates().map(trace).boxed();
         let work = shoal_spawn::spawn(async move {
             let outcome = async {
                 let built =
-                    solve::build(&api, &job, solve::prepare(&job, receiving).await?).await?;
+                    solve::build(&api.buildkit, &job, solve::prepare(&job, receiving).await?)
+                        .await?;
                 let response = export(&api.engine, &job, session.as_ref(), &built).await?;
                 Ok::<_, Status>((built.image.id, response))
             };
@@ -299,6 +300,7 @@ fn step_object(Progress { step, event }: Progress) -> Value {
             ("output", json!({ "text": String::from_utf8_lossy(&chunk.bytes) }))
         }
         StepEvent::Removed(id) => ("removed", json!({ "text": id.to_string() })),
+        StepEvent::UnusedArgs(names) => ("warning", json!({ "text": unused_args(&names) })),
         StepEvent::Warning(text) => ("warning", json!({ "text": text })),
         StepEvent::StageFinished(id) => ("stage", json!({ "text": id })),
         StepEvent::Finished(id) => ("finished", json!({ "text": id })),
@@ -327,6 +329,7 @@ fn step_lines(Progress { step, event }: Progress, shown: &mut usize) -> Vec<Valu
         StepEvent::Removed(id) => {
             format!(" ---> Removed intermediate container {:.12}\n", id.to_string())
         }
+        StepEvent::UnusedArgs(names) => format!("[Warning] {}\n", unused_args(&names)),
         StepEvent::Warning(text) => format!("[Warning] {text}\n"),
         StepEvent::Finished(id) => format!(" ---> {}\n", id.short()),
         StepEvent::Output(chunk) => match (chunk.stream, String::from_utf8_lossy(&chunk.bytes)) {
@@ -336,6 +339,10 @@ fn step_lines(Progress { step, event }: Progress, shown: &mut usize) -> Vec<Valu
     };
     lines.push(text_line(text));
     lines
+}
+
+fn unused_args(names: &[String]) -> String {
+    format!("One or more build-args [{}] were not consumed", names.join(" "))
 }
 
 fn error_lines((message, code): Failure) -> Vec<Value> {

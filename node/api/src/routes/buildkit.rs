@@ -1,8 +1,6 @@
 //! The entry points of the BuildKit API: two upgrades of HTTP/1, and HTTP/2 from a connection's first byte.
 
 use super::build::{cache_type, prune_cache, selection};
-use crate::buildkit::control::{self, SESSION_HEADER};
-use crate::buildkit::gateway;
 use crate::error::{ApiError, ApiResult};
 use crate::request::Params;
 use crate::routing::post;
@@ -15,8 +13,15 @@ use http::{StatusCode, header};
 use hyper_util::rt::TokioIo;
 use serde_json::{Map, Value};
 use shoal_build::CacheUsage;
-use shoal_transport::grpc::{self, Call, Connection, Status};
-use shoal_transport::protobuf::{Encoded, Message, message};
+use shoal_build::buildkit::{control, gateway};
+use shoal_buildkit::grpc::{self, Call, Connection, Status, code};
+use shoal_buildkit::names::SESSION_HEADER;
+use shoal_buildkit::proto::control::{
+    DiskUsageRequest, DiskUsageResponse, PruneRequest, UsageRecord,
+};
+use shoal_buildkit::proto::health::HealthCheckResponse;
+use shoal_buildkit::proto::health::health_check_response::ServingStatus;
+use shoal_buildkit::proto::timestamp;
 use std::sync::Arc;
 
 pub(super) fn routes() -> Router<Api> {
@@ -68,36 +73,41 @@ pub(crate) fn serve_grpc(api: Api, connection: Box<dyn Connection>) -> BoxFuture
 async fn answer(api: Api, mut call: Call) -> grpc::Result<()> {
     let path = std::mem::take(&mut call.path);
     match path.rsplit_once('/').unwrap_or_default() {
-        ("/moby.buildkit.v1.Control", "Session") => control::session(&api, call).await,
         ("/moby.buildkit.v1.Control", "DiskUsage") => {
-            let params = cache_params(&call.input.one().await?, false);
+            let DiskUsageRequest { filter, age_limit } = call.input.one().await?;
+            let params = cache_params(&PruneRequest {
+                filter,
+                all: true,
+                keep_duration: age_limit,
+                ..PruneRequest::default()
+            });
             let (select, all) =
                 (selection(&params)?, api.builder.usage().await.map_err(ApiError::from)?);
-            call.output
-                .send(message().each(1, all.iter().filter(|entry| select(entry)).map(usage)))
-                .await
+            let record = all.iter().filter(|entry| select(entry)).map(usage).collect();
+            call.output.send(DiskUsageResponse { record }).await
         }
         ("/moby.buildkit.v1.Control", "Prune") => {
-            for entry in prune_cache(&api, &cache_params(&call.input.one().await?, true)).await? {
+            for entry in prune_cache(&api, &cache_params(&call.input.one().await?)).await? {
                 if entry.bytes > 0 {
                     call.output.send(usage(&entry)).await?;
                 }
             }
             Ok(())
         }
-        ("/moby.buildkit.v1.Control", method) => control::answer(&api, method, &mut call).await,
+        ("/moby.buildkit.v1.Control", method) => control::answer(&api.buildkit, method, call).await,
         ("/moby.buildkit.v1.frontend.LLBBridge", method) => {
-            gateway::answer(&api, method, &mut call).await
+            gateway::answer(&api.buildkit, method, call).await
         }
-        // 1 is SERVING.
-        ("/grpc.health.v1.Health", "Check") => call.output.send(message().number(1, 1)).await,
+        ("/grpc.health.v1.Health", "Check") => {
+            call.output.send(HealthCheckResponse { status: ServingStatus::Serving.into() }).await
+        }
         _ => Err(Status::unsupported(format!("unknown method `{path}`"))),
     }
 }
 
-/// A `PruneRequest` or a `DiskUsageRequest` as the parameters of `POST /build/prune`.
-fn cache_params(request: &Message, is_prune: bool) -> Params {
-    let (mut filters, conditions) = (Map::new(), request.texts(1).join(","));
+/// The request as the parameters of `POST /build/prune`.
+fn cache_params(request: &PruneRequest) -> Params {
+    let (mut filters, conditions) = (Map::new(), request.filter.join(","));
     for condition in conditions.split(',').filter(|condition| !condition.is_empty()) {
         let (key, value) = condition
             .split_once("==")
@@ -105,30 +115,55 @@ fn cache_params(request: &Message, is_prune: bool) -> Params {
             .unwrap_or((condition, "true"));
         filters.insert(key.to_owned(), Value::from([value.trim_matches('"')]));
     }
-    let age_ns = request.number(if is_prune { 3 } else { 2 });
+    let age_ns = request.keep_duration;
     if age_ns > 0 {
         filters.insert("until".to_owned(), Value::from([format!("{}ms", age_ns / 1_000_000)]));
     }
     Params::of(vec![
         ("filters", Value::from(filters).to_string()),
-        ("all", (!is_prune || request.flag(2)).to_string()),
-        ("reserved-space", request.number(4).to_string()),
-        ("max-used-space", request.number(5).to_string()),
-        ("min-free-space", request.number(6).to_string()),
+        ("all", request.all.to_string()),
+        ("reserved-space", request.reserved_space.to_string()),
+        ("max-used-space", request.max_used_space.to_string()),
+        ("min-free-space", request.min_free_space.to_string()),
     ])
 }
 
-/// Writes a `UsageRecord`.
-fn usage(entry: &CacheUsage) -> Encoded {
-    message()
-        .put(1, entry.id.short())
-        .flag(2, entry.is_mount)
-        .flag(3, entry.in_use)
-        .number(4, entry.bytes)
-        .time(6, Some(entry.created))
-        .time(7, Some(entry.used))
-        .number(8, entry.uses)
-        .put(9, &entry.description)
-        .put(10, cache_type(entry))
-        .flag(11, entry.shared)
+fn usage(entry: &CacheUsage) -> UsageRecord {
+    UsageRecord {
+        id: entry.id.short().to_owned(),
+        mutable: entry.is_mount,
+        in_use: entry.in_use,
+        size: entry.bytes.cast_signed(),
+        created_at: Some(timestamp(entry.created)),
+        last_used_at: Some(timestamp(entry.used)),
+        usage_count: entry.uses.cast_signed(),
+        description: entry.description.clone(),
+        record_type: cache_type(entry).to_owned(),
+        shared: entry.shared,
+        ..UsageRecord::default()
+    }
+}
+
+impl From<ApiError> for Status {
+    fn from(err: ApiError) -> Self {
+        let code = match err.status() {
+            StatusCode::BAD_REQUEST => code::INVALID_ARGUMENT,
+            StatusCode::NOT_FOUND => code::NOT_FOUND,
+            StatusCode::NOT_IMPLEMENTED => code::UNIMPLEMENTED,
+            _ => code::UNKNOWN,
+        };
+        Self::new(code, err.message())
+    }
+}
+
+impl From<Status> for ApiError {
+    fn from(status: Status) -> Self {
+        match status.code {
+            code::INVALID_ARGUMENT => Self::bad_request(status.message),
+            code::NOT_FOUND => Self::not_found(status.message),
+            code::UNIMPLEMENTED => Self::not_implemented(status.message),
+            code::CANCELLED | code::RESOURCE_EXHAUSTED => Self::unavailable(status.message),
+            _ => Self::internal(status.message),
+        }
+    }
 }

@@ -1,8 +1,9 @@
 //! gRPC's framing and protobuf. An input is the body of a call, and its parts travel in separate HTTP/2 frames.
 
 use super::target::{Target, joined, parts};
-use shoal_transport::grpc::{self, Call, Channel, Handler, Status, code};
-use shoal_transport::protobuf::{Message, message};
+use shoal_buildkit::grpc::{self, Call, Channel, Handler, Status, code};
+use shoal_buildkit::proto::{control, files, gateway, pb, rpc};
+use shoal_buildkit::{Message, decode};
 use std::sync::Arc;
 use tokio::io::DuplexStream;
 use tokio_util::sync::CancellationToken;
@@ -14,23 +15,28 @@ fn run(input: &[u8]) {
     let pieces = parts(input);
     let body = pieces.concat();
     let (messages, is_whole) = unframed(&body);
-    messages.iter().for_each(|message| walk(message, 3));
+    for message in &messages {
+        compare::<control::SolveRequest>(message);
+        compare::<gateway::ReturnRequest>(message);
+        compare::<files::Stat>(message);
+        compare::<pb::Op>(message);
+    }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
     runtime.expect("a runtime").block_on(async {
         let (count, status) = send(&pieces).await.expect("the server answers");
         assert_eq!((count, status == "0"), (messages.len(), is_whole));
         if let [only] = &messages[..] {
-            error_text_arrives(&only.text(2)).await;
+            error_text_arrives(&rpc::Status::decode(*only).unwrap_or_default().message).await;
         }
     });
 }
 
 /// The messages that a server must find in a body, and whether the body holds nothing else.
-fn unframed(mut body: &[u8]) -> (Vec<Message>, bool) {
+fn unframed(mut body: &[u8]) -> (Vec<&[u8]>, bool) {
     let mut messages = Vec::new();
     while let Some(([0, length @ ..], rest)) = body.split_first_chunk::<5>()
-        && let Some((bytes, rest)) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)
-        && let Ok(message) = Message::parse(bytes.to_vec().into())
+        && let Some((message, rest)) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)
+        && decode::<()>(message.to_vec().into()).is_ok()
     {
         messages.push(message);
         body = rest;
@@ -38,17 +44,9 @@ fn unframed(mut body: &[u8]) -> (Vec<Message>, bool) {
     (messages, body.is_empty())
 }
 
-/// Reads the first fields in every way, and checks that they can be written again.
-fn walk(read: &Message, depth: u8) {
-    for field in 1..4 {
-        let written = message().number(field, read.number(field)).each(field, read.all(field));
-        let again = Message::parse(written.0.into()).expect("what was written can be read");
-        assert!(again.number(field) == read.number(field) && again.all(field).eq(read.all(field)));
-        assert_eq!(again.map(field), read.map(field));
-        if depth > 0 {
-            read.messages(field).iter().flatten().for_each(|inner| walk(inner, depth - 1));
-        }
-    }
+/// An input is too small to reach the bound on fields, so the bound must not change what it means.
+fn compare<M: Message + Default + PartialEq>(bytes: &[u8]) {
+    assert!(decode::<M>(bytes.to_vec().into()).ok() == M::decode(bytes).ok());
 }
 
 /// The client's end of a connection to a new server.
@@ -61,8 +59,8 @@ fn serve(handler: Handler) -> DuplexStream {
 /// How many messages the server found, and the status of the call.
 async fn send(pieces: &[&[u8]]) -> Result<(usize, String), h2::Error> {
     async fn acknowledge_each(mut call: Call) -> grpc::Result<()> {
-        while call.input.next().await?.is_some() {
-            call.output.send(message()).await?;
+        while call.input.next::<()>().await?.is_some() {
+            call.output.send(()).await?;
         }
         Ok(())
     }
@@ -86,19 +84,24 @@ async fn send(pieces: &[&[u8]]) -> Result<(usize, String), h2::Error> {
 
 async fn error_text_arrives(text: &str) {
     async fn fail(mut call: Call) -> grpc::Result<()> {
-        Err(Status::new(code::NOT_FOUND, call.input.one().await?.text(1)))
+        Err(Status::new(code::NOT_FOUND, call.input.one::<String>().await?))
     }
     let connection = serve(Arc::new(|call| Box::pin(fail(call))));
     let (channel, carrying) = Channel::open(Box::new(connection)).await.expect("a connection");
     shoal_spawn::spawn(carrying);
-    let status = channel.ask("/fail", message().put(1, text)).await.expect_err("a failure");
+    let status = channel.ask::<()>("/fail", text.to_owned()).await.expect_err("a failure");
     assert!(status.code == code::NOT_FOUND && (text.is_empty() || status.message == text));
 }
 
 fn seeds() -> Vec<Vec<u8>> {
     let framed = |body: &[u8]| [&[0], &(body.len() as u32).to_be_bytes()[..], body].concat();
-    let status = framed(&Status::invalid("a+b=c & 100% é\n").encode().0);
-    let nested = message().number(1, u64::MAX).map(2, [("key", "value")]).put(3, b"\x0d1234");
-    let nested = framed(&nested.0);
+    let status = framed(&rpc::Status::from(Status::invalid("a+b=c & 100% é\n")).encode_to_vec());
+    let nested = control::SolveRequest {
+        frontend_attrs: [("key".to_owned(), "value".to_owned())].into(),
+        exporters: vec![control::Exporter::default()],
+        internal: true,
+        ..control::SolveRequest::default()
+    };
+    let nested = framed(&nested.encode_to_vec());
     vec![joined(&[&status[..3], &status[3..], &nested]), status, nested]
 }

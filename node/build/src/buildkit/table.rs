@@ -1,6 +1,6 @@
 //! Things that one request makes and another one uses. The second request may arrive first.
 
-use shoal_transport::grpc::{Result, Status, code};
+use shoal_buildkit::grpc::{Result, Status, code};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,10 +9,10 @@ use tokio::sync::watch;
 const ENTRIES_MAX: usize = 1024;
 const ID_BYTES_MAX: usize = 256;
 /// How much later than its user an entry may come.
-pub(crate) const ARRIVAL_MAX: Duration = Duration::from_secs(20);
+pub const ARRIVAL_MAX: Duration = Duration::from_secs(20);
 
 /// Entries by the ids that clients chose.
-pub(crate) struct Table<T> {
+pub struct Table<T> {
     /// For errors.
     noun: &'static str,
     pub(crate) entries: watch::Sender<BTreeMap<String, Arc<T>>>,
@@ -23,7 +23,8 @@ impl<T> Table<T> {
         Self { noun, entries: watch::Sender::default() }
     }
 
-    pub(crate) fn insert(&self, id: &str, entry: Arc<T>) -> Result<()> {
+    /// Fails if the id is invalid or taken, or the table is full.
+    pub fn insert(&self, id: &str, entry: Arc<T>) -> Result<()> {
         let (noun, mut outcome) = (self.noun, Ok(()));
         self.entries.send_modify(|entries| {
             if id.is_empty() || id.len() > ID_BYTES_MAX || entries.contains_key(id) {
@@ -40,15 +41,18 @@ impl<T> Table<T> {
         outcome
     }
 
-    pub(crate) fn remove(&self, id: &str) {
+    /// Removes an entry, if it is there.
+    pub fn remove(&self, id: &str) {
         self.entries.send_modify(|entries| drop(entries.remove(id)));
     }
 
-    pub(crate) fn all(&self) -> Vec<Arc<T>> {
+    /// All entries, in the order of their ids.
+    pub fn all(&self) -> Vec<Arc<T>> {
         self.entries.borrow().values().cloned().collect()
     }
 
-    pub(crate) async fn wait_for(&self, id: &str) -> Result<Arc<T>> {
+    /// Finds an entry, waiting for at most [`ARRIVAL_MAX`].
+    pub async fn wait_for(&self, id: &str) -> Result<Arc<T>> {
         let mut entries = self.entries.subscribe();
         let arrival = entries.wait_for(|entries| entries.contains_key(id));
         let found = tokio::time::timeout(ARRIVAL_MAX, arrival).await.ok().and_then(Result::ok);

@@ -1,17 +1,49 @@
 //! OCI layouts in the user's directories: the client's end of containerd's service `Content`.
 
-use serde_json::json;
+use crate::grpc::{Call, Result, Status, code};
+use crate::names::{PIECE_BYTES, TOP, random_id};
+use crate::proto::content::{ReadRequest, ReadResponse, WriteAction, WriteRequest};
+use serde::{Deserialize, Serialize};
 use shoal_atomic_file::{Durability, replace, sync_dir};
-use shoal_model::digest::Digest;
+use shoal_model::digest::{DOCUMENT_BYTES_MAX, Digest};
 use shoal_model::hash::Hasher;
-use shoal_transport::buildkit::{COMMIT, PIECE_BYTES, TOP, random_id};
-use shoal_transport::grpc::{Call, Result, Status, code};
-use shoal_transport::protobuf::{Message, message};
 use shoal_tree::{Node, Root};
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use tokio::fs::{self, File};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+const TAG_ANNOTATION: &str = "org.opencontainers.image.ref.name";
+
+/// A layout's `index.json`.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Index {
+    schema_version: u32,
+    manifests: Vec<IndexEntry>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct IndexEntry {
+    media_type: String,
+    digest: String,
+    size: u64,
+    annotations: Option<BTreeMap<String, String>>,
+}
+
+/// The digest of the image with this tag in an OCI layout. Without a tag: of its only image, or of `latest`.
+pub fn top_of(dir: &Path, tag: Option<&str>) -> Option<String> {
+    let index = Root::open(dir).ok()?.read(Path::new("index.json"), DOCUMENT_BYTES_MAX).ok()??;
+    let Index { manifests, .. } = serde_json::from_slice(&index).ok()?;
+    let takes_any = tag.is_none() && manifests.len() == 1;
+    let found = manifests.into_iter().find(|entry| {
+        let own = entry.annotations.as_ref().and_then(|all| all.get(TAG_ANNOTATION));
+        takes_any || own.is_some_and(|own| own == tag.unwrap_or("latest"))
+    });
+    Some(found?.digest)
+}
 
 /// The daemon names a blob only by a digest, so its path stays inside the layout.
 fn blob_path(digest: &str) -> Result<(Digest, PathBuf)> {
@@ -49,19 +81,19 @@ async fn make_parents(dir: &Path, path: &Path) -> Result<()> {
 }
 
 pub(super) async fn serve_read(dir: PathBuf, mut call: Call) -> Result<()> {
-    let (_, path) = blob_path(&call.input.one().await?.text(1))?;
+    let (_, path) = blob_path(&call.input.one::<ReadRequest>().await?.digest)?;
     let (mut file, mut buffer) = (File::from_std(open_blob(&dir, &path)?), vec![0; PIECE_BYTES]);
     while let count @ 1.. = file.read(&mut buffer).await? {
-        call.output.send(message().put(2, &buffer[..count])).await?;
+        call.output.send(ReadResponse { data: buffer[..count].to_vec().into() }).await?;
     }
     Ok(())
 }
 
 /// A manifest becomes the layout's only image, as `latest`.
 pub(super) async fn serve_write(dir: PathBuf, mut call: Call) -> Result<()> {
-    let first = call.input.one().await?;
-    let (digest, path) = blob_path(&first.text(4))?;
-    let is_top = first.text(2).starts_with(TOP);
+    let first: WriteRequest = call.input.one().await?;
+    let (digest, path) = blob_path(&first.expected)?;
+    let is_top = first.name.starts_with(TOP);
     make_parents(&dir, &path).await?;
     if !is_top && is_intact(&dir, &path, &digest).await {
         return Err(Status::new(code::ALREADY_EXISTS, "the blob is there"));
@@ -79,7 +111,7 @@ pub(super) async fn serve_write(dir: PathBuf, mut call: Call) -> Result<()> {
         let index = shoal_spawn::spawn_blocking(move || write_index(&dir, &digest, size));
         index.await.map_err(io::Error::other)??;
     }
-    call.output.send(message()).await
+    call.output.send(()).await
 }
 
 /// Names the top blob, once the names of all blobs are on the disk. Blocks.
@@ -90,30 +122,36 @@ fn write_index(dir: &Path, digest: &Digest, size: u64) -> io::Result<()> {
     // Two builds may export to one layout, and `replace` wants one writer. Not every file system has locks.
     let turn = std::fs::File::open(dir)?;
     drop(turn.lock());
-    let top = json!({
-        "mediaType": "application/vnd.oci.image.manifest.v1+json",
-        "digest": digest,
-        "size": size,
-        "annotations": { "org.opencontainers.image.ref.name": "latest" },
-    });
-    let version = json!({ "imageLayoutVersion": "1.0.0" });
-    let index = json!({ "schemaVersion": 2, "manifests": [top] });
-    for (name, document) in [("oci-layout", version), ("index.json", index)] {
-        replace(&dir.join(name), document.to_string().as_bytes(), 0o666, Durability::Synced)?;
+    let top = IndexEntry {
+        media_type: "application/vnd.oci.image.manifest.v1+json".to_owned(),
+        digest: digest.to_string(),
+        size,
+        annotations: Some([(TAG_ANNOTATION.to_owned(), "latest".to_owned())].into()),
+    };
+    let index = serde_json::to_string(&Index { schema_version: 2, manifests: vec![top] })?;
+    for (name, text) in
+        [("oci-layout", r#"{"imageLayoutVersion":"1.0.0"}"#), ("index.json", &index)]
+    {
+        replace(&dir.join(name), text.as_bytes(), 0o666, Durability::Synced)?;
     }
     Ok(())
 }
 
 /// Answers all messages but the last, and returns the bytes of the blob.
-async fn receive(call: &mut Call, mut next: Message, digest: &Digest, to: &Path) -> Result<u64> {
+async fn receive(
+    call: &mut Call,
+    mut next: WriteRequest,
+    digest: &Digest,
+    to: &Path,
+) -> Result<u64> {
     let (mut file, mut hasher) = (File::create_new(to).await?, Hasher::new(digest.algorithm()));
     loop {
-        hasher.update(&next.bytes(6));
-        file.write_all(&next.bytes(6)).await?;
-        if next.number(1) == COMMIT {
+        hasher.update(&next.data);
+        file.write_all(&next.data).await?;
+        if next.action() == WriteAction::Commit {
             break;
         }
-        call.output.send(message()).await?;
+        call.output.send(()).await?;
         next = call.input.one().await?;
     }
     if hasher.finish() != *digest {
@@ -127,7 +165,6 @@ async fn receive(call: &mut Call, mut next: Message, digest: &Digest, to: &Path)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::Value;
 
     #[test]
     fn exports_at_the_same_time_leave_a_whole_index() {
@@ -138,8 +175,8 @@ mod tests {
                 scope.spawn(|| write_index(dir.path(), &digest, 7).unwrap());
             }
         });
-        let index = std::fs::read(dir.path().join("index.json")).unwrap();
-        assert_eq!(serde_json::from_slice::<Value>(&index).unwrap()["manifests"][0]["size"], 7);
+        assert_eq!(top_of(dir.path(), Some("latest")), Some(digest.to_string()));
+        assert_eq!(top_of(dir.path(), Some("other")), None);
         assert_eq!(dir.path().read_dir().unwrap().count(), 3);
     }
 }

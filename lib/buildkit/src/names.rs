@@ -1,5 +1,8 @@
 //! The names that both ends of a BuildKit session use. The daemon calls, and the client serves.
 
+/// The header with the session's id.
+pub const SESSION_HEADER: &str = "x-docker-expose-session-uuid";
+
 /// The call that asks whether the client has an ssh agent.
 pub const CHECK_AGENT: &str = "/moby.sshforward.v1.SSH/CheckAgent";
 /// The call that carries one connection to an ssh agent.
@@ -27,8 +30,6 @@ pub const LAYOUT_HEADER: &str = "buildkit-attachable-store-id";
 pub const PIECE_BYTES: usize = 1 << 20;
 /// The name of a write starts like this if the blob is the top of an image.
 pub const TOP: &str = "manifest";
-/// The action that ends a write.
-pub const COMMIT: u64 = 2;
 
 /// An id that nobody can guess.
 pub fn random_id() -> String {

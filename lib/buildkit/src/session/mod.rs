@@ -2,14 +2,17 @@
 
 mod layout;
 
-use futures_util::stream::{BoxStream, TryStreamExt as _};
-use hyper::body::Bytes;
-use shoal_transport::buildkit::{
+pub use layout::top_of;
+
+use crate::grpc::{self, Call, Result, Status, bridge, code, header};
+use crate::names::{
     AGENT_HEADER, CHECK_AGENT, EXPORTER_HEADER, FORWARD_AGENT, LAYOUT_HEADER, PULL_UPLOAD,
     READ_BLOB, SEND_FILES, WRITE_BLOB,
 };
-use shoal_transport::grpc::{self, Call, Result, Status, bridge, code, header};
-use shoal_transport::protobuf::message;
+use crate::proto::control::BytesMessage;
+use crate::proto::ssh::{CheckAgentRequest, CheckAgentResponse};
+use bytes::Bytes;
+use futures_util::stream::{BoxStream, TryStreamExt as _};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
@@ -22,22 +25,22 @@ type Chunks = BoxStream<'static, io::Result<Bytes>>;
 
 /// The resources that a client offers to one build.
 #[derive(Default)]
-pub(crate) struct SessionOffer {
+pub struct SessionOffer {
     /// The sockets of ssh agents, by id.
-    pub(crate) agents: BTreeMap<String, PathBuf>,
+    pub agents: BTreeMap<String, PathBuf>,
     /// Archives by what follows `UPLOAD_URL` in their URLs. Each can be fetched once.
-    pub(crate) uploads: BTreeMap<String, Chunks>,
+    pub uploads: BTreeMap<String, Chunks>,
     /// Each takes the file of the output with that number.
-    pub(crate) outputs: BTreeMap<String, mpsc::Sender<io::Result<Bytes>>>,
+    pub outputs: BTreeMap<String, mpsc::Sender<io::Result<Bytes>>>,
     /// OCI layouts that the build may read, by id.
-    pub(crate) readable: BTreeMap<String, PathBuf>,
+    pub readable: BTreeMap<String, PathBuf>,
     /// OCI layouts that it may write a cache into.
-    pub(crate) writable: BTreeMap<String, PathBuf>,
+    pub writable: BTreeMap<String, PathBuf>,
 }
 
 impl SessionOffer {
     /// Serves on the upgraded connection of `POST /session` until it ends.
-    pub(crate) async fn serve(self, connection: Box<dyn grpc::Connection>) {
+    pub async fn serve(self, connection: Box<dyn grpc::Connection>) {
         let offer = Arc::new(Mutex::new(self));
         let handler: grpc::Handler =
             Arc::new(move |call| Box::pin(answer(Arc::clone(&offer), call)));
@@ -51,8 +54,8 @@ async fn answer(offer: Arc<Mutex<SessionOffer>>, mut call: Call) -> Result<()> {
     let agent = |id: &str| offer().agents.get(id).cloned().ok_or_else(missing);
     match call.path.as_str() {
         CHECK_AGENT => {
-            agent(&call.input.one().await?.text(1))?;
-            call.output.send(message()).await
+            agent(&call.input.one::<CheckAgentRequest>().await?.id)?;
+            call.output.send(CheckAgentResponse {}).await
         }
         FORWARD_AGENT => {
             let socket = UnixStream::connect(agent(header(&call.headers, AGENT_HEADER))?).await?;
@@ -62,15 +65,15 @@ async fn answer(offer: Arc<Mutex<SessionOffer>>, mut call: Call) -> Result<()> {
             let name = header(&call.headers, "urlpath").trim_start_matches('/');
             let mut chunks = offer().uploads.remove(name).ok_or_else(missing)?;
             while let Some(chunk) = chunks.try_next().await? {
-                call.output.send(message().put(1, chunk)).await?;
+                call.output.send(BytesMessage { data: chunk.into() }).await?;
             }
             Ok(())
         }
         SEND_FILES => {
             let number = header(&call.headers, EXPORTER_HEADER);
             let output = offer().outputs.remove(number).ok_or_else(missing)?;
-            while let Some(chunk) = call.input.next().await? {
-                output.send(Ok(chunk.bytes(1))).await.map_err(|_| Status::cancelled())?;
+            while let Some(BytesMessage { data }) = call.input.next().await? {
+                output.send(Ok(data.into())).await.map_err(|_| Status::cancelled())?;
             }
             Ok(())
         }

@@ -1,20 +1,26 @@
 //! The calls that a build makes to its client.
 
-use super::filesync::{self, Packets, Trees};
 use super::job::Job;
-use super::layout;
 use super::progress::Vertex;
+use crate::client::{Archive, Client, Input};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
-use shoal_build::{Archive, Client, Input};
-use shoal_image::{Blob, Digest, Image, ImageStore, RegistryAuth};
-use shoal_model::spec::Platform;
-use shoal_transport::buildkit::{
+use shoal_buildkit::filesync::{self, Packets, Trees};
+use shoal_buildkit::grpc::{Channel, Incoming, Outgoing, Result, Status, bridge, code};
+use shoal_buildkit::layout;
+use shoal_buildkit::names::{
     AGENT_HEADER, CHECK_AGENT, EXPORTER_HEADER, FORWARD_AGENT, PULL_UPLOAD, SEND_FILES, UPLOAD_URL,
 };
-use shoal_transport::grpc::{Channel, Incoming, Outgoing, Result, Status, bridge, code};
-use shoal_transport::protobuf::{Encoded, message};
+use shoal_buildkit::proto::auth::{CredentialsRequest, CredentialsResponse};
+use shoal_buildkit::proto::control::BytesMessage;
+use shoal_buildkit::proto::gateway::ResolveSourceMetaResponse;
+use shoal_buildkit::proto::pb;
+use shoal_buildkit::proto::policy::{CheckRequest, CheckResponse, PolicyAction};
+use shoal_buildkit::proto::secrets::{GetSecretRequest, GetSecretResponse};
+use shoal_buildkit::proto::ssh::{CheckAgentRequest, CheckAgentResponse};
+use shoal_image::{Blob, Digest, Image, ImageStore, RegistryAuth};
+use shoal_model::spec::Platform;
 use shoal_tree::tar_stream;
 use std::io;
 use std::sync::Arc;
@@ -22,6 +28,7 @@ use tokio::net::UnixStream;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_util::io::StreamReader;
+use url::{Position, Url};
 
 const SYNC_FILES: &str = "/moby.filesync.v1.FileSync/DiffCopy";
 const CREDENTIALS: &str = "/moby.filesync.v1.Auth/Credentials";
@@ -33,7 +40,7 @@ const SECRET_BYTES_MAX: usize = 500 << 10;
 
 /// A client's session, as one job uses it.
 #[derive(Clone)]
-pub(crate) struct Session {
+pub struct Session {
     pub(crate) channel: Channel,
     pub(crate) job: Arc<Job>,
 }
@@ -53,7 +60,7 @@ impl Session {
                 bytes += chunk.len() as u64;
                 // No receiver takes more than 4 MiB at once.
                 for piece in chunk.chunks(1 << 20) {
-                    output.send(message().put(1, piece)).await?;
+                    output.send(BytesMessage { data: piece.to_vec() }).await?;
                 }
             }
             Ok::<_, Status>(bytes)
@@ -84,31 +91,33 @@ impl Session {
 impl Client for Session {
     fn permit<'a>(&'a self, input: Input<'a>) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(async move {
-            if !self.job.order.has_policy {
+            if !self.job.request.has_policy {
                 return Ok(());
             }
-            let (name, source) = source_operation(input);
-            let all = self.job.order.attributes.get("platform");
+            let source = source_operation(input);
+            let name = source.identifier.clone();
+            let all = self.job.request.attributes.get("platform");
             let wanted = all.and_then(|text| text.split(',').next()?.parse::<Platform>().ok());
             let wanted = wanted.unwrap_or_else(Platform::of_this_binary);
             let (architecture, variant) = wanted.parts();
-            let request = message()
-                .put(1, message().put(1, architecture).put(2, &wanted.os).put(3, variant))
-                .put(2, message().put(1, source));
-            let answer = self.channel.ask(CHECK_POLICY, request).await?;
-            let decision = answer.message(1).map_err(Status::from)?;
-            let reason = match decision.number(1) {
-                0 if answer.has(1) => return Ok(()),
-                1 => decision
-                    .messages(2)
-                    .map_err(Status::from)?
-                    .iter()
-                    .map(|one| format!("; {}", one.text(1)))
-                    .collect(),
-                _ => {
-                    "; this daemon neither converts sources nor resolves their metadata".to_owned()
-                }
+            let platform = pb::Platform {
+                architecture: architecture.to_owned(),
+                os: wanted.os.clone(),
+                variant: variant.to_owned(),
+                ..pb::Platform::default()
             };
+            let source = ResolveSourceMetaResponse { source: Some(source), ..Default::default() };
+            let request = CheckRequest { platform: Some(platform), source: Some(source) };
+            let CheckResponse { decision } = self.channel.ask(CHECK_POLICY, request).await?;
+            let reason =
+                match decision.map(|it| (PolicyAction::try_from(it.action), it.deny_messages)) {
+                    Some((Ok(PolicyAction::Allow), _)) => return Ok(()),
+                    Some((Ok(PolicyAction::Deny), reasons)) => {
+                        reasons.iter().map(|one| format!("; {}", one.message)).collect()
+                    }
+                    _ => "; this daemon neither converts sources nor resolves their metadata"
+                        .to_owned(),
+                };
             Err(io::Error::other(format!("source `{name}` is not allowed by policy{reason}")))
         })
     }
@@ -149,8 +158,8 @@ impl Client for Session {
                     Some(input) => input,
                     None => session.channel.call(PULL_UPLOAD, &headers).await?.1,
                 };
-                let chunk = session.job.unless_cancelled(input.next()).await?;
-                Ok(chunk.map(|chunk| (chunk.bytes(1), (session, Some(input)))))
+                let chunk = session.job.unless_cancelled(input.next::<BytesMessage>()).await?;
+                Ok(chunk.map(|chunk| (Bytes::from(chunk.data), (session, Some(input)))))
             }
         });
         Some(reader(chunks.boxed()))
@@ -175,15 +184,24 @@ impl Client for Session {
         store: &'a ImageStore,
         image: &'a Image,
     ) -> BoxFuture<'a, io::Result<serde_json::Value>> {
-        Box::pin(async move { Ok(layout::put_image(&self.channel, id, store, image).await?) })
+        Box::pin(async move {
+            let (blobs, top) = store.variants(image).map_err(io::Error::other)?.layout();
+            for (number, digest) in (1..).zip(&blobs) {
+                let file = store.open_blob(digest).map_err(io::Error::other)?;
+                layout::write(&self.channel, id, digest, file.into(), number == blobs.len())
+                    .await?;
+            }
+            Ok(top)
+        })
     }
 
     fn credentials<'a>(&'a self, registry: &'a str) -> BoxFuture<'a, Option<RegistryAuth>> {
         let host = if registry == "docker.io" { "registry-1.docker.io" } else { registry };
         Box::pin(async move {
             // Public images need none, so a broken credential helper must not fail the build.
-            let answer = self.channel.ask(CREDENTIALS, message().put(1, host)).await.ok()?;
-            let (username, password) = (answer.text(1), answer.text(2));
+            let request = CredentialsRequest { host: host.to_owned() };
+            let CredentialsResponse { username, secret: password } =
+                self.channel.ask(CREDENTIALS, request).await.ok()?;
             match (username.is_empty(), password.is_empty()) {
                 (true, true) => None,
                 (true, false) => Some(RegistryAuth::Identity(password)),
@@ -194,11 +212,12 @@ impl Client for Session {
 
     fn secret<'a>(&'a self, id: &'a str) -> BoxFuture<'a, io::Result<Option<Vec<u8>>>> {
         Box::pin(async move {
-            match self.channel.ask(GET_SECRET, message().put(1, id)).await {
-                Ok(answer) if answer.bytes(1).len() > SECRET_BYTES_MAX => {
+            let request = GetSecretRequest { id: id.to_owned(), ..GetSecretRequest::default() };
+            match self.channel.ask::<GetSecretResponse>(GET_SECRET, request).await {
+                Ok(answer) if answer.data.len() > SECRET_BYTES_MAX => {
                     Err(io::Error::other("it is larger than 500 KiB"))
                 }
-                Ok(answer) => Ok(Some(answer.bytes(1).into())),
+                Ok(answer) => Ok(Some(answer.data)),
                 Err(Status { code: code::NOT_FOUND | code::UNIMPLEMENTED, .. }) => Ok(None),
                 Err(status) => Err(status.into()),
             }
@@ -206,7 +225,10 @@ impl Client for Session {
     }
 
     fn has_agent<'a>(&'a self, id: &'a str) -> BoxFuture<'a, bool> {
-        Box::pin(async move { self.channel.ask(CHECK_AGENT, message().put(1, id)).await.is_ok() })
+        let request = CheckAgentRequest { id: id.to_owned() };
+        Box::pin(async move {
+            self.channel.ask::<CheckAgentResponse>(CHECK_AGENT, request).await.is_ok()
+        })
     }
 
     fn forward_agent(
@@ -222,25 +244,26 @@ impl Client for Session {
     }
 }
 
-/// The name that BuildKit has for an input, and its `SourceOp`.
-fn source_operation(input: Input<'_>) -> (String, Encoded) {
-    let (name, full_url) = match input {
+/// An input as BuildKit describes it.
+fn source_operation(input: Input<'_>) -> pb::SourceOp {
+    let (identifier, full_url) = match input {
         Input::Image(name) => (format!("docker-image://{name}"), None),
         Input::Directory(name) => (format!("local://{name}"), None),
         Input::Url(url) => (url.to_owned(), None),
-        Input::Git(url) => {
-            let place = url
-                .split_once("://")
-                .map_or_else(|| url.replacen(':', "/", 1), |(_, rest)| rest.to_owned());
-            let (host, path) = place.split_once('/').unwrap_or_default();
-            (
-                format!("git://{}/{path}", host.rsplit('@').next().unwrap_or(host)),
-                url.split('#').next(),
-            )
+        Input::Git(text) => {
+            let place = match Url::parse(text) {
+                Ok(url) if url.has_host() => url[Position::BeforeHost..].to_owned(),
+                // scp's syntax, or a name such as `github.com/USER/REPOSITORY`.
+                _ => match text.strip_prefix("git@") {
+                    Some(rest) => rest.replacen(':', "/", 1),
+                    None => shoal_http::mask_credentials(text),
+                },
+            };
+            (format!("git://{place}"), text.split('#').next())
         }
     };
-    let source = message().put(1, &name).map(2, full_url.map(|url| ("git.fullurl", url)));
-    (name, source)
+    let attrs = full_url.map(|url| ("git.fullurl".to_owned(), url.to_owned()));
+    pb::SourceOp { identifier, attrs: attrs.into_iter().collect() }
 }
 
 fn reader(chunks: BoxStream<'static, io::Result<Bytes>>) -> Archive {

@@ -1,6 +1,8 @@
 //! gRPC over HTTP/2, as a server and as a client. Messages are bounded, and a sender waits for its receiver.
 
-use crate::protobuf::{Encoded, Malformed, Message, message};
+use crate::decode::{Malformed, decode};
+use crate::proto::control::BytesMessage;
+use crate::proto::{Any, rpc};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use bytes::{Buf as _, Bytes, BytesMut};
@@ -9,6 +11,8 @@ use h2::client::{ResponseFuture, SendRequest};
 use h2::server::SendResponse;
 use h2::{RecvStream, SendStream};
 use http::{HeaderMap, HeaderValue};
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use prost::Message;
 use std::future::poll_fn;
 use std::io;
 use std::sync::Arc;
@@ -31,29 +35,28 @@ pub const CHUNK_BYTES: usize = 32 << 10;
 /// The status codes that Shoal sends or looks at.
 pub mod code {
     /// The caller gave up.
-    pub const CANCELLED: u64 = 1;
+    pub const CANCELLED: i32 = 1;
     /// No other code fits.
-    pub const UNKNOWN: u64 = 2;
+    pub const UNKNOWN: i32 = 2;
     /// The request is wrong, whatever the state.
-    pub const INVALID_ARGUMENT: u64 = 3;
+    pub const INVALID_ARGUMENT: i32 = 3;
     /// The request names something that does not exist.
-    pub const NOT_FOUND: u64 = 5;
+    pub const NOT_FOUND: i32 = 5;
     /// The request would create something that exists.
-    pub const ALREADY_EXISTS: u64 = 6;
+    pub const ALREADY_EXISTS: i32 = 6;
     /// A limit was reached.
-    pub const RESOURCE_EXHAUSTED: u64 = 8;
+    pub const RESOURCE_EXHAUSTED: i32 = 8;
     /// The server lacks the method or the option.
-    pub const UNIMPLEMENTED: u64 = 12;
+    pub const UNIMPLEMENTED: i32 = 12;
 }
 
 /// How a call failed.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{message}")]
 pub struct Status {
-    pub code: u64,
+    pub code: i32,
     pub message: String,
-    /// Each is a `google.protobuf.Any`.
-    pub details: Vec<Bytes>,
+    pub details: Vec<Any>,
 }
 
 /// The outcome of a call.
@@ -61,7 +64,7 @@ pub type Result<T, E = Status> = std::result::Result<T, E>;
 
 impl Status {
     /// A failure without details; `code` is one of [`mod@code`].
-    pub fn new(code: u64, message: impl Into<String>) -> Self {
+    pub fn new(code: i32, message: impl Into<String>) -> Self {
         Self { code, message: message.into(), details: Vec::new() }
     }
 
@@ -80,25 +83,17 @@ impl Status {
         Self::new(code::CANCELLED, "context canceled")
     }
 
-    /// As a `google.rpc.Status`.
-    pub fn encode(&self) -> Encoded {
-        message().number(1, self.code).put(2, &self.message).each(3, &self.details)
-    }
-
-    /// From a `google.rpc.Status`. It is a failure even if its code says otherwise.
-    pub fn decode(status: &Message) -> Self {
-        let details = status.all(3).cloned().collect();
-        Self { code: status.number(1).max(1), message: status.text(2), details }
-    }
-
     fn trailers(outcome: &Result<()>) -> HeaderMap {
         let mut fields = vec![("grpc-status", "0".to_owned())];
         if let Err(status) = outcome {
-            let text: String = form_urlencoded::byte_serialize(status.message.as_bytes()).collect();
+            let text: String = utf8_percent_encode(&status.message, NON_ALPHANUMERIC).collect();
             fields = vec![
                 ("grpc-status", status.code.to_string()),
-                ("grpc-message", text.replace('+', "%20")),
-                ("grpc-status-details-bin", STANDARD_NO_PAD.encode(status.encode())),
+                ("grpc-message", text),
+                (
+                    "grpc-status-details-bin",
+                    STANDARD_NO_PAD.encode(rpc::Status::from(status.clone()).encode_to_vec()),
+                ),
             ];
         }
         let valid = |(name, value): (&'static str, String)| {
@@ -110,13 +105,24 @@ impl Status {
     fn of_trailers(trailers: &HeaderMap) -> Result<()> {
         match header(trailers, "grpc-status").parse().unwrap_or(code::UNKNOWN) {
             0 => Ok(()),
-            code => {
-                let text = header(trailers, "grpc-message").replace('+', "%2B");
-                let text = text.replace('&', "%26").replace('=', "%3D");
-                let decoded = form_urlencoded::parse(text.as_bytes()).next();
-                Err(Self::new(code, decoded.map_or("the call broke off".into(), |(text, _)| text)))
-            }
+            code => Err(match header(trailers, "grpc-message") {
+                "" => Self::new(code, "the call broke off"),
+                text => Self::new(code, percent_decode_str(text).decode_utf8_lossy()),
+            }),
         }
+    }
+}
+
+/// The result is a failure even if the message's code says otherwise.
+impl From<rpc::Status> for Status {
+    fn from(rpc::Status { code, message, details }: rpc::Status) -> Self {
+        Self { code: code.max(code::CANCELLED), message, details }
+    }
+}
+
+impl From<Status> for rpc::Status {
+    fn from(Status { code, message, details }: Status) -> Self {
+        Self { code, message, details }
     }
 }
 
@@ -155,25 +161,31 @@ pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
 
 /// The sending half of a call.
-pub struct Outgoing(mpsc::Sender<Encoded>);
+pub struct Outgoing(mpsc::Sender<Bytes>);
 
 impl Outgoing {
     /// Waits while the receiver is behind. Fails once the call is over.
-    pub async fn send(&self, message: Encoded) -> Result<()> {
+    pub async fn send(&self, message: impl Message) -> Result<()> {
+        self.send_encoded(message.encode_to_vec().into()).await
+    }
+
+    /// Like [`Self::send`], for a message that is already encoded.
+    pub async fn send_encoded(&self, message: Bytes) -> Result<()> {
         self.0.send(message).await.map_err(|_| Status::cancelled())
     }
 }
 
 /// Sends what the channel brings until it is closed. It fails as soon as the other side gives up the call.
-async fn pump(stream: &mut SendStream<Bytes>, mut messages: mpsc::Receiver<Encoded>) -> Result<()> {
+async fn pump(stream: &mut SendStream<Bytes>, mut messages: mpsc::Receiver<Bytes>) -> Result<()> {
     loop {
         let next = tokio::select! {
             biased;
             next = messages.recv() => next,
             _ = poll_fn(|cx| stream.poll_reset(cx)) => return Err(Status::cancelled()),
         };
-        let Some(Encoded(body)) = next else { return Ok(()) };
-        let mut rest = Bytes::from([&[0], &(body.len() as u32).to_be_bytes()[..], &body].concat());
+        let Some(body) = next else { return Ok(()) };
+        let mut rest =
+            Bytes::from([&[0], &(body.len() as u32).to_be_bytes()[..], &body[..]].concat());
         while !rest.is_empty() {
             stream.reserve_capacity(rest.len());
             while stream.capacity() == 0 {
@@ -195,7 +207,11 @@ pub struct Incoming {
 
 impl Incoming {
     /// `None`: the other side has finished, without an error.
-    pub async fn next(&mut self) -> Result<Option<Message>> {
+    pub async fn next<M: Message + Default>(&mut self) -> Result<Option<M>> {
+        Ok(self.next_encoded().await?.map(decode).transpose()?)
+    }
+
+    async fn next_encoded(&mut self) -> Result<Option<Bytes>> {
         if let Some(response) = &mut self.response {
             let response = response.await;
             self.response = None;
@@ -222,18 +238,18 @@ impl Incoming {
     }
 
     /// A message that must come.
-    pub async fn one(&mut self) -> Result<Message> {
+    pub async fn one<M: Message + Default>(&mut self) -> Result<M> {
         self.next().await?.ok_or_else(|| Status::invalid("the call ended before its message"))
     }
 
     /// Waits for the outcome of the call.
     pub async fn end(&mut self) -> Result<()> {
-        while self.next().await?.is_some() {}
+        while self.next_encoded().await?.is_some() {}
         Ok(())
     }
 }
 
-fn take_message(buffer: &mut BytesMut) -> Result<Option<Message>> {
+fn take_message(buffer: &mut BytesMut) -> Result<Option<Bytes>> {
     let Some([compressed, length @ ..]) = buffer.first_chunk::<PREFIX_BYTES>() else {
         return Ok(None);
     };
@@ -252,7 +268,7 @@ fn take_message(buffer: &mut BytesMut) -> Result<Option<Message>> {
     // A copy: a small message that is kept must not keep the whole buffer.
     let bytes = Bytes::copy_from_slice(&buffer[..length]);
     buffer.advance(length);
-    Ok(Some(Message::parse(bytes)?))
+    Ok(Some(bytes))
 }
 
 /// Joins a connection to a call whose messages are `BytesMessage`s, until the other side of the call has finished.
@@ -265,14 +281,14 @@ pub async fn bridge(
     let outwards = async move {
         let mut buffer = vec![0; CHUNK_BYTES];
         while let count @ 1.. = reader.read(&mut buffer).await? {
-            output.send(message().put(1, &buffer[..count])).await?;
+            output.send(BytesMessage { data: buffer[..count].to_vec() }).await?;
         }
         Ok(())
     };
     let is_response = input.is_response;
     let mut inwards = std::pin::pin!(async move {
-        while let Some(chunk) = input.next().await? {
-            writer.write_all(&chunk.bytes(1)).await?;
+        while let Some(BytesMessage { data }) = input.next().await? {
+            writer.write_all(&data).await?;
         }
         Ok(())
     });
@@ -391,7 +407,7 @@ impl Channel {
     }
 
     /// One message each way.
-    pub async fn ask(&self, path: &str, request: Encoded) -> Result<Message> {
+    pub async fn ask<M: Message + Default>(&self, path: &str, request: impl Message) -> Result<M> {
         let (output, mut input) = self.call(path, &[]).await?;
         // A refusal may come first, and says more.
         drop(output.send(request).await);
@@ -406,10 +422,10 @@ mod tests {
     use super::*;
 
     async fn echo(mut call: Call) -> Result<()> {
-        let request = call.input.one().await?;
+        let request: String = call.input.one().await?;
         match call.path.as_str() {
-            "/echo" => call.output.send(message().put(1, request.bytes(1))).await,
-            _ => Err(Status::new(code::NOT_FOUND, request.text(1))),
+            "/echo" => call.output.send(request).await,
+            _ => Err(Status::new(code::NOT_FOUND, request)),
         }
     }
 
@@ -420,12 +436,12 @@ mod tests {
         shoal_spawn::spawn(serve(Box::new(far), handler, CancellationToken::new()));
         let (channel, carrying) = Channel::open(Box::new(near)).await.unwrap();
         shoal_spawn::spawn(carrying);
-        let large = vec![7; 3 * CALL_WINDOW_BYTES as usize];
-        assert!(channel.ask("/echo", message().put(1, &large)).await.unwrap().bytes(1) == large);
+        let large = "x".repeat(3 * CALL_WINDOW_BYTES as usize);
+        assert!(channel.ask::<String>("/echo", large.clone()).await.unwrap() == large);
         let text = "a+b=c & 100% é\nnext";
-        let failed = channel.ask("/fail", message().put(1, text)).await.unwrap_err();
+        let failed = channel.ask::<()>("/fail", text.to_owned()).await.unwrap_err();
         assert_eq!((failed.code, failed.message.as_str()), (code::NOT_FOUND, text));
-        let refused = channel.ask("/echo", message().put(1, vec![0; MESSAGE_BYTES_MAX])).await;
+        let refused = channel.ask::<()>("/echo", "x".repeat(MESSAGE_BYTES_MAX)).await;
         assert_eq!(refused.unwrap_err().code, code::RESOURCE_EXHAUSTED);
     }
 }

@@ -2,35 +2,35 @@
 
 use super::export::Export;
 use super::job::Job;
-use super::progress::{Display, ranges};
+use super::progress::Display;
 use super::session::Session;
-use crate::error::ApiError;
-use crate::state::Api;
+use super::state::Service;
+use crate::builder::Build;
+use crate::context::{Context, ContextSource};
+use crate::error::BuildError;
+use crate::finish::Built;
+use crate::options::BuildOptions;
+use crate::source_info::{Range, SourceInfo};
 use futures_util::future::BoxFuture;
-use serde_json::{Value, json};
-use shoal_build::{Build, BuildError, BuildOptions, Built, Context, ContextSource};
+use serde::Serialize;
+use shoal_buildkit::grpc::{Channel, Result};
 use shoal_dockerfile::Finding;
-use shoal_transport::grpc::{Channel, Result};
 use shoal_tree::budget::Budget;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
 /// The job's session; `None` if its client has named none.
-pub(crate) async fn session(api: &Api, job: &Arc<Job>) -> Result<Option<Session>> {
-    if job.order.session.is_empty() {
+pub async fn session(service: &Service, job: &Arc<Job>) -> Result<Option<Session>> {
+    if job.request.session.is_empty() {
         return Ok(None);
     }
-    let channel = job.unless_cancelled(api.buildkit.sessions.wait_for(&job.order.session)).await?;
+    let channel = job.unless_cancelled(service.sessions.wait_for(&job.request.session)).await?;
     Ok(Some(Session { channel: Channel::clone(&channel), job: Arc::clone(job) }))
 }
 
 /// Adds what the job's session and exports decide.
-pub(crate) fn complete(
-    options: &mut BuildOptions,
-    job: &Job,
-    session: Option<Session>,
-) -> Result<()> {
-    let exports = Export::all(&job.order)?;
+pub fn complete(options: &mut BuildOptions, job: &Job, session: Option<Session>) -> Result<()> {
+    let exports = Export::all(&job.request)?;
     let names = Export::local_names(&exports);
     options.form = Export::form(&exports)?;
     options.attest.has_files = exports.iter().any(Export::takes_files);
@@ -43,21 +43,24 @@ pub(crate) fn complete(
 
 /// Receives and reads the Dockerfile of a job that came by gRPC.
 pub(crate) async fn receive(
-    api: &Api,
+    service: &Service,
     job: &Arc<Job>,
     (source, mut options): (ContextSource, BuildOptions),
 ) -> Result<(Build, Display)> {
-    complete(&mut options, job, session(api, job).await?)?;
-    prepare(job, Box::pin(async { Ok((api.builder.receive(source, &options).await?, options)) }))
-        .await
+    complete(&mut options, job, session(service, job).await?)?;
+    prepare(
+        job,
+        Box::pin(async { Ok((service.builder.receive(source, &options).await?, options)) }),
+    )
+    .await
 }
 
 /// Waits for a Dockerfile, and reads it.
-pub(crate) async fn prepare(
+pub async fn prepare(
     job: &Arc<Job>,
     receiving: BoxFuture<'_, Result<(Context, BuildOptions), BuildError>>,
 ) -> Result<(Build, Display)> {
-    let received = async { Ok(receiving.await.map_err(ApiError::from)?) };
+    let received = async { Ok(receiving.await?) };
     let (context, options) = job.unless_cancelled(received).await?;
     let mut display =
         Display::new(job, context.dockerfile_name.clone(), context.dockerfile.clone());
@@ -65,31 +68,60 @@ pub(crate) async fn prepare(
     Ok((build, display))
 }
 
+/// The result of `--check`, in BuildKit's JSON.
+#[derive(Serialize)]
+struct LintReport {
+    warnings: Vec<LintWarning>,
+    sources: [SourceInfo; 1],
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct LintWarning {
+    rule_name: &'static str,
+    url: String,
+    detail: String,
+    location: Location,
+}
+
+#[derive(Serialize)]
+struct Location {
+    ranges: [Range; 1],
+}
+
 /// `--check`: the metadata of its result.
 pub(crate) async fn check(
-    api: &Api,
+    service: &Service,
     job: &Job,
     (build, display): (Build, Display),
 ) -> Result<Vec<(&'static str, String)>> {
-    let findings = async { Ok(api.builder.check(&build, true).await.map_err(ApiError::from)?) };
+    let findings = async { Ok(service.builder.check(&build, true).await?) };
     let findings = job.unless_cancelled(findings).await?;
-    let warning = |one: &Finding| json!({ "ruleName": one.rule, "url": one.url(), "detail": one.detail, "location": { "ranges": ranges(one.lines) } });
-    let report = json!({ "warnings": findings.iter().map(warning).collect::<Value>(), "sources": [display.source()] });
+    let warning = |one: &Finding| LintWarning {
+        rule_name: one.rule,
+        url: one.url(),
+        detail: one.detail.clone(),
+        location: Location { ranges: Range::of(one.lines) },
+    };
+    let report = LintReport {
+        warnings: findings.iter().map(warning).collect(),
+        sources: [display.source()],
+    };
     Ok(vec![
-        ("result.json", format!("{report:#}")),
+        ("result.json", serde_json::to_string_pretty(&report).unwrap_or_default()),
         ("result.statuscode", u8::from(!findings.is_empty()).to_string()),
     ])
 }
 
 /// Ends only after its containers have, so the future must not be dropped.
-pub(crate) async fn build(
-    api: &Api,
+pub async fn build(
+    service: &Service,
     job: &Job,
     (build, mut display): (Build, Display),
 ) -> Result<Built> {
     // An error that prevents the check also fails the build, which reports it in the affected step.
     if let Some(Ok(findings)) =
-        job.cancel.run_until_cancelled(api.builder.check(&build, false)).await
+        job.cancel.run_until_cancelled(service.builder.check(&build, false)).await
     {
         display.warn_of(&findings);
     }
@@ -99,6 +131,6 @@ pub(crate) async fn build(
             display.show(event);
         }
     };
-    let (built, ()) = tokio::join!(api.builder.run(build, sink, &job.cancel), showing);
+    let (built, ()) = tokio::join!(service.builder.run(build, sink, &job.cancel), showing);
     built.map_err(|err| display.fail(&err))
 }

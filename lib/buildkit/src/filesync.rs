@@ -1,10 +1,11 @@
 //! BuildKit's way to move a directory: the sender lists its files, and the receiver asks for contents by their positions in
 //! that list. Everything here blocks. Received data only goes to a [`Sink`], never to a path.
 
+use crate::decode::decode;
+use crate::grpc::{CHUNK_BYTES, Incoming, Outgoing, Result, Status};
+use crate::proto::files::{Packet, PacketType, Stat, Xattr};
 use bytes::{Buf as _, Bytes};
-use shoal_transport::grpc::{CHUNK_BYTES, Incoming, Outgoing, Result, Status};
-use shoal_transport::protobuf::{Encoded, Message, message};
-use shoal_tree::{Entry, Kind, Packer, PathBudget, Root, Sink, join, path_of};
+use prost::Message as _;
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, BufRead, BufReader, Read};
 use tokio::runtime::Handle;
@@ -16,49 +17,46 @@ const LIST_BYTES_MAX: usize = 128 << 20;
 const AHEAD_FILES_MAX: usize = 100;
 const AHEAD_BYTES_MAX: u64 = 4 << 20;
 
-// The types of a `Packet`.
-const STAT: u64 = 0;
-const REQUEST: u64 = 1;
-const DATA: u64 = 2;
-const FINISH: u64 = 3;
-const ERROR: u64 = 4;
-
 /// The bits of Go's `FileMode`.
-const KINDS: [(Kind, u64); 5] = [
+const KINDS: [(Kind, u32); 5] = [
     (Kind::Directory, 1 << 31),
     (Kind::Symlink, 1 << 27),
     (Kind::CharDevice, 1 << 26 | 1 << 21),
     (Kind::BlockDevice, 1 << 26),
     (Kind::Fifo, 1 << 25),
 ];
-const SPECIAL_MODES: [(u32, u64); 3] = [(0o4000, 1 << 23), (0o2000, 1 << 22), (0o1000, 1 << 20)];
+const SPECIAL_MODES: [(u32, u32); 3] = [(0o4000, 1 << 23), (0o2000, 1 << 22), (0o1000, 1 << 20)];
 const NANOS: i64 = 1_000_000_000;
 
 /// A call whose messages are `Packet`s, for use on a blocking thread.
-pub(crate) struct Packets {
-    pub(crate) call: (Outgoing, Incoming),
-    pub(crate) runtime: Handle,
-    pub(crate) cancel: CancellationToken,
+pub struct Packets {
+    pub call: (Outgoing, Incoming),
+    pub runtime: Handle,
+    pub cancel: CancellationToken,
 }
 
 impl Packets {
-    fn send(&mut self, kind: u64, rest: Encoded) -> Result<()> {
+    fn send(&mut self, kind: PacketType, rest: Packet) -> Result<()> {
         let (output, input) = &mut self.call;
         wait(&self.runtime, &self.cancel, async {
-            match output.send(rest.number(1, kind)).await {
+            match output.send(Packet { kind: kind.into(), ..rest }).await {
                 Err(closed) => input.end().await.and(Err(closed)),
                 sent => sent,
             }
         })
     }
 
-    fn next(&mut self) -> Result<Message> {
-        let packet = wait(&self.runtime, &self.cancel, self.call.1.one())?;
-        if packet.number(1) == ERROR { Err(Status::invalid(packet.text(4))) } else { Ok(packet) }
+    fn next(&mut self) -> Result<Packet> {
+        let packet: Packet = wait(&self.runtime, &self.cancel, self.call.1.one())?;
+        if packet.kind() == PacketType::PacketErr {
+            Err(Status::invalid(String::from_utf8_lossy(&packet.data)))
+        } else {
+            Ok(packet)
+        }
     }
 
     fn finish(mut self) -> Result<()> {
-        self.send(FINISH, message())?;
+        self.send(PacketType::PacketFin, Packet::default())?;
         let (output, mut input) = self.call;
         drop(output);
         wait(&self.runtime, &self.cancel, input.end())
@@ -74,9 +72,9 @@ fn wait<T>(
 }
 
 /// Passes the sender's files to `sink` in their order, and returns the bytes of their contents.
-pub(crate) fn receive(mut packets: Packets, sink: &mut Sink<'_>) -> io::Result<u64> {
+pub fn receive(mut packets: Packets, sink: &mut Sink<'_>) -> io::Result<u64> {
     let (mut list, mut list_bytes) = (Vec::new(), 0);
-    while let Some(stat) = packets.next()?.all(2).next().cloned() {
+    while let Some(stat) = packets.next()?.stat {
         list_bytes += stat.len() + 2 * size_of::<Bytes>();
         if list_bytes > LIST_BYTES_MAX {
             return Err(io::Error::other("the context has too many files: use a .dockerignore"));
@@ -95,7 +93,7 @@ pub(crate) fn receive(mut packets: Packets, sink: &mut Sink<'_>) -> io::Result<u
         }) {
             let next = next?;
             if next.size > 0 {
-                contents.packets.send(REQUEST, message().number(3, id))?;
+                contents.packets.send(PacketType::PacketReq, Packet { id, ..Packet::default() })?;
                 contents.asked.insert(id, Asked { room: next.size, ..Asked::default() });
             }
             ahead_bytes += next.size;
@@ -116,7 +114,7 @@ pub(crate) fn receive(mut packets: Packets, sink: &mut Sink<'_>) -> io::Result<u
 /// The sender interleaves the files that were asked for.
 struct Contents {
     packets: Packets,
-    asked: BTreeMap<u64, Asked>,
+    asked: BTreeMap<u32, Asked>,
 }
 
 #[derive(Default)]
@@ -129,7 +127,7 @@ struct Asked {
 
 struct Content<'a> {
     all: &'a mut Contents,
-    id: u64,
+    id: u32,
     name: String,
 }
 
@@ -148,10 +146,10 @@ impl Read for Content<'_> {
                 )));
             }
             let packet = self.all.packets.next()?;
-            if let Some(file) = self.all.asked.get_mut(&packet.number(3))
-                && packet.number(1) == DATA
+            if let Some(file) = self.all.asked.get_mut(&packet.id)
+                && packet.kind() == PacketType::PacketData
             {
-                let data = packet.bytes(4);
+                let data = packet.data;
                 let count = file.room.min(data.len() as u64);
                 file.waiting.extend_from_slice(&data[..count as usize]);
                 (file.room, file.ended) = (file.room - count, data.is_empty());
@@ -162,9 +160,10 @@ impl Read for Content<'_> {
 }
 
 /// Roots, each with the name of its directory in an output, sorted. A lone one may have an empty name.
-pub(crate) type Trees = Vec<(String, Root)>;
+pub type Trees = Vec<(String, Root)>;
 
-pub(crate) fn pack(trees: &Trees, sink: &mut Sink<'_>) -> io::Result<()> {
+/// Passes all files of `trees` to `sink`.
+pub fn pack(trees: &Trees, sink: &mut Sink<'_>) -> io::Result<()> {
     for (name, root) in trees {
         let mut packer = Packer::new(&mut *sink);
         root.top()?.walk(&mut |path, node| {
@@ -176,24 +175,24 @@ pub(crate) fn pack(trees: &Trees, sink: &mut Sink<'_>) -> io::Result<()> {
 }
 
 /// Sends files, as far as the receiver wants them, and returns the bytes of their contents.
-pub(crate) fn send(mut packets: Packets, trees: &Trees) -> io::Result<u64> {
+pub fn send(mut packets: Packets, trees: &Trees) -> io::Result<u64> {
     let (mut paths, mut budget) = (Vec::new(), PathBudget::default());
     let mut list = |entry: Entry, _: &mut dyn BufRead| {
         budget.spend(&entry.path)?;
-        packets.send(STAT, message().put(2, stat(&entry)))?;
+        packets.send(PacketType::PacketStat, listing(&entry))?;
         paths.push(entry.path);
         Ok(())
     };
     pack(trees, &mut list)?;
-    packets.send(STAT, message())?;
+    packets.send(PacketType::PacketStat, Packet::default())?;
     let (mut buffer, mut total) = (vec![0; CHUNK_BYTES], 0_u64);
     loop {
         let packet = packets.next()?;
-        if packet.number(1) == FINISH {
+        if packet.kind() == PacketType::PacketFin {
             packets.finish()?;
             return Ok(total);
         }
-        let id = packet.number(3);
+        let id = packet.id;
         let place = paths.get(id as usize).and_then(|path| {
             trees
                 .iter()
@@ -203,7 +202,8 @@ pub(crate) fn send(mut packets: Packets, trees: &Trees) -> io::Result<u64> {
         let mut file = root.node(path)?.open()?;
         loop {
             let count = file.read(&mut buffer)?;
-            packets.send(DATA, message().number(3, id).put(4, &buffer[..count]))?;
+            let data = Bytes::copy_from_slice(&buffer[..count]);
+            packets.send(PacketType::PacketData, Packet { id, data, ..Packet::default() })?;
             total += count as u64;
             if count == 0 {
                 break;
@@ -212,58 +212,62 @@ pub(crate) fn send(mut packets: Packets, trees: &Trees) -> io::Result<u64> {
     }
 }
 
-/// Reads a `Stat`.
+/// Reads an encoded [`Stat`].
 fn entry(stat: Bytes) -> Result<Entry> {
-    let stat = Message::parse(stat)?;
-    let (mode, link, time) = (stat.number(2), stat.bytes(7), stat.number(6).cast_signed());
-    let plain = if link.is_empty() { Kind::File } else { Kind::HardLink };
+    let Stat { path, mode, size, mod_time, link_name, dev_major, dev_minor, xattrs, .. } =
+        decode(stat)?;
+    let plain = if link_name.is_empty() { Kind::File } else { Kind::HardLink };
     let kind = KINDS.iter().find(|(_, bits)| mode & bits == *bits).map_or(plain, |(kind, _)| *kind);
     let special = SPECIAL_MODES.iter().filter(|(_, go)| mode & go != 0).map(|(unix, _)| unix);
-    let xattrs = stat.messages(10)?.into_iter();
     Ok(Entry {
-        link: link.into(),
-        mtime: (time.div_euclid(NANOS), time.rem_euclid(NANOS) as u32),
-        size: if kind == Kind::File { stat.number(5) } else { 0 },
-        device: (stat.number(8) as u32, stat.number(9) as u32),
-        xattrs: xattrs.map(|pair| (pair.bytes(1).into(), pair.bytes(2).into())).collect(),
-        ..Entry::new(stat.bytes(1), kind, special.sum::<u32>() | (mode as u32 & 0o777))
+        link: link_name,
+        mtime: (mod_time.div_euclid(NANOS), mod_time.rem_euclid(NANOS) as u32),
+        size: if kind == Kind::File { size } else { 0 },
+        device: (dev_major, dev_minor),
+        xattrs: xattrs.into_iter().map(|Xattr { name, value }| (name, value)).collect(),
+        ..Entry::new(path, kind, special.sum::<u32>() | (mode & 0o777))
     })
 }
 
-/// Writes a `Stat`.
-pub(crate) fn stat(entry: &Entry) -> Encoded {
+fn listing(entry: &Entry) -> Packet {
+    Packet { stat: Some(stat(entry).encode_to_vec().into()), ..Packet::default() }
+}
+
+/// Describes an entry as Go would.
+pub fn stat(entry: &Entry) -> Stat {
     let kind = KINDS.iter().find(|(kind, _)| *kind == entry.kind).map_or(0, |(_, bits)| *bits);
     let special = SPECIAL_MODES.iter().filter(|(unix, _)| entry.mode & unix != 0).map(|(_, go)| go);
-    let time = entry.mtime.0.saturating_mul(NANOS).saturating_add(entry.mtime.1.into());
-    message()
-        .put(1, &entry.path)
-        .number(2, kind | special.sum::<u64>() | u64::from(entry.mode & 0o777))
-        .number(3, entry.uid.into())
-        .number(4, entry.gid.into())
-        .number(5, entry.size)
-        .number(6, time.cast_unsigned())
-        .put(7, &entry.link)
-        .number(8, entry.device.0.into())
-        .number(9, entry.device.1.into())
-        .map(10, entry.xattrs.iter().map(|(name, value)| (name, value)))
+    Stat {
+        path: entry.path.clone(),
+        mode: kind | special.sum::<u32>() | (entry.mode & 0o777),
+        uid: entry.uid,
+        gid: entry.gid,
+        size: entry.size,
+        mod_time: entry.mtime.0.saturating_mul(NANOS).saturating_add(entry.mtime.1.into()),
+        link_name: entry.link.clone(),
+        dev_major: entry.device.0,
+        dev_minor: entry.device.1,
+        xattrs: entry.xattrs.iter().cloned().map(|(name, value)| Xattr { name, value }).collect(),
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shoal_transport::grpc::{Call, Channel, Handler, serve};
+    use crate::grpc::{Call, Channel, Handler, serve};
     use std::sync::Arc;
 
     /// Receives from a sender that lists files of these sizes, and then sends these pieces without being asked.
-    async fn received(sizes: &'static [u64], pieces: &'static [(u64, &str)]) -> String {
+    async fn received(sizes: &'static [u64], pieces: &'static [(u32, &str)]) -> String {
         let sender = move |mut call: Call| async move {
             for (id, size) in sizes.iter().enumerate() {
                 let entry = Entry { size: *size, ..Entry::new(id.to_string(), Kind::File, 0o644) };
-                call.output.send(message().put(2, stat(&entry))).await?;
+                call.output.send(listing(&entry)).await?;
             }
-            call.output.send(message()).await?;
+            call.output.send(Packet::default()).await?;
             for (id, data) in pieces {
-                call.output.send(message().number(1, DATA).number(3, *id).put(4, data)).await?;
+                let (kind, data) = (PacketType::PacketData.into(), Bytes::from(*data));
+                call.output.send(Packet { kind, id: *id, data, stat: None }).await?;
             }
             call.input.end().await
         };
@@ -280,6 +284,16 @@ mod tests {
             read.map_or_else(|err| err.to_string(), |_| text)
         });
         work.await.unwrap()
+    }
+
+    #[test]
+    fn a_name_that_is_not_utf8_and_special_modes_survive() {
+        let sent = Entry { mtime: (-1, 5), ..Entry::new(&b"caf\xe9"[..], Kind::Directory, 0o3750) };
+        let got = entry(listing(&sent).stat.unwrap()).unwrap();
+        assert_eq!(
+            (got.path, got.kind, got.mode, got.mtime),
+            (sent.path, sent.kind, sent.mode, sent.mtime)
+        );
     }
 
     #[tokio::test]

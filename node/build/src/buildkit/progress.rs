@@ -1,26 +1,35 @@
 //! The builder's progress and errors in BuildKit's terms. A step is a vertex.
 
 use super::job::Job;
-use crate::error::chain;
-use crate::time::now;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use serde_json::{Value, json};
-use shoal_build::{BuildError, Progress, StepEvent};
+use crate::cache::now;
+use crate::error::BuildError;
+use crate::options::{Progress, StepEvent};
+use crate::source_info::{Range, SourceInfo};
+use serde::Serialize;
+use shoal_buildkit::grpc::{Result, Status, code};
+use shoal_buildkit::proto::control::{
+    self, StatusResponse, VertexLog, VertexStatus, VertexWarning,
+};
+use shoal_buildkit::proto::{Any, timestamp};
 use shoal_dockerfile::{Dockerfile, Finding, Instruction, Keyword};
 use shoal_engine::StdStream;
 use shoal_image::{LayerState, sha256};
 use shoal_model::Timestamp;
-use shoal_transport::grpc::{Result, Status, code};
-use shoal_transport::protobuf::{Encoded, Message, message};
+use shoal_model::error::chain;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// As in BuildKit. The error of a failed command still has the end of its output.
 const OUTPUT_BYTES_MAX: usize = 2 << 20;
 /// A Dockerfile goes with an error in a header.
 const SOURCE_BYTES_MAX: usize = 64 << 10;
+
+/// The detail of an error that lets a client show the lines at fault.
+#[derive(Serialize)]
+struct ErrorSource {
+    info: SourceInfo,
+    ranges: [Range; 1],
+}
 
 /// A line of the client's display.
 pub(crate) struct Vertex {
@@ -38,21 +47,29 @@ impl Vertex {
         let (job, digest) = (Arc::clone(job), sha256(format!("{} {name}", job.id)).to_string());
         let vertex = Self { job, digest, name, started: now(), cached: false, output_bytes: 0 };
         vertex.job.count(&|steps| steps.started += 1);
-        vertex.job.tell(message().put(1, vertex.head()));
+        vertex.announce(None, None);
         vertex
     }
 
-    fn head(&self) -> Encoded {
-        let head = message().put(1, &self.digest).put(3, &self.name).flag(4, self.cached);
-        head.time(5, Some(self.started))
+    fn announce(&self, completed: Option<Timestamp>, error: Option<&str>) {
+        let vertex = control::Vertex {
+            digest: self.digest.clone(),
+            name: self.name.clone(),
+            cached: self.cached,
+            started: Some(timestamp(self.started)),
+            completed: completed.map(timestamp),
+            error: error.unwrap_or_default().to_owned(),
+            ..control::Vertex::default()
+        };
+        self.job.emit(&StatusResponse { vertexes: vec![vertex], ..StatusResponse::default() });
     }
 
     pub(crate) fn finish(&self, error: Option<&str>) {
         self.job.count(&|steps| {
             steps.completed += 1;
-            steps.cached += u64::from(self.cached);
+            steps.cached += i32::from(self.cached);
         });
-        self.job.tell(message().put(1, self.head().time(6, Some(now())).each(7, error)));
+        self.announce(Some(now()), error);
     }
 
     /// Finishes it with the outcome of its work.
@@ -63,9 +80,17 @@ impl Vertex {
 
     /// A line below it, with its bytes so far and in all.
     pub(crate) fn report(&self, id: &str, [current, total]: [u64; 2], is_done: bool) {
-        let status = message().put(1, id).put(2, &self.digest).number(4, current).number(5, total);
-        let status = status.time(6, Some(now())).time(7, Some(self.started));
-        self.job.tell(message().put(2, status.time(8, is_done.then(now))));
+        let status = VertexStatus {
+            id: id.to_owned(),
+            vertex: self.digest.clone(),
+            name: String::new(),
+            current: current.cast_signed(),
+            total: total.cast_signed(),
+            timestamp: Some(timestamp(now())),
+            started: Some(timestamp(self.started)),
+            completed: is_done.then(now).map(timestamp),
+        };
+        self.job.emit(&StatusResponse { statuses: vec![status], ..StatusResponse::default() });
     }
 
     /// News of a pull or a push.
@@ -91,14 +116,18 @@ impl Vertex {
             bytes = b"\n[output clipped, log limit 2MiB reached]\n";
         }
         let stream = if stream == StdStream::Stdout { 1 } else { 2 };
-        let log =
-            message().put(1, &self.digest).time(2, Some(now())).number(3, stream).put(4, bytes);
-        self.job.tell(message().put(3, log));
+        let log = VertexLog {
+            vertex: self.digest.clone(),
+            timestamp: Some(timestamp(now())),
+            stream,
+            msg: bytes.to_vec(),
+        };
+        self.job.emit(&StatusResponse { logs: vec![log], ..StatusResponse::default() });
     }
 }
 
 /// Follows the steps of one Dockerfile.
-pub(crate) struct Display {
+pub struct Display {
     job: Arc<Job>,
     file_name: String,
     text: String,
@@ -148,12 +177,12 @@ impl Display {
                 vertex.print(StdStream::Stderr, format!("ONBUILD {text}\n").as_bytes());
             }
             (StepEvent::Warning(text), Some(vertex)) => vertex.warn(&text),
-            // BuildKit is silent about those, and its clients pass some of their own.
-            (StepEvent::Warning(text), None) if !text.starts_with("One or more build-args") => {
+            (StepEvent::Warning(text), None) => {
                 let mut vertex = Vertex::start(&self.job, "[internal] warning".to_owned());
                 vertex.warn(&text);
                 vertex.finish(None);
             }
+            // This includes unused build arguments: BuildKit is silent about them, and its clients pass some of their own.
             _ => {}
         }
     }
@@ -166,9 +195,14 @@ impl Display {
         let vertex = Vertex::start(&self.job, "[internal] check build definition".to_owned());
         for one in findings {
             let text = format!("{}: {} (line {})", one.rule, one.detail, one.lines.0);
-            let warning =
-                message().put(1, &vertex.digest).number(2, 1).put(3, text).put(5, one.url());
-            self.job.tell(message().put(4, warning));
+            let warning = VertexWarning {
+                vertex: vertex.digest.clone(),
+                level: 1,
+                short: text.into_bytes(),
+                url: one.url(),
+                ..VertexWarning::default()
+            };
+            self.job.emit(&StatusResponse { warnings: vec![warning], ..StatusResponse::default() });
         }
         vertex.finish(None);
     }
@@ -202,17 +236,20 @@ impl Display {
             _ => Status::new(code::UNKNOWN, reason),
         };
         if let Some(line) = line.filter(|_| self.text.len() <= SOURCE_BYTES_MAX) {
-            let source =
-                json!({ "info": self.source(), "ranges": ranges((line, self.last_line(line))) });
-            let kind = "github.com/moby/buildkit/errdefs.Source+json";
-            status.details.push(message().put(1, kind).put(2, source.to_string()).0.into());
+            let source = ErrorSource {
+                info: self.source(),
+                ranges: Range::of((line, self.last_line(line))),
+            };
+            status.details.push(Any {
+                type_url: "github.com/moby/buildkit/errdefs.Source+json".to_owned(),
+                value: serde_json::to_vec(&source).unwrap_or_default(),
+            });
         }
         status
     }
 
-    /// The Dockerfile as a `SourceInfo`.
-    pub(crate) fn source(&self) -> Value {
-        json!({ "filename": self.file_name, "language": "Dockerfile", "data": STANDARD.encode(&self.text) })
+    pub(crate) fn source(&self) -> SourceInfo {
+        SourceInfo::dockerfile(&self.file_name, &self.text)
     }
 
     /// The end of the instruction that starts at `line`.
@@ -221,51 +258,6 @@ impl Display {
         let more = rest.take_while(|text| text.trim_end().ends_with('\\')).count();
         (line + more).min(self.text.lines().count()).max(line)
     }
-}
-
-/// An update as `--progress rawjson` prints it.
-pub(crate) fn raw_json(update: &Encoded) -> Result<Value> {
-    // Lists and fields are in the order of their numbers. This daemon sends no `-`.
-    const LISTS: [(&str, &str); 4] = [
-        ("vertexes", "digest - name cached started completed error"),
-        ("statuses", "id vertex name current total timestamp started completed"),
-        ("logs", "vertex timestamp stream data"),
-        ("warnings", "vertex level short - url"),
-    ];
-    let (update, mut all) = (Message::parse(bytes::Bytes::copy_from_slice(&update.0))?, json!({}));
-    for (number, (list, fields)) in (1..).zip(LISTS) {
-        let mut rows = Vec::new();
-        for item in update.messages(number)? {
-            let mut row = json!({});
-            for (field, name) in (1..).zip(fields.split(' ')) {
-                let value = match name {
-                    _ if !item.has(field) && item.number(field) == 0 && name != "current" => {
-                        continue;
-                    }
-                    "cached" => json!(item.flag(field)),
-                    "current" | "total" | "stream" | "level" => json!(item.number(field)),
-                    "data" | "short" => json!(STANDARD.encode(item.bytes(field))),
-                    "started" | "completed" | "timestamp" => {
-                        let time = item.message(field)?;
-                        let since = Duration::from_secs(time.number(1))
-                            + Duration::from_nanos(time.number(2));
-                        json!(Timestamp::from_unix(since).rfc3339())
-                    }
-                    _ => json!(item.text(field)),
-                };
-                row[name] = value;
-            }
-            rows.push(row);
-        }
-        if !rows.is_empty() {
-            all[list] = rows.into();
-        }
-    }
-    Ok(all)
-}
-
-pub(crate) fn ranges((first, last): (usize, usize)) -> Value {
-    json!([{ "start": { "line": first }, "end": { "line": last } }])
 }
 
 /// `stage 2/5` for each step that changes files.

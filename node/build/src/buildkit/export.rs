@@ -1,17 +1,18 @@
 //! Where the result of a build goes: among the node's images, to a registry, or to the client.
 
-use super::filesync::{self, Trees};
-use super::job::{Job, Order, Typed};
+use super::job::Attributes;
+use super::job::{BuildRequest, Job, Typed};
 use super::progress::Vertex;
 use super::session::Session;
-use crate::error::ApiError;
+use crate::client::Client as _;
+use crate::error::BuildError;
+use crate::finish::Built;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use shoal_build::{Built, Client as _};
+use shoal_buildkit::filesync::{self, Trees};
+use shoal_buildkit::grpc::{Result, Status};
 use shoal_engine::EngineHandle;
 use shoal_image::{Codec, Digest, Form, Image, ProgressSink, Push, Reference};
-use shoal_transport::grpc::{Result, Status};
-use shoal_transport::protobuf::Attributes;
 use shoal_tree::tar_stream;
 use std::sync::Arc;
 
@@ -38,8 +39,8 @@ enum Kind {
 }
 
 impl Export {
-    pub(crate) fn all(order: &Order) -> Result<Vec<Self>> {
-        order.exporters.iter().filter(|(kind, _)| kind != "cacheonly").map(Self::parse).collect()
+    pub(crate) fn all(request: &BuildRequest) -> Result<Vec<Self>> {
+        request.exporters.iter().filter(|(kind, _)| kind != "cacheonly").map(Self::parse).collect()
     }
 
     fn parse((name, attributes): &Typed) -> Result<Self> {
@@ -63,7 +64,7 @@ impl Export {
                     export.names = names
                         .map(shoal_engine::new_tag)
                         .collect::<Result<_, _>>()
-                        .map_err(ApiError::from)?;
+                        .map_err(BuildError::from)?;
                 }
                 ("push", "true" | "1" | "") if kind == Kind::Image => export.push = true,
                 ("compression", "gzip") if kind == Kind::Image => {}
@@ -133,7 +134,7 @@ impl Export {
 }
 
 /// Carries out all exports, and returns what clients write into their metadata file.
-pub(crate) async fn export(
+pub async fn export(
     engine: &EngineHandle,
     job: &Arc<Job>,
     session: Option<&Session>,
@@ -142,7 +143,7 @@ pub(crate) async fn export(
     let (image, platforms, mut response) =
         (&built.image, built.files.as_slice(), Attributes::new());
     response.extend(built.cache.as_ref().map(|top| ("cache.manifest".to_owned(), top.to_string())));
-    for (number, export) in Export::all(&job.order)?.iter().enumerate() {
+    for (number, export) in Export::all(&job.request)?.iter().enumerate() {
         let title = match export.kind {
             Kind::Image => "exporting to image",
             Kind::ImageArchive => "exporting to image archive",
@@ -211,7 +212,7 @@ impl Exporting<'_> {
             let name = if splits { image.platform().to_string() } else { String::new() };
             trees.push((
                 name.replace('/', "_"),
-                self.engine.mount_image(image, None).await.map_err(ApiError::from)?,
+                self.engine.mount_image(image, None).await.map_err(BuildError::from)?,
             ));
         }
         trees.sort_by(|one, other| one.0.cmp(&other.0));
@@ -232,7 +233,7 @@ impl Exporting<'_> {
     }
 
     async fn push(&self, name: &Reference, codec: Codec) -> Result<Digest> {
-        let auth = match (self.job.order.credentials.get(name.registry()), self.session) {
+        let auth = match (self.job.request.credentials.get(name.registry()), self.session) {
             (None, Some(session)) => session.credentials(name.registry()).await,
             (given, _) => given.cloned(),
         };
@@ -247,7 +248,7 @@ impl Exporting<'_> {
             tokio::select! {
                 biased;
                 Some(event) = events.recv() => self.vertex.transfer(&event),
-                pushed = &mut pushing => break pushed.map_err(ApiError::from)?.digest,
+                pushed = &mut pushing => break pushed.map_err(BuildError::from)?.digest,
             }
         };
         self.vertex.report(&format!("pushing manifest for {name}@{digest}"), [0, 0], true);

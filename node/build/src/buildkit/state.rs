@@ -1,10 +1,11 @@
 //! The state of the BuildKit API. None of it outlives the daemon.
 
-use super::job::Job;
+use super::job::{Attributes, Job};
 use super::table::Table;
-use shoal_build::Archive;
-use shoal_transport::grpc::{Channel, Connection, Result, Status};
-use shoal_transport::protobuf::Attributes;
+use crate::builder::Builder;
+use crate::client::Archive;
+use shoal_buildkit::grpc::{Channel, Connection, Result, Status};
+use shoal_engine::EngineHandle;
 use std::sync::Arc;
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -13,16 +14,25 @@ use tokio_util::sync::CancellationToken;
 const HISTORY_BUILDS_MAX: usize = 64;
 const HISTORY_BYTES_MAX: usize = 4 << 20;
 
-pub(crate) struct Tables {
-    pub(crate) sessions: Table<Channel>,
-    pub(crate) jobs: Table<Job>,
+/// What the BuildKit API works with.
+pub struct Service {
+    pub(crate) engine: EngineHandle,
+    pub(crate) builder: Arc<Builder>,
+    /// The commit that the daemon was built from.
+    pub(crate) revision: String,
+    pub sessions: Table<Channel>,
+    pub jobs: Table<Job>,
     /// Contexts that Docker 20.10 sends in a request of their own.
-    pub(crate) uploads: Table<Mutex<Option<Archive>>>,
+    pub uploads: Table<Mutex<Option<Archive>>>,
 }
 
-impl Tables {
-    pub(crate) fn new() -> Self {
+impl Service {
+    /// Starts without sessions and jobs. Clients are shown `revision` as the commit of the daemon.
+    pub fn new(engine: EngineHandle, builder: Arc<Builder>, revision: String) -> Self {
         Self {
+            engine,
+            builder,
+            revision,
             sessions: Table::new("session"),
             jobs: Table::new("build"),
             uploads: Table::new("upload"),
@@ -30,7 +40,7 @@ impl Tables {
     }
 
     /// Keeps a session until its connection ends. On that connection the daemon is the caller.
-    pub(crate) async fn host_session(
+    pub async fn host_session(
         &self,
         id: &str,
         connection: Box<dyn Connection>,
@@ -45,7 +55,7 @@ impl Tables {
     }
 
     /// Ends a job, and forgets the oldest of the finished ones.
-    pub(crate) fn finish(&self, job: &Job, outcome: Result<Attributes, Status>) {
+    pub fn finish(&self, job: &Job, outcome: Result<Attributes, Status>) {
         job.end(outcome);
         self.jobs.entries.send_modify(|jobs| {
             let mut finished: Vec<_> =

@@ -1,13 +1,17 @@
 //! One build as BuildKit's clients see it: the request, its progress so far, and its results.
 
-use crate::time::now;
+use crate::cache::now;
+use crate::files::Files;
+use crate::finish::Built;
+use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
-use shoal_build::{Built, Files};
+use shoal_buildkit::Message as _;
+use shoal_buildkit::grpc::{Result, Status};
+use shoal_buildkit::names::random_id;
+use shoal_buildkit::proto::control::{BuildHistoryRecord, Exporter, StatusResponse};
+use shoal_buildkit::proto::timestamp;
 use shoal_image::RegistryAuth;
 use shoal_model::Timestamp;
-use shoal_transport::buildkit::random_id;
-use shoal_transport::grpc::{Result, Status};
-use shoal_transport::protobuf::{Attributes, Encoded, Message, message};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use tokio::sync::{SetOnce, watch};
@@ -17,24 +21,27 @@ use tokio_util::sync::CancellationToken;
 const UPDATES_BYTES_MAX: usize = 16 << 20;
 const RESULTS_MAX: usize = 64;
 
+/// Options or results, by name.
+pub type Attributes = BTreeMap<String, String>;
+
 /// The type and the attributes of an exporter or a cache.
-pub(crate) type Typed = (String, Attributes);
+pub type Typed = (String, Attributes);
 
 /// The client's build request.
 #[derive(Default)]
-pub(crate) struct Order {
-    pub(crate) session: String,
-    pub(crate) attributes: Attributes,
-    pub(crate) exporters: Vec<Typed>,
-    pub(crate) cache_imports: Vec<Typed>,
-    pub(crate) cache_exports: Vec<Typed>,
-    pub(crate) entitlements: Vec<String>,
+pub struct BuildRequest {
+    pub session: String,
+    pub attributes: Attributes,
+    pub exporters: Vec<Typed>,
+    pub cache_imports: Vec<Typed>,
+    pub cache_exports: Vec<Typed>,
+    pub entitlements: Vec<String>,
     /// By registry, if they came with the request. Only a push needs them here.
-    pub(crate) credentials: BTreeMap<String, RegistryAuth>,
+    pub credentials: BTreeMap<String, RegistryAuth>,
     /// The session has a policy that is asked about each input.
-    pub(crate) has_policy: bool,
+    pub has_policy: bool,
     /// It is not shown in the history.
-    pub(crate) is_internal: bool,
+    pub is_internal: bool,
 }
 
 /// The result that a gateway reference points to.
@@ -43,20 +50,21 @@ pub(crate) enum Solved {
     Files(Files),
 }
 
-pub(crate) struct Job {
-    pub(crate) id: String,
+/// One build, from its request until it leaves the history.
+pub struct Job {
+    pub id: String,
     pub(crate) created: Timestamp,
-    pub(crate) order: Order,
-    pub(crate) cancel: CancellationToken,
-    /// The `ReturnRequest` of a client that drives the build through the gateway.
-    pub(crate) returned: SetOnce<Message>,
+    pub request: BuildRequest,
+    pub cancel: CancellationToken,
+    /// The end of a build that its client drives through the gateway: an error, or the id of its result if it has one.
+    pub(crate) returned: SetOnce<Result<Option<String>>>,
     state: watch::Sender<State>,
 }
 
 #[derive(Default)]
 struct State {
-    /// Each is a `StatusResponse`.
-    updates: VecDeque<Encoded>,
+    /// Each is a `StatusResponse`, encoded so that its size is known and small.
+    updates: VecDeque<Bytes>,
     update_bytes: usize,
     dropped_updates: usize,
     steps: Steps,
@@ -67,15 +75,16 @@ struct State {
 /// Counts for the history.
 #[derive(Default)]
 pub(crate) struct Steps {
-    pub(crate) started: u64,
-    pub(crate) completed: u64,
-    pub(crate) cached: u64,
+    pub(crate) started: i32,
+    pub(crate) completed: i32,
+    pub(crate) cached: i32,
 }
 
 impl Job {
-    pub(crate) fn new(id: String, order: Order, cancel: CancellationToken) -> Arc<Self> {
+    /// The job ends early when `cancel` is cancelled.
+    pub fn new(id: String, request: BuildRequest, cancel: CancellationToken) -> Arc<Self> {
         let (returned, state) = (SetOnce::new(), watch::Sender::default());
-        Arc::new(Self { id, created: now(), order, cancel, returned, state })
+        Arc::new(Self { id, created: now(), request, cancel, returned, state })
     }
 
     pub(crate) async fn unless_cancelled<T>(
@@ -85,14 +94,15 @@ impl Job {
         self.cancel.run_until_cancelled(work).await.unwrap_or_else(|| Err(Status::cancelled()))
     }
 
-    pub(crate) fn tell(&self, update: Encoded) {
+    pub(crate) fn emit(&self, update: &StatusResponse) {
+        let update = Bytes::from(update.encode_to_vec());
         self.state.send_modify(|state| {
-            state.update_bytes += update.0.len();
+            state.update_bytes += update.len();
             state.updates.push_back(update);
             while state.update_bytes > UPDATES_BYTES_MAX
                 && let Some(oldest) = state.updates.pop_front()
             {
-                state.update_bytes -= oldest.0.len();
+                state.update_bytes -= oldest.len();
                 state.dropped_updates += 1;
             }
         });
@@ -102,8 +112,8 @@ impl Job {
         self.state.send_modify(|state| change(&mut state.steps));
     }
 
-    /// All updates, from the first to the end of the job.
-    pub(crate) fn updates(&self) -> BoxStream<'static, Encoded> {
+    /// All updates, from the first to the end of the job. Each is an encoded `StatusResponse`.
+    pub fn updates(&self) -> BoxStream<'static, Bytes> {
         let next = async |(mut states, at): (watch::Receiver<State>, usize)| {
             let has_news = |state: &State| {
                 state.end.is_some() || at < state.dropped_updates + state.updates.len()
@@ -153,28 +163,31 @@ impl Job {
 
     /// About what it holds in memory.
     pub(crate) fn bytes(&self) -> usize {
-        let record = self.record().0.len();
+        let record = self.record().encoded_len();
         self.state.borrow().update_bytes + record
     }
 
-    /// Its `BuildHistoryRecord`.
-    pub(crate) fn record(&self) -> Encoded {
+    /// The job as `buildx history` shows it.
+    pub(crate) fn record(&self) -> BuildHistoryRecord {
         let state = self.state.borrow();
-        let exporters = self.order.exporters.iter();
-        let record = message()
-            .put(1, &self.id)
-            .put(2, "dockerfile.v0")
-            .map(3, &self.order.attributes)
-            .each(4, exporters.map(|(kind, attributes)| message().put(1, kind).map(2, attributes)))
-            .time(6, Some(self.created))
-            .time(7, state.end.as_ref().map(|(time, _)| *time))
-            .number(15, state.steps.cached)
-            .number(16, state.steps.started)
-            .number(17, state.steps.completed);
-        match &state.end {
-            None => record,
-            Some((_, Ok(response))) => record.map(9, response),
-            Some((_, Err(status))) => record.put(5, status.encode()),
+        let exporter = |(kind, attributes): &Typed| Exporter {
+            r#type: kind.clone(),
+            attrs: attributes.clone().into_iter().collect(),
+        };
+        let outcome = state.end.as_ref().map(|(_, outcome)| outcome.clone());
+        BuildHistoryRecord {
+            r#ref: self.id.clone(),
+            frontend: "dockerfile.v0".to_owned(),
+            frontend_attrs: self.request.attributes.clone().into_iter().collect(),
+            exporters: self.request.exporters.iter().map(exporter).collect(),
+            error: outcome.clone().and_then(Result::err).map(Into::into),
+            exporter_response: outcome.and_then(Result::ok).into_iter().flatten().collect(),
+            created_at: Some(timestamp(self.created)),
+            completed_at: state.end.as_ref().map(|(time, _)| timestamp(*time)),
+            num_cached_steps: state.steps.cached,
+            num_total_steps: state.steps.started,
+            num_completed_steps: state.steps.completed,
+            ..BuildHistoryRecord::default()
         }
     }
 }

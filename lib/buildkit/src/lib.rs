@@ -1,0 +1,16 @@
+//! BuildKit's protocols, as far as both the client and the daemon speak them: gRPC, its messages, the transfer of
+//! directories and OCI layouts, and the client's end of a session. The other side is hostile.
+//!
+//! The services that buildx calls are in `shoal-build`, beside the builder.
+#![forbid(unsafe_code)]
+
+mod decode;
+pub mod filesync;
+pub mod grpc;
+pub mod layout;
+pub mod names;
+pub mod proto;
+pub mod session;
+
+pub use decode::{Malformed, decode};
+pub use prost::Message;
