@@ -6,29 +6,22 @@ use crate::job::Job;
 use crate::materials::package_url;
 use crate::mounts::{Mount, MountKind, Mounted};
 use crate::options::{AttestFields, StepEvent};
-use crate::plan::is_proxy_arg;
+use crate::provenance::{Start, provenance};
 use crate::run::follow;
 use crate::sources::Source;
 use crate::stage::Stage;
 use crate::workspace::{private_dir, remove_container, set_access};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde_json::{Map, Value};
 use shoal_engine::ContainerConfig;
 use shoal_image::{Algorithm, Attestation, Hasher, Image, Role};
-use shoal_model::Timestamp;
 use shoal_model::error::chain;
-use shoal_model::spec::Platform;
 use shoal_tree::{Clash, Entry, Extractor, Kind, Root};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 const SBOM_MEMORY_BYTES_MAX: u64 = 256 << 20;
-const SLSA: &str = "https://slsa.dev/provenance/v1";
-/// It defines the parameters, which have BuildKit's names.
-const BUILD_TYPE: &str =
-    "https://github.com/moby/buildkit/blob/master/docs/attestations/slsa-definitions.md";
 const SPDX: &str = "https://spdx.dev/Document";
 const GENERATOR: &str = "docker/buildkit-syft-scanner:stable-1";
 /// A generator names its main file after the last part.
@@ -37,23 +30,6 @@ const SCAN_DESTINATION: &str = "/run/out";
 /// For all that a generator writes.
 const SBOM_BYTES_MAX: u64 = 32 << 20;
 const SBOM_FILES_MAX: usize = 64;
-
-/// Facts known before the first step.
-pub(crate) struct Start {
-    time: Timestamp,
-    /// The Dockerfile's path, with the remote context that it is in.
-    source: Value,
-}
-
-impl Start {
-    pub(crate) fn of(job: &Job<'_>) -> Self {
-        let context = job.options.attest.materials.take().pop();
-        let mut source =
-            context.filter(|_| job.options.dockerfile_directory.is_none()).unwrap_or_default();
-        source["path"] = json!(job.context.dockerfile_name);
-        Self { time: now(), source }
-    }
-}
 
 /// The attestations that the client wants for the job's present platform.
 pub(crate) async fn attest(
@@ -75,47 +51,6 @@ pub(crate) async fn attest(
         one.names = job.options.names.iter().map(|name| package_url(name, &platform)).collect();
     }
     Ok(all)
-}
-
-fn provenance(job: &Job<'_>, fields: &AttestFields, start: &Start) -> Attestation {
-    let get = |key: &str| fields.get(key).map_or("", String::as_str);
-    let (options, mut args, mut metadata) = (&job.options, json!({}), json!({}));
-    if let Some(target) = &options.target {
-        args["target"] = json!(target);
-    }
-    if options.no_cache || !options.no_cache_stages.is_empty() {
-        let stages = if options.no_cache { &[][..] } else { &options.no_cache_stages[..] };
-        args["no-cache"] = json!(stages.join(","));
-    }
-    if job.plan.epoch.is_none() {
-        metadata = json!({ "startedOn": start.time.rfc3339(), "finishedOn": now().rfc3339() });
-    }
-    if get("mode") == "max" {
-        // The address of a proxy may hold a password, and clients add it unasked.
-        for (name, value) in options.args.iter().filter(|(name, _)| !is_proxy_arg(name)) {
-            args[format!("build-arg:{name}")] = json!(value);
-        }
-        for (name, value) in &options.labels {
-            args[format!("label:{name}")] = json!(value);
-        }
-        let (name, data) = (&job.context.dockerfile_name, STANDARD.encode(&job.context.dockerfile));
-        metadata["buildkit_metadata"]["source"]["infos"] =
-            json!([{ "filename": name, "language": "Dockerfile", "data": data }]);
-    }
-    let request = json!({ "frontend": "dockerfile.v0", "args": args });
-    let definition = json!({
-        "buildType": BUILD_TYPE,
-        "externalParameters": { "configSource": start.source, "request": request },
-        "internalParameters": { "builderPlatform": Platform::of_this_binary().to_string() },
-        "resolvedDependencies": options.attest.materials.take(),
-    });
-    let details = json!({ "builder": { "id": get("builder-id") }, "metadata": metadata });
-    Attestation {
-        file: (get("inline-only") != "true").then(|| "provenance.json".to_owned()),
-        names: Vec::new(),
-        kind: SLSA,
-        predicate: json!({ "buildDefinition": definition, "runDetails": details }).to_string(),
-    }
 }
 
 /// Runs a generator by BuildKit's protocol, as a step after the Dockerfile's last.
@@ -197,6 +132,14 @@ fn read_statements(dir: &Path) -> io::Result<Vec<Attestation>> {
     Ok(all)
 }
 
+/// The part of a generator's in-toto statement that is kept.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Statement {
+    predicate_type: String,
+    predicate: Map<String, Value>,
+}
+
 fn predicate_of(name: &str, bytes: &[u8]) -> io::Result<String> {
     let refuse = |why: &str| Err(io::Error::other(format!("`{}` {why}", name.escape_debug())));
     // The name ends up in the user's directory.
@@ -213,11 +156,12 @@ fn predicate_of(name: &str, bytes: &[u8]) -> io::Result<String> {
     if bytes.iter().map(cost).sum::<u64>() > SBOM_MEMORY_BYTES_MAX {
         return refuse("has too many values");
     }
-    let statement: Value = serde_json::from_slice(bytes).unwrap_or_default();
-    if statement["predicateType"] != SPDX || !statement["predicate"].is_object() {
-        return refuse(&format!("is not an in-toto statement of type {SPDX}"));
+    match serde_json::from_slice(bytes) {
+        Ok(Statement { predicate_type, predicate }) if predicate_type == SPDX => {
+            Ok(Value::Object(predicate).to_string())
+        }
+        _ => refuse(&format!("is not an in-toto statement of type {SPDX}")),
     }
-    Ok(statement["predicate"].to_string())
 }
 
 /// The files of `image`, and at their top the statements about them.

@@ -15,7 +15,7 @@ use crate::workspace::Workspace;
 use futures_util::future::BoxFuture;
 use shoal_dockerfile::Finding;
 use shoal_engine::EngineHandle;
-use shoal_image::Digest;
+use shoal_image::{Digest, sorted_json};
 use shoal_model::error::chain;
 use shoal_model::spec::Platform;
 use std::sync::{Arc, OnceLock};
@@ -81,8 +81,8 @@ impl Build {
     pub fn describe(self, call: &str) -> BoxFuture<'static, Result<serde_json::Value>> {
         let call = call.to_owned();
         let describe = move || match call.as_str() {
-            "targets" => Ok(outline::targets(&self.plan)),
-            "outline" => outline::outline(&self.plan, &self.options),
+            "targets" => Ok(sorted_json(&outline::targets(&self.plan))),
+            "outline" => outline::outline(&self.plan, &self.options).map(|it| sorted_json(&it)),
             _ => Err(invalid(format!(
                 "`--call={call}` is not supported: use check, outline or targets"
             ))),

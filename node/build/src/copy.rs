@@ -5,10 +5,10 @@ use crate::client::{Input, permit};
 use crate::error::{Result, blocking, failed, invalid};
 use crate::fetch;
 use crate::job::{Job, Miss, cancellable};
+use crate::key::{Ancestor, CopyBase, CopyInputs, StepInputs};
 use crate::sources::{Source, digest};
 use crate::stage::Stage;
 use crate::workspace::{Scratch, set_access};
-use serde_json::{Value, json};
 use shoal_dockerfile::{Instruction, Keyword, ModeChange, Scope};
 use shoal_image::{Algorithm, Digest, Image};
 use shoal_tree::{Clash, Entry, Extractor, IgnoreRules, Kind, Root, read_archive};
@@ -66,19 +66,22 @@ pub(crate) async fn copy(
         blocking("read the sources", move || digest(&read, &rules.excluded, &rules.cancel)).await?;
     let unpacked: Vec<_> = sources.iter().map(|source| source.unpack).collect();
     let is_linked = switch(&instruction, "link")? == Some(true);
-    let ground = if is_linked { json!("none") } else { ground(job, stage, &sources, &to).await? };
-    let inputs = json!([
-        "copy",
-        ground,
-        content,
-        unpacked,
-        instruction.flags,
-        to.owner,
-        to.path.to_str(),
-        to.is_dir,
-        to.time
-    ]);
-    let Some(miss) = job.reuse_anywhere(stage, &written.text, inputs).await? else { return Ok(()) };
+    let base =
+        if is_linked { CopyBase::Nothing } else { copy_base(job, stage, &sources, &to).await? };
+    let key = job.key(
+        stage,
+        &StepInputs::Copy(CopyInputs {
+            below: base,
+            content,
+            unpacked,
+            flags: &instruction.flags,
+            owner: to.owner,
+            destination: &to.path,
+            is_dir: to.is_dir,
+            time: to.time,
+        }),
+    );
+    let Some(miss) = job.reuse(stage, &written.text, key).await? else { return Ok(()) };
     let below =
         if is_linked { job.image("scratch", None, stage.step).await? } else { stage.files.clone() };
     let write = move |root: &Root| sources.iter().try_for_each(|source| to.write(source, root));
@@ -86,24 +89,26 @@ pub(crate) async fn copy(
 }
 
 /// The part of the stage's current files that the result of a copy depends on.
-async fn ground(
+async fn copy_base(
     job: &Job<'_>,
     stage: &Stage,
     sources: &[Source],
     to: &Arc<Destination>,
-) -> Result<Value> {
+) -> Result<CopyBase> {
     let root = job.engine.mount_image(&stage.files, None).await?;
     let (sources, to, has_times) = (sources.to_vec(), Arc::clone(to), job.plan.epoch.is_some());
     let way =
         blocking("look at the destination", move || to.way_if_free(&sources, &root, has_times))
             .await?;
-    Ok(way.map_or_else(|| json!(stage.top()), Value::from))
+    Ok(way.unwrap_or_else(|| CopyBase::Everything(stage.top().cloned())))
 }
 
 /// Creates the working directory, for the stage's user.
 pub(crate) async fn workdir(job: &Job<'_>, stage: &mut Stage, text: &str) -> Result<()> {
     let [path, user] = ["WorkingDir", "User"].map(|key| stage.settings.text(key).to_owned());
-    let Some(miss) = job.reuse(stage, text, json!(["workdir", path, user])).await? else {
+    let key = job
+        .key(stage, &StepInputs::Workdir { below: stage.top().cloned(), path: &path, user: &user });
+    let Some(miss) = job.reuse(stage, text, key).await? else {
         return Ok(());
     };
     let below = stage.files.clone();
@@ -266,7 +271,7 @@ impl Destination {
         sources: &[Source],
         root: &Root,
         has_times: bool,
-    ) -> io::Result<Option<Vec<Value>>> {
+    ) -> io::Result<Option<CopyBase>> {
         let path = root.real_path(&self.path)?;
         let there = root.follow(&path)?;
         if self.parents || there.as_ref().is_some_and(|there| !there.is_dir()) {
@@ -287,21 +292,21 @@ impl Destination {
                 return Ok(None);
             }
         }
-        let mut way = vec![json!(path.as_os_str().as_encoded_bytes())];
+        let mut ancestors = Vec::new();
         for dir in path.ancestors().filter(|dir| dir.parent().is_some()) {
             let entry = root.follow(dir)?.map(|node| node.entry(b"")).transpose()?;
-            way.push(json!(entry.map(|(entry, _)| {
-                (
-                    entry.kind == Kind::Directory,
-                    entry.mode,
-                    entry.uid,
-                    entry.gid,
-                    entry.xattrs,
-                    has_times.then_some(entry.mtime.0),
-                )
-            })));
+            ancestors.push(entry.map(|(entry, _)| Ancestor {
+                is_dir: entry.kind == Kind::Directory,
+                mode: entry.mode,
+                owner: (entry.uid, entry.gid),
+                xattrs: entry.xattrs,
+                time: has_times.then_some(entry.mtime.0),
+            }));
         }
-        Ok(Some(way))
+        Ok(Some(CopyBase::Directories {
+            path: path.into_os_string().into_encoded_bytes(),
+            ancestors,
+        }))
     }
 
     fn write(&self, source: &Source, root: &Root) -> io::Result<()> {

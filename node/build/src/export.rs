@@ -3,8 +3,8 @@
 use crate::error::{Result, failed, invalid};
 use crate::job::Job;
 use crate::options::{CacheExport, CachePlace, StepEvent};
-use crate::stage::{STEPS_FIELD, Stage};
-use serde_json::{Map, Value, json};
+use crate::stage::{ListedStep, STEPS_FIELD, Stage, Steps};
+use serde_json::Value;
 use shoal_image::{IMAGE_LAYERS_MAX, Image, Layer, ProgressSink, Push, Role};
 use shoal_model::error::chain;
 
@@ -32,12 +32,11 @@ pub(crate) async fn export(
 }
 
 async fn list(job: &Job<'_>, target: &Stage, stages: &[&Stage]) -> Result<Image> {
-    let (mut layers, mut steps, mut is_cut) = (Vec::<Layer>::new(), Map::new(), false);
+    let (mut layers, mut steps, mut is_cut) = (Vec::<Layer>::new(), Steps::new(), false);
     for stage in stages {
-        for (key, step) in &stage.steps {
+        for (key, ListedStep(time, own_place)) in &stage.steps {
             let mut place = None;
-            if let Some(layer) = step[1].as_u64().and_then(|at| stage.files.layers.get(at as usize))
-            {
+            if let Some(layer) = own_place.and_then(|at| stage.files.layers.get(at)) {
                 let at = layers
                     .iter()
                     .position(|other| other.diff_id == layer.diff_id)
@@ -49,7 +48,7 @@ async fn list(job: &Job<'_>, target: &Stage, stages: &[&Stage]) -> Result<Image>
                 layers.extend((at == layers.len()).then(|| layer.clone()));
                 place = Some(at);
             }
-            steps.insert(key.clone(), json!([step[0], place]));
+            steps.insert(key.clone(), ListedStep(time.clone(), place));
         }
     }
     if is_cut {
@@ -57,7 +56,7 @@ async fn list(job: &Job<'_>, target: &Stage, stages: &[&Stage]) -> Result<Image>
         job.tell(target.step, StepEvent::Warning(text)).await?;
     }
     let mut config = target.base.machine();
-    config[STEPS_FIELD] = steps.into();
+    config[STEPS_FIELD] = serde_json::to_value(steps).unwrap_or_default();
     job.create(config, &layers, None, Role::Step).await
 }
 

@@ -1,17 +1,18 @@
 //! Builds the target stage for each platform, and turns the results into an image of this node.
 
-use crate::attest::{Start, attest, with_statements};
+use crate::attest::{attest, with_statements};
 use crate::error::{Result, invalid};
 use crate::export::export;
 use crate::import::HOLDER;
 use crate::job::{Job, Slot};
 use crate::options::StepEvent;
 use crate::plan::Plan;
+use crate::provenance::Start;
 use crate::solve::solve;
-use crate::stage::{STEPS_FIELD, Stage};
-use serde_json::{Value, json};
+use crate::stage::{Stage, steps_field};
+use serde_json::Value;
 use shoal_engine::EngineError;
-use shoal_image::{Attestation, Form, Image, ImageLease, Role};
+use shoal_image::{Attestation, Form, HistoryLine, Image, ImageLease, NewConfig, Role};
 use shoal_model::spec::Platform;
 use shoal_tree::{Comparison, Root};
 
@@ -125,7 +126,7 @@ async fn image_of(job: &Job<'_>, stage: Stage, role: Role) -> Result<Image> {
     }
     let image = match options.squash {
         true => squash(job, stage, role).await?,
-        false => job.create(stage.configuration(), &stage.files.layers, None, role).await?,
+        false => job.create(stage.configuration().into(), &stage.files.layers, None, role).await?,
     };
     if is_listed {
         engine.tell_of_new_image(&image, &options.names).await;
@@ -133,14 +134,13 @@ async fn image_of(job: &Job<'_>, stage: Stage, role: Role) -> Result<Image> {
     Ok(image)
 }
 
-async fn squash(job: &Job<'_>, mut stage: Stage, role: Role) -> Result<Image> {
-    let mut config = stage.configuration();
-    for line in stage.history.iter_mut().skip(stage.base.history().len()) {
-        line["empty_layer"] = true.into();
-    }
-    stage.history.push(json!({ "created": config["created"], "comment": "the steps above, merged into one layer" }));
-    config["history"] = stage.history.into();
-    config[STEPS_FIELD].take();
+async fn squash(job: &Job<'_>, stage: Stage, role: Role) -> Result<Image> {
+    let mut config = NewConfig { other: steps_field(None), ..stage.configuration() };
+    config.history.iter_mut().skip(stage.base.history().len()).for_each(HistoryLine::mark_empty);
+    let comment = Some("the steps above, merged into one layer".to_owned());
+    config.history.push(
+        HistoryLine { created: config.created.clone(), comment, ..HistoryLine::default() }.into(),
+    );
     let (old, new) = (
         job.engine.mount_image(&stage.base, None).await?,
         job.engine.mount_image(&stage.files, None).await?,
@@ -151,5 +151,5 @@ async fn squash(job: &Job<'_>, mut stage: Stage, role: Role) -> Result<Image> {
         new: Box::new(move || Ok(Root::from_fd(new.top()?.fd))),
         stubs: Vec::new(),
     };
-    job.create(config, &stage.base.layers, Some(changes), role).await
+    job.create(config.into(), &stage.base.layers, Some(changes), role).await
 }

@@ -3,8 +3,9 @@
 //! Any image that Shoal has built lists its steps, so an exported cache is an ordinary image.
 
 use crate::options::BuildOptions;
-use crate::stage::STEPS_FIELD;
+use crate::stage::{ListedStep, STEPS_FIELD};
 use futures_util::future::BoxFuture;
+use serde::Deserialize as _;
 use serde_json::Value;
 use shoal_image::LAYOUT_SCHEME;
 use shoal_image::{Digest, Image, ImageLease, ImageStore, Layer, Reference, RemoteImage};
@@ -44,12 +45,13 @@ impl CachedStep {
     }
 
     fn listed(config: &Value, layers: &[Layer], key: &Digest) -> Option<Self> {
-        let step = &config[STEPS_FIELD][key.hex()];
-        let layer = match step[1].as_u64() {
-            Some(at) => Some(layers.get(usize::try_from(at).ok()?)?.clone()),
+        let ListedStep(time, place) =
+            ListedStep::deserialize(config.get(STEPS_FIELD)?.get(key.hex())?).ok()?;
+        let layer = match place {
+            Some(at) => Some(layers.get(at)?.clone()),
             None => None,
         };
-        Some(Self { created: Timestamp::from_rfc3339(step[0].as_str()?)?, layer, lease: None })
+        Some(Self { created: Timestamp::from_rfc3339(&time)?, layer, lease: None })
     }
 }
 

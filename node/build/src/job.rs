@@ -8,14 +8,15 @@ use crate::context::Context;
 use crate::error::{BuildError, Result, invalid};
 use crate::files::{Fetcher, Supply};
 use crate::import::{self, CachedStep, HOLDER, StepSource};
+use crate::key::{CacheKey, StepInputs};
 use crate::options::{BuildOptions, NamedContext, Progress, StepEvent};
 use crate::plan::Plan;
 use crate::stage::Stage;
 use crate::workspace::Workspace;
-use serde_json::{Value, json};
+use serde_json::Value;
 use shoal_engine::{EngineError, EngineHandle};
 use shoal_image::LAYOUT_SCHEME;
-use shoal_image::{Digest, Image, ImageLease, Layer, NewImage, Reference, Role, sha256};
+use shoal_image::{Digest, Image, ImageLease, Layer, NewImage, Reference, Role};
 use shoal_image::{ProgressSink, machine_of, platform_of};
 use shoal_model::Timestamp;
 use shoal_model::error::chain;
@@ -27,8 +28,6 @@ use std::sync::Arc;
 use tokio::sync::{Mutex, Notify, OnceCell, Semaphore, SetOnce, mpsc};
 use tokio_util::sync::CancellationToken;
 
-/// A part of every key. It changes when the same inputs give another result.
-const KEY_VERSION: u32 = 4;
 /// The shortest prefix of an id that names an image in a Dockerfile.
 const ID_DIGITS_MIN: usize = 12;
 
@@ -63,7 +62,7 @@ pub(crate) struct Slot {
 
 /// A step that the cache does not have.
 pub(crate) struct Miss {
-    key: Digest,
+    key: CacheKey,
     text: String,
 }
 
@@ -301,36 +300,27 @@ impl Job<'_> {
         self.options.no_cache || self.options.no_cache_stages.iter().any(is_named)
     }
 
-    /// Advances the stage from the cache if it can. `inputs` is all that decides the result, apart from the files so far.
+    pub(crate) fn key(&self, stage: &Stage, inputs: &StepInputs<'_>) -> CacheKey {
+        CacheKey::of(&stage.base.machine(), self.plan.epoch, inputs)
+    }
+
+    /// Advances the stage from the cache if it can.
     pub(crate) async fn reuse(
         &self,
         stage: &mut Stage,
         text: &str,
-        inputs: Value,
+        key: CacheKey,
     ) -> Result<Option<Miss>> {
-        let inputs = json!([stage.top(), inputs]);
-        self.reuse_anywhere(stage, text, inputs).await
-    }
-
-    /// Like [`Self::reuse`], for a step whose layer is the same on any files.
-    pub(crate) async fn reuse_anywhere(
-        &self,
-        stage: &mut Stage,
-        text: &str,
-        inputs: Value,
-    ) -> Result<Option<Miss>> {
-        let key =
-            sha256(json!([KEY_VERSION, stage.base.machine(), self.plan.epoch, inputs]).to_string());
         let miss = Miss { key, text: text.to_owned() };
         if self.ignores_cache(stage) {
             return Ok(Some(miss));
         }
-        let known = self.cache.touch(&miss.key, None).await;
-        let imported = self.find_imported(&miss.key, stage).await?;
+        let known = self.cache.touch(&miss.key.0, None).await;
+        let imported = self.find_imported(&miss.key.0, stage).await?;
         let is_imported = imported.is_some();
         let found = match imported {
             None if self.options.is_classic && !self.options.cache_from.is_empty() => None,
-            None => self.find(&miss.key, stage, known.as_ref()).await?,
+            None => self.find(&miss.key.0, stage, known.as_ref()).await?,
             found => found,
         };
         let Some(found) = found else { return Ok(Some(miss)) };
@@ -342,12 +332,8 @@ impl Job<'_> {
         if known.is_some_and(|known| (known.created, known.image.as_ref()) == (found.created, id)) {
             stage.advance(&miss.key, text, self.time(found.created), files);
         } else {
-            // Only this build has chosen to trust its imports. A key that no step has keeps their layers from being swept.
-            let own_key = if is_imported {
-                sha256(format!("imported {}", miss.key))
-            } else {
-                miss.key.clone()
-            };
+            // Only this build has chosen to trust its imports. Their records just keep their layers from being swept.
+            let own_key = if is_imported { miss.key.imported() } else { miss.key.clone() };
             self.remember(stage, (miss, own_key), found.created, files).await?;
         }
         self.tell(stage.step, StepEvent::Cached).await.map(|()| None)
@@ -441,7 +427,7 @@ impl Job<'_> {
     async fn remember(
         &self,
         stage: &mut Stage,
-        (miss, own_key): (Miss, Digest),
+        (miss, own_key): (Miss, CacheKey),
         created: Timestamp,
         files: Option<Image>,
     ) -> Result<()> {
@@ -452,13 +438,18 @@ impl Job<'_> {
         }
         stage.advance(&miss.key, &miss.text, self.time(created), files);
         record.top = stage.top().cloned();
-        self.cache.insert(own_key, record).await
+        self.cache.insert(own_key.0, record).await
     }
 
     /// Adds a step that changes no file. Its time is cached, so that the same build gives the same image id.
     pub(crate) async fn note(&self, stage: &mut Stage, text: &str) -> Result<()> {
-        let inputs = json!([text, stage.settings.fields]);
-        match self.reuse(stage, text, inputs).await? {
+        let inputs = StepInputs::Settings {
+            below: stage.top().cloned(),
+            text,
+            settings: &stage.settings.fields,
+        };
+        let key = self.key(stage, &inputs);
+        match self.reuse(stage, text, key).await? {
             Some(miss) => self.record(stage, miss, None).await,
             None => Ok(()),
         }

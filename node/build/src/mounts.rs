@@ -4,13 +4,14 @@ use crate::agent;
 use crate::cache::Record;
 use crate::error::{Result, blocking, failed, invalid};
 use crate::job::Job;
+use crate::key::mount_key;
 use crate::mount_spec::{MountSpec, MountType};
 use crate::options::StepEvent;
 use crate::sources::{Source, digest};
 use crate::stage::Stage;
 use crate::workspace::{Scratch, private_dir, set_access};
 use shoal_engine::HostConfig;
-use shoal_image::{Digest, sha256};
+use shoal_image::Digest;
 use shoal_tree::{IgnoreRules, copy_tree, normal};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -134,7 +135,7 @@ fn cache_key(job: &Job<'_>, spec: &MountSpec, seed: Option<&Digest>) -> Digest {
         if spec.id.is_empty() { normal(Path::new(&spec.target)) } else { spec.id.clone().into() };
     let namespace = job.options.args.get(NAMESPACE_ARG).map_or("", String::as_str);
     let access = (spec.owner, spec.mode.unwrap_or(0o755));
-    sha256(serde_json::json!(["mount", namespace, id, access, seed]).to_string())
+    mount_key(namespace, &id, access, seed)
 }
 
 /// Gives the mount its default target, or its variable to `env`. `None`: there is nothing to mount.

@@ -5,26 +5,64 @@ use crate::mount_spec::written;
 use crate::options::BuildOptions;
 use crate::plan::Plan;
 use crate::solve::sources;
-use serde_json::{Value, json};
+use serde::Serialize;
 use shoal_dockerfile::{Instruction, Keyword};
 use shoal_engine::parse_bool;
 use std::collections::BTreeSet;
 
-pub(crate) fn targets(plan: &Plan) -> Value {
-    let all: Value = (0..plan.stages.len()).map(|index| target(plan, index)).collect();
-    json!({ "targets": all })
+/// The answer to `--call=targets`.
+#[derive(Serialize)]
+pub(crate) struct Targets<'a> {
+    targets: Vec<Target<'a>>,
 }
 
-fn target(plan: &Plan, index: usize) -> Value {
+#[derive(Serialize)]
+struct Target<'a> {
+    name: &'a str,
+    default: bool,
+    description: &'a str,
+    base: &'a str,
+    platform: Option<&'a str>,
+}
+
+/// The answer to `--call=outline`.
+#[derive(Serialize)]
+pub(crate) struct Outline<'a> {
+    name: &'a str,
+    description: &'a str,
+    args: Vec<Argument<'a>>,
+    secrets: Vec<Needed>,
+    ssh: Vec<Needed>,
+}
+
+#[derive(Serialize)]
+struct Argument<'a> {
+    name: &'a str,
+    value: Option<String>,
+    description: &'a str,
+}
+
+/// A secret or an ssh agent.
+#[derive(Serialize)]
+struct Needed {
+    name: String,
+    required: bool,
+}
+
+pub(crate) fn targets(plan: &Plan) -> Targets<'_> {
+    Targets { targets: (0..plan.stages.len()).map(|index| target(plan, index)).collect() }
+}
+
+fn target(plan: &Plan, index: usize) -> Target<'_> {
     let stage = &plan.stages[index];
     let (from, name) = (&plan.instructions[stage.steps.start], stage.name.as_deref().unwrap_or(""));
-    json!({
-        "name": name,
-        "default": index + 1 == plan.stages.len(),
-        "description": description(from, name),
-        "base": from.args[0],
-        "platform": from.flag("platform"),
-    })
+    Target {
+        name,
+        default: index + 1 == plan.stages.len(),
+        description: description(from, name),
+        base: &from.args[0],
+        platform: from.flag("platform"),
+    }
 }
 
 /// The rest of a comment above the instruction that starts with `name`.
@@ -34,7 +72,7 @@ fn description<'a>(instruction: &'a Instruction, name: &str) -> &'a str {
 }
 
 /// The arguments, secrets and agents of the stages that the target needs.
-pub(crate) fn outline(plan: &Plan, options: &BuildOptions) -> Result<Value> {
+pub(crate) fn outline<'a>(plan: &'a Plan, options: &BuildOptions) -> Result<Outline<'a>> {
     let (mut wanted, mut needed) = (BTreeSet::from([plan.target]), Vec::<&Instruction>::new());
     while let Some(index) = wanted.pop_last() {
         let steps = &plan.instructions[plan.stages[index].steps.clone()];
@@ -57,7 +95,7 @@ pub(crate) fn outline(plan: &Plan, options: &BuildOptions) -> Result<Value> {
                     options.budget.spend(one.comments.iter().map(|it| 1 + it.len()).sum())?;
                     let (value, text) = (values.get(name), description(one, name));
                     options.budget.keep(text.len())?;
-                    args.push(json!({ "name": name, "value": value, "description": text }));
+                    args.push(Argument { name, value: value.cloned(), description: text });
                 }
             }
         }
@@ -73,12 +111,10 @@ pub(crate) fn outline(plan: &Plan, options: &BuildOptions) -> Result<Value> {
             let required =
                 written(text, &["required"]).and_then(|text| parse_bool(&text)) == Some(true);
             if seen.insert(format!("{kind} {name}")) {
-                list.push(json!({ "name": name, "required": required }));
+                list.push(Needed { name, required });
             }
         }
     }
-    let own = target(plan, plan.target);
-    Ok(
-        json!({ "name": own["name"], "description": own["description"], "args": args, "secrets": secrets, "ssh": agents }),
-    )
+    let Target { name, description, .. } = target(plan, plan.target);
+    Ok(Outline { name, description, args, secrets, ssh: agents })
 }

@@ -249,3 +249,89 @@ pub(crate) fn predefined(options: &BuildOptions, instructions: &[Instruction]) -
     }
     variables
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_model::error::chain;
+
+    const STAGES: &str = "FROM x AS a\nRUN 1\nFROM x AS B\nFROM x AS a\nRUN 2\nFROM x";
+
+    fn options(target: Option<&str>, args: &[(&str, &str)]) -> BuildOptions {
+        let args = args.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+        BuildOptions {
+            target: target.map(str::to_owned),
+            args: args.collect(),
+            ..BuildOptions::default()
+        }
+    }
+
+    #[test]
+    fn the_target_is_the_last_stage_or_the_last_with_the_name() {
+        for (target, steps) in
+            [(None, 5..6), (Some("a"), 3..5), (Some("b"), 2..3), (Some("B"), 2..3)]
+        {
+            let plan = Plan::new(STAGES, &options(target, &[])).unwrap();
+            assert_eq!(plan.stages[plan.target].steps, steps, "{target:?}");
+        }
+    }
+
+    #[test]
+    fn a_stage_can_only_use_earlier_ones() {
+        let plan = Plan::new(STAGES, &options(None, &[])).unwrap();
+        // `None` is an error, and `Some(None)` an image.
+        for (from, user, expected) in [
+            ("a", 3, Some(Some(2))),
+            ("a", 2, Some(Some(0))),
+            ("1", 3, Some(Some(1))),
+            ("busybox", 3, Some(None)),
+            ("a", 0, None),
+            ("b", 0, None),
+            ("3", 3, None),
+            ("9", 3, None),
+        ] {
+            assert_eq!(plan.source(from, user).ok(), expected, "{from} in stage {user}");
+        }
+    }
+
+    #[test]
+    fn the_client_overrides_global_arguments() {
+        let text = "ARG A=1\nARG B=${A}2 C\nFROM x AS last";
+        for (args, name, expected) in [
+            (&[][..], "B", Some("12")),
+            (&[("A", "9")], "B", Some("92")),
+            (&[], "C", None),
+            (&[("C", "3")], "C", Some("3")),
+            (&[("D", "4")], "D", None),
+            (&[], "TARGETSTAGE", Some("last")),
+            (&[("TARGETARCH", "mine")], "TARGETARCH", Some("mine")),
+        ] {
+            let plan = Plan::new(text, &options(None, args)).unwrap();
+            assert_eq!(plan.globals.variables.get(name).map(String::as_str), expected, "{name}");
+        }
+    }
+
+    #[test]
+    fn only_arguments_that_nothing_can_read_are_unused() {
+        let given =
+            options(None, &["USED", "SPARE", "http_proxy", "BUILDKIT_X"].map(|it| (it, "1")));
+        let plan = Plan::new("FROM x\nARG USED", &given).unwrap();
+        assert_eq!(plan.unused_args(&given).unwrap(), ["SPARE"]);
+    }
+
+    #[test]
+    fn a_dockerfile_that_cannot_be_planned_says_why() {
+        for (text, target, expected) in [
+            ("ARG A", None, "no FROM instruction"),
+            ("RUN 1", None, "start with FROM"),
+            ("FROM x AS 1st", None, "invalid name for build stage"),
+            ("FROM x", Some("other"), "could not be found"),
+            ("# syntax=other/frontend\nFROM x", None, "`other/frontend` is not supported"),
+            ("ARG SOURCE_DATE_EPOCH=soon\nFROM x", None, "not a number of seconds"),
+            (&"FROM x\n".repeat(STAGES_MAX + 1), None, "more than 512 stages"),
+        ] {
+            let message = chain(&Plan::new(text, &options(target, &[])).err().unwrap());
+            assert!(message.contains(expected), "{message}");
+        }
+    }
+}

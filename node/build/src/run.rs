@@ -2,15 +2,15 @@
 
 use crate::error::{BuildError, Result, invalid};
 use crate::job::{Job, Miss};
+use crate::key::{RunInputs, StepInputs};
 use crate::mount_spec::MountSpec;
 use crate::mounts::{Mount, MountKind, Mounted};
 use crate::options::{KeepContainers, StepEvent};
 use crate::plan::proxy_variables;
 use crate::stage::Stage;
 use crate::workspace::remove_container;
-use serde_json::json;
 use shoal_dockerfile::{Instruction, Scope};
-use shoal_engine::{AttachOptions, ContainerConfig, NetworkMode, WaitCondition};
+use shoal_engine::{AttachOptions, ContainerConfig, EngineError, NetworkMode, WaitCondition};
 use shoal_image::Role;
 use shoal_model::ContainerId;
 use shoal_model::error::chain;
@@ -44,27 +44,32 @@ pub(crate) async fn run(
     }
     let command = command(stage, instruction, &mut mounts);
     let mut config = container_config(job, stage, instruction, scope)?;
-    // As in BuildKit, their addresses may change without a new run.
-    let added_hosts: Vec<_> =
-        config.host.extra_hosts.iter().map(|entry| entry.split(':').next()).collect();
-    let inputs = json!([
-        "run",
-        command,
-        instruction.script(),
-        instruction.flags,
-        scope.variables,
-        config.user,
-        config.hostname,
-        config.working_dir,
-        contents,
-        config.host.network_mode == NetworkMode::None,
-        config.host.network_mode == NetworkMode::Host,
-        added_hosts,
-    ]);
+    let key = job.key(
+        stage,
+        &StepInputs::Run(RunInputs {
+            below: stage.top().cloned(),
+            command: &command,
+            script: &instruction.script(),
+            flags: &instruction.flags,
+            variables: &scope.variables,
+            user: &config.user,
+            hostname: &config.hostname,
+            working_dir: &config.working_dir,
+            mounts: &contents,
+            has_no_network: config.host.network_mode == NetworkMode::None,
+            has_host_network: config.host.network_mode == NetworkMode::Host,
+            added_hosts: config
+                .host
+                .extra_hosts
+                .iter()
+                .filter_map(|it| it.split(':').next())
+                .collect(),
+        }),
+    );
     let text = format!("RUN {}", command.join(" "));
     // The history keeps it, with the image's shell in front.
     scope.budget.keep(text.len())?;
-    let Some(miss) = job.reuse(stage, &text, inputs).await? else { return Ok(()) };
+    let Some(miss) = job.reuse(stage, &text, key).await? else { return Ok(()) };
     config.cmd = Some(command);
     for variable in lent_env {
         let start = variable.split_inclusive('=').next().unwrap_or_default();
@@ -195,7 +200,9 @@ pub(crate) async fn follow(job: &Job<'_>, stage: &Stage, id: ContainerId) -> Res
     let end = engine.wait_begin(&name, WaitCondition::NextExit).await?;
     if let Err(err) = engine.start_container(&name).await {
         let (platform, reason) = (stage.base.platform(), chain(&err));
-        if Platform::of_this_binary().admits(&platform) || !reason.contains("exec format error") {
+        let has_wrong_format =
+            matches!(err, EngineError::Start { errno: Some(nix::libc::ENOEXEC), .. });
+        if Platform::of_this_binary().admits(&platform) || !has_wrong_format {
             return Err(err.into());
         }
         return Err(invalid(format!(

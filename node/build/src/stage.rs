@@ -1,12 +1,17 @@
 //! The state of a stage between two instructions.
 
-use serde_json::{Value, json};
+use crate::key::CacheKey;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use shoal_dockerfile::{Scope, Settings, Variables, json_bytes};
-use shoal_image::{Digest, Image, machine_of};
+use shoal_image::{Digest, HistoryLine, Image, NewConfig, machine_of};
 use shoal_model::Timestamp;
 use shoal_model::spec::Platform;
 use shoal_tree::budget::Budget;
+use std::collections::BTreeMap;
 
+/// About the bytes of one entry in [`Steps`].
+const STEP_BYTES: usize = 128;
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// The field of an image's configuration that lists its steps, for `--cache-from`.
 pub(crate) const STEPS_FIELD: &str = "shoal.steps";
@@ -28,8 +33,21 @@ pub(crate) struct Stage {
     pub(crate) args: Variables,
     pub(crate) author: String,
     pub(crate) history: Vec<Value>,
-    /// By cache key: the time of each step, and the place of its layer if it has one.
-    pub(crate) steps: serde_json::Map<String, Value>,
+    pub(crate) steps: Steps,
+}
+
+/// By the digits of their cache keys.
+pub(crate) type Steps = BTreeMap<String, ListedStep>;
+
+/// The time of a step in RFC 3339, and the place of its layer if it has one.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct ListedStep(pub(crate) String, pub(crate) Option<usize>);
+
+/// The field of a configuration that lists these steps; `None` marks an image whose layers are not its steps'.
+pub(crate) fn steps_field(steps: Option<&Steps>) -> serde_json::Map<String, Value> {
+    [(STEPS_FIELD.to_owned(), serde_json::to_value(steps).unwrap_or_default())]
+        .into_iter()
+        .collect()
 }
 
 impl Stage {
@@ -49,7 +67,7 @@ impl Stage {
             args: Variables::new(),
             author: String::new(),
             history,
-            steps: serde_json::Map::new(),
+            steps: Steps::new(),
         }
     }
 
@@ -72,8 +90,11 @@ impl Stage {
     /// About the bytes that a copy takes.
     pub(crate) fn bytes(&self) -> usize {
         let args = self.args.iter().map(|(name, value)| name.len() + value.len());
-        let lines = self.history.iter().chain(self.steps.values()).map(json_bytes);
-        self.settings.bytes() + self.author.len() + args.chain(lines).sum::<usize>()
+        let lines = self.history.iter().map(json_bytes);
+        self.settings.bytes()
+            + self.steps.len() * STEP_BYTES
+            + self.author.len()
+            + args.chain(lines).sum::<usize>()
     }
 
     /// Names the content of all files.
@@ -84,32 +105,36 @@ impl Stage {
     /// Adds a step, and the image with its files if it has changed any.
     pub(crate) fn advance(
         &mut self,
-        key: &Digest,
+        key: &CacheKey,
         text: &str,
         created: Timestamp,
         files: Option<Image>,
     ) {
-        let mut line = json!({ "created": created.rfc3339(), "created_by": text });
         let place = files.is_some().then_some(self.files.layers.len());
-        match files {
-            Some(files) => self.files = files,
-            None => line["empty_layer"] = true.into(),
+        self.steps.insert(key.0.hex().to_owned(), ListedStep(created.rfc3339(), place));
+        let (created_by, empty_layer) = (Some(text.to_owned()), files.is_none());
+        let line = HistoryLine {
+            created: Some(created.rfc3339()),
+            created_by,
+            empty_layer,
+            comment: None,
+        };
+        self.history.push(line.into());
+        if let Some(files) = files {
+            self.files = files;
         }
-        self.steps.insert(key.hex().to_owned(), json!([line["created"], place]));
-        self.history.push(line);
     }
 
-    pub(crate) fn configuration(&self) -> Value {
-        let mut config = self.platform.as_ref().map_or_else(|| self.base.machine(), machine_of);
+    pub(crate) fn configuration(&self) -> NewConfig {
         let times =
-            self.steps.values().filter_map(|step| Timestamp::from_rfc3339(step[0].as_str()?));
-        config["created"] = times.max().map(|time| time.rfc3339()).into();
-        config["config"] = self.settings.fields.clone().into();
-        config["history"] = self.history.clone().into();
-        config[STEPS_FIELD] = self.steps.clone().into();
-        if !self.author.is_empty() {
-            config["author"] = self.author.as_str().into();
+            self.steps.values().filter_map(|ListedStep(time, _)| Timestamp::from_rfc3339(time));
+        NewConfig {
+            machine: self.platform.as_ref().map_or_else(|| self.base.machine(), machine_of),
+            created: times.max().map(|time| time.rfc3339()),
+            author: self.author.clone(),
+            config: self.settings.fields.clone(),
+            history: self.history.clone(),
+            other: steps_field(Some(&self.steps)),
         }
-        config
     }
 }

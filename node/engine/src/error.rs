@@ -95,6 +95,8 @@ pub enum EngineError {
     Start {
         /// 126: not executable; 127: not found; 128: else.
         exit_code: i32,
+        /// The kernel's error number, if a system call has failed.
+        errno: Option<i32>,
         /// The whole reason.
         reason: String,
     },

@@ -16,7 +16,7 @@ use crate::manifest::{
 use crate::progress::ProgressSink;
 use crate::store::{Hold, ImageStore, ResolveError, layer_names};
 use crate::variants::{VARIANTS_MAX, Variant, blobs_of};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use shoal_model::digest::DOCUMENT_BYTES_MAX;
 use shoal_model::digest::{Algorithm, Digest};
 use shoal_model::hash::{Hasher, sha256};
@@ -100,14 +100,14 @@ pub enum LoadError {
 }
 
 /// One entry of a docker archive's `manifest.json`.
-#[derive(Deserialize)]
+#[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct DockerEntry {
-    config: String,
+pub(crate) struct DockerEntry {
+    pub(crate) config: String,
     #[serde(default)]
-    repo_tags: Option<Vec<String>>,
+    pub(crate) repo_tags: Option<Vec<String>>,
     #[serde(default)]
-    layers: Option<Vec<String>>,
+    pub(crate) layers: Option<Vec<String>>,
 }
 
 /// An image of the archive whose blobs are published and held.

@@ -3,20 +3,23 @@
 //! The store has one manifest and one index for each id. So the form goes into the configuration, and with it into the id.
 
 use crate::attestation::{Attestation, documents};
+use crate::config::sorted_json;
 use crate::content::ContentError;
 use crate::create::{CreateError, Role, oci_type};
 use crate::image::Image;
 use crate::index::{ImageRecord, Origin};
 use crate::manifest::{
-    DOCKER_INDEX, DOCKER_MANIFEST, OCI_CONFIG, OCI_INDEX, OCI_MANIFEST, descriptor,
+    DOCKER_INDEX, DOCKER_MANIFEST, Descriptor, ImageIndex, Manifest, OCI_CONFIG, OCI_INDEX,
+    OCI_MANIFEST, descriptor,
 };
 use crate::store::{Hold, ImageLease, ImageStore, Inner, ResolveError};
 use serde::Serialize;
-use serde_json::{Map, Value, json};
+use serde_json::Value;
 use shoal_model::digest::DOCUMENT_BYTES_MAX;
 use shoal_model::digest::Digest;
 use shoal_model::hash::sha256;
 use shoal_model::spec::Platform;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The field of a configuration with the digest of its form, and of the other platforms.
@@ -88,17 +91,19 @@ impl Form {
         }
     }
 
-    fn annotated(&self, mut document: Value, level: Level, platform: Option<&Platform>) -> Value {
+    fn annotations_at(
+        &self,
+        level: Level,
+        platform: Option<&Platform>,
+    ) -> BTreeMap<String, String> {
         let is_meant = |one: &&Annotation| {
             one.level == level && (one.platform.is_none() || one.platform.as_ref() == platform)
         };
-        let meant = self.annotations.iter().filter(is_meant);
-        let all: Map<String, Value> =
-            meant.map(|one| (one.key.clone(), json!(one.value))).collect();
-        if !all.is_empty() {
-            document["annotations"] = all.into();
-        }
-        document
+        self.annotations
+            .iter()
+            .filter(is_meant)
+            .map(|one| (one.key.clone(), one.value.clone()))
+            .collect()
     }
 }
 
@@ -141,8 +146,8 @@ impl Assembly {
         holder: &str,
     ) -> Result<ImageLease, CreateError> {
         let ids: Vec<_> = images.iter().map(|image| &image.id).collect();
-        let said = attested.iter().flatten().map(|one| json!([one.names, sha256(&one.predicate)]));
-        let mark = sha256(json!([ids, self.form, said.collect::<Value>()]).to_string());
+        let said = attested.iter().flatten().map(|one| (&one.names, sha256(&one.predicate)));
+        let mark = sha256(sorted_json(&(ids, &self.form, said.collect::<Vec<_>>())).to_string());
         let mut attestations = Vec::new();
         let (mut entries, mut kept, mut own) = (Vec::new(), Vec::new(), None);
         let platforms: Vec<_> = images.iter().map(Image::platform).collect();
@@ -169,8 +174,10 @@ impl Assembly {
         let (manifest, mut origin) = (record.manifest.clone(), None);
         if self.form.has_index {
             let kind = if self.form.has_docker_types { DOCKER_INDEX } else { OCI_INDEX };
-            let list = json!({ "schemaVersion": 2, "mediaType": kind, "manifests": entries });
-            let list = self.form.annotated(list, Level::Index, None);
+            let list = ImageIndex {
+                annotations: self.form.annotations_at(Level::Index, None),
+                ..ImageIndex::new(kind, entries)
+            };
             origin = Some(Origin { manifest: manifest.clone(), top: self.put(&list)?.0, kept });
         }
         self.inner.change(|index| {
@@ -189,9 +196,9 @@ impl Assembly {
         &mut self,
         image: &Image,
         mark: &Digest,
-    ) -> Result<(Digest, ImageRecord, Value), ContentError> {
+    ) -> Result<(Digest, ImageRecord, Descriptor), ContentError> {
         let (mut config, mut layers) = (Value::clone(&image.json), image.layers.to_vec());
-        config[FORM_FIELD] = json!(mark);
+        config[FORM_FIELD] = mark.to_string().into();
         let (id, size) = self.put(&config)?;
         let (kind, config_kind) = match self.form.has_docker_types {
             true => (DOCKER_MANIFEST, DOCKER_CONFIG),
@@ -209,18 +216,24 @@ impl Assembly {
             blobs.push(descriptor(&layer.media_type, layer.blob.clone(), layer.blob_bytes));
         }
         let (config, platform) = (descriptor(config_kind, id.clone(), size), image.platform());
-        let json =
-            json!({ "schemaVersion": 2, "mediaType": kind, "config": config, "layers": blobs });
-        let json = self.form.annotated(json, Level::Manifest, Some(&platform));
-        let (manifest, size) = self.put(&json)?;
-        let mut entry = json!(descriptor(kind, manifest.clone(), size));
-        entry["platform"] = image.machine();
-        let entry = self.form.annotated(entry, Level::Descriptor, Some(&platform));
+        let annotations = self.form.annotations_at(Level::Manifest, Some(&platform));
+        let (manifest, size) = self.put(&Manifest {
+            schema_version: 2,
+            media_type: kind.to_owned(),
+            config,
+            layers: blobs,
+            annotations,
+        })?;
+        let entry = Descriptor {
+            platform: serde_json::from_value(image.machine()).ok(),
+            annotations: self.form.annotations_at(Level::Descriptor, Some(&platform)),
+            ..descriptor(kind, manifest.clone(), size)
+        };
         Ok((id, ImageRecord { manifest, layers }, entry))
     }
 
-    fn put(&mut self, document: &Value) -> Result<(Digest, u64), ContentError> {
-        let bytes = document.to_string().into_bytes();
+    fn put(&mut self, document: &impl Serialize) -> Result<(Digest, u64), ContentError> {
+        let bytes = sorted_json(document).to_string().into_bytes();
         let (digest, size) = (sha256(&bytes), bytes.len() as u64);
         if size > DOCUMENT_BYTES_MAX {
             return Err(ContentError::DocumentTooLarge { digest, size });

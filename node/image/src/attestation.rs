@@ -1,10 +1,13 @@
 //! In-toto statements about an image, in the manifests of Docker's attestation storage.
 
+use crate::config::sorted_json;
 use crate::content::ContentError;
-use crate::manifest::{OCI_CONFIG, OCI_MANIFEST, descriptor};
+use crate::manifest::{
+    Descriptor, DescriptorPlatform, OCI_CONFIG, OCI_MANIFEST, RootFs, descriptor, synthesise,
+};
 use crate::store::{Hold, Inner};
 use crate::variants::{SUBJECT_ANNOTATION, Variant};
-use serde_json::{Value, json};
+use serde::Serialize;
 use shoal_model::digest::Digest;
 use shoal_model::hash::sha256;
 use std::io::Read as _;
@@ -29,8 +32,10 @@ pub struct Attestation {
 impl Attestation {
     /// The statement about these names, each with its SHA-256.
     pub fn statement(&self, subjects: &[(String, Digest)]) -> String {
-        let subject = |(name, digest): &(String, Digest)| json!({ "name": name, "digest": { "sha256": digest.hex() } });
-        let subjects: Value = subjects.iter().map(subject).collect();
+        let subjects = subjects
+            .iter()
+            .map(|(name, digest)| Subject { name, digest: SubjectDigest { sha256: digest.hex() } });
+        let subjects = sorted_json(&subjects.collect::<Vec<_>>());
         format!(
             r#"{{"_type":"https://in-toto.io/Statement/v1","predicateType":"{}","subject":{subjects},"predicate":{}}}"#,
             self.kind, self.predicate
@@ -38,11 +43,31 @@ impl Attestation {
     }
 }
 
+#[derive(Serialize)]
+struct Subject<'a> {
+    name: &'a str,
+    digest: SubjectDigest<'a>,
+}
+
+#[derive(Serialize)]
+struct SubjectDigest<'a> {
+    sha256: &'a str,
+}
+
+/// The configuration of an attestation manifest, which only lists the statements.
+#[derive(Serialize)]
+struct Config<'a> {
+    #[serde(flatten)]
+    platform: &'a DescriptorPlatform,
+    config: serde_json::Map<String, serde_json::Value>,
+    rootfs: RootFs,
+}
+
 /// The blobs of the attestation manifest for `subject`, and its entry for the index.
-pub(crate) fn documents(all: &[Attestation], subject: &Digest) -> (Vec<String>, Value) {
+pub(crate) fn documents(all: &[Attestation], subject: &Digest) -> (Vec<String>, Descriptor) {
     let mut blobs = Vec::new();
     let mut add = |kind: &str, text: String| {
-        let entry = json!(descriptor(kind, sha256(&text), text.len() as u64));
+        let entry = descriptor(kind, sha256(&text), text.len() as u64);
         blobs.push(text);
         entry
     };
@@ -51,20 +76,21 @@ pub(crate) fn documents(all: &[Attestation], subject: &Digest) -> (Vec<String>, 
         let names = if one.names.is_empty() { vec!["_".to_owned()] } else { one.names.clone() };
         let subjects: Vec<_> = names.into_iter().map(|name| (name, subject.clone())).collect();
         let mut layer = add("application/vnd.in-toto+json", one.statement(&subjects));
-        layer["annotations"] = json!({ "in-toto.io/predicate-type": one.kind });
+        layer.annotations.insert("in-toto.io/predicate-type".to_owned(), one.kind.to_owned());
         layers.push(layer);
     }
-    let platform = json!({ "architecture": "unknown", "os": "unknown" });
-    let ids: Value = layers.iter().map(|layer| layer["digest"].clone()).collect();
-    let mut config = platform.clone();
-    config["config"] = json!({});
-    config["rootfs"] = json!({ "type": "layers", "diff_ids": ids });
-    let config = add(OCI_CONFIG, config.to_string());
-    let manifest = json!({ "schemaVersion": 2, "mediaType": OCI_MANIFEST, "config": config, "layers": layers });
-    let mut entry = add(OCI_MANIFEST, manifest.to_string());
-    entry["platform"] = platform;
-    entry["annotations"]["vnd.docker.reference.type"] = json!("attestation-manifest");
-    entry["annotations"][SUBJECT_ANNOTATION] = json!(subject);
+    let [os, architecture] = ["unknown"; 2].map(str::to_owned);
+    let platform = DescriptorPlatform { os, architecture, variant: None, os_version: None };
+    let rootfs = RootFs::of(layers.iter().map(|layer| layer.digest.clone()));
+    let config = Config { platform: &platform, config: serde_json::Map::new(), rootfs };
+    let config = add(OCI_CONFIG, sorted_json(&config).to_string());
+    let manifest = synthesise((&config.digest, config.size), layers);
+    let mut entry = add(OCI_MANIFEST, sorted_json(&manifest).to_string());
+    entry.platform = Some(platform);
+    entry.annotations.extend([
+        ("vnd.docker.reference.type".to_owned(), "attestation-manifest".to_owned()),
+        (SUBJECT_ANNOTATION.to_owned(), subject.to_string()),
+    ]);
     (blobs, entry)
 }
 

@@ -1,15 +1,16 @@
 //! Makes an image from existing layers, at most one new layer, and a configuration.
 
+use crate::config::{HistoryLine, NewConfig, sorted_json};
 use crate::content::ContentError;
 use crate::feed::feed_archive;
 use crate::image::{Image, Layer, machine_of};
 use crate::index::{ImageRecord, Index, Standing};
 use crate::layer::{LayerError, LayerJob, Source, stage_layer};
-use crate::manifest::{ManifestError, ParsedConfig, descriptor, synthesise};
+use crate::manifest::{ManifestError, ParsedConfig, RootFs, descriptor, synthesise};
 use crate::snapshot::{chain_ids, rechain};
 use crate::store::{Hold, ImageLease, ImageStore, Inner, ResolveError, layer_names};
 use bytes::Bytes;
-use serde_json::{Value, json};
+use serde_json::Value;
 use shoal_dockerfile::{InstructionError, Settings};
 use shoal_model::Timestamp;
 use shoal_model::digest::DOCUMENT_BYTES_MAX;
@@ -91,14 +92,22 @@ impl ImageStore {
         let settings = shoal_spawn::spawn_blocking(change).await??;
         let now = Timestamp::from(std::time::SystemTime::now()).rfc3339();
         let platform = import.platform.unwrap_or_else(Platform::of_this_binary);
-        let mut config = machine_of(&platform);
-        config["config"] = json!(settings.fields);
-        config["history"] = json!([{"created": now, "comment": import.message}]);
-        config["created"] = now.into();
+        let line = HistoryLine {
+            created: Some(now.clone()),
+            comment: Some(import.message),
+            ..HistoryLine::default()
+        };
+        let config = NewConfig {
+            machine: machine_of(&platform),
+            created: Some(now),
+            config: settings.fields,
+            history: vec![line.into()],
+            ..NewConfig::default()
+        };
         let role = Role::Listed { names: import.name.into_iter().collect(), parent: None };
         let wanted = Arc::new(());
         let layer = feed_archive(tar, &wanted).await.map_err(LayerError::Read)?;
-        let new = NewImage { config, below: Vec::new(), layer: Some(layer), role };
+        let new = NewImage { config: config.into(), below: Vec::new(), layer: Some(layer), role };
         Ok(self.create(new, "an import").await?.0)
     }
 
@@ -127,10 +136,9 @@ fn create(inner: &Arc<Inner>, new: NewImage, holder: &str) -> Result<ImageLease,
         && let Some(line) =
             config.get_mut("history").and_then(|lines| lines.as_array_mut()?.last_mut())
     {
-        line["empty_layer"] = true.into();
+        HistoryLine::mark_empty(line);
     }
-    let diff_ids: Vec<_> = layers.iter().map(|layer| layer.diff_id.to_string()).collect();
-    config["rootfs"] = json!({ "type": "layers", "diff_ids": diff_ids });
+    config["rootfs"] = sorted_json(&RootFs::of(layers.iter().map(|layer| layer.diff_id.clone())));
     let config = config.to_string().into_bytes();
     let (id, size) = (sha256(&config), config.len() as u64);
     if size > DOCUMENT_BYTES_MAX {

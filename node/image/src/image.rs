@@ -1,5 +1,6 @@
 //! The public view of an image.
 
+use crate::config::HistoryLine;
 use oci_spec::image::ImageConfiguration;
 use serde::{Deserialize, Serialize};
 use shoal_model::Timestamp;
@@ -45,7 +46,8 @@ impl Image {
     pub fn history(&self) -> Vec<serde_json::Value> {
         let mut lines = self.json["history"].as_array().cloned().unwrap_or_default();
         let described = lines.iter().filter(|line| line["empty_layer"] != true).count();
-        let blank = serde_json::json!({ "created": self.created.rfc3339() });
+        let blank = HistoryLine { created: Some(self.created.rfc3339()), ..HistoryLine::default() };
+        let blank = serde_json::Value::from(blank);
         lines.extend((described..self.layers.len()).map(|_| blank.clone()));
         lines
     }

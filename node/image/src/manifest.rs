@@ -4,7 +4,7 @@ use crate::image::{DockerConfig, Layer};
 use crate::snapshot::chain_ids;
 use oci_spec::image::ImageConfiguration;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 use shoal_model::Timestamp;
 use shoal_model::digest::Digest;
 use shoal_model::spec::Platform;
@@ -96,6 +96,8 @@ pub(crate) struct DescriptorPlatform {
     pub(crate) architecture: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) variant: Option<String>,
+    #[serde(default, rename = "os.version", skip_serializing_if = "Option::is_none")]
+    pub(crate) os_version: Option<String>,
 }
 
 /// An image manifest.
@@ -107,6 +109,22 @@ pub(crate) struct Manifest {
     pub(crate) media_type: String,
     pub(crate) config: Descriptor,
     pub(crate) layers: Vec<Descriptor>,
+    #[serde(skip_deserializing, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) annotations: BTreeMap<String, String>,
+}
+
+/// The layers that a configuration names.
+#[derive(Serialize)]
+pub(crate) struct RootFs {
+    #[serde(rename = "type")]
+    kind: &'static str,
+    diff_ids: Vec<Digest>,
+}
+
+impl RootFs {
+    pub(crate) fn of(diff_ids: impl Iterator<Item = Digest>) -> Self {
+        Self { kind: "layers", diff_ids: diff_ids.collect() }
+    }
 }
 
 /// An image index or Docker manifest list.
@@ -115,7 +133,11 @@ pub(crate) struct Manifest {
 pub(crate) struct ImageIndex {
     #[serde(default)]
     pub(crate) schema_version: u32,
+    #[serde(skip_deserializing)]
+    pub(crate) media_type: String,
     pub(crate) manifests: Vec<Descriptor>,
+    #[serde(skip_deserializing, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) annotations: BTreeMap<String, String>,
 }
 
 /// Either of the two.
@@ -169,6 +191,15 @@ pub(crate) fn complete(wanted: &Platform) -> Platform {
 }
 
 impl ImageIndex {
+    pub(crate) fn new(media_type: &str, manifests: Vec<Descriptor>) -> Self {
+        Self {
+            schema_version: 2,
+            media_type: media_type.to_owned(),
+            manifests,
+            annotations: BTreeMap::new(),
+        }
+    }
+
     /// The entry for `wanted`; among several the plainest variant that each machine of the architecture can run.
     /// If a variant is wanted, the highest one that is not above it.
     pub(crate) fn select(&self, wanted: &Platform) -> Result<&Descriptor, ManifestError> {
@@ -284,7 +315,7 @@ fn with_defaults(config: serde_json::Map<String, Value>) -> Value {
         }
     }
     if config["rootfs"].is_object() && config["rootfs"]["diff_ids"].is_null() {
-        config["rootfs"]["diff_ids"] = json!([]);
+        config["rootfs"]["diff_ids"] = Value::Array(Vec::new());
     }
     config
 }
@@ -296,6 +327,7 @@ pub(crate) fn synthesise(config: (&Digest, u64), layers: Vec<Descriptor>) -> Man
         media_type: OCI_MANIFEST.to_owned(),
         config: descriptor(OCI_CONFIG, config.0.clone(), config.1),
         layers,
+        annotations: BTreeMap::new(),
     }
 }
 
@@ -338,6 +370,7 @@ pub(crate) fn layers_of(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
 
     #[test]
     fn a_variant_gets_the_best_manifest_that_it_can_run() {

@@ -1,16 +1,17 @@
 //! Writes images as one archive that is both an OCI layout and Docker's own format. Blobs stay as they were received.
 //! Under the digest that a push gave it, an image is written as it was sent.
 
-use crate::archive::{NAME_ANNOTATIONS, blob_name};
+use crate::archive::{DockerEntry, NAME_ANNOTATIONS, blob_name};
 use crate::compress::{Codec, compress};
+use crate::config::sorted_json;
 use crate::content::Content;
 use crate::image::Image;
-use crate::manifest::OCI_INDEX;
+use crate::manifest::{Descriptor, ImageIndex, OCI_INDEX};
 use crate::push::packed_form;
 use crate::store::{ImageStore, ResolveError};
 use crate::variants::{Stored, Variant, Variants};
 use bytes::Bytes;
-use serde_json::{Value, json};
+use serde_json::Value;
 use shoal_model::digest::Digest;
 use shoal_model::reference::Reference;
 use shoal_model::spec::Platform;
@@ -120,7 +121,9 @@ impl ImageStore {
         let is_saved =
             |digest: &Value| variants.iter().any(|one| *digest == one.digest.to_string());
         let top = match variants.len() {
-            _ if all.list.iter().all(|one| is_saved(&json!(one.digest))) => all.top.clone(),
+            _ if all.list.iter().all(|one| is_saved(&one.digest.to_string().into())) => {
+                all.top.clone()
+            }
             1 => first.clone(),
             // Other programs refuse an index with gaps.
             _ => all.top.edited(&|index| {
@@ -220,47 +223,49 @@ fn write_lists(
     mut written: BTreeSet<Digest>,
     sink: &mut Sink<'_>,
 ) -> io::Result<()> {
-    let (mut oci, mut docker, mut repositories) = (Vec::new(), Vec::new(), json!({}));
+    let (mut oci, mut docker) = (Vec::new(), Vec::new());
+    // The top layer of each tag, by repository.
+    let mut repositories = BTreeMap::<String, BTreeMap<&str, Option<&str>>>::new();
     for Saved { names, variants, top, originals, .. } in saved {
         let ([full, short], (config, layers)) = (NAME_ANNOTATIONS, variants[0].blobs.split_at(1));
         let (mut entries, mut tags) = (Vec::new(), Vec::new());
         for name in names {
             if let Some(tag) = name.tag() {
-                entries.push((top, json!({ full: name.to_string(), short: tag })));
-                repositories[name.familiar_name()][tag] = layers.last().map(Digest::hex).into();
+                entries.push((top, vec![(full, name.to_string()), (short, tag.to_owned())]));
+                repositories
+                    .entry(name.familiar_name())
+                    .or_default()
+                    .insert(tag, layers.last().map(Digest::hex));
                 tags.push(name.familiar());
             } else if let Some(proof) =
                 originals.iter().find(|one| name.digest() == Some(&one.digest))
             {
-                entries.push((proof, json!({ full: name.to_string() })));
+                entries.push((proof, vec![(full, name.to_string())]));
             }
         }
         if entries.is_empty() {
-            entries.push((top, Value::Null));
+            entries.push((top, Vec::new()));
         }
         for (document, annotations) in entries {
             if written.insert(document.digest.clone()) {
                 write_file(&blob_name(&document.digest), &document.bytes, sink)?;
             }
-            let mut descriptor = document.descriptor();
-            if !annotations.is_null() {
-                descriptor["annotations"] = annotations;
-            }
-            oci.push(descriptor);
+            let annotations = annotations.into_iter().map(|(key, value)| (key.to_owned(), value));
+            oci.push(Descriptor { annotations: annotations.collect(), ..document.entry() });
         }
-        docker.push(json!({
-            "Config": blob_name(&config[0]),
-            "RepoTags": (!tags.is_empty()).then_some(tags),
-            "Layers": layers.iter().map(blob_name).collect::<Value>(),
-        }));
+        docker.push(DockerEntry {
+            config: blob_name(&config[0]),
+            repo_tags: (!tags.is_empty()).then_some(tags),
+            layers: Some(layers.iter().map(blob_name).collect()),
+        });
     }
-    for (name, value) in [
-        ("index.json", json!({ "schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": oci })),
-        ("manifest.json", docker.into()),
-        ("oci-layout", json!({ "imageLayoutVersion": "1.0.0" })),
-        ("repositories", repositories),
+    for (name, text) in [
+        ("index.json", sorted_json(&ImageIndex::new(OCI_INDEX, oci)).to_string()),
+        ("manifest.json", sorted_json(&docker).to_string()),
+        ("oci-layout", r#"{"imageLayoutVersion":"1.0.0"}"#.to_owned()),
+        ("repositories", sorted_json(&repositories).to_string()),
     ] {
-        write_file(name, value.to_string().as_bytes(), sink)?;
+        write_file(name, text.as_bytes(), sink)?;
     }
     Ok(())
 }

@@ -2,6 +2,7 @@
 //!
 //! One platform is unpacked and can run. The others are only blobs, which `save` and `push` pass on.
 
+use crate::config::sorted_json;
 use crate::content::{Content, ContentError};
 use crate::image::{Image, Layer, platform_of};
 use crate::manifest::{
@@ -10,7 +11,7 @@ use crate::manifest::{
 };
 use crate::store::{ImageStore, ResolveError};
 use bytes::Bytes;
-use serde_json::{Value, json};
+use serde_json::Value;
 use shoal_model::digest::Digest;
 use shoal_model::hash::sha256;
 use shoal_model::spec::Platform;
@@ -52,7 +53,12 @@ impl Stored {
     }
 
     pub(crate) fn descriptor(&self) -> Value {
-        json!({ "mediaType": self.media_type, "digest": self.digest, "size": self.bytes.len() })
+        sorted_json(&self.entry())
+    }
+
+    /// Its entry in an index.
+    pub(crate) fn entry(&self) -> Descriptor {
+        crate::manifest::descriptor(self.media_type, self.digest.clone(), self.bytes.len() as u64)
     }
 }
 
@@ -75,7 +81,7 @@ impl Variant {
         let subject = entry.annotations.get(SUBJECT_ANNOTATION);
         Self {
             digest: entry.digest.clone(),
-            descriptor: json!(entry),
+            descriptor: sorted_json(entry),
             subject: subject.and_then(|text| text.parse().ok()),
             content_bytes: 0,
             blobs: Vec::new(),
@@ -206,8 +212,7 @@ impl ImageStore {
             return Ok(with_own(top, list.collect(), own, image));
         }
         let top = Stored::read(content, &image.manifest)?;
-        let entry =
-            crate::manifest::descriptor(top.media_type, top.digest.clone(), top.bytes.len() as u64);
+        let entry = top.entry();
         Ok(with_own(top, vec![Variant::new(&entry).look_up(content)], 0, image))
     }
 }

@@ -245,12 +245,14 @@ impl Handler<StartExec> for ContainerActor {
             match started {
                 Ok(handle) => Ok(follow(&env, address, id, &config, handle, detach).await?),
                 Err(err) => {
-                    let (code, reason) = match err {
-                        EngineError::Start { exit_code, reason } => (exit_code, reason),
-                        other => (126, chain(&other)),
+                    let (code, errno, reason) = match err {
+                        EngineError::Start { exit_code, errno, reason } => {
+                            (exit_code, errno, reason)
+                        }
+                        other => (126, None, chain(&other)),
                     };
                     address.send(ExecEnded { id, code }).await?;
-                    Err(EngineError::Start { exit_code: code, reason })
+                    Err(EngineError::Start { exit_code: code, errno, reason })
                 }
             }
         });
@@ -281,9 +283,11 @@ async fn begin(
         stderr: config.attach_stderr && !detach,
     };
     shim.exec(spec).await.map_err(|err| match err {
-        ShimError::Setup(failure) => {
-            EngineError::Start { exit_code: failure.exit_code(), reason: failure.to_string() }
-        }
+        ShimError::Setup(failure) => EngineError::Start {
+            exit_code: failure.exit_code(),
+            errno: failure.errno,
+            reason: failure.to_string(),
+        },
         other => EngineError::conflict(format!("exec failed: {}", chain(&other))),
     })
 }

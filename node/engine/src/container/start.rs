@@ -157,7 +157,8 @@ async fn make_bundle(input: &StartInput, state: &StateRecord, made: &mut Made) -
 }
 
 fn start_error(err: &StartError) -> EngineError {
-    EngineError::Start { exit_code: err.exit_code(), reason: chain(err) }
+    let errno = if let StartError::Failed(failure) = err { failure.errno } else { None };
+    EngineError::Start { exit_code: err.exit_code(), errno, reason: chain(err) }
 }
 
 /// An error of the shim's, with what was attempted.
