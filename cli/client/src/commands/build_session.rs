@@ -10,11 +10,12 @@ use futures_util::future::{self, BoxFuture};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use hyper::body::Bytes;
-use serde_json::{Value, json};
+use serde::Serialize;
 use shoal_buildkit::names::{UPLOAD_URL, random_id};
 use shoal_buildkit::session::{SessionOffer, top_of};
 use shoal_model::reference::LAYOUT_SCHEME;
 use shoal_spawn::AbortOnDropHandle;
+use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
@@ -26,12 +27,31 @@ use tokio::sync::mpsc;
 /// An open session, if the build needs one.
 pub(crate) struct Session {
     /// The parameters of the build.
-    pub(crate) query: Value,
+    pub(crate) query: SessionQuery,
     pub(crate) cache_to: Vec<String>,
     serving: Option<AbortOnDropHandle<()>>,
     outputs: Vec<(Place, mpsc::Sender<io::Result<Bytes>>, Chunks)>,
     /// Each ends its agent when it is dropped.
     keepers: Vec<Child>,
+}
+
+/// The parameters of `POST /build` that refer to the session.
+#[derive(Default, Serialize)]
+pub(crate) struct SessionQuery {
+    session: Option<String>,
+    /// The place of each named context.
+    contexts: BTreeMap<String, String>,
+    cachefrom: Vec<String>,
+    outputs: Vec<Exporter>,
+}
+
+/// The daemon's part of one `--output`.
+#[derive(Serialize)]
+struct Exporter {
+    #[serde(rename = "Type")]
+    kind: String,
+    #[serde(rename = "Attrs")]
+    attributes: BTreeMap<String, String>,
 }
 
 /// Loads keys into a new agent, and ends it when standard input closes, however this process ends.
@@ -46,7 +66,8 @@ enum Place {
 
 impl Session {
     pub(crate) async fn open(client: &Client, args: &BuildArgs) -> Result<Self> {
-        let (mut offer, mut query, mut outputs) = (SessionOffer::default(), json!({}), Vec::new());
+        let (mut offer, mut query, mut outputs) =
+            (SessionOffer::default(), SessionQuery::default(), Vec::new());
         let mut keepers = Vec::new();
         for text in &args.ssh {
             let (id, socket) = agent(text, &mut keepers).await?;
@@ -54,11 +75,11 @@ impl Session {
         }
         for (number, text) in args.build_context.iter().enumerate() {
             let (name, place) = named_context(text, number, &mut offer)?;
-            query["contexts"][name] = place.into();
+            query.contexts.insert(name.to_owned(), place);
         }
-        query["cachefrom"] = cache_sources(&args.cache_from, &mut offer)?.into();
+        query.cachefrom = cache_sources(&args.cache_from, &mut offer)?;
         let cache_to = cache_targets(&args.cache_to, &mut offer)?;
-        let (mut listed, mut number) = (Vec::new(), 0);
+        let mut number = 0;
         for (exporter, place) in exporters(args)? {
             if let Some(place) = place {
                 let (sender, mut chunks) = mpsc::channel(1);
@@ -69,17 +90,16 @@ impl Session {
                     stream::poll_fn(move |cx| chunks.poll_recv(cx)).boxed(),
                 ));
             }
-            number += usize::from(exporter["Type"] != "cacheonly");
-            listed.push(exporter);
+            number += usize::from(exporter.kind != "cacheonly");
+            query.outputs.push(exporter);
         }
-        query["outputs"] = listed.into();
         let directories = offer.uploads.len() + offer.readable.len() + offer.writable.len();
         if offer.agents.is_empty() && directories == 0 && outputs.is_empty() {
             return Ok(Self { query, cache_to, serving: None, outputs, keepers });
         }
         let id = random_id();
         let connection = client.post(&["session"]).session(&id).await?;
-        query["session"] = id.into();
+        query.session = Some(id);
         let serving =
             Some(AbortOnDropHandle::new(shoal_spawn::spawn(offer.serve(Box::new(connection)))));
         Ok(Self { query, cache_to, serving, outputs, keepers })
@@ -91,7 +111,7 @@ impl Session {
     }
 
     /// Writes the outputs while the build runs.
-    pub(crate) async fn during(self, build: BoxFuture<'_, Result<Value>>) -> Result<Value> {
+    pub(crate) async fn during<T: Default>(self, build: BoxFuture<'_, Result<T>>) -> Result<T> {
         let Self { serving, outputs, keepers: _keepers, .. } = self;
         if outputs.is_empty() {
             return build.await;
@@ -120,7 +140,7 @@ impl Session {
             built
         };
         let (built, written) = future::join(building, writes.collect::<Vec<_>>()).await;
-        let result = built.unwrap_or(Ok(Value::Null))?;
+        let result = built.transpose()?.unwrap_or_default();
         written.into_iter().collect::<Result<()>>().map(|()| result)
     }
 }
@@ -238,14 +258,14 @@ fn cache_targets(texts: &[String], offer: &mut SessionOffer) -> Result<Vec<Strin
 }
 
 /// All outputs, with the annotations. The image stays on the node if nothing else is asked for.
-fn exporters(args: &BuildArgs) -> Result<Vec<(Value, Option<Place>)>> {
+fn exporters(args: &BuildArgs) -> Result<Vec<(Exporter, Option<Place>)>> {
     let mut all = parse::each(&args.output, exporter)?.unwrap_or_default();
     if all.iter().filter(|(_, place)| matches!(place, Some(Place::Stdout))).count() > 1 {
         return Err(CliError::refused("only one --output can go to standard output"));
     }
-    let keeps = all.iter().any(|(exporter, _)| exporter["Type"] == "image");
+    let keeps = all.iter().any(|(exporter, _)| exporter.kind == "image");
     if all.is_empty() || ((args.push || args.load) && !keeps) {
-        all.push((json!({ "Type": "image", "Attrs": {} }), None));
+        all.push((Exporter { kind: "image".to_owned(), attributes: BTreeMap::new() }, None));
     }
     for text in &args.annotation {
         let wrong = || parse::invalid("--annotation", text, "expected [LEVEL:]KEY=VALUE");
@@ -253,7 +273,7 @@ fn exporters(args: &BuildArgs) -> Result<Vec<(Value, Option<Place>)>> {
         let (levels, key) = key.split_once(':').unwrap_or(("manifest", key));
         for level in levels.split(',') {
             for (exporter, _) in &mut all {
-                exporter["Attrs"][format!("annotation-{level}.{key}")] = value.into();
+                exporter.attributes.insert(format!("annotation-{level}.{key}"), value.to_owned());
             }
         }
     }
@@ -261,7 +281,7 @@ fn exporters(args: &BuildArgs) -> Result<Vec<(Value, Option<Place>)>> {
 }
 
 /// The daemon's part of `--output`, and ours. A directory travels as an archive.
-fn exporter(text: &str) -> Result<(Value, Option<Place>)> {
+fn exporter(text: &str) -> Result<(Exporter, Option<Place>)> {
     let mut fields = parse::pairs(&parse::fields(text));
     let (kind, dest) = match text {
         _ if text.contains('=') => {
@@ -298,5 +318,5 @@ fn exporter(text: &str) -> Result<(Value, Option<Place>)> {
             return Err(parse::invalid("--output", text, expected));
         }
     };
-    Ok((json!({ "Type": kind, "Attrs": fields }), place))
+    Ok((Exporter { kind: kind.to_owned(), attributes: fields }, place))
 }
