@@ -53,12 +53,12 @@ fn root_mount_options_are_read_as_buildkit_reads_them() {
 }
 
 #[test]
-fn root_a_download_has_the_time_and_the_name_that_its_server_gives_it() {
+fn root_a_download_logs_in_and_has_the_time_and_the_name_that_its_server_gives_it() {
     scene(
         r#"
-        mkdir ../www; echo text >'../www/a b'
-        shoal run -d --network host -v $PWD/../www:/www busybox httpd -f -p 8000 -h /www
-        url=http://127.0.0.1:8000/a%20b; soon "curl --noproxy '*' -sfI $url"
+        mkdir ../www; echo text >'../www/a b'; echo '/:me:p@ss' >../www/httpd.conf
+        shoal run -d --network host -v $PWD/../www:/www busybox httpd -f -p 8000 -h /www -c /www/httpd.conf
+        url=http://me:p%40ss@127.0.0.1:8000/a%20b; soon "curl --noproxy '*' -sfI $url"
         steps "ADD $url /d/"
         for time in 1000000000 1100000000; do
             touch -d @$time '../www/a b'; build; is $time within 'stat -c %Y "/d/a b"'

@@ -318,5 +318,5 @@ fn exporter(text: &str) -> Result<(Exporter, Option<Place>)> {
             return Err(parse::invalid("--output", text, expected));
         }
     };
-    Ok((Exporter { kind: kind.to_owned(), attributes: fields }, place))
+    Ok((Exporter { kind: kind.to_owned(), attributes: fields.into_iter().collect() }, place))
 }
