@@ -9,7 +9,6 @@
 #![recursion_limit = "256"]
 
 mod body;
-mod buildkit;
 mod cluster;
 mod connections;
 mod convert;

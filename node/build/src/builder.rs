@@ -13,9 +13,9 @@ use crate::outline;
 use crate::plan::Plan;
 use crate::workspace::Workspace;
 use futures_util::future::BoxFuture;
+use shoal_dockerfile::Finding;
 use shoal_engine::EngineHandle;
-use shoal_engine::image::Digest;
-use shoal_engine::image::dockerfile::Finding;
+use shoal_image::{Digest, sorted_json};
 use shoal_model::error::chain;
 use shoal_model::spec::Platform;
 use std::sync::{Arc, OnceLock};
@@ -81,8 +81,8 @@ impl Build {
     pub fn describe(self, call: &str) -> BoxFuture<'static, Result<serde_json::Value>> {
         let call = call.to_owned();
         let describe = move || match call.as_str() {
-            "targets" => Ok(outline::targets(&self.plan)),
-            "outline" => outline::outline(&self.plan, &self.options),
+            "targets" => Ok(sorted_json(&outline::targets(&self.plan))),
+            "outline" => outline::outline(&self.plan, &self.options).map(|it| sorted_json(&it)),
             _ => Err(invalid(format!(
                 "`--call={call}` is not supported: use check, outline or targets"
             ))),
@@ -165,7 +165,7 @@ impl Builder {
 
     async fn fetcher(&self) -> Fetcher<'_> {
         self.recover().await;
-        Fetcher { workspace: &self.workspace, store: self.engine.image_store(), options: None }
+        Fetcher { workspace: &self.workspace, engine: &self.engine, options: None }
     }
 
     /// The broken rules of `--check`. Unless it `asks_registries`, rules about base images skip those that this node lacks.

@@ -1,16 +1,17 @@
 //! COPY, ADD and WORKDIR. They write through an overlay on the stage's layers, so its links work as in a container.
 
+use crate::address;
 use crate::client::{Input, permit};
 use crate::error::{Result, blocking, failed, invalid};
 use crate::fetch;
 use crate::job::{Job, Miss, cancellable};
+use crate::key::{Ancestor, CopyBase, CopyInputs, StepInputs};
 use crate::sources::{Source, digest};
 use crate::stage::Stage;
 use crate::workspace::{Scratch, set_access};
-use serde_json::{Value, json};
-use shoal_engine::image::dockerfile::{Instruction, Keyword, ModeChange, Scope};
-use shoal_engine::image::tree::{Clash, Entry, Extractor, IgnoreRules, Kind, Root, read_archive};
-use shoal_engine::image::{Algorithm, Digest, Image};
+use shoal_dockerfile::{Instruction, Keyword, ModeChange, Scope};
+use shoal_image::{Algorithm, Digest, Image};
+use shoal_tree::{Clash, Entry, Extractor, IgnoreRules, Kind, Root, read_archive};
 use std::io::{self, BufRead};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -65,19 +66,22 @@ pub(crate) async fn copy(
         blocking("read the sources", move || digest(&read, &rules.excluded, &rules.cancel)).await?;
     let unpacked: Vec<_> = sources.iter().map(|source| source.unpack).collect();
     let is_linked = switch(&instruction, "link")? == Some(true);
-    let ground = if is_linked { json!("none") } else { ground(job, stage, &sources, &to).await? };
-    let inputs = json!([
-        "copy",
-        ground,
-        content,
-        unpacked,
-        instruction.flags,
-        to.owner,
-        to.path.to_str(),
-        to.is_dir,
-        to.time
-    ]);
-    let Some(miss) = job.reuse_anywhere(stage, &written.text, inputs).await? else { return Ok(()) };
+    let base =
+        if is_linked { CopyBase::Nothing } else { copy_base(job, stage, &sources, &to).await? };
+    let key = job.key(
+        stage,
+        &StepInputs::Copy(CopyInputs {
+            below: base,
+            content,
+            unpacked,
+            flags: &instruction.flags,
+            owner: to.owner,
+            destination: &to.path,
+            is_dir: to.is_dir,
+            time: to.time,
+        }),
+    );
+    let Some(miss) = job.reuse(stage, &written.text, key).await? else { return Ok(()) };
     let below =
         if is_linked { job.image("scratch", None, stage.step).await? } else { stage.files.clone() };
     let write = move |root: &Root| sources.iter().try_for_each(|source| to.write(source, root));
@@ -85,24 +89,26 @@ pub(crate) async fn copy(
 }
 
 /// The part of the stage's current files that the result of a copy depends on.
-async fn ground(
+async fn copy_base(
     job: &Job<'_>,
     stage: &Stage,
     sources: &[Source],
     to: &Arc<Destination>,
-) -> Result<Value> {
+) -> Result<CopyBase> {
     let root = job.engine.mount_image(&stage.files, None).await?;
     let (sources, to, has_times) = (sources.to_vec(), Arc::clone(to), job.plan.epoch.is_some());
     let way =
         blocking("look at the destination", move || to.way_if_free(&sources, &root, has_times))
             .await?;
-    Ok(way.map_or_else(|| json!(stage.top()), Value::from))
+    Ok(way.unwrap_or_else(|| CopyBase::Everything(stage.top().cloned())))
 }
 
 /// Creates the working directory, for the stage's user.
 pub(crate) async fn workdir(job: &Job<'_>, stage: &mut Stage, text: &str) -> Result<()> {
     let [path, user] = ["WorkingDir", "User"].map(|key| stage.settings.text(key).to_owned());
-    let Some(miss) = job.reuse(stage, text, json!(["workdir", path, user])).await? else {
+    let key = job
+        .key(stage, &StepInputs::Workdir { below: stage.top().cloned(), path: &path, user: &user });
+    let Some(miss) = job.reuse(stage, text, key).await? else {
         return Ok(());
     };
     let below = stage.files.clone();
@@ -160,7 +166,7 @@ async fn gather(
     let heredocs: std::collections::BTreeMap<_, _> = heredocs.collect();
     for word in &instruction.args {
         let text = scope.word(word)?;
-        if !heredocs.contains_key(word) && !fetch::is_url(&text) && !fetch::is_git(&text) {
+        if !heredocs.contains_key(word) && !address::is_url(&text) && !address::is_git(&text) {
             paths.push(text.clone());
         }
         words.push((word, text));
@@ -183,7 +189,7 @@ async fn gather(
                 .map_err(failed("write a here-document"))?;
             sources.push(lone_file(&scratch, Path::new(&heredoc.name), 0o644)?);
             fetched.push(scratch);
-        } else if fetch::is_url(&text) || fetch::is_git(&text) {
+        } else if address::is_url(&text) || address::is_git(&text) {
             if !is_add {
                 return Err(invalid("source can't be a URL for COPY: use ADD"));
             }
@@ -213,17 +219,17 @@ async fn remote(
     url: &str,
     scratch: &Scratch,
 ) -> Result<Source> {
-    let input = if fetch::is_git(url) { Input::Git(url) } else { Input::Url(url) };
+    let input = if address::is_git(url) { Input::Git(url) } else { Input::Url(url) };
     permit(job.options.client.as_deref(), input).await?;
     let (checksum, secrets) = (instruction.flag("checksum"), job.options.all_secrets());
     let mismatch = |found: &str| {
-        let url = shoal_engine::image::mask_credentials(url);
+        let url = shoal_http::mask_credentials(url);
         invalid(format!("digest mismatch: `{url}` has {found}, which is not its --checksum"))
     };
-    if fetch::is_git(url) {
+    if address::is_git(url) {
         let keeps_git_dir = switch(instruction, "keep-git-dir")? == Some(true);
-        let (asker, client) = (fetch::Asker::Dockerfile, job.options.client.clone());
-        let clone = fetch::Cloning { asker, keeps_git_dir, secrets, client };
+        let (named_by, client) = (fetch::NamedBy::Dockerfile, job.options.client.clone());
+        let clone = fetch::Cloning { named_by, keeps_git_dir, secrets, client };
         let checkout = clone.run(url, &scratch.0).await?;
         if checksum.is_some_and(|start| !checkout.commit.starts_with(start)) {
             return Err(mismatch(&checkout.commit));
@@ -236,14 +242,8 @@ async fn remote(
         .transpose()
         .map_err(|err| invalid(format!("--checksum: {err}")))?;
     let algorithm = wanted.as_ref().map_or(Algorithm::Sha256, Digest::algorithm);
-    let found = fetch::download(
-        job.engine.image_store(),
-        secrets,
-        url,
-        &scratch.0.join(LONE_FILE),
-        algorithm,
-    )
-    .await?;
+    let found =
+        fetch::download(job.engine, secrets, url, &scratch.0.join(LONE_FILE), algorithm).await?;
     if wanted.is_some_and(|wanted| wanted != found) {
         return Err(mismatch(&found.to_string()));
     }
@@ -251,7 +251,7 @@ async fn remote(
     Ok(Source {
         unpack: switch(instruction, "unpack")? == Some(true),
         has_lasting_time: true,
-        ..lone_file(scratch, &fetch::file_name(url), 0o600)?
+        ..lone_file(scratch, &address::file_name(&address::http_url(url)?), 0o600)?
     })
 }
 
@@ -271,7 +271,7 @@ impl Destination {
         sources: &[Source],
         root: &Root,
         has_times: bool,
-    ) -> io::Result<Option<Vec<Value>>> {
+    ) -> io::Result<Option<CopyBase>> {
         let path = root.real_path(&self.path)?;
         let there = root.follow(&path)?;
         if self.parents || there.as_ref().is_some_and(|there| !there.is_dir()) {
@@ -292,21 +292,21 @@ impl Destination {
                 return Ok(None);
             }
         }
-        let mut way = vec![json!(path.as_os_str().as_encoded_bytes())];
+        let mut ancestors = Vec::new();
         for dir in path.ancestors().filter(|dir| dir.parent().is_some()) {
             let entry = root.follow(dir)?.map(|node| node.entry(b"")).transpose()?;
-            way.push(json!(entry.map(|(entry, _)| {
-                (
-                    entry.kind == Kind::Directory,
-                    entry.mode,
-                    entry.uid,
-                    entry.gid,
-                    entry.xattrs,
-                    has_times.then_some(entry.mtime.0),
-                )
-            })));
+            ancestors.push(entry.map(|(entry, _)| Ancestor {
+                is_dir: entry.kind == Kind::Directory,
+                mode: entry.mode,
+                owner: (entry.uid, entry.gid),
+                xattrs: entry.xattrs,
+                time: has_times.then_some(entry.mtime.0),
+            }));
         }
-        Ok(Some(way))
+        Ok(Some(CopyBase::Directories {
+            path: path.into_os_string().into_encoded_bytes(),
+            ancestors,
+        }))
     }
 
     fn write(&self, source: &Source, root: &Root) -> io::Result<()> {

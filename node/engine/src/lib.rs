@@ -62,9 +62,6 @@ pub use requests::{
 };
 pub use shoal_runtime::{EndWatch, parcel};
 
-/// The image store's own types: images, references, progress.
-pub use shoal_image as image;
-
 /// The running program, even after an upgrade has replaced its file. A daemon starts helpers of its own version only.
 pub const OWN_PROGRAM: &str = "/proc/self/exe";
 

@@ -3,10 +3,9 @@
 //! An archive names its parts only at its end, so its files are first spooled to disk under their digests. Files that
 //! none of its images need are then deleted.
 
-use crate::content::{Content, ContentError, DOCUMENT_BYTES_MAX, StagedBlob};
+use crate::content::{Content, ContentError, StagedBlob};
 use crate::ensure::EnsureError;
 use crate::feed::{ChunkReader, feed_archive};
-use crate::hash::{Hasher, sha256};
 use crate::image::LoadedImage;
 use crate::index::{ImageRecord, Origin};
 use crate::layer::LayerError;
@@ -16,14 +15,16 @@ use crate::manifest::{
 };
 use crate::progress::ProgressSink;
 use crate::store::{Hold, ImageStore, ResolveError, layer_names};
-use crate::tree::compression::{Compression, decompressed, magic};
-use crate::tree::tarball::{Kind, TarError, TarReader};
-use crate::tree::unpack::clean;
 use crate::variants::{VARIANTS_MAX, Variant, blobs_of};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
+use shoal_model::digest::DOCUMENT_BYTES_MAX;
 use shoal_model::digest::{Algorithm, Digest};
+use shoal_model::hash::{Hasher, sha256};
 use shoal_model::reference::{Reference, ReferenceError};
 use shoal_model::spec::Platform;
+use shoal_tree::compression::{Compression, decompressed, magic};
+use shoal_tree::unpack::clean;
+use shoal_tree::{Kind, TarError, TarReader};
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
@@ -99,14 +100,14 @@ pub enum LoadError {
 }
 
 /// One entry of a docker archive's `manifest.json`.
-#[derive(Deserialize)]
+#[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct DockerEntry {
-    config: String,
+pub(crate) struct DockerEntry {
+    pub(crate) config: String,
     #[serde(default)]
-    repo_tags: Option<Vec<String>>,
+    pub(crate) repo_tags: Option<Vec<String>>,
     #[serde(default)]
-    layers: Option<Vec<String>>,
+    pub(crate) layers: Option<Vec<String>>,
 }
 
 /// An image of the archive whose blobs are published and held.

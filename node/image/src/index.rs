@@ -4,13 +4,14 @@
 //! and never half believed.
 
 use crate::compress::Codec;
-use crate::content::{Content, ContentError, TmpPath, is_disk_full};
-use crate::hash::sha256;
+use crate::content::{Content, ContentError, TmpPath};
 use crate::image::Layer;
 use serde::{Deserialize, Serialize};
 use shoal_atomic_file::{Durability, Staged};
 use shoal_model::digest::Digest;
+use shoal_model::hash::sha256;
 use shoal_model::reference::Reference;
+use shoal_tree::disk::is_disk_full;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;

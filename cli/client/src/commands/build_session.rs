@@ -5,18 +5,17 @@ use crate::archive::{self, extract::Extraction, pack::directory};
 use crate::args::build::BuildArgs;
 use crate::client::{Chunks, Client};
 use crate::error::{CliError, Result};
-use crate::session::SessionOffer;
 use crate::spec::parse;
 use futures_util::future::{self, BoxFuture};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use hyper::body::Bytes;
-use serde_json::{Value, json};
-use shoal_image::DOCUMENT_BYTES_MAX;
-use shoal_image::LAYOUT_SCHEME;
-use shoal_image::tree::Root;
+use serde::Serialize;
+use shoal_buildkit::names::{UPLOAD_URL, random_id};
+use shoal_buildkit::session::{SessionOffer, top_of};
+use shoal_model::reference::LAYOUT_SCHEME;
 use shoal_spawn::AbortOnDropHandle;
-use shoal_transport::buildkit::{UPLOAD_URL, random_id};
+use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
@@ -28,12 +27,31 @@ use tokio::sync::mpsc;
 /// An open session, if the build needs one.
 pub(crate) struct Session {
     /// The parameters of the build.
-    pub(crate) query: Value,
+    pub(crate) query: SessionQuery,
     pub(crate) cache_to: Vec<String>,
     serving: Option<AbortOnDropHandle<()>>,
     outputs: Vec<(Place, mpsc::Sender<io::Result<Bytes>>, Chunks)>,
     /// Each ends its agent when it is dropped.
     keepers: Vec<Child>,
+}
+
+/// The parameters of `POST /build` that refer to the session.
+#[derive(Default, Serialize)]
+pub(crate) struct SessionQuery {
+    session: Option<String>,
+    /// The place of each named context.
+    contexts: BTreeMap<String, String>,
+    cachefrom: Vec<String>,
+    outputs: Vec<Exporter>,
+}
+
+/// The daemon's part of one `--output`.
+#[derive(Serialize)]
+struct Exporter {
+    #[serde(rename = "Type")]
+    kind: String,
+    #[serde(rename = "Attrs")]
+    attributes: BTreeMap<String, String>,
 }
 
 /// Loads keys into a new agent, and ends it when standard input closes, however this process ends.
@@ -48,7 +66,8 @@ enum Place {
 
 impl Session {
     pub(crate) async fn open(client: &Client, args: &BuildArgs) -> Result<Self> {
-        let (mut offer, mut query, mut outputs) = (SessionOffer::default(), json!({}), Vec::new());
+        let (mut offer, mut query, mut outputs) =
+            (SessionOffer::default(), SessionQuery::default(), Vec::new());
         let mut keepers = Vec::new();
         for text in &args.ssh {
             let (id, socket) = agent(text, &mut keepers).await?;
@@ -56,11 +75,11 @@ impl Session {
         }
         for (number, text) in args.build_context.iter().enumerate() {
             let (name, place) = named_context(text, number, &mut offer)?;
-            query["contexts"][name] = place.into();
+            query.contexts.insert(name.to_owned(), place);
         }
-        query["cachefrom"] = cache_sources(&args.cache_from, &mut offer)?.into();
+        query.cachefrom = cache_sources(&args.cache_from, &mut offer)?;
         let cache_to = cache_targets(&args.cache_to, &mut offer)?;
-        let (mut listed, mut number) = (Vec::new(), 0);
+        let mut number = 0;
         for (exporter, place) in exporters(args)? {
             if let Some(place) = place {
                 let (sender, mut chunks) = mpsc::channel(1);
@@ -71,17 +90,16 @@ impl Session {
                     stream::poll_fn(move |cx| chunks.poll_recv(cx)).boxed(),
                 ));
             }
-            number += usize::from(exporter["Type"] != "cacheonly");
-            listed.push(exporter);
+            number += usize::from(exporter.kind != "cacheonly");
+            query.outputs.push(exporter);
         }
-        query["outputs"] = listed.into();
         let directories = offer.uploads.len() + offer.readable.len() + offer.writable.len();
         if offer.agents.is_empty() && directories == 0 && outputs.is_empty() {
             return Ok(Self { query, cache_to, serving: None, outputs, keepers });
         }
         let id = random_id();
         let connection = client.post(&["session"]).session(&id).await?;
-        query["session"] = id.into();
+        query.session = Some(id);
         let serving =
             Some(AbortOnDropHandle::new(shoal_spawn::spawn(offer.serve(Box::new(connection)))));
         Ok(Self { query, cache_to, serving, outputs, keepers })
@@ -122,7 +140,7 @@ impl Session {
             built
         };
         let (built, written) = future::join(building, writes.collect::<Vec<_>>()).await;
-        let result = built.unwrap_or(Ok(T::default()))?;
+        let result = built.transpose()?.unwrap_or_default();
         written.into_iter().collect::<Result<()>>().map(|()| result)
     }
 }
@@ -179,7 +197,7 @@ fn named_context<'a>(
     if let Some(image) = place.strip_prefix(LAYOUT_SCHEME) {
         let (image, digest) = image.split_once('@').map_or((image, None), |it| (it.0, Some(it.1)));
         let (dir, tag) = image.rsplit_once(':').map_or((image, None), |it| (it.0, Some(it.1)));
-        let top = digest.map(str::to_owned).or_else(|| top_of(dir, tag));
+        let top = digest.map(str::to_owned).or_else(|| top_of(Path::new(dir), tag));
         let top = top.ok_or_else(|| wrong("expected an OCI layout that has this tag"))?;
         offer.readable.insert(format!("oci:{number}"), dir.into());
         return Ok((name, format!("{LAYOUT_SCHEME}{number}@{top}")));
@@ -189,19 +207,6 @@ fn named_context<'a>(
     }
     offer.uploads.insert(number.to_string(), directory(Path::new(place))?);
     Ok((name, format!("{UPLOAD_URL}{number}")))
-}
-
-/// The digest of the image with this tag in an OCI layout. Without a tag: of its only image, or of `latest`.
-fn top_of(dir: &str, tag: Option<&str>) -> Option<String> {
-    let layout = Root::open(Path::new(dir)).ok()?;
-    let index = layout.read(Path::new("index.json"), DOCUMENT_BYTES_MAX).ok()??;
-    let index: Value = serde_json::from_slice(&index).ok()?;
-    let all = index["manifests"].as_array()?;
-    let found = all.iter().find(|entry| {
-        entry["annotations"]["org.opencontainers.image.ref.name"] == tag.unwrap_or("latest")
-            || (tag.is_none() && all.len() == 1)
-    });
-    found?["digest"].as_str().map(str::to_owned)
 }
 
 /// `--cache-from`: names with commas between them, or BuildKit's fields.
@@ -216,7 +221,7 @@ fn cache_sources(texts: &[String], offer: &mut SessionOffer) -> Result<Vec<Strin
                 names.push(name);
             }
             (Some("local"), None, Some(dir)) if fields.is_empty() => {
-                let Some(top) = top_of(&dir, tag.as_deref()) else {
+                let Some(top) = top_of(Path::new(&dir), tag.as_deref()) else {
                     eprintln!("WARNING: `{dir}` holds no cache");
                     continue;
                 };
@@ -253,14 +258,14 @@ fn cache_targets(texts: &[String], offer: &mut SessionOffer) -> Result<Vec<Strin
 }
 
 /// All outputs, with the annotations. The image stays on the node if nothing else is asked for.
-fn exporters(args: &BuildArgs) -> Result<Vec<(Value, Option<Place>)>> {
+fn exporters(args: &BuildArgs) -> Result<Vec<(Exporter, Option<Place>)>> {
     let mut all = parse::each(&args.output, exporter)?;
     if all.iter().filter(|(_, place)| matches!(place, Some(Place::Stdout))).count() > 1 {
         return Err(CliError::refused("only one --output can go to standard output"));
     }
-    let keeps = all.iter().any(|(exporter, _)| exporter["Type"] == "image");
+    let keeps = all.iter().any(|(exporter, _)| exporter.kind == "image");
     if all.is_empty() || ((args.push || args.load) && !keeps) {
-        all.push((json!({ "Type": "image", "Attrs": {} }), None));
+        all.push((Exporter { kind: "image".to_owned(), attributes: BTreeMap::new() }, None));
     }
     for text in &args.annotation {
         let wrong = || parse::invalid("--annotation", text, "expected [LEVEL:]KEY=VALUE");
@@ -268,7 +273,7 @@ fn exporters(args: &BuildArgs) -> Result<Vec<(Value, Option<Place>)>> {
         let (levels, key) = key.split_once(':').unwrap_or(("manifest", key));
         for level in levels.split(',') {
             for (exporter, _) in &mut all {
-                exporter["Attrs"][format!("annotation-{level}.{key}")] = value.into();
+                exporter.attributes.insert(format!("annotation-{level}.{key}"), value.to_owned());
             }
         }
     }
@@ -276,7 +281,7 @@ fn exporters(args: &BuildArgs) -> Result<Vec<(Value, Option<Place>)>> {
 }
 
 /// The daemon's part of `--output`, and ours. A directory travels as an archive.
-fn exporter(text: &str) -> Result<(Value, Option<Place>)> {
+fn exporter(text: &str) -> Result<(Exporter, Option<Place>)> {
     let mut fields = parse::pairs(&parse::fields(text));
     let (kind, dest) = match text {
         _ if text.contains('=') => {
@@ -313,5 +318,5 @@ fn exporter(text: &str) -> Result<(Value, Option<Place>)> {
             return Err(parse::invalid("--output", text, expected));
         }
     };
-    Ok((json!({ "Type": kind, "Attrs": fields }), place))
+    Ok((Exporter { kind: kind.to_owned(), attributes: fields.into_iter().collect() }, place))
 }

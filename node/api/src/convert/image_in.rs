@@ -5,7 +5,7 @@ use crate::request::{Filters, Params};
 use axum::extract::Request;
 use futures_util::TryStreamExt as _;
 use http::HeaderMap;
-use shoal_engine::image::{Image, Reference, RegistryAuth};
+use shoal_image::{Image, Reference, RegistryAuth};
 use shoal_model::reference::split_tag;
 use shoal_model::spec::Platform;
 use shoal_wire::docker::image as wire;

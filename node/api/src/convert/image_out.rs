@@ -4,7 +4,7 @@ use crate::time::{NEVER, rfc3339_or_never, unix_seconds};
 use crate::version::ApiVersion;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use serde_json::{Map, Value};
-use shoal_engine::image::{Distribution, Image, Progress, Removed, Variants};
+use shoal_image::{Distribution, Image, Progress, Removed, Variants};
 use shoal_model::Timestamp;
 use shoal_wire::docker::image as wire;
 use shoal_wire::docker::progress::{Message, ProgressDetail};

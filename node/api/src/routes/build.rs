@@ -1,11 +1,5 @@
 //! The classic build API, and the build cache. Programs parse these lines, so they keep Docker's wording.
 
-use crate::buildkit::export::export;
-use crate::buildkit::job::{Job, Order};
-use crate::buildkit::progress::raw_json;
-use crate::buildkit::session::Session;
-use crate::buildkit::solve;
-use crate::buildkit::table::ARRIVAL_MAX;
 use crate::convert::image_in::{body_reader, switch};
 use crate::convert::{build_in, image_out};
 use crate::edge::caller::Permission::Write;
@@ -21,20 +15,26 @@ use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use futures_util::{FutureExt as _, TryFutureExt as _};
 use serde_json::Value;
+use shoal_build::buildkit::export::export;
+use shoal_build::buildkit::job::{BuildRequest, Job};
+use shoal_build::buildkit::raw_json;
+use shoal_build::buildkit::session::Session;
+use shoal_build::buildkit::solve;
+use shoal_build::buildkit::table::ARRIVAL_MAX;
 use shoal_build::{
     Archive, Build, BuildError, BuildOptions, CacheUsage, Context, ContextSource, Progress,
     PruneOptions, StepEvent,
 };
-use shoal_engine::image::{Digest, Reference};
+use shoal_buildkit::grpc::Status;
+use shoal_buildkit::names::random_id;
 use shoal_engine::{EventType, StdStream};
+use shoal_image::{Digest, Reference};
 use shoal_spawn::JoinHandle;
-use shoal_transport::buildkit::random_id;
-use shoal_transport::grpc::Status;
-use shoal_transport::protobuf::Encoded;
 use shoal_wire::docker::progress::{self as wire, Aux, Message};
 use shoal_wire::docker::usage::{CacheRecord, PruneReport, Pruned};
 use shoal_wire::go::non_empty;
@@ -61,16 +61,16 @@ async fn build(State(api): State<Api>, params: Params, request: Request) -> ApiR
         return offer_upload(&api, id, Box::new(body_reader(request))).await;
     }
     let mut options = build_in::options(&params, request.headers())?;
-    let order = Order {
+    let wanted = BuildRequest {
         session: params.text("session"),
         exporters: build_in::outputs(&params)?,
         credentials: options.credentials.clone(),
-        ..Order::default()
+        ..BuildRequest::default()
     };
-    let job = Job::new(id, order, api.stopping.child_token());
+    let job = Job::new(id, wanted, api.stopping.child_token());
     // The body is dropped when the client leaves.
     let guard = job.cancel.clone().drop_guard();
-    let session = solve::session(&api, &job).await?;
+    let session = solve::session(&api.buildkit, &job).await?;
     solve::complete(&mut options, &job, session.clone())?;
     let source = source(&api, &job, &params, request).await?;
     options.dockerfile_directory =
@@ -122,7 +122,7 @@ async fn source(
     request: Request,
 ) -> ApiResult<ContextSource> {
     Ok(match params.get("remote") {
-        Some("client-session") if job.order.session.is_empty() => {
+        Some("client-session") if job.request.session.is_empty() => {
             return Err(ApiError::field("remote", "it needs a `session`"));
         }
         Some("client-session") => ContextSource::Directory("context".to_owned()),
@@ -203,8 +203,8 @@ impl Work {
     ) -> ApiResult<Running> {
         let Self { api, job, session } = self;
         api.buildkit.jobs.insert(&job.id, Arc::clone(&job))?;
-        let trace = move |update: Encoded| match is_json {
-            true => Message { rawjson: raw_json(&update).ok(), ..Message::default() },
+        let trace = move |update: Bytes| match is_json {
+            true => Message { rawjson: Some(raw_json(update)), ..Message::default() },
             false => Message {
                 id: "moby.buildkit.trace".into(),
                 ..Message::aux(Aux::Other(STANDARD.encode(update).into()))
@@ -214,7 +214,8 @@ impl Work {
         let work = shoal_spawn::spawn(async move {
             let outcome = async {
                 let built =
-                    solve::build(&api, &job, solve::prepare(&job, receiving).await?).await?;
+                    solve::build(&api.buildkit, &job, solve::prepare(&job, receiving).await?)
+                        .await?;
                 let response = export(&api.engine, &job, session.as_ref(), &built).await?;
                 Ok::<_, Status>((built.image.id, response))
             };
@@ -308,6 +309,7 @@ fn step_message(Progress { step, event }: Progress) -> Option<Message> {
         StepEvent::Output(chunk) => {
             wire::StepEvent::Output(String::from_utf8_lossy(&chunk.bytes).into())
         }
+        StepEvent::UnusedArgs(names) => wire::StepEvent::Warning(unused_args(&names)),
         StepEvent::Warning(text) => wire::StepEvent::Warning(text),
         StepEvent::Finished(_) => wire::StepEvent::Finished,
         StepEvent::Removed(_) | StepEvent::StageFinished(_) => return None,
@@ -335,6 +337,7 @@ fn step_lines(Progress { step, event }: Progress, shown: &mut usize) -> Vec<Mess
         StepEvent::Removed(id) => {
             format!(" ---> Removed intermediate container {:.12}\n", id.to_string())
         }
+        StepEvent::UnusedArgs(names) => format!("[Warning] {}\n", unused_args(&names)),
         StepEvent::Warning(text) => format!("[Warning] {text}\n"),
         StepEvent::Finished(id) => format!(" ---> {}\n", id.short()),
         StepEvent::Output(chunk) => match (chunk.stream, String::from_utf8_lossy(&chunk.bytes)) {
@@ -344,6 +347,10 @@ fn step_lines(Progress { step, event }: Progress, shown: &mut usize) -> Vec<Mess
     };
     lines.push(Message::stream(text));
     lines
+}
+
+fn unused_args(names: &[String]) -> String {
+    format!("One or more build-args [{}] were not consumed", names.join(" "))
 }
 
 fn error_lines((message, code): Failure) -> Vec<Message> {

@@ -13,8 +13,8 @@ use axum::extract::State;
 use axum::response::IntoResponse;
 use http::StatusCode;
 use serde_json::{Map, to_value};
+use shoal_dockerfile::Settings;
 use shoal_engine::Commit;
-use shoal_engine::image::dockerfile::Settings;
 use shoal_wire::docker::container::{ContainerConfig, IdResponse};
 
 pub(super) fn routes() -> Vec<Route> {

@@ -12,7 +12,7 @@ use crate::stream::json_lines;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
-use shoal_engine::image::{Codec, Image, ProgressSink, Push, Pushed, Reference, RegistryError};
+use shoal_image::{Codec, Image, ProgressSink, Push, Pushed, Reference, RegistryError};
 use shoal_wire::v1::image::{self, ImageQuery};
 use shoal_wire::docker::progress::{Aux, Message};
 

@@ -15,9 +15,8 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt};
 use http::{HeaderMap, StatusCode};
 use shoal_engine::EngineError;
-use shoal_engine::image::{
-    Import, PROGRESS_EVENTS_MAX, ProgressSink, PullError, Reference, RegistryAuth, RequestError,
-};
+use shoal_http::RequestError;
+use shoal_image::{Import, PROGRESS_EVENTS_MAX, ProgressSink, PullError, Reference, RegistryAuth};
 use shoal_wire::docker::image::SearchResult;
 use shoal_wire::docker::progress::Message;
 use tokio::io::AsyncRead;
@@ -214,7 +213,10 @@ async fn import(api: &Api, source: &str, params: &Params, request: Request) -> A
     } else {
         let url =
             if source.contains("://") { source.to_owned() } else { format!("http://{source}") };
-        let file = api.engine.image_store().download_url(&url, None).await.map_err(|err| {
+        let proxies = api.engine.options().registries.borrow().proxies.clone();
+        let file =
+            async { shoal_http::download(&shoal_http::parse_url(&url)?, None, &proxies).await };
+        let file = file.await.map_err(|err| {
             let status = match &err {
                 RequestError::Status { status, .. } if status.is_client_error() => *status,
                 RequestError::Invalid(_) => StatusCode::BAD_REQUEST,

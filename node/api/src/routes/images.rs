@@ -12,14 +12,14 @@ use crate::state::Api;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
 use http::{HeaderMap, Method, StatusCode};
-use shoal_engine::image::budget::Budget;
-use shoal_engine::image::tree::Glob;
-use shoal_engine::image::{Image, Reference, Removal, Removed};
 use shoal_engine::{ContainerInfo, ErrorKind, ListFilter};
+use shoal_image::{Image, Reference, Removal, Removed};
 use shoal_model::Timestamp;
 use shoal_wire::docker::image::{Descriptor, Manifest};
 use shoal_wire::docker::usage::{PruneReport, Pruned};
 use shoal_wire::go::non_empty;
+use shoal_tree::Glob;
+use shoal_tree::budget::Budget;
 use std::collections::BTreeMap;
 
 pub(super) fn routes() -> Vec<Route> {

@@ -92,8 +92,6 @@ async fn plan(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult
     Ok(Json(planned::Plan { services, warnings: warnings.take() }).into_response())
 }
 
-}
-
 /// Adds the body's secrets and configs to the request. Returns the ids of all that there will be.
 async fn read_secrets(
     api: &Api,

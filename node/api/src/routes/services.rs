@@ -13,7 +13,7 @@ use crate::state::Api;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
 use http::{HeaderMap, StatusCode};
-use shoal_engine::image::RegistryAuth;
+use shoal_image::RegistryAuth;
 use shoal_model::cluster::Redacted;
 use shoal_model::control::ServiceView;
 use shoal_model::control::request::{CreateService, RemoveService, UpdateService};

@@ -17,7 +17,7 @@ use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt as _};
 use http::{StatusCode, header};
 use shoal_engine::event::EVENT_FILTER_KEYS;
-use shoal_engine::image::RegistryAuth;
+use shoal_image::RegistryAuth;
 use shoal_engine::{EngineError, Event, EventFilter};
 use shoal_model::cluster::FormerManager;
 use shoal_model::control::NodeView;

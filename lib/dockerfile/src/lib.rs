@@ -1,0 +1,21 @@
+//! The Dockerfile language: syntax, variables, lints, and the instructions that only change settings. The builder,
+//! `import --change` and `commit --change` share it. Nothing here does I/O.
+#![forbid(unsafe_code)]
+
+mod error;
+mod expand;
+mod lint;
+mod mode;
+mod parse;
+mod settings;
+mod size;
+#[cfg(test)]
+mod tests;
+
+pub use error::{InstructionError, SyntaxError};
+pub use expand::{Scope, Variables};
+pub use lint::{CheckOptions, Finding, Surroundings, lint};
+pub use mode::ModeChange;
+pub use parse::{Dockerfile, Heredoc, Instruction, Keyword};
+pub use settings::Settings;
+pub use size::json_bytes;

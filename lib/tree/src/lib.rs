@@ -1,0 +1,33 @@
+//! File trees and tar archives: the only code that reads, writes, copies and compares them.
+//!
+//! Entries flow from a source ([`read_archive`], [`Packer`]) to a [`Sink`] ([`TarWriter`], [`Extractor`]). Every tree
+//! and archive is hostile: paths are resolved by the kernel inside a [`Root`], only regular files and directories are
+//! ever opened, and every count has a bound. Everything here blocks.
+
+pub mod budget;
+mod compare;
+pub mod compression;
+mod confined;
+pub mod disk;
+mod extract;
+mod filter;
+mod pattern;
+mod read;
+mod remove;
+mod root;
+mod tarball;
+pub mod unpack;
+mod walk;
+pub mod whiteouts;
+mod write;
+mod xattr;
+
+pub use compare::{Change, Comparison};
+pub use extract::{Clash, Extractor, copy_attributes, copy_into, copy_tree};
+pub use pattern::{Glob, IgnoreRules};
+pub use read::{is_archive, read_archive};
+pub use remove::remove_tree;
+pub use root::{Root, normal, path_of};
+pub use tarball::{Entry, Kind, Sink, TarError, TarReader};
+pub use walk::{Node, Packer, PathBudget, join};
+pub use write::{TarWriter, tar_stream};
