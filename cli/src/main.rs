@@ -2,6 +2,8 @@
 
 mod allocator;
 mod daemon;
+#[cfg(test)]
+mod reference;
 
 use shoal_client::Server;
 use shoal_daemon::Program;

@@ -25,7 +25,7 @@ pub(crate) fn check(name: &str, found: &str) {
 
 /// The output of a command line that does not run, the same on every terminal and in every environment.
 fn printed(words: &[&str]) -> String {
-    let command = Cli::command().term_width(100);
+    let command = crate::grammar(|daemon| daemon).term_width(100);
     let words = ["shoal"].into_iter().chain(words.iter().copied());
     let refused = command.try_get_matches_from(words).unwrap_err();
     let text = refused.render().to_string();
@@ -37,6 +37,11 @@ fn printed(words: &[&str]) -> String {
 fn help(words: &str) -> String {
     let words: Vec<&str> = words.split_whitespace().chain(["--help"]).collect();
     printed(&words)
+}
+
+#[test]
+fn golden_help_lists_the_commands_in_groups() {
+    check("help.txt", &help(""));
 }
 
 #[test]

@@ -12,6 +12,7 @@ mod connection;
 mod error;
 #[cfg(test)]
 mod golden;
+mod help;
 mod invocation;
 mod json;
 mod local_time;
@@ -48,6 +49,13 @@ pub enum Server {
     SocketKeeper { socket: PathBuf, inode: u64 },
 }
 
+/// The definitions of all commands. `daemon_flags` completes the command `daemon`.
+pub fn grammar(daemon_flags: fn(clap::Command) -> clap::Command) -> clap::Command {
+    let root = Cli::command().mut_subcommand("daemon", |daemon| daemon.defer(daemon_flags));
+    // Scripts look for commands under the heading `Commands:` in the help of `docker`.
+    if program::program_name() == "docker" { root } else { help::grouped(root) }
+}
+
 /// Parses this process's command line and runs it. `daemon_flags` completes the command `daemon`, and `serve` is
 /// called before any thread exists.
 // Not inlined, so that its stack is not part of every shim.
@@ -56,7 +64,7 @@ pub fn main(
     daemon_flags: fn(clap::Command) -> clap::Command,
     serve: fn(Server) -> ExitCode,
 ) -> ExitCode {
-    let grammar = || Cli::command().mut_subcommand("daemon", |daemon| daemon.defer(daemon_flags));
+    let grammar = || grammar(daemon_flags);
     let cli = match invocation::parse(&grammar) {
         Ok(cli) => cli,
         Err(code) => return code,

@@ -31,6 +31,18 @@ pub(crate) enum NodeCommand {
         /// Names or IDs (default: the current node)
         nodes: Vec<String>,
     },
+    /// Start moving all tasks off nodes, and give them no new ones
+    Drain {
+        /// Names or IDs (`self` for the current node)
+        #[arg(required = true, value_name = "NODE")]
+        nodes: Vec<String>,
+    },
+    /// Let drained or paused nodes take tasks again
+    Activate {
+        /// Names or IDs (`self` for the current node)
+        #[arg(required = true, value_name = "NODE")]
+        nodes: Vec<String>,
+    },
     /// Promote workers to managers
     Promote {
         /// Names or IDs
@@ -75,7 +87,7 @@ pub(crate) enum Role {
     Manager,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(crate) struct NodeUpdateArgs {
     /// Availability of the node
     #[arg(long)]

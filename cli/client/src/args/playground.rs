@@ -11,6 +11,7 @@ pub(crate) const DIR_DEFAULT: &str = "/var/tmp/shoal-playground";
 #[derive(Debug, Args)]
 pub(crate) struct Place {
     /// Playground directory (must be new or empty)
+    #[arg(env = "SHOAL_PLAYGROUND", hide_env_values = true)]
     #[arg(long, default_value = DIR_DEFAULT, value_parser = |dir: &str| std::path::absolute(dir))]
     pub(crate) dir: PathBuf,
 }
@@ -36,6 +37,9 @@ pub(crate) enum PlaygroundCommand {
         /// Number of workers
         #[arg(long, default_value_t = 2)]
         workers: u8,
+        /// Only start the hosts and their daemons, to form the cluster by hand
+        #[arg(long)]
+        no_cluster: bool,
     },
     /// Run a command on a host; `shoal` commands use that host's daemon
     Exec {

@@ -21,6 +21,8 @@ pub(crate) enum ServiceCommand {
     Scale(ScaleArgs),
     /// Update a service
     Update(Box<UpdateArgs>),
+    /// Replace all tasks of a service in a rolling update, without changing its settings
+    Restart(WaitArgs),
     /// Revert a service to its previous spec, or to an earlier version
     Rollback(RollbackArgs),
     /// Pause, resume or abort the update of a service

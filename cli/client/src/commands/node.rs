@@ -58,6 +58,10 @@ pub(crate) async fn dispatch(client: &Client, command: NodeCommand) -> Result<()
             }
             tasks::print_tasks(client, "node", &ids, &list, !no_resolve).await
         }
+        NodeCommand::Drain { nodes } => set_availability(client, &nodes, Availability::Drain).await,
+        NodeCommand::Activate { nodes } => {
+            set_availability(client, &nodes, Availability::Active).await
+        }
         NodeCommand::Promote { nodes } => {
             set_role(client, &nodes, NodeSpecRoleEnum::MANAGER, "promoted to a manager").await
         }
@@ -78,6 +82,14 @@ pub(crate) async fn dispatch(client: &Client, command: NodeCommand) -> Result<()
         }
         NodeCommand::Update(args) => update(client, args).await,
     }
+}
+
+async fn set_availability(client: &Client, nodes: &[String], to: Availability) -> Result<()> {
+    for_each(nodes, async |name| {
+        let (node, availability) = (name.to_owned(), Some(to));
+        update(client, NodeUpdateArgs { node, availability, ..NodeUpdateArgs::default() }).await
+    })
+    .await
 }
 
 /// `self` is this daemon's node.

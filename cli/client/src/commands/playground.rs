@@ -4,8 +4,8 @@ use crate::args::playground::{DIR_DEFAULT, PlaygroundCommand};
 use crate::commands::print;
 use crate::error::{CliError, INTERRUPTED, Result};
 use shoal_playground::{
-    Cluster, ClusterOptions, DEMO_IMAGE, DaemonOptions, DemoError, PlaygroundError, State, Switch,
-    check_machine, import_demo_image,
+    Cluster, ClusterOptions, DEMO_IMAGE, DaemonOptions, DemoError, Host, PlaygroundError, State,
+    Switch, check_machine, import_demo_image,
 };
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -33,9 +33,15 @@ pub(crate) async fn dispatch(command: PlaygroundCommand) -> Result<()> {
             print("\nEvery step passed. ")?;
             print(&next_steps(&place.dir, keep))
         }
-        PlaygroundCommand::Up { place, managers, workers } => {
+        PlaygroundCommand::Up { place, managers, workers, no_cluster } => {
             check_machine().map_err(|error| failed(&error))?;
-            up(place.dir.clone(), managers, workers).await.map_err(|error| failed(&error))?;
+            let started = up(place.dir.clone(), managers, workers, no_cluster).await;
+            started.map_err(|error| failed(&error))?;
+            if no_cluster {
+                let state = State::load(&place.dir).map_err(|error| failed(&error))?;
+                let line = |host: &Host| format!("{} {}\n", host.name, host.address);
+                return print(&state.hosts.iter().map(line).collect::<String>());
+            }
             print(&next_steps(&place.dir, true))
         }
         PlaygroundCommand::Exec { place, name, command } => exec(&place.dir, &name, &command).await,
@@ -65,7 +71,12 @@ pub(crate) async fn dispatch(command: PlaygroundCommand) -> Result<()> {
     }
 }
 
-async fn up(dir: PathBuf, managers: u8, workers: u8) -> std::result::Result<(), PlaygroundError> {
+async fn up(
+    dir: PathBuf,
+    managers: u8,
+    workers: u8,
+    no_cluster: bool,
+) -> std::result::Result<(), PlaygroundError> {
     let exe = std::env::current_exe().map_err(|err| PlaygroundError::File {
         action: "find",
         path: PathBuf::from("/proc/self/exe"),
@@ -81,6 +92,9 @@ async fn up(dir: PathBuf, managers: u8, workers: u8) -> std::result::Result<(), 
     })?;
     let cluster = Cluster::power_on(options.clone()).await?;
     let formed = async {
+        if no_cluster {
+            return Ok(());
+        }
         cluster.join_all().await?;
         import_demo_image(&cluster, &options).await
     };

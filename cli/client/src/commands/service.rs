@@ -3,6 +3,7 @@
 use crate::args::ListArgs;
 use crate::args::service::{
     CreateArgs, InspectArgs, LogsArgs, PsArgs, RollbackArgs, ScaleArgs, ServiceCommand, UpdateArgs,
+    WaitArgs,
 };
 use crate::client::{Client, escaped};
 use crate::commands::change::{Attempt, until_current, version_of};
@@ -47,6 +48,7 @@ pub(crate) async fn dispatch(client: &Client, command: ServiceCommand) -> Result
         ServiceCommand::Inspect(args) => inspect(client, args).await,
         ServiceCommand::Scale(args) => scale(client, args).await,
         ServiceCommand::Update(args) => update(client, *args).await,
+        ServiceCommand::Restart(args) => restart(client, args).await,
         ServiceCommand::Rollback(args) => rollback(client, args).await,
         ServiceCommand::Rollout(command) => rollout::dispatch(client, command).await,
         ServiceCommand::History(args) => rollout::history(client, &args).await,
@@ -343,6 +345,19 @@ async fn update(client: &Client, args: UpdateArgs) -> Result<()> {
     }
     let goal = if args.rollback { Goal::Rollback } else { Goal::NewSpec };
     converge::wait(client, &args.service, goal, args.flags.quiet).await
+}
+
+async fn restart(client: &Client, args: WaitArgs) -> Result<()> {
+    change(client, &args.service, Sending::default(), |spec| {
+        *spec.task_template.get_or_insert_default().force_update.get_or_insert(0) += 1;
+        Ok(())
+    })
+    .await?;
+    print(&format!("{}\n", args.service))?;
+    if args.detach {
+        return Ok(());
+    }
+    converge::wait(client, &args.service, Goal::NewSpec, args.quiet).await
 }
 
 /// The ids of the networks that an update names.

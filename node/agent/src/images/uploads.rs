@@ -6,7 +6,7 @@ use shoal_model::images::{PIECE_BYTES, PieceHash, Turn};
 use std::collections::VecDeque;
 
 /// Uploads at a time. Each shares its receiver's link with others, so fewer leave an origin's link idle. More make
-/// each piece reach its next relay later (docs/reference/measurements.md).
+/// each piece reach its next relay later.
 const UPLOADS_MAX: usize = 16;
 /// A scarce piece is sent a second time only beside fewer uploads than this.
 const UPLOADS_BESIDE_REPEAT_MAX: usize = 2;

@@ -1,0 +1,61 @@
+//! The top-level help, which lists the commands in groups. Clap can only print them as one list.
+
+use clap::Command;
+use std::fmt::Write as _;
+
+/// Headings, and the commands below each. A command that is not named here is listed under [`OTHERS`].
+const GROUPS: [(&str, &str); 5] = [
+    ("Applications in a cluster", "stack service secret config"),
+    ("The cluster and its machines", "init join join-token leave node swarm net daemon playground"),
+    (
+        "Containers on one machine",
+        "run ps logs exec stop start restart rm create attach kill wait pause unpause update rename cp \
+         diff export port stats top container",
+    ),
+    (
+        "Images",
+        "build images pull push tag rmi history commit import save load login logout search image \
+         builder registry",
+    ),
+    ("Networks and volumes", "network volume"),
+];
+const OTHERS: &str = "Other commands";
+
+/// Makes the help of `root` list its commands by [`GROUPS`].
+pub(crate) fn grouped(root: Command) -> Command {
+    let mut rest: Vec<_> = root.get_subcommands().filter(|it| !it.is_hide_set()).collect();
+    let mut template = "{about}\n\n{usage-heading} {usage}\n".to_owned();
+    let mut list = |heading: &str, commands: Vec<&Command>| {
+        let _ = writeln!(template, "\n{heading}:");
+        for command in commands {
+            let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+            let aliases: String =
+                command.get_visible_aliases().map(|alias| format!(" [alias: {alias}]")).collect();
+            let _ = writeln!(template, "  {:<12}{about}{aliases}", command.get_name());
+        }
+    };
+    for (heading, names) in GROUPS {
+        let take = |name| Some(rest.remove(rest.iter().position(|it| it.get_name() == name)?));
+        list(heading, names.split(' ').filter_map(take).collect());
+    }
+    list(OTHERS, rest);
+    template.push_str(
+        "\nOptions:\n{options}\n\nRun `shoal COMMAND --help` for more about a command.\n",
+    );
+    root.help_template(template)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::args::Cli;
+    use clap::CommandFactory as _;
+
+    #[test]
+    fn groups_name_only_commands_that_exist() {
+        let root = Cli::command();
+        for name in GROUPS.iter().flat_map(|(_, names)| names.split(' ')) {
+            assert!(root.find_subcommand(name).is_some(), "there is no command `{name}`");
+        }
+    }
+}
