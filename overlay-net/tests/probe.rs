@@ -147,19 +147,17 @@ fn root_a_silent_peer_is_suspected_and_trusted_again_when_it_answers() {
         scene.connect();
         scene.answered(3).await;
         let shown = scene.prober.peers()[&node(2)];
-        assert!(shown.rtt_last.unwrap() < Duration::from_secs(1) && shown.rtt_p50.is_some());
+        assert!(shown.rtt_last.is_some() && shown.rtt_p50.is_some());
         assert!(!shown.suspect);
 
         scene.responders.remove(&3);
         let took = scene.suspected(&[3]).await;
         assert!(took > Duration::from_millis(300), "{took:?}: one lost answer is not silence");
-        // The target on an idle machine is 1 s, but this machine may be busy.
-        assert!(took < Duration::from_millis(2_000), "{took:?}");
+        // The upper bounds are tested with a simulated clock, in `src/probe/tests.rs`.
         assert!(scene.prober.peers()[&node(3)].suspect);
 
         scene.answer(3);
-        let took = scene.suspected(&[]).await;
-        assert!(took < Duration::from_millis(2_000), "{took:?}");
+        scene.suspected(&[]).await;
     });
 }
 

@@ -20,7 +20,7 @@ build() { shoal build -t built "$@" .; }
 within() { shoal run --rm --entrypoint sh built -ec "$1"; }
 ran() { build "$@" >../said && grep 'Running in' ../said | wc -l; }
 soon() { for i in $(seq 300); do eval "$1" && return; sleep .1; done; echo "never: $1" >&2; exit 1; }
-nothing_left() { test -z "$(shoal ps -aq; ls $(shoal info -f '{{.DockerRootDir}}')/build/tmp)"; }
+nothing_left() { left=$(shoal ps -aq && ls $(shoal info -f '{{.DockerRootDir}}')/build/tmp) && test -z "$left"; }
 "#;
 
 fn scene(script: &str) {
@@ -116,7 +116,7 @@ fn root_mounts_leave_no_trace_in_the_image() {
         fails 'secret `key` was not found' build
         build --secret id=key,src=../key; echo two >file; build --secret id=key,src=../key
         is 'one two 11 two' within 'cat /out /file; test ! -e /m; test ! -e /run'
-        fails '' grep -rqs classified $(shoal info -f '{{.DockerRootDir}}')
+        no_match -rl classified $(shoal info -f '{{.DockerRootDir}}')
         steps 'RUN --network=none test ! -e /sys/class/net/eth0' 'RUN head -c 9000000 /dev/zero | busybox tr "\0" @'
         is 9000000 eval 'build | grep -v ^Step | tr -dc @ | wc -c'
     "#,
@@ -159,7 +159,7 @@ fn root_contexts_and_sources_come_from_servers() {
         steps "ADD --checksum=sha256:$(sha256sum <../www/app.tgz | head -c 64) $url/app.tgz /d/" "ADD $url/repo.git /d/"
         cp Dockerfile ../www; shoal build -t built $url/Dockerfile; is 'app app.tgz' within 'ls -A /d'
         shoal build --provenance=true -o ../out "http://me:hush@127.0.0.1:8000/repo.git#topic:app"
-        has "\"sha1\":\"$(git rev-parse HEAD)" cat ../out/provenance.json; fails '' grep hush ../out/provenance.json
+        has "\"sha1\":\"$(git rev-parse HEAD)" cat ../out/provenance.json; no_match hush ../out/provenance.json
         steps "ADD $url/app.tgz?token=hush /"; shoal build --provenance=true -o ../added .
         has "\"uri\":\"$url/app.tgz\"" cat ../added/provenance.json; cp ../www/Dockerfile .
         echo >>../www/app.tgz; fails 'digest mismatch' build

@@ -156,7 +156,7 @@ fn root_each_node_makes_its_own_instance_of_a_bridge_of_the_cluster() {
         reserve='"Resources":{"Reservations":{"GenericResources":[{"NamedResourceSpec":{"Kind":"gpu","Value":"two"}}]}}'
         api /services/create '{"Name":"c","TaskTemplate":{'$reserve',"ContainerSpec":{"Image":"busybox","StopSignal":"KILL","Args":["sleep","600"],
             "Mounts":[{"Type":"volume","Source":"data","Target":"/d","VolumeOptions":{"Subpath":"part"}}]}}}'
-        api /services/c >spec; grep '"Value":"two"' spec; refused '' grep -e Placement -e EndpointSpec spec
+        api /services/c >spec; grep '"Value":"two"' spec; no_match -e Placement -e EndpointSpec spec
         soon is two task c sh -c 'echo $DOCKER_RESOURCE_GPU'
         soon is inner task c cat /d/file
         create d --generic-resource gpu=1 --replicas 2

@@ -18,6 +18,8 @@ cgroup=$3
 is() { local seen; seen=$("${@:2}") && [ "$seen" = "$1" ] || { echo "${*:2}: '${seen:0:500}' is not '${1:0:500}'"; false; }; }
 # refused TEXT COMMAND…: the command fails with these words.
 refused() { local seen; ! seen=$("${@:2}" 2>&1) && [[ $seen = *"$1"* ]] || { echo "${*:2}: $seen"; false; }; }
+# no_match ARGUMENT…: grep has read all of its files, and found nothing. `! grep` also passes if a file is missing.
+no_match() { local code=0; grep "$@" >&2 || code=$?; [ $code = 1 ]; }
 soon() {
     local end=$((SECONDS + 30))
     until "$@" >last 2>&1; do [ $SECONDS -lt $end ] || { echo "never: ${*:1:1} ${*:3}"; cat last; return 1; }; sleep 0.05; done

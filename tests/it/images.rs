@@ -170,7 +170,7 @@ fn root_registries_are_reached_through_the_proxies_of_the_environment() {
         soon grep '^3129 CONNECT far.test:443 ' access.log
         soon grep '^3128 PUT http://far.test/v2/own/manifests/latest ' access.log
         docker pull near.test:5000/own; docker pull far.test/own
-        refused '' grep near.test access.log
+        no_match near.test access.log
         down"#,
     );
 }

@@ -53,7 +53,7 @@ fn root_labels_make_no_task_and_the_tasks_of_an_older_daemon_stay() {
         is $(cat real) shoal svc exec db hostname"#;
     let forget_owners = r#"
         sed -Ei 's/,"owner":("User"|\{[^}]*\})//' $(cat root)/containers/*/container.json
-        fails '' grep -q '"owner"' $(cat root)/containers/*/container.json"#;
+        no_match '"owner"' $(cat root)/containers/*/container.json"#;
     with_cluster(1, 0, async |test| {
         test.allow_slow_restarts().await;
         on_host(test, before).await;
@@ -89,6 +89,6 @@ END
             '/private on this machine'; do
             has "$right" grep '^  ! ' plan
         done
-        fails '' grep "$(printf '\033')" plan"#;
+        no_match "$(printf '\033')" plan"#;
     with_cluster(1, 0, async |test| on_host(test, script).await);
 }

@@ -47,7 +47,7 @@ fn root_socket_survives_its_keeper_and_its_loss_is_reported() {
         up --live-restore; proxy one /run/docker.sock
         kill -9 $(keeper); soon grep 'keeper exited' daemon.log
         crash; up --live-restore; is OK ping one
-        is 0 eval 'grep -c "earlier daemon" daemon.log || true'
+        no_match 'earlier daemon' daemon.log
 
         kill -STOP $daemon; kill -9 $(keeper); crash; soon no_keeper
         up --live-restore

@@ -84,6 +84,24 @@ fn root_docker_20_builds_with_buildkit() {
 }
 
 #[test]
+#[ignore = "needs buildx: run by `cargo xtask ci` and `cargo xtask clients`"]
+fn root_everyday_buildx() {
+    play("everyday_buildx");
+}
+
+#[test]
+#[ignore = "needs Compose: run by `cargo xtask ci` and `cargo xtask clients`"]
+fn root_everyday_compose() {
+    play("everyday_compose");
+}
+
+#[test]
+#[ignore = "needs PyPI: run by `cargo xtask ci` and `cargo xtask clients`"]
+fn root_everyday_sdk() {
+    play("everyday_sdk");
+}
+
+#[test]
 #[ignore = "needs buildx and Compose: run by `cargo xtask clients`"]
 fn root_buildx_bake_and_compose_build() {
     play("buildx");

@@ -55,7 +55,8 @@ fn root_members_on_neighbouring_ports_form_a_cluster_with_another_host() {
             soon who 2 web; soon who 3 $here:8080
             # The first member does not know the other network.
             soon is m3 eval 'on 3 exec $(task 3 apart) wget -qO- 127.0.0.1'
-            refused '' on 1 exec $(task 1) timeout 0.5 wget -qO- $(address 3 apart other)
+            far_task=$(address 3 apart other)
+            is apart on 1 exec $(task 1) sh -c "timeout 0.5 wget -qO- ${far_task:?} || echo apart"
             soon on 1 net check
             on 2 network inspect -v net | grep '"web"'
             # The first member's bulk port has moved, and is closed to containers there too.
@@ -104,7 +105,7 @@ fn root_seven_members_share_a_network_namespace() {
         for n in 1 2 3 4 5 6 7; do soon sees $n $((n % 7 + 1)); soon who $n web; done
         soon is 'm1 m2 m3 m4 m5 m6 m7' everyone
         soon on 1 net check
-        refused '' grep 'a local process is using it' daemon.log
+        no_match 'a local process is using it' daemon.log
 
         kill ${pid[1]}; wait ${pid[1]}; member 1; soon sees 1 7
         on 7 leave; soon is 'm1 m2 m3 m4 m5 m6' everyone; soon sees 6 1
@@ -127,7 +128,7 @@ fn root_a_sibling_takes_the_published_ports_of_a_killed_member_over() {
         member 1; soon is 1 holders
         kill -9 ${pid[2]}
         soon on 1 svc update -d --force web
-        soon eval "! nft list map inet $table published | grep 8080"
+        soon eval "nft list map inet $table published >map && no_match 8080 map"
         soon is m1 answers 127.0.0.1:8080
     "#;
     with_hosts(1, 0, &[], async |test| play(test, script).await);

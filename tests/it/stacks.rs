@@ -19,12 +19,11 @@ fn root_secret_stays_in_the_memory_of_its_node_and_outlives_the_daemon() {
             service db --constraint node.role==worker --secret src=pw,uid=7,gid=8,mode=0460 busybox sleep 1000
             fails 'in use by the following service: db' shoal secret rm pw
             is '{"Labels":{},"Name":"pw"}' shoal secret inspect -f '{{json .Spec}}' pw
-            fails '' grep /secrets/ /proc/mounts"#;
+            no_match /secrets/ /proc/mounts"#;
         play(test, script).await;
         let first = reader(test, "").await;
         let worker = test.cluster().host("worker1").unwrap();
-        let leaks =
-            "! find \"$0\" -xdev -type f -exec grep -lE 'hunter2|aHVudGVyMg' {} + | grep . >&2";
+        let leaks = "test -d \"$0/pg/hosts/worker1/data\" && ! find \"$0\" -xdev -type f -exec grep -lE 'hunter2|aHVudGVyMg' {} + | grep . >&2";
         worker.run(["sh", "-c", leaks, test.dir().to_str().unwrap()]).await.unwrap();
 
         // A local repair by a daemon that has never heard from a manager.

@@ -16,14 +16,11 @@ use std::io::{self, BufRead, BufReader, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::mpsc;
-use std::time::{Duration, Instant};
 
 /// Published, and served by the task.
 const OPEN: u16 = 80;
 /// Published, but the task has no socket for it.
 const CLOSED: u16 = 81;
-/// When a client repeats an unanswered request for a connection (RFC 6298, 2.1).
-const SYN_AGAIN: Duration = Duration::from_secs(1);
 /// The task's last message before it closes a connection.
 const END: &str = "end";
 
@@ -247,17 +244,25 @@ fn one_port_of_a_client_enters_by_another_door_soon_after() {
         let client = doors.client.enter();
         let work = move || {
             for door in doors_at {
-                let started = Instant::now();
                 let mut stream = Stream::open(6_000, door);
                 // The server's end waits for any packets of this connection that are still in flight.
                 assert_eq!(exchange(&mut stream, END).ip(), own);
                 let mut rest = String::new();
                 assert_eq!(stream.0.read_line(&mut rest).unwrap(), 0);
-                assert!(started.elapsed() < SYN_AGAIN, "through {door}: {:?}", started.elapsed());
+                assert_eq!(repeated_syns(), 0, "through {door}");
             }
         };
         inside(client, work).join().unwrap();
     }
+}
+
+/// How often this thread's network namespace has had to repeat a request for a connection.
+fn repeated_syns() -> u64 {
+    let text = std::fs::read_to_string("/proc/thread-self/net/netstat").unwrap();
+    // The first line has the names of TCP's counters, and the second their values.
+    let mut lines = text.lines().map(str::split_whitespace);
+    let mut counters = lines.next().unwrap().zip(lines.next().unwrap());
+    counters.find(|(name, _)| *name == "TCPSynRetrans").unwrap().1.parse().unwrap()
 }
 
 #[test]

@@ -504,7 +504,8 @@ fn a_thousand_services_of_ten_tasks_change_one_by_one() {
     let one = hosts[0].attach(9, &[endpoint(2, 1, 5)], &state);
     println!("attach, with a new namespace: {:?}", started.elapsed());
     hosts[0].detach(&one);
-    assert!(started.elapsed() < std::time::Duration::from_secs(60));
+    let after = hosts[0].apply(&view(&state));
+    assert!(after.is_empty(), "attaching and detaching has left a difference: {after:?}");
 }
 
 #[test]

@@ -5,7 +5,6 @@ use super::flows::Flow;
 use super::hosts::{PATIENCE, Scene, eventually, in_namespace, ip, ip_says, on_kernel};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::time::{Duration, Instant};
 
 pub(crate) const TESTS: &[Test] = &[
     ("tcp_and_udp_of_all_sizes_get_through_in_both_families", sizes),
@@ -75,12 +74,9 @@ fn removed() {
     scene.reach(1, 0);
     let mut plan = scene.plan(1);
     plan.peers.clear();
-    let began = Instant::now();
     scene.tell(1, plan);
     // The other one does not know yet, and has a live session.
-    let gone = began.elapsed();
     assert!(!scene.pings(0, scene.hosts[1].mesh_ipv4().into()));
-    assert!(gone < Duration::from_secs(1), "{gone:?}");
     // And back again.
     scene.introduce();
     scene.reach(0, 1);

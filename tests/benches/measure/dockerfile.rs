@@ -1,5 +1,6 @@
 //! A build of ten steps, beside other builders.
 
+use crate::figures::record_time;
 use crate::hosts::Hosts;
 use crate::run::{Engine, engines};
 use crate::series::Series;
@@ -86,6 +87,7 @@ async fn series(hosts: &Hosts, times: usize) -> Result<()> {
         for (number, (builder, (took, _))) in builders.iter().zip(&series).enumerate() {
             let ratio = if number == 0 { String::new() } else { series[0].0.ratio(took) };
             println!("{kind}, {}: {took}{ratio}", builder.name);
+            record_time(&format!("build, {kind}"), builder.name, took.median())?;
         }
     }
     Ok(())

@@ -1,6 +1,7 @@
 //! Hosts that are lost: how long until their tasks run elsewhere, and until the next write is acknowledged.
 
 use crate::api::{Api, Sleepers, until};
+use crate::figures::record_time;
 use crate::hosts::{Hosts, IMAGE};
 use crate::pairs::compare;
 use crate::series::Series;
@@ -42,6 +43,7 @@ async fn series(hosts: &mut Hosts, times: Option<usize>) -> Result<()> {
             took.push(lose_worker(hosts, fault).await?);
         }
         println!("worker, {fault:?}, to all {REPLICAS} tasks running elsewhere: {took}");
+        record_time(&format!("worker, {fault:?}"), "shoal", took.median())?;
     }
     for fault in [Fault::Kill, Fault::Cut] {
         let mut took = Series::default();
@@ -50,6 +52,7 @@ async fn series(hosts: &mut Hosts, times: Option<usize>) -> Result<()> {
             took.push(lose_leader(hosts, fault, &name).await?);
         }
         println!("leader, {fault:?}, to next acknowledged write: {took}");
+        record_time(&format!("leader, {fault:?}"), "shoal", took.median())?;
     }
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! An image of 250 MB is committed, saved, loaded, pushed and pulled, beside other engines and beside plain copies.
 
+use crate::figures::record_time;
 use crate::hosts::{Hosts, IMAGE};
 use crate::memory::{cpu_time_with_children, peak_kib};
 use crate::series::Series;
@@ -96,6 +97,7 @@ async fn series(hosts: &Hosts, bytes: u64, times: usize) -> Result<()> {
     for (operation, rows) in &bench.costs {
         for (number, (name, Costs { wall, cpu, peak_kib, sent_bytes })) in rows.iter().enumerate() {
             let ratio = if number == 0 { String::new() } else { rows[0].1.wall.ratio(wall) };
+            record_time(operation, name, wall.median())?;
             let (cpu, peak) = (cpu.median(), peak_kib / 1024);
             let sent = match sent_bytes / 100_000 {
                 0 => String::new(),

@@ -37,6 +37,7 @@ mod busybox;
 mod cluster;
 mod dockerfile;
 mod failover;
+mod figures;
 mod fleet;
 mod hosts;
 mod images;

@@ -1,5 +1,6 @@
 //! Single containers, beside other engines; memory at rest.
 
+use crate::figures::{record, record_time};
 use crate::hosts::{Hosts, IMAGE};
 use crate::memory::{Memory, with_arguments};
 use crate::series::Series;
@@ -120,6 +121,7 @@ async fn in_turn(engines: &[Engine], args: &[&str], times: usize) -> Result<()> 
     for (number, (engine, took)) in engines.iter().zip(&series).enumerate() {
         let ratio = if number == 0 { String::new() } else { series[0].ratio(took) };
         println!("{}, {}: {took}{ratio}", args.join(" "), engine.name);
+        record_time(&args.join(" "), engine.name, took.median())?;
     }
     Ok(())
 }
@@ -162,6 +164,7 @@ async fn many(hosts: &Hosts, engine: &Engine, times: usize) -> Result<()> {
         ids.extend(start_many(engine).await?);
         let rate = MANY as f64 / start.elapsed().as_secs_f64();
         println!("run -d, {AT_A_TIME} at a time, up to {}, {name}: {rate:.1}/s", ids.len());
+        record(&format!("starts up to {}", ids.len()), name, rate)?;
         if name == "shoal" {
             memory(hosts, ids.len()).await?;
         }
@@ -184,7 +187,9 @@ async fn memory(hosts: &Hosts, containers: usize) -> Result<()> {
     let when = format!("{containers} containers on worker1");
     for name in ["manager1", "worker1"] {
         let pid = hosts.host(name)?.daemon_pid.context("the daemon has no process")?;
-        println!("daemon of {name}, {when}: {}", Memory::of(pid)?);
+        let memory = Memory::of(pid)?;
+        println!("daemon of {name}, {when}: {memory}");
+        record(&format!("daemon of {name}, {when}"), "shoal", memory.pss_kib as f64 / 1024.0)?;
     }
     if containers == 0 { Ok(()) } else { shims(hosts, &when) }
 }
@@ -203,5 +208,5 @@ fn shims(hosts: &Hosts, when: &str) -> Result<()> {
         pss_kib: memory.iter().map(|one| one.pss_kib).sum::<u64>() / count,
     };
     println!("shim, {when}: mean of {count}: {mean}");
-    Ok(())
+    record(&format!("shim, {when}"), "shoal", mean.pss_kib as f64 / 1024.0)
 }

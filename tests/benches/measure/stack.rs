@@ -4,6 +4,7 @@
 //! of their tasks, since Swarm's virtual ones need IPVS in the kernel.
 
 use crate::api::{Api, list, until};
+use crate::figures::record_time;
 use crate::hosts::{Hosts, IMAGE};
 use crate::series::Series;
 use anyhow::Result;
@@ -30,6 +31,8 @@ pub(crate) async fn measure(times: Option<usize>) -> Result<()> {
     println!("min / median / max; {NODES} nodes; looked at every 20 ms");
     for ((step, ours), theirs) in ["deploy", "remove"].iter().zip(ours).zip(theirs) {
         println!("{step}  shoal {ours}{}\n{step}  swarm {theirs}", ours.ratio(&theirs));
+        record_time(&format!("stack {step}"), "shoal", ours.median())?;
+        record_time(&format!("stack {step}"), "swarm", theirs.median())?;
     }
     Ok(())
 }

@@ -27,7 +27,7 @@ silent() { fails 'curl: (' get $1 $2 0.3; }
 end() { shoal inspect -f "{{.NetworkSettings.Networks.$2.${3:-IPAddress}}}" $1; }
 resets() { at $1 awk '/^Tcp: [0-9]/ { print $15 }' /proc/net/snmp; }
 by_name() { shoal exec $1 wget -qO- $2; }
-unknown() { fails '' shoal exec $1 timeout 1 ping -c1 $2; }
+unknown() { has unknown shoal exec $1 sh -c "timeout 1 ping -c1 $2 >/dev/null 2>&1 || echo unknown"; }
 serve() {
     name=$1; shift
     docker run -d --name $name "$@" busybox sh -c 'mkdir -p /w/cgi-bin; cd /w; echo $0 >index.html

@@ -37,7 +37,7 @@ fn root_attestations_name_the_manifest_that_a_registry_gets() {
             for text in '"os":"unknown"' '"build-arg:WHO":"me"' pkg:docker/busybox@latest "$(base64 -w0 Dockerfile)"; do
                 has "$text" cat ../blobs
             done
-            fails '' grep classified ../blobs
+            no_match classified ../blobs
             has attestation-manifest get app/manifests/latest
 
             shoal save -o ../saved.tar $hub/app; shoal rmi -f $(shoal inspect -f '{{.Id}}' $hub/app); shoal load -i ../saved.tar
@@ -55,7 +55,7 @@ fn root_attestations_are_exported_as_files_and_a_generator_is_not_trusted() {
         shoal build -o ../out --provenance true --sbom generator=scanner --build-arg WHO=classified .
         is 'made provenance.json sbom.spdx.json' ls ../out
         for file in provenance.json sbom.spdx.json; do has $(sha256sum <../out/made | head -c 64) cat ../out/$file; done
-        fails '' grep -e classified -e '"data"' ../out/provenance.json
+        no_match -e classified -e '"data"' ../out/provenance.json
         fails 'non-zero code: 3' build --sbom 'generator=scanner,DO=exit 3'
         fails '`link.spdx.json` is not an in-toto statement' build --sbom "generator=scanner,DO=busybox ln -s ${PWD%/*}/out/sbom.spdx.json link.spdx.json"
         fails '`version=v0.2` is not supported' build --provenance version=v0.2

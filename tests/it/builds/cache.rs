@@ -12,7 +12,7 @@ fn root_a_copy_stays_cached_while_what_it_meets_is_the_same() {
         mkdir tree; echo t >tree/t; echo 1 >changing; echo k >kept
         steps 'COPY changing /' 'RUN mkdir /app; cat /changing >/app/seen' 'COPY --link tree /var/' 'COPY kept /app/' 'COPY tree /new/dir'
         layers() { shoal inspect built -f '{{range slice .RootFS.Layers 3}}{{.}} {{end}}'; }
-        cached() { build "$@" | grep -c 'Using cache' || true; }
+        cached() { build "$@" >../said && grep 'Using cache' ../said | wc -l; }
         build; before=$(layers)
         echo 2 >changing; touch -d 2001-01-01 kept tree/t
         is 3 cached; is "$(echo $before)" layers; is '2 t k t' within 'cat /app/seen /var/t /app/kept /new/dir/t'

@@ -65,7 +65,7 @@ fn root_builds_that_compute_leave_the_daemon_free_and_end_with_their_client_or_s
         up --data-root $root
         begin 1; begin 2; begin 3; is '' docker ps -q
         kill -0 "${clients[@]}"; kill "${clients[@]}"; soon is '' ls $root/build/tmp
-        begin 4; down; refused '' grep 'Successfully built' said?"#,
+        begin 4; down; no_match 'Successfully built' said?"#,
     );
 }
 
@@ -115,7 +115,7 @@ fn root_links_swapped_while_the_context_is_read_lead_nowhere() {
         steps 'COPY . /c/'; built=0
         for i in $(seq 10); do build -q && built=1; done
         is 1 echo $built
-        fails '' grep -rqs classified $(shoal info -f '{{.DockerRootDir}}')/images
+        no_match -rl classified $(shoal info -f '{{.DockerRootDir}}')/images
     "#,
     );
 }
@@ -207,7 +207,7 @@ export DOCKER_BUILDKIT=0; root=/var/lib/small; mkdir $root context; mount -t tmp
 printf '%s\n' 'FROM busybox AS first' 'WORKDIR /w' 'COPY noise .' 'RUN --mount=type=cache,target=/c --mount=target=/m cat noise /m/noise >two' \
     'FROM busybox' 'ADD noise.tgz /' 'COPY --link --from=first /w/two /' 'CMD ["wc", "-c", "/two"]' >Dockerfile)
 start() { up --data-root $root; }
-left() { docker ps -aq; ls $root/build/tmp $root/images/tmp 2>/dev/null | grep -v -e : -e '^$' || true; }
+left() { docker ps -aq || return; ls $root/build/tmp $root/images/tmp 2>/dev/null | grep -v -e : -e '^$' || true; }
 whole() { is '400000 /two' docker run --rm built; docker rmi built; }
 start
 "#;

@@ -15,6 +15,7 @@ const HOST: &str = "manager1";
 /// * `inside 'SCRIPT' FLAGS…` runs a script in a new container.
 /// * `is TEXT COMMAND…`: the command succeeds, and prints exactly these words.
 /// * `has TEXT COMMAND…` and `fails TEXT COMMAND…`: it succeeds or fails, and the text is in what it prints.
+/// * `no_match ARGUMENT…`: grep has read all of its files, and found nothing.
 const PRELUDE: &str = r#"
 cd "$1"; socket=$2; export SHOAL_HOST=unix://$2
 shoal() { timeout 60 "$0" "$@"; }
@@ -26,6 +27,8 @@ found() { case "$got" in *"$want"*) ;; *) false;; esac; }
 is() { want=$1; shift; got=$("$@" 2>&1) && [ "$(set -f; echo $got)" = "$want" ] || wrong "$@"; }
 has() { want=$1; shift; got=$("$@" 2>&1) && found || wrong "$@"; }
 fails() { want=$1; shift; ! got=$("$@" 2>&1) && found || wrong "$@"; }
+# It tries again after an error, because a running daemon can replace a file during the search.
+no_match() { local code; for _ in 1 2 3; do code=0; grep "$@" >&2 || code=$?; [ $code = 2 ] || break; done; [ $code = 1 ] || wrong no_match "$@"; }
 "#;
 
 /// Runs a shell script in the host's namespaces, with the functions of [`PRELUDE`].

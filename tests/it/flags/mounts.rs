@@ -14,7 +14,7 @@ fn root_mounts_propagate_only_in_the_requested_direction() {
         is '/shared/in/x /slave/in/x' shoal exec box sh -c 'echo /*/in/x'
         for way in private slave shared; do shoal exec box mount -t tmpfs from-$way /$way/out; done
         is from-shared grep -o '^from-[a-z]*' /proc/mounts
-        fails '' grep "$PWD.*/rootfs" /proc/mounts
+        no_match "$PWD.*/rootfs" /proc/mounts
         bind=type=bind,src=$PWD/src,dst=/s
         is '' inside 'ls /s/in' --mount $bind,bind-recursive=disabled
         fails Read-only inside 'touch /s/in/y' --mount $bind,ro
@@ -49,7 +49,7 @@ fn root_volume_with_a_device_is_mounted_while_in_use_and_keeps_its_files() {
         r#"
         for round in 1 2; do is 'kept 7' inside 'ls /v; stat -c %u /v' -v memory:/v; done
         shoal rm -f box still
-        fails '' grep "$PWD.*/_data" /proc/mounts
+        no_match "$PWD.*/_data" /proc/mounts
         mount --bind data $(shoal volume inspect -f '{{.Mountpoint}}' bound)
         shoal volume rm bound
         is copied cat data/file
@@ -73,7 +73,7 @@ fn root_parts_of_volumes_and_images_are_mounted() {
         is two shoal start -a box
         fails 'is using' shoal rmi tools
         shoal rm box; shoal rmi tools
-        fails '' grep "$PWD.*/mounts/" /proc/mounts
+        no_match "$PWD.*/mounts/" /proc/mounts
     "#,
     );
 }

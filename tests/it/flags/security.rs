@@ -39,7 +39,7 @@ fn root_only_shareable_ipc_can_be_joined() {
         inside 'echo hello > /dev/shm/x' --ipc container:open
         is hello shoal exec open cat /dev/shm/x
         shoal rm -f open
-        fails '' grep "$PWD.*/shm-" /proc/mounts
+        no_match "$PWD.*/shm-" /proc/mounts
     "#,
     );
 }

@@ -1,6 +1,5 @@
-mkdir -p "$DOCKER_CONFIG/cli-plugins"
-ln -s "$SHOAL_BUILDX" "$DOCKER_CONFIG/cli-plugins/docker-buildx"
-ln -s "$SHOAL_COMPOSE" "$DOCKER_CONFIG/cli-plugins/docker-compose"
+plugin buildx "$SHOAL_BUILDX"
+plugin compose "$SHOAL_COMPOSE"
 . "$scenes/building.sh"
 build() { docker build "$@"; }
 context_arrives_whole

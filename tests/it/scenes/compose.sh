@@ -2,8 +2,7 @@
 images nginx redis postgres
 program=(docker-compose)
 if [[ -v SHOAL_COMPOSE ]]; then
-    mkdir -p "$DOCKER_CONFIG/cli-plugins"
-    ln -sf "$SHOAL_COMPOSE" "$DOCKER_CONFIG/cli-plugins/docker-compose"
+    plugin compose "$SHOAL_COMPOSE"
     program=(docker compose)
 fi
 compose() { "${program[@]}" -f "$examples/$project/compose.yaml" "$@"; }
@@ -15,7 +14,7 @@ links_before=$(links)
 project=counter
 compose up -d
 soon prints 'visit 1 on *' curl -sf localhost:8080
-refused '' compose exec -T proxy timeout 2 nc store 6379 -e true
+prints apart compose exec -T proxy sh -c 'timeout 2 nc store 6379 -e true || echo apart'
 compose down
 compose up -d
 soon prints 'visit 2 on *' curl -sf localhost:8080

@@ -7,6 +7,11 @@ scenes=${BASH_SOURCE%/*}
 examples=$scenes/../../../examples/compose
 
 images() { CLIENT=docker sh "$examples/images.sh" "$@" >/dev/null; }
+# plugin NAME PROGRAM: makes it `docker NAME`.
+plugin() {
+    mkdir -p "$DOCKER_CONFIG/cli-plugins"
+    ln -sf "$2" "$DOCKER_CONFIG/cli-plugins/docker-$1"
+}
 fail() { echo "$*" >&2; return 1; }
 
 # prints PATTERN COMMAND…: the command succeeds, and its whole output matches.
@@ -20,6 +25,9 @@ refused() {
     local said
     ! said=$("${@:2}" 2>&1) && [[ $said == *$1* ]] || fail "${*:2}: expected the error '$1', got '$said'"
 }
+
+# no_match ARGUMENT…: grep has read all of its files, and found nothing. `! grep` also passes if a file is missing.
+no_match() { local code=0; grep "$@" >&2 || code=$?; [ $code = 1 ]; }
 
 soon() {
     local deadline=$((SECONDS + 60))

@@ -28,7 +28,7 @@ echo '{"credsStore": "file"}' >"$DOCKER_CONFIG/config.json"
 refused unauthorized shoal login -u user -p wrong $R
 echo myPassword | shoal login -u user --password-stdin $R
 grep -q myPassword secret
-prints 0 sh -c 'grep -c "\"auth\"" $DOCKER_CONFIG/config.json || true'
+no_match '"auth"' "$DOCKER_CONFIG/config.json"
 
 prints "The push refers to repository ?$R/web?*: Pushed*1: digest: sha256:* size: *" docker push $R/web:1
 pinned=$(docker inspect -f '{{index .RepoDigests 0}}' $R/web:1)

@@ -1,10 +1,13 @@
 # Every flag in the help of Docker's client is in ours, but for those of docs/reference/client.md's "What is missing".
 absent='cpu-count|cpu-percent|io-max.*|disable-content-trust|kernel-memory|checkpoint.*|pause|kubernetes|kubeconfig'
 absent+='|default-stack-orchestrator|availability|group|.*-bytes|scope|secret|sharing|topology-.*|type'
+compared=0
 has_flags() {
-    local ours flag
+    local ours theirs flag
     ours=$(shoal $1 --help)
-    for flag in $(docker $1 --help | grep -oE '^ {2,6}(-., )?--[a-z0-9-]+' | grep -vE -- "--($absent)$" || true); do
+    theirs=$(docker $1 --help)
+    for flag in $(grep -oE '^ {2,6}(-., )?--[a-z0-9-]+' <<<$theirs | grep -vE -- "--($absent)$" || true); do
+        compared=$((compared + 1))
         [[ $ours == *\ $flag[]\ [$'\n']* ]] || fail "shoal $1 lacks $flag"
     done
 }
@@ -21,3 +24,5 @@ for group in service node swarm secret config stack; do
     [[ $commands ]] || fail "docker $group lists no commands"
     for command in $commands; do has_flags "$group $command"; done
 done
+# Some commands have no flags, but a help in another layout must not make all of them look like that.
+((compared > 600)) || fail "only $compared flags were found in the help of Docker's client"

@@ -1,10 +1,7 @@
-"""Everyday uses of Docker's SDK for Python, and of testcontainers."""
-import socket
+"""Everyday uses of Docker's SDK for Python: a container, and then a service."""
+import time
 
 import docker
-from testcontainers.core.container import DockerContainer
-from testcontainers.core.network import Network
-from testcontainers.core.wait_strategies import LogMessageWaitStrategy
 
 client = docker.from_env()
 events = client.events(decode=True, filters={"event": "die"})
@@ -17,11 +14,13 @@ assert {"Path": "/tmp/passwd", "Kind": 1} in box.diff()
 box.remove(force=True)
 assert next(events)["Actor"]["Attributes"]["exitCode"] == "137"
 
-with Network() as network:
-    redis = DockerContainer("example/redis").with_exposed_ports(6379).with_network(network).with_network_aliases("store")
-    with redis.waiting_for(LogMessageWaitStrategy("Ready to accept connections")):
-        with socket.create_connection((redis.get_container_host_ip(), redis.get_exposed_port(6379))) as peer:
-            peer.sendall(b"SET key value\r\n")
-            assert peer.recv(16) == b"+OK\r\n"
-        said = client.containers.run("example/redis", "redis-cli -h store get key", network=network.name, remove=True)
-        assert said == b"value\n", said
+client.swarm.init()
+service = client.services.create("busybox", "sleep 1000", name="sleepers", stop_signal="SIGKILL")
+service.reload()
+service.scale(2)
+deadline = time.monotonic() + 60
+while (states := [task["Status"]["State"] for task in service.tasks({"desired-state": "running"})]) != ["running", "running"]:
+    assert time.monotonic() < deadline, states
+    time.sleep(0.05)
+service.remove()
+client.swarm.leave(force=True)

@@ -120,7 +120,7 @@ disk_is_full() {
     host clear worker2
     for name in $services; do update --label-rm shoal.update-deadline $name; done
     # A service whose update had ended before has no state now.
-    soon is '' eval 'state $services | sed /completed/d'
+    soon is '' eval '(set -o pipefail; state $services | sed /completed/d)'
     finish 2
 }
 

@@ -22,8 +22,12 @@ is() { local got; got=$("${@:2}") && [ "$(set -f; echo $got)" = "$1" ] || wrong 
 has() { local got; got=$("${@:2}" 2>&1) && [[ $got == *"$1"* ]] || wrong "$@"; }
 refused() { local got; ! got=$("${@:2}" 2>&1) && [[ $got == *"$1"* ]] || wrong "$@"; }
 soon() { local end=$((SECONDS + 60)); while ((SECONDS < end)); do "$@" 2>/dev/null && return; sleep 0.1; done; "$@"; }
-sorted() { "$@" | sort; }
-lines() { "$@" | wc -l; }
+# Both fail if their command does, so that a failure is never taken for empty output.
+sorted() { (set -o pipefail; "$@" | sort); }
+lines() { (set -o pipefail; "$@" | wc -l); }
+# no_match ARGUMENT…: grep has read all of its files, and found nothing. `! grep` also passes if a file is missing.
+# It tries again after an error, because a running daemon can replace a file during the search.
+no_match() { local code; for _ in 1 2 3; do code=0; grep "$@" >&2 || code=$?; [ $code = 2 ] || break; done; [ $code = 1 ]; }
 
 create() { docker service create -d --no-resolve-image --stop-signal KILL --name "$@"; }
 update() { docker service update -d --no-resolve-image "$@"; }

@@ -6,7 +6,8 @@ printf other | docker secret create other -
 printf '{{.Service.Name}}@{{.Node.Hostname}}:{{env "TIER"}}:{{secret "pw"}}' |
     on manager3 docker config create --template-driver golang conf -
 is pw docker secret ls -f label=team=shop --format '{{.Name}}'
-is 0 lines eval 'docker secret inspect pw | grep -e Data -e first-pw -e Zmlyc3QtcHc'
+docker secret inspect pw >inspected
+no_match -e Data -e first-pw -e Zmlyc3QtcHc inspected
 has '{{.Node.Hostname}}' docker config inspect --pretty conf
 
 create db --mode global --constraint node.role==worker -e TIER=gold --update-monitor 100ms \
@@ -20,8 +21,9 @@ refused 'in use' docker config rm conf
 for node in $nodes; do
     # Only the nodes that need the files have them, and no disk does.
     case $node in worker*) wanted=1 ;; *) wanted=0 ;; esac
-    is $wanted lines shoal playground exec --dir $HOSTS/.. $node grep /secrets/ /proc/mounts
-    is 0 lines grep -rlE 'first-pw|Zmlyc3QtcHc' $HOSTS/$node/{data,daemon.log}
+    shoal playground exec --dir $HOSTS/.. $node cat /proc/mounts >mounts
+    is $wanted lines sed -n '\|/secrets/|p' mounts
+    no_match -rlE 'first-pw|Zmlyc3QtcHc' $HOSTS/$node/{data,daemon.log}
 done
 
 # A new version rolls the service, and a rollback brings the old one back.

@@ -46,7 +46,7 @@ is back shows "$networks"
 is '2 1000 8 33 192.0.2.4 new' inside 'echo $OLD $NEW; id -G; cat /proc/sys/net/ipv4/ip_default_ttl
     grep -E "old|new" /etc/hosts; test ! -e /dev/nothing -a ! -e /data -a -d /scratch'
 soon is app-worker2 page manager3 8002
-soon refused '' page manager3 8001
+soon refused 'Failed to connect' page manager3 8001
 soon is '' on worker1 containers app
 
 # Older clients have no flags for swap. A kernel may lack its limit, and cgroup v2 has no swappiness.

@@ -54,5 +54,5 @@ soon is rollback_completed state shop_web
 soon is '1 open sesame' page manager1 8080
 
 docker stack rm shop
-is '' eval 'for kind in service secret config network; do docker $kind ls -qf name=shop; done'
+is '' eval 'for kind in service secret config network; do docker $kind ls -qf name=shop || echo failed; done'
 soon is '' everywhere docker ps -aq

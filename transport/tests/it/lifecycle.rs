@@ -92,11 +92,10 @@ async fn a_restarted_peer_is_noticed_at_once() {
     let cluster = Arc::clone(&manager.cluster);
     let reborn = Manager::start_at(cluster, manager.identity.clone(), loopback());
     relay.target.send_replace(reborn.addr);
-    let started = Instant::now();
     waiting.send("anyone?").await.unwrap();
-    assert!(waiting.recv::<String>().await.is_err());
-    let noticed_after = started.elapsed();
-    assert!(noticed_after < Duration::from_secs(1), "{noticed_after:?}");
+    // A stateless reset has ended the connection, and not the idle timeout.
+    let error = format!("{:?}", waiting.recv::<String>().await.unwrap_err());
+    assert!(error.contains("ConnectionLost(Reset)"), "{error}");
     assert_eq!(ask(&caller, relay.addr, Method::Control).await.unwrap(), 1040);
     assert_eq!(reborn.served(), 1);
 }
@@ -138,7 +137,8 @@ impl Relay {
     }
 }
 
-#[tokio::test]
+// The clock is simulated, so the time below counts timeouts and not the speed of the machine.
+#[tokio::test(start_paused = true)]
 async fn a_silent_address_costs_a_caller_its_dial_timeout_only() {
     let manager = Manager::start();
     let options =
@@ -153,7 +153,7 @@ async fn a_silent_address_costs_a_caller_its_dial_timeout_only() {
         assert!(matches!(result, Err(CallError::Transport(_))));
     }
     assert!(
-        started.elapsed() < Duration::from_secs(2),
+        started.elapsed() < Duration::from_millis(400),
         "callers waited one after the other: {:?}",
         started.elapsed()
     );

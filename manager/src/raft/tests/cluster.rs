@@ -201,11 +201,29 @@ impl Cluster {
         cluster.handle(1).bootstrap(Vec::new()).await.unwrap();
         for id in 2..=count {
             cluster.start(id).await.unwrap();
-            let leader = cluster.leader().await;
-            let handle = cluster.handle(leader);
-            handle.add_member(RaftNodeId(id), peer(id)).await.unwrap();
+            cluster.add(id).await;
         }
         cluster
+    }
+
+    /// Makes a started member a voter.
+    pub(super) async fn add(&self, id: u64) {
+        let add = async |leader: RaftHandle| leader.add_member(RaftNodeId(id), peer(id)).await;
+        self.on_leader(&format!("member {id} to be added"), add).await;
+    }
+
+    /// Repeats an idempotent step of a setup until it succeeds. On a busy machine an election can interrupt it, and a
+    /// member can look unreachable for a moment.
+    pub(super) async fn on_leader(
+        &self,
+        what: &str,
+        step: impl AsyncFn(RaftHandle) -> Result<(), ProposeError>,
+    ) {
+        let deadline = Instant::now() + PATIENCE;
+        while let Err(error) = step(self.handle(self.leader().await)).await {
+            assert!(Instant::now() < deadline, "waited in vain for {what}: {error}");
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
     }
 
     pub(super) fn data_dir(&self, id: u64) -> PathBuf {

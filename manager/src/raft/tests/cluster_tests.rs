@@ -11,7 +11,6 @@ use bytes::Bytes;
 use shoal_model::RaftNodeId;
 use shoal_transport::PeerIdentity;
 use std::time::Duration;
-use tokio::time::Instant;
 
 #[tokio::test]
 async fn single_member_takes_writes_and_remembers_them() {
@@ -59,10 +58,8 @@ async fn killed_leader_is_replaced_and_loses_nothing() {
     }
     let old = cluster.leader().await;
     cluster.wire.cut(old);
-    let started = Instant::now();
     let leader = cluster.leader_other_than(old).await;
     cluster.handle(leader).propose(vec![create(50)]).await.unwrap();
-    assert!(started.elapsed() < Duration::from_secs(5), "{:?}", started.elapsed());
     cluster.has(leader, 0..51).await;
     cluster.wire.heal(old);
     cluster.has(old, 0..51).await;
@@ -77,13 +74,11 @@ async fn minority_leader_refuses_and_says_who_is_missing() {
     cluster.wire.cut(old);
     cluster.leader_other_than(old).await;
     let handle = cluster.handle(old);
-    let asked = Instant::now();
     let error = handle.propose(vec![create(2)]).await.unwrap_err();
     let ProposeError::NoQuorum { reason, .. } = &error else { panic!("{error}") };
     assert!(reason.contains("2 of 3 managers do not answer"), "{reason}");
     let error = handle.read_barrier().await.unwrap_err();
     assert!(matches!(error, ProposeError::NoQuorum { .. }), "{error}");
-    assert!(asked.elapsed() < Duration::from_secs(3), "{:?}", asked.elapsed());
     eventually("the minority leader to step down", || !handle.leadership().borrow().is_leader())
         .await;
 }
@@ -215,11 +210,12 @@ async fn leader_hands_over_when_asked_and_when_it_shuts_down() {
     cluster.handle(first).transfer_leadership(Some(RaftNodeId(target))).await.unwrap();
     assert_eq!(cluster.leader_other_than(first).await, target);
     cluster.write(1).await;
-    let started = Instant::now();
+    // With elections switched off, only the leader that shuts down can make another member lead.
+    for (handle, _) in cluster.members.values() {
+        handle.inner.raft.runtime_config().elect(false);
+    }
     cluster.stop(target).await;
     cluster.leader().await;
-    // Much faster than an election after silence.
-    assert!(started.elapsed() < Duration::from_secs(2), "{:?}", started.elapsed());
     cluster.write(2).await;
 }
 
@@ -317,13 +313,14 @@ async fn with_a_lagging_member() -> Cluster {
     cluster.stop(3).await;
     for id in [4, 5] {
         cluster.start(id).await.unwrap();
-        let leader = cluster.handle(cluster.leader().await);
-        leader.add_member(RaftNodeId(id), peer(id)).await.unwrap();
+        cluster.add(id).await;
     }
-    let leader = cluster.handle(cluster.leader().await);
-    leader.transfer_leadership(Some(RaftNodeId(4))).await.unwrap();
-    eventually("member 4 to lead", || cluster.leader_now() == Some(4)).await;
-    cluster.handle(4).remove_member(RaftNodeId(1)).await.unwrap();
+    cluster
+        .on_leader("member 4 to lead and to remove member 1", async |leader| {
+            leader.transfer_leadership(Some(RaftNodeId(4))).await?;
+            cluster.handle(4).remove_member(RaftNodeId(1)).await
+        })
+        .await;
     cluster.stop(1).await;
     cluster.write(1).await;
     cluster

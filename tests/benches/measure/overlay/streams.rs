@@ -48,6 +48,7 @@ impl Way {
         self.stream(&[], WARM_UP_SECONDS).await?;
         for (kind, options) in KINDS {
             let outcome = self.stream(options, SECONDS).await?;
+            crate::figures::record(kind, &self.name, outcome.bits_per_second / 1e6)?;
             let gbit = outcome.bits_per_second * f64::from(SECONDS) / 1e9;
             println!(
                 "{:<34} {kind:<19} {:>7.0} Mbit/s, {:>6} sent again, {:>4.1} % lost, {:.2} CPU s/Gbit",

@@ -6,6 +6,7 @@
 use super::place::Place;
 use super::{IDLE, NETWORK, polite};
 use crate::api::{Api, list, until};
+use crate::figures::record_time;
 use crate::hosts::Hosts;
 use anyhow::{Context as _, Result, anyhow};
 use serde_json::{Value, json};
@@ -63,7 +64,8 @@ async fn in_cluster(hosts: &mut Hosts, name: &str, replicas: usize) -> Result<()
     for mode in ["dnsrr", "vip"].into_iter().filter(|mode| has_vips || *mode != "vip") {
         api.declare(&spec(SERVICE, image, replicas, mode)).await?;
         wait_for_round(&api, replicas, "ROUND=0").await?;
-        let result = update(&api, &place, replicas).await?;
+        let (took, result) = update(&api, &place, replicas).await?;
+        record_time(&format!("update of {replicas}, {mode}"), name, took)?;
         println!("{name}, {mode}, {replicas} replicas in {BATCHES} batches, stop-first: {result}");
         api.remove_service(SERVICE).await?;
     }
@@ -84,7 +86,7 @@ fn spec(name: &str, image: &str, replicas: usize, mode: &str) -> Value {
     })
 }
 
-async fn update(api: &Api, place: &Place, replicas: usize) -> Result<String> {
+async fn update(api: &Api, place: &Place, replicas: usize) -> Result<(Duration, String)> {
     let warm = place
         .thread(async || until("the service answers", async || request().await.map(Some)).await);
     shoal_spawn::spawn_blocking(|| warm.join()).await?.map_err(|_| anyhow!("a client died"))??;
@@ -118,7 +120,7 @@ async fn update(api: &Api, place: &Place, replicas: usize) -> Result<String> {
     }
     let failed: Vec<_> = outcomes.iter().flatten().collect();
     let first = failed.first().map(|err| format!(" (first: {err:#})")).unwrap_or_default();
-    Ok(format!("{took:.1?}, {} of {} requests failed{first}", failed.len(), outcomes.len()))
+    Ok((took, format!("{took:.1?}, {} of {} requests failed{first}", failed.len(), outcomes.len())))
 }
 
 /// Asks the container's resolver, and then the last address of its answer.

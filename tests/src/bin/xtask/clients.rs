@@ -1,5 +1,6 @@
 //! Installs today's clients of the Engine API.
 
+use crate::{root, run, tools};
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -13,19 +14,54 @@ const PROGRAMS: [(&str, &str, &str); 5] = [
     ("SHOAL_BUILDKITD", "github.com/moby/buildkit@v0.32.2", "./cmd/buildkitd"),
     ("SHOAL_BUILDCTL", "github.com/moby/buildkit@v0.32.2", "./cmd/buildctl"),
 ];
-const PYTHON_PACKAGES: [&str; 3] = ["docker==7.2.0", "testcontainers==4.15.0", "ansible==12.3.0"];
+/// The first of [`PROGRAMS`], as conda-forge has them: package, version and program. CI needs only these.
+const EVERYDAY: [(&str, &str, &str); 3] = [
+    ("docker-cli", "29.5.2", "docker"),
+    ("docker-buildx", "0.34.1", "docker-buildx"),
+    ("docker-compose", "5.5.1", "docker-compose"),
+];
+const PYTHON_SDK: &str = "docker==7.2.0";
+const PYTHON_PACKAGES: [&str; 3] = [PYTHON_SDK, "testcontainers==4.15.0", "ansible==12.3.0"];
 const NODE_PACKAGE: &str = "dockerode@5.0.1";
 
-type Run = fn(&mut Command) -> Result<()>;
+/// The environment that tells the tests where the clients are.
+pub(crate) type Variables = Vec<(&'static str, PathBuf)>;
 
-/// Installs into `dir` what the environment does not name yet. Returns the variables for the tests.
-pub(crate) fn install(dir: &Path, run: Run) -> Result<Vec<(&'static str, PathBuf)>> {
-    std::fs::create_dir_all(dir)?;
-    let mut variables = vec![("SHOAL_LIBRARIES", dir.to_owned())];
-    for (variable, module, package) in PROGRAMS {
-        let program = match std::env::var_os(variable) {
+/// Installs Docker's client, buildx, Compose and the SDK for Python.
+pub(crate) fn install_everyday() -> Result<Variables> {
+    install(&PROGRAMS[..EVERYDAY.len()], &EVERYDAY, &[PYTHON_SDK])
+}
+
+/// Also installs BuildKit and the other libraries. All programs are compiled, because Compose refuses conda-forge's buildx.
+pub(crate) fn install_all() -> Result<Variables> {
+    let variables = install(&PROGRAMS, &[], &PYTHON_PACKAGES)?;
+    run(Command::new("npm")
+        .args(["install", "--ignore-scripts", NODE_PACKAGE, "--prefix"])
+        .arg(dir()))?;
+    Ok(variables)
+}
+
+fn dir() -> PathBuf {
+    root().join("target/clients")
+}
+
+/// Installs the programs that the environment does not name, from their `conda` packages if possible, and packages for Python.
+fn install(
+    programs: &[(&'static str, &str, &str)],
+    conda: &[(&str, &str, &str)],
+    python_packages: &[&str],
+) -> Result<Variables> {
+    let dir = dir();
+    std::fs::create_dir_all(&dir)?;
+    let mut variables = vec![("SHOAL_LIBRARIES", dir.clone())];
+    for (number, (variable, module, package)) in programs.iter().copied().enumerate() {
+        let prebuilt = || {
+            let (package, version, program) = conda.get(number)?;
+            tools::from_conda_forge(package, version, program)
+        };
+        let program = match std::env::var_os(variable).map(PathBuf::from).or_else(prebuilt) {
             Some(ready) => std::fs::canonicalize(ready).context(variable)?,
-            None => build(dir, module, package, run).with_context(|| {
+            None => build(&dir, module, package).with_context(|| {
                 format!("failed to build `{module}`: install Go, or name the program in {variable}")
             })?,
         };
@@ -35,16 +71,13 @@ pub(crate) fn install(dir: &Path, run: Run) -> Result<Vec<(&'static str, PathBuf
     if !pip.exists() {
         run(Command::new("virtualenv").arg(dir.join("python")))?;
     }
-    run(Command::new(pip).args(["install", "--quiet", "--no-compile"]).args(PYTHON_PACKAGES))?;
-    run(Command::new("npm")
-        .args(["install", "--ignore-scripts", NODE_PACKAGE, "--prefix"])
-        .arg(dir))?;
+    run(Command::new(pip).args(["install", "--quiet", "--no-compile"]).args(python_packages))?;
     Ok(variables)
 }
 
 /// Builds a copy of the module. `go install` takes not all of them: Compose excludes versions, and the client calls
 /// its `go.mod` `vendor.mod`.
-fn build(dir: &Path, module: &str, package: &str, run: Run) -> Result<PathBuf> {
+fn build(dir: &Path, module: &str, package: &str) -> Result<PathBuf> {
     let copy = dir.join(module.replace(['/', '@'], "-"));
     let output = Command::new("go").args(["mod", "download", "-json", module]).output()?;
     let found: Value = serde_json::from_slice(&output.stdout)?;

@@ -1,15 +1,14 @@
 //! Checks the dependencies against `deny.toml`.
 
-use crate::{cargo, is_installed, root, run, without_package};
+use crate::{root, run, tools, without_package};
 use anyhow::Result;
-use std::path::PathBuf;
 use std::process::Command;
 
 const VERSION: &str = "0.19.0";
 
 /// Licences, bans and sources are always checked, and advisories if their database can be fetched.
 pub(crate) fn deny() -> Result<()> {
-    let program = cargo_deny()?;
+    let program = tools::rust_program("cargo-deny", VERSION)?;
     let deny = |args: &[&str]| {
         let mut command = Command::new(&program);
         run(without_package(&mut command).current_dir(root()).arg("--workspace").args(args))
@@ -20,25 +19,4 @@ pub(crate) fn deny() -> Result<()> {
         return Ok(());
     }
     deny(&["check", "advisories"])
-}
-
-/// Installs it below `target` if this machine has none. conda-forge's build saves minutes of compiling.
-fn cargo_deny() -> Result<PathBuf> {
-    if is_installed("cargo-deny") {
-        return Ok("cargo-deny".into());
-    }
-    let dir = root().canonicalize()?.join(format!("target/cargo-deny-{VERSION}"));
-    let program = dir.join("bin/cargo-deny");
-    if !program.exists() && is_installed("micromamba") {
-        let mut create = Command::new("micromamba");
-        create.args(["create", "--yes", "--quiet", "--channel", "conda-forge", "--prefix"]);
-        if let Err(error) = run(create.arg(&dir).arg(format!("cargo-deny={VERSION}"))) {
-            println!("{error:#}; compiling cargo-deny instead");
-        }
-    }
-    if !program.exists() {
-        let package = format!("cargo-deny@{VERSION}");
-        run(cargo(&["install", &package, "--locked", "--debug", "--root"]).arg(&dir))?;
-    }
-    Ok(program)
 }

@@ -4,8 +4,10 @@ mod build_times;
 mod clients;
 mod deny;
 mod fuzz;
+mod report;
 mod stacks;
 mod suite;
+mod tools;
 mod upgrade;
 
 use anyhow::{Context, Result, bail};
@@ -20,16 +22,17 @@ usage: cargo xtask COMMAND
   long [FILTER…]   the tests across hosts that take minutes, which `test` leaves out
   clients [FILTER…]
                    the scenes of tests/it/scenes with today's Docker client, Compose and libraries (needs Go, or
-                   ready programs in SHOAL_DOCKER, SHOAL_BUILDX and SHOAL_COMPOSE)
+                   ready programs in the variables that CONTRIBUTING.md names)
   escape           attack the container boundary (docs/explanations/security.md); also part of `test`
   soak [MINUTES] [SEED]
                    random faults on four hosts, for 15 minutes by default; a failure keeps the seed and the logs
   upgrade [COMMIT] five hosts under load go on to a made-up next version; with COMMIT, also from it to this checkout
                    and back
   stacks SHOAL DIR count the stack and Compose files below DIR that the program SHOAL takes, beside Docker's tools
-                   (docs/reference/measurements.md)
+                   (docs/reference/compatibility.md)
   fast [FILTER…]   the tests that need neither root nor packages
-  check            format, lints, documentation, unused dependencies (installs cargo-machete if it is missing)
+  check            format, lints, documentation, the book, unused dependencies (installs cargo-machete and mdbook)
+  book             render docs/ into target/book (installs mdbook if it is missing)
   deny             licences, bans, sources, and advisories if they can be fetched (installs cargo-deny if it is missing)
   fuzz MINUTES [TARGET…]
                    run each fuzz target of tests/fuzz for MINUTES (installs g++ and bubblewrap if they are missing)
@@ -41,7 +44,9 @@ usage: cargo xtask COMMAND
                    beside PATH [containers|services|failover|OVERLAY PART]… [PAIRS] (in turn with another build of shoal)
   bench build [COMMIT…]
                    time the first build and rebuilds of these commits and of HEAD
-  ci               deny, check, then test: what continuous integration runs
+  bench report     run the benchmarks of docs/reference/measurements.md, and write its table and chart
+  bench redraw     only write them, from the figures in measurements.tsv
+  ci               deny, check, test, and short cases with today's buildx, Compose and SDK: what continuous integration runs
   guest [CASE…] [-- TEST…]
                    tests on Debian's kernel in a QEMU virtual machine: cgroup v2, and
                    WireGuard in the kernel (downloads the kernel; `--list` shows the cases)
@@ -98,9 +103,18 @@ const LONG_PACKAGES: &[(&str, &str)] = &[
     ("dpkg-dev", "dpkg-scanpackages"),
 ];
 /// What installs the libraries of `clients`.
-const CLIENT_PACKAGES: &[(&str, &str)] = &[("virtualenv", "virtualenv"), ("npm", "npm")];
+const CLIENT_PACKAGES: &[(&str, &str)] = &[VIRTUALENV_PACKAGE, ("npm", "npm")];
+const VIRTUALENV_PACKAGE: (&str, &str) = ("virtualenv", "virtualenv");
 /// Docker's client. One scene needs Debian's, even if another one is first in `PATH`.
 const DOCKER_PACKAGE: (&str, &str) = ("docker.io", "/usr/bin/docker");
+
+/// The ignored tests that `ci` runs all the same: they need programs that Debian does not have, or take long.
+const ALSO_IN_CI: [&str; 4] = [
+    "scenes::root_everyday_buildx",
+    "scenes::root_everyday_compose",
+    "scenes::root_everyday_sdk",
+    "update_faults::root_update_goes_on_when_a_worker_dies",
+];
 
 /// Crates whose tests need neither root nor packages.
 const FAST: &[&str] = &[
@@ -129,13 +143,16 @@ fn main() -> ExitCode {
         ["upgrade", commit] => upgrade(Some(commit)),
         ["stacks", shoal, dir] => stacks::measure(shoal, dir),
         ["check"] => check(),
+        ["book"] => book(),
         ["deny"] => deny::deny(),
         ["fuzz", "repeat", target, input] => fuzz::repeat(target, input),
         ["fuzz", minutes, targets @ ..] => fuzz::fuzz(minutes, targets),
         ["bench", "build", commits @ ..] => build_times::measure(commits),
+        ["bench", "report"] => report::measure_and_write(),
+        ["bench", "redraw"] => report::write(),
         ["bench", name, args @ ..] => bench(name, args),
         ["guest", args @ ..] => guest(args),
-        ["ci"] => deny::deny().and_then(|()| check()).and_then(|()| test(&[])),
+        ["ci"] => ci(),
         _ => {
             eprint!("{USAGE}");
             return ExitCode::from(2);
@@ -240,15 +257,34 @@ fn test(filters: &[&str]) -> Result<()> {
     Suite::build()?.run(filters)
 }
 
+fn ci() -> Result<()> {
+    require_root()?;
+    deny::deny()?;
+    check()?;
+    install_packages(&[VIRTUALENV_PACKAGE])?;
+    let installed = clients::install_everyday()?;
+    let suite = Suite::build()?;
+    suite.run(&[])?;
+    suite.run_ignored(&ALSO_IN_CI, installed)
+}
+
+fn book() -> Result<()> {
+    run(Command::new(tools::rust_program("mdbook", "0.5.2")?).arg("build").arg(root().join("docs")))
+}
+
 fn long(filters: &[&str]) -> Result<()> {
     require_root()?;
     install_packages(LONG_PACKAGES)?;
     let mut command = Suite::build()?.multi_host();
     command.args(["--test-threads=1", "--ignored", "--nocapture", "--skip", "soak::"]);
     // The scenes among them need the programs of `clients`.
-    for name in
-        ["upgrade::", "scenes::root_libraries", "scenes::root_buildx", "scenes::root_shoal_builds"]
-    {
+    for name in [
+        "upgrade::",
+        "scenes::root_everyday",
+        "scenes::root_libraries",
+        "scenes::root_buildx",
+        "scenes::root_shoal_builds",
+    ] {
         command.args(["--skip", name]);
     }
     run(command.args(filters))
@@ -257,7 +293,7 @@ fn long(filters: &[&str]) -> Result<()> {
 fn clients(filters: &[&str]) -> Result<()> {
     require_root()?;
     install_packages(&[LONG_PACKAGES, CLIENT_PACKAGES].concat())?;
-    let installed = clients::install(&root().join("target/clients"), run)?;
+    let installed = clients::install_all()?;
     let mut command = Suite::build()?.multi_host();
     command.envs(installed).args(["--test-threads=1", "--include-ignored"]);
     run(command.args(if filters.is_empty() { &["scenes::", "docker::"] } else { filters }))
@@ -296,6 +332,7 @@ fn fast(filters: &[&str]) -> Result<()> {
 
 fn check() -> Result<()> {
     run(&mut cargo(&["fmt", "--all", "--check"]))?;
+    book()?;
     if !is_installed("cargo-machete") {
         run(&mut cargo(&["install", "cargo-machete@0.9.1", "--locked", "--debug"]))?;
     }
@@ -315,7 +352,7 @@ fn bench(name: &str, further: &[&str]) -> Result<()> {
         "image" => "shoal-image",
         "beside" | "cluster" | "failover" | "busy" | "run" | "dockerfile" | "images" | "agents"
         | "spread" | "overlay" | "netstate" | "stack" | "updates" => {
-            return measure(name, further);
+            return run(measurer()?.arg(name).args(further));
         }
         other => bail!("there is no benchmark `{other}`\n{USAGE}"),
     };
@@ -345,10 +382,10 @@ fn example(name: &str, profile: &str) -> Result<PathBuf> {
     Ok(profiles.join(profile).join("examples").join(name))
 }
 
-/// Builds the product and the program that measures it in one call, so that both share every crate.
-fn measure(name: &str, further: &[&str]) -> Result<()> {
+/// The command that runs a benchmark. The product and that program are built in one call, so that they share every crate.
+fn measurer() -> Result<Command> {
     require_root()?;
     let mut build = cargo(&["build", "--profile", "dist", "--package", "shoal-cli", "--package"]);
     run(build.args(["shoal-tests", "--bin", "shoal", "--example", "measure"]))?;
-    run(Command::new(example("measure", "dist")?).arg(name).args(further))
+    Ok(Command::new(example("measure", "dist")?))
 }

@@ -2,7 +2,8 @@
 //!
 //! The multi-host tests mostly wait for timeouts and elections, so most other programs run beside them.
 
-use crate::cargo_for_tests;
+use crate::clients::Variables;
+use crate::{cargo_for_tests, run};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use std::io::Read;
@@ -64,6 +65,17 @@ impl Suite {
         let mut command = self.multi_host.command();
         command.env("RUST_TEST_THREADS", CLUSTERS_MAX);
         command
+    }
+
+    /// Runs these ignored multi-host tests. A name that matches no test is an error, so none is left out unnoticed.
+    pub(crate) fn run_ignored(&self, names: &[&str], variables: Variables) -> Result<()> {
+        let listed = self.multi_host().args(["--list", "--ignored"]).output()?;
+        let listed = String::from_utf8_lossy(&listed.stdout);
+        for name in names {
+            let exists = listed.lines().any(|line| line.strip_suffix(": test") == Some(name));
+            ensure!(exists, "there is no ignored test `{name}`");
+        }
+        run(self.multi_host().envs(variables).args(["--ignored", "--exact"]).args(names))
     }
 
     /// Runs every program with `args`, even after one has failed.

@@ -1,0 +1,161 @@
+//! Runs the benchmarks of docs/reference/measurements.md, and writes that page's table and chart.
+//!
+//! The benchmarks append their results to a file, as lines of `WHAT<tab>WHO<tab>VALUE`. The results that the page
+//! uses are kept in `measurements.tsv`, whose lines with `#` say where they were measured.
+
+use crate::{measurer, root, run};
+use anyhow::{Context, Result, ensure};
+use std::fmt::Write as _;
+use std::path::PathBuf;
+use std::process::Command;
+
+const BEGIN: &str =
+    "<!-- `cargo xtask bench report` writes everything from here to the next comment. -->\n";
+const END: &str = "<!-- The end of the generated part. -->\n";
+
+/// The arguments of `cargo xtask bench`, the title, the figure's name in the results, its unit, and the rival's name there.
+type Row = (&'static str, &'static str, &'static str, &'static str, &'static str);
+
+#[rustfmt::skip]
+const ROWS: &[Row] = &[
+    ("stack", "Deploy 10 services, 30 tasks", "stack deploy", "ms", "swarm"),
+    ("stack", "Remove them", "stack remove", "ms", "swarm"),
+    ("updates 10", "Update 10 replicas under load", "update of 10, dnsrr", "ms", "swarm"),
+    ("updates 100", "Update 100 replicas under load", "update of 100, dnsrr", "ms", "swarm"),
+    ("run", "Run and remove a container", "run --rm --network bridge busybox:latest true", "ms", "docker"),
+    ("run", "Run a command in a container", "exec sleeper true", "ms", "docker"),
+    ("run", "Start 100 containers", "starts up to 100", "per s", "docker"),
+    ("run", "List 300 containers", "ps", "ms", "docker"),
+    ("dockerfile", "Build 10 steps, no cache", "build, cold", "ms", "docker, BuildKit"),
+    ("images", "Pull 268 MB", "pull", "ms", "docker"),
+    ("images", "Push a new image of 268 MB", "push", "ms", "docker"),
+    ("images", "Push a new image of 268 MB", "push", "ms", "skopeo"),
+    ("overlay traffic", "TCP between two hosts", "TCP, 1 stream", "Mbit/s", "wireguard-go"),
+    ("overlay traffic", "TCP, rival not encrypted", "TCP, 1 stream", "Mbit/s", "swarm"),
+    ("failover", "Replace the tasks of a dead worker", "worker, Kill", "ms", ""),
+    ("failover", "Write again after the leader dies", "leader, Kill", "ms", ""),
+    ("run", "Memory of an idle daemon", "daemon of worker1, 0 containers on worker1", "MiB", ""),
+    ("run", "Memory for each container", "shim, 100 containers on worker1", "MiB", ""),
+];
+
+fn file(extension: &str) -> PathBuf {
+    root().join("docs/reference/measurements").with_extension(extension)
+}
+
+/// Runs every benchmark once. A rival that is missing is an error, which leaves the page as it is.
+pub(crate) fn measure_and_write() -> Result<()> {
+    for variable in ["SHOAL_BENCH_DOCKER", "SHOAL_BENCH_SWARM", "SHOAL_BENCH_SWARM_IMAGE"] {
+        ensure!(
+            std::env::var_os(variable).is_some(),
+            "set {variable}: see `{}`",
+            file("md").display()
+        );
+    }
+    let (program, raw) = (measurer()?, root().join("target/figures.tsv"));
+    std::fs::write(&raw, "")?;
+    let mut done = std::collections::BTreeSet::new();
+    for (bench, ..) in ROWS.iter().filter(|row| done.insert(row.0)) {
+        run(Command::new(program.get_program())
+            .args(bench.split(' '))
+            .env("SHOAL_BENCH_FIGURES", &raw))?;
+    }
+    let results = std::fs::read_to_string(raw)?;
+    let describe = r#"echo "All figures are from one run on $(date -I): $(nproc) ×$(grep -m1 'model name' /proc/cpuinfo | cut -d: -f2),"\
+        "Linux $(uname -r), $(/usr/sbin/dockerd --version).""#;
+    let machine = Command::new("sh").args(["-c", describe]).output()?.stdout;
+    let mut kept = format!("# {}", String::from_utf8_lossy(&machine));
+    for (_, _, what, _, rival) in ROWS {
+        for who in ["shoal", *rival].into_iter().filter(|who| !who.is_empty()) {
+            writeln!(kept, "{what}\t{who}\t{}", figure(&results, what, who)?)?;
+        }
+    }
+    std::fs::write(file("tsv"), kept)?;
+    write()
+}
+
+/// Writes the table and the chart from `measurements.tsv`.
+pub(crate) fn write() -> Result<()> {
+    let results = std::fs::read_to_string(file("tsv"))?;
+    let mut table =
+        "| what | Shoal | rival | ratio | `cargo xtask bench …` |\n|---|--:|---|--:|---|\n"
+            .to_owned();
+    let mut bars = Vec::new();
+    for (bench, title, what, unit, rival) in ROWS {
+        let ours = figure(&results, what, "shoal")?;
+        let mut comparison = " | ".to_owned();
+        if !rival.is_empty() {
+            let (name, theirs) = (shown_name(rival), figure(&results, what, rival)?);
+            let ratio = if *unit == "ms" { theirs / ours } else { ours / theirs };
+            comparison = format!("{name}: {} | {}", shown(theirs, unit), shown_ratio(ratio));
+            bars.push((format!("{title} ({name})"), ratio));
+        }
+        writeln!(table, "| {title} | {} | {comparison} | `{bench}` |", shown(ours, unit))?;
+    }
+    let notes = results.lines().filter_map(|line| Some(line.strip_prefix('#')?.trim()));
+    let notes = notes.collect::<Vec<_>>().join("\n");
+    let page = std::fs::read_to_string(file("md"))?;
+    let (before, rest) = page.split_once(BEGIN).context("the page lacks its first comment")?;
+    let (_, after) = rest.split_once(END).context("the page lacks its second comment")?;
+    std::fs::write(file("md"), format!("{before}{BEGIN}\n{table}\n{notes}\n\n{END}{after}"))?;
+    Ok(std::fs::write(file("svg"), chart(&bars)?)?)
+}
+
+/// The first result with that name.
+fn figure(results: &str, what: &str, who: &str) -> Result<f64> {
+    let start = format!("{what}\t{who}\t");
+    let value = results.lines().find_map(|line| line.strip_prefix(&start));
+    Ok(value.with_context(|| format!("`{what}` was not measured for `{who}`"))?.parse()?)
+}
+
+fn shown_name(rival: &str) -> &str {
+    match rival {
+        "swarm" => "Swarm",
+        "docker" => "Docker",
+        "docker, BuildKit" => "BuildKit",
+        other => other,
+    }
+}
+
+fn shown(value: f64, unit: &str) -> String {
+    match unit {
+        "ms" if value >= 1_000.0 => format!("{:.1} s", value / 1_000.0),
+        _ if value >= 90.0 => format!("{value:.0} {unit}"),
+        _ => format!("{value:.1} {unit}"),
+    }
+}
+
+fn shown_ratio(ratio: f64) -> String {
+    let decimals = if ratio < 1.0 { 2 } else { usize::from(ratio < 10.0) };
+    format!("{ratio:.decimals$}×")
+}
+
+/// Bars on a logarithmic scale that start at the ratio 1, so that a loss looks as large as an equal gain.
+fn chart(bars: &[(String, f64)]) -> Result<String> {
+    let x = |ratio: f64| 470.0 + 150.0 * ratio.clamp(0.07, 70.0).log10();
+    let bottom = 44 + 24 * bars.len();
+    let mut svg = format!(
+        "<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 790 {}' font-family='sans-serif' font-size='13' fill='#222'>\n\
+         <rect width='100%' height='100%' rx='6' fill='#fff'/>\n\
+         <text x='16' y='26' font-weight='bold'>Shoal's speed as a multiple of the rival's (logarithmic scale)</text>\n",
+        bottom + 28
+    );
+    for tick in [0.1, 0.3, 1.0, 3.0, 10.0, 30.0] {
+        let (x, color) = (x(tick), if tick == 1.0 { "#222" } else { "#ddd" });
+        writeln!(svg, "<path d='M{x:.0} 40V{bottom}' stroke='{color}'/>")?;
+        writeln!(svg, "<text x='{x:.0}' y='{}' text-anchor='middle'>{tick}×</text>", bottom + 16)?;
+    }
+    for ((title, ratio), y) in bars.iter().zip((46..).step_by(24)) {
+        let (left, right) = (x(ratio.min(1.0)), x(ratio.max(1.0)));
+        let color = if *ratio < 1.0 { "#d9822b" } else { "#2b7bba" };
+        writeln!(svg, "<text x='16' y='{}'>{title}</text>", y + 13)?;
+        writeln!(svg, "<path d='M{left:.0} {y}H{right:.0}v16H{left:.0}z' fill='{color}'/>")?;
+        writeln!(
+            svg,
+            "<text x='{:.0}' y='{}'>{}</text>",
+            right + 6.0,
+            y + 13,
+            shown_ratio(*ratio)
+        )?;
+    }
+    Ok(svg + "</svg>\n")
+}
