@@ -1,5 +1,6 @@
 //! Rules of the house that no compiler checks: the direction of the arrows and the size of files.
 
+mod api_page;
 mod book;
 mod circles;
 
