@@ -1,6 +1,6 @@
 //! `/shoal/v1` on real daemons: its answers fit its OpenAPI document, a watch resumes, and changes name their author.
 
-use crate::harness::{eventually, with_cluster, with_hosts};
+use crate::harness::{Test, eventually, with_cluster, with_hosts};
 use crate::registry::{REGISTRY, Registry, Users, noise_layer};
 use crate::socket::{request, request_at};
 use serde_json::Value;
@@ -78,6 +78,13 @@ fn root_every_json_answer_fits_the_openapi_document() {
         // A restore answers with the same type as `survivor`.
         assert_eq!(unchecked, ["post /swarm/restore".to_owned()].into());
 
+        errors_have_codes(test);
+        registry.stop(test).await;
+    });
+}
+
+/// Errors of `/shoal/v1` have a code, and those of Docker's API only a message.
+fn errors_have_codes(test: &Test) {
         let worker = test.cluster().host("worker1").unwrap().socket();
         for ((status, text), expected) in [
             (request(test, "GET /shoal/v1/services/none/runs", ""), (404, ErrorCode::NotFound)),
@@ -88,8 +95,6 @@ fn root_every_json_answer_fits_the_openapi_document() {
         }
         let dockers = request(test, "GET /services/none", "");
         assert_eq!(dockers, (404, "{\"message\":\"service none not found\"}\n".to_owned()));
-        registry.stop(test).await;
-    });
 }
 
 /// The operations whose successful answer is JSON, as `get /volumes`.

@@ -1,5 +1,7 @@
 //! The documentation's links lead somewhere, and the book lists all of its pages.
 
+#![expect(clippy::unwrap_used, reason = "a failure is a failed test")]
+
 use crate::root;
 use std::path::{Path, PathBuf};
 

@@ -1,7 +1,6 @@
 //! The top-level help, which lists the commands in groups. Clap can only print them as one list.
 
 use clap::Command;
-use std::fmt::Write as _;
 
 /// Headings, and the commands below each. A command that is not named here is listed under [`OTHERS`].
 const GROUPS: [(&str, &str); 5] = [
@@ -26,12 +25,12 @@ pub(crate) fn grouped(root: Command) -> Command {
     let mut rest: Vec<_> = root.get_subcommands().filter(|it| !it.is_hide_set()).collect();
     let mut template = "{about}\n\n{usage-heading} {usage}\n".to_owned();
     let mut list = |heading: &str, commands: Vec<&Command>| {
-        let _ = writeln!(template, "\n{heading}:");
+        template += &format!("\n{heading}:\n");
         for command in commands {
             let about = command.get_about().map(ToString::to_string).unwrap_or_default();
             let aliases: String =
                 command.get_visible_aliases().map(|alias| format!(" [alias: {alias}]")).collect();
-            let _ = writeln!(template, "  {:<12}{about}{aliases}", command.get_name());
+            template += &format!("  {:<12}{about}{aliases}\n", command.get_name());
         }
     };
     for (heading, names) in GROUPS {

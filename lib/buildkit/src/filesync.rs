@@ -6,6 +6,7 @@ use crate::grpc::{CHUNK_BYTES, Incoming, Outgoing, Result, Status};
 use crate::proto::files::{Packet, PacketType, Stat, Xattr};
 use bytes::{Buf as _, Bytes};
 use prost::Message as _;
+use shoal_tree::{Entry, Kind, Packer, PathBudget, Root, Sink, join, path_of};
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, BufRead, BufReader, Read};
 use tokio::runtime::Handle;

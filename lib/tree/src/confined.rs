@@ -13,7 +13,7 @@ use std::path::Path;
 use std::rc::Rc;
 
 /// Maximum bytes of directory paths that wait for their times: 24 MiB.
-pub const DIRECTORY_PATHS_BYTES_MAX: usize = 24 << 20;
+pub(crate) const DIRECTORY_PATHS_BYTES_MAX: usize = 24 << 20;
 
 /// The tree.
 pub(crate) struct Confined {

@@ -52,7 +52,7 @@ pub(crate) fn malformed(text: String) -> io::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tree::Kind;
+    use crate::Kind;
 
     #[test]
     fn a_directory_with_the_type_of_a_file_has_no_data() {

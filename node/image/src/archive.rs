@@ -245,7 +245,7 @@ struct Spool {
 impl Spool {
     fn read_archive(content: &Arc<Content>, reader: ChunkReader) -> Result<Self, LoadError> {
         let decoder = decompressed(reader).map_err(|err| LoadError::Tar(TarError::Read(err)))?;
-        Self::read_tar(content, BufReader::with_capacity(crate::content::READ_BYTES, decoder))
+        Self::read_tar(content, BufReader::with_capacity(shoal_tree::disk::READ_BYTES, decoder))
     }
 
     fn read_tar(content: &Arc<Content>, source: impl BufRead) -> Result<Self, LoadError> {
@@ -309,7 +309,7 @@ impl Spool {
             let mut file = std::fs::File::open(&path).map_err(fail)?;
             let key = name.as_os_str().as_encoded_bytes().to_vec();
             let mut stage = content.stage_blob(algorithm_of(&key))?;
-            let mut buffer = vec![0; crate::content::READ_BYTES];
+            let mut buffer = vec![0; shoal_tree::disk::READ_BYTES];
             loop {
                 match file.read(&mut buffer).map_err(fail)? {
                     0 => break,

@@ -5,7 +5,7 @@
 
 use shoal_model::digest::{Algorithm, DOCUMENT_BYTES_MAX, Digest};
 use shoal_model::hash::{Hasher, sha256};
-use shoal_tree::disk::{READ_BYTES, WRITE_BACK_BYTES, is_disk_full, start_write_back};
+use shoal_tree::disk::{WRITE_BACK_BYTES, is_disk_full, start_write_back};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};

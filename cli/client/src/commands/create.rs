@@ -10,7 +10,6 @@ use crate::json::text;
 use crate::spec::{self, container::Attach};
 use hyper::Method;
 use serde_json::Value;
-use shoal_wire::v1::ErrorCode;
 use shoal_wire::docker::container::{ContainerConfig, ContainerCreated};
 use shoal_wire::docker::mount::{Mount, MountType};
 

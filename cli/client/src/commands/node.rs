@@ -1,7 +1,7 @@
 //! `shoal node …`
 
 use crate::args::ListArgs;
-use crate::args::cluster::{NodeCommand, NodeUpdateArgs, Role};
+use crate::args::cluster::{Availability, NodeCommand, NodeUpdateArgs, Role};
 use crate::client::Client;
 use crate::commands::change::{Attempt, until_current};
 use crate::commands::{describe_each, filtered, for_each, print, style, tasks};

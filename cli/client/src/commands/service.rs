@@ -317,7 +317,7 @@ async fn update(client: &Client, args: UpdateArgs) -> Result<()> {
 
 async fn restart(client: &Client, args: WaitArgs) -> Result<()> {
     change(client, &args.service, Sending::default(), |spec| {
-        *spec.task_template.get_or_insert_default().force_update.get_or_insert(0) += 1;
+        spec.task_template.force_update += 1;
         Ok(())
     })
     .await?;

@@ -6,7 +6,6 @@ use crate::client::Client;
 use crate::commands::{authority, backup, print};
 use crate::error::{CliError, Result};
 use crate::spec::{parse, settings};
-use serde_json::Value;
 use shoal_wire::docker::labels::{Form, SECONDS};
 use shoal_wire::docker::node;
 use shoal_wire::docker::swarm::{InitRequest, JoinRequest, Swarm, SwarmSpec};

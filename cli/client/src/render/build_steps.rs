@@ -54,10 +54,10 @@ impl Steps {
                 self.plain(id, None);
             }
             StepEvent::Cached => {
-                drop(self.running.entry(id).and_modify(|step| step.is_cached = true))
+                self.running.entry(id).and_modify(|step| step.is_cached = true);
             }
             StepEvent::Running => {
-                drop(self.running.entry(id).and_modify(|step| step.is_cached = false))
+                self.running.entry(id).and_modify(|step| step.is_cached = false);
             }
             StepEvent::Output(words) => self.output(id, words, now),
             StepEvent::Pull => {

@@ -6,9 +6,7 @@ use crate::local_time;
 use serde_json::{Value, json};
 use shoal_model::Timestamp;
 use shoal_model::reference::split_tag;
-use shoal_wire::docker::image::{
-    Descriptor, HistoryItem, ImageSummary, Manifest, Removed, SearchResult,
-};
+use shoal_wire::docker::image::{HistoryItem, ImageSummary, Manifest, Removed, SearchResult};
 
 pub(crate) const COLUMNS: &[Column] = &[
     ("REPOSITORY", "Repository"),

@@ -13,7 +13,7 @@ use axum::routing::{self, MethodFilter};
 use futures_util::future::BoxFuture;
 use http::Method;
 use schemars::{Schema, SchemaGenerator};
-use shoal_transport::grpc::Connection;
+use shoal_buildkit::grpc::Connection;
 use shoal_wire::v1::Operation;
 use std::sync::Arc;
 

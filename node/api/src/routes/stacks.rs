@@ -1,15 +1,15 @@
 //! Stacks, and the progress of services. The leader decides everything: this only converts, and sends in pieces.
 
-use super::rollouts::{read_network, write_plan};
+use super::rollouts::write_plan;
 use super::services::{checked_registry_auth, complete, fencing_warnings, network_names};
 use crate::body::Place;
 use crate::cluster::{self, ask};
-use crate::convert::{secret, service_spec, stack_out};
+use crate::convert::{local_network, secret, service_spec, stack_out};
 use crate::edge::caller::Permission::{ReadSensitive, Write};
 use crate::edge::table::Route;
 use crate::edge::v1::{V1, v1, v1_raw};
 use crate::error::{ApiError, ApiResult};
-use crate::fields::{Dialect, Fields};
+use crate::fields::Dialect;
 use crate::json::Json;
 use crate::state::Api;
 use axum::body::Body;
@@ -177,13 +177,11 @@ impl Reader<'_> {
             let (id, spec) = found.ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, missing))?;
             return Ok(Content::Network(Box::new(StackNetwork { id, spec, is_external: true })));
         };
-        let fields = serde_json::to_value(spec).map_err(|err| ApiError::field("Spec", err))?;
-        let fields = Fields::of(fields)?.in_dialect(Dialect::Shoal);
-        let warnings = fields.warnings();
-        let (spec, warnings) = (read_network(fields)?, warnings.take());
+        let at = Place::root(Dialect::Shoal);
+        let spec = local_network::cluster_network(spec, &at)?;
         let id = found.as_ref().map_or_else(|| NetworkId::from_bits(rand::random()), |it| it.0);
         if found.is_none() {
-            self.warn(&place, warnings);
+            self.warn(&place, at.warnings().take());
             self.networks.push((id, spec.clone()));
         }
         Ok(Content::Network(Box::new(StackNetwork { id, spec, is_external: false })))

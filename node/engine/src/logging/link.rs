@@ -3,7 +3,7 @@
 use futures_util::FutureExt as _;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use shoal_image::Trust;
+use shoal_http::Trust;
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -27,7 +27,7 @@ pub struct Outline {
 enum Reading {
     Whole(Box<Outline>),
     LacksManifest(Digest),
-    LacksConfig(Manifest),
+    LacksConfig(Box<Manifest>),
 }
 
 impl Outline {
@@ -68,7 +68,7 @@ fn read(top: &Digest, documents: &[Vec<u8>]) -> Result<Reading, ManifestError> {
             }
         };
         let id = manifest.config.digest.clone();
-        let Some(bytes) = find(&id) else { return Ok(Reading::LacksConfig(manifest)) };
+        let Some(bytes) = find(&id) else { return Ok(Reading::LacksConfig(Box::new(manifest))) };
         let config = ParsedConfig::parse(bytes)?;
         config.check_platform(&machine)?;
         chain.push((id.clone(), bytes.clone()));
@@ -116,7 +116,8 @@ impl ImageStore {
                 Reading::LacksManifest(digest) => {
                     registry.manifest(Some(&digest), None).await?.bytes.to_vec()
                 }
-                Reading::LacksConfig(Manifest { config, .. }) => {
+                Reading::LacksConfig(manifest) => {
+                    let config = manifest.config;
                     registry.document(&config.digest, config.size).await?
                 }
             });

@@ -1,7 +1,7 @@
 //! Takes in an image whose blobs arrive in any order. Each layer is unpacked as far as its blob is whole.
 
 use super::outline::Outline;
-use crate::content::{ContentError, TmpPath, WRITE_BACK_BYTES, start_write_back, sync_dir};
+use crate::content::{ContentError, TmpPath, sync_dir};
 use crate::image::Layer;
 use crate::index::{ImageRecord, Index, Standing};
 use crate::layer::{DOWNLOAD_CHUNKS_MAX, LayerError, Source, StagedLayer, stage_layer};
@@ -14,6 +14,7 @@ use shoal_model::digest::Digest;
 use shoal_model::hash::Hasher;
 use shoal_model::reference::Reference;
 use shoal_tree::disk::READ_BYTES;
+use shoal_tree::disk::{WRITE_BACK_BYTES, start_write_back};
 use shoal_tree::unpack::UnpackError;
 use std::fs::File;
 use std::io;
